@@ -173,6 +173,24 @@ def test_a_node_that_ends_with_the_last_replica_of_keys_exits_with_an_error(tmp_
         cluster.stop(cluster.ports[0])
 
 
+@pytest.mark.long
+def test_a_setting_that_is_changed_without_a_majority_reaches_the_cluster_later(tmp_path):
+    with Cluster(tmp_path, lanes=1) as cluster:
+        cluster.start_all()
+        first, *others = cluster.ports
+        cluster.kill(*others)
+        wanted = {"failure-timeout": "3000", "forget-after": "700"}
+        with connect(first) as client:
+            # The first change outlasts the lease, so the second one finds none.
+            for name, value in wanted.items():
+                assert client.config_set(name, value)
+            assert client.config_get(*wanted) == wanted
+        for port in others:
+            cluster.start(port)
+        with connect(others[0]) as client:
+            until(lambda: client.config_get(*wanted) == wanted)
+
+
 def test_a_dead_node_is_forgotten_and_starts_anew_when_it_returns(tmp_path):
     with Cluster(tmp_path, 4, lanes=1) as cluster:
         cluster.start_all()

@@ -27,6 +27,30 @@ def test_a_class_is_set_replaced_and_deleted_on_all_nodes(deployment, call):
             assert [other("CLASS LIST") for other in nodes] == [listed] * len(nodes)
 
 
+def test_the_reply_to_a_shared_change_waits_for_a_slow_node(deployment, call):
+    if not deployment.cluster:
+        return
+    status, nodes = deployment.cluster.status(), deployment.everywhere()
+    leader = next(it["address"] for it in status["nodes"] if it["node"] == status["leader"])
+    slow = next(it for it in deployment.servers[1:] if not leader.endswith(f":{it.port}"))
+    for change, holds in [
+        ("CLASS SET c c:", lambda node: "c" in node("CLASS STATS")),
+        (
+            "CONFIG SET forget-after 601",
+            lambda node: node("CONFIG GET forget-after")["forget-after"] == "601",
+        ),
+    ]:
+        slow.process.send_signal(signal.SIGSTOP)
+        try:
+            os.waitid(os.P_PID, slow.process.pid, os.WSTOPPED)
+            nodes[0].send(change)
+            assert not nodes[0].connection.can_read(0.15)
+        finally:
+            slow.process.send_signal(signal.SIGCONT)
+        assert nodes[0].read() == "OK"
+        assert all(map(holds, nodes))
+
+
 def test_concurrent_changes_of_classes_are_all_kept(deployment, call):
     callers = [deployment.connect(node) for node in range(3)]
     for number, caller in enumerate(callers):
