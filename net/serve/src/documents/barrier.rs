@@ -6,7 +6,6 @@ use ringlane_command::{Reply, table};
 use ringlane_resp::Version;
 
 use crate::access::review;
-use crate::documents::settings;
 use crate::documents::waits::Wait;
 use crate::io::clock;
 use crate::io::reply::RespReply;
@@ -85,13 +84,10 @@ pub fn on_table_adopted(state: &LaneState) {
     }
 }
 
-/// Proposes pending settings, reports the version of the users once this lane has reviewed its clients, and ends waits.
+/// Reports the version of the users once this lane has reviewed its clients, and ends waits.
 /// Returns whether there is more to do.
 pub fn tick(state: &mut LaneState) -> bool {
     let Some(cluster_state) = &state.shared.cluster_state else { return false };
-    if state.lane.index() == 0 {
-        settings::propose_pending(cluster_state);
-    }
     let version = state.live.users.version();
     if cluster_state.documents().enforced_by(state.lane, Document::Users) != version {
         if review::slice(state) {

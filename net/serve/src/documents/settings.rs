@@ -3,23 +3,14 @@
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::documents::{Document, DocumentChange};
-use ringlane_cluster_core::interface::Report;
 
 use crate::documents::proposal::{Edit, Next, Outcome, Proposal};
-use crate::message::cluster_state::SharedClusterState;
 use crate::message::documents::Installed;
 use crate::message::returns::Finished;
 
-/// Commits the values that this node has accepted.
+/// Commits the values that this node has accepted. After the deadline, `SharedClusterState::take_reports` repeats them.
 pub fn proposal(deadline: Millis) -> Proposal {
     Proposal::new(Document::Settings, SettingsEdit, deadline)
-}
-
-/// Proposes those values once, also if no client waits for them.
-pub(super) fn propose_pending(cluster_state: &SharedClusterState) {
-    if let Some(update) = cluster_state.documents().pending_settings() {
-        cluster_state.report([Report::Propose(DocumentChange::Settings(update))]);
-    }
 }
 
 struct SettingsEdit;

@@ -9,6 +9,7 @@ use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_copies::fresh::Board;
 use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::capacity::load::Work;
+use ringlane_cluster_core::documents::DocumentChange;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 
 use crate::io::clock;
@@ -170,8 +171,12 @@ impl SharedClusterState {
         self.nodes_wanted.store(nodes, Ordering::Relaxed);
     }
 
+    /// The reports include the settings that the Raft log lacks, so that those need neither a client nor a lane.
     pub fn take_reports(&self) -> Vec<Report> {
-        mem::take(&mut *lock(&self.reports))
+        let mut reports = mem::take(&mut *lock(&self.reports));
+        let pending = self.documents.pending_settings().filter(|_| reports.len() < REPORTS_MAX);
+        reports.extend(pending.map(|update| Report::Propose(DocumentChange::Settings(update))));
+        reports
     }
 
     /// Makes the lanes hand over all shards of which they are the primary.
