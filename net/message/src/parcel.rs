@@ -230,6 +230,7 @@ impl Request {
 
     /// The same command for one of its keys alone.
     #[inline]
+    #[must_use]
     pub fn of_one_key(self, return_to: ReturnTo) -> Self {
         Self { return_to, routed: None, ..self }
     }

@@ -87,6 +87,10 @@ impl<T> UnderWay<T> {
     pub fn len(&self) -> usize {
         self.places.len()
     }
+
+    pub fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
 }
 
 #[cfg(test)]

@@ -46,6 +46,7 @@ const TRUNKS_FROM: u32 = 3 << 29;
 
 impl ConnectionId {
     /// The id of this client's connection to the primary.
+    #[must_use]
     pub fn upstream(self) -> Self {
         Self { index: self.index + UPSTREAMS_FROM, ..self }
     }

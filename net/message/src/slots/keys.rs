@@ -197,6 +197,7 @@ impl KeyList {
     }
 
     /// Moves the entries into a list of the same keys, which returns them unchanged. This list can be used to ask again.
+    #[must_use]
     pub fn split_off_entries(&mut self) -> Self {
         let mut back = Self::with_capacity(self.len(), 0);
         for (key, listed) in self.iter_mut() {
