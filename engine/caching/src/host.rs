@@ -66,7 +66,7 @@ pub trait Host: Deref<Target = Entries> + Sized {
     fn with_context<R>(&mut self, context: WriteContext, command: impl FnOnce(&mut Self) -> R)
     -> R;
 
-    /// Visits the segment at a walker's place and moves the place to the next one; None for a new round.
+    /// Visits the entries of one segment, which may be taken out. Returns the next place and the units used.
     fn visit_segment(
         &mut self,
         place: (usize, Cursor),

@@ -30,10 +30,10 @@ pub trait Host: Deref<Target = Entries> + Sized {
     /// Removes the entry and records that.
     fn take_found(&mut self, found: Found, cause: Removal);
 
-    /// The overhead in bytes: slot array, directories, slab metadata, tags, tombstones, dictionaries, the buffers of the cold file, wheels and ghosts.
+    /// The part of `used_bytes` that is overhead.
     fn fixed_bytes(&self) -> usize;
 
-    /// Visits the segment at a walker's place and moves the place to the next one; None for a new round.
+    /// Visits the entries of one segment, which may be taken out. Returns the next place and the units used.
     fn visit_segment(
         &mut self,
         place: (usize, Cursor),

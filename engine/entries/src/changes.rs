@@ -130,6 +130,7 @@ impl Entries {
     ///
     /// # Errors
     /// Its segment is full, and needs `grow_segment`. Nothing changed.
+    #[inline]
     pub fn insert(&mut self, key: &Key<'_>, handle: Handle) -> Result<(), Handle> {
         let (_, slot, segment_id, hash) = self.sought(key);
         if self.slots[slot].segment(segment_id).is_full() {
@@ -172,6 +173,7 @@ impl Entries {
     }
 
     /// Puts a new entry in the place of another with the same key, and returns that one.
+    #[inline]
     pub fn exchange(&mut self, found: Found, handle: Handle) -> Handle {
         self.uncount(found);
         let old = std::mem::replace(handle_at(&mut self.slots, found), handle);
@@ -218,6 +220,7 @@ impl Entries {
     }
 
     /// Detaches an entry, and records its removal in the statistics, the notices and the effects.
+    #[inline]
     pub fn take(&mut self, found: Found, cause: Removal) -> Handle {
         let handle = self.detach(found);
         let entry = Entry::of(&self.slab, &handle);
@@ -272,17 +275,21 @@ impl Entries {
         self.count_out(found.slot(), counted);
     }
 
-    /// Writes a string over another, if it fits into the cell and the expiry stays. Returns whether it did.
+    /// Writes a string over another, if it fits into the cell and the expiry stays. An entry with a trailer
+    /// needs `keeps_trailer`. Returns whether it did.
     #[inline(always)]
     pub fn overwrite_string(
         &mut self,
         found: Found,
         payload: &Payload<'_>,
         expiry: Expiry,
+        keeps_trailer: bool,
     ) -> bool {
         let handle = handle_at(&mut self.slots, found);
         let used = |clock| self.eviction.used(clock, &mut self.rng);
-        keeps_expiry(Entry::of(&self.slab, handle).header(), expiry)
+        let header = Entry::of(&self.slab, handle).header();
+        (keeps_trailer || !header.has_trailer())
+            && keeps_expiry(header, expiry)
             && entry::overwrite_string(&self.slab, handle, payload, used)
     }
 

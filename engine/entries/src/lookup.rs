@@ -42,6 +42,7 @@ impl Entries {
     }
 
     /// Where the key would be: its physical database, the index of its slot, the segment, and the hash that finds it there.
+    #[inline(always)]
     pub fn sought(&self, key: &Key<'_>) -> (u8, usize, SegmentId, u64) {
         let physical = self.databases.physical(key.database);
         let slot = self.slot_index(key.slot);
@@ -178,10 +179,13 @@ impl Entries {
         self.find_entry(key).is_some_and(|(_, entry)| entry.header().is_cold())
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn is_invalidated(&self, entry: Entry<'_>) -> bool {
-        entry.header().has_extras()
-            && (self.tags.is_dead(entry.extras()) || self.tags.is_outdated(entry))
+        entry.header().has_extras() && self.has_invalid_tag(entry)
+    }
+
+    fn has_invalid_tag(&self, entry: Entry<'_>) -> bool {
+        self.tags.is_dead(entry.extras()) || self.tags.is_outdated(entry)
     }
 
     /// The database of an entry, unless that has been flushed.

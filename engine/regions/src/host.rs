@@ -98,7 +98,7 @@ pub trait Host: Fetcher + Sized {
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory>;
 
-    /// Visits the segment at a walker's place and moves the place to the next one; None for a new round.
+    /// Visits the entries of one segment, which may be taken out. Returns the next place and the units used.
     fn visit_segment(
         &mut self,
         place: (usize, Cursor),

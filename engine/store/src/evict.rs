@@ -424,7 +424,7 @@ impl Store {
     }
 
     /// Bytes that count against the limit.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn used_bytes(&self) -> usize {
         self.resident_bytes() + self.fixed_bytes()
     }

@@ -45,7 +45,7 @@ impl Store {
     }
 
     /// Takes an entry out of the account of spilled values, before it is replaced, reshaped or removed.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn before_change(&mut self, found: Found) {
         if self.spills.is_used() && self.entry(found).header().is_spilled() {
             self.count_marked(found, false);
@@ -53,7 +53,7 @@ impl Store {
     }
 
     /// Undoes `before_change`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn after_change(&mut self, found: Found) {
         self.note_new_value(found);
         if self.spills.is_used() && self.entry(found).header().is_spilled() {
@@ -62,7 +62,7 @@ impl Store {
     }
 
     /// Tells the cold file that an entry may have a value to spill.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn note_new_value(&mut self, found: Found) {
         if self.cold.is_on() {
             self.cold.note_entry(found.slot(), self.entries.entry(found));

@@ -34,7 +34,7 @@ impl Store {
 
     /// The overhead in bytes: slot array, directories, slab metadata, tags, tombstones, dictionaries, the buffers of the
     /// cold file, wheels and ghosts.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn fixed_bytes(&self) -> usize {
         self.overhead_bytes() + self.feature_bytes() + self.regions.bytes()
     }

@@ -138,11 +138,12 @@ impl Store {
         payload: &Payload<'_>,
         expiry: Expiry,
     ) -> Option<FollowUp> {
-        if self.entry(found).header().has_trailer()
-            | self.affects_writes()
-            | self.context().traces.updated
-            | self.compression.is_on()
-        {
+        if matches!(expiry, Expiry::At(_)) {
+            return None;
+        }
+        let has_features =
+            self.affects_writes() | self.context().traces.updated | self.compression.is_on();
+        if has_features {
             if self.compression.is_on()
                 && self.compression.is_compressible(&self.entries, key, payload)
             {
@@ -154,7 +155,7 @@ impl Store {
                     .then(|| self.write_value_and_dot(key, found, payload, expiry))?;
             }
         }
-        self.entries.overwrite_string(found, payload, expiry).then(FollowUp::default)
+        self.entries.overwrite_string(found, payload, expiry, has_features).then(FollowUp::default)
     }
 
     /// The same for a key that travels to other regions.
@@ -167,7 +168,7 @@ impl Store {
         expiry: Expiry,
     ) -> Option<FollowUp> {
         let class = caching::class_that_keeps_layout(&self.entries, key, found)?;
-        if !self.entries.overwrite_string(found, payload, expiry) {
+        if !self.entries.overwrite_string(found, payload, expiry, true) {
             return None;
         }
         let publication = regions::plan_publication(self, key, class, true);
@@ -275,7 +276,8 @@ impl Store {
         (expiry, trailer): (Expiry, Option<&Trailer>),
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
-        let expiry = expiry.or_kept(found.and_then(|found| self.entry(found).expiry()));
+        let kept = found.filter(|_| expiry == Expiry::Keep);
+        let expiry = expiry.or_kept(kept.and_then(|found| self.entry(found).expiry()));
         if expiry.is_some_and(|at| at.is_due(self.now())) && !self.context().traces.imports {
             if let Some(found) = found {
                 self.remove_found(found, Removal::Deleted);

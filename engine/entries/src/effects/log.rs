@@ -177,6 +177,7 @@ impl Log {
     }
 
     /// Records the key's current value.
+    #[inline]
     pub fn record_entry(&mut self, key: Name<'_>, entry: Entry<'_>, value: Value<'_>) {
         if self.detail == Detail::Keys {
             return self.record_touched(key);

@@ -259,6 +259,7 @@ impl Entries {
     }
 
     /// Leaves a ghost of an entry that is about to be evicted, or counts it if it is cold.
+    #[inline]
     pub fn remember_victim(&mut self, found: Found) {
         let header = self.entry(found).header();
         if header.is_cold() {

@@ -28,7 +28,7 @@ impl Entries {
     }
 
     /// The bytes of the slot array, directories, slab metadata, tags, wheels and ghosts.
-    #[inline]
+    #[inline(always)]
     pub fn overhead_bytes(&self) -> usize {
         (self.slots.len() + self.upkeep.spare.capacity()) * size_of::<SlotTable>()
             // A store with a limit of its own has few slots that it will not use, and keeps room for them.

@@ -138,7 +138,6 @@ impl Store {
     }
 
     /// Stores the collection that an edit has left. The caller removes an empty one.
-    #[inline]
     fn put_edited(
         &mut self,
         key: &Key<'_>,
@@ -159,26 +158,22 @@ impl Store {
             // The collection has become small. The structure that was taken out is still charged to the entry.
             self.entries.recharge(at, charged);
         }
-        let mut write = |payload: Payload<'_>| {
-            if is_empty {
-                return Ok(After { found, may_be_fielded, follow_up: FollowUp::default() });
-            }
-            let (written, follow_up) =
-                self.write_over(key, found, payload, Expiry::Keep, IfFull::Exceed)?;
-            let found = match written {
-                Written::At(found) => Some(found),
-                Written::Nowhere | Written::Elsewhere => None,
-            };
-            Ok(After { found, may_be_fielded, follow_up })
+        let mut block = None;
+        let payload = match body {
+            Body::Large(large) => Payload::large(large),
+            Body::Packed(packed) => Payload::Packed(type_name, block.insert(packed)),
         };
-        match body {
-            Body::Large(large) => write(Payload::large(large)),
-            Body::Packed(block) => {
-                let after = write(Payload::Packed(type_name, &block));
-                self.entries.recycle_block(block);
-                after
-            }
+        let written =
+            (!is_empty).then(|| self.write_over(key, found, payload, Expiry::Keep, IfFull::Exceed));
+        if let Some(block) = block {
+            self.entries.recycle_block(block);
         }
+        let (found, follow_up) = match written.transpose()? {
+            None => (found, FollowUp::default()),
+            Some((Written::At(found), follow_up)) => (Some(found), follow_up),
+            Some((Written::Nowhere | Written::Elsewhere, follow_up)) => (None, follow_up),
+        };
+        Ok(After { found, may_be_fielded, follow_up })
     }
 
     /// Removes one batch of a hash's expired fields and returns the units used. The item, which came from this clock's

@@ -1,9 +1,9 @@
 //! This module records the effects that need more than the entries: those of encoded values and of scratch stores.
 
-use ringlane_caching as caching;
+use ringlane_entries::table::entry::Header;
 use ringlane_entries::table::stored::PlainBuffer;
-use ringlane_entries::{Detail, Removal, Written};
-use ringlane_regions as regions;
+use ringlane_entries::{Detail, Found, Removal, Written};
+use {ringlane_caching as caching, ringlane_regions as regions};
 
 use crate::{Effect, Effects, Key, Store};
 
@@ -54,21 +54,25 @@ impl Store {
             return self.entries.log_mut().record(&Effect::Touch { key: (*key).into() });
         }
         let Some(found) = self.place_of(key, written) else { return };
-        let entry = self.entry(found);
-        let header = entry.header();
-        let (mut buffer, mut decoded) = (PlainBuffer::default(), None);
-        if header.is_encoded() {
-            decoded = self.compression.just_compressed(entry.stored());
-            if decoded.is_none() {
-                let len = self.value_of(entry, &mut buffer).and_then(|it| it.text_len());
-                let Some(len) = len else { return self.evict_unreadable(key) };
-                decoded = Some(buffer.value(len));
-            }
-        }
-        self.entries.record_value(key, found, decoded);
+        let header = self.entries.record_value(key, found, None);
+        let Some(header) = header.or_else(|| self.log_encoded(key, found)) else {
+            return self.evict_unreadable(key);
+        };
         if header.has_trailer() || has_new_metadata {
             self.entries.record_metadata(key, found);
         }
+    }
+
+    /// Records the plain form of an encoded value, unless that is not readable.
+    #[inline(never)]
+    fn log_encoded(&mut self, key: &Key<'_>, found: Found) -> Option<Header> {
+        let (entry, mut buffer) = (self.entry(found), PlainBuffer::default());
+        let mut decoded = self.compression.just_compressed(entry.stored());
+        if decoded.is_none() {
+            let len = self.value_of(entry, &mut buffer)?.text_len()?;
+            decoded = Some(buffer.value(len));
+        }
+        self.entries.record_value(key, found, decoded)
     }
 
     /// Records an effect of a command that ran on a scratch store, and does what only the owner of its keys can do.

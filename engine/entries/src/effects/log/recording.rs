@@ -5,6 +5,7 @@ use ringlane_values::types::Changes;
 
 use crate::effects::EffectsIter;
 use crate::effects::log::{AWAY, Reading};
+use crate::table::entry::Header;
 use crate::table::found::handle_at;
 use crate::{Detail, Effect, Effects, Entries, Entry, Found, Key, Listener, Name, Value, Written};
 
@@ -92,6 +93,7 @@ impl Entries {
     }
 
     /// The position of the key after a write, if it exists.
+    #[inline(always)]
     pub fn place_of(&self, key: &Key<'_>, written: Written) -> Option<Found> {
         match written {
             Written::Nowhere => None,
@@ -100,12 +102,18 @@ impl Entries {
         }
     }
 
-    /// Records the value of an entry. The caller passes the plain form of an encoded one.
-    #[inline]
-    pub fn record_value(&mut self, key: &Key<'_>, found: Found, decoded: Option<Value<'_>>) {
+    /// Records the value of an entry, and returns its header. Returns None if the value is encoded and has not been `decoded`.
+    #[inline(always)]
+    pub fn record_value(
+        &mut self,
+        key: &Key<'_>,
+        found: Found,
+        decoded: Option<Value<'_>>,
+    ) -> Option<Header> {
         let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
-        let value = decoded.or_else(|| entry.plain()).expect("the caller has decoded the value");
+        let value = decoded.or_else(|| entry.plain())?;
         self.log.record_entry((*key).into(), entry, value);
+        Some(entry.header())
     }
 
     pub fn record_spilled(&mut self, found: Found) {
