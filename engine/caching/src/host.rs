@@ -27,7 +27,7 @@ pub trait Host: Deref<Target = Entries> + Sized {
     /// The key's stamp, if it has one; None if there is no such key.
     fn stamp(&mut self, key: &Key<'_>) -> Option<Option<Stamp>>;
 
-    /// Does what `set` does, with metadata.
+    /// Sets the value, the expiry and the metadata of a key.
     fn set_with(
         &mut self,
         key: &Key<'_>,
@@ -53,7 +53,7 @@ pub trait Host: Deref<Target = Entries> + Sized {
     /// Keeps the changes from other regions if `is_quiet` is true.
     fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R;
 
-    /// Finds the key.
+    /// Finds the key. One that has expired or been invalidated is removed instead.
     fn find_live(&mut self, key: &Key<'_>) -> Option<Found>;
 
     /// Removes the key and returns whether it existed.

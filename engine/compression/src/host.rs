@@ -13,7 +13,7 @@ pub trait Host: Deref<Target = Entries> + Sized {
 
     fn parts(&mut self) -> (&mut Compression, &mut Entries);
 
-    /// Whether what `make_room` makes room for fits as it is.
+    /// Whether a cell, a value outside the slab and so many more entries fit without eviction.
     fn has_room(&self, cell: usize, outside: usize, entries: usize) -> bool;
 
     /// Stores an entry's string in another form.

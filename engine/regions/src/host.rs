@@ -26,8 +26,10 @@ pub trait Host: Fetcher + Sized {
     /// Whether the store is above its limit and nothing can be evicted, so that every command that may add memory is refused.
     fn refuses_writes(&mut self) -> bool;
 
+    /// Whether the next SET of the key counts as a fill.
     fn awaits_plain_fill(&self, key: &Key<'_>) -> bool;
 
+    /// Invalidates the copied values that have this tag and a lower version.
     fn invalidate_older(
         &mut self,
         tag: &[u8],
@@ -35,10 +37,12 @@ pub trait Host: Fetcher + Sized {
         released: Option<Shard>,
     ) -> Invalidated;
 
+    /// Invalidates the keys with this tag in classes with `regions invalidate`.
     fn invalidate_unversioned(&mut self, tag: &[u8], released: Option<Shard>) -> Invalidated;
 
     fn void_leases_and_hot_copies(&mut self, shard: Option<Shard>);
 
+    /// Voids the matching ones of up to `count` leases. Returns whether none is left.
     fn void_matching_leases(
         &mut self,
         tokens: &mut (Stamp, Stamp),
@@ -73,10 +77,10 @@ pub trait Host: Fetcher + Sized {
     /// Keeps the changes from other regions if `is_quiet` is true.
     fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R;
 
-    /// Does the same for a value that has come from another region.
+    /// Records the effect of a value that has come from another region.
     fn record_merged(&mut self, key: &Key<'_>, written: Written);
 
-    /// Finds the key.
+    /// Finds the key. One that has expired or been invalidated is removed instead.
     fn find_live(&mut self, key: &Key<'_>) -> Option<Found>;
 
     /// Notes that a command has written a key.
@@ -88,7 +92,7 @@ pub trait Host: Fetcher + Sized {
     /// Removes the entry and records that.
     fn take_found(&mut self, found: Found, cause: Removal);
 
-    /// `write_over` of any value with any times.
+    /// Stores a value with this expiry and trailer, and records no effect.
     fn write_entry(
         &mut self,
         key: &Key<'_>,

@@ -230,7 +230,7 @@ impl Store {
         follow_up
     }
 
-    /// `write_over` of any value with any times.
+    /// Stores a value with this expiry and trailer, compressed if its class says so.
     #[inline(always)]
     pub(crate) fn write_entry(
         &mut self,
