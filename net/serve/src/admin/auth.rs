@@ -161,7 +161,7 @@ fn write_greeting(
 /// `RESET`: makes the connection like a new one, but for the name and version of its library.
 pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
     state.publish_notices(); // It still listens to those of changes and scripts before.
-    state.let_go(id);
+    state.stop_pushes(id);
     state.leave_transaction(id);
     let connection = state.connections.get(id).expect("its command is running");
     let session = &mut connection.session;

@@ -57,7 +57,7 @@ pub fn with(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     }
     let level = effective(state, level);
     let args = Args::new(words, args.blobs());
-    let (target, routed) = state.aim_anew(spec, args);
+    let (target, routed) = state.route_again(spec, args);
     let session = session(state, id);
     let before = std::mem::replace(&mut session.level, level);
     // `CLIENT REPLY` has already been applied to WITH itself.
@@ -146,7 +146,7 @@ fn wait_for_journal(state: &mut LaneState, id: ConnectionId, deadline: Option<Mi
     let position = position(state);
     state.shared.disk.wanted.raise(position);
     state.shared.disk.wake_thread();
-    state.expect_to_wait(id, state.lane);
+    state.begin_blocking(id, state.lane);
     let sequence =
         state.connections.get(id).expect("its command is running").replies.reserve_place();
     state.disk.waits().add_command(WaitingCommand {

@@ -31,7 +31,7 @@ pub fn replica_of(
             return ok(state, id);
         }
         state.refresh_settings();
-        state.expect_to_wait(id, state.lane);
+        state.begin_blocking(id, state.lane);
         let sequence =
             state.connections.get(id).expect("its command is running").replies.reserve_place();
         let command = WaitingCommand {

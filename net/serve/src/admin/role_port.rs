@@ -54,7 +54,7 @@ enum Link {
 /// Whether a client is to be told that its node is a primary. A client that is told otherwise is disconnected when the
 /// node becomes one.
 pub fn tell_is_primary(state: &mut LaneState, id: ConnectionId) -> bool {
-    let title = Title::of(state.nodes.as_deref(), state.gate.role());
+    let title = Title::of(state.nodes.as_deref(), state.role_check.role());
     let role = state.connections.get(id).and_then(|it| it.session.port_role.as_mut());
     let Some(role) = role else { return true };
     match role {
@@ -64,7 +64,7 @@ pub fn tell_is_primary(state: &mut LaneState, id: ConnectionId) -> bool {
             *role = PortRole::Detached;
             if title == Title::Detached {
                 // The lease may be back before the next tick, which has to see a change all the same.
-                state.gate.set_title(title);
+                state.role_check.set_title(title);
             }
             false
         }
@@ -81,7 +81,7 @@ impl RoleReport {
     /// None unless the client has connected to the role port of a cluster node.
     pub fn tell(state: &mut LaneState, id: ConnectionId, lanes: &[LaneReport]) -> Option<Self> {
         let is_primary = tell_is_primary(state, id);
-        let title = Title::of(Some(state.nodes.as_deref()?), state.gate.role());
+        let title = Title::of(Some(state.nodes.as_deref()?), state.role_check.role());
         let session = &state.connections.get(id)?.session;
         session.port_role?;
         let mut report = Self {

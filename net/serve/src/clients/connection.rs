@@ -141,7 +141,7 @@ pub struct Connection {
     /// Set if the client uses client-side caching (`CLIENT TRACKING`).
     pub tracking: Option<Box<Tracking>>,
     /// Another connection has its invalidations sent here.
-    pub pinned: bool,
+    pub is_redirect_target: bool,
     /// The client has published to other nodes. From another lane, its next messages could overtake those on their way.
     pub has_published: bool,
     /// Set once the client is relayed to the primary.
@@ -183,7 +183,7 @@ impl Connection {
             listening: None,
             monitor: false,
             tracking: None,
-            pinned: false,
+            is_redirect_target: false,
             has_published: false,
             upstream: None,
         }
@@ -193,7 +193,7 @@ impl Connection {
     #[inline]
     pub fn is_bound(&self) -> bool {
         // This is checked for all input, so it uses one branch rather than four.
-        self.listening.is_some() | self.monitor | self.tracking.is_some() | self.pinned
+        self.listening.is_some() | self.monitor | self.tracking.is_some() | self.is_redirect_target
     }
 
     /// True if the client receives pushes, so that its input must pass the push barrier.

@@ -3,10 +3,10 @@
 pub mod connection;
 pub mod description;
 pub mod dials;
-pub mod gate;
 pub mod input;
 pub mod long_reads;
 pub mod parked;
 pub mod replies;
+pub mod role_check;
 pub mod role_port;
 pub mod upstream;

@@ -37,7 +37,7 @@ pub enum Reason {
     /// Its next command is a write, and the cold file or compression is behind. `cold/adapter.rs` unparks it, at the
     /// latest `WRITE_DELAY_MS_MAX` after the first such write.
     ColdFile,
-    /// Its next command needs a primary, or something that a starting node lacks. `lane/turn/gate.rs` unparks it, at the
+    /// Its next command needs a primary, or something that a starting node lacks. `lane/turn/role_check.rs` unparks it, at the
     /// latest after `Nodes::wait_ms_max`. A connection that is relayed leaves the queue, and keeps this reason.
     Primary,
     /// Its next command is a read whose replica is not fresh enough. `nodes/adapter/replication.rs` unparks it, at the

@@ -52,7 +52,7 @@ pub fn submit_jobs(state: &mut LaneState) {
     }
     share_lag(state);
     // A fetch that has failed or timed out has evicted its key.
-    state.hand_out_changes();
+    state.notify_key_changes();
 }
 
 /// Tells the other lanes whether this one's file lags, and learns the same of theirs.
@@ -82,7 +82,7 @@ pub fn can_resume(state: &LaneState) -> bool {
 /// Decompresses long values for one slice, and resumes commands for another.
 #[inline(never)]
 pub fn resume(state: &mut LaneState) {
-    state.hand_out_changes();
+    state.notify_key_changes();
     if state.store.has_decompression_work() {
         state.store.decompress_fetched();
     }
@@ -117,13 +117,13 @@ fn resume_one(state: &mut LaneState, fetcher: Fetcher, begun: u64) {
         }
         Fetcher::Blocked(_, Some(mut hold)) => {
             // Either a change of a key or a timer has asked for the attempt.
-            state.let_go_on();
+            state.resume_lock_waiters();
             state.expire_blocked();
             hold.release(&mut state.store);
         }
         Fetcher::Blocked(number, None) => {
             state.unblock(number, Unblock::Error);
-            state.let_go_on();
+            state.resume_lock_waiters();
         }
     }
 }

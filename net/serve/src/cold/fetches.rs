@@ -6,8 +6,8 @@ use ringlane_base::LaneId;
 use ringlane_command::HandlerLimits;
 use ringlane_store::{OwnedKey, Store, TicketId};
 
+use crate::cold::grant_holds::{ColdGrant, GrantHolds};
 use crate::cold::hold::{Hold, cold_bytes, is_on_disk};
-use crate::cold::loans::{Loan, Loans};
 use crate::cold::queues::{QueueId, Queues};
 use crate::message::parcel::Parcel;
 use crate::message::slots::{LockRequest, LookUp};
@@ -17,7 +17,7 @@ use crate::message::waits::Number;
 pub enum Fetcher {
     Queue(QueueId),
     Offload(u32),
-    Grant(LaneId, Box<(LockRequest, Loan)>),
+    Grant(LaneId, Box<(LockRequest, ColdGrant)>),
     LookUp(LaneId, Box<LookUp>, Hold),
     /// Without a hold, the command's keys have too much cold data.
     Blocked(Number, Option<Hold>),
@@ -26,7 +26,7 @@ pub enum Fetcher {
 #[derive(Default)]
 pub struct Fetches {
     queues: Queues,
-    loans: Loans,
+    grant_holds: GrantHolds,
     waiting: BTreeMap<TicketId, Fetcher>,
     due: VecDeque<Fetcher>,
     /// The blocked commands in `waiting` and `due`.
@@ -46,13 +46,13 @@ impl Fetches {
     }
 
     #[inline]
-    pub fn loans(&mut self) -> &mut Loans {
-        &mut self.loans
+    pub fn grant_holds(&mut self) -> &mut GrantHolds {
+        &mut self.grant_holds
     }
 
     pub fn is_idle(&self) -> bool {
         self.queues.is_empty()
-            && self.loans.is_empty()
+            && self.grant_holds.is_empty()
             && self.waiting.is_empty()
             && self.due.is_empty()
     }

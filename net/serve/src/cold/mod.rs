@@ -5,7 +5,7 @@
 //! |---|---|
 //! | a request, or a part of one | in its client's queue, without a lock (`queues`, `execute/cold.rs`) |
 //! | a transaction or script that has begun | offloaded, with its slots locked (`offload/cold.rs`) |
-//! | a command over several lanes | for the grant of each lane (`loans`) |
+//! | a command over several lanes | for the grant of each lane (`grant_holds`) |
 //! | a blocked command | as if its slot were locked |
 //!
 //! Each has a `hold` on its values, and `fetches` knows what to resume when they have arrived. `writers` delays writes
@@ -13,8 +13,8 @@
 
 pub mod adapter;
 pub mod fetches;
+pub mod grant_holds;
 pub mod hold;
-pub mod loans;
 pub mod queues;
 pub mod replies;
 pub mod writers;

@@ -30,7 +30,7 @@ pub fn begin_turn(state: &mut LaneState) {
     }
     if state.disk.is_active {
         state.disk.answers_loading = state.disk.is_loading() && state.shared.cannot_forward();
-        state.disk.look(&state.shared.disk, state.store.now().steady);
+        state.disk.read_backlog(&state.shared.disk, state.store.now().steady);
     }
 }
 
@@ -91,14 +91,14 @@ pub fn tick(state: &mut LaneState) {
 
 /// Whether the disk thread has made the progress that the lane has asked to be woken for.
 #[inline]
-pub fn has_news(state: &LaneState) -> bool {
+pub fn has_progressed(state: &LaneState) -> bool {
     state.disk.is_waiting && !line(state).waits.load(Ordering::SeqCst)
 }
 
 #[inline]
 pub fn is_due(state: &LaneState) -> bool {
     state.disk.is_active
-        && (has_news(state) || state.stream.is_due(&state.store) || is_task_due(state))
+        && (has_progressed(state) || state.stream.is_due(&state.store) || is_task_due(state))
 }
 
 #[inline]
@@ -117,7 +117,7 @@ pub fn pass_changes(state: &mut LaneState) {
         run_task(state);
     }
     if state.disk.orders.tap.records {
-        feed(state);
+        pass_records(state);
     }
     let version = state.disk.versions.unwrap_or_default().0;
     if line(state).obeyed.swap(version, Ordering::SeqCst) != version
@@ -127,7 +127,7 @@ pub fn pass_changes(state: &mut LaneState) {
     }
 }
 
-fn feed(state: &mut LaneState) {
+fn pass_records(state: &mut LaneState) {
     let LaneState { disk, stream, store, pacer, nodes, locks, shared, settings, .. } = state;
     stream.check_locks(|slot| locks.holds(slot));
     if let Some(nodes) = nodes {
@@ -187,7 +187,7 @@ pub fn position(state: &LaneState) -> Position {
 
 /// Ends the waits of commands that can end, and decides whether the disk thread has to wake the lane.
 pub fn end_turn(state: &mut LaneState) {
-    state.disk.look(&state.shared.disk, state.store.now().steady);
+    state.disk.read_backlog(&state.shared.disk, state.store.now().steady);
     if !state.disk.is_congested() {
         state.unpark_all(Reason::Journal);
     }

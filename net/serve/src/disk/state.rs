@@ -63,7 +63,7 @@ pub(super) struct ChangeCounts {
 
 impl LaneDisk {
     /// Reads how far the disk thread is behind.
-    pub(super) fn look(&mut self, disk: &SharedDisk, now: Millis) {
+    pub(super) fn read_backlog(&mut self, disk: &SharedDisk, now: Millis) {
         let is_late = (1..=now.0).contains(&disk.late_from_ms.load(Ordering::Relaxed));
         let TapOrders { records, copy, .. } = self.orders.tap;
         let bytes = if records { disk.feed.bytes() } else { 0 };

@@ -35,7 +35,7 @@ pub fn begin(state: &mut LaneState, to: Recipient, finished: Finished) {
             (Document::Catalog, version, Kind::Then(class_wait(to, version, count)))
         }
         Finished::Committed { document, version, .. } => (document, version, Kind::Told(reply)),
-        Finished::RegionNamed { version } if state.gate.is_open() => {
+        Finished::RegionNamed { version } if state.role_check.admits_all() => {
             (Document::Catalog, version, Kind::Then(class_wait(to, version, None)))
         }
         // CONFIG SET is not relayed to the primary of the layout `single`, and the other nodes run no jobs.

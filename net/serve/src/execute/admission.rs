@@ -18,7 +18,7 @@ use crate::execute::overtaking::keep_order;
 use crate::execute::policies::apply_policies;
 use crate::execute::refusals::forbidden;
 use crate::execute::replica_reads::{self, Placement};
-use crate::execute::role_checks::check_role;
+use crate::execute::role_check::check_role;
 use crate::execute::{cold, disk_checks, stale_reads};
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
@@ -43,7 +43,9 @@ pub(super) fn route_to_replica(
 ) -> Admission<Option<Target>> {
     let stale = stale_reads::judge(state, call)?;
     let session = &state.connections.running(call.connection).session;
-    if stale.is_some() || !replica_reads::concerns(session, &state.gate, state.nodes.is_some()) {
+    if stale.is_some()
+        || !replica_reads::concerns(session, &state.role_check, state.nodes.is_some())
+    {
         return Ok(stale);
     }
     match replica_reads::place(state, call) {
@@ -65,7 +67,7 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
         state.store.encodes_values()
             => cold::park_write(parked, connection, &mut state.cold_writers, &state.store, call);
         // `Reason::Primary`, or else MOVED or CLUSTERDOWN
-        state.gate.role() != Role::Unrestricted && !state.disk.answers_loading()
+        state.role_check.role() != Role::Unrestricted && !state.disk.answers_loading()
             => check_role(state, call, false);
         // `Reason::Replies`
         !is_queued => keep_order(state, call);

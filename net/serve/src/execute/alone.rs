@@ -36,11 +36,11 @@ pub(super) fn run_alone(
         begin_job(state, from, request, args);
     } else if flags.contains(Flags::LONG_POLL) {
         // This is replication, so it stays out of the statistics of commands.
-        state.tell_late(from, request.return_to);
+        state.announce_late_reply(from, request.return_to);
         state.regions.on_pull(from, request.return_to, &args[3], state.store.now());
     } else if awaits_fill || flags.contains(Flags::BLOCKING) {
         if awaits_fill {
-            state.tell_late(from, request.return_to);
+            state.announce_late_reply(from, request.return_to);
         }
         let begun = clock::ticks();
         let is_offloaded = state.run_blocking(from, request, args, left_ms);

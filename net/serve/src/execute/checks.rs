@@ -54,7 +54,7 @@ pub(super) struct LaneChecks {
     /// Some slots are locked, and commands for them must wait.
     pub has_locks: bool,
     /// The node is not the primary, or has to hold commands back.
-    pub has_closed_gate: bool,
+    pub needs_role_check: bool,
     /// `CLIENT PAUSE` may hold the command back.
     pub has_pause: bool,
     /// The command must be shown to the clients that have sent MONITOR.
@@ -70,7 +70,7 @@ impl LaneChecks {
     pub fn of(lane: &LaneState) -> Self {
         Self {
             has_locks: lane.locks.any(),
-            has_closed_gate: !lane.gate.is_open(),
+            needs_role_check: !lane.role_check.admits_all(),
             has_pause: lane.pause.is_some(),
             has_disk_restriction: lane.disk.restricts(),
             has_monitors: lane.monitors.any(),

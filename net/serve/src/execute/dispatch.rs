@@ -25,7 +25,7 @@ use crate::execute::cold;
 use crate::execute::counted::Counted;
 use crate::execute::forwarded::{self, InParcel};
 use crate::execute::overtaking::{has_several_slots, may_be_overtaken};
-use crate::execute::plain::Course;
+use crate::execute::plain::BatchRun;
 use crate::execute::records;
 use crate::execute::refusals::refuse_discarded;
 use crate::execute::replica_reads;
@@ -59,24 +59,24 @@ impl LaneState {
         unfinished: &mut Unfinished,
         ring: &Ring,
     ) -> u64 {
-        let (mut course, mut next) = (Course::new(batch, unfinished, ring), 0);
+        let (mut run, mut next) = (BatchRun::new(batch, unfinished, ring), 0);
         loop {
-            next = self.run_plain(&mut course, next);
+            next = self.run_plain(&mut run, next);
             if next == batch.commands.len() {
                 self.end_run();
-                return course.taken();
+                return run.taken();
             }
-            course.fetch_ahead(&self.store, next);
-            self.run_any(&mut course, next);
+            run.fetch_ahead(&self.store, next);
+            self.run_any(&mut run, next);
             next += 1;
         }
     }
 
     /// Runs the command at this position of its batch, whatever it is.
-    fn run_any(&mut self, course: &mut Course<'_>, index: usize) {
-        let Course { batch, ring, .. } = *course;
+    fn run_any(&mut self, run: &mut BatchRun<'_>, index: usize) {
+        let BatchRun { batch, ring, .. } = *run;
         let command = &batch.commands[index];
-        if course.unfinished.is_cut(command) {
+        if run.unfinished.is_cut(command) {
             return;
         }
         if self.pubsub.has_run() && !joins_run(&command.action) {
@@ -114,18 +114,18 @@ impl LaneState {
                 let call = Call { connection: command.connection, spec, target, routed, args };
                 let admission = route_to_replica(self, &call).and_then(|replica| {
                     let call = Call { target: replica.unwrap_or(target), ..call };
-                    let admission = self.run_command(course, index, &call);
+                    let admission = self.run_command(run, index, &call);
                     if replica.is_some() {
                         replica_reads::finish(self, call.connection);
                     }
                     admission
                 });
                 if admission == Err(Stop::Parked) {
-                    course.unfinished.cut_before(command, batch, ring);
+                    run.unfinished.cut_before(command, batch, ring);
                 }
             }
             Action::Unresolved if restore_sender(slices, &mut connection.session) => {
-                course.forget();
+                run.forget();
             }
             Action::Unresolved => self.refuse_unresolved(command.connection, args),
             Action::Malformed(error) => self.refuse_malformed(command.connection, error),
@@ -134,27 +134,27 @@ impl LaneState {
     }
 
     /// Runs a command of a batch if it may begin, and decides whether later ones of its connection may follow.
-    fn run_command(&mut self, course: &mut Course<'_>, index: usize, call: &Call<'_>) -> Admission {
+    fn run_command(&mut self, run: &mut BatchRun<'_>, index: usize, call: &Call<'_>) -> Admission {
         let Call { connection: id, spec, target, args, .. } = *call;
-        let command = &course.batch.commands[index];
+        let command = &run.batch.commands[index];
         check_waits(self, call)?;
         let is_queued = self.connections.running(id).queues(spec);
         if !spec.flags.contains(Flags::PLAIN) {
-            course.forget();
+            run.forget();
         }
         let dispatched = self.execute(call);
-        let ticks = course.end_command();
+        let ticks = run.end_command();
         let is_deferred = matches!(dispatched, Dispatched::Deferred);
         if (is_deferred || spec.flags.contains(Flags::RUNS_QUEUED))
             && self.connections.get(id).is_some_and(|it| it.parked.has(Reason::Command))
         {
-            course.unfinished.cut_behind(command);
+            run.unfinished.cut_behind(command);
         }
         if !is_queued {
             if may_be_overtaken(self, spec, (target, is_deferred), args)
                 && self.connections.get(id).is_some_and(Connection::await_replies)
             {
-                course.unfinished.cut_behind(command);
+                run.unfinished.cut_behind(command);
             }
             if dispatched.is_counted_now(target) {
                 self.observe(id, spec, ticks, args.from(0));
@@ -166,10 +166,10 @@ impl LaneState {
             }
         }
         if let Dispatched::Bulk(begun) = dispatched {
-            course.unfinished.bulk_calls.push((index, *begun));
+            run.unfinished.bulk_calls.push((index, *begun));
         }
-        if course.taken() > self.batch_ticks || self.must_pause(id) {
-            course.unfinished.cut_for_time(command, &mut self.stats);
+        if run.taken() > self.batch_ticks || self.must_pause(id) {
+            run.unfinished.cut_for_time(command, &mut self.stats);
         }
         Ok(())
     }
@@ -243,7 +243,7 @@ impl LaneState {
     fn dispatch(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         let Call { connection: id, spec, target, args, .. } = *call;
         if spec.flags.contains(Flags::BLOCKING) {
-            self.expect_to_wait(id, if let Target::Lane(lane) = target { lane } else { self.lane });
+            self.begin_blocking(id, if let Target::Lane(lane) = target { lane } else { self.lane });
             session(self, id).blocked_command.get_or_insert_default().begin(spec, args.from(0));
         }
         if spec.flags.contains(Flags::LONG_POLL) {
@@ -317,7 +317,7 @@ impl LaneState {
     #[cold]
     fn execute_under_locks(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         self.begin_coordinator(call, options, true);
-        self.hand_out_changes(); // Of keys that were found to be due.
+        self.notify_key_changes(); // Of keys that were found to be due.
         Dispatched::Deferred
     }
 
@@ -627,7 +627,7 @@ impl LaneState {
     /// Tells a lane that the answer to this request does not come with its parcel, and may take
     /// long.
     #[cold]
-    pub fn tell_late(&mut self, from: LaneId, return_to: ReturnTo) {
+    pub fn announce_late_reply(&mut self, from: LaneId, return_to: ReturnTo) {
         if from == self.lane {
             self.expect_late(return_to);
         } else {
@@ -883,7 +883,7 @@ fn run_or_defer(
     let holds = matches!(request.return_to, ReturnTo::Slice { holds: true, .. });
     if state.locks.any() && !holds && state.touches_held_slot(request.spec, args) {
         state.park_copy(from, request, args);
-        return state.tell_late(from, request.return_to);
+        return state.announce_late_reply(from, request.return_to);
     }
     if may_fetch && !holds && cold::queue_request(state, (from, request, args), parcel.left_ms) {
         return;
@@ -897,7 +897,7 @@ fn run_or_defer(
         run_alone(state, (from, request, args), parcel.left_ms);
     } else {
         state.begin_offload(Offload::of_request(from, Parcel::of_one(*request, args), None));
-        state.tell_late(from, request.return_to);
+        state.announce_late_reply(from, request.return_to);
     }
 }
 

@@ -67,7 +67,7 @@ impl LaneState {
         let gather = self.gathers.get(index);
         if gather.remaining > 0 {
             if let Kind::Scan(_) = gather.kind {
-                self.go_on_scanning(index);
+                self.continue_scan(index);
             }
             return;
         }

@@ -28,7 +28,7 @@ pub mod records;
 pub mod refusals;
 pub mod replica_reads;
 pub mod rights;
-mod role_checks;
+mod role_check;
 pub mod run;
 pub mod scope;
 pub mod served;

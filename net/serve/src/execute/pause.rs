@@ -12,7 +12,7 @@ use crate::execute::call::{Call, Dispatched, Stop, Target};
 use crate::execute::checks::ClientChecks;
 use crate::execute::held::Held;
 use crate::execute::replica_reads;
-use crate::execute::role_checks::check_role;
+use crate::execute::role_check::check_role;
 use crate::execute::stale_reads;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
@@ -134,7 +134,7 @@ impl LaneState {
         connection.parked.remove(Reason::Command);
         let args = Args::new(&slices, &held.args);
         let (target, routed) = if self.nodes.is_some() && target != Target::Slices {
-            self.aim_anew(spec, args) // Its keys may have left meanwhile.
+            self.route_again(spec, args) // Its keys may have left meanwhile.
         } else {
             (target, routed)
         };

@@ -45,18 +45,18 @@ use crate::rule::{self, Rule};
 use crate::wait::key_watchers::KeyWatchers;
 
 /// The cached result of the checks on the current client. It is valid until a command may have changed the client.
-struct Looked {
+struct CheckedClient {
     connection: ConnectionId,
     /// How its plain commands run, or None if the client needs one of the `ClientChecks`.
     usual: Option<ExecOptions>,
 }
 
 /// What the commands of a batch have in common.
-pub(super) struct Course<'a> {
+pub(super) struct BatchRun<'a> {
     pub batch: &'a Batch,
     pub ring: &'a Ring,
     pub unfinished: &'a mut Unfinished,
-    looked: Option<Looked>,
+    checked: Option<CheckedClient>,
     asked: Asked,
     /// When the batch began to run, ...
     begun: u64,
@@ -64,10 +64,10 @@ pub(super) struct Course<'a> {
     ended: u64,
 }
 
-impl<'a> Course<'a> {
+impl<'a> BatchRun<'a> {
     pub fn new(batch: &'a Batch, unfinished: &'a mut Unfinished, ring: &'a Ring) -> Self {
         let now = clock::ticks();
-        Self { batch, ring, unfinished, looked: None, asked: batch.asked, begun: now, ended: now }
+        Self { batch, ring, unfinished, checked: None, asked: batch.asked, begun: now, ended: now }
     }
 
     /// Asks for the memory of the commands that follow this position closely.
@@ -92,7 +92,7 @@ impl<'a> Course<'a> {
 
     /// Discards the cached checks before a command that may change its client or the lane.
     pub fn forget(&mut self) {
-        self.looked = None;
+        self.checked = None;
     }
 }
 
@@ -126,13 +126,13 @@ struct Interrupted<'a> {
 
 impl LaneState {
     /// Runs commands of a batch from this position on, up to one that needs more. Returns the position of that.
-    pub(super) fn run_plain(&mut self, course: &mut Course<'_>, from: usize) -> usize {
+    pub(super) fn run_plain(&mut self, run: &mut BatchRun<'_>, from: usize) -> usize {
         let mut next = from;
-        while let Some(command) = course.batch.commands.get(next)
+        while let Some(command) = run.batch.commands.get(next)
             && command.plain().is_some()
-            && let Some(options) = self.usual(command, course)
+            && let Some(options) = self.usual(command, run)
         {
-            let ran = self.run_plain_of_one(course, next, &options);
+            let ran = self.run_plain_of_one(run, next, &options);
             if ran == 0 {
                 break;
             }
@@ -143,44 +143,45 @@ impl LaneState {
 
     /// How a plain command runs, unless something about its client or the lane concerns it.
     #[inline]
-    fn usual(&mut self, command: &Planned, course: &mut Course<'_>) -> Option<ExecOptions> {
-        // A replica's gate is closed, but it may answer reads.
+    fn usual(&mut self, command: &Planned, run: &mut BatchRun<'_>) -> Option<ExecOptions> {
+        // A replica does not admit every command, but it may answer reads.
         let checks = LaneChecks::of(self);
-        let has_closed_gate = checks.has_closed_gate && self.gate.role().other_primary().is_none();
-        if (LaneChecks { has_closed_gate, ..checks }).any() || course.unfinished.is_cut(command) {
+        let needs_role_check =
+            checks.needs_role_check && self.role_check.role().other_primary().is_none();
+        if (LaneChecks { needs_role_check, ..checks }).any() || run.unfinished.is_cut(command) {
             return None;
         }
         if self.pubsub.has_run() {
             self.end_run();
         }
         let id = command.connection;
-        if course.looked.as_ref().is_none_or(|known| known.connection != id) {
-            course.looked = Some(self.look_at_client(id));
+        if run.checked.as_ref().is_none_or(|known| known.connection != id) {
+            run.checked = Some(self.check_client(id));
         }
-        course.looked.as_ref().and_then(|known| known.usual)
+        run.checked.as_ref().and_then(|known| known.usual)
     }
 
-    fn look_at_client(&mut self, id: ConnectionId) -> Looked {
+    fn check_client(&mut self, id: ConnectionId) -> CheckedClient {
         login::refresh(self, id);
         let connection = self.connections.get(id).filter(|it| !ClientChecks::of(it).any());
         let limits = self.handler_limits;
         let usual = connection.map(|connection| {
             connection.session.uses_primary |=
-                self.gate.role() == Role::Primary && connection.session.authenticated;
+                self.role_check.role() == Role::Primary && connection.session.authenticated;
             options_of(connection, self.lane, None, limits)
         });
-        Looked { connection: id, usual }
+        CheckedClient { connection: id, usual }
     }
 
     /// Runs plain commands of the client of the one at `from`. Returns how many: none if the first needs more.
     #[inline(never)]
     fn run_plain_of_one(
         &mut self,
-        course: &mut Course<'_>,
+        run: &mut BatchRun<'_>,
         from: usize,
         options: &ExecOptions,
     ) -> usize {
-        let Course { batch, ring, .. } = *course;
+        let BatchRun { batch, ring, .. } = *run;
         let Planned { connection: id, source, .. } = batch.commands[from];
 
         let (batch_ticks, watch_ticks) = (self.batch_ticks, self.watch_ticks);
@@ -188,9 +189,9 @@ impl LaneState {
         let Self { store, connections, client_memory, stats, dirty, .. } = self;
         let Some(connection) = connections.get(id) else { return 0 };
         client_memory.tell(connection);
-        let router = concerns(&connection.session, &self.gate, self.nodes.is_some())
-            .then(|| Router::new(&mut self.replica_reads, self.lane, &self.gate));
-        let may_run = self.gate.is_open() || router.is_some();
+        let router = concerns(&connection.session, &self.role_check, self.nodes.is_some())
+            .then(|| Router::new(&mut self.replica_reads, self.lane, &self.role_check));
+        let may_run = self.role_check.admits_all() || router.is_some();
         if connection.phase != Phase::Open || connection.thrifty || !may_run {
             return 0;
         }
@@ -224,14 +225,14 @@ impl LaneState {
             && let Some(spec) = command.plain()
             && !awaits_upgrade(client.spread, spec)
         {
-            course.fetch_ahead(client.store, next);
+            run.fetch_ahead(client.store, next);
             let Alike { done, here, end } =
                 client.run_alike(spec, &rest[..rest.len().min(together)], &mut room);
             if done == 0 {
                 break;
             }
             next += done;
-            let ticks = course.end_command();
+            let ticks = run.end_command();
             client.connection.session.last_command = Some(spec.id);
             if self.disk.holds_replies() {
                 client.connection.replies.note_data_use(DataUse::of(spec));
@@ -242,7 +243,7 @@ impl LaneState {
                 Self::mark_dirty(dirty, client.connection);
             }
             let slow_ticks = (here > 0 && ticks >= watch_ticks).then_some(ticks);
-            if slow_ticks.is_some() || course.taken() > batch_ticks || end == End::Interrupted {
+            if slow_ticks.is_some() || run.taken() > batch_ticks || end == End::Interrupted {
                 interrupted = Some(Interrupted { command: &rest[done - 1], spec, slow_ticks });
                 break;
             }
@@ -253,23 +254,23 @@ impl LaneState {
         store.set_traces(Traces::default());
         connection.session.commands += (next - from) as u64;
         if let Some(interrupted) = interrupted {
-            self.apply_side_effects(course, &interrupted);
+            self.apply_side_effects(run, &interrupted);
         }
         next - from
     }
 
     /// Handles the side effects of a command: changed keys, the slow log and the batch's time budget.
     #[cold]
-    fn apply_side_effects(&mut self, course: &mut Course<'_>, interrupted: &Interrupted<'_>) {
+    fn apply_side_effects(&mut self, run: &mut BatchRun<'_>, interrupted: &Interrupted<'_>) {
         let Interrupted { command, spec, slow_ticks } = *interrupted;
         self.end_access();
         if let Some(ticks) = slow_ticks {
             let mut room = ArgumentRoom::new();
-            let (slices, _) = course.batch.arguments(command, course.ring, &mut room);
+            let (slices, _) = run.batch.arguments(command, run.ring, &mut room);
             self.look_at(command.connection, spec, ticks, slices);
         }
-        if course.taken() > self.batch_ticks || self.must_pause(command.connection) {
-            course.unfinished.cut_for_time(command, &mut self.stats);
+        if run.taken() > self.batch_ticks || self.must_pause(command.connection) {
+            run.unfinished.cut_for_time(command, &mut self.stats);
         }
     }
 }

@@ -190,13 +190,13 @@ impl LaneState {
         }
         naming.member = spec.member;
         let argument = |index: usize| args[index].resolve(input, blobs);
-        let (target, routed) = self.aim(spec, args.len(), argument, &mut naming);
+        let (target, routed) = self.route(spec, args.len(), argument, &mut naming);
         Action::Command { spec, target, routed }
     }
 
     /// Where a command of so many arguments runs, with its first key.
     #[inline]
-    fn aim<'a>(
+    fn route<'a>(
         &self,
         spec: &CommandSpec,
         count: usize,
@@ -226,10 +226,10 @@ impl LaneState {
 
     /// Where a command runs that was not planned with a batch, or was planned in an earlier turn.
     #[cold]
-    pub fn aim_anew(&self, spec: &CommandSpec, args: Args<'_>) -> (Target, Option<RoutedKey>) {
+    pub fn route_again(&self, spec: &CommandSpec, args: Args<'_>) -> (Target, Option<RoutedKey>) {
         let words = args.from(0);
         let mut naming = Naming { keys: &mut Vec::new(), command: 0, member: None };
-        self.aim(spec, words.len(), |index| words[index], &mut naming)
+        self.route(spec, words.len(), |index| words[index], &mut naming)
     }
 
     /// Hashes a key and finds its lane. If that is this one, the key is added to `naming`.
@@ -285,7 +285,7 @@ impl LaneState {
     }
 
     /// Prefetches the fields and members that a planned batch names in large hashes, sets and sorted sets. The keys
-    /// themselves are prefetched while the batch runs (`Course::fetch_ahead`).
+    /// themselves are prefetched while the batch runs (`BatchRun::fetch_ahead`).
     #[inline]
     pub fn prefetch(&self, batch: &mut Batch, ring: &Ring) {
         let Batch { keys, asked, .. } = batch;
@@ -328,7 +328,7 @@ impl LaneState {
         if spec.flags.contains(Flags::PLAIN) || target == Target::Slices {
             return target == Target::Slices
                 || (is_long
-                    && (!self.gate.is_open()
+                    && (!self.role_check.admits_all()
                         || self.disk.restricts()
                         || self.store.encodes_values()
                         || self.store.classes().uses(ClassUses::FILLS)));
@@ -398,7 +398,7 @@ impl LaneState {
                 }
             }
             self.count_input(source.connection);
-            self.hold_back_if_full(source.connection, ring);
+            self.park_if_intake_is_full(source.connection, ring);
         }
         batch.clear();
     }

@@ -9,8 +9,8 @@ use ringlane_store::{Classes, KEY_BYTES_MAX};
 use crate::access::check;
 use crate::caching::policy::needs_primary;
 use crate::clients::connection::Connection;
-use crate::clients::gate::Gate;
 use crate::clients::parked::{Reason, Wait};
+use crate::clients::role_check::RoleCheck;
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::ClientChecks;
 use crate::execute::overtaking::has_several_slots;
@@ -31,10 +31,10 @@ pub(super) enum Placement {
 /// Whether a connection's commands have to pass this module. Causal reads have to even on a node without replicas,
 /// because a pipeline's reads would otherwise run on several lanes in any order.
 #[inline]
-pub(super) fn concerns(session: &Session, gate: &Gate, is_in_cluster: bool) -> bool {
+pub(super) fn concerns(session: &Session, role_check: &RoleCheck, is_in_cluster: bool) -> bool {
     session.reader.is_active()
         && session.port_kind == PortKind::Main
-        && ((is_in_cluster && gate.role() != Role::Primary)
+        && ((is_in_cluster && role_check.role() != Role::Primary)
             || session.reader.reads() == Reads::Causal)
 }
 
@@ -62,10 +62,10 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
         && !checks.needs_acks
         && state.pause.is_none()
         && !spec.keys_of(args).any(|at| needs_primary(state.store.classes(), &args[at]))
-        && !matches!(state.gate.role(), Role::Changing { .. });
+        && !matches!(state.role_check.role(), Role::Changing { .. });
     let keys =
         || is_possible.then(|| spec.keys_of(args)).into_iter().flatten().map(|at| args.from(at)[0]);
-    let mut router = Router::new(&mut state.replica_reads, state.lane, &state.gate);
+    let mut router = Router::new(&mut state.replica_reads, state.lane, &state.role_check);
     let (route, age) = router.route(connection, spec, keys().map(Slot::of));
     let session = &connection.session;
     let is_bridged = route == Route::Primary
@@ -121,7 +121,7 @@ pub fn use_keys(state: &mut LaneState, keys: Vec<(Database, Vec<u8>)>) {
             let key = state.store.key(database, &key);
             if state.owns(key.slot) && !state.locks.is_closed(key.slot) {
                 // This also extends a sliding expiry, which is a write.
-                if state.gate.is_open() {
+                if state.role_check.admits_all() {
                     state.store.touch(&key);
                 }
             }
@@ -133,12 +133,12 @@ pub fn use_keys(state: &mut LaneState, keys: Vec<(Database, Vec<u8>)>) {
 pub(super) struct Router<'a> {
     reads: &'a mut ReplicaReads,
     lane: LaneId,
-    is_gate_open: bool,
+    admits_all: bool,
 }
 
 impl<'a> Router<'a> {
-    pub fn new(reads: &'a mut ReplicaReads, lane: LaneId, gate: &Gate) -> Self {
-        Self { reads, lane, is_gate_open: gate.is_open() }
+    pub fn new(reads: &'a mut ReplicaReads, lane: LaneId, role_check: &RoleCheck) -> Self {
+        Self { reads, lane, admits_all: role_check.admits_all() }
     }
 
     /// Routes a command of the fast path. It begins no wait, so a command that has to wait must go on to `place`.
@@ -156,7 +156,7 @@ impl<'a> Router<'a> {
             std::iter::once(slot).filter(|_| !needs_primary(classes, key)),
         );
         match route {
-            Route::Primary if self.is_gate_open => Placement::Usual,
+            Route::Primary if self.admits_all => Placement::Usual,
             Route::Replica => {
                 self.note_read(&connection.session, spec, key);
                 self.at_holder(slot, age)

@@ -1,5 +1,5 @@
-//! This module applies `cluster-allow-reads-when-down` to the commands of a node without a lease, before the gate sees
-//! them. A *stale read* passes the gate and runs on the node's own replicas. Other commands on data are refused.
+//! This module applies `cluster-allow-reads-when-down` to the commands of a node without a lease, before the role check sees
+//! them. A *stale read* passes the role check and runs on the node's own replicas. Other commands on data are refused.
 //!
 //! No partial replica answers. A read begins only if its replicas are complete, and each request checks that again at its
 //! lane. A read that takes several steps is *guarded*: its connection is closed if any replica loses its data meanwhile.
@@ -14,8 +14,8 @@ use ringlane_command::{
 
 use crate::access::check;
 use crate::caching::policy::class_level;
-use crate::clients::gate::closes_when_down;
 use crate::clients::parked::Reason;
+use crate::clients::role_check::closes_when_down;
 use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::scope::Scope;
 use crate::io::ring::ConnectionId;
@@ -62,7 +62,7 @@ pub fn end_turn(state: &mut LaneState) {
 pub(super) fn judge(state: &mut LaneState, call: &Call<'_>) -> Admission<Option<Target>> {
     match state.replica_reads.outage().stage() {
         Stage::Normal => Ok(None),
-        Stage::Lapsed if !state.gate.is_overdue(call.connection) => Ok(None),
+        Stage::Lapsed if !state.role_check.is_overdue(call.connection) => Ok(None),
         Stage::Lapsed | Stage::Down => judge_without_lease(state, call),
     }
 }
@@ -140,7 +140,7 @@ fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Admission<Opti
     session.reader.note_owed(is_owed);
     let accepts_stale = session.reader.accepts_stale();
     match check_command(state, call) {
-        Ok(Use::Primary) if state.gate.is_open() => Ok(None),
+        Ok(Use::Primary) if state.role_check.admits_all() => Ok(None),
         Ok(Use::Primary) => refuse(state, call, Refusal::NeedsPrimary, closes),
         // Its replica may still be fresh enough. Otherwise it fails for lack of a primary.
         Ok(Use::Replicas) if !accepts_stale => Ok(None),
@@ -162,7 +162,7 @@ enum Use {
     /// Only its connection, or the scripts of this node.
     Node,
     Replicas,
-    /// An open gate.
+    /// A role in which every command may begin.
     Primary,
 }
 
@@ -291,7 +291,7 @@ fn refuse(
         Refusal::LacksShard => "it has no complete replica of a shard that the command reads",
     };
     let error = check::command(state, id, spec, args.from(0)).err().unwrap_or_else(|| {
-        state.gate.note_refusal();
+        state.role_check.note_refusal();
         CommandError::Text(format!(
             "{code} This node cannot reach a majority of the Raft voters, and {consequence}. The command has not run."
         ))

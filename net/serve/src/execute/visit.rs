@@ -170,7 +170,7 @@ impl LaneState {
     #[inline]
     pub(super) fn end_access(&mut self) {
         self.store.set_traces(Traces::default());
-        self.hand_out_changes();
+        self.notify_key_changes();
     }
 
     /// Finishes a command that will run again, on a helper thread or when it is unblocked. It may have removed expired
@@ -197,7 +197,7 @@ impl LaneState {
         let outcome = run(self);
         self.store.set_passes_limit(false);
         self.key_watchers.release();
-        self.hand_out_changes_of(writer);
+        self.notify_key_changes_of(writer);
         outcome
     }
 
@@ -205,7 +205,7 @@ impl LaneState {
     /// store, and watchers are notified when the slots are free.
     pub fn take_values(&mut self, values: Vec<Returned>, effects: &Effects) {
         give_back(&mut self.store, values);
-        self.hand_out_changes(); // Of keys that had to go to make room.
+        self.notify_key_changes(); // Of keys that had to go to make room.
         self.store.record_effects(effects);
     }
 

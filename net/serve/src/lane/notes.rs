@@ -62,7 +62,7 @@ impl LaneState {
                 }
                 Note::Used(keys) => {
                     use_keys(self, keys);
-                    self.hand_out_changes();
+                    self.notify_key_changes();
                 }
                 Note::Borrow(key) => lend(self, from, &key),
                 Note::Lent(copy) => self.caching.hot_copies().add(copy),

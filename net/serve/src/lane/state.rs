@@ -17,8 +17,8 @@ use ringlane_store::{ColdOptions, DATABASES_MAX, Options, Store, UrlPath};
 use crate::access::logins::Logins;
 use crate::caching::state::Caching;
 use crate::clients::connection::{Connection, Connections, Lists, Phase};
-use crate::clients::gate::{self, Gate};
 use crate::clients::parked::{Parked, Reason};
+use crate::clients::role_check::{self, RoleCheck};
 use crate::cold::fetches::Fetches;
 use crate::cold::replies::cold_bytes_max;
 use crate::cold::writers::Writers;
@@ -110,7 +110,7 @@ pub(crate) struct LaneState {
     pub fetches: Fetches,
     pub cold_writers: Writers,
     pub replica_reads: ReplicaReads,
-    pub gate: Gate,
+    pub role_check: RoleCheck,
     pub logins: Logins,
     pub settings: Arc<Settings>,
     pub live: Arc<LiveSettings>,
@@ -297,7 +297,11 @@ impl LaneState {
             lane,
             owners,
             is_spread: nodes.is_some(),
-            gate: Gate::new(if nodes.is_some() { Role::Unknown } else { Role::Unrestricted }),
+            role_check: RoleCheck::new(if nodes.is_some() {
+                Role::Unknown
+            } else {
+                Role::Unrestricted
+            }),
             logins: Logins::new(lane),
             stream,
             disk: LaneDisk::default(),
@@ -403,7 +407,7 @@ impl LaneState {
             if !Arc::ptr_eq(&before.users, &self.live.users) {
                 self.logins.note_new_users();
             }
-            self.gate.set_users_version(self.live.users.version());
+            self.role_check.set_users_version(self.live.users.version());
             self.limits = limits_of(&self.live);
             self.handler_limits = HandlerLimits {
                 value_bytes_max: self.live.proto_max_bulk_bytes,
@@ -478,7 +482,7 @@ impl LaneState {
     #[inline]
     pub fn pass_permit_on(&mut self) {
         if let Some(next) = self.slot_access.take_next() {
-            self.tell_permitted(next);
+            self.grant_permit(next);
         }
     }
 
@@ -547,7 +551,7 @@ impl LaneState {
 
     /// Whether a connection of this lane receives Pub/Sub messages or invalidations.
     #[inline]
-    pub fn tells_anyone(&self) -> bool {
+    pub fn has_push_clients(&self) -> bool {
         self.pubsub.connections() > 0 || self.tracking.clients() > 0
     }
 
@@ -564,7 +568,7 @@ impl LaneState {
             if connection.session.speaks_for.is_some()
                 && connection.upstream.is_none()
                 && !connection.is_bound()
-                && !self.gate.is_open()
+                && !self.role_check.admits_all()
                 && self.nodes.as_ref().is_some_and(|it| it.is_single() && it.speaks(4))
             {
                 let target = connection.replies.reply_target();
@@ -585,12 +589,12 @@ impl LaneState {
             connection.phase = Phase::Closing;
             self.closing.push(id);
             self.unblock_connection(id, crate::message::waits::Unblock::Gone);
-            self.let_go(id);
+            self.stop_pushes(id);
         }
     }
 
     /// Ends everything that sends a connection messages: it was reset, or closes.
-    pub fn let_go(&mut self, id: ConnectionId) {
+    pub fn stop_pushes(&mut self, id: ConnectionId) {
         self.stop_listening(id);
         self.stop_monitoring(id);
         self.stop_tracking(id);
@@ -604,10 +608,10 @@ impl LaneState {
         reply: &ReplyBuffer,
         stretch: Stretch,
     ) {
-        if !self.gate.is_open()
-            && gate::is_outage_error(reply.plain(stretch))
+        if !self.role_check.admits_all()
+            && role_check::is_outage_error(reply.plain(stretch))
             && let Some(connection) = self.connections.get(id)
-            && gate::closes_when_down(connection, &self.live, self.nodes.as_deref())
+            && role_check::closes_when_down(connection, &self.live, self.nodes.as_deref())
         {
             self.close(id);
         }
@@ -631,7 +635,7 @@ impl LaneState {
         let waits_for_room = !connection.input.is_empty();
         Self::mark_dirty(&mut self.dirty, connection);
         if waited {
-            self.waited_for(id, sequence);
+            self.end_blocking(id, sequence);
         }
         if waits_for_room {
             self.mark_ready(id);

@@ -8,7 +8,6 @@ mod channels;
 #[cfg(test)]
 mod cluster_tests;
 mod disk;
-mod gate;
 #[cfg(any(test, fuzzing))]
 mod harness;
 pub mod in_memory;
@@ -17,6 +16,7 @@ mod links;
 mod push_barrier;
 mod relay;
 mod rest;
+mod role_check;
 mod sends;
 mod shortcuts;
 #[cfg(test)]
@@ -283,7 +283,7 @@ impl Lane {
         self.store_is_due = self.state.store.work(Budget { units: UPKEEP_UNITS }).more;
         let took = Duration::from_micros(self.clock.wall_us() - begun);
         self.state.note_upkeep((expired, evicted), took);
-        self.state.hand_out_changes();
+        self.state.notify_key_changes();
     }
 
     /// One turn. Returns false once the server has stopped.
@@ -327,7 +327,7 @@ impl Lane {
         if (self.has_messages() && !self.state.pacer.must_wait())
             || self.can_send()
             || self.has_stream_messages()
-            || crate::disk::adapter::has_news(&self.state)
+            || crate::disk::adapter::has_progressed(&self.state)
             || crate::cold::adapter::has_completions(&self.state)
             || self.state.regions.has_answers()
         {
@@ -368,7 +368,7 @@ impl Lane {
         }
         // If clients receive pushes, messages are read first, so that a batch need not wait at the push barrier for
         // messages that have already arrived.
-        let messages_first = self.state.tells_anyone();
+        let messages_first = self.state.has_push_clients();
         loop {
             if messages_first {
                 self.read_messages();
@@ -389,7 +389,7 @@ impl Lane {
     }
 
     /// Holds the store to its limit, and has pages backed that it will need.
-    fn look_at_memory(&mut self) {
+    fn enforce_memory_limit(&mut self) {
         self.store_is_due |= self.state.apply_budget();
         budget::throttle(&mut self.state);
         self.state.transit.end_turn(self.state.outbox.requests_made());
@@ -507,7 +507,8 @@ impl Lane {
         // The role may have changed while the connection was on its way from another lane.
         let is_stopping =
             self.state.shared.cluster_state.as_ref().is_some_and(SharedClusterState::resigns);
-        let has_same_role = role_port::admit(&mut session, self.state.gate.title(), is_stopping);
+        let has_same_role =
+            role_port::admit(&mut session, self.state.role_check.title(), is_stopping);
         let descriptor: RawFd = socket.as_raw_fd();
         let id = self.state.connections.insert(Some(socket), session);
         let line = &self.state.shared.lines[self.state.lane.index()];
@@ -767,7 +768,7 @@ impl Lane {
     /// Receives again from connections that may go on, hands over those that leave, and closes
     /// those whose end has been decided.
     fn close_connections(&mut self) {
-        self.state.let_input_go_on();
+        self.state.unpark_for_intake();
         let mut resume = std::mem::take(&mut self.state.resume);
         if resume.len() > 1 {
             // Where buffers are short, the first to be armed gets them: the connection that has
@@ -867,7 +868,7 @@ impl Lane {
                 return;
             }
             connection.upstream = None;
-            self.state.gate.note_relay_ended();
+            self.state.role_check.note_relay_ended();
         }
         let send_state = connection.pending_send.send_state;
         if matches!(send_state, SendState::Tried | SendState::Waiting) || connection.receiving {
@@ -884,7 +885,7 @@ impl Lane {
             }
             return;
         }
-        self.state.let_go(id);
+        self.state.stop_pushes(id);
         leases::release(&mut self.state, id);
         self.state.leave_transaction(id);
         let Some(connection) = self.state.connections.remove(id) else { return };

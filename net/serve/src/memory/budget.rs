@@ -214,7 +214,7 @@ impl LaneState {
         let (gone, begun) = (self.gone(), std::time::Instant::now());
         self.pacer.work(&mut self.store, Budget { units: EVICTION_UNITS });
         self.note_upkeep(gone, begun.elapsed());
-        self.hand_out_changes();
+        self.notify_key_changes();
         if let Some(nodes) = &mut self.nodes {
             nodes.note_eviction();
         }

@@ -126,7 +126,7 @@ impl LaneState {
     /// Stops reading from a connection with waiting input, if arriving commands have passed the
     /// limit and it is not this connection's turn.
     #[inline]
-    pub fn hold_back_if_full(&mut self, id: ConnectionId, ring: &mut Ring) {
+    pub fn park_if_intake_is_full(&mut self, id: ConnectionId, ring: &mut Ring) {
         if self.intake.bytes <= self.intake.limit || self.intake.is_guest(id) {
             return;
         }
@@ -146,7 +146,7 @@ impl LaneState {
     }
 
     /// Resumes the connections that now fit within the limit, or whose turn has come.
-    pub fn let_input_go_on(&mut self) {
+    pub fn unpark_for_intake(&mut self) {
         let now = self.store.now().steady.0;
         let mut room = self.intake.limit.saturating_sub(self.intake.bytes);
         while self.parked.count(Reason::Intake) > 0 {

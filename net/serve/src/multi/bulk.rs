@@ -114,7 +114,7 @@ impl LaneState {
                             return self.refuse_bulk(index, bulk, &error);
                         }
                     };
-                return self.bulk_commands.go_on(index, bulk);
+                return self.bulk_commands.reschedule(index, bulk);
             }
             Stage::Survey(set) => return self.survey(index, bulk, set),
             Stage::Waiting => unreachable!("it waits for other lanes"),
@@ -124,7 +124,7 @@ impl LaneState {
                     return self.end_bulk(index, bulk);
                 }
                 bulk.stage = Stage::Merging(parts);
-                return self.bulk_commands.go_on(index, bulk);
+                return self.bulk_commands.reschedule(index, bulk);
             }
             Stage::Answered => return self.end_bulk(index, bulk),
             // The commands that it has waited for may have filled the memory.
@@ -167,7 +167,7 @@ impl LaneState {
             Ok(true) => bulk.next = 0,
             Ok(false) => {
                 bulk.stage = Stage::Survey(set);
-                return self.bulk_commands.go_on(index, bulk);
+                return self.bulk_commands.reschedule(index, bulk);
             }
             Err(error) => return self.refuse_bulk(index, bulk, &error),
         }
@@ -197,11 +197,11 @@ impl LaneState {
             return self.refuse_bulk(index, bulk, &CommandError::OutOfMemory);
         }
         if !is_atomic || needs_origin || bulk.options.at_replica.is_some() {
-            return self.bulk_commands.go_on(index, bulk);
+            return self.bulk_commands.reschedule(index, bulk);
         }
         if !has_several_slots {
             bulk.stage = Stage::Packing(Box::default());
-            return self.bulk_commands.go_on(index, bulk);
+            return self.bulk_commands.reschedule(index, bulk);
         }
         bulk.groups = slots_by_lane(&self.owners, set.iter());
         let slots: usize = bulk.groups.iter().map(|(_, slots)| slots.len()).sum();
@@ -380,7 +380,7 @@ impl LaneState {
         } else {
             Stage::Releasing(group, to, ticket)
         };
-        self.bulk_commands.go_on(index, bulk);
+        self.bulk_commands.reschedule(index, bulk);
     }
 
     /// Answers the command, and lets its connection go on.
@@ -411,7 +411,7 @@ fn release_or_end(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>)
     }
     let releases = bulk.groups.iter().map(|(_, slots)| slots.len().div_ceil(RELEASE_SLOTS.get()));
     bulk.stage = Stage::Releasing(0, 0, state.stream.draw(releases.sum(), &mut state.store));
-    state.bulk_commands.go_on(index, bulk);
+    state.bulk_commands.reschedule(index, bulk);
 }
 
 /// Surveys the next keys. Returns whether enough is known about all of them.
@@ -455,7 +455,7 @@ fn survey_keys(
 fn pack(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>, mut parts: Box<Parcel>) {
     if !bulk.pack(&mut parts, &state.store) {
         bulk.stage = Stage::Packing(parts);
-        return state.bulk_commands.go_on(index, bulk);
+        return state.bulk_commands.reschedule(index, bulk);
     }
     let slot = Slot::of(bulk.key(0));
     state.note_written(bulk.connection, bulk.spec, std::iter::once(slot));

@@ -193,7 +193,7 @@ impl BulkCommands {
     }
 
     /// Puts back a command whose next slice is due.
-    pub(super) fn go_on(&mut self, index: u32, bulk: Box<BulkCommand>) {
+    pub(super) fn reschedule(&mut self, index: u32, bulk: Box<BulkCommand>) {
         self.under_way.put(index, bulk);
         self.due.push_back(index);
     }

@@ -23,7 +23,7 @@ use self::groups::Group;
 use self::scratch::Segment;
 use crate::access::waiting;
 use crate::clients::parked::Reason;
-use crate::cold::loans::Loan;
+use crate::cold::grant_holds::ColdGrant;
 use crate::execute::call::{Call, Dispatched, Target};
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
@@ -107,7 +107,7 @@ impl LaneState {
         }
         coordinator.begin_slot_acquire(&mut self.coordinators.contention);
         let index = self.coordinators.under_way.insert(coordinator);
-        self.go_on(index);
+        self.advance_coordinator(index);
     }
 
     /// Makes groups of all slots of the lanes concerned.
@@ -148,7 +148,7 @@ impl LaneState {
     }
 
     /// Takes step after step, until the command must wait or has ended.
-    fn go_on(&mut self, index: u32) {
+    fn advance_coordinator(&mut self, index: u32) {
         let begun = clock::ticks();
         loop {
             let coordinator = self.coordinators.under_way.get(index);
@@ -427,13 +427,13 @@ impl LaneState {
     /// The lanes have answered a command on whole databases.
     pub fn on_step(&mut self, index: u32, reply: &ReplyBuffer, stretch: Stretch) {
         if self.on_call_answer(index, reply, stretch) {
-            return self.go_on(index);
+            return self.advance_coordinator(index);
         }
         let coordinator = self.coordinators.under_way.get(index);
         let from = coordinator.replies.mark();
         coordinator.replies.append(reply, stretch);
         coordinator.stretches.push(Stretch { from, to: coordinator.replies.mark() });
-        self.go_on(index);
+        self.advance_coordinator(index);
     }
 }
 
@@ -471,8 +471,8 @@ fn fetch_entries(state: &mut LaneState, index: u32, group: usize) -> bool {
         return true;
     }
     let (lane, mut keys) = (*lane, std::mem::take(keys));
-    if lane == state.lane && !Loan::is_needed(&mut state.store, &keys) {
-        grants::lend_entries(state, &mut keys);
+    if lane == state.lane && !ColdGrant::is_needed(&mut state.store, &keys) {
+        grants::export_entries(state, &mut keys);
         let coordinator = state.coordinators.under_way.get(index);
         coordinator.groups[group].keys = keys;
         coordinator.listens |= state.store.listening();

@@ -50,7 +50,7 @@ impl LaneState {
     }
 
     /// A slice has not finished the SCAN: asks for the next.
-    pub fn go_on_scanning(&mut self, gather: u32) {
+    pub fn continue_scan(&mut self, gather: u32) {
         let begun = self.gathers.get(gather);
         let Kind::Scan(scan) = &mut begun.kind else { unreachable!("it is a SCAN's") };
         if std::mem::take(&mut scan.changes_lane)

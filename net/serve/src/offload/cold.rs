@@ -1,4 +1,4 @@
-//! This module starts the fetches of an offloaded transaction, script or SORT. Its slots are locked and pinned, so a value
+//! This module starts the fetches of an offloaded transaction, script or SORT. Its slots are locked, so a value
 //! that it holds stays readable. Each new fetch releases the earlier values, which bounds the memory of a long one.
 
 use ringlane_base::{Database, Slot};

@@ -68,14 +68,14 @@ impl LaneState {
             self.store.revoke_copies_in(*slot);
         }
         self.hold_touched(&mut offload);
-        self.hand_out_changes_of(offload.commands.writer(offload.from));
+        self.notify_key_changes_of(offload.commands.writer(offload.from));
         let index = self.offloads.under_way.reserve();
         let slice = match offload.origin {
             _ if offload.script.is_some() => self.after_pause(index, &mut offload),
             Origin::Request => Slice::CheckedOut(self.check_out(index, &mut offload)),
             Origin::Rest { .. } | Origin::RemoteTransaction(_) => Slice::More,
         };
-        self.go_on_offload(index, offload, slice);
+        self.continue_offload(index, offload, slice);
     }
 
     /// Begins this lane's share of a transaction, which holds all the slots itself.
@@ -95,7 +95,7 @@ impl LaneState {
         self.run_slice(index, offload);
     }
 
-    fn go_on_offload(&mut self, index: u32, offload: Box<Offload>, slice: Slice) {
+    fn continue_offload(&mut self, index: u32, offload: Box<Offload>, slice: Slice) {
         match slice {
             Slice::Ended => {
                 self.offloads.under_way.end(index);
@@ -128,7 +128,7 @@ impl LaneState {
         let slice = self.visit_as_one(writer, !offload.is_request(), |state| {
             state.run_until(index, &mut offload)
         });
-        self.go_on_offload(index, offload, slice);
+        self.continue_offload(index, offload, slice);
     }
 
     /// Runs commands until one must go to the helpers or the time is over.
@@ -219,7 +219,7 @@ impl LaneState {
         let ExecOptions { version, limits, .. } = visit.options;
         let mut begun = script.begun_unpaused();
         self.visit_store(&visit, (replies, &mut begun), |store, host, out| {
-            let ran = script.go_on(host.scripts, (store, limits), version, out);
+            let ran = script.resume(host.scripts, (store, limits), version, out);
             ran.unwrap_or_else(|script| {
                 *paused = Some(script);
                 Outcome::Offload
@@ -406,7 +406,7 @@ impl LaneState {
         let commands = if offload.script.is_some() { &offload.commands } else { &done.commands };
         let writer = commands.writer(offload.from);
         self.take_values(done.back, &done.effects);
-        self.hand_out_changes_of(writer);
+        self.notify_key_changes_of(writer);
         self.store.add_notices(done.notices);
         self.store.add_reads(done.reads);
         if done.lookups.is_some() {
@@ -414,11 +414,11 @@ impl LaneState {
             if offload.script.is_none() {
                 offload.commands = done.commands;
             }
-            return self.go_on_offload(index, offload, Slice::More);
+            return self.continue_offload(index, offload, Slice::More);
         }
         if let Some(answer) = done.called {
             offload.script.as_mut().expect("it waits for this").on_answer(answer, done.ticks);
-            return self.go_on_offload(index, offload, Slice::More);
+            return self.continue_offload(index, offload, Slice::More);
         }
         offload.commands = done.commands;
         let request = offload.commands.requests[offload.next];
@@ -434,7 +434,7 @@ impl LaneState {
         offload.push_reply(request.return_to, &done.reply);
         offload.next += 1;
         let ended = offload.next == offload.commands.requests.len();
-        self.go_on_offload(index, offload, if ended { Slice::Ended } else { Slice::More });
+        self.continue_offload(index, offload, if ended { Slice::Ended } else { Slice::More });
     }
 
     /// Answers an offloaded command or transaction, frees its slots, and lets the connection go on.

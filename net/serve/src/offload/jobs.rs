@@ -53,7 +53,7 @@ impl LaneState {
         });
         job.found += found;
         job.keys.share_end(PIECE_BYTES);
-        self.hand_out_changes(); // Of keys that it found to have expired.
+        self.notify_key_changes(); // Of keys that it found to have expired.
         if job.cursor != 0 {
             return self.jobs.push_back(job);
         }

@@ -8,8 +8,8 @@ use ringlane_command::{Flags, Lookups};
 use ringlane_script::PausedScript;
 use ringlane_store::Store;
 
+use crate::cold::grant_holds::export;
 use crate::cold::hold::Hold;
-use crate::cold::loans::lend;
 use crate::execute::held::Held;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
@@ -221,7 +221,7 @@ impl Ordered {
         let mut entries = Vec::with_capacity(keys.len());
         for named in &keys {
             let key = store.key(named.0, &named.1);
-            let entry = lend(store, &key, writes, need);
+            let entry = export(store, &key, writes, need);
             entries.extend(entry.map(|entry| (named.clone(), entry)));
         }
         let checked_out = if writes { keys } else { Vec::new() };

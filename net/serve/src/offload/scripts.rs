@@ -58,7 +58,7 @@ impl ScriptOffload {
     ///
     /// # Errors
     /// The script itself, if it is paused again.
-    pub fn go_on(
+    pub fn resume(
         self,
         scripts: &mut LaneScripts,
         (store, limits): (&mut Store, HandlerLimits),

@@ -23,7 +23,7 @@ pub fn is_due(state: &LaneState) -> bool {
             || (regions.is_paused() && !must_pause(state)))
 }
 
-/// Runs in each turn, after the owners and the gate have been updated.
+/// Runs in each turn, after the owners and the role check have been updated.
 #[inline]
 pub fn turn(state: &mut LaneState) {
     if state.regions.is_active() {
@@ -86,7 +86,7 @@ fn work(state: &mut LaneState) {
 /// Tells the protocol which shards the lane serves. A primary without a lease serves none, so that the other regions
 /// turn to its successor. In `spread` the owners already reflect the lease and handovers.
 fn follow_role(state: &mut LaneState) {
-    let is_serving = state.gate.is_open()
+    let is_serving = state.role_check.admits_all()
         && (state.stream.is_open() || !state.stream.is_on())
         && !state.disk.is_loading()
         && (state.store.knows_invalidations() || state.store.region().is_none())

@@ -74,7 +74,7 @@ pub fn find_client(state: &mut LaneState, client: u64) -> Answer {
     let mut connections = state.connections.iter_mut();
     let found = connections.find(|it| it.session.id == client && it.phase == Phase::Open);
     Answer::Client(found.map(|connection| {
-        connection.pinned = true;
+        connection.is_redirect_target = true;
         connection.id
     }))
 }

@@ -26,7 +26,7 @@ use crate::multi::locks::Locks;
 use crate::offload::offloads::Offload;
 use crate::wait::attempt::{Attempt, run_waiting};
 use crate::wait::key_watchers::Watcher;
-use crate::wait::lease_tasks::{lease_news, queued_news};
+use crate::wait::lease_tasks::{lease_update, queued_update};
 use crate::wait::queues::{Coordinated, Runner, Times, Waiter};
 
 /// Blocked commands that one slice ends because their time is over.
@@ -53,7 +53,7 @@ enum Tried {
 impl LaneState {
     /// Notes the lane where a command that may wait will stand, and holds back later commands of
     /// its connection.
-    pub fn expect_to_wait(&mut self, id: ConnectionId, lane: LaneId) {
+    pub fn begin_blocking(&mut self, id: ConnectionId, lane: LaneId) {
         let connection = self.connections.running(id);
         connection.parked.add(Reason::Command);
         connection.blocked = Some((connection.replies.next_place(), lane));
@@ -61,7 +61,7 @@ impl LaneState {
     }
 
     /// A reply has come. If it is that of the blocked command, the connection goes on.
-    pub fn waited_for(&mut self, id: ConnectionId, sequence: u32) {
+    pub fn end_blocking(&mut self, id: ConnectionId, sequence: u32) {
         let Some(connection) = self.connections.get(id) else { return };
         if connection.blocked.is_some_and(|(place, _)| place == sequence) {
             connection.blocked = None;
@@ -94,7 +94,7 @@ impl LaneState {
             // If the lock has expired, the commands that wait for it come first.
             let key = self.store.key(request.database, &args[1]);
             self.store.peek_shape(&key);
-            self.hand_out_changes();
+            self.notify_key_changes();
         }
         let alone = Parcel::of_one(*request, args);
         match self.attempt(from, alone, Attempt::First) {
@@ -104,7 +104,7 @@ impl LaneState {
                 let left = left_ms.map(|left| self.store.now().steady.plus(left));
                 wait.until = wait.until.into_iter().chain(left).min();
                 self.block(from, parcel, &wait);
-                self.hand_out_changes(); // Of keys that were found to be due.
+                self.notify_key_changes(); // Of keys that were found to be due.
                 false
             }
         }
@@ -149,7 +149,7 @@ impl LaneState {
                 Tried::Offload
             }
             (Outcome::Fine | Outcome::Failed, None) => {
-                if let Some(note) = lease_news(&self.store, (from, &parcel), None) {
+                if let Some(note) = lease_update(&self.store, (from, &parcel), None) {
                     self.blocked.lease_tasks.send((self.lane, from), note, &mut self.outbox);
                 }
                 let to = parcel.replies.mark();
@@ -196,8 +196,8 @@ impl LaneState {
     fn enqueue(&mut self, number: Number, waiter: Waiter) {
         if let Runner::Here(from, parcel) = &waiter.runner
             && let Some(note) =
-                lease_news(&self.store, (*from, parcel), Some(number)).or_else(|| {
-                    queued_news(&self.store, parcel)
+                lease_update(&self.store, (*from, parcel), Some(number)).or_else(|| {
+                    queued_update(&self.store, parcel)
                         .filter(|_| self.nodes.as_ref().is_none_or(|it| it.speaks(4)))
                 })
         {
@@ -239,7 +239,7 @@ impl LaneState {
         let Runner::Here(from, parcel) = runner else {
             unreachable!("the coordinating lane runs this command");
         };
-        let is_served = self.gate.is_open() && keys.iter().all(|key| self.owns(key.slot));
+        let is_served = self.role_check.admits_all() && keys.iter().all(|key| self.owns(key.slot));
         let tried = if !is_served
             && parcel.requests[0].spec.flags.intersects(Flags::QUORUM | Flags::AWAITS_FILL)
         {
@@ -302,7 +302,7 @@ impl LaneState {
         if self.dequeue(number).is_some() {
             let wake_orders = self.blocked.take_wake_orders(number);
             self.wake_on(wake_orders);
-            self.let_go_on();
+            self.resume_lock_waiters();
         }
     }
 
@@ -427,7 +427,7 @@ impl LaneState {
                     self.store.peek_shape(&key.as_key());
                 }
             }
-            self.hand_out_changes();
+            self.notify_key_changes();
             if !self.is_held(number) {
                 self.try_again(number);
             }

@@ -11,23 +11,23 @@ impl LaneState {
     /// changed: after a handler, after a transaction or a script as a whole, after the effects of a
     /// command over several lanes, after a slice of upkeep.
     #[inline]
-    pub fn hand_out_changes(&mut self) {
+    pub fn notify_key_changes(&mut self) {
         if self.key_watchers.is_touched(&self.store) {
-            self.hand_out();
+            self.notify_all();
         }
     }
 
-    /// `hand_out_changes` after several commands of this connection, if it tracks.
-    pub fn hand_out_changes_of(&mut self, writer: Option<(LaneId, ConnectionId)>) {
+    /// `notify_key_changes` after several commands of this connection, if it tracks.
+    pub fn notify_key_changes_of(&mut self, writer: Option<(LaneId, ConnectionId)>) {
         self.tracking.set_writer(writer);
         self.tracking.set_in_group(true);
-        self.hand_out_changes();
+        self.notify_key_changes();
         self.tracking.set_in_group(false);
         self.tracking.set_writer(None);
     }
 
     #[cold]
-    fn hand_out(&mut self) {
+    fn notify_all(&mut self) {
         // A watcher may run commands that change keys: those come in the next round of this loop.
         if std::mem::replace(&mut self.key_watchers.handing_out, true) {
             return;
@@ -55,8 +55,8 @@ impl LaneState {
             return;
         }
         match watcher {
-            Watcher::Watch => self.tell_watchers(change),
-            Watcher::Blocked => self.tell_blocked(change),
+            Watcher::Watch => self.notify_watchers(change),
+            Watcher::Blocked => self.notify_blocked(change),
             Watcher::Tracked => self.notify_trackers(change),
         }
     }

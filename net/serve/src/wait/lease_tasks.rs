@@ -62,7 +62,7 @@ pub fn clients_of(lane: LaneId) -> RangeInclusive<ClientId> {
 }
 
 /// What the lane `from` must learn about its request, which has been answered or `waits` under this number.
-pub(super) fn lease_news(
+pub(super) fn lease_update(
     store: &Store,
     (from, parcel): (LaneId, &Parcel),
     waits: Option<Number>,
@@ -87,9 +87,9 @@ pub(super) fn lease_news(
     Some(LeaseNote::News(request.return_to, news))
 }
 
-/// The news for a waiting read that has no `lease_news`. A plain read that waits for an origin gets none, because its
+/// The update for a waiting read that has no `lease_update`. A plain read that waits for an origin gets none, because its
 /// value comes whatever its connection does.
-pub(super) fn queued_news(store: &Store, parcel: &Parcel) -> Option<LeaseNote> {
+pub(super) fn queued_update(store: &Store, parcel: &Parcel) -> Option<LeaseNote> {
     let request = &parcel.requests[0];
     let loads = || {
         let class = store.classes().find(parcel.argument(request, 0));

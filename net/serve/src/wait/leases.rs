@@ -31,7 +31,7 @@ pub fn work(state: &mut LaneState) {
             state.key_watchers.change_for_trackers(key);
         }
     }
-    state.hand_out_changes();
+    state.notify_key_changes();
     let begun = clock::ticks();
     while clock::ticks().wrapping_sub(begun) <= LEASES_SLICE_US * state.ticks_per_us
         && let Some(task) = state.blocked.lease_tasks.pop()
@@ -63,7 +63,7 @@ pub fn on_note(state: &mut LaneState, from: LaneId, note: LeaseNote) {
     let client_id = |number| ClientId { lane: from, number };
     match note {
         LeaseNote::News(ReturnTo::Place { connection, sequence }, news) => {
-            on_news(state, from, (connection, sequence), news);
+            on_update(state, from, (connection, sequence), news);
         }
         // A GET is never a part of another command.
         LeaseNote::News(ReturnTo::Part { .. } | ReturnTo::Slice { .. }, _) => {}
@@ -79,7 +79,12 @@ pub fn on_note(state: &mut LaneState, from: LaneId, note: LeaseNote) {
     }
 }
 
-fn on_news(state: &mut LaneState, from: LaneId, (id, place): (ConnectionId, u32), news: LeaseNews) {
+fn on_update(
+    state: &mut LaneState,
+    from: LaneId,
+    (id, place): (ConnectionId, u32),
+    news: LeaseNews,
+) {
     let client = client_tag(id);
     let Some(connection) = state.connections.get(id).filter(|it| it.phase == Phase::Open) else {
         return match news {

@@ -17,7 +17,7 @@ const RESTARTS_MAX: Threshold = Threshold::new(8, 2);
 
 impl LaneState {
     /// A watched key has changed: its blocked commands may try.
-    pub fn tell_blocked(&mut self, change: &KeyChanged) {
+    pub fn notify_blocked(&mut self, change: &KeyChanged) {
         match change {
             KeyChanged::Key { key, .. } => self.serve_blocked(key),
             // The keys concerned were named before.
@@ -41,7 +41,7 @@ impl LaneState {
         let restarts = walk.restarts + 1;
         self.blocked.wake_orders.remove(key);
         self.walk_on(key, WakeOrder { restarts, ..WakeOrder::default() });
-        self.let_go_on();
+        self.resume_lock_waiters();
     }
 
     /// An order stands still.

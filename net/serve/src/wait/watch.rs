@@ -23,7 +23,7 @@ impl LaneState {
             let key = self.store.key(database, bytes);
             // A key that has expired is removed now, so that its removal is no change later.
             let _ = self.store.expiry(&key);
-            self.hand_out_changes();
+            self.notify_key_changes();
             if self.watches.mark(id, &key) {
                 self.key_watchers.want(&mut self.store, Watcher::Watch, &key);
             }
@@ -55,7 +55,7 @@ impl LaneState {
             {
                 let _ = self.store.expiry(&key.as_key());
             }
-            self.hand_out_changes();
+            self.notify_key_changes();
         }
         self.watches.by_client.get(&id).is_some_and(|marks| marks.touched)
     }
@@ -78,7 +78,7 @@ impl LaneState {
     }
 
     /// Tells the clients that watch a changed key.
-    pub fn tell_watchers(&mut self, change: &KeyChanged) {
+    pub fn notify_watchers(&mut self, change: &KeyChanged) {
         match change {
             KeyChanged::Key { key, .. } => {
                 for (watch, (lane, connection)) in self.watches.change(&key.as_key()) {

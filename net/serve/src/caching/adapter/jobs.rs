@@ -49,7 +49,7 @@ pub fn step(state: &mut LaneState) -> bool {
         }
     }
     // This may release slots, so the job must be back first.
-    state.hand_out_changes();
+    state.notify_key_changes();
     matches!(status, Status::More)
 }
 
@@ -62,7 +62,7 @@ fn advance(state: &mut LaneState, job: &mut Running) -> Status {
             state.refresh_settings();
         }
         // A primary in `single` finishes its jobs before it hands over.
-        if !(state.gate.is_open() || state.stream.is_draining())
+        if !(state.role_check.admits_all() || state.stream.is_draining())
             || job.classes_version() > Some(state.caching.catalog.version())
         {
             return Status::WaitsForNodes;

@@ -99,7 +99,7 @@ fn keep_value(
 ) -> Kept {
     let key = job.key.as_key();
     let was_missing = state.store.peek_shape(&key).is_none();
-    state.hand_out_changes(); // A stale value may just have expired.
+    state.notify_key_changes(); // A stale value may just have expired.
     // The waiting reads get even a value that may not be cached.
     let expiry = ttl_ms.map_or(Expiry::Never, |ms| {
         Expiry::At(Due::after(ms.clamp(1, TTL_MS_MAX), state.store.now()))

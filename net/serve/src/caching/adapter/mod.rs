@@ -113,7 +113,7 @@ fn is_primary(state: &LaneState, slot: Slot) -> bool {
 
 /// Whether the lane may read and write the keys of a slot as their primary.
 fn serves(state: &LaneState, slot: Slot) -> bool {
-    state.owns(slot) && state.gate.is_open()
+    state.owns(slot) && state.role_check.admits_all()
 }
 
 /// Answers another lane that asks for a copy of a hot key.
@@ -122,6 +122,6 @@ pub fn lend(state: &mut LaneState, to: LaneId, key: &OwnedKey) {
         if let Some(copy) = state.store.lend(&key.as_key()) {
             state.outbox.post_note(to, Note::Lent(copy));
         }
-        state.hand_out_changes(); // The key may have been found to have expired.
+        state.notify_key_changes(); // The key may have been found to have expired.
     }
 }

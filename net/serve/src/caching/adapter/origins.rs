@@ -24,7 +24,7 @@ pub fn take_event(state: &mut LaneState) -> bool {
         Event::Load { key, token } => loads::begin(state, key, token),
         Event::LeaseEnded(key) => {
             state.serve_blocked(&key);
-            state.hand_out_changes();
+            state.notify_key_changes();
         }
         Event::Queued(key) => note_write(state, &key),
         Event::Written { key, stamp, replaced, unlisted } => {
@@ -179,7 +179,7 @@ pub fn run_task(state: &mut LaneState) {
             } else {
                 answers::finish_write(state, &job, &answer);
             }
-            state.hand_out_changes();
+            state.notify_key_changes();
             while take_event(state) {}
         }
     }

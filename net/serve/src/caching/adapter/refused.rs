@@ -81,6 +81,6 @@ pub fn tidy(state: &mut LaneState) -> bool {
     let is_dropped = state.store.discard_refused(&key);
     state.caching.refused_writes.note_dropped(is_dropped.into());
     state.caching.refused_writes.remove(&oldest);
-    state.hand_out_changes();
+    state.notify_key_changes();
     true
 }

@@ -127,7 +127,7 @@ activities! {
                 stale_reads::begin_turn(&mut lane.state);
             };
         "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
-        "gate" within 1 "check per waiting connection", due Lane::is_gate_due, slice Lane::update_gate;
+        "role_check" within 1 "check per waiting connection", due Lane::is_role_review_due, slice Lane::follow_role;
         "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state),
             slice |lane| if lane.state.store.encodes_values() { cold::resume(&mut lane.state) };
         // The requests get what this leaves of the turn, and at least one batch.
@@ -172,7 +172,7 @@ activities! {
             due |lane| lane.state.store.is_compression_turn_due(),
             slice |lane| if lane.state.store.end_compression_turn() { trainer::wake(&lane.state.shared) };
         // Before other lanes learn what this turn did: they look at whether this lane is full.
-        "memory" within 1 "check", due |lane| lane.state.pacer.must_update_account(), slice Lane::look_at_memory;
+        "memory" within 1 "check", due |lane| lane.state.pacer.must_update_account(), slice Lane::enforce_memory_limit;
         "demands" within 1 "message per lane", due never, slice |lane| lane.state.exchange_demands();
         "letters" within MAILBOX_BLOCKS_MAX "blocks per lane", due Lane::can_send, slice Lane::send_blocks;
         "links" within 1 "send per link", due Lane::has_link_output, slice Lane::drive_links;
@@ -221,7 +221,7 @@ activities! {
         "spreading" within HANDED_OVER_A_TICK "connections", slice Lane::spread_connections;
         "idle_clients" within IDLE_CHECKS_A_TICK "connections", slice Lane::check_idle_clients;
         "withheld" within 1 "check", slice |lane| { lane.withheld_long.append(&mut lane.withheld); false };
-        "links" within 1 "question per link", slice Lane::tend_links;
+        "links" within 1 "question per link", slice Lane::tick_links;
         "shutdown" within 1 "check", slice |lane| { leaving::tick(&mut lane.state); lane.drain_if_told() };
     }
     between turns {

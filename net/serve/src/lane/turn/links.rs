@@ -253,7 +253,7 @@ impl Lane {
     }
 
     /// Runs with each tick. It probes quiet links, and closes those that stay silent.
-    pub(super) fn tend_links(&mut self) -> bool {
+    pub(super) fn tick_links(&mut self) -> bool {
         let due = self.state.nodes.as_mut().map(|nodes| nodes.due_links(clock::since_boot()));
         for (id, due) in due.unwrap_or_default() {
             match due {
@@ -263,7 +263,7 @@ impl Lane {
                 Due::End => self.lose_link(id),
             }
         }
-        self.tend_gate();
+        self.apply_role_deadlines();
         self.state.tend_nodes();
         false
     }

@@ -67,7 +67,7 @@ impl Lane {
         };
         let upstream = Box::new(Upstream::new(id, socket, primary, preamble, &mut self.ring));
         self.state.connections.get(id).expect("it has just waited").upstream = Some(upstream);
-        self.state.gate.note_relay_begun();
+        self.state.role_check.note_relay_begun();
         self.relays.due.push(id);
     }
 

@@ -162,7 +162,7 @@ impl Lane {
     /// Whether nothing that a tick looks at is under way. Regions and the shares of classes need every tick.
     fn is_calm(&self) -> bool {
         let state = &self.state;
-        let has_role = match state.gate.role() {
+        let has_role = match state.role_check.role() {
             Role::Unrestricted | Role::Primary | Role::Replica(_) => true,
             Role::Parked | Role::Down | Role::Changing { .. } | Role::Unknown => false,
         };

@@ -149,8 +149,8 @@ impl Lane {
         if connection.has_paused_upstream() {
             self.relays.due.push(id);
         }
-        let may_go_on = connection.output_len() <= connection.output_pause_bytes() / 2;
-        if may_go_on && (!connection.input.is_empty() || !connection.receiving) {
+        let may_resume = connection.output_len() <= connection.output_pause_bytes() / 2;
+        if may_resume && (!connection.input.is_empty() || !connection.receiving) {
             self.state.mark_ready(id);
             self.state.resume.push(id);
         }

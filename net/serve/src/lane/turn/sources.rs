@@ -186,7 +186,7 @@ impl Lane {
             }
             self.state.pause_reading_if_full(id, &mut self.ring);
             self.state.count_input(id);
-            self.state.hold_back_if_full(id, &mut self.ring);
+            self.state.park_if_intake_is_full(id, &mut self.ring);
             self.state.mark_ready(id);
         }
         None

@@ -13,7 +13,7 @@ fn of(lane: &LaneState, read: impl Fn(&Nodes) -> u64) -> u64 {
 
 fn refusals(lane: &LaneState) -> u64 {
     let given_up = of(lane, Nodes::held_too_long);
-    given_up.saturating_sub(lane.replica_reads.counts().diverted) + lane.gate.refusals()
+    given_up.saturating_sub(lane.replica_reads.counts().diverted) + lane.role_check.refusals()
 }
 
 pub const NODES: &[Metric] = metrics! {
@@ -55,7 +55,7 @@ pub const NODES: &[Metric] = metrics! {
     "held_too_long" Counter Count Sum(refusals),
         "Commands that waited too long for a primary and were answered with CLUSTERDOWN, or whose connection was \
          closed instead.";
-    "relayed_connections" Gauge Count Sum(|lane| lane.gate.relayed()),
+    "relayed_connections" Gauge Count Sum(|lane| lane.role_check.relayed()),
         "Client connections that are relayed to the primary in the layout `single`.";
     "promised" Gauge Count Sum(|lane| of(lane, |it| it.awaiting_ack() as u64)),
         "Replies that are waiting for replicas to acknowledge.";

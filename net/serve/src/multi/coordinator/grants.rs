@@ -6,7 +6,7 @@ use ringlane_base::{KeyHash, LaneId, Slot};
 use ringlane_store::{Asked, Traces};
 
 use crate::cold::fetches::Fetcher;
-use crate::cold::loans::{Loan, Loans, lend};
+use crate::cold::grant_holds::{ColdGrant, GrantHolds, export};
 use crate::lane::state::LaneState;
 use crate::message::slots::keys::{KeyList, Need};
 use crate::message::slots::{Answer, Grant, LockRequest};
@@ -68,27 +68,27 @@ fn places(keys: &KeyList, is_such: fn(Need) -> bool) -> impl Iterator<Item = (Sl
 
 /// Sends the grant as soon as the cold values of its keys are readable.
 fn fetch_values(state: &mut LaneState, to: LaneId, mut request: LockRequest) {
-    if !Loan::is_needed(&mut state.store, &request.keys) {
-        return send_grant(state, to, request, Loan::default());
+    if !ColdGrant::is_needed(&mut state.store, &request.keys) {
+        return send_grant(state, to, request, ColdGrant::default());
     }
-    let loan = Loan::begin(&mut state.store, &mut request.keys, state.handler_limits);
-    let ticket = loan.hold.awaited(&state.store);
-    state.fetches.wait(ticket, Fetcher::Grant(to, Box::new((request, loan))));
+    let cold = ColdGrant::begin(&mut state.store, &mut request.keys, state.handler_limits);
+    let ticket = cold.hold.awaited(&state.store);
+    state.fetches.wait(ticket, Fetcher::Grant(to, Box::new((request, cold))));
 }
 
 /// Answers a request whose slots are held, and whose values are readable.
-pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, loan: Loan) {
-    let Loan { mut hold, is_refused } = loan;
+pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, cold: ColdGrant) {
+    let ColdGrant { mut hold, is_refused } = cold;
     let (cold_values, cold_bytes) = (hold.values(), hold.bytes());
     let touched = request.watch.is_some_and(|watch| state.is_watch_touched(watch, true));
     if !touched {
-        lend_entries(state, &mut request.keys);
+        export_entries(state, &mut request.keys);
     }
     if !rule::holds(Rule::WriteAtRelease) {
         pairs::write(&mut state.store, &request.keys, Traces::default());
     }
-    match hold.ticket().and_then(|_| Loans::key_of(&request)) {
-        Some(key) => state.fetches.loans().add(key, hold),
+    match hold.ticket().and_then(|_| GrantHolds::key_of(&request)) {
+        Some(key) => state.fetches.grant_holds().add(key, hold),
         None => hold.release(&mut state.store),
     }
     let grant = Grant {
@@ -105,11 +105,11 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, l
 }
 
 /// Adds the entries that are needed to a list of this lane's keys.
-pub(super) fn lend_entries(state: &mut LaneState, keys: &mut KeyList) {
+pub(super) fn export_entries(state: &mut LaneState, keys: &mut KeyList) {
     for (key, listed) in keys.iter_mut().filter(|(_, it)| it.need != Need::Nothing) {
         if rule::holds(Rule::ReadAgain) || !listed.has_entry() {
-            listed.lend(lend(&mut state.store, &key, listed.check_out, listed.need));
+            listed.lend(export(&mut state.store, &key, listed.check_out, listed.need));
         }
     }
-    state.hand_out_changes(); // Of keys that were found to have expired.
+    state.notify_key_changes(); // Of keys that were found to have expired.
 }

@@ -30,7 +30,7 @@ const NARROW_KEYS_MAX: Threshold = Threshold::new(1024, 4);
 const ASKED_AT_ONCE_MAX: Threshold = Threshold::new(512, 2);
 
 /// How far the lookups of a command have come.
-pub(super) enum Looked {
+pub(super) enum CheckedClient {
     /// All keys have been looked up.
     All,
     /// Some are still to be looked up.
@@ -73,10 +73,10 @@ impl LaneState {
         index: u32,
         coordinator: &mut Coordinator,
         scratch: &mut Scratch,
-    ) -> Looked {
+    ) -> CheckedClient {
         let mut looks_up = scratch.looks_up.take().expect("looked by the caller");
         if !looks_up.locked && !Self::has_locked(coordinator, &looks_up.lookups) {
-            return Looked::Elsewhere;
+            return CheckedClient::Elsewhere;
         }
         looks_up.locked = true;
         let looked = self.look_up_some(index, coordinator, scratch, &mut looks_up);
@@ -115,7 +115,7 @@ impl LaneState {
         coordinator: &Coordinator,
         scratch: &mut Scratch,
         looks_up: &mut LookingUp,
-    ) -> Looked {
+    ) -> CheckedClient {
         let begun = clock::ticks();
         let request = coordinator.commands.requests[scratch.position];
         let script = scratch.paused_script();
@@ -135,7 +135,7 @@ impl LaneState {
             if let Some(Err(refusal)) =
                 scratch.paused_script().map(|script| script.check_reach(&key))
             {
-                return Looked::Refused(refusal);
+                return CheckedClient::Refused(refusal);
             }
             let lane = self.owners.lane_of(key.slot);
             let on_scratch =
@@ -167,12 +167,12 @@ impl LaneState {
             ask(self, lane, Box::new(message));
         }
         if looks_up.awaited > 0 {
-            Looked::Waits
+            CheckedClient::Waits
         } else if looks_up.lookups.next().is_some() {
             self.coordinators.due.push_back(index);
-            Looked::Waits
+            CheckedClient::Waits
         } else {
-            Looked::All
+            CheckedClient::All
         }
     }
 
@@ -217,7 +217,7 @@ impl LaneState {
         }
         looks_up.awaited -= 1;
         if looks_up.awaited == 0 {
-            self.go_on(index);
+            self.advance_coordinator(index);
         }
     }
 

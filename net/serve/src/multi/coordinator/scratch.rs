@@ -16,7 +16,7 @@ use ringlane_store::{
 use smallvec::SmallVec;
 
 use super::groups::{add_effects, group_of};
-use super::lookups::Looked;
+use super::lookups::CheckedClient;
 use crate::execute::rights::{carried_user, report_denials};
 use crate::execute::run::{Host, run_here, run_looking_up};
 use crate::execute::visit::Visit;
@@ -144,13 +144,13 @@ impl LaneState {
             }
             if scratch.looks_up.is_some() {
                 match self.look_up_on_scratch(index, coordinator, scratch) {
-                    Looked::All => {
+                    CheckedClient::All => {
                         scratch.take_found();
                         continue; // If there is time.
                     }
-                    Looked::Waits => break Segment::Waits,
-                    Looked::Elsewhere => break Segment::Elsewhere,
-                    Looked::Refused(error) => scratch.refuse_call(error),
+                    CheckedClient::Waits => break Segment::Waits,
+                    CheckedClient::Elsewhere => break Segment::Elsewhere,
+                    CheckedClient::Refused(error) => scratch.refuse_call(error),
                 }
             }
             if scratch.script.is_some() && scratch.lookups.is_some() {
@@ -215,7 +215,7 @@ impl LaneState {
                 undeclared_keys.ready = false;
             }
             let within = (store.as_mut(), self.handler_limits);
-            match script.go_on(host.scripts, within, request.version, out) {
+            match script.resume(host.scripts, within, request.version, out) {
                 Ok(ran) => ran,
                 Err(script) => {
                     scratch.script = Some(script);
@@ -331,13 +331,13 @@ impl LaneState {
             self.begin_look_up(&coordinator, &mut scratch, lookups);
             coordinator.scratch = Some(scratch);
             self.coordinators.under_way.put(index, coordinator);
-            return self.go_on(index);
+            return self.advance_coordinator(index);
         }
         if let Some(answer) = done.called {
             scratch.script.as_mut().expect("it waits for this").on_answer(answer, done.ticks);
             coordinator.scratch = Some(scratch);
             self.coordinators.under_way.put(index, coordinator);
-            return self.go_on(index);
+            return self.advance_coordinator(index);
         }
         coordinator.commands = done.commands;
         let request = coordinator.commands.requests[scratch.position];
@@ -354,7 +354,7 @@ impl LaneState {
         coordinator.stretches.push(Stretch { from, to: coordinator.replies.mark() });
         coordinator.scratch = Some(scratch);
         self.coordinators.under_way.put(index, coordinator);
-        self.go_on(index);
+        self.advance_coordinator(index);
     }
 
     /// Runs one slice of the command or transaction whose turn it is.
@@ -363,7 +363,7 @@ impl LaneState {
             self.take_permit(holder);
         }
         if let Some(index) = self.coordinators.due.pop_front() {
-            self.go_on(index);
+            self.advance_coordinator(index);
         }
     }
 

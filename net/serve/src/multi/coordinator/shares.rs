@@ -246,7 +246,7 @@ impl LaneState {
         heavy.shares[share].commands = remote_transaction.commands;
         heavy.awaited -= 1;
         if heavy.awaited == 0 {
-            self.go_on(remote_transaction.coordinator);
+            self.advance_coordinator(remote_transaction.coordinator);
         }
     }
 

@@ -57,7 +57,7 @@ impl LaneState {
             Acquired::Waits => {}
             Acquired::GivesWay(request) => {
                 self.post_grant(from, Grant::to(*request, Answer::NotFree));
-                self.let_go_on(); // Commands that have waited for its slots here.
+                self.resume_lock_waiters(); // Commands that have waited for its slots here.
             }
         }
     }
@@ -96,7 +96,7 @@ impl LaneState {
             Holder::BulkCommand(index) => return self.on_bulk_grant(index, grant.answer),
         };
         if self.on_turn_grant(index, &mut grant) {
-            return self.go_on(index);
+            return self.advance_coordinator(index);
         }
         let coordinator = self.coordinators.under_way.get(index);
         let group = &mut coordinator.groups[grant.group];
@@ -126,7 +126,7 @@ impl LaneState {
                 self.give_way(index);
             }
         }
-        self.go_on(index);
+        self.advance_coordinator(index);
     }
 
     /// Frees what lanes have granted but the command may not keep while it waits, and returns their entries unchanged.
@@ -152,12 +152,12 @@ impl LaneState {
         if slot_acquire.end_permit()
             && let Some(next) = self.shared.permit.give_back()
         {
-            self.tell_permitted(next);
+            self.grant_permit(next);
         }
     }
 
     /// Tells a command of any lane that it has the permit.
-    pub fn tell_permitted(&mut self, (lane, holder): Holding) {
+    pub fn grant_permit(&mut self, (lane, holder): Holding) {
         if lane == self.lane {
             // Its turn comes after the present command's, not within it: many may wait for each
             // other.
@@ -172,7 +172,7 @@ impl LaneState {
         match holder {
             Holder::Coordinator(index) => {
                 self.coordinators.under_way.get(index).slot_acquire.permit();
-                self.go_on(index);
+                self.advance_coordinator(index);
             }
             Holder::BulkCommand(index) => self.permit_bulk(index),
         }
@@ -189,8 +189,8 @@ impl LaneState {
     /// Takes the changes that commands have made to this lane. After the last command its slots are
     /// free, unless other commands still have claims there.
     pub fn on_release(&mut self, mut release: Release) {
-        self.hand_out_changes();
-        let holds = self.fetches.loans().take_ended(&release);
+        self.notify_key_changes();
+        let holds = self.fetches.grant_holds().take_ended(&release);
         let claimed: ClaimedSlots = release.keys.slots().filter(|_| release.ends_claims).collect();
         if release.ends_claims {
             // No other change comes between this and the stream's release below.
@@ -227,7 +227,7 @@ impl LaneState {
         }
         let wake_orders = release.attempted.map(|attempted| self.end_attempt(&attempted));
         self.tracking.set_prefixes_notified(are_prefixes_notified);
-        self.hand_out_changes_of(release.writer);
+        self.notify_key_changes_of(release.writer);
         self.tracking.set_prefixes_notified(false);
         regions::on_release(self, freed);
         // Before requests that were parked: blocked commands came earlier.
@@ -238,13 +238,13 @@ impl LaneState {
                 self.serve_deferred();
             }
             self.locks.note_given_back();
-            self.let_go_on();
+            self.resume_lock_waiters();
         }
     }
 
     /// Runs commands and requests whose slots are free now. Those that become free through one of
     /// them have their turn after it, not within it: thousands may wait for each other.
-    pub fn let_go_on(&mut self) {
+    pub fn resume_lock_waiters(&mut self) {
         if !self.locks.begin_resuming() {
             return;
         }

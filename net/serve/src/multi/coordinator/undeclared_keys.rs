@@ -9,7 +9,7 @@ use ringlane_command::{Args, CommandSpec, Merge};
 use ringlane_script::{HeavyCall, Needs};
 use ringlane_store::{Detail, Listener};
 
-use crate::cold::loans::Loan;
+use crate::cold::grant_holds::ColdGrant;
 use crate::execute::counted::Counted;
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
@@ -24,7 +24,7 @@ use crate::message::scan;
 use crate::message::slots::keys::{KeyList, Need};
 use crate::message::slots::{Ask, Grant, Holder, LockRequest, Release};
 use crate::multi::coordinator::coordinators::{Coordinator, Scratch, Turn};
-use crate::multi::coordinator::grants::lend_entries;
+use crate::multi::coordinator::grants::export_entries;
 use crate::multi::coordinator::groups::{Group, group_of_lane};
 use crate::multi::order::by_lane;
 use crate::multi::slot_acquire::SlotAcquire;
@@ -91,8 +91,8 @@ impl LaneState {
         scratch.take_script(script);
         coordinator.scratch = Some(scratch);
         let index = self.coordinators.under_way.insert(coordinator);
-        self.let_go_on();
-        self.go_on(index);
+        self.resume_lock_waiters();
+        self.advance_coordinator(index);
     }
 
     /// Gets the script on the scratch store what its call lacks. False: the lanes are running that
@@ -208,7 +208,7 @@ impl LaneState {
             (turn.lane, turn.slots.clone(), std::mem::take(&mut turn.keys));
         undeclared_keys.asked = Some(turn);
         if lane == self.lane
-            && !Loan::is_needed(&mut self.store, &keys)
+            && !ColdGrant::is_needed(&mut self.store, &keys)
             && self.locks.try_acquire(&slots)
         {
             // At once, and not by way of a grant: a script may turn to thousands of keys, one after
@@ -218,7 +218,7 @@ impl LaneState {
             for slot in &slots {
                 self.store.pin(*slot);
             }
-            lend_entries(self, &mut keys);
+            export_entries(self, &mut keys);
             self.arrive(index, keys, (self.store.listening(), 0));
             return Some(true);
         }

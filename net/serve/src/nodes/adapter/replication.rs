@@ -127,12 +127,12 @@ impl LaneState {
             == Outcome::Offload
         {
             self.begin_offload(Offload::of_request(from, alone, None));
-            return self.tell_late(from, request.return_to);
+            return self.announce_late_reply(from, request.return_to);
         }
         alone.answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
         alone.replies = replies;
         alone.clear_requests();
-        self.tell_late(from, request.return_to);
+        self.announce_late_reply(from, request.return_to);
         if writes_through(self.store.classes(), request.spec, args, request.database)
             && let Some(write) = self
                 .store

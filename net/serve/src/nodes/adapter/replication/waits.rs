@@ -48,7 +48,7 @@ impl LaneState {
         if let Plan::Answer(count) = plan {
             return self.reply(id, |reply| write_count(reply, goal, count));
         }
-        self.expect_to_wait(id, self.lane);
+        self.begin_blocking(id, self.lane);
         let sequence = self.connections.get(id).expect("it has a plan").replies.reserve_place();
         follow(
             self,

@@ -59,7 +59,7 @@ impl World {
             world.state(lane).store.is_full();
         });
         keys.retain(|key| !exists(self.state(lane), key));
-        self.state(lane).hand_out_changes();
+        self.state(lane).notify_key_changes();
         self.events.extend(keys.iter().map(|key| Event {
             connection: NO_CLIENT,
             request: command(&format!("DEL {key}")),

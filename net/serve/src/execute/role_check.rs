@@ -1,11 +1,11 @@
-//! This module applies the verdicts of the gate (`clients/gate.rs`) to the commands of a cluster node.
+//! This module applies the verdicts of the role check (`clients/role_check.rs`) to the commands of a cluster node.
 
 use ringlane_base::Slot;
 use ringlane_command::CommandError;
 
 use crate::access::check;
-use crate::clients::gate::{Verdict, closes_when_down};
 use crate::clients::parked::Reason;
+use crate::clients::role_check::{Verdict, closes_when_down};
 use crate::execute::call::{Admission, Call, Stop};
 use crate::io::clock;
 use crate::lane::state::LaneState;
@@ -25,11 +25,11 @@ pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: boo
     }
     let knows_users = state.logins.may_authenticate();
     let missing = Missing::for_command(spec, &connection.session, &state.shared, knows_users)
-        .filter(|_| !state.gate.is_overdue(id))
+        .filter(|_| !state.role_check.is_overdue(id))
         // The role port has no map of slots.
         .filter(|it| *it != Missing::SlotMap || connection.session.port_role.is_none());
     let verdict =
-        if missing.is_some() { Verdict::Wait } else { state.gate.judge(connection, call) };
+        if missing.is_some() { Verdict::Wait } else { state.role_check.judge(connection, call) };
     let is_owed = connection.replies.places_waiting() > 0;
     let is_busy = is_owed || connection.parked.has(Reason::Command);
     let error = match verdict {
@@ -43,7 +43,7 @@ pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: boo
             if was_paused {
                 connection.parked.add(Reason::Pause);
             }
-            let wait = state.gate.begin_wait(was_paused, missing, clock::since_boot());
+            let wait = state.role_check.begin_wait(was_paused, missing, clock::since_boot());
             state.parked.park(connection, wait);
             return Err(Stop::Parked);
         }
@@ -62,7 +62,7 @@ pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: boo
             denial.or_else(|| state.moved(id, Slot::of(key.unwrap_or_default())))
         }
         Verdict::Refuse => {
-            state.gate.note_refusal();
+            state.role_check.note_refusal();
             if closes_when_down(connection, &state.live, state.nodes.as_deref()) {
                 state.drain(id);
                 return Err(Stop::Refused);

@@ -1,7 +1,7 @@
-//! The gate decides from the role of this node whether a command may begin here, or has to wait for a primary. A
+//! The role check decides from the role of this node whether a command may begin here, or has to wait for a primary. A
 //! waiting command stays in its connection's input, so it can still run here, be relayed or be refused.
 //!
-//! `execute/admission.rs` applies the verdicts, and `lane/turn/gate.rs` ends the waits.
+//! `execute/role_check.rs` applies the verdicts, and `lane/turn/role_check.rs` ends the waits.
 
 use indexmap::IndexSet;
 use ringlane_base::Millis;
@@ -38,8 +38,8 @@ pub enum Verdict {
     Close,
 }
 
-/// One lane's gate.
-pub struct Gate {
+/// One lane's role check.
+pub struct RoleCheck {
     role: Role,
     /// What the connections to the role port were last compared with.
     title: Title,
@@ -54,7 +54,7 @@ pub struct Gate {
     relayed: u64,
 }
 
-impl Gate {
+impl RoleCheck {
     pub fn new(role: Role) -> Self {
         let (down_since, overdue) = Default::default();
         Self {
@@ -71,7 +71,7 @@ impl Gate {
 
     /// Whether every command may begin.
     #[inline]
-    pub fn is_open(&self) -> bool {
+    pub fn admits_all(&self) -> bool {
         matches!(self.role, Role::Unrestricted | Role::Primary)
     }
 
@@ -109,7 +109,7 @@ impl Gate {
         if session.awaited_users() > self.users_version {
             return self.verdict_for_primary(connection);
         }
-        if !session.authenticated || (session.uses_primary && self.is_open()) {
+        if !session.authenticated || (session.uses_primary && self.admits_all()) {
             return Verdict::Run;
         }
         // `dispatch` refuses it, after it has checked the client's rights.
@@ -251,7 +251,7 @@ pub fn closes_when_down(
     may_be_single && (session.port_role.is_some() || (live.closes_when_down && is_at_main_port))
 }
 
-/// Whether a reply tells of an outage, which has overtaken a command that had passed the gate.
+/// Whether a reply tells of an outage, which has overtaken a command that had passed the role check.
 pub fn is_outage_error(reply: &[u8]) -> bool {
     OUTAGE_ERRORS.iter().any(|error| reply.starts_with(error))
 }
@@ -274,12 +274,12 @@ mod tests {
         let mut session = Session::new(1, PortKind::Main, Address::LOCAL, Address::LOCAL, 0);
         session.set_claim(Claim::User { id: UserId::DEFAULT, version: Some(2) });
         let connection = Connection::new(ConnectionId { index: 0, generation: 1 }, None, session);
-        let mut gate = Gate::new(Role::Primary);
-        gate.set_users_version(1);
-        assert_eq!(gate.verdict_for_primary(&connection), Verdict::Wait);
-        gate.note_overdue(connection.id);
-        assert_eq!(gate.verdict_for_primary(&connection), Verdict::Close);
-        gate.set_users_version(2);
-        assert_eq!(gate.verdict_for_primary(&connection), Verdict::Run);
+        let mut role_check = RoleCheck::new(Role::Primary);
+        role_check.set_users_version(1);
+        assert_eq!(role_check.verdict_for_primary(&connection), Verdict::Wait);
+        role_check.note_overdue(connection.id);
+        assert_eq!(role_check.verdict_for_primary(&connection), Verdict::Close);
+        role_check.set_users_version(2);
+        assert_eq!(role_check.verdict_for_primary(&connection), Verdict::Run);
     }
 }

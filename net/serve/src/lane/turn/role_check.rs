@@ -1,4 +1,4 @@
-//! This file keeps the gate in step with the node's role. It ends the waits for a primary, and closes the connections
+//! This file keeps the role check in step with the node's role. It ends the waits for a primary, and closes the connections
 //! that a change of the primary has made invalid.
 
 use std::collections::HashSet;
@@ -8,8 +8,8 @@ use ringlane_cluster_core::interface::Report;
 
 use super::Lane;
 use crate::clients::connection::{Connection, Phase};
-use crate::clients::gate::Verdict;
 use crate::clients::parked::{PrimaryWait, Reason, Wait};
+use crate::clients::role_check::Verdict;
 use crate::clients::role_port;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
@@ -20,33 +20,33 @@ use crate::nodes::role::title::Title;
 
 impl Lane {
     #[inline]
-    pub(super) fn is_gate_due(&self) -> bool {
-        self.state.gate.has_new_waits()
+    pub(super) fn is_role_review_due(&self) -> bool {
+        self.state.role_check.has_new_waits()
             || self.dials.has_opened()
             || self.ring.channels().has_probe_ended()
     }
 
     /// Runs in each turn before any command.
     #[inline]
-    pub(super) fn update_gate(&mut self) {
+    pub(super) fn follow_role(&mut self) {
         let state = &mut self.state;
         let Some(nodes) = &state.nodes else { return };
         let role = nodes.role(state.stream.is_open());
         state
-            .gate
+            .role_check
             .retain_overdue(|id| state.connections.get(*id).is_some_and(|it| !it.input.is_empty()));
-        if role != state.gate.role() {
+        if role != state.role_check.role() {
             self.change_role(role);
-        } else if self.is_gate_due() {
+        } else if self.is_role_review_due() {
             self.review_waits();
         }
     }
 
     /// Runs with each tick, and applies the time limits.
-    pub(super) fn tend_gate(&mut self) {
+    pub(super) fn apply_role_deadlines(&mut self) {
         let Some(nodes) = &self.state.nodes else { return };
         let now = clock::since_boot();
-        if self.state.gate.take_outage(nodes.wait_ms_max(), now) {
+        if self.state.role_check.take_outage(nodes.wait_ms_max(), now) {
             let keeps_readers = self.state.live.allows_reads_when_down;
             self.end_connections(|it| {
                 // Its reads can still be answered, and it has no state that another primary would lack.
@@ -67,7 +67,7 @@ impl Lane {
 
     #[cold]
     fn change_role(&mut self, role: Role) {
-        self.state.gate.set_role(role, clock::since_boot());
+        self.state.role_check.set_role(role, clock::since_boot());
         self.dials.restart(role.other_primary());
         self.ring.channels_mut().abandon_trunk();
         self.update_title();
@@ -94,8 +94,8 @@ impl Lane {
 
     /// Closes the connections to the role port if the node has changed its role there.
     fn update_title(&mut self) {
-        let title = Title::of(self.state.nodes.as_deref(), self.state.gate.role());
-        if self.state.gate.set_title(title) {
+        let title = Title::of(self.state.nodes.as_deref(), self.state.role_check.role());
+        if self.state.role_check.set_title(title) {
             let connections = self.state.connections.iter_mut();
             let ending: HashSet<ConnectionId> = connections
                 .filter_map(|it| (!role_port::follow(&mut it.session, title)).then_some(it.id))
@@ -125,14 +125,14 @@ impl Lane {
         let now = clock::since_boot();
         self.renew_trunk(now);
         let mut unrelayed = 0;
-        self.state.gate.begin_review();
+        self.state.role_check.begin_review();
         for (id, wait) in self.state.parked.take(Reason::Primary) {
             let Wait::Primary(wait) = wait else { unreachable!("each reason has its own queue") };
             unrelayed += usize::from(self.review_wait(id, wait, now));
         }
         let needed = self.connections_needed(unrelayed, now);
         let count = self.dials.request(needed, now);
-        if let Some(to) = self.state.gate.role().other_primary().filter(|_| count > 0)
+        if let Some(to) = self.state.role_check.role().other_primary().filter(|_| count > 0)
             && let Some(cluster_state) = &self.state.shared.cluster_state
         {
             cluster_state
@@ -145,11 +145,12 @@ impl Lane {
         let state = &mut self.state;
         let connection = state.connections.get(id).filter(|it| it.phase == Phase::Open);
         if let (Some(connection), Some(nodes)) = (connection, &state.nodes) {
-            let target = state.gate.relay_target(connection).filter(|_| wait.missing.is_none());
+            let target =
+                state.role_check.relay_target(connection).filter(|_| wait.missing.is_none());
             let waited_ms = now.since(wait.since);
-            let goes_on = match wait.missing {
+            let still_waits = match wait.missing {
                 Some(missing) => missing.is_awaited(&state.shared, state.logins.may_authenticate()),
-                None => state.gate.verdict_for_primary(connection) == Verdict::Wait,
+                None => state.role_check.verdict_for_primary(connection) == Verdict::Wait,
             };
             wait.has_stalled |= target.is_none() || self.dials.has_just_failed(now);
             // A client that has only shut down its sending side looks the same, and is served if nothing is wrong.
@@ -157,7 +158,7 @@ impl Lane {
                 connection.input.ended && wait.has_stalled && waited_ms >= ABANDONED_MS_MIN;
             if has_left || (wait.was_paused && target.is_some()) {
                 state.drain(id);
-            } else if goes_on {
+            } else if still_waits {
                 if let Some(primary) = target
                     && (self.dials.has_opened() || self.ring.channels().can_open())
                 {
@@ -169,7 +170,7 @@ impl Lane {
                     state.parked.put_back(id, Wait::Primary(wait));
                     return target.is_some();
                 }
-                state.gate.note_overdue(id);
+                state.role_check.note_overdue(id);
             }
         }
         if let Some(connection) = state.connections.get(id) {

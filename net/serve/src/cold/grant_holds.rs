@@ -1,4 +1,4 @@
-//! This file fetches the cold values that a lane lends to a command over several lanes. Their slots are locked and pinned.
+//! This file fetches the cold values that a lane lends to a command over several lanes. Their slots are locked.
 //! A value that the command does not need stays on disk, and a stub is lent in its place.
 
 use ringlane_base::{KeyHash, Slot};
@@ -11,14 +11,14 @@ use crate::message::slots::{LockRequest, Release};
 
 /// The cold values of one grant.
 #[derive(Default)]
-pub struct Loan {
+pub struct ColdGrant {
     pub hold: Hold,
     /// The values exceed `HandlerLimits::cold_bytes_max`, so none is fetched.
     pub is_refused: bool,
 }
 
-impl Loan {
-    /// Whether any of these keys needs a loan.
+impl ColdGrant {
+    /// Whether any of these keys has to be fetched.
     #[inline]
     pub fn is_needed(store: &mut Store, keys: &KeyList) -> bool {
         store.has_values_to_fetch()
@@ -51,15 +51,15 @@ impl Loan {
 /// The holds of the values that are lent, each with one of its keys. While a value is held, the store can tell that it
 /// has come back unchanged, and leaves it cold. It can be promoted only after its slot has been released.
 #[derive(Default)]
-pub struct Loans(Vec<((Slot, KeyHash), Hold)>);
+pub struct GrantHolds(Vec<((Slot, KeyHash), Hold)>);
 
-impl Loans {
+impl GrantHolds {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The key whose return, or the release of whose slot, ends the loan for a request. None if it ends at once.
+    /// The key whose return, or the release of whose slot, ends the hold for a request. None if it ends at once.
     pub fn key_of(request: &LockRequest) -> Option<(Slot, KeyHash)> {
         let keys = request.keys.listed();
         let first = keys.first().filter(|_| request.claims || !request.slots.is_empty());
@@ -85,7 +85,7 @@ impl Loans {
 }
 
 /// Checks out or shares an entry for another store.
-pub fn lend(store: &mut Store, key: &Key<'_>, check_out: bool, need: Need) -> Option<Exported> {
+pub fn export(store: &mut Store, key: &Key<'_>, check_out: bool, need: Need) -> Option<Exported> {
     if store.has_values_to_fetch()
         && need != Need::Value
         && let Some(stub) = store.export_stub(key)
