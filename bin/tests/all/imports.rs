@@ -503,6 +503,11 @@ fn the_parts_of_a_lane_keep_their_fields_to_their_modules() {
         begin.split_once("\n}").map(|(body, _)| body.to_owned())
     };
     let core = texts.iter().find_map(|text| body(text, "LaneState")).expect("the lane's state");
+    // The groups of fields are defined beside it.
+    let state = fs::read_to_string(directory.join("lane/state.rs")).expect("readable");
+    let group = |line: &str| body(&state, line.split_once(": ")?.1.trim_end_matches(','));
+    let core = core.lines().map(|line| group(line).unwrap_or_else(|| line.to_owned()));
+    let core = core.collect::<Vec<_>>().join("\n");
     let fields = core.lines().filter(|line| !line.trim_start().starts_with("//"));
     let mut parts = 0;
     for (_, of) in fields.filter_map(|line| line.split_once(": ")) {

@@ -45,7 +45,7 @@ pub fn command(
     spec: &CommandSpec,
     words: &[&[u8]],
 ) -> Result<(), CommandError> {
-    let Some(connection) = state.connections.get(id) else { return Ok(()) };
+    let Some(connection) = state.clients.connections.get(id) else { return Ok(()) };
     let (session, transaction) = (&connection.session, connection.transaction.as_ref());
     if !session.is_logged_in() {
         return if spec.flags.contains(Flags::NO_AUTH) {
@@ -69,7 +69,7 @@ pub fn queued(
     command: (&CommandSpec, &[&[u8]]),
     database: Database,
 ) -> Result<(), CommandError> {
-    let Some(connection) = state.connections.get(id) else { return Ok(()) };
+    let Some(connection) = state.clients.connections.get(id) else { return Ok(()) };
     let session = &connection.session;
     if !session.is_logged_in() {
         return Err(not_logged_in(session));
@@ -91,7 +91,7 @@ pub fn held(state: &mut LaneState, parcel: &mut Parcel) -> Result<(), CommandErr
             continue;
         };
         login::refresh(state, id);
-        let Some(connection) = state.connections.get(id) else { continue };
+        let Some(connection) = state.clients.connections.get(id) else { continue };
         let session = &connection.session;
         if session.claim.is_some() {
             return Err(not_logged_in(session));
@@ -114,7 +114,7 @@ pub fn deny(
     denial: Denial,
     context: LogContext,
 ) -> CommandError {
-    let user = state.connections.get(id).and_then(|it| it.session.user.clone());
+    let user = state.clients.connections.get(id).and_then(|it| it.session.user.clone());
     let Some(user) = user else { return NOAUTH };
     let error = CommandError::Text(denial.error(&user));
     login::log_denial(state, id, denial, context, user.name());

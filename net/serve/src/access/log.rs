@@ -6,5 +6,5 @@ use crate::lane::state::LaneState;
 
 #[cold]
 pub fn record(state: &LaneState, event: LogEvent) {
-    state.shared.denials.record(event, state.live.acl_log_entries_max);
+    state.shared.denials.record(event, state.config.live.acl_log_entries_max);
 }

@@ -19,7 +19,7 @@ const PROXY_NAME: &[u8] = b"http";
 
 /// Whether clients need no password, which is when protected mode applies.
 pub fn is_open(state: &LaneState) -> bool {
-    Credentials::None.user(&state.live.users).is_some()
+    Credentials::None.user(&state.config.live.users).is_some()
 }
 
 /// Logs a new or reset session out. `refresh` then gives it the user of its certificate, or `default` if that is open.
@@ -52,11 +52,12 @@ pub fn authenticate(
     if !may_authenticate(state) {
         return Err(CommandError::Fixed(LoginError::NotReady.text()));
     }
-    let user = credentials.user(&state.live.users).cloned();
+    let user = credentials.user(&state.config.live.users).cloned();
     if user.is_none()
         && let Some((denial, name)) = credentials.failure(command)
     {
-        let is_queued = state.connections.get(id).is_some_and(|it| it.replies.is_in_group());
+        let is_queued =
+            state.clients.connections.get(id).is_some_and(|it| it.replies.is_in_group());
         let context = if is_queued { LogContext::Multi } else { LogContext::TopLevel };
         log_denial(state, id, denial, context, name);
     }
@@ -73,6 +74,7 @@ pub fn log_denial(
     name: &[u8],
 ) {
     let line = state
+        .clients
         .connections
         .get(id)
         .map(|it| description::line(it, state.lane, state.store.now().steady));
@@ -89,14 +91,19 @@ pub fn set_user(session: &mut Session, user: Arc<User>) {
 /// Brings the session's user up to date, and ends the connection if that user has been deleted.
 #[inline]
 pub fn refresh(state: &mut LaneState, id: ConnectionId) {
-    if state.connections.get(id).is_some_and(|it| it.session.login_epoch != state.logins.epoch()) {
+    if state
+        .clients
+        .connections
+        .get(id)
+        .is_some_and(|it| it.session.login_epoch != state.clients.logins.epoch())
+    {
         look_up(state, id);
     }
 }
 
 #[cold]
 fn look_up(state: &mut LaneState, id: ConnectionId) {
-    let Some(connection) = state.connections.get(id) else { return };
+    let Some(connection) = state.clients.connections.get(id) else { return };
     let session = &mut connection.session;
     if let Some(sender) = session.speaks_for.as_ref().and_then(SpeaksFor::take_new) {
         session.set_claim(Claim::User { id: sender.user, version: None });
@@ -104,19 +111,21 @@ fn look_up(state: &mut LaneState, id: ConnectionId) {
     // A starting node admits clients by its own settings until it has received the cluster's users.
     let was_provisional =
         session.claim.is_none() && session.users_version < state.shared.users_version_at_start();
-    session.users_version = state.live.users.version();
+    session.users_version = state.config.live.users.version();
     match session.claim.as_deref() {
         Some(Claim::Nobody) => return,
         Some(Claim::Connected(name)) => {
             let name = name.clone();
             return finish_connecting(state, id, name.as_deref());
         }
-        Some(Claim::User { .. }) if session.awaited_users() > state.live.users.version() => return,
+        Some(Claim::User { .. }) if session.awaited_users() > state.config.live.users.version() => {
+            return;
+        }
         None if session.user.is_none() => {}
         Some(Claim::User { .. }) | None => {
             // The thread or lane that has authenticated the client may be ahead of this lane.
-            let newest = || current_user(session, &state.settings.live().users);
-            let Some(user) = current_user(session, &state.live.users).or_else(newest) else {
+            let newest = || current_user(session, &state.config.settings.live().users);
+            let Some(user) = current_user(session, &state.config.live.users).or_else(newest) else {
                 return revoke(state, id);
             };
             if was_provisional && session.user.as_ref().is_some_and(|it| it.rules() != user.rules())
@@ -128,7 +137,7 @@ fn look_up(state: &mut LaneState, id: ConnectionId) {
     }
     // Any request of a proxy may have another sender.
     if session.speaks_for.is_none() {
-        session.login_epoch = state.logins.epoch();
+        session.login_epoch = state.clients.logins.epoch();
     }
 }
 
@@ -150,7 +159,7 @@ fn finish_connecting(state: &mut LaneState, id: ConnectionId, certificate_name: 
     let mut offered =
         certificate_name.map(Credentials::Certificate).into_iter().chain([Credentials::None]);
     let user = offered.find_map(|credentials| authenticate(state, id, credentials, b"").ok());
-    let Some(connection) = state.connections.get(id) else { return };
+    let Some(connection) = state.clients.connections.get(id) else { return };
     connection.session.claim = None;
     if let Some(user) = user {
         set_user(&mut connection.session, user);
@@ -158,16 +167,16 @@ fn finish_connecting(state: &mut LaneState, id: ConnectionId, certificate_name: 
 }
 
 fn may_authenticate(state: &mut LaneState) -> bool {
-    if state.shared.may_authenticate() != state.logins.may_authenticate() {
+    if state.shared.may_authenticate() != state.clients.logins.may_authenticate() {
         state.refresh_settings();
     }
-    state.logins.may_authenticate()
+    state.clients.logins.may_authenticate()
 }
 
 /// Ends a connection that has lost its rights. It still gets the replies to commands that are running, one of which
 /// may have made the change.
 pub(super) fn revoke(state: &mut LaneState, id: ConnectionId) {
-    let Some(connection) = state.connections.get(id) else { return };
+    let Some(connection) = state.clients.connections.get(id) else { return };
     connection.session.set_claim(Claim::Nobody);
     if connection.blocked.is_some() || connection.replies.is_empty() {
         state.close(id);

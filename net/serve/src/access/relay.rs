@@ -21,7 +21,7 @@ const NO_READ_ONLY_RELAY: CommandError = CommandError::Fixed(
 /// Returns the bytes that open a client's relay. None means that it may not be relayed, and its connection is closing.
 pub fn begin(state: &mut LaneState, id: ConnectionId) -> Option<Vec<u8>> {
     login::refresh(state, id);
-    let session = &mut state.connections.get(id)?.session;
+    let session = &mut state.clients.connections.get(id)?.session;
     let Some(user) = session.user.clone().filter(|_| session.is_logged_in()) else {
         state.drain(id);
         return None;
@@ -37,7 +37,7 @@ pub fn begin(state: &mut LaneState, id: ConnectionId) -> Option<Vec<u8>> {
         let (node, run_id) = (directory.published.me.node, state.shared.run_id.clone());
         session.relaying_replica = Some(Box::new(RelayingReplica { node, run_id }));
     }
-    let version = state.live.users.version().max(user.created_version());
+    let version = state.config.live.users.version().max(user.created_version());
     let sender = session.speaks_for.as_ref().and_then(SpeaksFor::sender);
     // The keys of this hash come from the operating system, so no client can predict it.
     session.relay_secret = sender.map(|_| RandomState::new().hash_one(session.id));

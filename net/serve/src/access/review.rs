@@ -19,22 +19,27 @@ const SUBSCRIPTIONS_A_STEP: usize = 16;
 /// Reviews connections for the time of one slice. Returns true if some are left.
 pub fn slice(state: &mut LaneState) -> bool {
     let begun = clock::ticks();
-    while let Some(place) = state.logins.next_place(state.connections.places()) {
-        let id = state.connections.at(place).filter(|it| needs_review(it)).map(|it| it.id);
+    while let Some(place) = state.clients.logins.next_place(state.clients.connections.places()) {
+        let id = state.clients.connections.at(place).filter(|it| needs_review(it)).map(|it| it.id);
         if id.is_none_or(|id| step(state, id)) {
-            state.logins.finish_place();
+            state.clients.logins.finish_place();
         }
         if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
             break;
         }
     }
-    state.logins.is_review_due()
+    state.clients.logins.is_review_due()
 }
 
 /// Unblocks refused commands again on each tick. The first request misses one that is parked or between two nodes.
 pub fn repeat_unblocking(state: &mut LaneState) {
-    for id in std::mem::take(&mut state.logins.unblocking) {
-        if state.connections.get(id).is_some_and(|it| it.session.blocked_refusal().is_some()) {
+    for id in std::mem::take(&mut state.clients.logins.unblocking) {
+        if state
+            .clients
+            .connections
+            .get(id)
+            .is_some_and(|it| it.session.blocked_refusal().is_some())
+        {
             unblock(state, id);
         }
     }
@@ -51,7 +56,7 @@ fn needs_review(connection: &Connection) -> bool {
 /// Returns false if the connection has further subscriptions to check.
 fn step(state: &mut LaneState, id: ConnectionId) -> bool {
     login::refresh(state, id);
-    let Some(connection) = state.connections.get(id) else { return true };
+    let Some(connection) = state.clients.connections.get(id) else { return true };
     let session = &connection.session;
     let Some(user) = session.restricted_user().filter(|_| session.is_logged_in()) else {
         return true;
@@ -70,7 +75,7 @@ fn step(state: &mut LaneState, id: ConnectionId) -> bool {
     let (mut is_permitted, mut left) = (!connection.monitor || may_monitor(), 0);
     if let Some(subscriptions) = &connection.listening {
         // Going downwards misses none, because a subscription that is removed moves later ones down.
-        let end = state.logins.subscriptions_left.unwrap_or(usize::MAX);
+        let end = state.clients.logins.subscriptions_left.unwrap_or(usize::MAX);
         let end =
             end.min(KINDS.iter().map(|kind| subscriptions.of(*kind).len()).max().unwrap_or(0));
         left = end.saturating_sub(SUBSCRIPTIONS_A_STEP);
@@ -79,7 +84,7 @@ fn step(state: &mut LaneState, id: ConnectionId) -> bool {
     if !is_permitted {
         login::revoke(state, id);
     } else if left > 0 {
-        state.logins.subscriptions_left = Some(left);
+        state.clients.logins.subscriptions_left = Some(left);
         return false;
     } else {
         review_blocked(state, id);
@@ -98,7 +103,8 @@ fn may_keep(user: &User, subscriptions: &Subscriptions, position: usize) -> bool
 }
 
 fn review_blocked(state: &mut LaneState, id: ConnectionId) {
-    let Some(connection) = state.connections.get(id).filter(|it| it.blocked.is_some()) else {
+    let Some(connection) = state.clients.connections.get(id).filter(|it| it.blocked.is_some())
+    else {
         return;
     };
     let session = &connection.session;
@@ -112,7 +118,7 @@ fn review_blocked(state: &mut LaneState, id: ConnectionId) {
     };
     let error = check::deny(state, id, denial, LogContext::TopLevel);
     if let Some(command) =
-        state.connections.get(id).and_then(|it| it.session.blocked_command.as_mut())
+        state.clients.connections.get(id).and_then(|it| it.session.blocked_command.as_mut())
     {
         command.refuse(error);
     }
@@ -121,6 +127,6 @@ fn review_blocked(state: &mut LaneState, id: ConnectionId) {
 
 fn unblock(state: &mut LaneState, id: ConnectionId) {
     if state.unblock_connection(id, Unblock::Error) {
-        state.logins.unblocking.push(id);
+        state.clients.logins.unblocking.push(id);
     }
 }

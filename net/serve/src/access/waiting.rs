@@ -39,8 +39,8 @@ pub fn check(
 pub fn refuse(state: &mut LaneState, from: LaneId, parcel: &mut Parcel) -> bool {
     let Some(&request) = parcel.requests.first() else { return false };
     let Err(error) = check(state, from, parcel, &request) else { return false };
-    state.stats.rejected(request.spec.id);
-    state.stats.note_error(&error.text());
+    state.metrics.stats.rejected(request.spec.id);
+    state.metrics.stats.note_error(&error.text());
     parcel.refuse(request.return_to, request.version, &error);
     true
 }
@@ -58,8 +58,9 @@ pub fn judge(
         || (spec.access == Access::Read && spec.merge.is_by_key());
     let id = request.sender.filter(|_| can_be_refused && from.index() < state.shared.lanes())?;
     // The client's lane may have seen a change that this lane has not adopted yet.
-    let newer = (state.settings.version() != state.live_version).then(|| state.settings.live());
-    let Some(user) = newer.as_ref().unwrap_or(&state.live).users.by_id(id) else {
+    let newer = (state.config.settings.version() != state.config.live_version)
+        .then(|| state.config.settings.live());
+    let Some(user) = newer.as_ref().unwrap_or(&state.config.live).users.by_id(id) else {
         return Some(Forbidden::UserDeleted);
     };
     if user.is_unrestricted() {

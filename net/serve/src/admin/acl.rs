@@ -88,7 +88,7 @@ fn cat(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
 
 /// `ACL GETUSER username`
 fn get_user(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    let user = state.live.users.get(&args[2]).map(|user| user.describe());
+    let user = state.config.live.users.get(&args[2]).map(|user| user.describe());
     done(state, id, |reply| {
         let Some(user) = user else { return reply.null() };
         reply.map(3 + SELECTOR_FIELDS.len());
@@ -126,7 +126,7 @@ fn write_selector(reply: &mut RespReply<'_>, selector: &SelectorDescription, fie
 
 /// `ACL LIST` and `ACL USERS`
 fn list(state: &mut LaneState, id: ConnectionId, describe: fn(&User) -> Vec<u8>) -> Served {
-    let users = Arc::clone(&state.live.users);
+    let users = Arc::clone(&state.config.live.users);
     done(state, id, |reply| {
         reply.array(users.iter().len());
         users.iter().for_each(|user| reply.bulk(&describe(user)));
@@ -138,7 +138,7 @@ fn dry_run(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let (database, words) = (session(state, id).database, args.from(3));
     let not_found =
         |what, name| CommandError::Text(format!("ERR {what} '{}' not found", quoted(name)));
-    let user = state.live.users.get(&args[2]).ok_or_else(|| not_found("User", &args[2]))?;
+    let user = state.config.live.users.get(&args[2]).ok_or_else(|| not_found("User", &args[2]))?;
     let spec = table::lookup(words[0]).and_then(|spec| match words.get(1) {
         Some(name) if !spec.subcommands.is_empty() => spec.subcommand(name),
         Some(_) | None => Some(spec),

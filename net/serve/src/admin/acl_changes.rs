@@ -17,8 +17,8 @@ const ON_LANE_BYTES_MAX: usize = 2 << 10;
 
 /// `ACL SETUSER username [rule ...]`
 pub fn set_user(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    let bytes =
-        argument_bytes(args)? + state.live.users.get(&args[2]).map_or(0, |user| user.rules().len());
+    let bytes = argument_bytes(args)?
+        + state.config.live.users.get(&args[2]).map_or(0, |user| user.rules().len());
     let change = Change::Set { name: args[2].to_vec(), rules: owned(args.from(3)) };
     commit(state, id, "acl|setuser", change, bytes)
 }
@@ -65,13 +65,16 @@ fn commit(
 ) -> Served {
     let deadline = deadline(state);
     // The commands of a transaction do not wait for each other, so a change must queue behind earlier ones.
-    if state.nodes.is_some() || bytes > ON_LANE_BYTES_MAX || state.disk_jobs.has_job_of(id) {
+    if state.cluster.nodes.is_some()
+        || bytes > ON_LANE_BYTES_MAX
+        || state.tasks.disk_jobs.has_job_of(id)
+    {
         let job = DiskJob::on_documents(move |shared, settings| {
             users::commit(change, deadline, shared, settings)
         });
         return offload(state, id, command, job);
     }
-    let finished = users::commit(change, deadline, &state.shared, &state.settings)
+    let finished = users::commit(change, deadline, &state.shared, &state.config.settings)
         .map_err(CommandError::Text)?;
     let to = state.reserve(id, true);
     barrier::begin(state, to, finished);

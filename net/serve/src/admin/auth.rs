@@ -29,8 +29,8 @@ const NO_PASSWORD_SET: &str = "ERR AUTH <password> called without any password c
 
 /// `AUTH [username] password`.
 pub fn auth(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    let needs_none =
-        state.logins.may_authenticate() && state.live.users.default_user().has_no_password();
+    let needs_none = state.clients.logins.may_authenticate()
+        && state.config.live.users.default_user().has_no_password();
     let (name, password) = match args.from(1) {
         [_] if needs_none => return Err(CommandError::Fixed(NO_PASSWORD_SET)),
         [password] => (DEFAULT_USER, *password),
@@ -108,7 +108,7 @@ pub fn hello(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
         return Err(CommandError::Fixed(NAME_REFUSED));
     }
     let role = if tell_is_primary(state, id) { "master" } else { "replica" };
-    let advertise = state.live.advertise;
+    let advertise = state.config.live.advertise;
     let session = session(state, id);
     if let Some(user) = user {
         login::set_user(session, user);
@@ -121,7 +121,7 @@ pub fn hello(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     }
     let (client, version, port_kind) = (session.id, session.version, session.port_kind);
     let mode = cluster::mode(session.advertise(advertise), port_kind);
-    let zone = Zone::new(&state.live.availability_zone);
+    let zone = Zone::new(&state.config.live.availability_zone);
     done(state, id, |reply| write_greeting(reply, client, version, (mode, role), &zone))
 }
 
@@ -163,7 +163,7 @@ pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
     state.publish_notices(); // It still listens to those of changes and scripts before.
     state.stop_pushes(id);
     state.leave_transaction(id);
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let session = &mut connection.session;
     if session.reply_mode == ReplyMode::Off {
         connection.replies.muted = false;
@@ -179,7 +179,7 @@ pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
     session.no_evict = false;
     session.knows_single = false;
     session.read_only = false;
-    let reader = default_reader(&state.live);
+    let reader = default_reader(&state.config.live);
     session.reader.choose(reader.reads(), reader.lag_ms_max());
     role_port::choose_reads(session);
     session.name.clear();
@@ -195,9 +195,11 @@ const ONE_DATABASE: CommandError = CommandError::Fixed(
 /// `SELECT index`.
 pub fn select(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let database =
-        parse::database(&args[1], state.handler_limits.databases).map_err(|error| match error {
-            CommandError::DatabaseOutOfRange if state.is_spread => ONE_DATABASE,
-            error => error,
+        parse::database(&args[1], state.config.handler_limits.databases).map_err(|error| {
+            match error {
+                CommandError::DatabaseOutOfRange if state.cluster.is_spread => ONE_DATABASE,
+                error => error,
+            }
         })?;
     session(state, id).database = database;
     ok(state, id)

@@ -33,11 +33,13 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let words =
         words.map_err(|_| refusal("the name, prefix and options of a class must be UTF-8"))?;
     let class = Class::parse(&words).map_err(|reason| refusal(&reason))?;
-    if class.protocol() > 3 && state.nodes.as_ref().is_some_and(|it| !it.speaks(class.protocol())) {
+    if class.protocol() > 3
+        && state.cluster.nodes.as_ref().is_some_and(|it| !it.speaks(class.protocol()))
+    {
         return Err(NOT_UPGRADED);
     }
     if let Some(name) = &class.origin {
-        check_origin(&state.settings.start().origins, name, class.write)?;
+        check_origin(&state.config.settings.start().origins, name, class.write)?;
     }
     commit(state, id, "class|set", Change::Set(Box::new(class)))
 }
@@ -67,12 +69,13 @@ pub(super) fn commit(
     command: &str,
     change: Change,
 ) -> Served {
-    if state.nodes.is_some() {
+    if state.cluster.nodes.is_some() {
         let proposal = change.into_proposal(barrier::deadline(state));
         return offload(state, id, command, DiskJob::commit(proposal));
     }
     let mut count = None;
     state
+        .config
         .settings
         .update_catalog(|catalog| change.apply(catalog, &mut count))
         .map_err(|reason| refusal(&reason))?;

@@ -64,7 +64,7 @@ pub fn is_printable_name(name: &[u8]) -> bool {
 /// The lines of `CLIENT LIST` for a slice of this lane's connections, from place `from` on. A
 /// connection that moves to another lane meanwhile may be listed twice or not at all.
 pub fn lines(state: &LaneState, filter: &Filter, from: usize) -> Answer {
-    let (now, places) = (state.store.now().steady, state.connections.places());
+    let (now, places) = (state.store.now().steady, state.clients.connections.places());
     let until = places.min(from + CONNECTIONS_A_SLICE);
     let mut lines = String::new();
     for index in from..until {
@@ -79,7 +79,7 @@ pub fn lines(state: &LaneState, filter: &Filter, from: usize) -> Answer {
 /// Closes the matching ones among a slice of this lane's connections, from place `from` on. The
 /// connection that asks is counted; it closes after its reply.
 pub fn kill_matching(state: &mut LaneState, filter: &Filter, from: usize) -> Answer {
-    let (now, places) = (state.store.now().steady, state.connections.places());
+    let (now, places) = (state.store.now().steady, state.clients.connections.places());
     let until = places.min(from + CONNECTIONS_A_SLICE);
     let mut count = 0;
     for index in from..until {
@@ -100,7 +100,11 @@ fn meant<'a>(
     index: usize,
     now: Millis,
 ) -> Option<&'a Connection> {
-    state.connections.at(index).filter(|it| it.phase != Phase::Closing && is_meant(filter, it, now))
+    state
+        .clients
+        .connections
+        .at(index)
+        .filter(|it| it.phase != Phase::Closing && is_meant(filter, it, now))
 }
 
 fn is_meant(filter: &Filter, connection: &Connection, now: Millis) -> bool {
@@ -172,20 +176,20 @@ fn set_info(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
 /// `CLIENT INFO`.
 fn info(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     let (lane, now) = (state.lane, state.store.now().steady);
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let text = line(connection, lane, now);
     done(state, id, |reply| reply.verbatim(&text))
 }
 
 fn asking(state: &LaneState, client: u64) -> Asking {
-    Asking { client, databases: state.live.databases }
+    Asking { client, databases: state.config.live.databases }
 }
 
 /// `CLIENT LIST [condition …]`, as `client_filter` reads them.
 fn list(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let client = session(state, id).id;
     let asking = asking(state, client);
-    let filter = Filter::of_list(args, asking)?.check_users(&state.live.users)?;
+    let filter = Filter::of_list(args, asking)?.check_users(&state.config.live.users)?;
     Ok(Step::Ask(Question::Clients(filter, 0), finish_list))
 }
 
@@ -198,7 +202,8 @@ fn finish_list(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_
 /// `CLIENT KILL ip:port`, or `CLIENT KILL condition value …`.
 fn kill(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let client = session(state, id).id;
-    let filter = Filter::of_kill(args, asking(state, client))?.check_users(&state.live.users)?;
+    let filter =
+        Filter::of_kill(args, asking(state, client))?.check_users(&state.config.live.users)?;
     let finish = if args.len() == 3 { finish_kill_one } else { finish_kill };
     Ok(Step::Ask(Question::KillClients(filter, 0), finish))
 }
@@ -220,8 +225,8 @@ fn finish_kill(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespRepl
 /// Closes the client that has killed itself, after its reply.
 fn end_myself_if_meant(state: &mut LaneState, answers: &Answers<'_>) {
     let now = state.store.now().steady;
-    let databases = state.live.databases;
-    let Some(connection) = state.connections.get(answers.connection) else { return };
+    let databases = state.config.live.databases;
+    let Some(connection) = state.clients.connections.get(answers.connection) else { return };
     let slices: Vec<&[u8]> = answers.args.iter().map(Vec::as_slice).collect();
     let asking = Asking { client: connection.session.id, databases };
     let filter = Filter::of_kill(Args::new(&slices, &[]), asking);
@@ -262,7 +267,7 @@ fn pause(state: &mut LaneState, _: ConnectionId, args: Args<'_>) -> Served {
 
 /// `CLIENT REPLY ON|OFF|SKIP`.
 fn reply_mode(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let mode = &mut connection.session.reply_mode;
     if parse::is(&args[2], "on") {
         *mode = ReplyMode::On;

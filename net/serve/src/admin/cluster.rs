@@ -57,7 +57,7 @@ const CUT_OFF: &str = "CLUSTERDOWN This node cannot reach a majority of the Raft
 
 /// Refuses a command that only a cluster can answer, if the settings say that there is none.
 pub fn check_enabled(state: &LaneState) -> Result<(), CommandError> {
-    match state.live.advertise {
+    match state.config.live.advertise {
         Advertise::Auto | Advertise::Node | Advertise::Lanes => Ok(()),
         Advertise::Off => Err(CommandError::Fixed(DISABLED)),
     }
@@ -79,17 +79,18 @@ pub fn mode(advertise: Advertise, port_kind: PortKind) -> &'static str {
 /// Refuses a command that clients use to detect the mode, if they are meant to find a standalone server.
 fn check_found(state: &mut LaneState, id: ConnectionId) -> Result<(), CommandError> {
     let port_kind = session(state, id).port_kind;
-    let found = is_found(state.live.advertise, port_kind);
+    let found = is_found(state.config.live.advertise, port_kind);
     if found { Ok(()) } else { Err(CommandError::Fixed(DISABLED)) }
 }
 
 fn answers_stale_reads(state: &LaneState) -> bool {
-    state.replica_reads.outage().stage() == Stage::Down
+    state.cluster.replica_reads.outage().stage() == Stage::Down
 }
 
 fn view(state: &mut LaneState, id: ConnectionId) -> View {
-    let (shared, advertise, lane) = (Arc::clone(&state.shared), state.live.advertise, state.lane);
-    let zone = Zone::new(&state.live.availability_zone);
+    let (shared, advertise, lane) =
+        (Arc::clone(&state.shared), state.config.live.advertise, state.lane);
+    let zone = Zone::new(&state.config.live.availability_zone);
     let naming = if answers_stale_reads(state) { Naming::OwnReplicas } else { Naming::Primaries };
     View::new(&shared, (advertise, naming), &zone, lane, session(state, id))
 }
@@ -97,12 +98,13 @@ fn view(state: &mut LaneState, id: ConnectionId) -> View {
 /// The view for a command that reports the map of slots. The last map stays valid for as long as commands wait for a
 /// lease, so that clients get one during an election, and for good if they may read without a lease.
 fn view_with_map(state: &mut LaneState, id: ConnectionId) -> Result<View, CommandError> {
-    if let (Some(cluster_state), Some(nodes)) = (&state.shared.cluster_state, &state.nodes) {
+    if let (Some(cluster_state), Some(nodes)) = (&state.shared.cluster_state, &state.cluster.nodes)
+    {
         let directory = cluster_state.directory().filter(|it| it.is_current());
         let directory = directory.ok_or(CommandError::Fixed(NOT_JOINED))?;
         let known_at = directory.received_at.max(cluster_state.writes_until());
         if clock::since_boot().since(known_at) >= nodes.wait_ms_max()
-            && !state.live.allows_reads_when_down
+            && !state.config.live.allows_reads_when_down
         {
             return Err(CommandError::Fixed(CUT_OFF));
         }
@@ -113,7 +115,7 @@ fn view_with_map(state: &mut LaneState, id: ConnectionId) -> Result<View, Comman
 /// `CLUSTER INFO`.
 fn info(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     check_found(state, id)?;
-    let serves = state.nodes.as_ref().is_none_or(|nodes| nodes.may_write());
+    let serves = state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.may_write());
     let text = view(state, id).info_text(serves);
     done(state, id, |reply| reply.verbatim(&text))
 }
@@ -127,8 +129,9 @@ fn nodes(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     }
     let view = view_with_map(state, id)?;
     let is_reached = |slot| {
-        state.owners.lane_of(slot) != LaneId::NOBODY
-            || (answers_stale_reads(state) && state.replica_reads.complete_holder(slot).is_some())
+        state.cluster.owners.lane_of(slot) != LaneId::NOBODY
+            || (answers_stale_reads(state)
+                && state.cluster.replica_reads.complete_holder(slot).is_some())
     };
     let text = view.nodes_text(state.store.now().wall.0, is_reached);
     done(state, id, |reply| reply.verbatim(&text))
@@ -188,7 +191,7 @@ fn answers_alone(state: &mut LaneState, id: ConnectionId, slot: Slot) -> bool {
 
 /// Refuses to look into a slot at a node that may answer stale reads, because the slot would appear empty.
 fn check_has_owners(state: &LaneState) -> Result<(), CommandError> {
-    match state.replica_reads.outage().stage() {
+    match state.cluster.replica_reads.outage().stage() {
         Stage::Normal => Ok(()),
         Stage::Lapsed | Stage::Down => Err(CommandError::Fixed(
             "CLUSTERDOWN This node cannot reach a majority of the Raft voters, and this command needs a primary.",
@@ -269,7 +272,7 @@ pub fn asking(state: &mut LaneState, id: ConnectionId) -> Served {
 /// `READONLY`: as `CLIENT READS replica`, unless the connection reads from replicas already.
 pub fn read_only(state: &mut LaneState, id: ConnectionId) -> Served {
     check_enabled(state)?;
-    let (lag_ms_max, session) = (state.live.reads_lag_ms_max, session(state, id));
+    let (lag_ms_max, session) = (state.config.live.reads_lag_ms_max, session(state, id));
     session.read_only = true;
     if session.reader.reads() == Reads::Primary {
         session.reader.choose(Reads::Replica, lag_ms_max);

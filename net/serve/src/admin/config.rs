@@ -37,7 +37,7 @@ const SEPARATE_CHANGES: CommandError = CommandError::Fixed(
 
 /// `CONFIG GET pattern …`.
 fn get(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    let mut pairs = state.settings.get(args.from(2));
+    let mut pairs = state.config.settings.get(args.from(2));
     // Scripts look for the snapshot in `dir`. The setting itself stays as it was given, for CONFIG REWRITE.
     if let Some(directory) = &state.shared.node_directory
         && let Some((_, value)) =
@@ -76,8 +76,8 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
         let pair = pairs.iter().find(|(name, _)| row_named(name).is_some_and(|row| row.is(id)));
         pair.map(|(_, value)| *value)
     };
-    if let Some(name) = value_of(Id::Region).filter(|_| state.nodes.is_some()) {
-        state.settings.check(&pairs).map_err(|error| one_line(&error.to_string()))?;
+    if let Some(name) = value_of(Id::Region).filter(|_| state.cluster.nodes.is_some()) {
+        state.config.settings.check(&pairs).map_err(|error| one_line(&error.to_string()))?;
         if pairs.len() > 1 {
             return Err(SEPARATE_CHANGES);
         }
@@ -88,10 +88,11 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
             catalog::Change::NameRegion(name.to_owned()),
         );
     }
-    let events =
-        value_of(Id::NotifyKeyspaceEvents).filter(|_| state.nodes.is_some() && !state.is_spread);
-    let password = value_of(Id::Requirepass).filter(|_| state.settings.live().shares_default_user);
-    let reads_files = pairs.iter().any(|(name, _)| state.settings.reads_files(name));
+    let events = value_of(Id::NotifyKeyspaceEvents)
+        .filter(|_| state.cluster.nodes.is_some() && !state.cluster.is_spread);
+    let password =
+        value_of(Id::Requirepass).filter(|_| state.config.settings.live().shares_default_user);
+    let reads_files = pairs.iter().any(|(name, _)| state.config.settings.reads_files(name));
     if reads_files || password.is_some() {
         if events.is_some() || (reads_files && password.is_some()) {
             return Err(SEPARATE_CHANGES);
@@ -99,7 +100,7 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
         return set_off_lane(state, id, &pairs, password);
     }
     let is_cluster_wide =
-        apply(&pairs, &state.shared, &state.settings).map_err(|error| one_line(&error))?;
+        apply(&pairs, &state.shared, &state.config.settings).map_err(|error| one_line(&error))?;
     if let Some(value) = events {
         return Ok(share_keyspace_events(state, id, value.as_bytes()));
     }
@@ -127,7 +128,7 @@ fn set_off_lane(
     pairs: &[(&str, &str)],
     password: Option<&str>,
 ) -> Served {
-    state.settings.check(pairs).map_err(|error| one_line(&error.to_string()))?;
+    state.config.settings.check(pairs).map_err(|error| one_line(&error.to_string()))?;
     let pairs: Vec<(String, String)> =
         pairs.iter().map(|&(name, value)| (name.into(), value.into())).collect();
     let shared = Arc::clone(&state.shared);
@@ -161,8 +162,9 @@ fn share_keyspace_events(state: &mut LaneState, id: ConnectionId, value: &[u8]) 
     if let Some(cluster_state) = &state.shared.cluster_state {
         cluster_state.set_keyspace_events(value);
     }
-    let mut lanes = state.nodes.as_ref().map(|nodes| nodes.one_lane_each()).unwrap_or_default();
-    let Some(connection) = state.connections.get(id).filter(|_| !lanes.is_empty()) else {
+    let mut lanes =
+        state.cluster.nodes.as_ref().map(|nodes| nodes.one_lane_each()).unwrap_or_default();
+    let Some(connection) = state.clients.connections.get(id).filter(|_| !lanes.is_empty()) else {
         return Step::Ask(Question::Refresh, finish_ok);
     };
     let version = connection.session.version;
@@ -171,17 +173,17 @@ fn share_keyspace_events(state: &mut LaneState, id: ConnectionId, value: &[u8]) 
     let mut reply = ReplyBuffer::default();
     reply.bytes.extend_from_slice(b"+OK\r\n");
     let to = state.reserve(id, true);
-    let gather = state.gathers.insert(Gather {
+    let gather = state.exchange.gathers.insert(Gather {
         to,
         version,
         remaining: lanes.len(),
         kind: Kind::Told(reply),
     });
     for lane in lanes {
-        state.outbox.post(lane, LaneMessage::KeyspaceEvents(value.into()));
+        state.exchange.outbox.post(lane, LaneMessage::KeyspaceEvents(value.into()));
         // This waits for no replica, so its response only confirms that the value has arrived.
         let wanted = Await { gather, ..Await::default() };
-        state.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
+        state.exchange.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
     }
     Step::Done
 }
@@ -191,7 +193,11 @@ pub fn on_keyspace_events(state: &mut LaneState, from: LaneId, value: &[u8]) {
     if from.index() >= state.shared.lanes()
         && let Some(cluster_state) = &state.shared.cluster_state
     {
-        match state.settings.set(&[("notify-keyspace-events", &String::from_utf8_lossy(value))]) {
+        match state
+            .config
+            .settings
+            .set(&[("notify-keyspace-events", &String::from_utf8_lossy(value))])
+        {
             Ok(()) => cluster_state.set_keyspace_events(value),
             Err(error) => tracing::warn!("Ignored a setting from another node: {error}"),
         }
@@ -205,7 +211,7 @@ fn refuse_before_upgrade(state: &LaneState, pairs: &[(&str, &str)]) -> Result<()
     let is_balance_load =
         |name: &str| row_named(name).is_some_and(|row| row.position == Id::BalanceLoad as usize);
     if let Some((name, _)) = pairs.iter().find(|(name, _)| is_balance_load(name))
-        && state.nodes.as_ref().is_some_and(|nodes| nodes.speaks(3) && !nodes.speaks(4))
+        && state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.speaks(3) && !nodes.speaks(4))
     {
         let reason = "some nodes run an older version. `ringlane cluster status` names them: upgrade or remove \
                       them first";

@@ -26,7 +26,7 @@ fn level(word: &[u8]) -> Result<Level, CommandError> {
 /// The level at which commands run when a client asks for `requested`. A standalone server is its own only replica, so
 /// it meets every level without waiting.
 fn effective(state: &LaneState, requested: Level) -> Level {
-    if state.nodes.is_some() { requested } else { Level::Async }
+    if state.cluster.nodes.is_some() { requested } else { Level::Async }
 }
 
 /// `CLIENT CONSISTENCY [ASYNC|QUORUM|STRONG]`.
@@ -62,7 +62,7 @@ pub fn with(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let before = std::mem::replace(&mut session.level, level);
     // `CLIENT REPLY` has already been applied to WITH itself.
     let dispatched = state.execute_now(&Call { connection: id, spec, target, routed, args }, false);
-    if let Some(connection) = state.connections.get(id) {
+    if let Some(connection) = state.clients.connections.get(id) {
         connection.session.level = before;
     }
     Ok(Step::Wrapped(dispatched))
@@ -73,7 +73,7 @@ pub fn with(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
 pub fn wait(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let replicas = parse::integer(&args[1])?;
     let timeout_ms = timeout(&args[2])?;
-    if state.nodes.is_none() {
+    if state.cluster.nodes.is_none() {
         return done(state, id, |reply| reply.integer(0));
     }
     state.wait_for_replicas(
@@ -105,12 +105,14 @@ pub fn wait_aof(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
     }
     let replicas = number::parse_integer(&args[2]).filter(|it| *it >= 0).ok_or(REPLICAS)?;
     let timeout_ms = timeout(&args[3])?;
-    if local > 0 && !state.live.append_only {
+    if local > 0 && !state.config.live.append_only {
         return Err(CommandError::Fixed(
             "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
         ));
     }
-    if !state.live.append_only || state.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(3)) {
+    if !state.config.live.append_only
+        || state.cluster.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(3))
+    {
         return done(state, id, |reply| {
             reply.array(2);
             reply.integer(0);
@@ -118,13 +120,13 @@ pub fn wait_aof(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
         });
     }
     // As in Redis, it does not block within a transaction.
-    let may_wait = state.connections.get(id).is_some_and(|it| !it.replies.is_in_group());
+    let may_wait = state.clients.connections.get(id).is_some_and(|it| !it.replies.is_in_group());
     let (needs_local, replicas) = if may_wait {
         (local > 0, u32::try_from(replicas).unwrap_or(u32::MAX))
     } else {
         (false, 0)
     };
-    if state.nodes.is_some() {
+    if state.cluster.nodes.is_some() {
         state.wait_for_replicas(id, replicas, Some(needs_local), timeout_ms);
     } else {
         let now = state.store.now().steady;
@@ -138,7 +140,7 @@ pub fn wait_aof(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
 }
 
 fn wait_for_journal(state: &mut LaneState, id: ConnectionId, deadline: Option<Millis>) {
-    state.stream.feed_standalone(&mut state.store);
+    state.cluster.stream.feed_standalone(&mut state.store);
     // Before the journal has begun, the writes are only in the copy that it begins with, which follows this piece.
     if !state.shared.disk.status().has_journal {
         state.shared.disk.feed.append(Piece::empty());
@@ -148,8 +150,8 @@ fn wait_for_journal(state: &mut LaneState, id: ConnectionId, deadline: Option<Mi
     state.shared.disk.wake_thread();
     state.begin_blocking(id, state.lane);
     let sequence =
-        state.connections.get(id).expect("its command is running").replies.reserve_place();
-    state.disk.waits().add_command(WaitingCommand {
+        state.clients.connections.get(id).expect("its command is running").replies.reserve_place();
+    state.storage.disk.waits().add_command(WaitingCommand {
         connection: id,
         sequence,
         awaited: Awaited::Sync(position),

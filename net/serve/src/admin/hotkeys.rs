@@ -57,7 +57,8 @@ fn start(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
         return refused("ERR hotkey tracking session already in progress");
     }
     let port_kind = session(state, id).port_kind;
-    let in_cluster = state.nodes.is_some() || is_found(state.live.advertise, port_kind);
+    let in_cluster =
+        state.cluster.nodes.is_some() || is_found(state.config.live.advertise, port_kind);
     let now = state.store.now();
     let words: Vec<&[u8]> = args.from(2).to_vec();
     let wanted = Arc::new(read(&words, now, in_cluster.then_some(&|slot| is_own(state, slot)))?);
@@ -168,7 +169,7 @@ fn read_slots(
 
 /// Whether a lane of this node owns the slot.
 fn is_own(state: &LaneState, slot: Slot) -> bool {
-    state.owners.lane_of(slot).index() < state.shared.lanes()
+    state.cluster.owners.lane_of(slot).index() < state.shared.lanes()
 }
 
 /// `HOTKEYS STOP`: what was counted stays.
@@ -211,7 +212,7 @@ fn finish_get(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply
     let Some(session) = current(state).clone() else { return reply.null() };
     let mut counted = Counted::default();
     answers.by_lane.into_iter().map(Answer::hot_keys).for_each(|lane| counted.add(lane));
-    let fields = fields(&session, counted, state.store.now(), state.ticks_per_us);
+    let fields = fields(&session, counted, state.store.now(), state.config.ticks_per_us);
     // An array, as answers of several nodes are put together.
     reply.array(1);
     reply.map(fields.len());
@@ -304,22 +305,22 @@ fn request_bytes(args: &[&[u8]]) -> usize {
 impl LaneState {
     /// Begins to count anew; None: forgets what was counted.
     pub fn begin_hot_keys(&mut self, wanted: Option<Arc<Wanted>>) -> Answer {
-        self.counts_hot_keys = wanted.is_some();
-        self.hot_keys = wanted.map(|wanted| Box::new(HotKeys::new(wanted)));
+        self.metrics.counts_hot_keys = wanted.is_some();
+        self.metrics.hot_keys = wanted.map(|wanted| Box::new(HotKeys::new(wanted)));
         self.set_watch_ticks();
         Answer::Done
     }
 
     /// Counts no more; what was counted stays.
     pub fn end_hot_keys(&mut self) -> Answer {
-        self.counts_hot_keys = false;
+        self.metrics.counts_hot_keys = false;
         self.set_watch_ticks();
         Answer::Done
     }
 
     /// What this lane has counted.
     pub fn hot_keys(&self) -> Answer {
-        let counted = self.hot_keys.as_ref().map(|hot| hot.counted()).unwrap_or_default();
+        let counted = self.metrics.hot_keys.as_ref().map(|hot| hot.counted()).unwrap_or_default();
         Answer::HotKeys(Box::new(counted))
     }
 
@@ -331,10 +332,10 @@ impl LaneState {
         args: &[&[u8]],
         answer_bytes: usize,
     ) {
-        if !self.counts_hot_keys || !matches!(spec.run, Run::Store(_)) {
+        if !self.metrics.counts_hot_keys || !matches!(spec.run, Run::Store(_)) {
             return;
         }
-        let Some(hot) = &mut self.hot_keys else { return };
+        let Some(hot) = &mut self.metrics.hot_keys else { return };
         if !hot.lasts(self.store.now()) {
             self.end_hot_keys();
             return;
@@ -342,7 +343,7 @@ impl LaneState {
         let positions = spec.key_positions(args.len(), |at| args[at]);
         let keys: Vec<&[u8]> = positions.map(|at| args[at]).collect();
         let bytes = (request_bytes(args) + answer_bytes) as u64;
-        hot.note(Cost { ticks, bytes }, keys.iter().copied(), &mut self.random);
+        hot.note(Cost { ticks, bytes }, keys.iter().copied(), &mut self.tasks.random);
     }
 }
 

@@ -22,8 +22,8 @@ use crate::metrics::value::Value;
 /// `INFO [section …]`; unknown sections are left out, as in Redis.
 #[allow(clippy::unnecessary_wraps, reason = "the form of commands")]
 pub fn info(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    symfony::warn_if_policy_is_refused(args, state.live.policy);
-    let advertise = state.live.advertise;
+    symfony::warn_if_policy_is_refused(args, state.config.live.policy);
+    let advertise = state.config.live.advertise;
     let session = session(state, id);
     // The next command on a connection that HTTP requests share may come from another client.
     session.knows_single =
@@ -46,14 +46,14 @@ fn sections<N: AsRef<[u8]>>(asked: &[N]) -> impl Iterator<Item = (usize, &'stati
 }
 
 fn finish(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
-    let Some(connection) = state.connections.get(answers.connection) else { return };
+    let Some(connection) = state.clients.connections.get(answers.connection) else { return };
     let (port_kind, advertise) =
-        (connection.session.port_kind, connection.session.advertise(state.live.advertise));
+        (connection.session.port_kind, connection.session.advertise(state.config.live.advertise));
     let lanes = reports(answers.by_lane);
     let role = RoleReport::tell(state, answers.connection, &lanes);
     let told = report::scope(&lanes, port_kind, state.lane);
     let is_cluster = cluster::is_found(advertise, port_kind);
-    let server = (&*state.shared, &*state.settings, &*state.live);
+    let server = (&*state.shared, &*state.config.settings, &*state.config.live);
     let facts = Facts::new(server, state.store.now(), is_cluster, (&lanes, told));
     let mut text = String::new();
     let alone = state.shared.cluster_state.is_none();

@@ -144,11 +144,11 @@ fn of_reset(args: Args<'_>) -> Option<Box<[Event]>> {
 /// Forgets these events of this lane; without any, all events and the longest turns. Answers with
 /// the forgotten ones.
 pub fn reset(state: &mut LaneState, events: Option<&[Event]>) -> Answer {
-    let before = state.stats.reset_events(events.unwrap_or(&Event::ALL));
+    let before = state.metrics.stats.reset_events(events.unwrap_or(&Event::ALL));
     if events.is_none() {
-        state.stats.longest_turn_us = 0;
-        state.stats.longest_turn_wall_us = 0;
-        state.stats.long_turns = 0;
+        state.metrics.stats.longest_turn_us = 0;
+        state.metrics.stats.longest_turn_wall_us = 0;
+        state.metrics.stats.long_turns = 0;
     }
     Answer::LatencyEvents(Box::new(before))
 }
@@ -164,7 +164,7 @@ fn finish_reset(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'
 
 fn finish_doctor(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let reports = reports(answers.by_lane);
-    let threshold = state.live.latency_monitor_threshold_ms;
+    let threshold = state.config.live.latency_monitor_threshold_ms;
     reply.verbatim(&(diagnosis(&reports) + &monitored(&reports, threshold)));
 }
 
@@ -229,7 +229,7 @@ fn diagnosis(reports: &[LaneReport]) -> String {
 
 /// `LATENCY HISTOGRAM [command …]`. A container stands for all its subcommands.
 fn finish_histogram(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
-    let Some(connection) = state.connections.get(answers.connection) else { return };
+    let Some(connection) = state.clients.connections.get(answers.connection) else { return };
     let port_kind = connection.session.port_kind;
     let reports = reports(answers.by_lane);
     let merged = report::merged_latencies(report::scope(&reports, port_kind, state.lane));

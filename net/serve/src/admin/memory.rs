@@ -99,7 +99,7 @@ fn fields(figures: &Figures, reports: &[LaneReport]) -> Vec<(&'static str, Field
 
 fn finish_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let reports = reports(answers.by_lane);
-    let fields = fields(&Figures::new(&state.shared, &state.live, &reports), &reports);
+    let fields = fields(&Figures::new(&state.shared, &state.config.live, &reports), &reports);
     reply.map(fields.len());
     for (name, field) in fields {
         reply.bulk(name.as_bytes());
@@ -113,7 +113,7 @@ fn finish_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespRep
 fn finish_doctor(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let reports = reports(answers.by_lane);
     let refused = reports.iter().map(|report| report.refused_writes).sum();
-    reply.verbatim(&diagnosis(&Figures::new(&state.shared, &state.live, &reports), refused));
+    reply.verbatim(&diagnosis(&Figures::new(&state.shared, &state.config.live, &reports), refused));
 }
 
 /// Describes the memory problems in the figures, if there are any. `refused` counts writes
@@ -159,7 +159,7 @@ fn diagnosis(figures: &Figures, refused: u64) -> String {
 
 fn finish_malloc_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let reports = reports(answers.by_lane);
-    let figures = Figures::new(&state.shared, &state.live, &reports);
+    let figures = Figures::new(&state.shared, &state.config.live, &reports);
     let name = process::allocator().map_or("unknown", |allocator| allocator.name);
     let usage = figures.allocator;
     let mut text = format!(

@@ -127,7 +127,7 @@ impl LaneState {
                 Answer::Report(Box::new(collect::report(self, *histograms)))
             }
             Question::ResetStats => {
-                self.disk.note_reset(self.stats.write_calls());
+                self.storage.disk.note_reset(self.metrics.stats.write_calls());
                 reset(self);
                 Answer::Done
             }
@@ -136,17 +136,21 @@ impl LaneState {
             Question::Unblock(client, how) => {
                 Answer::Count(u64::from(self.unblock_client(*client, *how)))
             }
-            Question::Slowlog(count) => Answer::Slowlog(self.stats.slowlog().newest(*count)),
-            Question::SlowlogLength => Answer::Count(self.stats.slowlog().len() as u64),
+            Question::Slowlog(count) => {
+                Answer::Slowlog(self.metrics.stats.slowlog().newest(*count))
+            }
+            Question::SlowlogLength => Answer::Count(self.metrics.stats.slowlog().len() as u64),
             Question::SlowlogReset => {
-                self.stats.clear_slowlog();
+                self.metrics.stats.clear_slowlog();
                 Answer::Done
             }
             Question::HotKeysBegin(wanted) => self.begin_hot_keys(wanted.clone()),
             Question::HotKeysEnd => self.end_hot_keys(),
             Question::HotKeys => self.hot_keys(),
             Question::Curve => Answer::Curve(Box::new(self.curve())),
-            Question::LatencyEvents => Answer::LatencyEvents(Box::new(self.stats.events().clone())),
+            Question::LatencyEvents => {
+                Answer::LatencyEvents(Box::new(self.metrics.stats.events().clone()))
+            }
             Question::LatencyReset(events) => latency::reset(self, events.as_deref()),
             Question::Refresh => {
                 self.refresh_settings();

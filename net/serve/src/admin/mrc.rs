@@ -26,16 +26,16 @@ fn finish(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>
         curve += lane.curve.unwrap_or_default();
         used += lane.bytes as u64;
     }
-    let memory = state.live.maxmemory.unwrap_or(used);
+    let memory = state.config.live.maxmemory.unwrap_or(used);
     reply.map(5);
     reply.bulk(b"policy");
-    reply.bulk(state.live.policy.name().as_bytes());
+    reply.bulk(state.config.live.policy.name().as_bytes());
     reply.bulk(b"maxmemory");
     reply.integer(memory as i64);
     reply.bulk(b"sampled-keys");
     reply.integer(curve.keys as i64);
     reply.bulk(b"sample-ratio");
-    reply.double(if state.live.miss_ratio_curve { curve.rate() } else { 0.0 });
+    reply.double(if state.config.live.miss_ratio_curve { curve.rate() } else { 0.0 });
     reply.bulk(b"curve");
     let Some(hit_ratios) = curve.hit_ratios() else { return reply.array(0) };
     reply.array(hit_ratios.len());
@@ -59,11 +59,11 @@ impl LaneState {
     pub fn learn_sampled(&mut self) {
         let begun = clock::ticks();
         self.store.learn(REFERENCES_A_SLICE, self.rooms());
-        if self.sampler.is_over(self.store.now().steady.0) {
+        if self.metrics.sampler.is_over(self.store.now().steady.0) {
             self.store.begin_curve_period();
         }
-        let took = clock::ticks().wrapping_sub(begun) / self.ticks_per_us;
-        if self.sampler.took(took, self.stats.turns_us) {
+        let took = clock::ticks().wrapping_sub(begun) / self.config.ticks_per_us;
+        if self.metrics.sampler.took(took, self.metrics.stats.turns_us) {
             self.store.thin_sample();
         }
     }
@@ -77,7 +77,7 @@ impl LaneState {
     /// The bytes that the store could take with each of `MEMORY_FACTORS`: its part of what all lanes
     /// could. None: there is no limit.
     fn rooms(&self) -> Option<[usize; MEMORY_FACTORS.len()]> {
-        let own = self.store_share? as f64;
+        let own = self.budget.store_share? as f64;
         let pools = self.shared.memory.pools().map(|bytes| bytes as f64);
         Some(pools.map(|pool| (own * pool / pools[PRESENT].max(1.0)) as usize))
     }

@@ -16,7 +16,7 @@ const SAVING: CommandError = CommandError::Fixed("ERR Background save already in
 
 /// `SAVE`. Only its own client waits.
 pub fn save(state: &mut LaneState, id: ConnectionId, spec: &'static CommandSpec) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let ticket = Ticket { connection: id, sequence: connection.replies.next_place(), spec };
     if !state
         .shared
@@ -51,7 +51,7 @@ pub fn last_save(state: &mut LaneState, id: ConnectionId) -> Served {
 
 /// `BGREWRITEAOF`.
 pub fn rewrite(state: &mut LaneState, id: ConnectionId) -> Served {
-    if !state.live.append_only {
+    if !state.config.live.append_only {
         return Err(CommandError::Fixed(
             "ERR There is no journal to rewrite: set appendonly yes, or use BGSAVE",
         ));
@@ -70,7 +70,7 @@ pub fn rewrite(state: &mut LaneState, id: ConnectionId) -> Served {
 
 /// `SYNC`, as `redis-cli --rdb` sends it. The reply is a new RDB file, after which the connection is closed.
 pub fn sync(state: &mut LaneState, id: ConnectionId) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     if connection.session.speaks_for.is_some()
         || connection.caller.is_some()
         || connection.is_bound()
@@ -87,7 +87,7 @@ pub fn sync(state: &mut LaneState, id: ConnectionId) -> Served {
     status.downloads += 1;
     status.snapshots.push_back(Snapshot::Download(state.lane, sender));
     connection.parked.add(Reason::Command);
-    state.disk.waits().add_download(id, parts);
+    state.storage.disk.waits().add_download(id, parts);
     state.shared.disk.wake_thread();
     Ok(Step::Done)
 }

@@ -35,7 +35,7 @@ pub fn reads(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     };
     let reads = kind(word).ok_or(NO_KIND)?;
     let lag_ms_max = match options {
-        [] => state.live.reads_lag_ms_max,
+        [] => state.config.live.reads_lag_ms_max,
         [name, lag] if reads != Reads::Primary && parse::is(name, "maxlag") => {
             number::parse_integer(lag)
                 .filter(|it| (1..=READS_LAG_MS_MAX).contains(it))
@@ -57,16 +57,17 @@ pub fn reads(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
 
 /// `CLIENT TOKEN`.
 pub fn token(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    let is_owed = state.connections.get(id).is_some_and(|it| it.replies.places_waiting() > 0);
-    let token = Token::new(process(state), is_owed, state.replica_reads.board());
+    let is_owed =
+        state.clients.connections.get(id).is_some_and(|it| it.replies.places_waiting() > 0);
+    let token = Token::new(process(state), is_owed, state.cluster.replica_reads.board());
     done(state, id, |reply| reply.bulk(token.to_string().as_bytes()))
 }
 
 /// `CLIENT AFTER token`.
 pub fn after(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let (token, process) = (Token::parse(&args[2]).ok_or(NO_TOKEN)?, process(state));
-    if let Some(connection) = state.connections.get(id) {
-        connection.session.reader.read_after(token, process, state.replica_reads.board());
+    if let Some(connection) = state.clients.connections.get(id) {
+        connection.session.reader.read_after(token, process, state.cluster.replica_reads.board());
     }
     ok(state, id)
 }

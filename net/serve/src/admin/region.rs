@@ -32,7 +32,7 @@ fn remove(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
 }
 
 fn commit(state: &mut LaneState, id: ConnectionId, command: &str, change: Change) -> Served {
-    if state.nodes.is_some() {
+    if state.cluster.nodes.is_some() {
         return class::commit(state, id, command, change);
     }
     offload(state, id, command, DiskJob::on_settings(move |settings| save(&change, settings)))

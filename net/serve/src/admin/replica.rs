@@ -19,28 +19,33 @@ pub fn replica_of(
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Served {
-    if state.nodes.is_some() {
+    if state.cluster.nodes.is_some() {
         let name = spec.name.to_ascii_uppercase();
         return Err(CommandError::Text(format!(
             "ERR {name} is not supported: {REPLICAS}. To move in from Redis, use `ringlane import --follow`"
         )));
     }
     if parse::is(&args[1], "no") && parse::is(&args[2], "one") {
-        state.settings.set_replica_of(None).map_err(|_| INVALID_HOST)?;
-        if !state.disk.is_replica() && state.live.replica_of.is_none() {
+        state.config.settings.set_replica_of(None).map_err(|_| INVALID_HOST)?;
+        if !state.storage.disk.is_replica() && state.config.live.replica_of.is_none() {
             return ok(state, id);
         }
         state.refresh_settings();
         state.begin_blocking(id, state.lane);
-        let sequence =
-            state.connections.get(id).expect("its command is running").replies.reserve_place();
+        let sequence = state
+            .clients
+            .connections
+            .get(id)
+            .expect("its command is running")
+            .replies
+            .reserve_place();
         let command = WaitingCommand {
             connection: id,
             sequence,
             awaited: Awaited::EndOfImport,
             deadline: None,
         };
-        state.disk.waits().add_command(command);
+        state.storage.disk.waits().add_command(command);
         return Ok(Step::Done);
     }
     let host = str::from_utf8(&args[1]).map_err(|_| INVALID_HOST)?;
@@ -48,10 +53,10 @@ pub fn replica_of(
         parse::integer(&args[2]).ok().and_then(|it| u16::try_from(it).ok()).filter(|it| *it > 0);
     let primary =
         Some((host.to_owned(), port.ok_or(CommandError::Fixed("ERR Invalid master port"))?));
-    if state.live.replica_of == primary {
+    if state.config.live.replica_of == primary {
         return done(state, id, |reply| reply.simple("OK Already connected to specified master"));
     }
-    state.settings.set_replica_of(primary).map_err(|_| INVALID_HOST)?;
+    state.config.settings.set_replica_of(primary).map_err(|_| INVALID_HOST)?;
     Ok(Step::Ask(Question::Refresh, finish_ok))
 }
 
@@ -100,7 +105,7 @@ pub fn import_source(state: &mut LaneState, id: ConnectionId, args: Args<'_>) ->
     if !is_on && !parse::is(&args[2], "off") {
         return Err(CommandError::Syntax);
     }
-    if is_on && !state.live.import_mode {
+    if is_on && !state.config.live.import_mode {
         return Err(CommandError::Fixed("ERR Server is not in import mode"));
     }
     session(state, id).traces.imports = is_on;

@@ -54,8 +54,8 @@ enum Link {
 /// Whether a client is to be told that its node is a primary. A client that is told otherwise is disconnected when the
 /// node becomes one.
 pub fn tell_is_primary(state: &mut LaneState, id: ConnectionId) -> bool {
-    let title = Title::of(state.nodes.as_deref(), state.role_check.role());
-    let role = state.connections.get(id).and_then(|it| it.session.port_role.as_mut());
+    let title = Title::of(state.cluster.nodes.as_deref(), state.cluster.role_check.role());
+    let role = state.clients.connections.get(id).and_then(|it| it.session.port_role.as_mut());
     let Some(role) = role else { return true };
     match role {
         PortRole::Replica | PortRole::Detached => false,
@@ -64,7 +64,7 @@ pub fn tell_is_primary(state: &mut LaneState, id: ConnectionId) -> bool {
             *role = PortRole::Detached;
             if title == Title::Detached {
                 // The lease may be back before the next tick, which has to see a change all the same.
-                state.role_check.set_title(title);
+                state.cluster.role_check.set_title(title);
             }
             false
         }
@@ -81,8 +81,9 @@ impl RoleReport {
     /// None unless the client has connected to the role port of a cluster node.
     pub fn tell(state: &mut LaneState, id: ConnectionId, lanes: &[LaneReport]) -> Option<Self> {
         let is_primary = tell_is_primary(state, id);
-        let title = Title::of(Some(state.nodes.as_deref()?), state.role_check.role());
-        let session = &state.connections.get(id)?.session;
+        let title =
+            Title::of(Some(state.cluster.nodes.as_deref()?), state.cluster.role_check.role());
+        let session = &state.clients.connections.get(id)?.session;
         session.port_role?;
         let mut report = Self {
             side: Side::Replica { host: "?".to_owned(), port: 0, link: Link::Down },

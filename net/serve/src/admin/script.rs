@@ -97,22 +97,23 @@ fn finish(
         Kills { others: 1.., .. } => others,
         Kills { .. } => NOT_BUSY,
     };
-    state.stats.note_error(text.as_bytes());
+    state.metrics.stats.note_error(text.as_bytes());
     reply.error(&CommandError::Fixed(text));
 }
 
 impl LaneState {
     /// The function of this lane that has run longest.
     pub fn running_function(&self) -> Option<RunningFunction> {
-        let per_us = self.ticks_per_us;
-        let all = self.offloads.functions(per_us).chain(self.coordinators.functions(per_us));
+        let per_us = self.config.ticks_per_us;
+        let all =
+            self.tasks.offloads.functions(per_us).chain(self.tasks.coordinators.functions(per_us));
         all.max_by_key(|function| function.milliseconds)
     }
 
     /// Ends the scripts of this lane that have not written; with `functions`, its functions.
     pub fn kill_scripts(&mut self, functions: bool) -> Kills {
         let mut kills = Kills::default();
-        let scripts = self.offloads.scripts().chain(self.coordinators.scripts());
+        let scripts = self.tasks.offloads.scripts().chain(self.tasks.coordinators.scripts());
         for script in scripts {
             if script.is_function() != functions {
                 kills.others += 1;

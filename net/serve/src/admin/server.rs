@@ -20,7 +20,7 @@ use crate::metrics::report::Changes;
 
 /// `PING [message]`.
 pub fn ping(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     if connection.listening.is_some() && connection.session.version == Version::Resp2 {
         return pong_to_listener(state, id, args);
     }
@@ -92,7 +92,7 @@ fn parse_shutdown(args: Args<'_>) -> Result<Ending, CommandError> {
 /// as in Redis. In a cluster the other nodes take over first, unless it is to be NOW.
 pub fn shutdown(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let ending = parse_shutdown(args)?;
-    if state.connections.get(id).is_some_and(|connection| connection.session.is_relayed) {
+    if state.clients.connections.get(id).is_some_and(|connection| connection.session.is_relayed) {
         return Err(CommandError::Fixed(
             "ERR This connection is relayed to the primary, so SHUTDOWN would stop another node than \
              the one you connected to. Send it on a new connection",
@@ -108,15 +108,15 @@ pub fn shutdown(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
         }));
     }
     choose_last_save(state, args)?;
-    if let Some(connection) = state.connections.get(id) {
+    if let Some(connection) = state.clients.connections.get(id) {
         connection.awaits_last_save =
-            state.live.append_only || state.shared.disk.saves_at_end(&state.live);
+            state.config.live.append_only || state.shared.disk.saves_at_end(&state.config.live);
     }
     tracing::info!("A client requested a shutdown.");
     if ending == Ending::Begin && (hands_over || cluster_state.is_some_and(SharedClusterState::end))
     {
         // The client learns of the shutdown when its connection closes.
-        if let Some(connection) = state.connections.get(id) {
+        if let Some(connection) = state.clients.connections.get(id) {
             connection.parked.add(Reason::Command);
         }
     } else {
@@ -145,7 +145,7 @@ fn choose_last_save(state: &LaneState, args: Args<'_>) -> Result<(), CommandErro
 
 /// `ROLE`: a primary with the nodes that hold its replicas, unless the server follows a Redis primary.
 pub fn role(state: &mut LaneState, id: ConnectionId) -> Served {
-    if let Some(import) = state.shared.disk.import(state.live.replica_of.as_ref()) {
+    if let Some(import) = state.shared.disk.import(state.config.live.replica_of.as_ref()) {
         return super::replica::role(state, id, &import);
     }
     if state.shared.cluster_state.is_some() {

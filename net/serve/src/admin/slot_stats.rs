@@ -123,7 +123,7 @@ pub fn slot_lengths(state: &LaneState, first: u16, last: u16) -> Answer {
     let (begun, mut lengths) = (clock::ticks(), Vec::new());
     for slot in (first..=last).filter_map(Slot::new).filter(|slot| state.owns(*slot)) {
         if lengths.len() % SLOTS_TIMED_TOGETHER == SLOTS_TIMED_TOGETHER - 1
-            && clock::ticks().wrapping_sub(begun) > SLICE_US * state.ticks_per_us
+            && clock::ticks().wrapping_sub(begun) > SLICE_US * state.config.ticks_per_us
         {
             let rest = Question::SlotLengths { first: slot.number(), last };
             return Answer::SlotLengths { lengths, rest: Some(Box::new(rest)) };
@@ -137,7 +137,7 @@ fn finish(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>
     let words: Vec<&[u8]> = answers.args.iter().map(Vec::as_slice).collect();
     let query = Query::parse(&words).expect("it was parsed before the lanes were asked");
     // A cluster client sees each lane as a node, and asks all of them.
-    let connection = state.connections.get(answers.connection);
+    let connection = state.clients.connections.get(answers.connection);
     let is_lane_port = connection.is_some_and(|it| it.session.port_kind == PortKind::Lane);
     let lengths = answers.by_lane.into_iter().flat_map(Answer::slot_lengths);
     let rows =

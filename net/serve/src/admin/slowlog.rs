@@ -45,9 +45,12 @@ fn wanted(count: Option<&[u8]>) -> Result<usize, CommandError> {
 fn finish_get(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let wanted = wanted(answers.args.get(2).map(Vec::as_slice)).expect("read before");
     let lanes = answers.by_lane.into_iter().map(Answer::slow_commands);
-    let mut entries = merged(lanes, wanted.min(state.live.slowlog_max_len));
-    let user =
-        state.connections.get(answers.connection).and_then(|it| it.session.restricted_user());
+    let mut entries = merged(lanes, wanted.min(state.config.live.slowlog_max_len));
+    let user = state
+        .clients
+        .connections
+        .get(answers.connection)
+        .and_then(|it| it.session.restricted_user());
     if user.is_some_and(|user| !user.reads_all_keys()) {
         for entry in entries.iter_mut().filter(|entry| entry.args.len() > 1) {
             entry.args.truncate(1);
@@ -71,7 +74,7 @@ fn finish_get(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply
 
 /// `SLOWLOG LEN`: the number of entries that GET can show.
 fn finish_len(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
-    let length = sum(answers.by_lane).min(state.live.slowlog_max_len as u64);
+    let length = sum(answers.by_lane).min(state.config.live.slowlog_max_len as u64);
     reply.integer(length as i64);
 }
 

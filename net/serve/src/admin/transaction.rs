@@ -16,11 +16,11 @@ const ABORTED: &str = "EXECABORT Transaction discarded because of previous error
 
 /// `MULTI`.
 pub fn multi(state: &mut LaneState, id: ConnectionId) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     if connection.transaction.is_some() {
         return Err(CommandError::Fixed("ERR MULTI calls can not be nested"));
     }
-    let (session, commands) = (&connection.session, state.outbox.fresh());
+    let (session, commands) = (&connection.session, state.exchange.outbox.fresh());
     let mut transaction = Transaction::new(session.database, session.version, commands);
     transaction.checked_for = session.restricted_user().cloned();
     connection.transaction = Some(Box::new(transaction));
@@ -29,7 +29,7 @@ pub fn multi(state: &mut LaneState, id: ConnectionId) -> Served {
 
 /// `DISCARD`.
 pub fn discard(state: &mut LaneState, id: ConnectionId) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     if connection.transaction.is_none() {
         return Err(CommandError::Fixed("ERR DISCARD without MULTI"));
     }
@@ -39,7 +39,7 @@ pub fn discard(state: &mut LaneState, id: ConnectionId) -> Served {
 
 /// `EXEC`: the array of the queued commands' answers, or null if a watched key was touched.
 pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let on_lane_port = connection.session.port_kind == PortKind::Lane;
     let Some(mut transaction) = connection.transaction.take() else {
         return Err(CommandError::Fixed("ERR EXEC without MULTI"));
@@ -48,9 +48,9 @@ pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
         state.end_watching(id);
         return Err(CommandError::Fixed(ABORTED));
     }
-    if (on_lane_port || state.is_spread) && transaction.is_of_several_slots() {
+    if (on_lane_port || state.cluster.is_spread) && transaction.is_of_several_slots() {
         state.end_watching(id);
-        state.stats.cross_slots += 1;
+        state.metrics.stats.cross_slots += 1;
         return Err(CommandError::Fixed(if on_lane_port { CROSS_SLOT } else { OF_ONE_SLOT }));
     }
     let lacks_memory = transaction.needs_memory()
@@ -72,7 +72,7 @@ pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
 
 /// `WATCH key [key ...]`: answered once the lanes of the keys watch them.
 pub fn watch(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     if connection.transaction.is_some() {
         return Err(CommandError::Fixed("ERR WATCH inside MULTI is not allowed"));
     }
@@ -80,8 +80,8 @@ pub fn watch(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
         return Err(CommandError::Fixed("ERR too many watched keys"));
     }
     let slots = args.from(1).iter().map(|key| Slot::of(key));
-    if state.is_spread && slots.clone().zip(slots.skip(1)).any(|(one, next)| one != next) {
-        state.stats.cross_slots += 1;
+    if state.cluster.is_spread && slots.clone().zip(slots.skip(1)).any(|(one, next)| one != next) {
+        state.metrics.stats.cross_slots += 1;
         return Err(CommandError::Fixed(OF_ONE_SLOT));
     }
     state.begin_watching(id, args.from(1));

@@ -9,7 +9,7 @@ use crate::clients::parked::Reason;
 use crate::cold::fetches::Fetcher;
 use crate::execute::cold::{lacks_interpreter, run_queue};
 use crate::io::clock;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneStorage};
 use crate::message::waits::Unblock;
 use crate::multi::coordinator::grants::send_grant;
 
@@ -57,7 +57,7 @@ pub fn submit_jobs(state: &mut LaneState) {
 
 /// Tells the other lanes whether this one's file lags, and learns the same of theirs.
 fn share_lag(state: &mut LaneState) {
-    let LaneState { shared, store, lane, cold_writers, .. } = state;
+    let LaneState { storage: LaneStorage { cold_writers, .. }, shared, store, lane, .. } = state;
     let is_lagging = store.is_cold_lagging();
     if std::mem::replace(&mut cold_writers.is_lane_lagging, is_lagging) != is_lagging {
         if is_lagging {
@@ -75,8 +75,8 @@ pub fn can_resume(state: &LaneState) -> bool {
         && (state.store.has_fetched()
             || state.store.has_decompression_work()
             || state.store.has_room_for_long_writes()
-            || state.fetches.is_due(|| !lacks_interpreter(state))
-            || state.cold_writers.is_due(&state.store))
+            || state.storage.fetches.is_due(|| !lacks_interpreter(state))
+            || state.storage.cold_writers.is_due(&state.store))
 }
 
 /// Decompresses long values for one slice, and resumes commands for another.
@@ -89,15 +89,15 @@ pub fn resume(state: &mut LaneState) {
     if state.store.take_room_for_long_writes() {
         state.shared.lanes_except(state.lane).for_each(|other| state.shared.wake(other));
     }
-    if state.cold_writers.end_delay(&state.store) {
+    if state.storage.cold_writers.end_delay(&state.store) {
         state.unpark_all(Reason::ColdFile);
     }
-    if state.fetches.is_idle() && !can_resume(state) {
+    if state.storage.fetches.is_idle() && !can_resume(state) {
         return;
     }
     let begun = clock::ticks();
     while let has_interpreter = !lacks_interpreter(state)
-        && let Some(fetcher) = state.fetches.next(&mut state.store, has_interpreter)
+        && let Some(fetcher) = state.storage.fetches.next(&mut state.store, has_interpreter)
     {
         resume_one(state, fetcher, begun);
         if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
@@ -109,7 +109,7 @@ pub fn resume(state: &mut LaneState) {
 fn resume_one(state: &mut LaneState, fetcher: Fetcher, begun: u64) {
     match fetcher {
         Fetcher::Queue(id) => run_queue(state, id, begun),
-        Fetcher::Offload(index) => state.offloads.resume(index),
+        Fetcher::Offload(index) => state.tasks.offloads.resume(index),
         Fetcher::Grant(to, grant) => send_grant(state, to, grant.0, grant.1),
         Fetcher::LookUp(from, message, mut hold) => {
             state.on_look_up(from, message);

@@ -12,7 +12,7 @@ use crate::clients::parked::Reason;
 use crate::disk::waits::Awaited;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState, LaneStorage, LaneTasks};
 use crate::message::disk::{DiskLine, Position, Stage};
 use crate::nodes::replication::Parts;
 
@@ -23,14 +23,15 @@ fn line(state: &LaneState) -> &DiskLine {
 /// Runs first in each turn.
 #[inline]
 pub fn begin_turn(state: &mut LaneState) {
-    let versions = (state.shared.disk.version(), state.settings.version());
-    if state.disk.versions != Some(versions) {
-        state.disk.versions = Some(versions);
+    let versions = (state.shared.disk.version(), state.config.settings.version());
+    if state.storage.disk.versions != Some(versions) {
+        state.storage.disk.versions = Some(versions);
         read_orders(state);
     }
-    if state.disk.is_active {
-        state.disk.answers_loading = state.disk.is_loading() && state.shared.cannot_forward();
-        state.disk.read_backlog(&state.shared.disk, state.store.now().steady);
+    if state.storage.disk.is_active {
+        state.storage.disk.answers_loading =
+            state.storage.disk.is_loading() && state.shared.cannot_forward();
+        state.storage.disk.read_backlog(&state.shared.disk, state.store.now().steady);
     }
 }
 
@@ -41,8 +42,15 @@ fn read_orders(state: &mut LaneState) {
         let status = state.shared.disk.status();
         (status.orders, status.import.is_some())
     };
-    let counted = state.disk.changes.reset + counted_changes(state);
-    let LaneState { disk, stream, store, nodes, locks, owners, live, .. } = state;
+    let counted = state.storage.disk.changes.reset + counted_changes(state);
+    let LaneState {
+        config: LaneConfig { live, .. },
+        tasks: LaneTasks { locks, .. },
+        cluster: LaneCluster { stream, nodes, owners, .. },
+        storage: LaneStorage { disk, .. },
+        store,
+        ..
+    } = state;
     let before = std::mem::replace(&mut disk.orders, orders);
     (disk.is_active, disk.is_replica) = (true, is_importing || live.replica_of.is_some());
     if before.saved != orders.saved {
@@ -70,21 +78,25 @@ fn read_orders(state: &mut LaneState) {
 
 /// The lane's write commands since CONFIG RESETSTAT and, on a replica in `single`, the groups that it has received.
 pub fn counted_changes(state: &LaneState) -> u64 {
-    let replicas =
-        state.nodes.as_ref().and_then(|nodes| nodes.replicas()).filter(|_| state.stream.is_on());
-    state.stats.write_calls() + replicas.map_or(0, |it| it.stats().appended)
+    let replicas = state
+        .cluster
+        .nodes
+        .as_ref()
+        .and_then(|nodes| nodes.replicas())
+        .filter(|_| state.cluster.stream.is_on());
+    state.metrics.stats.write_calls() + replicas.map_or(0, |it| it.stats().appended)
 }
 
 /// Publishes what the setting `save` goes by.
 pub fn tick(state: &mut LaneState) {
-    state.disk.waits.outputs.retain(|(id, _)| state.connections.get(*id).is_some());
-    state.parked.forget_closed(Reason::Journal, &mut state.connections);
-    let flushes = table::find(b"flushall").map_or(0, |spec| state.stats.successes(spec));
-    let was_flushed = std::mem::replace(&mut state.disk.changes.flushes, flushes) < flushes;
-    if state.disk.orders.counts_changes {
+    state.storage.disk.waits.outputs.retain(|(id, _)| state.clients.connections.get(*id).is_some());
+    state.clients.parked.forget_closed(Reason::Journal, &mut state.clients.connections);
+    let flushes = table::find(b"flushall").map_or(0, |spec| state.metrics.stats.successes(spec));
+    let was_flushed = std::mem::replace(&mut state.storage.disk.changes.flushes, flushes) < flushes;
+    if state.storage.disk.orders.counts_changes {
         let counted = counted_changes(state);
-        line(state).changes.store(state.disk.changes.reset + counted, Ordering::Relaxed);
-        line(state).unsaved.store(state.disk.unsaved(counted), Ordering::Relaxed);
+        line(state).changes.store(state.storage.disk.changes.reset + counted, Ordering::Relaxed);
+        line(state).unsaved.store(state.storage.disk.unsaved(counted), Ordering::Relaxed);
         state.shared.disk.was_flushed.fetch_or(was_flushed, Ordering::Relaxed);
     }
 }
@@ -92,20 +104,24 @@ pub fn tick(state: &mut LaneState) {
 /// Whether the disk thread has made the progress that the lane has asked to be woken for.
 #[inline]
 pub fn has_progressed(state: &LaneState) -> bool {
-    state.disk.is_waiting && !line(state).waits.load(Ordering::SeqCst)
+    state.storage.disk.is_waiting && !line(state).waits.load(Ordering::SeqCst)
 }
 
 #[inline]
 pub fn is_due(state: &LaneState) -> bool {
-    state.disk.is_active
-        && (has_progressed(state) || state.stream.is_due(&state.store) || is_task_due(state))
+    state.storage.disk.is_active
+        && (has_progressed(state)
+            || state.cluster.stream.is_due(&state.store)
+            || is_task_due(state))
 }
 
 #[inline]
 fn is_task_due(state: &LaneState) -> bool {
-    match state.disk.task {
-        Some(_) => !state.disk.is_task_waiting,
-        None => state.disk.orders.stage != Stage::Serving && !line(state).tasks.1.is_empty(),
+    match state.storage.disk.task {
+        Some(_) => !state.storage.disk.is_task_waiting,
+        None => {
+            state.storage.disk.orders.stage != Stage::Serving && !line(state).tasks.1.is_empty()
+        }
     }
 }
 
@@ -113,13 +129,13 @@ fn is_task_due(state: &LaneState) -> bool {
 pub fn pass_changes(state: &mut LaneState) {
     // From here on, no progress goes unnoticed.
     line(state).waits.store(true, Ordering::SeqCst);
-    if state.disk.orders.stage != Stage::Serving {
+    if state.storage.disk.orders.stage != Stage::Serving {
         run_task(state);
     }
-    if state.disk.orders.tap.records {
+    if state.storage.disk.orders.tap.records {
         pass_records(state);
     }
-    let version = state.disk.versions.unwrap_or_default().0;
+    let version = state.storage.disk.versions.unwrap_or_default().0;
     if line(state).obeyed.swap(version, Ordering::SeqCst) != version
         || state.shared.disk.feed.bytes() > 0
     {
@@ -128,7 +144,16 @@ pub fn pass_changes(state: &mut LaneState) {
 }
 
 fn pass_records(state: &mut LaneState) {
-    let LaneState { disk, stream, store, pacer, nodes, locks, shared, settings, .. } = state;
+    let LaneState {
+        config: LaneConfig { settings, .. },
+        tasks: LaneTasks { locks, .. },
+        cluster: LaneCluster { stream, nodes, .. },
+        storage: LaneStorage { disk, .. },
+        budget: LaneBudget { pacer, .. },
+        store,
+        shared,
+        ..
+    } = state;
     stream.check_locks(|slot| locks.holds(slot));
     if let Some(nodes) = nodes {
         nodes.feed_disk(shared.disk.synced.get().feed, Parts { stream, store, pacer });
@@ -151,54 +176,61 @@ fn pass_records(state: &mut LaneState) {
 }
 
 fn run_task(state: &mut LaneState) {
-    let is_idle = !state.locks.any()
-        && state.fetches.is_idle()
-        && state.coordinators.len() + state.bulk_commands.len() + state.offloads.len() == 0;
+    let is_idle = !state.tasks.locks.any()
+        && state.storage.fetches.is_idle()
+        && state.tasks.coordinators.len()
+            + state.tasks.bulk_commands.len()
+            + state.tasks.offloads.len()
+            == 0;
     line(state).is_idle.store(is_idle, Ordering::SeqCst);
     // The commands of a loading cluster node use no key of its store, and may never pause.
-    let is_forwarding = state.nodes.is_some() && state.disk.is_loading();
+    let is_forwarding = state.cluster.nodes.is_some() && state.storage.disk.is_loading();
     if (is_idle || is_forwarding)
         && let Some(mut task) =
-            state.disk.task.take().or_else(|| line(state).tasks.1.try_recv().ok())
+            state.storage.disk.task.take().or_else(|| line(state).tasks.1.try_recv().ok())
     {
         let status = task(&mut state.store);
-        state.disk.task = (status != TaskStatus::Done).then_some(task);
-        state.disk.is_task_waiting = status == TaskStatus::Waiting;
-        if is_forwarding && state.nodes.as_ref().is_some_and(|it| it.topology().is_some()) {
+        state.storage.disk.task = (status != TaskStatus::Done).then_some(task);
+        state.storage.disk.is_task_waiting = status == TaskStatus::Waiting;
+        if is_forwarding && state.cluster.nodes.as_ref().is_some_and(|it| it.topology().is_some()) {
             // The task may have set the journal's classes, but commands are checked against those of the cluster.
-            state.store.set_classes(&state.caching.catalog().decoded().classes);
+            state.store.set_classes(&state.storage.caching.catalog().decoded().classes);
         }
     }
 }
 
 /// Copies some keys for a snapshot or a rewrite of the journal.
 pub fn copy_slice(state: &mut LaneState) {
-    state
-        .stream
-        .copy_slice(state.nodes.as_mut().and_then(|it| it.replicas_mut()), &mut state.store);
+    state.cluster.stream.copy_slice(
+        state.cluster.nodes.as_mut().and_then(|it| it.replicas_mut()),
+        &mut state.store,
+    );
     state.shared.disk.wake_thread();
 }
 
 /// A position that covers every change of which this lane knows, once `pass_changes` has run.
 #[inline]
 pub fn position(state: &LaneState) -> Position {
-    Position { feed: state.shared.disk.feed.counter().last(), stream: state.stream.last_drawn() }
+    Position {
+        feed: state.shared.disk.feed.counter().last(),
+        stream: state.cluster.stream.last_drawn(),
+    }
 }
 
 /// Ends the waits of commands that can end, and decides whether the disk thread has to wake the lane.
 pub fn end_turn(state: &mut LaneState) {
-    state.disk.read_backlog(&state.shared.disk, state.store.now().steady);
-    if !state.disk.is_congested() {
+    state.storage.disk.read_backlog(&state.shared.disk, state.store.now().steady);
+    if !state.storage.disk.is_congested() {
         state.unpark_all(Reason::Journal);
     }
     answer_commands(state);
     send_downloads(state);
-    let disk = &mut state.disk;
+    let disk = &mut state.storage.disk;
     disk.is_waiting = !disk.waits.is_empty()
         || disk.is_congested()
         || disk.orders.stage != Stage::Serving
         || disk.orders.tap.copy.is_some()
-        || (disk.orders.tap.records && state.stream.has_checkpoints());
+        || (disk.orders.tap.records && state.cluster.stream.has_checkpoints());
     disk.is_active = disk.is_waiting || disk.orders.tap.records;
     if !disk.is_waiting {
         line(state).waits.store(false, Ordering::Relaxed);
@@ -206,27 +238,27 @@ pub fn end_turn(state: &mut LaneState) {
 }
 
 fn answer_commands(state: &mut LaneState) {
-    for command in std::mem::take(&mut state.disk.waits.commands) {
+    for command in std::mem::take(&mut state.storage.disk.waits.commands) {
         let is_over = command.deadline.is_some_and(|it| state.store.now().steady >= it);
         let mut out = ReplyBuffer::default();
         let mut reply = RespReply::new(&mut out, Version::Resp2);
         match command.awaited {
             Awaited::Sync(position) => {
                 let is_synced = state.shared.disk.synced.get().covers(position);
-                if is_synced || is_over || state.disk.is_broken() || !state.live.append_only {
+                if is_synced || is_over || state.storage.disk.is_broken() || !state.config.live.append_only {
                     reply.array(2);
                     reply.integer(is_synced.into());
                     reply.integer(0);
                 }
             }
-            Awaited::EndOfImport if !state.disk.is_replica || state.live.replica_of.is_some() => reply.simple("OK"),
+            Awaited::EndOfImport if !state.storage.disk.is_replica || state.config.live.replica_of.is_some() => reply.simple("OK"),
             Awaited::EndOfImport if is_over => reply.error_line(&ringlane_command::CommandError::Fixed(
                 "UNBLOCKED The commands that have arrived from the primary are still being applied",
             )),
             Awaited::EndOfImport => {}
         }
         if out.is_empty() {
-            state.disk.waits.commands.push(command);
+            state.storage.disk.waits.commands.push(command);
         } else {
             state.fill_place(command.connection, command.sequence, &out, out.whole());
             state.lift_barrier(command.connection);
@@ -236,15 +268,15 @@ fn answer_commands(state: &mut LaneState) {
 
 /// Gives each client of SYNC the next part of its reply once the previous one has left, and closes it after the last.
 fn send_downloads(state: &mut LaneState) {
-    for (id, parts) in std::mem::take(&mut state.disk.waits.downloads) {
-        let Some(connection) = state.connections.get(id) else { continue };
+    for (id, parts) in std::mem::take(&mut state.storage.disk.waits.downloads) {
+        let Some(connection) = state.clients.connections.get(id) else { continue };
         match if connection.output_len() == 0 { parts.try_recv() } else { Err(TryRecvError::Empty) }
         {
             Ok(part) => {
                 let mut out = ReplyBuffer::default();
                 out.push_blob(part);
                 connection.push(&out);
-                LaneState::mark_dirty(&mut state.dirty, connection);
+                LaneState::mark_dirty(&mut state.clients.dirty, connection);
             }
             Err(TryRecvError::Empty) => {}
             Err(TryRecvError::Disconnected) => {
@@ -252,6 +284,6 @@ fn send_downloads(state: &mut LaneState) {
                 continue;
             }
         }
-        state.disk.waits.downloads.push((id, parts));
+        state.storage.disk.waits.downloads.push((id, parts));
     }
 }

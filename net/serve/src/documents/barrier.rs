@@ -19,7 +19,7 @@ use crate::message::returns::Finished;
 
 /// The time until which a wait for the Raft log may last if it begins now.
 pub fn deadline(state: &LaneState) -> Millis {
-    clock::since_boot().plus(state.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max()))
+    clock::since_boot().plus(state.cluster.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max()))
 }
 
 /// Answers a command once what it has done is in force.
@@ -35,7 +35,7 @@ pub fn begin(state: &mut LaneState, to: Recipient, finished: Finished) {
             (Document::Catalog, version, Kind::Then(class_wait(to, version, count)))
         }
         Finished::Committed { document, version, .. } => (document, version, Kind::Told(reply)),
-        Finished::RegionNamed { version } if state.role_check.admits_all() => {
+        Finished::RegionNamed { version } if state.cluster.role_check.admits_all() => {
             (Document::Catalog, version, Kind::Then(class_wait(to, version, None)))
         }
         // CONFIG SET is not relayed to the primary of the layout `single`, and the other nodes run no jobs.
@@ -69,7 +69,7 @@ pub fn on_await(
     version: u64,
 ) {
     let wait = Wait { from, gather, document, version, deadline: deadline(state) };
-    if !state.document_waits.add(wait) {
+    if !state.cluster.document_waits.add(wait) {
         answer(state, wait);
     }
     end_waits(state);
@@ -77,7 +77,7 @@ pub fn on_await(
 
 /// Reports the versions that this lane enforces as soon as it has their table.
 pub fn on_table_adopted(state: &LaneState) {
-    if let Some(table) = state.nodes.as_ref().and_then(|nodes| nodes.topology()) {
+    if let Some(table) = state.cluster.nodes.as_ref().and_then(|nodes| nodes.topology()) {
         for document in [Document::Catalog, Document::Settings] {
             note_enforced(state, document, document.version(table));
         }
@@ -88,12 +88,16 @@ pub fn on_table_adopted(state: &LaneState) {
 /// Returns whether there is more to do.
 pub fn tick(state: &mut LaneState) -> bool {
     let Some(cluster_state) = &state.shared.cluster_state else { return false };
-    let version = state.live.users.version();
+    let version = state.config.live.users.version();
     if cluster_state.documents().enforced_by(state.lane, Document::Users) != version {
         if review::slice(state) {
             return true;
         }
-        if state.nodes.as_ref().is_none_or(|nodes| nodes.has_ended_forbidden(state.logins.epoch()))
+        if state
+            .cluster
+            .nodes
+            .as_ref()
+            .is_none_or(|nodes| nodes.has_ended_forbidden(state.clients.logins.epoch()))
         {
             note_enforced(state, Document::Users, version);
         }
@@ -105,22 +109,23 @@ pub fn tick(state: &mut LaneState) -> bool {
 /// Makes a gather wait for the answers of all lanes of this node.
 fn ask_lanes(state: &mut LaneState, gather: u32, question: fn() -> Question) {
     state.refresh_settings();
-    state.gathers.get(gather).remaining += state.shared.lanes();
+    state.exchange.gathers.get(gather).remaining += state.shared.lanes();
     for lane in state.shared.lanes_except(state.lane) {
         let (part, question) = (lane.0.into(), Box::new(question()));
-        state.outbox.post(lane, LaneMessage::Ask { gather, part, question });
+        state.exchange.outbox.post(lane, LaneMessage::Ask { gather, part, question });
     }
-    state.own_questions.push_back((gather, Box::new(question())));
+    state.exchange.own_questions.push_back((gather, Box::new(question())));
 }
 
 /// Makes a gather wait until this node and all reachable ones enforce a version.
 fn await_nodes(state: &mut LaneState, gather: u32, document: Document, version: u64) {
     // Under protocol 3, other nodes can be asked only about the users.
-    let nodes = state.nodes.as_ref().filter(|it| document == Document::Users || it.speaks(4));
+    let nodes =
+        state.cluster.nodes.as_ref().filter(|it| document == Document::Users || it.speaks(4));
     let peers = nodes.map(|nodes| nodes.one_lane_each()).unwrap_or_default();
-    state.gathers.get(gather).remaining += peers.len() + 1;
+    state.exchange.gathers.get(gather).remaining += peers.len() + 1;
     for peer in peers {
-        state.outbox.post(peer, LaneMessage::AwaitDocument { gather, document, version });
+        state.exchange.outbox.post(peer, LaneMessage::AwaitDocument { gather, document, version });
     }
     on_await(state, state.lane, gather, document, version);
 }
@@ -134,11 +139,11 @@ fn note_enforced(state: &LaneState, document: Document, version: u64) {
 }
 
 fn end_waits(state: &mut LaneState) {
-    if !state.document_waits.is_empty()
+    if !state.cluster.document_waits.is_empty()
         && let Some(cluster_state) = &state.shared.cluster_state
     {
         let enforced = |document| cluster_state.documents().enforced_by_all(document);
-        for wait in state.document_waits.take_ended(enforced, clock::since_boot()) {
+        for wait in state.cluster.document_waits.take_ended(enforced, clock::since_boot()) {
             answer(state, wait);
         }
     }
@@ -148,13 +153,13 @@ fn answer(state: &mut LaneState, Wait { from, gather, .. }: Wait) {
     if from == state.lane {
         state.on_awaited(gather, 0);
     } else {
-        state.outbox.post(from, LaneMessage::Awaited { gather, replicas: 0 });
+        state.exchange.outbox.post(from, LaneMessage::Awaited { gather, replicas: 0 });
     }
 }
 
 /// Begins a gather that waits for nobody yet.
 fn hold(state: &mut LaneState, to: Recipient, kind: Kind<LaneState>) -> u32 {
-    state.gathers.insert(Gather { to, version: Version::Resp2, remaining: 0, kind })
+    state.exchange.gathers.insert(Gather { to, version: Version::Resp2, remaining: 0, kind })
 }
 
 /// A number or a simple string, which are the same in both protocols.

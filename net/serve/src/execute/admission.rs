@@ -42,9 +42,13 @@ pub(super) fn route_to_replica(
     call: &Call<'_>,
 ) -> Admission<Option<Target>> {
     let stale = stale_reads::judge(state, call)?;
-    let session = &state.connections.running(call.connection).session;
+    let session = &state.clients.connections.running(call.connection).session;
     if stale.is_some()
-        || !replica_reads::concerns(session, &state.role_check, state.nodes.is_some())
+        || !replica_reads::concerns(
+            session,
+            &state.cluster.role_check,
+            state.cluster.nodes.is_some(),
+        )
     {
         return Ok(stale);
     }
@@ -58,16 +62,17 @@ pub(super) fn route_to_replica(
 /// Decides whether a command leaves its connection's input now.
 #[inline]
 pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
-    let (connection, parked) = (state.connections.running(call.connection), &mut state.parked);
+    let (connection, parked) =
+        (state.clients.connections.running(call.connection), &mut state.clients.parked);
     let is_queued = connection.queues(call.spec);
     checks! {
         // `Reason::Journal`
-        state.disk.is_congested() => disk_checks::park_write(parked, connection, call.spec);
+        state.storage.disk.is_congested() => disk_checks::park_write(parked, connection, call.spec);
         // `Reason::ColdFile`
         state.store.encodes_values()
-            => cold::park_write(parked, connection, &mut state.cold_writers, &state.store, call);
+            => cold::park_write(parked, connection, &mut state.storage.cold_writers, &state.store, call);
         // `Reason::Primary`, or else MOVED or CLUSTERDOWN
-        state.role_check.role() != Role::Unrestricted && !state.disk.answers_loading()
+        state.cluster.role_check.role() != Role::Unrestricted && !state.storage.disk.answers_loading()
             => check_role(state, call, false);
         // `Reason::Replies`
         !is_queued => keep_order(state, call);
@@ -81,7 +86,7 @@ pub(super) fn check_refusals(
     call: &Call<'_>,
     options: &mut ExecOptions,
 ) -> Result<(), CommandError> {
-    let connection = state.connections.running(call.connection);
+    let connection = state.clients.connections.running(call.connection);
     let ClientChecks { in_transaction, is_restricted, .. } = ClientChecks::of(connection);
     let is_lane_port = connection.session.port_kind == PortKind::Lane;
     checks! {
@@ -89,9 +94,9 @@ pub(super) fn check_refusals(
         is_restricted || options.is_read_only || !connection.session.is_unrestricted
             => authorize(state, call, options);
         // LOADING, MISCONF, READONLY during an import, and OOM for a stalled disk
-        state.disk.restricts() || state.disk.holds_replies() => disk_checks::check_disk(state, call);
+        state.storage.disk.restricts() || state.storage.disk.holds_replies() => disk_checks::check_disk(state, call);
         // MOVED and CROSSSLOT
-        (is_lane_port || state.is_spread) && (call.target != Target::Slices || in_transaction)
+        (is_lane_port || state.cluster.is_spread) && (call.target != Target::Slices || in_transaction)
             => check_port(state, call);
         // OOM
         call.spec.flags.contains(Flags::DENYOOM) => check_memory(state, call, in_transaction);
@@ -108,7 +113,7 @@ fn authorize(
     options: &mut ExecOptions,
 ) -> Result<(), CommandError> {
     check::command(state, call.connection, call.spec, call.args.from(0))?;
-    let connection = state.connections.running(call.connection);
+    let connection = state.clients.connections.running(call.connection);
     options.user =
         connection.session.restricted_user().and_then(|user| user_for(call.spec, user.id()));
     let refusal = role_port::refusal(&connection.session, call.spec);

@@ -37,7 +37,7 @@ pub(super) fn run_alone(
     } else if flags.contains(Flags::LONG_POLL) {
         // This is replication, so it stays out of the statistics of commands.
         state.announce_late_reply(from, request.return_to);
-        state.regions.on_pull(from, request.return_to, &args[3], state.store.now());
+        state.cluster.regions.on_pull(from, request.return_to, &args[3], state.store.now());
     } else if awaits_fill || flags.contains(Flags::BLOCKING) {
         if awaits_fill {
             state.announce_late_reply(from, request.return_to);
@@ -61,7 +61,7 @@ pub(super) fn run_alone(
 fn report_links(state: &mut LaneState, from: LaneId, request: &Request) {
     let (mut parcel, status) =
         (Box::<Parcel>::default(), state.shared.region_status.of_lane(state.lane));
-    let speaks_4 = state.nodes.as_ref().is_none_or(|nodes| nodes.speaks(4));
+    let speaks_4 = state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.speaks(4));
     region_reply::write_part(
         &status,
         speaks_4,
@@ -86,7 +86,13 @@ fn begin_job(state: &mut LaneState, from: LaneId, request: &Request, args: Args<
     });
     match checked {
         Ok((job, user)) => {
-            state.caching.jobs().add(from, parcel, job, user, Arc::clone(&state.owners));
+            state.storage.caching.jobs().add(
+                from,
+                parcel,
+                job,
+                user,
+                Arc::clone(&state.cluster.owners),
+            );
         }
         Err(error) => {
             parcel.refuse(request.return_to, request.version, &error);

@@ -69,12 +69,13 @@ impl LaneChecks {
     #[inline(always)]
     pub fn of(lane: &LaneState) -> Self {
         Self {
-            has_locks: lane.locks.any(),
-            needs_role_check: !lane.role_check.admits_all(),
-            has_pause: lane.pause.is_some(),
-            has_disk_restriction: lane.disk.restricts(),
-            has_monitors: lane.monitors.any(),
-            has_full_replica: lane.nodes.is_some() && !lane.pacer.refused().is_empty(),
+            has_locks: lane.tasks.locks.any(),
+            needs_role_check: !lane.cluster.role_check.admits_all(),
+            has_pause: lane.clients.pause.is_some(),
+            has_disk_restriction: lane.storage.disk.restricts(),
+            has_monitors: lane.watchers.monitors.any(),
+            has_full_replica: lane.cluster.nodes.is_some()
+                && !lane.budget.pacer.refused().is_empty(),
         }
     }
 

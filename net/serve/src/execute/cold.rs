@@ -36,11 +36,11 @@ pub fn lacks_values(store: &mut Store, reading: &Reading<'_>) -> bool {
 
 /// Whether scripts have to wait, because those that wait for the disk would otherwise use up the interpreters.
 pub fn lacks_interpreter(state: &LaneState) -> bool {
-    state.scripts.is_crowded() && state.offloads.has_fetching_script()
+    state.tasks.scripts.is_crowded() && state.tasks.offloads.has_fetching_script()
 }
 
 fn must_queue(state: &mut LaneState, id: QueueId, reading: &Reading<'_>) -> bool {
-    (state.fetches.queues().contains(id) && rule::holds(Rule::QueueBehindFetch))
+    (state.storage.fetches.queues().contains(id) && rule::holds(Rule::QueueBehindFetch))
         || lacks_values(&mut state.store, reading)
         || (reading.spec.runs_script() && lacks_interpreter(state))
 }
@@ -51,10 +51,10 @@ fn enqueue(
     (request, args): (&Request, Args<'_>),
     left_ms: Option<u64>,
 ) {
-    let mut parcel = state.outbox.fresh();
+    let mut parcel = state.exchange.outbox.fresh();
     parcel.push(*request, args.from(1), args.blobs());
     parcel.left_ms = left_ms;
-    state.fetches.enqueue(id, parcel, &mut state.store, state.handler_limits);
+    state.storage.fetches.enqueue(id, parcel, &mut state.store, state.config.handler_limits);
 }
 
 /// Queues a command of this lane's client and keys, if it has to wait. Its slots are not locked.
@@ -71,7 +71,7 @@ pub(super) fn queue_call(
     if !must_queue(state, id, &reading) {
         return None;
     }
-    let sequence = state.connections.running(connection).replies.reserve_place();
+    let sequence = state.clients.connections.running(connection).replies.reserve_place();
     let request = Request::new(ReturnTo::Place { connection, sequence }, spec, routed, options)
         .named(&args[0]);
     enqueue(state, id, (&request, args), None);
@@ -105,7 +105,8 @@ pub(super) fn queue_request(
     let lacks_time = from == state.lane
         && request.spec.merge == Merge::Ordered
         && state.store.is_compression_time_over();
-    let waits = lacks_time || must_queue(state, id, &request.reading(args, state.handler_limits));
+    let waits =
+        lacks_time || must_queue(state, id, &request.reading(args, state.config.handler_limits));
     if waits {
         enqueue(state, id, (request, args), left_ms);
     }
@@ -115,11 +116,16 @@ pub(super) fn queue_request(
 /// Runs the requests of a queue until one has to wait, or the slice that began at `begun` is over.
 pub fn run_queue(state: &mut LaneState, id: QueueId, begun: u64) {
     while !is_held_up(state, id)
-        && let Some(first) =
-            state.fetches.queues_mut().take_first(id, &mut state.store, state.handler_limits)
+        && let Some(first) = state.storage.fetches.queues_mut().take_first(
+            id,
+            &mut state.store,
+            state.config.handler_limits,
+        )
     {
         let hold = match first {
-            First::Waits(ticket) => return state.fetches.wait(Some(ticket), Fetcher::Queue(id)),
+            First::Waits(ticket) => {
+                return state.storage.fetches.wait(Some(ticket), Fetcher::Queue(id));
+            }
             First::Runs(Queued { parcel, hold }) => {
                 run(state, id.from, parcel);
                 hold
@@ -129,30 +135,30 @@ pub fn run_queue(state: &mut LaneState, id: QueueId, begun: u64) {
                 hold
             }
         };
-        state.fetches.end_request(hold, &mut state.store);
+        state.storage.fetches.end_request(hold, &mut state.store);
         if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
-            return state.fetches.wait(None, Fetcher::Queue(id));
+            return state.storage.fetches.wait(None, Fetcher::Queue(id));
         }
     }
 }
 
 /// Has a queue wait if its first request needs a locked slot or an interpreter.
 fn is_held_up(state: &mut LaneState, id: QueueId) -> bool {
-    let Some(parcel) = state.fetches.queues().first(id) else { return false };
+    let Some(parcel) = state.storage.fetches.queues().first(id) else { return false };
     let request = &parcel.requests[0];
-    let locked = state.locks.any().then(|| {
+    let locked = state.tasks.locks.any().then(|| {
         let mut words = Slices::new();
         parcel.slices(request, &mut words);
         state.held_slot_of(request.spec, &words)
     });
     if let Some(slot) = locked.flatten() {
-        state.locks.park(slot, Waiter::Queue(id), None);
+        state.tasks.locks.park(slot, Waiter::Queue(id), None);
     } else if request.spec.runs_script() && lacks_interpreter(state) {
-        state.fetches.wait_for_interpreter(id);
+        state.storage.fetches.wait_for_interpreter(id);
     } else {
         return false;
     }
-    state.fetches.queues_mut().pause(id, &mut state.store);
+    state.storage.fetches.queues_mut().pause(id, &mut state.store);
     true
 }
 
@@ -169,8 +175,8 @@ fn refuse(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
     let Request { return_to, version, spec, .. } = parcel.requests[0];
     parcel.refuse(return_to, version, &TOO_MUCH_COLD_DATA);
     parcel.clear_requests();
-    state.stats.rejected(spec.id);
-    state.stats.note_error(TOO_MUCH_COLD_DATA.to_string().as_bytes());
+    state.metrics.stats.rejected(spec.id);
+    state.metrics.stats.note_error(TOO_MUCH_COLD_DATA.to_string().as_bytes());
     state.deliver(from, parcel);
 }
 
@@ -180,7 +186,9 @@ pub(super) fn may_overtake_fetch(state: &LaneState, spec: &CommandSpec) -> bool 
     match spec.run {
         Run::Store(_) => may_fetch && spec.is_about_scripts(),
         // Another node may have a cold file even if this one has none.
-        Run::Serve(ServeCommand::Wait | ServeCommand::Watch) => may_fetch || state.is_spread,
+        Run::Serve(ServeCommand::Wait | ServeCommand::Watch) => {
+            may_fetch || state.cluster.is_spread
+        }
         Run::Serve(
             ServeCommand::Ping
             | ServeCommand::Echo
@@ -191,7 +199,7 @@ pub(super) fn may_overtake_fetch(state: &LaneState, spec: &CommandSpec) -> bool 
         ) => false,
         // Between lanes, messages and writes have no order, and a pipeline of messages must not wait for itself.
         Run::Serve(ServeCommand::Publish | ServeCommand::Spublish) => {
-            state.is_alone() && !state.fetches.queues().is_empty()
+            state.is_alone() && !state.storage.fetches.queues().is_empty()
         }
         Run::Serve(_) => may_fetch,
     }
@@ -231,8 +239,8 @@ pub(super) fn park_write(
 /// The error that replaces the next part of an MGET, if its parts have become too long.
 #[inline(never)]
 pub(super) fn refusal_of_part(state: &mut LaneState, gather: u32) -> Option<ReplyBuffer> {
-    let bytes_max = state.handler_limits.cold_bytes_max.saturating_mul(state.shared.lanes());
-    let gather = state.gathers.get(gather);
+    let bytes_max = state.config.handler_limits.cold_bytes_max.saturating_mul(state.shared.lanes());
+    let gather = state.exchange.gathers.get(gather);
     let Kind::Replies { merge: Merger::Row(merge), replies, stretches, .. } = &gather.kind else {
         return None;
     };

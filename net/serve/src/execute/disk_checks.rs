@@ -7,7 +7,7 @@ use crate::clients::connection::Connection;
 use crate::clients::parked::{Parked, Wait};
 use crate::execute::call::{Admission, Call, Stop};
 use crate::io::session::{DataUse, PortKind};
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneCluster, LaneState, LaneStorage};
 
 /// Clients recognise this error by its whole text.
 const LOADING: CommandError = CommandError::Fixed("LOADING Redis is loading the dataset in memory");
@@ -31,7 +31,14 @@ pub(super) fn park_write(
 /// Refuses a command, or notes what its reply has to wait for.
 #[inline(never)]
 pub(super) fn check_disk(state: &mut LaneState, call: &Call<'_>) -> Result<(), CommandError> {
-    let LaneState { connections, disk, shared, store, nodes, .. } = state;
+    let LaneState {
+        clients: LaneClients { connections, .. },
+        cluster: LaneCluster { nodes, .. },
+        storage: LaneStorage { disk, .. },
+        shared,
+        store,
+        ..
+    } = state;
     let connection = connections.running(call.connection);
     let (data_use, is_import) = (connection.data_use(call.spec), connection.session.is_own_import);
     let must_have_loaded = if disk.answers_loading() {

@@ -79,29 +79,29 @@ impl LaneState {
         if run.unfinished.is_cut(command) {
             return;
         }
-        if self.pubsub.has_run() && !joins_run(&command.action) {
+        if self.watchers.pubsub.has_run() && !joins_run(&command.action) {
             self.end_run();
         }
         // A relay's next sender must not depend on whether the last one still exists.
         if matches!(command.action, Action::Command { .. }) {
             login::refresh(self, command.connection);
         }
-        let Some(connection) = self.connections.get(command.connection) else { return };
+        let Some(connection) = self.clients.connections.get(command.connection) else { return };
         if connection.phase != Phase::Open {
             return;
         }
         if self.store.classes().uses(ClassUses::LEASES)
             && note_for_leases(connection, &command.action)
         {
-            self.blocked.lease_tasks().push(LeaseTask::Review(command.connection));
+            self.watchers.blocked.lease_tasks().push(LeaseTask::Review(command.connection));
         }
         // Its many arguments are fetched as it runs, unless something needs them before: MONITOR, a class, a
         // pause, or a queue after MULTI.
         let later = command.is_in_slices()
             && connection.transaction.is_none()
-            && self.pause.is_none()
+            && self.clients.pause.is_none()
             && !self.store.classes().uses(ClassUses::CONSISTENCY)
-            && !self.monitors.any();
+            && !self.watchers.monitors.any();
         let mut room = ArgumentRoom::new();
         let (slices, blobs) = if later {
             (batch.first_arguments(command, ring, &mut room), &[][..])
@@ -138,7 +138,7 @@ impl LaneState {
         let Call { connection: id, spec, target, args, .. } = *call;
         let command = &run.batch.commands[index];
         check_waits(self, call)?;
-        let is_queued = self.connections.running(id).queues(spec);
+        let is_queued = self.clients.connections.running(id).queues(spec);
         if !spec.flags.contains(Flags::PLAIN) {
             run.forget();
         }
@@ -146,13 +146,13 @@ impl LaneState {
         let ticks = run.end_command();
         let is_deferred = matches!(dispatched, Dispatched::Deferred);
         if (is_deferred || spec.flags.contains(Flags::RUNS_QUEUED))
-            && self.connections.get(id).is_some_and(|it| it.parked.has(Reason::Command))
+            && self.clients.connections.get(id).is_some_and(|it| it.parked.has(Reason::Command))
         {
             run.unfinished.cut_behind(command);
         }
         if !is_queued {
             if may_be_overtaken(self, spec, (target, is_deferred), args)
-                && self.connections.get(id).is_some_and(Connection::await_replies)
+                && self.clients.connections.get(id).is_some_and(Connection::await_replies)
             {
                 run.unfinished.cut_behind(command);
             }
@@ -160,7 +160,7 @@ impl LaneState {
                 self.observe(id, spec, ticks, args.from(0));
             }
             if LongReads::includes(spec)
-                && let Some(connection) = self.connections.get(id)
+                && let Some(connection) = self.clients.connections.get(id)
             {
                 connection.note_long_read();
             }
@@ -168,8 +168,8 @@ impl LaneState {
         if let Dispatched::Bulk(begun) = dispatched {
             run.unfinished.bulk_calls.push((index, *begun));
         }
-        if run.taken() > self.batch_ticks || self.must_pause(id) {
-            run.unfinished.cut_for_time(command, &mut self.stats);
+        if run.taken() > self.config.batch_ticks || self.must_pause(id) {
+            run.unfinished.cut_for_time(command, &mut self.metrics.stats);
         }
         Ok(())
     }
@@ -177,8 +177,8 @@ impl LaneState {
     /// Replies with a protocol error and stops reading from the connection.
     #[cold]
     fn refuse_malformed(&mut self, id: ConnectionId, error: ProtocolError) {
-        self.stats.protocol_errors += 1;
-        self.stats.query_limit_closed += u64::from(error == ProtocolError::TooBigCommand);
+        self.metrics.stats.protocol_errors += 1;
+        self.metrics.stats.query_limit_closed += u64::from(error == ProtocolError::TooBigCommand);
         self.mute(id);
         self.refuse(id, &CommandError::Text(format!("ERR Protocol error: {error}")));
         self.unmute(id);
@@ -188,7 +188,7 @@ impl LaneState {
     /// Runs one command of a connection, unless a pause holds it back.
     #[inline]
     fn execute(&mut self, call: &Call<'_>) -> Dispatched {
-        let connection = self.connections.running(call.connection);
+        let connection = self.clients.connections.running(call.connection);
         let waits = connection.parked.has(Reason::Command);
         let session = &mut connection.session;
         session.commands += 1;
@@ -223,12 +223,12 @@ impl LaneState {
     #[inline]
     fn admit(&mut self, call: &Call<'_>) -> Option<ExecOptions> {
         let Call { connection: id, spec, .. } = *call;
-        let connection = self.connections.running(id);
+        let connection = self.clients.connections.running(id);
         connection.busy_slots = u64::MAX;
         let ClientChecks { in_transaction, is_tracking, .. } = ClientChecks::of(connection);
         let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
         let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
-        let mut options = options_of(connection, self.lane, mark, self.handler_limits);
+        let mut options = options_of(connection, self.lane, mark, self.config.handler_limits);
         stale_reads::restrict(&mut options, in_transaction);
         match check_refusals(self, call, &mut options) {
             Err(error) => self.reject_command(id, spec, error),
@@ -252,7 +252,7 @@ impl LaneState {
         match (spec.run, target) {
             (Run::Serve(command), _) => self.serve(id, spec, command, args),
             (Run::Store(_), Target::Slices) => {
-                begin_bulk(self.connections.running(id), spec, options)
+                begin_bulk(self.clients.connections.running(id), spec, options)
             }
             (Run::Store(_), _)
                 if is_scattered(self.store.classes(), spec, args, options.database) =>
@@ -277,7 +277,7 @@ impl LaneState {
         spec: &CommandSpec,
         error: CommandError,
     ) {
-        self.stats.rejected(spec.id);
+        self.metrics.stats.rejected(spec.id);
         let error = self.spoil_transaction(id, Some(spec), error);
         self.refuse(id, &error);
     }
@@ -288,7 +288,7 @@ impl LaneState {
         if formed_keys(call) != FormedKeys::None {
             return self.execute_under_locks(call, options);
         }
-        let connection = self.connections.running(call.connection);
+        let connection = self.clients.connections.running(call.connection);
         connection.parked.add(Reason::Helper);
         let alone = alone(connection, call, options);
         self.begin_offload(Offload::of_request(self.lane, alone, Some(call.connection)));
@@ -302,7 +302,7 @@ impl LaneState {
         if formed_keys(call) == FormedKeys::Any {
             return self.execute_under_locks(call, options);
         }
-        let connection = self.connections.running(call.connection);
+        let connection = self.clients.connections.running(call.connection);
         let alone = alone(connection, call, options);
         self.park_or_run(Waiter::Request(self.lane, alone), None);
         if call.spec.flags.contains(Flags::BLOCKING) {
@@ -328,11 +328,11 @@ impl LaneState {
         // One request a key: none waits for the slot of another while later commands pass. What goes to another node
         // is of one slot.
         let in_parts = matches!(spec.merge, Merge::Ordered | Merge::Sum)
-            || spec.merge == Merge::Together && self.is_spread;
+            || spec.merge == Merge::Together && self.cluster.is_spread;
         if in_parts && has_several_slots(spec, args) {
             return self.forward_in_parts(call, options);
         }
-        let connection = self.connections.running(id);
+        let connection = self.clients.connections.running(id);
         let return_to =
             ReturnTo::Place { connection: id, sequence: connection.replies.reserve_place() };
         // These bytes count until the connection is owed nothing, which never happens between long polls.
@@ -343,7 +343,7 @@ impl LaneState {
             .map(Bytes::len)
             .sum();
         connection.forwarded += bytes;
-        self.intake.forward(bytes);
+        self.clients.intake.forward(bytes);
         let request = Request::new(return_to, spec, routed, options).named(&args[0]);
         self.request(lane, request, args.from(1), args.blobs());
     }
@@ -368,20 +368,20 @@ impl LaneState {
             return Dispatched::Done;
         }
         let Call { connection: id, spec, args, .. } = *call;
-        let connection = self.connections.running(id);
+        let connection = self.clients.connections.running(id);
         let lane_port = connection.session.port_kind == PortKind::Lane;
         let is_job = spec.flags.contains(Flags::JOB);
-        if is_job && !self.is_spread {
+        if is_job && !self.cluster.is_spread {
             let to = self.reserve(id, true);
             self.spread(to, spec, options, args, self.lanes_concerned(false));
             return Dispatched::Done;
         }
-        if is_job || (self.is_spread && !lane_port) || spec.merge == Merge::Single {
+        if is_job || (self.cluster.is_spread && !lane_port) || spec.merge == Merge::Single {
             self.execute_on_nodes(call, options);
             return Dispatched::Done;
         }
         // A change of whole databases enters the stream for all lanes.
-        let is_for_all = spec.merge == Merge::SpreadOk && self.stream.is_on();
+        let is_for_all = spec.merge == Merge::SpreadOk && self.cluster.stream.is_on();
         let lane_alone = (lane_port && !is_for_all) || self.is_alone();
         match spec.merge {
             Merge::Ordered | Merge::Sum => self.scatter_keys(call, options),
@@ -393,7 +393,7 @@ impl LaneState {
             }
             // A change of whole databases must not fall between the parts of a command that holds
             // slots.
-            Merge::SpreadOk if lane_alone && !self.locks.any() => {
+            Merge::SpreadOk if lane_alone && !self.tasks.locks.any() => {
                 self.execute_here(call, options);
             }
             // Its named keys are of one slot, but keys that its patterns form need not be: it is
@@ -459,9 +459,9 @@ impl LaneState {
             let routed = RoutedKey::new(1, key_of.slot, key_of.hash);
             let return_to = ReturnTo::Part { gather, part: part as u32 };
             let request = Request::new(return_to, spec, Some(routed), options).sent_by(id);
-            let lane = self.owners.lane_of(key_of.slot);
+            let lane = self.cluster.owners.lane_of(key_of.slot);
             if lane == self.lane {
-                self.outbox.request(lane, request, pair, args.blobs());
+                self.exchange.outbox.request(lane, request, pair, args.blobs());
             } else {
                 self.request(lane, request, pair, args.blobs());
             }
@@ -484,12 +484,13 @@ impl LaneState {
             let routed = RoutedKey::new(first, key_of.slot, key_of.hash);
             let return_to = ReturnTo::Part { gather, part: part as u32 };
             let mut request = Request::new(return_to, spec, Some(routed), options).sent_by(id);
-            let holder =
-                options.at_replica.and_then(|age| self.replica_reads.nearest(key_of.slot, age));
+            let holder = options
+                .at_replica
+                .and_then(|age| self.cluster.replica_reads.nearest(key_of.slot, age));
             request.at_replica = holder.and(options.at_replica);
-            let lane = holder.unwrap_or_else(|| self.owners.lane_of(key_of.slot));
+            let lane = holder.unwrap_or_else(|| self.cluster.owners.lane_of(key_of.slot));
             if lane == self.lane {
-                self.outbox.request(lane, request, words, &[]);
+                self.exchange.outbox.request(lane, request, words, &[]);
             } else {
                 self.request(lane, request, words, &[]);
             }
@@ -501,8 +502,8 @@ impl LaneState {
     pub fn lanes_concerned(&self, lane_alone: bool) -> Vec<LaneId> {
         if lane_alone {
             vec![self.lane]
-        } else if self.is_spread {
-            self.owners.lanes()
+        } else if self.cluster.is_spread {
+            self.cluster.owners.lanes()
         } else {
             (0..self.shared.lanes() as u16).map(LaneId).collect()
         }
@@ -524,7 +525,7 @@ impl LaneState {
             if lane == self.lane {
                 self.run_parcel(self.lane, Parcel::of_one(request, args));
             } else {
-                self.outbox.request(lane, request, args.from(1), args.blobs());
+                self.exchange.outbox.request(lane, request, args.from(1), args.blobs());
             }
         }
     }
@@ -544,11 +545,13 @@ impl LaneState {
             Ok(Step::Done) => {}
             Ok(Step::Wrapped(dispatched)) => return dispatched,
             Err(error) => {
-                self.stats.note_failed(spec.id);
+                self.metrics.stats.note_failed(spec.id);
                 self.refuse(id, &error);
             }
             Ok(Step::Ask(question, finish)) => {
-                let Some(connection) = self.connections.get(id) else { return Dispatched::Done };
+                let Some(connection) = self.clients.connections.get(id) else {
+                    return Dispatched::Done;
+                };
                 let version = connection.session.version;
                 let lanes = self.shared.lanes();
                 let gather = Gather {
@@ -561,12 +564,12 @@ impl LaneState {
                         args: args.from(0).iter().map(|arg| arg.to_vec()).collect(),
                     },
                 };
-                let gather = self.gathers.insert(gather);
+                let gather = self.exchange.gathers.insert(gather);
                 for part in 0..lanes as u32 {
                     let to = LaneId(part as u16);
                     if to != self.lane {
                         let question = Box::new(question.clone());
-                        self.outbox.post(to, LaneMessage::Ask { gather, part, question });
+                        self.exchange.outbox.post(to, LaneMessage::Ask { gather, part, question });
                     }
                 }
                 let answer = self.answer_question(&question);
@@ -593,7 +596,7 @@ impl LaneState {
         let begun = clock::ticks();
         let mut ticks = begun;
         while requests.next < parcel.requests.len()
-            && (from == self.lane || ticks.wrapping_sub(begun) <= self.batch_ticks)
+            && (from == self.lane || ticks.wrapping_sub(begun) <= self.config.batch_ticks)
         {
             if !(forwarded::is_open(self)
                 && forwarded::run_alike(self, from, &mut requests, &mut ticks))
@@ -606,8 +609,8 @@ impl LaneState {
         let InParcel { next, replies, answers, .. } = requests;
         (parcel.replies, parcel.answers) = (replies, answers);
         if next < parcel.requests.len() {
-            self.stats.parcels_cut += 1;
-            self.cut_parcels.push((from, parcel, next));
+            self.metrics.stats.parcels_cut += 1;
+            self.exchange.cut_parcels.push((from, parcel, next));
             return;
         }
         self.return_answers(from, parcel);
@@ -618,9 +621,9 @@ impl LaneState {
         if from == self.lane {
             self.on_answers(parcel);
         } else if parcel.answers.is_empty() {
-            self.outbox.recycle(parcel);
+            self.exchange.outbox.recycle(parcel);
         } else {
-            self.outbox.post_answers(from, parcel);
+            self.exchange.outbox.post_answers(from, parcel);
         }
     }
 
@@ -631,7 +634,7 @@ impl LaneState {
         if from == self.lane {
             self.expect_late(return_to);
         } else {
-            self.outbox.post(from, LaneMessage::Late(return_to));
+            self.exchange.outbox.post(from, LaneMessage::Late(return_to));
         }
     }
 
@@ -639,28 +642,31 @@ impl LaneState {
     pub fn expect_late(&mut self, return_to: ReturnTo) {
         let connection = match return_to {
             ReturnTo::Place { connection, .. } => connection,
-            ReturnTo::Part { gather, .. } => match self.gathers.find(gather).map(|it| it.to) {
-                Some(Recipient::Place { connection, .. }) => connection,
-                Some(Recipient::Step { .. } | Recipient::Round(_) | Recipient::Nobody) | None => {
-                    return;
+            ReturnTo::Part { gather, .. } => {
+                match self.exchange.gathers.find(gather).map(|it| it.to) {
+                    Some(Recipient::Place { connection, .. }) => connection,
+                    Some(Recipient::Step { .. } | Recipient::Round(_) | Recipient::Nobody)
+                    | None => {
+                        return;
+                    }
                 }
-            },
+            }
             // No output is withheld in front of a slice.
             ReturnTo::Slice { .. } => return,
         };
-        if let Some(connection) = self.connections.get(connection)
+        if let Some(connection) = self.clients.connections.get(connection)
             && connection.replies.places_waiting() > 0
         {
             connection.replies.late = true;
-            Self::mark_dirty(&mut self.dirty, connection);
+            Self::mark_dirty(&mut self.clients.dirty, connection);
         }
     }
 
     /// Continues the cut parcel of a lane, if there is one. Returns false if it was cut again; no further message from
     /// that lane may then be read before the next turn.
     pub fn finish_cut_parcel(&mut self, from: LaneId) -> bool {
-        if let Some(at) = self.cut_parcels.iter().position(|(of, ..)| *of == from) {
-            let (from, parcel, next) = self.cut_parcels.remove(at);
+        if let Some(at) = self.exchange.cut_parcels.iter().position(|(of, ..)| *of == from) {
+            let (from, parcel, next) = self.exchange.cut_parcels.remove(at);
             self.run_requests(from, parcel, next);
         }
         !self.has_cut_parcel(from)
@@ -669,7 +675,7 @@ impl LaneState {
     /// Whether a parcel of that lane has been begun and not finished.
     #[inline]
     pub fn has_cut_parcel(&self, from: LaneId) -> bool {
-        self.cut_parcels.iter().any(|(of, ..)| *of == from)
+        self.exchange.cut_parcels.iter().any(|(of, ..)| *of == from)
     }
 
     /// Runs one request of a parcel. It begins at `ticks`, which are then set to its end.
@@ -682,9 +688,10 @@ impl LaneState {
         ticks: &mut u64,
     ) -> Outcome {
         let Request { spec, routed, return_to, .. } = *request;
-        let visit = Visit::of(from, request, args, self.handler_limits);
+        let visit = Visit::of(from, request, args, self.config.handler_limits);
         // Key watchers are held while a transaction runs.
-        let waiting = if self.key_watchers.is_held() { Waiting::Never } else { Waiting::Later };
+        let waiting =
+            if self.watchers.key_watchers.is_held() { Waiting::Never } else { Waiting::Later };
         let waiting = stale_reads::waiting(&visit.options, waiting);
         let is_anonymous = waiting == Waiting::Never || matches!(return_to, ReturnTo::Slice { .. });
         let client = if is_anonymous { ClientId::NOBODY } else { request.client_at(from) };
@@ -702,9 +709,11 @@ impl LaneState {
             ReturnTo::Part { .. } | ReturnTo::Slice { .. } => {
                 let visit = Visit { counted: Counted::Part, ..visit };
                 // In a cluster the lane of the client does not know whether there is memory here.
-                let is_spread = self.is_spread;
+                let is_spread = self.cluster.is_spread;
                 let is_refused = is_spread && spec.flags.contains(Flags::DENYOOM);
-                self.tracking.begin_part(spec.merge == Merge::SpreadOk && !self.is_spread);
+                self.watchers
+                    .tracking
+                    .begin_part(spec.merge == Merge::SpreadOk && !self.cluster.is_spread);
                 let ran = self.visit_store(&visit, (replies, ticks), |store, host, out| {
                     if is_refused && store.refuses_writes() {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);
@@ -721,7 +730,7 @@ impl LaneState {
                     store.set_passes_limit(passed);
                     ran
                 });
-                self.tracking.end_part();
+                self.watchers.tracking.end_part();
                 ran
             }
         }
@@ -741,7 +750,7 @@ impl LaneState {
         if from == self.lane {
             self.on_answers(parcel);
         } else {
-            self.outbox.post_answers(from, parcel);
+            self.exchange.outbox.post_answers(from, parcel);
         }
     }
 
@@ -752,17 +761,17 @@ impl LaneState {
             self.on_reply(return_to, &replies, stretch);
         }
         parcel.replies = replies;
-        self.outbox.recycle(parcel);
+        self.exchange.outbox.recycle(parcel);
     }
 
     /// Delivers a reply to whatever waits for it.
     #[inline]
     pub fn on_reply(&mut self, return_to: ReturnTo, replies: &ReplyBuffer, stretch: Stretch) {
         let bytes = replies.len_of(stretch);
-        self.transit.note_reply(bytes);
-        if self.credit.is_closed() {
+        self.budget.transit.note_reply(bytes);
+        if self.budget.credit.is_closed() {
             // A short command may have a long reply from another lane.
-            self.credit.note_short_commands(bytes);
+            self.budget.credit.note_short_commands(bytes);
         }
         match return_to {
             ReturnTo::Place { connection, sequence } => {
@@ -772,9 +781,9 @@ impl LaneState {
                 if self.store.may_fetch()
                     && let Some(refusal) = cold::refusal_of_part(self, gather)
                 {
-                    self.gathers.get(gather).add_reply(part, &refusal, refusal.whole());
+                    self.exchange.gathers.get(gather).add_reply(part, &refusal, refusal.whole());
                 } else {
-                    self.gathers.get(gather).add_reply(part, replies, stretch);
+                    self.exchange.gathers.get(gather).add_reply(part, replies, stretch);
                 }
                 self.finish_gather(gather);
             }
@@ -787,7 +796,7 @@ impl LaneState {
     /// Suppresses the reply to the next request if the client has asked for that (`CLIENT REPLY`).
     #[cold]
     pub fn mute(&mut self, id: ConnectionId) {
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         let mode = &mut connection.session.reply_mode;
         connection.replies.muted = *mode != ReplyMode::On;
         if *mode == ReplyMode::Skip {
@@ -798,7 +807,7 @@ impl LaneState {
     /// Ends `mute` after the request has been dispatched. If its reply comes later, its reserved place stays muted.
     #[cold]
     pub fn unmute(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(id) {
+        if let Some(connection) = self.clients.connections.get(id) {
             connection.replies.muted = false;
         }
     }
@@ -813,11 +822,11 @@ impl LaneState {
     pub fn held_slot_of(&self, spec: &CommandSpec, words: &[&[u8]]) -> Option<Slot> {
         // By its patterns. Scripts do not count: they find out as they run.
         if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
-            return self.locks.first_closed();
+            return self.tasks.locks.first_closed();
         }
         spec.key_positions(words.len(), |index| words[index])
             .map(|index| Slot::of(words[index]))
-            .find(|slot| self.locks.is_closed(*slot))
+            .find(|slot| self.tasks.locks.is_closed(*slot))
     }
 }
 
@@ -868,7 +877,7 @@ fn run_or_defer(
     let (request, mut slices) = (&parcel.requests[*next], Slices::new());
     parcel.slices(request, &mut slices);
     let (args, start) = (Args::new(&slices, &parcel.blobs), replies.mark());
-    if state.nodes.is_some() && !state.may_run_here(from, request, args.from(0)) {
+    if state.cluster.nodes.is_some() && !state.may_run_here(from, request, args.from(0)) {
         let mut alone = Parcel::of_one(*request, args);
         (alone.held_since, alone.left_ms) = (parcel.held_since, parcel.left_ms);
         return state.turn_away(from, Work::Request(alone));
@@ -881,7 +890,7 @@ fn run_or_defer(
         return answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
     }
     let holds = matches!(request.return_to, ReturnTo::Slice { holds: true, .. });
-    if state.locks.any() && !holds && state.touches_held_slot(request.spec, args) {
+    if state.tasks.locks.any() && !holds && state.touches_held_slot(request.spec, args) {
         state.park_copy(from, request, args);
         return state.announce_late_reply(from, request.return_to);
     }

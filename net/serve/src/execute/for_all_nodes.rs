@@ -15,7 +15,8 @@ impl LaneState {
     /// Runs a command that manages scripts. It is answered once every reachable node has received the change.
     pub fn execute_for_all_nodes(&mut self, call: &Call<'_>, options: ExecOptions) {
         let Call { connection: id, spec, args, .. } = *call;
-        let port_kind = self.connections.get(id).map(|connection| connection.session.port_kind);
+        let port_kind =
+            self.clients.connections.get(id).map(|connection| connection.session.port_kind);
         let to = self.reserve(id, true);
         let mut reply = ReplyBuffer::default();
         let visit = Visit { from: self.lane, spec, args, options, counted: Counted::Error };
@@ -31,11 +32,11 @@ impl LaneState {
         }
         let (version, remaining) = (options.version, told.len());
         let gather = Gather { to, version, remaining, kind: Kind::Told(reply) };
-        let gather = self.gathers.insert(gather);
+        let gather = self.exchange.gathers.insert(gather);
         for lane in told {
             // This waits for no replica, so its response only confirms that all earlier messages have arrived.
             let wanted = Await { gather, ..Await::default() };
-            self.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
+            self.exchange.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::execute::run::{run_here, run_key};
 use crate::execute::visit::Visit;
 use crate::io::clock;
 use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneConfig, LaneExchange, LaneMetrics, LaneState};
 use crate::message::block::is_simple;
 use crate::message::exec_options::{ExecOptions, Outcome, Slices};
 use crate::message::outbox::Outbox;
@@ -37,9 +37,9 @@ pub(super) trait Requests<'a> {
 #[inline]
 pub(super) fn is_open(state: &LaneState) -> bool {
     // Timing in groups is too coarse for HOTKEYS and for a low threshold of the slow log.
-    state.watch_ticks > state.batch_ticks
+    state.config.watch_ticks > state.config.batch_ticks
         && !state.store.encodes_values()
-        && !state.key_watchers.is_held()
+        && !state.watchers.key_watchers.is_held()
         && !LaneChecks::of(state).has_full_replica
 }
 
@@ -52,10 +52,10 @@ pub(super) fn needs_more(
     words: &[&[u8]],
 ) -> bool {
     let Request { spec, routed, database, .. } = *request;
-    (state.locks.any() && routed.is_none_or(|key| state.locks.is_closed(key.slot)))
+    (state.tasks.locks.any() && routed.is_none_or(|key| state.tasks.locks.is_closed(key.slot)))
         || (spec.flags.contains(Flags::DENYOOM) && state.store.refuses_writes())
         || writes_through(state.store.classes(), spec, Args::new(words, &[]), database)
-        || (state.nodes.is_some() && !state.may_run_here(from, request, words))
+        || (state.cluster.nodes.is_some() && !state.may_run_here(from, request, words))
 }
 
 /// Runs the next request and those of the same command behind it. Returns false if the first needs the general path.
@@ -78,7 +78,7 @@ pub(super) fn run_alike<'a>(
     {
         slots[count] = request.routed.map(|key| key.slot);
         (count, last) = (count + 1, Some(request));
-        if state.key_watchers.is_touched(&state.store) {
+        if state.watchers.key_watchers.is_touched(&state.store) {
             break;
         }
     }
@@ -89,9 +89,11 @@ pub(super) fn run_alike<'a>(
     let begun = std::mem::replace(ticks, clock::ticks());
     let taken = ticks.wrapping_sub(begun);
     // A slow request is sampled by `observe_request`.
-    if (is_part(last) || taken < state.watch_ticks) && state.stats.slot_sampler().is_due(taken) {
+    if (is_part(last) || taken < state.config.watch_ticks)
+        && state.metrics.stats.slot_sampler().is_due(taken)
+    {
         let (costs, slots) = (&state.shared.slot_costs, slots[..count].iter().copied());
-        state.stats.slot_sampler().sample_run(costs, taken, slots);
+        state.metrics.stats.slot_sampler().sample_run(costs, taken, slots);
     }
     // The parts of the client's own lane run within the time that is taken there.
     if !(is_part(last) && from == state.lane) {
@@ -119,7 +121,14 @@ fn run_one<'a>(
     (from, request): (LaneId, &Request),
     args: Args<'_>,
 ) -> bool {
-    let LaneState { store, outbox, stats, handler_limits, is_spread, .. } = state;
+    let LaneState {
+        config: LaneConfig { handler_limits, .. },
+        exchange: LaneExchange { outbox, .. },
+        cluster: LaneCluster { is_spread, .. },
+        metrics: LaneMetrics { stats, .. },
+        store,
+        ..
+    } = state;
     let Request { spec, routed, return_to, .. } = *request;
     let (waiting, client) = (Waiting::Later, request.client_at(from));
     let options = ExecOptions { waiting, client, ..request.options(*handler_limits) };
@@ -151,14 +160,14 @@ fn count_run(
     (count, ticks): (u64, u64),
 ) {
     if is_part(last) {
-        state.stats.add_time(last.spec, ticks);
-    } else if ticks < state.watch_ticks {
-        state.stats.count(last.spec, count, ticks, state.live.latency_tracking);
+        state.metrics.stats.add_time(last.spec, ticks);
+    } else if ticks < state.config.watch_ticks {
+        state.metrics.stats.count(last.spec, count, ticks, state.config.live.latency_tracking);
     } else {
         if count > 1 {
-            state.stats.count(last.spec, count - 1, 0, state.live.latency_tracking);
+            state.metrics.stats.count(last.spec, count - 1, 0, state.config.live.latency_tracking);
         }
-        let visit = Visit::of(from, last, Args::new(words, &[]), state.handler_limits);
+        let visit = Visit::of(from, last, Args::new(words, &[]), state.config.handler_limits);
         state.count_run(&visit, Outcome::Fine, (&ReplyBuffer::default(), Mark::default()), ticks);
     }
 }

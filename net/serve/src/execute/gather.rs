@@ -21,7 +21,7 @@ impl LaneState {
     /// Reserves the place of an answer that comes in parts. With `barrier` the connection's later
     /// commands wait for it.
     pub fn reserve(&mut self, id: ConnectionId, barrier: bool) -> Recipient {
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.clients.connections.get(id).expect("looked up by the caller");
         if barrier {
             connection.parked.add(Reason::Command);
         }
@@ -36,48 +36,50 @@ impl LaneState {
         version: Version,
         parts: usize,
     ) -> u32 {
-        let (merge, replies) = (merge.into(), self.outbox.fresh_buffer());
+        let (merge, replies) = (merge.into(), self.exchange.outbox.fresh_buffer());
         let kind = Kind::Replies { merge, replies, stretches: vec![None; parts], whole: None };
-        self.gathers.insert(Gather { to, version, remaining: parts, kind })
+        self.exchange.gathers.insert(Gather { to, version, remaining: parts, kind })
     }
 
     /// Takes a lane's answer to a question. If it is only a slice, the lane is asked to go on.
     pub fn on_answer(&mut self, gather: u32, part: u32, mut answer: Answer) {
         let rest = answer.take_rest();
-        self.gathers.get(gather).add_answer(part, answer, rest.is_none());
+        self.exchange.gathers.get(gather).add_answer(part, answer, rest.is_none());
         let to = LaneId(part as u16);
         match rest {
             None => self.finish_gather(gather),
             Some(question) if to == self.lane => {
-                self.own_questions.push_back((gather, question));
+                self.exchange.own_questions.push_back((gather, question));
             }
-            Some(question) => self.outbox.post(to, LaneMessage::Ask { gather, part, question }),
+            Some(question) => {
+                self.exchange.outbox.post(to, LaneMessage::Ask { gather, part, question })
+            }
         }
     }
 
     /// Answers a slice of a question that this lane has asked itself.
     pub fn work_on_own_questions(&mut self) {
-        let Some((gather, question)) = self.own_questions.pop_front() else { return };
+        let Some((gather, question)) = self.exchange.own_questions.pop_front() else { return };
         let answer = self.answer_question(&question);
         self.on_answer(gather, u32::from(self.lane.0), answer);
     }
 
     /// Delivers an answer if all its parts are there.
     pub fn finish_gather(&mut self, index: u32) {
-        let gather = self.gathers.get(index);
+        let gather = self.exchange.gathers.get(index);
         if gather.remaining > 0 {
             if let Kind::Scan(_) = gather.kind {
                 self.continue_scan(index);
             }
             return;
         }
-        let gather = self.gathers.remove(index);
-        let mut out = self.outbox.fresh_buffer();
+        let gather = self.exchange.gathers.remove(index);
+        let mut out = self.exchange.outbox.fresh_buffer();
         let from = out.mark();
         match gather.kind {
             Kind::Replies { merge: Merger::RegionStatus, replies, stretches, whole: _ } => {
                 let parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
-                let (regions, status) = (&self.live.regions, &self.shared.region_status);
+                let (regions, status) = (&self.config.live.regions, &self.shared.region_status);
                 let mut reply = RespReply::new(&mut out, gather.version);
                 region_reply::write((&replies, &parts), regions, status, &mut reply);
             }
@@ -93,7 +95,7 @@ impl LaneState {
                 let mut parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
                 if merge == Merge::Pick {
                     let weights = key_counts(self, parts.len());
-                    shuffle(&mut parts, weights, &mut self.random);
+                    shuffle(&mut parts, weights, &mut self.tasks.random);
                 }
                 if matches!(gather.to, Recipient::Round(_))
                     && let Some(greatest) = greatest_integer(&replies, &parts)
@@ -102,7 +104,7 @@ impl LaneState {
                 } else {
                     merge_replies(merge, gather.version, (&replies, &parts), &mut out);
                 }
-                self.outbox.recycle_buffer(replies);
+                self.exchange.outbox.recycle_buffer(replies);
             }
             Kind::Scan(scan) => scan.write(gather.version, &mut out),
             Kind::Answers { answers, finish, args } => {
@@ -115,7 +117,7 @@ impl LaneState {
             }
             Kind::Told(mut reply) => out.append_all(&mut reply),
             Kind::Then(command) => {
-                self.outbox.recycle_buffer(out);
+                self.exchange.outbox.recycle_buffer(out);
                 return self.run_on_primaries(command);
             }
             Kind::Watched(watch) => {
@@ -125,12 +127,12 @@ impl LaneState {
         }
         let stretch = Stretch { from, to: out.mark() };
         self.fill(gather.to, &out, stretch);
-        self.outbox.recycle_buffer(out);
+        self.exchange.outbox.recycle_buffer(out);
     }
 
     /// Sends a command of the server's own to all lanes that are primaries.
     pub fn run_on_primaries(&mut self, command: Box<Spread>) {
-        if self.is_spread {
+        if self.cluster.is_spread {
             return self.run_everywhere(command);
         }
         let words: Vec<&[u8]> = command.args.iter().map(Vec::as_slice).collect();
@@ -149,7 +151,7 @@ impl LaneState {
             }
             Recipient::Step { coordinator } => self.on_step(coordinator, reply, stretch),
             Recipient::Round(round) => {
-                self.caching.on_round_reply(
+                self.storage.caching.on_round_reply(
                     round,
                     greatest_integer(reply, &[stretch]),
                     &mut self.store,
@@ -162,7 +164,7 @@ impl LaneState {
 
 /// The weight of each lane in a random choice. The key counts of lanes on other nodes are unknown here.
 fn key_counts(state: &LaneState, lanes: usize) -> Vec<usize> {
-    if state.is_spread {
+    if state.cluster.is_spread {
         return vec![1; lanes];
     }
     state.shared.lines.iter().map(|line| line.keys.load(Ordering::Relaxed).max(1)).collect()

@@ -13,12 +13,12 @@ use crate::rule::{self, Rule};
 #[inline]
 pub(super) fn keep_order(state: &mut LaneState, call: &Call<'_>) -> Admission {
     let Call { connection: id, spec, target, args, .. } = *call;
-    let connection = state.connections.running(id);
+    let connection = state.clients.connections.running(id);
     let is_owed = connection.replies.places_waiting() > 0;
     if overtakes_read(state.store.classes(), spec, args, (&mut connection.late_reads, is_owed))
         || is_owed && may_overtake(state, spec, target, args)
     {
-        state.connections.running(id).await_replies();
+        state.clients.connections.running(id).await_replies();
         return Err(Stop::Parked);
     }
     Ok(())

@@ -23,7 +23,7 @@ impl LaneState {
     /// Whether the pause holds this command.
     #[cold]
     pub fn is_paused(&mut self, call: &Call<'_>) -> bool {
-        let Some(pause) = &self.pause else { return false };
+        let Some(pause) = &self.clients.pause else { return false };
         let Call { connection, spec, args, .. } = *call;
         if spec.flags.contains(Flags::PASSES_PAUSE) {
             false
@@ -43,14 +43,14 @@ impl LaneState {
 
     /// Whether the connection's transaction may change data.
     fn transaction_writes(&mut self, id: ConnectionId) -> bool {
-        let connection = self.connections.get(id);
+        let connection = self.clients.connections.get(id);
         let Some(transaction) = connection.and_then(|it| it.transaction.take()) else {
             return false;
         };
         let writes = transaction
             .writing()
             .any(|(spec, slices)| self.may_write(spec, Args::new(&slices, &[])));
-        self.connections.get(id).expect("looked up above").transaction = Some(transaction);
+        self.clients.connections.get(id).expect("looked up above").transaction = Some(transaction);
         writes
     }
 
@@ -58,10 +58,17 @@ impl LaneState {
     #[cold]
     pub fn hold_for_pause(&mut self, call: &Call<'_>) {
         let Call { connection: id, spec, target, routed, args } = *call;
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         connection.parked.add(Reason::Pause);
         let held = Held { connection: id, spec, target, routed, args: args.to_shared() };
-        self.pause.as_mut().expect("asked by the caller").held.entry(id).or_default().push(held);
+        self.clients
+            .pause
+            .as_mut()
+            .expect("asked by the caller")
+            .held
+            .entry(id)
+            .or_default()
+            .push(held);
     }
 
     /// Begins, changes or ends this lane's pause, after the state that all lanes share.
@@ -69,18 +76,18 @@ impl LaneState {
         let until = self.shared.pause_until_ms.load(Ordering::Acquire);
         if until > self.store.now().steady.0 {
             let writes_only = self.shared.pause_writes_only.load(Ordering::Acquire);
-            self.pause.get_or_insert_default().writes_only = writes_only;
+            self.clients.pause.get_or_insert_default().writes_only = writes_only;
             return;
         }
-        if let Some(pause) = self.pause.take() {
-            self.unpaused.0.extend(pause.held);
+        if let Some(pause) = self.clients.pause.take() {
+            self.clients.unpaused.0.extend(pause.held);
         }
     }
 
     /// Runs some of the commands whose pause is over.
     pub fn run_unpaused(&mut self) {
         let begun = clock::ticks();
-        while let Some((id, held)) = self.unpaused.0.pop_front() {
+        while let Some((id, held)) = self.clients.unpaused.0.pop_front() {
             self.resume_after_pause(id, held);
             if clock::ticks().wrapping_sub(begun) > self.slice_ticks() {
                 return;
@@ -89,19 +96,19 @@ impl LaneState {
     }
 
     fn resume_after_pause(&mut self, id: ConnectionId, all: Vec<Held>) {
-        if self.pause.is_some() {
+        if self.clients.pause.is_some() {
             // Another pause has begun.
             return all.into_iter().for_each(|held| self.hold_again(held));
         }
-        if let Some(connection) = self.connections.get(id) {
+        if let Some(connection) = self.clients.connections.get(id) {
             connection.parked.end_pause();
         }
         for held in all {
-            let Some(connection) = self.connections.get(id) else { return };
+            let Some(connection) = self.clients.connections.get(id) else { return };
             // A command before it may have to wait: for a helper, or for the locks of a
             // transaction.
             if connection.parked.has(Reason::Command) {
-                self.offloads.hold_back(held);
+                self.tasks.offloads.hold_back(held);
             } else {
                 self.run_held(&held);
             }
@@ -110,14 +117,15 @@ impl LaneState {
 
     /// Connections with commands that a pause holds, or has held until now.
     pub fn clients_in_pause(&self) -> usize {
-        self.pause.as_ref().map_or(0, |pause| pause.held.len()) + self.unpaused.0.len()
+        self.clients.pause.as_ref().map_or(0, |pause| pause.held.len())
+            + self.clients.unpaused.0.len()
     }
 
     /// Holds back until the pause is over a command that was held back for another reason.
     pub fn hold_again(&mut self, held: Held) {
-        if let Some(connection) = self.connections.get(held.connection) {
+        if let Some(connection) = self.clients.connections.get(held.connection) {
             connection.parked.add(Reason::Pause);
-            let held_by = &mut self.pause.get_or_insert_default().held;
+            let held_by = &mut self.clients.pause.get_or_insert_default().held;
             held_by.entry(held.connection).or_default().push(held);
         }
     }
@@ -130,10 +138,10 @@ impl LaneState {
             return;
         }
         let slices: Slices<'_> = held.args.iter().map(|arg| &arg[..]).collect();
-        let connection = self.connections.get(id).expect("is open");
+        let connection = self.clients.connections.get(id).expect("is open");
         connection.parked.remove(Reason::Command);
         let args = Args::new(&slices, &held.args);
-        let (target, routed) = if self.nodes.is_some() && target != Target::Slices {
+        let (target, routed) = if self.cluster.nodes.is_some() && target != Target::Slices {
             self.route_again(spec, args) // Its keys may have left meanwhile.
         } else {
             (target, routed)
@@ -143,10 +151,10 @@ impl LaneState {
         let call = Call { target: stale.unwrap_or(target), ..call };
         match check_role(self, &call, true) {
             Ok(()) => {}
-            Err(Stop::Parked) => return self.offloads.hold_back_first(held.clone()),
+            Err(Stop::Parked) => return self.tasks.offloads.hold_back_first(held.clone()),
             Err(Stop::Refused) => return self.mark_ready(id),
         }
-        let connection = self.connections.get(id).expect("is open");
+        let connection = self.clients.connections.get(id).expect("is open");
         let begun = clock::ticks();
         let queued = connection.queues(spec);
         let is_muted = ClientChecks::of(connection).is_muted;

@@ -30,7 +30,7 @@ use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::{DataUse, PortKind};
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneMetrics, LaneState};
 use crate::memory::connections::ClientMemory;
 use crate::memory::connections::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome};
@@ -147,11 +147,11 @@ impl LaneState {
         // A replica does not admit every command, but it may answer reads.
         let checks = LaneChecks::of(self);
         let needs_role_check =
-            checks.needs_role_check && self.role_check.role().other_primary().is_none();
+            checks.needs_role_check && self.cluster.role_check.role().other_primary().is_none();
         if (LaneChecks { needs_role_check, ..checks }).any() || run.unfinished.is_cut(command) {
             return None;
         }
-        if self.pubsub.has_run() {
+        if self.watchers.pubsub.has_run() {
             self.end_run();
         }
         let id = command.connection;
@@ -163,11 +163,11 @@ impl LaneState {
 
     fn check_client(&mut self, id: ConnectionId) -> CheckedClient {
         login::refresh(self, id);
-        let connection = self.connections.get(id).filter(|it| !ClientChecks::of(it).any());
-        let limits = self.handler_limits;
+        let connection = self.clients.connections.get(id).filter(|it| !ClientChecks::of(it).any());
+        let limits = self.config.handler_limits;
         let usual = connection.map(|connection| {
             connection.session.uses_primary |=
-                self.role_check.role() == Role::Primary && connection.session.authenticated;
+                self.cluster.role_check.role() == Role::Primary && connection.session.authenticated;
             options_of(connection, self.lane, None, limits)
         });
         CheckedClient { connection: id, usual }
@@ -184,14 +184,26 @@ impl LaneState {
         let BatchRun { batch, ring, .. } = *run;
         let Planned { connection: id, source, .. } = batch.commands[from];
 
-        let (batch_ticks, watch_ticks) = (self.batch_ticks, self.watch_ticks);
-        let (keeps_latency, lenders) = (self.live.latency_tracking, lenders(self));
-        let Self { store, connections, client_memory, stats, dirty, .. } = self;
+        let (batch_ticks, watch_ticks) = (self.config.batch_ticks, self.config.watch_ticks);
+        let (keeps_latency, lenders) = (self.config.live.latency_tracking, lenders(self));
+        let Self {
+            clients: LaneClients { connections, client_memory, dirty, .. },
+            metrics: LaneMetrics { stats, .. },
+            store,
+            ..
+        } = self;
         let Some(connection) = connections.get(id) else { return 0 };
         client_memory.tell(connection);
-        let router = concerns(&connection.session, &self.role_check, self.nodes.is_some())
-            .then(|| Router::new(&mut self.replica_reads, self.lane, &self.role_check));
-        let may_run = self.role_check.admits_all() || router.is_some();
+        let router =
+            concerns(&connection.session, &self.cluster.role_check, self.cluster.nodes.is_some())
+                .then(|| {
+                    Router::new(
+                        &mut self.cluster.replica_reads,
+                        self.lane,
+                        &self.cluster.role_check,
+                    )
+                });
+        let may_run = self.cluster.role_check.admits_all() || router.is_some();
         if connection.phase != Phase::Open || connection.thrifty || !may_run {
             return 0;
         }
@@ -202,8 +214,8 @@ impl LaneState {
         let (mut next, mut interrupted, mut room) = (from, None, ArgumentRoom::new());
 
         let mut client = Client {
-            cold: ColdChecks::of(store, &self.fetches, self.lane, id),
-            copies: self.caching.hot_copies(),
+            cold: ColdChecks::of(store, &self.storage.fetches, self.lane, id),
+            copies: self.storage.caching.hot_copies(),
             lenders: if router.is_none() && options.traces.used { lenders } else { 0 },
             has_checks: has_checks(store.classes(), connection),
             longest: longest_output(client_memory, connection),
@@ -211,13 +223,13 @@ impl LaneState {
             store,
             connection,
             stats,
-            outbox: &mut self.outbox,
-            key_watchers: &self.key_watchers,
+            outbox: &mut self.exchange.outbox,
+            key_watchers: &self.watchers.key_watchers,
             options,
             batch,
             source,
             input: batch.input(source, ring),
-            spread: self.nodes.as_deref().filter(|_| self.is_spread),
+            spread: self.cluster.nodes.as_deref().filter(|_| self.cluster.is_spread),
         };
 
         while let rest @ [command, ..] = &batch.commands[next..]
@@ -234,7 +246,7 @@ impl LaneState {
             next += done;
             let ticks = run.end_command();
             client.connection.session.last_command = Some(spec.id);
-            if self.disk.holds_replies() {
+            if self.storage.disk.holds_replies() {
                 client.connection.replies.note_data_use(DataUse::of(spec));
             }
             // A command that is forwarded is counted where it runs.
@@ -269,8 +281,8 @@ impl LaneState {
             let (slices, _) = run.batch.arguments(command, run.ring, &mut room);
             self.look_at(command.connection, spec, ticks, slices);
         }
-        if run.taken() > self.batch_ticks || self.must_pause(command.connection) {
-            run.unfinished.cut_for_time(command, &mut self.stats);
+        if run.taken() > self.config.batch_ticks || self.must_pause(command.connection) {
+            run.unfinished.cut_for_time(command, &mut self.metrics.stats);
         }
     }
 }
@@ -522,8 +534,8 @@ fn longest_output(memory: &ClientMemory, connection: &Connection) -> usize {
 /// See `Client::lenders`.
 #[inline]
 fn lenders(state: &LaneState) -> usize {
-    let has_lease = state.nodes.as_ref().is_none_or(|nodes| nodes.may_write());
-    if state.live.hot_copies && !state.counts_hot_keys && has_lease {
+    let has_lease = state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.may_write());
+    if state.config.live.hot_copies && !state.metrics.counts_hot_keys && has_lease {
         state.shared.lanes()
     } else {
         0

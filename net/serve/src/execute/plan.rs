@@ -44,25 +44,25 @@ impl LaneState {
         let Batch { commands, sources, args, blobs, keys, asked, room } = batch;
         let Source { connection: id, ref bytes, mut from, mut starved } = sources[source as usize];
         let input = bytes.of(ring);
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         // Planning executes nothing, so all of this holds for the whole source.
         if !connection.may_execute() {
             return;
         }
         connection.begin_window(self.store.may_fetch());
-        let reads_replicas = self.is_spread && connection.session.reader.is_active();
+        let reads_replicas = self.cluster.is_spread && connection.session.reader.is_active();
         let authenticated = connection.session.authenticated;
-        let limits = if authenticated { self.limits } else { Limits::unauthenticated() };
+        let limits = if authenticated { self.config.limits } else { Limits::unauthenticated() };
         // While buffer memory is short, a batch parses only one command of a connection, because no more are likely to
         // run. The same applies to a client that has not authenticated. During a pause, the first command to be held is
         // only known when it is executed.
-        let one_by_one = connection.thrifty || !authenticated || self.pause.is_some();
+        let one_by_one = connection.thrifty || !authenticated || self.clients.pause.is_some();
         let mut parser = std::mem::take(&mut connection.input.parser);
         while from < input.len() && !is_full(*room, commands, args) {
             let rest = &input[from..];
             let (first_arg, first_blob) = (args.len(), blobs.len());
             let begins = authenticated && parser.is_idle();
-            let known = if begins { self.openings.find(rest) } else { None };
+            let known = if begins { self.clients.openings.find(rest) } else { None };
             if !one_by_one && known.is_some_and(|known| known.spec.flags.contains(Flags::PLAIN)) {
                 let run =
                     PlainRun { connection: id, source, input, from, room: *room, reads_replicas };
@@ -109,7 +109,7 @@ impl LaneState {
         }
         let source = &mut sources[source as usize];
         (source.from, source.starved) = (from, starved);
-        if let Some(connection) = self.connections.get(id) {
+        if let Some(connection) = self.clients.connections.get(id) {
             connection.input.parser = parser;
         }
     }
@@ -128,16 +128,16 @@ impl LaneState {
         let PlainRun { connection, source, input, mut from, room, reads_replicas } = run;
         while !is_full(room, commands, args)
             && let (rest, first_arg) = (&input[from..], args.len())
-            && let Some(&Known { opening, spec, .. }) = self.openings.find(rest)
+            && let Some(&Known { opening, spec, .. }) = self.clients.openings.find(rest)
             && spec.flags.contains(Flags::PLAIN)
-            && let Some(length) = opening.parse_small(rest, &self.limits, args)
+            && let Some(length) = opening.parse_small(rest, &self.config.limits, args)
         {
             let key = args[first_arg + 1].resolve(rest, &[]);
             let mut naming = Naming { keys, command: commands.len() as u32, member: spec.member };
             let (target, routed) = self.locate(1, key, &mut naming);
             if reads_replicas
                 && let Some(routed) = routed
-                && self.replica_reads.holder(routed.slot) == Some(self.lane)
+                && self.cluster.replica_reads.holder(routed.slot) == Some(self.lane)
             {
                 naming.add(routed);
             }
@@ -169,7 +169,7 @@ impl LaneState {
         }
         spec.check_arity(args.len()).ok()?;
         if begins {
-            self.openings.note(input, args, spec);
+            self.clients.openings.note(input, args, spec);
         }
         Some(spec)
     }
@@ -208,7 +208,7 @@ impl LaneState {
             (_, Merge::Single) => {
                 match spec.key_positions(count, argument).next().filter(|_| is_store(spec)) {
                     Some(index) => self.locate(index, argument(index), naming),
-                    None if self.nodes.is_some() && spec.is_about_scripts() => {
+                    None if self.cluster.nodes.is_some() && spec.is_about_scripts() => {
                         (Target::Several, None)
                     }
                     None => (Target::Here, None),
@@ -241,7 +241,7 @@ impl LaneState {
         naming: &mut Naming<'_>,
     ) -> (Target, Option<RoutedKey>) {
         let routed = RoutedKey::new(index, Slot::of(key), KeyHash::of(self.store.hash_seed(), key));
-        let lane = self.owners.lane_of(routed.slot);
+        let lane = self.cluster.owners.lane_of(routed.slot);
         if lane != self.lane {
             return (Target::Lane(lane), Some(routed));
         }
@@ -277,7 +277,7 @@ impl LaneState {
     ) -> (Target, Option<RoutedKey>) {
         match (formed, target) {
             // Keys of other slots are refused, wherever they are.
-            _ if self.is_spread => (target, routed),
+            _ if self.cluster.is_spread => (target, routed),
             (FormedKeys::None, _) | (FormedKeys::OfItsSlot, Target::Here) => (target, routed),
             (FormedKeys::Any, Target::Here) if self.is_alone() => (target, None),
             (FormedKeys::OfItsSlot | FormedKeys::Any, _) => (Target::Several, None),
@@ -328,8 +328,8 @@ impl LaneState {
         if spec.flags.contains(Flags::PLAIN) || target == Target::Slices {
             return target == Target::Slices
                 || (is_long
-                    && (!self.role_check.admits_all()
-                        || self.disk.restricts()
+                    && (!self.cluster.role_check.admits_all()
+                        || self.storage.disk.restricts()
                         || self.store.encodes_values()
                         || self.store.classes().uses(ClassUses::FILLS)));
         }
@@ -339,7 +339,8 @@ impl LaneState {
         if spec.flags.contains(Flags::RUNS_QUEUED) {
             // With one lane, or on a lane port, a transaction runs in place. In the rare case that it does not, the
             // batch is cut behind it.
-            let port_kind = self.connections.get(id).map(|connection| connection.session.port_kind);
+            let port_kind =
+                self.clients.connections.get(id).map(|connection| connection.session.port_kind);
             return !self.is_alone() && port_kind != Some(PortKind::Lane);
         }
         match spec.run {
@@ -348,7 +349,7 @@ impl LaneState {
                 Merge::Together | Merge::Single => target == Target::Several,
                 Merge::SpreadJoin | Merge::Cursor | Merge::Pick | Merge::SpreadOk => true,
                 // Over several nodes it may have to begin anew.
-                Merge::SpreadSum => self.is_spread,
+                Merge::SpreadSum => self.cluster.is_spread,
                 Merge::Ordered | Merge::Sum => false,
             },
             Run::Serve(_) => !spec.flags.contains(Flags::NO_BARRIER),
@@ -366,9 +367,9 @@ impl LaneState {
         for (index, begun) in unfinished.bulk_calls.drain(..) {
             self.start_bulk(begun, batch.take_command(index, ring));
         }
-        take_back_cuts(&mut unfinished.cuts, &mut self.connections, batch, ring);
+        take_back_cuts(&mut unfinished.cuts, &mut self.clients.connections, batch, ring);
         for source in batch.sources.drain(..) {
-            let connection = self.connections.get(source.connection);
+            let connection = self.clients.connections.get(source.connection);
             match source.bytes {
                 InputBytes::Received { buffer, length } => {
                     if let Some(connection) = connection
@@ -387,14 +388,14 @@ impl LaneState {
                     connection.input.take_back(bytes, source.from, source.starved);
                 }
             }
-            let connection = self.connections.get(source.connection);
+            let connection = self.clients.connections.get(source.connection);
             if connection.is_some_and(|it| it.input.take_from_backlog()) || !source.starved {
                 self.mark_ready(source.connection);
             }
-            if let Some(connection) = self.connections.get(source.connection) {
+            if let Some(connection) = self.clients.connections.get(source.connection) {
                 connection.lists.remove(Lists::BATCH);
                 if connection.parked.has(Reason::InputFull) || connection.input.ended {
-                    self.resume.push(source.connection);
+                    self.clients.resume.push(source.connection);
                 }
             }
             self.count_input(source.connection);

@@ -27,11 +27,11 @@ pub(super) fn apply_policies(
 ) -> Result<(), CommandError> {
     let Call { connection: id, spec, args, .. } = *call;
     if in_transaction {
-        let transaction = state.connections.get(id).and_then(|it| it.transaction.as_ref());
+        let transaction = state.clients.connections.get(id).and_then(|it| it.transaction.as_ref());
         let database = transaction.map_or(options.database, |it| it.database);
         admit(
             &mut state.store,
-            reach(&state.shared, &state.live, state.is_spread, call),
+            reach(&state.shared, &state.config.live, state.cluster.is_spread, call),
             call,
             database,
         )?;
@@ -40,11 +40,11 @@ pub(super) fn apply_policies(
     } else if spec.flags.contains(Flags::INVALIDATES) {
         check_key_count(args)?;
     } else if spec.keys != Keys::First && spec.access == Access::Write {
-        let reach = reach(&state.shared, &state.live, state.is_spread, call);
+        let reach = reach(&state.shared, &state.config.live, state.cluster.is_spread, call);
         admit(&mut state.store, reach, call, options.database)?;
     }
-    let Some(nodes) = &state.nodes else { return Ok(()) };
-    let connection = state.connections.running(id);
+    let Some(nodes) = &state.cluster.nodes else { return Ok(()) };
+    let connection = state.clients.connections.running(id);
     let mut least = class_level(state.store.classes(), spec, args);
     if let Some(transaction) = &mut connection.transaction {
         least = least.max(transaction.level);
@@ -58,7 +58,7 @@ pub(super) fn apply_policies(
     if options.level == Level::Async {
         return Ok(());
     }
-    if state.is_spread {
+    if state.cluster.is_spread {
         if !spec.may_replicate() && !in_transaction {
             connection.late_reads.note_unconfirmed(spec, args);
         }

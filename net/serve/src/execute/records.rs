@@ -83,8 +83,8 @@ pub fn deliver_answers(state: &mut LaneState, block: &Block, cursor: &mut Cursor
 
 /// Runs the requests that this lane has addressed to itself, and delivers their answers.
 pub(super) fn run_own(state: &mut LaneState) {
-    let (from, mut lookahead) = (state.lane, std::mem::take(&mut state.own_lookahead));
-    while let Some(mut block) = state.outbox.take_own() {
+    let (from, mut lookahead) = (state.lane, std::mem::take(&mut state.exchange.own_lookahead));
+    while let Some(mut block) = state.exchange.outbox.take_own() {
         let (mut cursor, mut ticks) = (Cursor::default(), clock::ticks());
         lookahead.add(&block, &cursor, &state.store);
         loop {
@@ -105,16 +105,16 @@ pub(super) fn run_own(state: &mut LaneState) {
             }
         }
         lookahead.clear();
-        state.outbox.recycle_buffer(block.into_parts().0);
+        state.exchange.outbox.recycle_buffer(block.into_parts().0);
     }
-    state.own_lookahead = lookahead;
+    state.exchange.own_lookahead = lookahead;
 }
 
 /// Runs the next request on the general path, together with those behind it that need that path too.
 #[inline(never)]
 fn run_in_parcel(state: &mut LaneState, reading: &mut Reading<'_>) {
     let (from, takes_all) = (reading.from, !forwarded::is_open(state));
-    let (mut parcel, mut words) = (state.outbox.fresh(), Slices::new());
+    let (mut parcel, mut words) = (state.exchange.outbox.fresh(), Slices::new());
     while !outbox::is_full(&parcel)
         && let Some(request) = reading.peek(&mut words, &state.store)
         && (takes_all || parcel.is_empty() || forwarded::needs_more(state, from, &request, &words))

@@ -48,11 +48,11 @@ fn reject(
     error: CommandError,
 ) {
     let error = state.spoil_transaction(id, named, error);
-    state.stats.rejected_commands += 1;
+    state.metrics.stats.rejected_commands += 1;
     if let CommandError::WrongArity(name) = error
         && let Some(spec) = table::find(name.as_bytes())
     {
-        state.stats.rejected(spec.id);
+        state.metrics.stats.rejected(spec.id);
     }
     state.mute(id);
     state.refuse(id, &error);
@@ -64,7 +64,7 @@ impl LaneState {
     /// its connection instead.
     #[cold]
     pub fn refuse_unresolved(&mut self, id: ConnectionId, args: Args<'_>) {
-        let connection = self.connections.running(id);
+        let connection = self.clients.connections.running(id);
         let arranged = self.shared.cluster_state.as_ref().and_then(|_| arranged(args));
         let named = args.get(0).and_then(table::lookup);
         let may_ask = connection.session.authenticated
@@ -106,7 +106,7 @@ impl LaneState {
         if target != Target::Here
             || spec.keys != Keys::First
             || spec.formed_keys.is_some()
-            || awaits_upgrade(self.nodes.as_deref(), spec)
+            || awaits_upgrade(self.cluster.nodes.as_deref(), spec)
         {
             return false;
         }
@@ -125,16 +125,16 @@ impl LaneState {
     ) -> Option<CommandError> {
         let mut slots =
             spec.keys_of(args).map(|index| Slot::of(args.get(index).unwrap_or_default()));
-        let connection = self.connections.running(id);
+        let connection = self.clients.connections.running(id);
         let at_lane_port = connection.session.port_kind == PortKind::Lane;
         let in_transaction = connection.transaction.is_some();
-        if self.is_spread {
-            if awaits_upgrade(self.nodes.as_deref(), spec) {
+        if self.cluster.is_spread {
+            if awaits_upgrade(self.cluster.nodes.as_deref(), spec) {
                 return Some(NOT_UPGRADED);
             }
             let words = args.from(0);
             if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
-                self.stats.cross_slots += 1;
+                self.metrics.stats.cross_slots += 1;
                 return Some(CommandError::Fixed(FORMED_KEYS));
             }
             if in_transaction
@@ -154,7 +154,7 @@ impl LaneState {
             if in_parts && !at_lane_port && !in_transaction {
                 return None;
             }
-            self.stats.cross_slots += 1;
+            self.metrics.stats.cross_slots += 1;
             return Some(CommandError::Fixed(if at_lane_port { CROSS_SLOT } else { OF_ONE_SLOT }));
         }
         // If the slot has no owner, the command waits for one, on any port.
@@ -169,9 +169,9 @@ impl LaneState {
         spec: &CommandSpec,
         slots: impl Iterator<Item = Slot>,
     ) {
-        if self.is_spread
+        if self.cluster.is_spread
             && spec.may_replicate()
-            && let Some(connection) = self.connections.get(id)
+            && let Some(connection) = self.clients.connections.get(id)
         {
             let written = &mut connection.session.written;
             slots.for_each(|slot| written.insert(Shard::of(slot)));
@@ -181,18 +181,18 @@ impl LaneState {
     /// Returns the MOVED error for a slot of another lane, with the address of that lane's port, or None if the slot
     /// has no owner at the moment. A node that answers stale reads does so at any port.
     pub fn moved(&mut self, id: ConnectionId, slot: Slot) -> Option<CommandError> {
-        let owner = self.owners.lane_of(slot);
-        let session = &self.connections.get(id)?.session;
+        let owner = self.cluster.owners.lane_of(slot);
+        let session = &self.clients.connections.get(id)?.session;
         let is_stale = session.at_replica == Some(FloorAge::STALE)
-            || self.replica_reads.outage().stage() == Stage::Down;
+            || self.cluster.replica_reads.outage().stage() == Stage::Down;
         if owner == LaneId::NOBODY || is_stale {
             return None;
         }
-        let address = match &self.nodes {
+        let address = match &self.cluster.nodes {
             Some(nodes) => redirect::in_cluster(nodes.topology()?, slot, session)?,
             None => redirect::standalone(&self.shared, owner, session),
         };
-        self.stats.moved += 1;
+        self.metrics.stats.moved += 1;
         Some(CommandError::Text(format!("MOVED {} {address}", slot.number())))
     }
 }

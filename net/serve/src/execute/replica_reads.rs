@@ -41,7 +41,7 @@ pub(super) fn concerns(session: &Session, role_check: &RoleCheck, is_in_cluster:
 /// Routes any command, and begins its wait if it has to wait. `finish` must follow the dispatch of a read at a replica.
 pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
     let Call { connection: id, spec, target, routed, args } = *call;
-    let Some(connection) = state.connections.get(id) else {
+    let Some(connection) = state.clients.connections.get(id) else {
         return Placement::Usual;
     };
     let checks = ClientChecks::of(connection);
@@ -60,12 +60,13 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
     let is_possible = needs_no_locks
         && !checks.is_tracking
         && !checks.needs_acks
-        && state.pause.is_none()
+        && state.clients.pause.is_none()
         && !spec.keys_of(args).any(|at| needs_primary(state.store.classes(), &args[at]))
-        && !matches!(state.role_check.role(), Role::Changing { .. });
+        && !matches!(state.cluster.role_check.role(), Role::Changing { .. });
     let keys =
         || is_possible.then(|| spec.keys_of(args)).into_iter().flatten().map(|at| args.from(at)[0]);
-    let mut router = Router::new(&mut state.replica_reads, state.lane, &state.role_check);
+    let mut router =
+        Router::new(&mut state.cluster.replica_reads, state.lane, &state.cluster.role_check);
     let (route, age) = router.route(connection, spec, keys().map(Slot::of));
     let session = &connection.session;
     let is_bridged = route == Route::Primary
@@ -101,15 +102,15 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
         Route::AwaitReplies => connection.parked.add(Reason::Replies),
         Route::AwaitFresh { source, floor, deadline } => {
             let wait = FreshnessWait { source, floor, deadline };
-            state.parked.park(connection, Wait::FreshReplica(wait));
-            router.reads.begin_wait(wait, &mut state.outbox);
+            state.clients.parked.park(connection, Wait::FreshReplica(wait));
+            router.reads.begin_wait(wait, &mut state.exchange.outbox);
         }
     }
     Placement::Waits
 }
 
 pub(super) fn finish(state: &mut LaneState, id: ConnectionId) {
-    if let Some(connection) = state.connections.get(id) {
+    if let Some(connection) = state.clients.connections.get(id) {
         connection.session.at_replica = None;
     }
 }
@@ -117,11 +118,11 @@ pub(super) fn finish(state: &mut LaneState, id: ConnectionId) {
 /// Counts keys that were read at replicas as used. Those that have expired are removed.
 pub fn use_keys(state: &mut LaneState, keys: Vec<(Database, Vec<u8>)>) {
     for (database, key) in keys {
-        if database.0 < state.handler_limits.databases && key.len() <= KEY_BYTES_MAX {
+        if database.0 < state.config.handler_limits.databases && key.len() <= KEY_BYTES_MAX {
             let key = state.store.key(database, &key);
-            if state.owns(key.slot) && !state.locks.is_closed(key.slot) {
+            if state.owns(key.slot) && !state.tasks.locks.is_closed(key.slot) {
                 // This also extends a sliding expiry, which is a write.
-                if state.role_check.admits_all() {
+                if state.cluster.role_check.admits_all() {
                     state.store.touch(&key);
                 }
             }

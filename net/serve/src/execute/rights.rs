@@ -38,12 +38,18 @@ pub fn user_of_job(
 
 #[inline(never)]
 fn find_user(state: &LaneState, from: LaneId, id: UserId) -> Result<Arc<User>, &'static str> {
-    if state.nodes.as_ref().is_some_and(|nodes| nodes.newer_users().has_waited_in_vain(from)) {
+    if state
+        .cluster
+        .nodes
+        .as_ref()
+        .is_some_and(|nodes| nodes.newer_users().has_waited_in_vain(from))
+    {
         return Err(USERS_BEHIND);
     }
     // The client's lane may have seen a change that this lane has not adopted yet.
-    let newer = (state.settings.version() != state.live_version).then(|| state.settings.live());
-    let user = newer.as_ref().unwrap_or(&state.live).users.by_id(id).ok_or(USER_GONE)?;
+    let newer = (state.config.settings.version() != state.config.live_version)
+        .then(|| state.config.settings.live());
+    let user = newer.as_ref().unwrap_or(&state.config.live).users.by_id(id).ok_or(USER_GONE)?;
     // Each node has its own `default` until the Raft log holds that user, and the sender's is restricted.
     if id == UserId::DEFAULT && user.is_unrestricted() && from.index() >= state.shared.lanes() {
         return Err(USERS_BEHIND);
@@ -53,7 +59,7 @@ fn find_user(state: &LaneState, from: LaneId, id: UserId) -> Result<Arc<User>, &
 
 /// Whether a client may see texts that can contain any key or value.
 pub fn reads_all_keys(state: &mut LaneState, id: ConnectionId) -> bool {
-    state.connections.get(id).is_some_and(|it| {
+    state.clients.connections.get(id).is_some_and(|it| {
         it.session.is_unrestricted || it.session.user.as_ref().is_some_and(|it| it.reads_all_keys())
     })
 }
@@ -61,9 +67,11 @@ pub fn reads_all_keys(state: &mut LaneState, id: ConnectionId) -> bool {
 /// Has the denied calls of the script that has just ended logged before its reply. The lane of its connection does
 /// that, because it can describe the client. A script from another node is logged here.
 pub fn report_denials(state: &mut LaneState, from: LaneId, connection: Option<ConnectionId>) {
-    let Some(rights) = state.scripts.take_denied() else { return };
+    let Some(rights) = state.tasks.scripts.take_denied() else { return };
     match connection.filter(|_| from.index() < state.shared.lanes()) {
-        Some(id) if from != state.lane => state.outbox.post_note(from, Note::Denied(id, rights)),
+        Some(id) if from != state.lane => {
+            state.exchange.outbox.post_note(from, Note::Denied(id, rights))
+        }
         id => log_denials(state, id, &rights),
     }
 }

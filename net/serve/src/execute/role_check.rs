@@ -19,17 +19,20 @@ const USERS_BEHIND: CommandError =
 #[inline(never)]
 pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: bool) -> Admission {
     let Call { connection: id, spec, args, .. } = *call;
-    let Some(connection) = state.connections.get(id) else { return Err(Stop::Refused) };
+    let Some(connection) = state.clients.connections.get(id) else { return Err(Stop::Refused) };
     if connection.session.at_replica.is_some() {
         return Ok(());
     }
-    let knows_users = state.logins.may_authenticate();
+    let knows_users = state.clients.logins.may_authenticate();
     let missing = Missing::for_command(spec, &connection.session, &state.shared, knows_users)
-        .filter(|_| !state.role_check.is_overdue(id))
+        .filter(|_| !state.cluster.role_check.is_overdue(id))
         // The role port has no map of slots.
         .filter(|it| *it != Missing::SlotMap || connection.session.port_role.is_none());
-    let verdict =
-        if missing.is_some() { Verdict::Wait } else { state.role_check.judge(connection, call) };
+    let verdict = if missing.is_some() {
+        Verdict::Wait
+    } else {
+        state.cluster.role_check.judge(connection, call)
+    };
     let is_owed = connection.replies.places_waiting() > 0;
     let is_busy = is_owed || connection.parked.has(Reason::Command);
     let error = match verdict {
@@ -43,13 +46,14 @@ pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: boo
             if was_paused {
                 connection.parked.add(Reason::Pause);
             }
-            let wait = state.role_check.begin_wait(was_paused, missing, clock::since_boot());
-            state.parked.park(connection, wait);
+            let wait =
+                state.cluster.role_check.begin_wait(was_paused, missing, clock::since_boot());
+            state.clients.parked.park(connection, wait);
             return Err(Stop::Parked);
         }
         Verdict::Close => {
             if connection.session.awaited_users() > 0
-                && !closes_when_down(connection, &state.live, state.nodes.as_deref())
+                && !closes_when_down(connection, &state.config.live, state.cluster.nodes.as_deref())
             {
                 state.refuse(id, &USERS_BEHIND);
             }
@@ -62,8 +66,8 @@ pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: boo
             denial.or_else(|| state.moved(id, Slot::of(key.unwrap_or_default())))
         }
         Verdict::Refuse => {
-            state.role_check.note_refusal();
-            if closes_when_down(connection, &state.live, state.nodes.as_deref()) {
+            state.cluster.role_check.note_refusal();
+            if closes_when_down(connection, &state.config.live, state.cluster.nodes.as_deref()) {
                 state.drain(id);
                 return Err(Stop::Refused);
             }

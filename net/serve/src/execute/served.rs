@@ -28,7 +28,7 @@ pub type Subcommand = (&'static str, fn(&mut LaneState, ConnectionId, Args<'_>) 
 
 /// The session of the connection whose command is running.
 pub fn session(state: &mut LaneState, id: ConnectionId) -> &mut Session {
-    &mut state.connections.running(id).session
+    &mut state.clients.connections.running(id).session
 }
 
 /// Writes the reply of a command that needed no other lane.

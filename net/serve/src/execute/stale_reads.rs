@@ -20,7 +20,7 @@ use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::scope::Scope;
 use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneCluster, LaneState};
 use crate::message::exec_options::{ExecOptions, Slices};
 use crate::message::scan::Scan;
 use crate::nodes::reads::diversion;
@@ -41,9 +41,9 @@ enum Refusal {
 /// Runs in each turn after the lane has looked at its lease, and before any command.
 #[inline]
 pub fn begin_turn(state: &mut LaneState) {
-    let Some(nodes) = &state.nodes else { return };
-    let is_idle = nodes.may_write() && state.replica_reads.outage().is_idle();
-    if !is_idle || state.live.allows_reads_when_down {
+    let Some(nodes) = &state.cluster.nodes else { return };
+    let is_idle = nodes.may_write() && state.cluster.replica_reads.outage().is_idle();
+    if !is_idle || state.config.live.allows_reads_when_down {
         diversion::follow_lease(state);
     }
 }
@@ -51,7 +51,7 @@ pub fn begin_turn(state: &mut LaneState) {
 /// Runs in each turn after replication, and before any reply leaves.
 #[inline]
 pub fn end_turn(state: &mut LaneState) {
-    if state.replica_reads.outage().is_guarding() {
+    if state.cluster.replica_reads.outage().is_guarding() {
         close_spoiled(state);
     }
 }
@@ -60,9 +60,9 @@ pub fn end_turn(state: &mut LaneState) {
 /// `replica_reads::finish` must follow the dispatch of a stale read.
 #[inline]
 pub(super) fn judge(state: &mut LaneState, call: &Call<'_>) -> Admission<Option<Target>> {
-    match state.replica_reads.outage().stage() {
+    match state.cluster.replica_reads.outage().stage() {
         Stage::Normal => Ok(None),
-        Stage::Lapsed if !state.role_check.is_overdue(call.connection) => Ok(None),
+        Stage::Lapsed if !state.cluster.role_check.is_overdue(call.connection) => Ok(None),
         Stage::Lapsed | Stage::Down => judge_without_lease(state, call),
     }
 }
@@ -110,7 +110,11 @@ pub(super) fn walk(state: &mut LaneState, call: &Call<'_>, options: ExecOptions)
 
 #[cold]
 fn close_spoiled(state: &mut LaneState) {
-    let LaneState { replica_reads, connections, .. } = state;
+    let LaneState {
+        clients: LaneClients { connections, .. },
+        cluster: LaneCluster { replica_reads, .. },
+        ..
+    } = state;
     let losses = replica_reads.board().losses();
     let is_owed =
         |id: &ConnectionId| connections.get(*id).is_some_and(|it| it.replies.places_waiting() > 0);
@@ -122,34 +126,34 @@ fn close_spoiled(state: &mut LaneState) {
 #[inline(never)]
 fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Admission<Option<Target>> {
     let Call { connection: id, spec, .. } = *call;
-    let Some(connection) = state.connections.get(id) else { return Ok(None) };
+    let Some(connection) = state.clients.connections.get(id) else { return Ok(None) };
     // A refusal must not overtake the commands that CLIENT PAUSE holds back. This one is judged again after them.
     if connection.parked.has(Reason::Pause) {
         return Ok(None);
     }
-    let closes = closes_when_down(connection, &state.live, state.nodes.as_deref());
+    let closes = closes_when_down(connection, &state.config.live, state.cluster.nodes.as_deref());
     let (session, is_owed) = (&mut connection.session, connection.replies.places_waiting() > 0);
     // A relay does not pass on what its client has been promised. A node without data closes its connections.
     if Scope::of(spec) != Scope::Primary
         || !session.is_logged_in()
         || session.is_relayed
-        || (closes && state.replica_reads.complete_shards() == 0)
+        || (closes && state.cluster.replica_reads.complete_shards() == 0)
     {
         return Ok(None);
     }
     session.reader.note_owed(is_owed);
     let accepts_stale = session.reader.accepts_stale();
     match check_command(state, call) {
-        Ok(Use::Primary) if state.role_check.admits_all() => Ok(None),
+        Ok(Use::Primary) if state.cluster.role_check.admits_all() => Ok(None),
         Ok(Use::Primary) => refuse(state, call, Refusal::NeedsPrimary, closes),
         // Its replica may still be fresh enough. Otherwise it fails for lack of a primary.
         Ok(Use::Replicas) if !accepts_stale => Ok(None),
         Ok(used @ (Use::Node | Use::Replicas)) => {
-            let session = &mut state.connections.get(id).expect("looked up above").session;
+            let session = &mut state.clients.connections.get(id).expect("looked up above").session;
             session.at_replica = Some(FloorAge::STALE);
             // A relay would give the connection another id.
             session.uses_primary |=
-                !state.is_spread && matches!(spec.run, Run::Serve(ServeCommand::Client));
+                !state.cluster.is_spread && matches!(spec.run, Run::Serve(ServeCommand::Client));
             Ok(Some(if used == Use::Node { call.target } else { begin_read(state, call) }))
         }
         Err(refusal) => refuse(state, call, refusal, closes),
@@ -169,7 +173,7 @@ enum Use {
 fn check_command(state: &mut LaneState, call: &Call<'_>) -> Result<Use, Refusal> {
     use ServeCommand as On;
     let Call { connection: id, spec, args, .. } = *call;
-    let connection = state.connections.running(id);
+    let connection = state.clients.connections.running(id);
     let level = connection.session.level;
     let may_walk =
         connection.transaction.is_none() && connection.session.port_kind == PortKind::Main;
@@ -211,8 +215,8 @@ fn check_read(
     if level.max(class_level(state.store.classes(), spec, args)) != Level::Async {
         return Err(Refusal::NeedsReplicas);
     }
-    let reads = &state.replica_reads;
-    let is_complete = if spec.is_on_databases() || !state.is_spread {
+    let reads = &state.cluster.replica_reads;
+    let is_complete = if spec.is_on_databases() || !state.cluster.is_spread {
         reads.complete_shards() == SHARD_COUNT
     } else {
         // The keys of a bulk command are too many for one turn. Their requests are checked one by one.
@@ -225,12 +229,12 @@ fn check_read(
 /// Such a script would check out values and put them back over replicated changes, or find a replica's database empty.
 fn may_reach_any_key(state: &LaneState, script: &[u8]) -> bool {
     // On a node with one lane, a script may walk over a database even if it may use no undeclared key.
-    state.scripts.allows_undeclared_keys(script)
-        || (state.is_alone() && !state.live.script_allow_undeclared_keys)
+    state.tasks.scripts.allows_undeclared_keys(script)
+        || (state.is_alone() && !state.config.live.script_allow_undeclared_keys)
 }
 
 fn check_transaction(state: &mut LaneState, id: ConnectionId) -> Result<(), Refusal> {
-    let connection = state.connections.running(id);
+    let connection = state.clients.connections.running(id);
     if !connection.session.watched.is_empty() {
         return Err(Refusal::NeedsPrimary);
     }
@@ -248,7 +252,7 @@ fn check_transaction(state: &mut LaneState, id: ConnectionId) -> Result<(), Refu
     });
     // They may have been queued while the node had its lease.
     commands.requests.iter_mut().for_each(|request| request.traces.used = false);
-    state.connections.get(id).expect("looked up above").transaction = Some(transaction);
+    state.clients.connections.get(id).expect("looked up above").transaction = Some(transaction);
     checked
 }
 
@@ -256,14 +260,14 @@ fn check_transaction(state: &mut LaneState, id: ConnectionId) -> Result<(), Refu
 /// owner, and is diverted.
 fn begin_read(state: &mut LaneState, call: &Call<'_>) -> Target {
     let Call { connection: id, spec, target, routed, .. } = *call;
-    let (reads, is_by_key) = (&mut state.replica_reads, spec.merge.is_by_key());
+    let (reads, is_by_key) = (&mut state.cluster.replica_reads, spec.merge.is_by_key());
     reads.note_stale_read();
     if spec.runs_script() || !(is_by_key || routed.is_some()) {
         reads.outage_mut().guard(id);
     }
     match routed.and_then(|key| reads.nearest(key.slot, FloorAge::STALE)) {
         _ if target == Target::Slices => target,
-        _ if is_by_key && state.is_spread => Target::Several,
+        _ if is_by_key && state.cluster.is_spread => Target::Several,
         Some(lane) if lane == state.lane => Target::Here,
         Some(lane) => Target::Lane(lane),
         None => target,
@@ -291,7 +295,7 @@ fn refuse(
         Refusal::LacksShard => "it has no complete replica of a shard that the command reads",
     };
     let error = check::command(state, id, spec, args.from(0)).err().unwrap_or_else(|| {
-        state.role_check.note_refusal();
+        state.cluster.role_check.note_refusal();
         CommandError::Text(format!(
             "{code} This node cannot reach a majority of the Raft voters, and {consequence}. The command has not run."
         ))

@@ -51,7 +51,7 @@ impl LaneState {
         let visit = Visit { from: self.lane, spec, args, options, counted: Counted::Error };
         self.enter(&visit);
         let user = carried_user(self, self.lane, options.user);
-        let connection = self.connections.running(id);
+        let connection = self.clients.connections.running(id);
         let out = connection.replies.reply_target();
         let from = out.mark();
         let ran = run_here(
@@ -60,24 +60,26 @@ impl LaneState {
             args,
             routed,
             &options,
-            Some(&mut Host { scripts: &mut self.scripts, user }),
+            Some(&mut Host { scripts: &mut self.tasks.scripts, user }),
             out,
         );
         match ran {
             Outcome::Fine => {}
-            Outcome::Failed => self.stats.failed(spec.id, &out.bytes[from.bytes_before()..]),
+            Outcome::Failed => {
+                self.metrics.stats.failed(spec.id, &out.bytes[from.bytes_before()..])
+            }
             Outcome::Offload => {
                 self.leave_unanswered();
                 return ran;
             }
         }
-        self.stats.slot_sampler().note_unsplit();
+        self.metrics.stats.slot_sampler().note_unsplit();
         connection.replies.answer_written(from);
-        Self::mark_dirty(&mut self.dirty, connection);
+        Self::mark_dirty(&mut self.clients.dirty, connection);
         if options.user.is_some() {
             report_denials(self, self.lane, Some(id));
         }
-        if self.leave(&visit) && !self.key_watchers.is_held() {
+        if self.leave(&visit) && !self.watchers.key_watchers.is_held() {
             // Invalidations of its own changes follow its answer, and come before the next.
             self.send_invalidations();
         }
@@ -96,7 +98,7 @@ impl LaneState {
         self.enter(visit);
         let from = out.mark();
         let user = carried_user(self, visit.from, visit.options.user);
-        let ran = run(&mut self.store, &mut Host { scripts: &mut self.scripts, user }, out);
+        let ran = run(&mut self.store, &mut Host { scripts: &mut self.tasks.scripts, user }, out);
         let begun = std::mem::replace(ticks, clock::ticks());
         if ran == Outcome::Offload {
             self.leave_unanswered();
@@ -128,29 +130,31 @@ impl LaneState {
             Counted::Error => {}
             Counted::Part => {
                 let (costs, args) = (&self.shared.slot_costs, visit.args.from(0));
-                self.stats.slot_sampler().count(costs, visit.spec, ticks, args);
+                self.metrics.stats.slot_sampler().count(costs, visit.spec, ticks, args);
                 // The parts of the client's own lane run within the time that is taken there.
                 if visit.from != self.lane {
-                    self.stats.add_time(visit.spec, ticks);
+                    self.metrics.stats.add_time(visit.spec, ticks);
                 }
             }
             Counted::Nothing => return,
         }
         if ran == Outcome::Failed {
-            self.stats.failed(visit.spec.id, &out.bytes[from.bytes_before()..]);
+            self.metrics.stats.failed(visit.spec.id, &out.bytes[from.bytes_before()..]);
         }
     }
 
     /// Prepares the store for a command. A check whether this lane may write at all belongs here.
     #[inline]
     fn enter(&mut self, visit: &Visit<'_>) {
-        if !self.key_watchers.is_held() {
+        if !self.watchers.key_watchers.is_held() {
             self.store.begin_command();
         }
         self.claim_room(visit.from, visit.spec, visit.args);
         self.store.set_replica_full(self.lacks_replica_memory(visit.spec, visit.args));
-        self.tracking.set_writer(visit.options.mark.map(|mark| (visit.from, mark.connection)));
-        self.pubsub.set_tracked(visit.options.mark.is_some());
+        self.watchers
+            .tracking
+            .set_writer(visit.options.mark.map(|mark| (visit.from, mark.connection)));
+        self.watchers.pubsub.set_tracked(visit.options.mark.is_some());
         self.store.set_traces(visit.options.traces);
     }
 
@@ -161,7 +165,7 @@ impl LaneState {
         self.store.set_replica_full(false);
         self.end_access();
         let Some(mark) = visit.options.mark else { return false };
-        self.tracking.set_writer(None);
+        self.watchers.tracking.set_writer(None);
         self.remember_reads(visit.from, mark, visit.options.database, visit.spec, visit.args);
         true
     }
@@ -180,7 +184,7 @@ impl LaneState {
     fn leave_unanswered(&mut self) {
         self.store.set_replica_full(false);
         self.store.set_traces(Traces::default());
-        self.tracking.set_writer(None);
+        self.watchers.tracking.set_writer(None);
     }
 
     /// Runs commands as one unit: key watchers receive all changes as one group at the end. `checked` means that the
@@ -192,11 +196,11 @@ impl LaneState {
         run: impl FnOnce(&mut Self) -> T,
     ) -> T {
         self.store.begin_command();
-        self.key_watchers.hold();
+        self.watchers.key_watchers.hold();
         self.store.set_passes_limit(checked);
         let outcome = run(self);
         self.store.set_passes_limit(false);
-        self.key_watchers.release();
+        self.watchers.key_watchers.release();
         self.notify_key_changes_of(writer);
         outcome
     }

@@ -20,11 +20,11 @@ impl LaneState {
     #[cold]
     pub fn warn_of_web_request(&mut self, peer: Address) {
         let now = self.store.now().steady.0;
-        self.stats.web_requests += 1;
-        if now.saturating_sub(self.stats.web_warned_ms) < WARNING_INTERVAL_MS {
+        self.metrics.stats.web_requests += 1;
+        if now.saturating_sub(self.metrics.stats.web_warned_ms) < WARNING_INTERVAL_MS {
             return;
         }
-        self.stats.web_warned_ms = now;
+        self.metrics.stats.web_warned_ms = now;
         warn!(
             %peer,
             "Possible SECURITY ATTACK detected. A client sent POST or Host: as a command. A web page \

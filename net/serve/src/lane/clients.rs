@@ -77,10 +77,11 @@ impl LaneState {
         certificate_name: Option<&[u8]>,
     ) -> Option<Session> {
         let open = login::is_open(self);
-        let refusal = if self.shared.clients.load(Ordering::Relaxed) >= self.live.maxclients {
+        let refusal = if self.shared.clients.load(Ordering::Relaxed) >= self.config.live.maxclients
+        {
             self.shared.rejected_clients.fetch_add(1, Ordering::Relaxed);
             Some(FULL)
-        } else if open && self.live.protected_mode && !listeners::is_loopback(peer.ip()) {
+        } else if open && self.config.live.protected_mode && !listeners::is_loopback(peer.ip()) {
             Some(PROTECTED)
         } else {
             None
@@ -91,13 +92,13 @@ impl LaneState {
             return None;
         }
         self.shared.clients.fetch_add(1, Ordering::Relaxed);
-        if let Some(seconds) = self.live.tcp_keepalive_seconds {
+        if let Some(seconds) = self.config.live.tcp_keepalive_seconds {
             listeners::keep_alive(socket, seconds);
         }
         let id = self.shared.next_client_id();
         let mut session = Session::new(id, port_kind, peer, local, self.store.now().steady.0);
         login::begin(&mut session, certificate_name);
-        session.reader = default_reader(&self.live);
+        session.reader = default_reader(&self.config.live);
         Some(session)
     }
 
@@ -128,13 +129,13 @@ impl LaneState {
             .collect();
         let Handover { mut surplus, mut room } = Handover::of(self.lane.index(), &counts);
         surplus = surplus.min(HANDED_OVER_A_TICK);
-        let places = self.connections.places();
+        let places = self.clients.connections.places();
         let until = (from + HANDOVERS_LOOKED_AT).min(places);
         for index in from..until {
             if surplus == 0 {
                 return from;
             }
-            let Some(connection) = self.connections.at(index) else { continue };
+            let Some(connection) = self.clients.connections.at(index) else { continue };
             if let Some(to) = connection.leaving_for {
                 // An earlier tick has chosen it, and the counts do not show that yet.
                 room[to.index()] = room[to.index()].saturating_sub(1);
@@ -157,7 +158,7 @@ impl LaneState {
             surplus -= 1;
             let id = connection.id;
             ring.cancel_receive(id);
-            let connection = self.connections.get(id).expect("just seen");
+            let connection = self.clients.connections.get(id).expect("just seen");
             connection.leaving_for = Some(LaneId(to as u16));
         }
         if until == places { 0 } else { until }
@@ -165,7 +166,7 @@ impl LaneState {
 
     /// Stops reading from a connection whose input piles up unexecuted.
     pub fn pause_reading_if_full(&mut self, id: ConnectionId, ring: &mut Ring) {
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         if connection.parked.has(Reason::InputFull) || !connection.input_is_full() {
             return;
         }
@@ -179,8 +180,8 @@ impl LaneState {
     /// bound of one that has not authenticated. Counted and logged.
     pub fn output_limit_reached(&mut self, id: ConnectionId) -> bool {
         let now = self.store.now().steady.0;
-        let Some(connection) = self.connections.get(id) else { return false };
-        let classes = &self.live.output_limits;
+        let Some(connection) = self.clients.connections.get(id) else { return false };
+        let classes = &self.config.live.output_limits;
         // MONITOR output is pushed too.
         let listens = connection.listening.is_some() || connection.monitor;
         let limits = if listens { classes.pubsub } else { classes.normal };
@@ -192,7 +193,7 @@ impl LaneState {
         }
         let waiting = connection.output_len();
         if !connection.session.authenticated && waiting > UNAUTHENTICATED_OUTPUT_BYTES_MAX {
-            self.stats.unauthenticated_closed += 1;
+            self.metrics.stats.unauthenticated_closed += 1;
             warn!(peer = %connection.session.client(), waiting, "Closed an unauthenticated client that had too much pending output.");
             return true;
         }
@@ -210,7 +211,7 @@ impl LaneState {
             && connection.output_beside_one_value().saturating_sub(connection.early_bytes) as u64
                 > limits.hard_bytes;
         if hard || soft {
-            self.stats.output_limit_closed += 1;
+            self.metrics.stats.output_limit_closed += 1;
             warn!(
                 peer = %connection.session.client(),
                 waiting,
@@ -227,12 +228,12 @@ impl LaneState {
     /// beyond `timeout`, those whose output has waited too long, and those of threads that want no
     /// answer any more. Takes the buffers of idle ones.
     pub fn check_idle(&mut self, from: usize) -> usize {
-        let places = self.connections.places();
+        let places = self.clients.connections.places();
         let until = (from + IDLE_CHECKS_A_TICK).min(places);
-        let kept_ms = if self.client_memory.is_frugal() { 0 } else { BUFFERS_KEPT_MS };
+        let kept_ms = if self.clients.client_memory.is_frugal() { 0 } else { BUFFERS_KEPT_MS };
         let now = self.store.now().steady.0;
         for index in from..until {
-            let Some(connection) = self.connections.at(index) else { continue };
+            let Some(connection) = self.clients.connections.at(index) else { continue };
             let id = connection.id;
             let idle_ms = now.saturating_sub(connection.session.active_ms);
             let caller_has_gone =
@@ -243,19 +244,19 @@ impl LaneState {
             {
                 self.close(id);
             } else if self.is_overdue(id, idle_ms) {
-                self.stats.timeouts += 1;
+                self.metrics.stats.timeouts += 1;
                 self.close(id);
             } else if self.is_deadlocked(id, now) || self.output_limit_reached(id) {
                 self.close(id);
             } else if idle_ms > kept_ms
-                && let Some(connection) = self.connections.get(id)
+                && let Some(connection) = self.clients.connections.get(id)
             {
                 connection.release_buffers();
-                self.client_memory.count(connection);
+                self.clients.client_memory.count(connection);
                 if connection.parked.has(Reason::InputFull) {
                     // The memory that it waits for may have come free without any event of its own.
                     self.mark_ready(id);
-                    self.resume.push(id);
+                    self.clients.resume.push(id);
                 }
             }
         }
@@ -265,7 +266,7 @@ impl LaneState {
     /// Whether a client goes on writing without reading, though there is no memory for more of its
     /// input or replies. Counted and logged. Any client that has long read nothing loses its `early_bytes`.
     fn is_deadlocked(&mut self, id: ConnectionId, now_ms: u64) -> bool {
-        let Some(connection) = self.connections.get(id) else { return false };
+        let Some(connection) = self.clients.connections.get(id) else { return false };
         if connection.stalled_ms(now_ms) <= STALL_MS_MAX {
             return false;
         }
@@ -274,7 +275,7 @@ impl LaneState {
             && connection.lacks_memory()
             && connection.has_unread_input();
         if is_deadlocked {
-            self.stats.output_limit_closed += 1;
+            self.metrics.stats.output_limit_closed += 1;
             warn!(
                 peer = %connection.session.client(),
                 "Closed a client that kept sending commands without reading its replies while client \
@@ -285,7 +286,7 @@ impl LaneState {
     }
 
     fn is_overdue(&mut self, id: ConnectionId, idle_ms: u64) -> bool {
-        let Some(seconds) = self.live.timeout_seconds else { return false };
+        let Some(seconds) = self.config.live.timeout_seconds else { return false };
         let waits = |connection: &mut Connection| {
             connection.phase == Phase::Open
                 && !connection.parked.suspends_timeout()
@@ -293,17 +294,17 @@ impl LaneState {
                 && !connection.is_restricted()
                 && !connection.session.is_own_import
         };
-        idle_ms > u64::from(seconds) * 1000 && self.connections.get(id).is_some_and(waits)
+        idle_ms > u64::from(seconds) * 1000 && self.clients.connections.get(id).is_some_and(waits)
     }
 
     /// Writes this lane's line for the others to read.
     pub fn publish(&self) {
         let line = &self.shared.lines[self.lane.index()];
-        let keys: usize = (0..self.live.databases)
+        let keys: usize = (0..self.config.live.databases)
             .map(|database| self.store.len(ringlane_base::Database(database)))
             .sum();
         line.keys.store(keys, Ordering::Relaxed);
-        if self.live.maxmemory.is_none() {
+        if self.config.live.maxmemory.is_none() {
             self.shared.memory.lane(self.lane).publish_store_total(self.store.memory().total());
         }
     }

@@ -17,16 +17,21 @@ impl LaneState {
             }
             match note {
                 Note::Register { changes, ticket } => {
-                    self.pubsub.on_register(from, &changes, ticket, &mut self.outbox);
+                    self.watchers.pubsub.on_register(
+                        from,
+                        &changes,
+                        ticket,
+                        &mut self.exchange.outbox,
+                    );
                 }
                 Note::Registered { ticket } => {
-                    if let Some(deferred) = self.pubsub.on_registered(ticket) {
+                    if let Some(deferred) = self.watchers.pubsub.on_registered(ticket) {
                         self.confirm(deferred);
                     }
                 }
                 Note::Publish { message, return_to } => {
                     let publication = Publication { from, message, return_to };
-                    if let Some(publication) = self.pubsub.flow().admit(publication) {
+                    if let Some(publication) = self.watchers.pubsub.flow().admit(publication) {
                         self.publish_admitted(&publication);
                     }
                 }
@@ -40,7 +45,7 @@ impl LaneState {
                 Note::Delivered { cost } => self.on_delivered(from, cost),
                 Note::Show(line) => {
                     self.write_monitor_line(&line);
-                    self.pubsub.flow().written(from, line.len());
+                    self.watchers.pubsub.flow().written(from, line.len());
                 }
                 Note::Prefixes(changes) => self.on_prefixes(from, &changes),
                 Note::Remember { client_lane, mark, keys } => {
@@ -48,16 +53,16 @@ impl LaneState {
                         self.remember_read(client_lane, mark, database, &key);
                     }
                 }
-                Note::TrackerGone(id) => self.tracking.forget_reader(from, id),
-                Note::Relay(relay) => self.tracking.queue().push_relay(relay),
-                Note::Invalidate(invalid) => self.tracking.receive(from, invalid),
-                Note::InvalidateAll(sweep) => self.tracking.queue().push_all(sweep),
+                Note::TrackerGone(id) => self.watchers.tracking.forget_reader(from, id),
+                Note::Relay(relay) => self.watchers.tracking.queue().push_relay(relay),
+                Note::Invalidate(invalid) => self.watchers.tracking.receive(from, invalid),
+                Note::InvalidateAll(sweep) => self.watchers.tracking.queue().push_all(sweep),
                 Note::Redirect { to, of, keys } => {
                     if !self.write_redirected(to, keys.as_deref()) {
-                        self.outbox.post_note(from, Note::RedirectBroken { of });
+                        self.exchange.outbox.post_note(from, Note::RedirectBroken { of });
                     }
                     if let Some(keys) = keys {
-                        self.pubsub.flow().written(from, cost_of_redirected(&keys));
+                        self.watchers.pubsub.flow().written(from, cost_of_redirected(&keys));
                     }
                 }
                 Note::Used(keys) => {
@@ -65,7 +70,7 @@ impl LaneState {
                     self.notify_key_changes();
                 }
                 Note::Borrow(key) => lend(self, from, &key),
-                Note::Lent(copy) => self.caching.hot_copies().add(copy),
+                Note::Lent(copy) => self.storage.caching.hot_copies().add(copy),
                 Note::Denied(id, rights) => log_denials(self, Some(id), &rights),
                 Note::Wake => {}
                 Note::RedirectBroken { of } => self.break_redirect(of),

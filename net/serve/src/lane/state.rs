@@ -94,61 +94,33 @@ fn suggest_single_layout(error: &str) {
     }
 }
 
-/// Everything a lane owns but its ring.
+/// Everything a lane owns but its ring. A function takes the whole only if it needs many parts, as those do that can run
+/// a command.
 // Not `pub`, or all its functions would be exported: compiled even where they are inlined, and inlined less.
 pub(crate) struct LaneState {
     pub lane: LaneId,
     pub shared: Arc<Shared>,
-    /// The owner of each slot. It changes only between two turns.
-    pub owners: Arc<Owners>,
-    /// None on a standalone server.
-    pub nodes: Option<Box<Nodes>>,
-    /// Whether other nodes are the primaries of some keys. A node counts as such until it knows its cluster's layout.
-    pub is_spread: bool,
-    pub stream: Stream,
-    pub disk: LaneDisk,
-    pub fetches: Fetches,
-    pub cold_writers: Writers,
-    pub replica_reads: ReplicaReads,
-    pub role_check: RoleCheck,
-    pub logins: Logins,
+    pub store: Store,
+    pub config: LaneConfig,
+    pub clients: LaneClients,
+    pub exchange: LaneExchange,
+    pub tasks: LaneTasks,
+    pub watchers: LaneWatchers,
+    pub cluster: LaneCluster,
+    pub storage: LaneStorage,
+    pub budget: LaneBudget,
+    pub metrics: LaneMetrics,
+}
+
+/// The settings as this lane has last read them, and what it derives from them.
+pub(crate) struct LaneConfig {
     pub settings: Arc<Settings>,
     pub live: Arc<LiveSettings>,
     pub live_version: u64,
-    pub store: Store,
-    pub connections: Connections,
-    pub parked: Parked,
-    pub outbox: Outbox,
-    pub gathers: Gathers<Self>,
-    pub coordinators: Coordinators,
-    pub bulk_commands: BulkCommands,
-    /// Commands that must not hold the lane.
-    pub offloads: Offloads,
-    /// The thread that backs the store's pages ahead of need. The store works without it.
-    pub backer: Option<Backer>,
-    /// Work that waits for a disk.
-    pub disk_jobs: DiskJobs,
-    pub document_waits: DocumentWaits,
-    pub locks: Locks,
-    /// Blocked commands, such as BLPOP.
-    pub blocked: crate::wait::queues::Blocked,
-    /// Keys that some client waits for, and their changes.
-    pub key_watchers: KeyWatchers,
-    pub watches: Watches,
-    /// Scripts and functions that this lane has compiled.
-    pub scripts: LaneScripts,
-    /// Slots held by other commands, as scripts see them.
-    slot_access: Rc<LaneSlotAccess>,
-    pub stats: LaneStats,
-    /// What HOTKEYS has counted, and whether it counts now.
-    pub hot_keys: Option<Box<HotKeys>>,
-    pub counts_hot_keys: bool,
-    /// What the sampling of keys may cost.
-    pub sampler: Sampler,
-    /// The openings of recent commands.
-    pub openings: Openings,
     /// The settings that handlers obey.
     pub handler_limits: HandlerLimits,
+    /// Limits of requests of an authenticated client.
+    pub limits: Limits,
     /// Commands of at least this many ticks go into the slow log.
     pub slow_ticks: u64,
     /// Commands of at least this many ticks go into the slow log or become events of LATENCY; all are
@@ -157,24 +129,13 @@ pub(crate) struct LaneState {
     pub ticks_per_us: u64,
     /// Ticks of a batch after which the rest of a pipeline waits for the next turn.
     pub batch_ticks: u64,
-    /// Limits of requests of an authenticated client.
-    pub limits: Limits,
-    /// The limits that the store has. None: they are to be set anew.
-    pub limits_set: Option<ringlane_store::Limits>,
-    /// The bytes that the store would get if all lanes were equally full.
-    pub store_share: Option<usize>,
-    pub pacer: ringlane_store::Pacer,
-    /// The version of the node's ledger that the pacer knows.
-    pub ledger_version: u64,
-    /// Commands that are still arriving.
-    pub intake: Intake,
-    /// Memory of the connections' buffers.
-    pub client_memory: ClientMemory,
-    pub credit: Credit,
-    pub transit: Transit,
-    pub throttle: Throttle,
-    /// The memory of the ring's receive buffers, trunks and channels at the last tick.
-    pub ring_bytes: Breakdown,
+}
+
+/// The connections, and what the turn has to do for them.
+pub(crate) struct LaneClients {
+    pub connections: Connections,
+    pub parked: Parked,
+    pub logins: Logins,
     /// Connections with input to parse, each with the turn since which it waits.
     pub ready: VecDeque<(ConnectionId, u64)>,
     /// Connections with output to send.
@@ -185,28 +146,113 @@ pub(crate) struct LaneState {
     pub resume: Vec<ConnectionId>,
     /// Connections to hand to another lane, once quiet.
     pub leaving: Vec<ConnectionId>,
-    /// Work on the whole keyspace, done in slices.
-    pub jobs: VecDeque<crate::offload::job::Job>,
+    /// Commands that `CLIENT PAUSE` holds back, while the pause lasts.
+    pub pause: Option<crate::execute::held::Pause>,
+    pub unpaused: crate::execute::held::Unpaused,
+    /// The openings of recent commands.
+    pub openings: Openings,
+    /// Commands that are still arriving.
+    pub intake: Intake,
+    /// Memory of the connections' buffers.
+    pub client_memory: ClientMemory,
+}
+
+/// The requests and answers on their way between this lane and others.
+pub(crate) struct LaneExchange {
+    pub outbox: Outbox,
+    pub gathers: Gathers<LaneState>,
+    /// Parcels that were cut because they took their time: the lane that sent each, and the request
+    /// that is next. One a lane at most.
+    pub cut_parcels: Vec<(LaneId, Box<Parcel>, usize)>,
     /// Questions to all lanes that this lane asks and still has to answer itself, in slices.
     pub own_questions: VecDeque<(u32, Box<crate::message::ask::Question>)>,
     /// SCANs whose next slice is this lane's, by the numbers of their answers.
     pub own_scans: VecDeque<u32>,
-    /// Parcels that were cut because they took their time: the lane that sent each, and the request
-    /// that is next. One a lane at most.
-    pub cut_parcels: Vec<(LaneId, Box<Parcel>, usize)>,
     /// Reused for the keys that this lane owns of a command with several.
     pub own_lookahead: crate::execute::lookahead::Lookahead,
-    /// Commands that `CLIENT PAUSE` holds back, while the pause lasts.
-    pub pause: Option<crate::execute::held::Pause>,
-    pub unpaused: crate::execute::held::Unpaused,
-    pub caching: Caching,
-    pub regions: LaneRegions,
+    /// Relays that this lane has passed on since it last published its watermarks.
+    pub relayed: Taken,
+}
+
+/// The commands that take more than one step, and the slots that they hold.
+pub(crate) struct LaneTasks {
+    pub locks: Locks,
+    /// Slots held by other commands, as scripts see them.
+    slot_access: Rc<LaneSlotAccess>,
+    pub coordinators: Coordinators,
+    pub bulk_commands: BulkCommands,
+    /// Commands that must not hold the lane.
+    pub offloads: Offloads,
+    /// Work on the whole keyspace, done in slices.
+    pub jobs: VecDeque<crate::offload::job::Job>,
+    /// Work that waits for a disk.
+    pub disk_jobs: DiskJobs,
+    /// Scripts and functions that this lane has compiled.
+    pub scripts: LaneScripts,
+    pub random: fastrand::Rng,
+}
+
+/// Those who are told of changes and messages.
+pub(crate) struct LaneWatchers {
+    /// Blocked commands, such as BLPOP.
+    pub blocked: crate::wait::queues::Blocked,
+    /// Keys that some client waits for, and their changes.
+    pub key_watchers: KeyWatchers,
+    pub watches: Watches,
     pub pubsub: PubSub,
     pub monitors: Monitors,
     pub tracking: Trackings,
-    /// Relays that this lane has passed on since it last published its watermarks.
-    pub relayed: Taken,
-    pub random: fastrand::Rng,
+}
+
+/// Who owns which keys, and replication to other nodes and regions.
+pub(crate) struct LaneCluster {
+    /// The owner of each slot. It changes only between two turns.
+    pub owners: Arc<Owners>,
+    /// None on a standalone server.
+    pub nodes: Option<Box<Nodes>>,
+    /// Whether other nodes are the primaries of some keys. A node counts as such until it knows its cluster's layout.
+    pub is_spread: bool,
+    pub role_check: RoleCheck,
+    pub stream: Stream,
+    pub replica_reads: ReplicaReads,
+    pub regions: LaneRegions,
+    pub document_waits: DocumentWaits,
+}
+
+/// What lies behind the store: the journal, the cold file and the origins.
+pub(crate) struct LaneStorage {
+    pub disk: LaneDisk,
+    pub fetches: Fetches,
+    pub cold_writers: Writers,
+    pub caching: Caching,
+}
+
+/// The lane's part in keeping to `maxmemory`.
+pub(crate) struct LaneBudget {
+    /// The limits that the store has. None: they are to be set anew.
+    pub limits_set: Option<ringlane_store::Limits>,
+    /// The bytes that the store would get if all lanes were equally full.
+    pub store_share: Option<usize>,
+    pub pacer: ringlane_store::Pacer,
+    /// The version of the node's ledger that the pacer knows.
+    pub ledger_version: u64,
+    pub credit: Credit,
+    pub transit: Transit,
+    pub throttle: Throttle,
+    /// The memory of the ring's receive buffers, trunks and channels at the last tick.
+    pub ring_bytes: Breakdown,
+    /// The thread that backs the store's pages ahead of need. The store works without it.
+    pub backer: Option<Backer>,
+}
+
+/// What the lane counts and samples.
+pub(crate) struct LaneMetrics {
+    pub stats: LaneStats,
+    /// What HOTKEYS has counted, and whether it counts now.
+    pub hot_keys: Option<Box<HotKeys>>,
+    pub counts_hot_keys: bool,
+    /// What the sampling of keys may cost.
+    pub sampler: Sampler,
 }
 
 pub const SCRIPT_CLOCKS: Clocks = Clocks {
@@ -294,81 +340,99 @@ impl LaneState {
             None => Stream::standalone(lane, lanes as u16, feed),
         };
         Self {
+            config: LaneConfig {
+                settings,
+                live_version: u64::MAX,
+                limits: limits_of(&live),
+                live,
+                handler_limits: HandlerLimits::default(),
+                slow_ticks: u64::MAX,
+                watch_ticks: u64::MAX,
+                ticks_per_us: clock::ticks_per_us(),
+                batch_ticks: BATCH_BUDGET_US * clock::ticks_per_us(),
+            },
+            clients: LaneClients {
+                logins: Logins::new(lane),
+                intake: Intake::default(),
+                client_memory: ClientMemory::default(),
+                connections: Connections::default(),
+                parked: Parked::default(),
+                openings: Openings::default(),
+                ready: VecDeque::new(),
+                dirty: Vec::new(),
+                closing: Vec::new(),
+                resume: Vec::new(),
+                leaving: Vec::new(),
+                pause: None,
+                unpaused: crate::execute::held::Unpaused::default(),
+            },
+            exchange: LaneExchange {
+                outbox: Outbox::new(lane, lanes),
+                gathers: Gathers::default(),
+                own_questions: VecDeque::new(),
+                own_scans: VecDeque::new(),
+                cut_parcels: Vec::new(),
+                own_lookahead: crate::execute::lookahead::Lookahead::default(),
+                relayed: Taken::default(),
+            },
+            tasks: LaneTasks {
+                coordinators: Coordinators::default(),
+                bulk_commands: BulkCommands::default(),
+                offloads: Offloads::new(None),
+                disk_jobs: DiskJobs::new(None),
+                locks,
+                scripts,
+                slot_access,
+                jobs: VecDeque::new(),
+                random: fastrand::Rng::new(),
+            },
+            watchers: LaneWatchers {
+                blocked: crate::wait::queues::Blocked::default(),
+                key_watchers: KeyWatchers::default(),
+                watches: Watches::default(),
+                pubsub,
+                monitors: Monitors::new(lane),
+                tracking: Trackings::new(lane, lanes),
+            },
+            cluster: LaneCluster {
+                owners,
+                is_spread: nodes.is_some(),
+                role_check: RoleCheck::new(if nodes.is_some() {
+                    Role::Unknown
+                } else {
+                    Role::Unrestricted
+                }),
+                stream,
+                nodes,
+                replica_reads: ReplicaReads::new(lane, &shared),
+                document_waits: DocumentWaits::default(),
+                regions: LaneRegions::new(lane, &shared),
+            },
+            storage: LaneStorage {
+                disk: LaneDisk::default(),
+                fetches: Fetches::default(),
+                cold_writers: Writers::default(),
+                caching: Caching::default(),
+            },
+            budget: LaneBudget {
+                limits_set: None,
+                pacer: ringlane_store::Pacer::default(),
+                ledger_version: 0,
+                store_share: None,
+                credit: Credit::default(),
+                transit: Transit::default(),
+                throttle: Throttle::default(),
+                ring_bytes: Breakdown::default(),
+                backer: None,
+            },
+            metrics: LaneMetrics {
+                stats: LaneStats::new(),
+                hot_keys: None,
+                counts_hot_keys: false,
+                sampler: Sampler::default(),
+            },
             lane,
-            owners,
-            is_spread: nodes.is_some(),
-            role_check: RoleCheck::new(if nodes.is_some() {
-                Role::Unknown
-            } else {
-                Role::Unrestricted
-            }),
-            logins: Logins::new(lane),
-            stream,
-            disk: LaneDisk::default(),
-            fetches: Fetches::default(),
-            cold_writers: Writers::default(),
-            nodes,
-            settings,
-            replica_reads: ReplicaReads::new(lane, &shared),
-            live_version: u64::MAX,
-            limits: limits_of(&live),
-            limits_set: None,
-            pacer: ringlane_store::Pacer::default(),
-            ledger_version: 0,
-            store_share: None,
-            intake: Intake::default(),
-            client_memory: ClientMemory::default(),
-            credit: Credit::default(),
-            transit: Transit::default(),
-            throttle: Throttle::default(),
-            ring_bytes: Breakdown::default(),
-            live,
             store,
-            connections: Connections::default(),
-            parked: Parked::default(),
-            outbox: Outbox::new(lane, lanes),
-            gathers: Gathers::default(),
-            coordinators: Coordinators::default(),
-            bulk_commands: BulkCommands::default(),
-            offloads: Offloads::new(None),
-            backer: None,
-            disk_jobs: DiskJobs::new(None),
-            document_waits: DocumentWaits::default(),
-            locks,
-            blocked: crate::wait::queues::Blocked::default(),
-            key_watchers: KeyWatchers::default(),
-            watches: Watches::default(),
-            scripts,
-            slot_access,
-            stats: LaneStats::new(),
-            hot_keys: None,
-            counts_hot_keys: false,
-            sampler: Sampler::default(),
-            openings: Openings::default(),
-            handler_limits: HandlerLimits::default(),
-            slow_ticks: u64::MAX,
-            watch_ticks: u64::MAX,
-            ticks_per_us: clock::ticks_per_us(),
-            batch_ticks: BATCH_BUDGET_US * clock::ticks_per_us(),
-            ready: VecDeque::new(),
-            dirty: Vec::new(),
-            closing: Vec::new(),
-            resume: Vec::new(),
-            leaving: Vec::new(),
-            jobs: VecDeque::new(),
-            own_questions: VecDeque::new(),
-            own_scans: VecDeque::new(),
-            cut_parcels: Vec::new(),
-            own_lookahead: crate::execute::lookahead::Lookahead::default(),
-            pause: None,
-            unpaused: crate::execute::held::Unpaused::default(),
-            caching: Caching::default(),
-            regions: LaneRegions::new(lane, &shared),
-            pubsub,
-            monitors: Monitors::new(lane),
-            tracking: Trackings::new(lane, lanes),
-            relayed: Taken::default(),
-            random: fastrand::Rng::new(),
             shared,
         }
     }
@@ -376,112 +440,116 @@ impl LaneState {
     /// Whether this lane owns the slot.
     #[inline]
     pub fn owns(&self, slot: Slot) -> bool {
-        self.owners.lane_of(slot) == self.lane
+        self.cluster.owners.lane_of(slot) == self.lane
     }
 
     /// Replaces the slot owners. Call this only between two turns.
     pub fn set_owners(&mut self, owners: Arc<Owners>) {
-        self.slot_access.set_owners(Arc::clone(&owners));
+        self.tasks.slot_access.set_owners(Arc::clone(&owners));
         self.store.revoke_copies();
-        self.owners = owners;
+        self.cluster.owners = owners;
     }
 
     /// Whether this lane has all keys there are.
     #[inline]
     pub fn is_alone(&self) -> bool {
-        self.shared.lanes() == 1 && !self.is_spread
+        self.shared.lanes() == 1 && !self.cluster.is_spread
     }
 
     /// Takes over the settings and the layout if they have changed, and the memory that the controller allows.
     pub fn refresh_settings(&mut self) {
         // This comes first, so that the users below are at least as new as the permission.
-        self.logins.set_may_authenticate(self.shared.may_authenticate());
-        let version = self.settings.version();
-        let is_spread = self.nodes.as_ref().is_some_and(|nodes| !nodes.is_single());
-        if version != self.live_version || is_spread != self.is_spread {
-            self.is_spread = is_spread;
+        self.clients.logins.set_may_authenticate(self.shared.may_authenticate());
+        let version = self.config.settings.version();
+        let is_spread = self.cluster.nodes.as_ref().is_some_and(|nodes| !nodes.is_single());
+        if version != self.config.live_version || is_spread != self.cluster.is_spread {
+            self.cluster.is_spread = is_spread;
             self.store.set_every_slot(self.is_alone());
-            self.slot_access.set_alone(self.is_alone());
-            self.live_version = version;
-            let before = std::mem::replace(&mut self.live, self.settings.live());
-            if !Arc::ptr_eq(&before.users, &self.live.users) {
-                self.logins.note_new_users();
+            self.tasks.slot_access.set_alone(self.is_alone());
+            self.config.live_version = version;
+            let before = std::mem::replace(&mut self.config.live, self.config.settings.live());
+            if !Arc::ptr_eq(&before.users, &self.config.live.users) {
+                self.clients.logins.note_new_users();
             }
-            self.role_check.set_users_version(self.live.users.version());
-            self.limits = limits_of(&self.live);
-            self.handler_limits = HandlerLimits {
-                value_bytes_max: self.live.proto_max_bulk_bytes,
-                databases: if is_spread { 1 } else { self.live.databases },
-                hll_sparse_bytes_max: self.live.hll_sparse_max_bytes,
+            self.cluster.role_check.set_users_version(self.config.live.users.version());
+            self.config.limits = limits_of(&self.config.live);
+            self.config.handler_limits = HandlerLimits {
+                value_bytes_max: self.config.live.proto_max_bulk_bytes,
+                databases: if is_spread { 1 } else { self.config.live.databases },
+                hll_sparse_bytes_max: self.config.live.hll_sparse_max_bytes,
                 cold_bytes_max: cold_bytes_max(
-                    self.live.maxmemory,
+                    self.config.live.maxmemory,
                     self.shared.lanes(),
                     self.store.has_cold_file(),
                 ),
                 elements_at_once_max: self
+                    .config
                     .live
                     .offload_elements_max
-                    .filter(|_| self.offloads.has_helpers())
+                    .filter(|_| self.tasks.offloads.has_helpers())
                     .unwrap_or(usize::MAX),
             };
-            self.scripts.set_limits(ScriptLimits {
+            self.tasks.scripts.set_limits(ScriptLimits {
                 time: TimeLimits {
-                    cpu_ns: self.live.script_time_ms * NS_PER_MS,
-                    instructions: self.live.script_instructions,
+                    cpu_ns: self.config.live.script_time_ms * NS_PER_MS,
+                    instructions: self.config.live.script_instructions,
                     slice_ticks: self.slice_ticks(),
                 },
-                memory_bytes_max: self.live.script_memory_bytes,
-                undeclared: self.live.script_allow_undeclared_keys && !self.is_spread,
+                memory_bytes_max: self.config.live.script_memory_bytes,
+                undeclared: self.config.live.script_allow_undeclared_keys
+                    && !self.cluster.is_spread,
             });
-            self.store.set_pack_limits(self.live.pack_limits);
-            self.store.set_cold_memory(lane_memory(&self.live, self.shared.lanes()));
-            self.store.set_cold_read_timeout(self.live.cold_read_timeout_ms.into());
-            self.store.set_sampling(self.live.miss_ratio_curve);
-            self.store.set_keeps_updated(self.live.keep_last_updated);
-            self.regions.configure(&self.live.regions, &mut self.store);
-            self.regions.set_compression(self.live.link_compression);
-            match &mut self.nodes {
-                Some(nodes) => nodes.set_compression(self.live.link_compression),
-                None => self.store.set_classes(&self.live.classes),
+            self.store.set_pack_limits(self.config.live.pack_limits);
+            self.store.set_cold_memory(lane_memory(&self.config.live, self.shared.lanes()));
+            self.store.set_cold_read_timeout(self.config.live.cold_read_timeout_ms.into());
+            self.store.set_sampling(self.config.live.miss_ratio_curve);
+            self.store.set_keeps_updated(self.config.live.keep_last_updated);
+            self.cluster.regions.configure(&self.config.live.regions, &mut self.store);
+            self.cluster.regions.set_compression(self.config.live.link_compression);
+            match &mut self.cluster.nodes {
+                Some(nodes) => nodes.set_compression(self.config.live.link_compression),
+                None => self.store.set_classes(&self.config.live.classes),
             }
-            self.slow_ticks = self
+            self.config.slow_ticks = self
+                .config
                 .live
                 .slowlog_log_slower_than_us
-                .map_or(u64::MAX, |slower| slower.saturating_mul(self.ticks_per_us));
+                .map_or(u64::MAX, |slower| slower.saturating_mul(self.config.ticks_per_us));
             self.set_watch_ticks();
-            self.store.set_notice_mask(self.live.notify_keyspace_events);
-            self.tracking.set_limit(self.live.tracking_table_keys_max);
+            self.store.set_notice_mask(self.config.live.notify_keyspace_events);
+            self.watchers.tracking.set_limit(self.config.live.tracking_table_keys_max);
         }
         self.refresh_monitors();
-        self.limits_set = None;
+        self.budget.limits_set = None;
         self.apply_budget();
     }
 
     /// From which duration on a command is looked at closely.
     pub fn set_watch_ticks(&mut self) {
-        let threshold = self.live.latency_monitor_threshold_ms.map_or(u64::MAX, |threshold| {
-            threshold.saturating_mul(1000).saturating_mul(self.ticks_per_us)
-        });
-        let slow = self.slow_ticks.min(threshold);
-        self.scripts.set_observed(Observed {
-            latencies: self.live.latency_tracking,
+        let threshold =
+            self.config.live.latency_monitor_threshold_ms.map_or(u64::MAX, |threshold| {
+                threshold.saturating_mul(1000).saturating_mul(self.config.ticks_per_us)
+            });
+        let slow = self.config.slow_ticks.min(threshold);
+        self.tasks.scripts.set_observed(Observed {
+            latencies: self.config.live.latency_tracking,
             slow_ticks: slow,
-            slow_max: self.live.slowlog_max_len,
+            slow_max: self.config.live.slowlog_max_len,
         });
-        self.watch_ticks = if self.counts_hot_keys { 0 } else { slow };
+        self.config.watch_ticks = if self.metrics.counts_hot_keys { 0 } else { slow };
     }
 
     /// Whether a script has given the permit back, and the next command that waits for it is still
     /// to be told.
     #[inline]
     pub fn has_permit_to_pass(&self) -> bool {
-        self.slot_access.has_next()
+        self.tasks.slot_access.has_next()
     }
 
     /// Tells the command that the permit is now its own.
     #[inline]
     pub fn pass_permit_on(&mut self) {
-        if let Some(next) = self.slot_access.take_next() {
+        if let Some(next) = self.tasks.slot_access.take_next() {
             self.grant_permit(next);
         }
     }
@@ -489,28 +557,29 @@ impl LaneState {
     /// Has pages backed that the store will need soon.
     pub fn ask_for_pages(&mut self) {
         if let Some(arena) = self.store.take_short_arena()
-            && let Some(backer) = &self.backer
+            && let Some(backer) = &self.budget.backer
         {
-            self.stats.page_requests_dropped += u64::from(!backer.back(arena));
+            self.metrics.stats.page_requests_dropped += u64::from(!backer.back(arena));
         }
     }
 
     /// Puts a connection that has input into the list of those to parse.
     pub fn mark_ready(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(id)
+        if let Some(connection) = self.clients.connections.get(id)
             && !connection.lists.contains(Lists::READY)
             && !connection.input.is_empty()
         {
             connection.lists.insert(Lists::READY);
-            self.ready.push_back((id, self.stats.turns));
+            self.clients.ready.push_back((id, self.metrics.stats.turns));
         }
     }
 
     /// Unparks the connections that wait for this reason. Their commands run, and their sockets are read again.
     pub fn unpark_all(&mut self, reason: Reason) {
-        while let Some(id) = self.parked.unpark_next(reason, &mut self.connections) {
+        while let Some(id) = self.clients.parked.unpark_next(reason, &mut self.clients.connections)
+        {
             self.mark_ready(id);
-            self.resume.push(id);
+            self.clients.resume.push(id);
         }
     }
 
@@ -525,25 +594,25 @@ impl LaneState {
 
     /// Writes one reply of a connection, in its order.
     pub fn reply(&mut self, id: ConnectionId, write: impl FnOnce(&mut RespReply<'_>)) {
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         let version = connection.session.version;
         let target = connection.replies.reply_target();
         let from = target.mark();
         write(&mut RespReply::new(target, version));
         connection.replies.answer_written(from);
-        Self::mark_dirty(&mut self.dirty, connection);
+        Self::mark_dirty(&mut self.clients.dirty, connection);
     }
 
     /// Ticks that one slice of a transaction or script should take.
     pub fn slice_ticks(&self) -> u64 {
-        SLICE_US * self.ticks_per_us
+        SLICE_US * self.config.ticks_per_us
     }
 
     /// Answers with an error.
     pub fn refuse(&mut self, id: ConnectionId, error: &CommandError) {
         let text = error.to_string();
-        self.stats.note_error(text.as_bytes());
-        if self.is_spread && matches!(error, CommandError::Fixed(_)) {
+        self.metrics.stats.note_error(text.as_bytes());
+        if self.cluster.is_spread && matches!(error, CommandError::Fixed(_)) {
             suggest_single_layout(&text);
         }
         self.reply(id, |reply| reply.error_line(error));
@@ -552,24 +621,24 @@ impl LaneState {
     /// Whether a connection of this lane receives Pub/Sub messages or invalidations.
     #[inline]
     pub fn has_push_clients(&self) -> bool {
-        self.pubsub.connections() > 0 || self.tracking.clients() > 0
+        self.watchers.pubsub.connections() > 0 || self.watchers.tracking.clients() > 0
     }
 
     /// Whether a connection is still being served.
     pub fn is_open(&mut self, id: ConnectionId) -> bool {
-        self.connections.get(id).is_some_and(|connection| connection.phase == Phase::Open)
+        self.clients.connections.get(id).is_some_and(|connection| connection.phase == Phase::Open)
     }
 
     /// Nothing more is read from a connection; it closes when its output has left.
     pub fn drain(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(id)
+        if let Some(connection) = self.clients.connections.get(id)
             && connection.phase == Phase::Open
         {
             if connection.session.speaks_for.is_some()
                 && connection.upstream.is_none()
                 && !connection.is_bound()
-                && !self.role_check.admits_all()
-                && self.nodes.as_ref().is_some_and(|it| it.is_single() && it.speaks(4))
+                && !self.cluster.role_check.admits_all()
+                && self.cluster.nodes.as_ref().is_some_and(|it| it.is_single() && it.speaks(4))
             {
                 let target = connection.replies.reply_target();
                 let from = target.mark();
@@ -577,17 +646,17 @@ impl LaneState {
                 connection.replies.reply_written(from);
             }
             connection.phase = Phase::Draining;
-            Self::mark_dirty(&mut self.dirty, connection);
+            Self::mark_dirty(&mut self.clients.dirty, connection);
         }
     }
 
     /// Ends a connection now, whatever it still has to send.
     pub fn close(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(id)
+        if let Some(connection) = self.clients.connections.get(id)
             && connection.phase != Phase::Closing
         {
             connection.phase = Phase::Closing;
-            self.closing.push(id);
+            self.clients.closing.push(id);
             self.unblock_connection(id, crate::message::waits::Unblock::Gone);
             self.stop_pushes(id);
         }
@@ -608,14 +677,18 @@ impl LaneState {
         reply: &ReplyBuffer,
         stretch: Stretch,
     ) {
-        if !self.role_check.admits_all()
+        if !self.cluster.role_check.admits_all()
             && role_check::is_outage_error(reply.plain(stretch))
-            && let Some(connection) = self.connections.get(id)
-            && role_check::closes_when_down(connection, &self.live, self.nodes.as_deref())
+            && let Some(connection) = self.clients.connections.get(id)
+            && role_check::closes_when_down(
+                connection,
+                &self.config.live,
+                self.cluster.nodes.as_deref(),
+            )
         {
             self.close(id);
         }
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         if reply.has_blobs() && connection.waits_for_its_reader() {
             connection.early_bytes += reply.len_of(stretch) - reply.plain(stretch).len();
         }
@@ -630,10 +703,10 @@ impl LaneState {
         connection.reply_bytes = reply.len_of(stretch);
         connection.long_reads.note_reply(connection.reply_bytes);
         if connection.forwarded > 0 && connection.replies.places_waiting() == 0 {
-            self.intake.answered(std::mem::take(&mut connection.forwarded));
+            self.clients.intake.answered(std::mem::take(&mut connection.forwarded));
         }
         let waits_for_room = !connection.input.is_empty();
-        Self::mark_dirty(&mut self.dirty, connection);
+        Self::mark_dirty(&mut self.clients.dirty, connection);
         if waited {
             self.end_blocking(id, sequence);
         }
@@ -644,7 +717,7 @@ impl LaneState {
 
     /// The command that held up a connection is done: its later commands may run.
     pub fn lift_barrier(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(id) {
+        if let Some(connection) = self.clients.connections.get(id) {
             connection.parked.end_command();
         }
         self.run_held_back(id);

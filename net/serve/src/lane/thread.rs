@@ -191,11 +191,11 @@ impl ThreadSetup {
         drop(self.ready);
         let (ring, plan) = (ring?, self.plans.recv().ok()?);
         let mut state = LaneState::new(self.lane, plan.shared, plan.settings, clock::now());
-        state.disk_jobs = DiskJobs::new(Some(plan.disk_thread));
-        state.offloads = Offloads::new(Some(plan.offloads));
+        state.tasks.disk_jobs = DiskJobs::new(Some(plan.disk_thread));
+        state.tasks.offloads = Offloads::new(Some(plan.offloads));
         state.store.share_sampling(state.shared.lanes());
-        state.backer = Some(plan.backer);
-        if let Some(nodes) = &mut state.nodes {
+        state.budget.backer = Some(plan.backer);
+        if let Some(nodes) = &mut state.cluster.nodes {
             nodes.allow_delays();
         }
         match Lane::new(state, ring, plan.listeners, plan.peers) {

@@ -241,7 +241,7 @@ impl Lane {
             let begun = self.clock.wall_us();
             (row.slice)(self);
             let now = self.clock.wall_us();
-            self.state.stats.note_slice(&row.activity, now - begun);
+            self.state.metrics.stats.note_slice(&row.activity, now - begun);
             if now > SLICES_BUDGET_US {
                 break;
             }
@@ -269,7 +269,7 @@ impl Lane {
                 self.called &= !(1 << at);
             }
             let now = self.clock.wall_us();
-            self.state.stats.note_slice(&EACH_TICK[at].activity, now - begun);
+            self.state.metrics.stats.note_slice(&EACH_TICK[at].activity, now - begun);
             if now > SLICES_BUDGET_US {
                 break;
             }
@@ -302,10 +302,10 @@ impl Lane {
         }
         self.clock.begin();
         self.state.store.begin_turn(clock::now());
-        self.state.stats.turns += 1;
+        self.state.metrics.stats.turns += 1;
         self.reap();
         self.follow_account();
-        if self.state.stats.turns.is_multiple_of(TURNS_A_REFRESH) {
+        if self.state.metrics.stats.turns.is_multiple_of(TURNS_A_REFRESH) {
             self.state.refresh_settings();
         }
         if self.called != 0 {
@@ -324,17 +324,17 @@ impl Lane {
         }
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.doze.prepare_sleep();
-        if (self.has_messages() && !self.state.pacer.must_wait())
+        if (self.has_messages() && !self.state.budget.pacer.must_wait())
             || self.can_send()
             || self.has_stream_messages()
             || crate::disk::adapter::has_progressed(&self.state)
             || crate::cold::adapter::has_completions(&self.state)
-            || self.state.regions.has_answers()
+            || self.state.cluster.regions.has_answers()
         {
             line.doze.awake();
             return false;
         }
-        if !self.link_sends.has_alarm && self.state.regions.needs_alarm(&self.state.store) {
+        if !self.link_sends.has_alarm && self.state.cluster.regions.needs_alarm(&self.state.store) {
             self.link_sends.has_alarm = true;
             self.ring.set_alarm();
         }
@@ -343,25 +343,25 @@ impl Lane {
 
     /// Counts what sockets and other lanes have brought so far.
     pub fn brought(&self) -> u64 {
-        self.state.stats.reads + self.state.stats.parcels_received
+        self.state.metrics.stats.reads + self.state.metrics.stats.parcels_received
     }
 
     /// Whether commands or messages are waiting for a turn.
     pub fn has_requests(&self) -> bool {
-        if self.state.pacer.must_wait() {
+        if self.state.budget.pacer.must_wait() {
             return self.has_frames();
         }
         !self.arrivals.is_empty()
             || !self.push_barrier.is_empty()
-            || (!self.state.ready.is_empty() && self.may_run_left_overs())
-            || !self.state.cut_parcels.is_empty()
+            || (!self.state.clients.ready.is_empty() && self.may_run_left_overs())
+            || !self.state.exchange.cut_parcels.is_empty()
             || self.has_messages()
             || self.has_frames()
     }
 
     /// Runs batches and reads messages until none are left or the turn's time is up.
     fn serve(&mut self) {
-        if self.state.pacer.must_wait() || self.catch_up.takes_turn() {
+        if self.state.budget.pacer.must_wait() || self.catch_up.takes_turn() {
             // Changes of replicas go on even without memory, because they bring the evictions that make room.
             self.free_receive_buffers();
             return self.read_links(false);
@@ -381,8 +381,8 @@ impl Lane {
             if batch_was_empty || self.clock.wall_us() > self.budget_us {
                 break;
             }
-            self.state.pacer.look(&self.state.store);
-            if self.state.pacer.must_wait() {
+            self.state.budget.pacer.look(&self.state.store);
+            if self.state.budget.pacer.must_wait() {
                 break;
             }
         }
@@ -392,7 +392,7 @@ impl Lane {
     fn enforce_memory_limit(&mut self) {
         self.store_is_due |= self.state.apply_budget();
         budget::throttle(&mut self.state);
-        self.state.transit.end_turn(self.state.outbox.requests_made());
+        self.state.budget.transit.end_turn(self.state.exchange.outbox.requests_made());
         self.state.ask_for_pages();
     }
 
@@ -453,7 +453,7 @@ impl Lane {
             let socket = unsafe { OwnedFd::from_raw_fd(completion.result) };
             self.admit(listener_index, socket.into());
         } else if completion.result != -libc::ECANCELED {
-            self.state.stats.accept_errors += 1;
+            self.state.metrics.stats.accept_errors += 1;
         }
         if !completion.more && !self.draining {
             if matches!(
@@ -475,7 +475,7 @@ impl Lane {
     /// Takes a new connection, or hands it to the lane that has fewest.
     fn admit(&mut self, listener_index: u32, mut socket: Socket) {
         let listener = &self.listeners.listeners[listener_index as usize];
-        self.state.stats.connections_received += 1;
+        self.state.metrics.stats.connections_received += 1;
         // The peer may have gone again already.
         let Ok(ends) = listener.ends(&socket) else { return };
         let Some(mut session) =
@@ -495,7 +495,7 @@ impl Lane {
             line.main_connections.fetch_add(1, Ordering::Relaxed);
             if to != self.state.lane {
                 let migrant = Box::new(Migrant { socket, session });
-                self.state.outbox.post(to, LaneMessage::Adopt(migrant));
+                self.state.exchange.outbox.post(to, LaneMessage::Adopt(migrant));
                 return;
             }
         }
@@ -508,12 +508,12 @@ impl Lane {
         let is_stopping =
             self.state.shared.cluster_state.as_ref().is_some_and(SharedClusterState::resigns);
         let has_same_role =
-            role_port::admit(&mut session, self.state.role_check.title(), is_stopping);
+            role_port::admit(&mut session, self.state.cluster.role_check.title(), is_stopping);
         let descriptor: RawFd = socket.as_raw_fd();
-        let id = self.state.connections.insert(Some(socket), session);
+        let id = self.state.clients.connections.insert(Some(socket), session);
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.connections.fetch_add(1, Ordering::Relaxed);
-        let connection = self.state.connections.get(id).expect("just inserted");
+        let connection = self.state.clients.connections.get(id).expect("just inserted");
         connection.receiving = true;
         self.ring.register_socket(id, descriptor);
         self.state.receive(id, &mut self.ring);
@@ -526,7 +526,7 @@ impl Lane {
 
     /// Bytes have arrived, or the peer has shut down its side.
     fn received(&mut self, id: ConnectionId, completion: Completion) {
-        let Some(connection) = self.state.connections.get(id) else {
+        let Some(connection) = self.state.clients.connections.get(id) else {
             return match id.relayed_client() {
                 Some(client) => self.upstream_received(client, completion),
                 None => self.link_received(id, completion),
@@ -544,10 +544,10 @@ impl Lane {
                     is_misdirected = connection.session.bytes_in == 0
                         && ringlane_tls::is_client_hello(self.ring.received(buffer, length));
                     connection.session.bytes_in += length as u64;
-                    self.state.stats.bytes_in += length as u64;
+                    self.state.metrics.stats.bytes_in += length as u64;
                 }
-                self.state.stats.reads += 1;
-                let turn = self.state.stats.turns;
+                self.state.metrics.stats.reads += 1;
+                let turn = self.state.metrics.stats.turns;
                 connection.input.received_turn = turn;
                 self.arrivals.push_back(Arrival {
                     connection: id,
@@ -572,9 +572,13 @@ impl Lane {
                         self.state.note_client_left(id);
                     }
                     libc::ENOBUFS => {
-                        self.state.stats.receive_buffers_exhausted += 1;
-                        if self.state.credit.is_closed() {
-                            return self.state.parked.park_once(connection, Wait::MemoryCredit);
+                        self.state.metrics.stats.receive_buffers_exhausted += 1;
+                        if self.state.budget.credit.is_closed() {
+                            return self
+                                .state
+                                .clients
+                                .parked
+                                .park_once(connection, Wait::MemoryCredit);
                         }
                     }
                     libc::ECANCELED | libc::EINTR | libc::EAGAIN => {}
@@ -586,13 +590,13 @@ impl Lane {
             }
         }
         if !completion.more {
-            self.state.resume.push(id);
+            self.state.clients.resume.push(id);
         }
     }
 
     /// Reads what other nodes and other lanes have sent.
     fn read_messages(&mut self) {
-        if self.state.nodes.is_some() {
+        if self.state.cluster.nodes.is_some() {
             self.read_links(true);
         }
         if self.peers.len() > 1 {
@@ -639,6 +643,7 @@ impl Lane {
             LaneMessage::Awaited { gather, replicas } => self.state.on_awaited(gather, replicas),
             LaneMessage::Abandoned(abandoned) => {
                 self.state
+                    .watchers
                     .blocked
                     .note_departed(envelope.from, Departed::Connection(abandoned.connection));
                 self.state.on_abandoned(envelope.from, |work| work.is_among(&abandoned));
@@ -655,7 +660,10 @@ impl Lane {
             }
             LaneMessage::Ask { gather, part, question } => {
                 let answer = Box::new(self.state.answer_question(&question));
-                self.state.outbox.post(envelope.from, LaneMessage::Answer { gather, part, answer });
+                self.state
+                    .exchange
+                    .outbox
+                    .post(envelope.from, LaneMessage::Answer { gather, part, answer });
             }
             LaneMessage::Answer { gather, part, answer } => {
                 self.state.on_answer(gather, part, *answer);
@@ -674,7 +682,7 @@ impl Lane {
 
     /// Whether there are replies to send, or sends whose outcome the kernel still has to tell.
     fn has_replies(&self) -> bool {
-        !self.state.dirty.is_empty()
+        !self.state.clients.dirty.is_empty()
             || self.tried.unsettled
             || self.tried.is_awaited
             || self.tls.has_queued_sends()
@@ -688,9 +696,9 @@ impl Lane {
             self.send_withheld();
         }
         let mut listeners = LISTENERS_A_TURN_MAX;
-        let mut dirty = std::mem::take(&mut self.state.dirty);
+        let mut dirty = std::mem::take(&mut self.state.clients.dirty);
         dirty.retain(|id| {
-            let Some(connection) = self.state.connections.get(*id) else { return false };
+            let Some(connection) = self.state.clients.connections.get(*id) else { return false };
             // The rest of its pipeline is about to be executed: one send will carry all of it.
             if connection.lists.contains(Lists::READY)
                 && connection.may_execute()
@@ -709,8 +717,8 @@ impl Lane {
             false
         });
         // Keeps entries that were added meanwhile; there are none today.
-        dirty.append(&mut self.state.dirty);
-        self.state.dirty = dirty;
+        dirty.append(&mut self.state.clients.dirty);
+        self.state.clients.dirty = dirty;
         if self.tls.has_queued_sends() {
             self.launch_queued();
         }
@@ -720,12 +728,12 @@ impl Lane {
         if self.state.output_limit_reached(id) {
             return self.state.close(id);
         }
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         if connection.phase == Phase::Closing {
             return;
         }
         if connection.output_len() > SMALL_BYTES {
-            self.state.client_memory.count(connection);
+            self.state.clients.client_memory.count(connection);
         }
         if connection.is_worth_withholding() {
             if !connection.lists.contains(Lists::WITHHELD) {
@@ -750,7 +758,7 @@ impl Lane {
     /// owed.
     fn send_withheld(&mut self) {
         for id in std::mem::take(&mut self.withheld_long) {
-            let Some(connection) = self.state.connections.get(id) else { continue };
+            let Some(connection) = self.state.clients.connections.get(id) else { continue };
             connection.lists.remove(Lists::WITHHELD);
             if connection.phase != Phase::Closing && connection.load_pending_send() {
                 self.launch_when_safe(id);
@@ -760,29 +768,29 @@ impl Lane {
 
     /// Whether connections are to be received from again, moved or closed.
     fn has_changing_connections(&self) -> bool {
-        !self.state.closing.is_empty()
-            || !self.state.resume.is_empty()
-            || !self.state.leaving.is_empty()
+        !self.state.clients.closing.is_empty()
+            || !self.state.clients.resume.is_empty()
+            || !self.state.clients.leaving.is_empty()
     }
 
     /// Receives again from connections that may go on, hands over those that leave, and closes
     /// those whose end has been decided.
     fn close_connections(&mut self) {
         self.state.unpark_for_intake();
-        let mut resume = std::mem::take(&mut self.state.resume);
+        let mut resume = std::mem::take(&mut self.state.clients.resume);
         if resume.len() > 1 {
             // Where buffers are short, the first to be armed gets them: the connection that has
             // gone without for longest.
-            let connections = &mut self.state.connections;
+            let connections = &mut self.state.clients.connections;
             resume.sort_by_key(|id| connections.get(*id).map_or(0, |it| it.input.received_turn));
         }
         for id in resume {
             self.resume(id);
         }
-        for id in std::mem::take(&mut self.state.leaving) {
+        for id in std::mem::take(&mut self.state.clients.leaving) {
             self.leave(id);
         }
-        let closing = &mut self.state.closing;
+        let closing = &mut self.state.clients.closing;
         let rest = closing.split_off(CLOSED_A_TURN.min(closing.len()));
         for id in std::mem::replace(closing, rest) {
             self.finish_closing(id);
@@ -790,15 +798,15 @@ impl Lane {
     }
 
     fn resume(&mut self, id: ConnectionId) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         if connection.phase == Phase::Closing {
-            return self.state.closing.push(id);
+            return self.state.clients.closing.push(id);
         }
         if connection.receiving || connection.pending_send.send_state == SendState::Given {
             return;
         }
         if connection.leaving_for.is_some() {
-            return self.state.leaving.push(id);
+            return self.state.clients.leaving.push(id);
         }
         if connection.input.ended && connection.upstream.is_some() {
             return self.relays.due.push(id);
@@ -810,7 +818,7 @@ impl Lane {
         if connection.input.ended {
             // Half closed: everything it has sent is still answered, then the connection ends.
             let unread = self.has_arrivals_of(id);
-            let Some(connection) = self.state.connections.get(id) else { return };
+            let Some(connection) = self.state.clients.connections.get(id) else { return };
             if !unread
                 && !connection.lists.contains(Lists::READY)
                 && !connection.parked.has(Reason::Command)
@@ -833,21 +841,21 @@ impl Lane {
 
     /// Hands a quiet connection to another lane, once the kernel has let go of it.
     fn leave(&mut self, id: ConnectionId) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         let Some(to) = connection.leaving_for else { return };
         if connection.receiving {
             return; // The cancellation is under way; its completion brings us back.
         }
         let has_bytes = self.has_arrivals_of(id);
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         connection.leaving_for = None;
         if has_bytes || !connection.is_quiet() {
             // The connection stays. Bytes that came while it was to leave have not been executed:
             // they are due now.
             self.state.mark_ready(id);
-            return self.state.resume.push(id);
+            return self.state.clients.resume.push(id);
         }
-        let connection = self.state.connections.remove(id).expect("just looked up");
+        let connection = self.state.clients.connections.remove(id).expect("just looked up");
         self.ring.forget_socket(id);
         self.state.forget_input(&connection);
         let (socket, session) = connection.into_parts();
@@ -855,20 +863,23 @@ impl Lane {
         lines[self.state.lane.index()].main_connections.fetch_sub(1, Ordering::Relaxed);
         lines[self.state.lane.index()].connections.fetch_sub(1, Ordering::Relaxed);
         lines[to.index()].main_connections.fetch_add(1, Ordering::Relaxed);
-        self.state.stats.handed_over += 1;
-        self.state.outbox.post(to, LaneMessage::Adopt(Box::new(Migrant { socket, session })));
+        self.state.metrics.stats.handed_over += 1;
+        self.state
+            .exchange
+            .outbox
+            .post(to, LaneMessage::Adopt(Box::new(Migrant { socket, session })));
     }
 
     /// Ends receiving and sending, then drops the connection when the kernel has let go of both.
     fn finish_closing(&mut self, id: ConnectionId) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         if let Some(upstream) = &mut connection.upstream {
             if !upstream.release(&mut self.ring) {
                 self.tried.is_awaited = true;
                 return;
             }
             connection.upstream = None;
-            self.state.role_check.note_relay_ended();
+            self.state.cluster.role_check.note_relay_ended();
         }
         let send_state = connection.pending_send.send_state;
         if matches!(send_state, SendState::Tried | SendState::Waiting) || connection.receiving {
@@ -888,7 +899,7 @@ impl Lane {
         self.state.stop_pushes(id);
         leases::release(&mut self.state, id);
         self.state.leave_transaction(id);
-        let Some(connection) = self.state.connections.remove(id) else { return };
+        let Some(connection) = self.state.clients.connections.remove(id) else { return };
         self.ring.forget_socket(id);
         self.state.forget_input(&connection);
         let line = &self.state.shared.lines[self.state.lane.index()];
@@ -933,14 +944,14 @@ impl Lane {
         if !std::mem::replace(&mut self.draining, true) {
             self.listeners.listeners.iter().for_each(Listener::stop);
             self.end_connections(|connection| connection.upstream.is_some());
-            let local = self.state.connections.iter().filter(|it| it.upstream.is_none());
+            let local = self.state.clients.connections.iter().filter(|it| it.upstream.is_none());
             let ids: Vec<ConnectionId> = local.map(|connection| connection.id).collect();
             for id in ids {
                 self.state.drain(id);
             }
         }
-        if self.state.connections.is_empty()
-            && self.state.outbox.is_empty()
+        if self.state.clients.connections.is_empty()
+            && self.state.exchange.outbox.is_empty()
             && self.ring.channels().is_flushed()
         {
             let line = &self.state.shared.lines[self.state.lane.index()];
@@ -950,7 +961,7 @@ impl Lane {
 
     /// Keeps the longest turn, by CPU time and by the wall clock.
     fn note_turn(&mut self) {
-        let stats = &mut self.state.stats;
+        let stats = &mut self.state.metrics.stats;
         let wall = self.clock.wall_us();
         stats.turns_us += wall;
         stats.longest_turn_wall_us = stats.longest_turn_wall_us.max(wall);

@@ -14,7 +14,9 @@ use ringlane_memory::LaneMemory;
 use ringlane_resp::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES};
 use ringlane_store::{Budget, Limits};
 
-use crate::lane::state::LaneState;
+use crate::lane::state::{
+    LaneBudget, LaneClients, LaneCluster, LaneConfig, LaneExchange, LaneState,
+};
 use crate::memory::controller::{self, CLIENTS_PART_ABOVE, Parts, split_budget};
 use crate::memory::throttle::Reason;
 use crate::memory::transit::UNSAMPLED_BYTES_MAX;
@@ -32,7 +34,15 @@ const NO_LIMIT: usize = usize::MAX / 8;
 
 /// Frees buffers that were not used since the last tick, and fits those of messages to the lane's shares.
 pub fn tick(state: &mut LaneState) {
-    let LaneState { store, transit, outbox, live, shared, nodes, .. } = state;
+    let LaneState {
+        config: LaneConfig { live, .. },
+        exchange: LaneExchange { outbox, .. },
+        cluster: LaneCluster { nodes, .. },
+        budget: LaneBudget { transit, .. },
+        store,
+        shared,
+        ..
+    } = state;
     let bytes_of =
         |it: Share| live.maxmemory.map_or(usize::MAX, |limit| it.of(limit) / shared.lanes());
     outbox.trim_pools();
@@ -55,17 +65,17 @@ pub fn tick(state: &mut LaneState) {
 /// Decides at the end of a turn whether a lane takes the requests of other lanes and nodes in the next.
 #[inline]
 pub fn throttle(state: &mut LaneState) {
-    let is_overdrawn = state.credit.is_closed()
+    let is_overdrawn = state.budget.credit.is_closed()
         && state.shared.memory.account().standing() == Standing::Overdrawn
-        && (state.nodes.is_some() || state.shared.lanes() > 1);
+        && (state.cluster.nodes.is_some() || state.shared.lanes() > 1);
     let lags = do_replicas_lag(state);
     let reason = is_overdrawn.then_some(Reason::Memory).or(lags.then_some(Reason::Replicas));
-    state.pacer.set_held(state.throttle.holds(reason, state.store.now().steady));
+    state.budget.pacer.set_held(state.budget.throttle.holds(reason, state.store.now().steady));
 }
 
 #[inline]
 fn do_replicas_lag(state: &LaneState) -> bool {
-    let LaneState { nodes, shared, lane, .. } = state;
+    let LaneState { cluster: LaneCluster { nodes, .. }, shared, lane, .. } = state;
     let (Some(nodes), Some(cluster_state)) = (nodes, &shared.cluster_state) else { return false };
     let is_backed_up = nodes.replicas().is_some_and(Replicas::is_backed_up);
     // In the layout `single`, one lane has the backlog of all.
@@ -87,17 +97,19 @@ impl LaneState {
     /// handed over `received`.
     fn apply_budget_while(&mut self, moving: usize, received: usize) -> bool {
         let is_shared = self.shares_memory();
-        let limit = self.live.maxmemory.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        let (line, clients) = (self.shared.memory.lane(self.lane), self.client_memory.sum());
+        let limit =
+            self.config.live.maxmemory.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        let (line, clients) =
+            (self.shared.memory.lane(self.lane), self.clients.client_memory.sum());
         let keys_alone =
             limit.is_some_and(|limit| controller::counts_keys_alone(&self.shared.memory, limit));
         let buffers = if keys_alone {
             0
         } else {
             clients.owned
-                + self.intake.forwarded()
-                + self.regions.queued_bytes()
-                + self.outbox.pooled_bytes()
+                + self.clients.intake.forwarded()
+                + self.cluster.regions.queued_bytes()
+                + self.exchange.outbox.pooled_bytes()
         };
         let buffers = buffers.saturating_sub(if is_shared { 0 } else { moving });
         let memory = self.store.memory();
@@ -107,10 +119,11 @@ impl LaneState {
             line.publish_store(&memory, self.store.reserved_bytes());
             line.publish_buffers(buffers);
             let (taken, account) = (ringlane_store::thread_taken(), self.shared.memory.account());
-            self.stats.looks_awaited += u64::from(self.credit.charge(taken, account, line));
+            self.metrics.stats.looks_awaited +=
+                u64::from(self.budget.credit.charge(taken, account, line));
         }
         let budget = limit.map(|_| line.budget()).filter(|it| *it > 0);
-        let policy = self.live.policy;
+        let policy = self.config.live.policy;
         let mut parts = budget.map(|it| split_budget(it, used, buffers, policy));
         if let Some(parts) =
             parts.as_mut().filter(|it| is_shared && clients.total() > it.clients / 2)
@@ -124,62 +137,72 @@ impl LaneState {
             parts.clients = budget / CLIENTS_PART_ABOVE;
         }
         let mut bytes_max = self.limit_buffers(parts);
-        self.store_share = bytes_max;
+        self.budget.store_share = bytes_max;
         self.store.set_defragmenting(self.shared.memory.is_defragmenting());
         let mut wants_upkeep = false;
         if is_shared {
-            if self.limits_set.is_none_or(|limits| limits.policy != policy) {
+            if self.budget.limits_set.is_none_or(|limits| limits.policy != policy) {
                 // What can be evicted depends on the policy.
                 self.store.set_limits(Limits { bytes_max: None, entries_max: None, policy });
-                self.limits_set = None;
-                self.pacer.note_news();
+                self.budget.limits_set = None;
+                self.budget.pacer.note_news();
             }
             wants_upkeep = self.update_account(buffers + received, budget.is_some());
             if moving > 0 {
-                self.pacer.admit(moving);
+                self.budget.pacer.admit(moving);
             }
-            bytes_max = bytes_max.map(|_| self.pacer.store_bytes_max());
+            bytes_max = bytes_max.map(|_| self.budget.pacer.store_bytes_max());
         } else {
-            self.pacer.stop(&mut self.store);
+            self.budget.pacer.stop(&mut self.store);
         }
         self.store.set_region_memory(limit.map(|bytes| bytes / self.shared.lines.len()));
         let limits = Limits { bytes_max, entries_max: None, policy };
-        if self.limits_set != Some(limits) {
-            let before = self.limits_set.replace(limits).and_then(|limits| limits.bytes_max);
+        if self.budget.limits_set != Some(limits) {
+            let before = self.budget.limits_set.replace(limits).and_then(|limits| limits.bytes_max);
             self.store.set_limits(limits);
             self.store.set_whole_limit(limit);
             wants_upkeep |=
                 !is_shared && bytes_max.is_some_and(|it| before.is_none_or(|before| it < before));
         }
         let is_full = self.store.refuses_writes()
-            || (self.stream.is_on() && !self.pacer.refused().is_empty());
+            || (self.cluster.stream.is_on() && !self.budget.pacer.refused().is_empty());
         self.shared.memory.set_full(self.lane, is_full);
         wants_upkeep
     }
 
     fn shares_memory(&self) -> bool {
-        match &self.nodes {
+        match &self.cluster.nodes {
             // A lane that is loading has a table, but takes no part in eviction yet.
             Some(nodes) => nodes.replicas().is_some(),
-            None => self.shared.lanes() > 1 && self.live.maxmemory.is_some(),
+            None => self.shared.lanes() > 1 && self.config.live.maxmemory.is_some(),
         }
     }
 
     /// Gives the buffers their parts of the budget, and returns that of the store.
     fn limit_buffers(&mut self, parts: Option<Parts>) -> Option<usize> {
-        self.intake.set_limit(parts.map_or(usize::MAX, |parts| parts.input));
+        self.clients.intake.set_limit(parts.map_or(usize::MAX, |parts| parts.input));
         let (clients, queues) =
             parts.map_or((usize::MAX, usize::MAX), |it| (it.clients, it.queues));
-        self.client_memory.set_limits(clients, queues);
-        let tight = self.intake.is_tight() || self.credit.is_closed() || self.is_crowded();
-        self.limits.blob_reserve_bytes = if tight { BLOB_BYTES_MIN } else { BLOB_RESERVE_BYTES };
+        self.clients.client_memory.set_limits(clients, queues);
+        let tight =
+            self.clients.intake.is_tight() || self.budget.credit.is_closed() || self.is_crowded();
+        self.config.limits.blob_reserve_bytes =
+            if tight { BLOB_BYTES_MIN } else { BLOB_RESERVE_BYTES };
         parts.map(|parts| parts.store)
     }
 
     /// Enters this lane's memory in the node's ledger if either has changed enough, and wakes the other lanes if they
     /// have to act. True if the store should give free memory back.
     fn update_account(&mut self, buffers: usize, has_limit: bool) -> bool {
-        let Self { shared, pacer, store, nodes, lane, ledger_version, intake, .. } = self;
+        let Self {
+            clients: LaneClients { intake, .. },
+            cluster: LaneCluster { nodes, .. },
+            budget: LaneBudget { pacer, ledger_version, .. },
+            shared,
+            store,
+            lane,
+            ..
+        } = self;
         let is_current = shared.ledger_version.load(Ordering::Acquire) == *ledger_version;
         if is_current && !pacer.has_news(store, buffers) {
             pacer.look(store);
@@ -205,17 +228,17 @@ impl LaneState {
     /// Moves the eviction hands as far as the nodes that hold this lane's keys ask, for one turn.
     #[inline]
     pub fn evict_at_pace(&mut self) {
-        if self.pacer.is_due(&self.store) {
+        if self.budget.pacer.is_due(&self.store) {
             self.evict_some();
         }
     }
 
     fn evict_some(&mut self) {
         let (gone, begun) = (self.gone(), std::time::Instant::now());
-        self.pacer.work(&mut self.store, Budget { units: EVICTION_UNITS });
+        self.budget.pacer.work(&mut self.store, Budget { units: EVICTION_UNITS });
         self.note_upkeep(gone, begun.elapsed());
         self.notify_key_changes();
-        if let Some(nodes) = &mut self.nodes {
+        if let Some(nodes) = &mut self.cluster.nodes {
             nodes.note_eviction();
         }
     }
@@ -223,11 +246,11 @@ impl LaneState {
     /// Whether a replica of the command's shard has no memory left, and nothing can be evicted for it.
     #[inline]
     pub fn lacks_replica_memory(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
-        let refused = self.pacer.refused();
+        let refused = self.budget.pacer.refused();
         let is_refused = |index: usize| refused.has(Shard::of(Slot::of(&args[index])));
-        self.nodes.is_some()
+        self.cluster.nodes.is_some()
             && !refused.is_empty()
-            && (!self.is_spread || spec.keys_of(args).next().is_some_and(is_refused))
+            && (!self.cluster.is_spread || spec.keys_of(args).next().is_some_and(is_refused))
     }
 
     /// Makes room for a long value before it is kept, so that it is not evicted as soon as it is there. Buffers of the
@@ -235,7 +258,7 @@ impl LaneState {
     #[inline]
     pub fn claim_room(&mut self, from: LaneId, spec: &CommandSpec, args: Args<'_>) {
         if spec.flags.contains(Flags::IMPORTS) && self.store.has_cold_file() {
-            self.pacer.note_import();
+            self.budget.pacer.note_import();
         }
         if !args.blobs().is_empty() && spec.flags.contains(Flags::DENYOOM) {
             self.claim_room_for(from, args.blobs().iter().map(Bytes::len).sum());
@@ -244,7 +267,8 @@ impl LaneState {
 
     #[cold]
     fn claim_room_for(&mut self, from: LaneId, bytes: usize) {
-        let limit = self.limits_set.and_then(|limits| limits.bytes_max).unwrap_or(usize::MAX);
+        let limit =
+            self.budget.limits_set.and_then(|limits| limits.bytes_max).unwrap_or(usize::MAX);
         if self.store.memory().total().saturating_add(bytes) <= limit {
             return;
         }
@@ -256,7 +280,7 @@ impl LaneState {
             } else {
                 0
             };
-            self.pacer.note_news();
+            self.budget.pacer.note_news();
             self.apply_budget_while(bytes, received);
         } else if bytes > limit / CLAIM_PART {
             controller::claim(&self.shared.memory, self.lane, from, bytes);

@@ -19,14 +19,14 @@ impl LaneState {
     /// can be long, so their memory is counted during the batch, to within a few kilobytes per connection.
     #[inline]
     pub fn must_pause(&mut self, id: ConnectionId) -> bool {
-        if !self.client_memory.is_bounded() {
+        if !self.clients.client_memory.is_bounded() {
             return false;
         }
-        let Some(connection) = self.connections.get(id) else { return false };
+        let Some(connection) = self.clients.connections.get(id) else { return false };
         if connection.output_len() >= connection.counted.total() + SMALL_BYTES {
-            self.client_memory.count(connection);
+            self.clients.client_memory.count(connection);
         } else {
-            self.client_memory.tell(connection);
+            self.clients.client_memory.tell(connection);
         }
         if connection.thrifty {
             connection.is_owed_enough()
@@ -37,11 +37,11 @@ impl LaneState {
 
     /// Called when all output of a connection has been sent.
     pub fn output_has_left(&mut self, id: ConnectionId) {
-        let frugal = self.client_memory.is_frugal();
-        let Some(connection) = self.connections.get(id) else { return };
+        let frugal = self.clients.client_memory.is_frugal();
+        let Some(connection) = self.clients.connections.get(id) else { return };
         connection.clear_pending_send(frugal);
         if connection.counted.total() > SMALL_BYTES {
-            self.client_memory.count(connection);
+            self.clients.client_memory.count(connection);
         }
     }
 
@@ -49,20 +49,22 @@ impl LaneState {
     /// `maxmemory-clients`. Each lane closes its share of the surplus, out of some connections at a
     /// time. Those spared by `CLIENT NO-EVICT` stay.
     pub fn keep_clients_within_bound(&mut self) {
-        let Some(bound) = self.live.clients_bytes_max() else { return };
+        let Some(bound) = self.config.live.clients_bytes_max() else { return };
         let all = self.shared.memory.client_bytes();
         let bound = usize::try_from(bound).unwrap_or(usize::MAX);
         if all <= bound {
             return;
         }
-        let own = self.client_memory.sum().total();
+        let own = self.clients.client_memory.sum().total();
         let mut excess = (all - bound).min(own) as u128 * own as u128 / all as u128;
         let evictable = |it: &&Connection| it.phase != Phase::Closing && !it.session.no_evict;
-        let from = self.client_memory.next_look;
+        let from = self.clients.client_memory.next_look;
         let until = from + CLIENTS_LOOKED_AT;
-        self.client_memory.next_look = if until < self.connections.places() { until } else { 0 };
-        let mut largest: Vec<(usize, ConnectionId)> = (from..until.min(self.connections.places()))
-            .filter_map(|place| self.connections.at(place))
+        self.clients.client_memory.next_look =
+            if until < self.clients.connections.places() { until } else { 0 };
+        let mut largest: Vec<(usize, ConnectionId)> = (from..until
+            .min(self.clients.connections.places()))
+            .filter_map(|place| self.clients.connections.at(place))
             .filter(evictable)
             .map(|connection| (connection.counted.total(), connection.id))
             .filter(|(bytes, _)| *bytes > 0)
@@ -73,8 +75,8 @@ impl LaneState {
                 break;
             }
             excess = excess.saturating_sub(bytes as u128);
-            self.stats.clients_evicted += 1;
-            if let Some(connection) = self.connections.get(id) {
+            self.metrics.stats.clients_evicted += 1;
+            if let Some(connection) = self.clients.connections.get(id) {
                 let peer = connection.session.client();
                 warn!(%peer, bytes, "closed a client because client buffers exceed maxmemory-clients");
             }

@@ -20,10 +20,10 @@ const CONNECTIONS_LOOKED_AT: usize = 1024;
 
 /// The report of this lane's numbers. With `histograms`, the latencies of commands come along.
 pub fn report(state: &LaneState, histograms: bool) -> LaneReport {
-    let counted = &state.stats;
+    let counted = &state.metrics.stats;
     // Errors that scripts have caught, and no client was told of.
     let mut error_codes = counted.error_codes.clone();
-    error_codes.merge(&state.scripts.errors);
+    error_codes.merge(&state.tasks.scripts.errors);
     let breakdown = breakdown_of(state);
     LaneReport {
         lane: state.lane.0,
@@ -34,7 +34,7 @@ pub fn report(state: &LaneState, histograms: bool) -> LaneReport {
         memory: state.store.memory(),
         cold_health: state.store.has_cold_file().then(|| state.store.cold_health()),
         breakdown,
-        has_scratch_store: state.coordinators.has_scratch_store(),
+        has_scratch_store: state.tasks.coordinators.has_scratch_store(),
         refused_writes: state.store.stats().refused,
         longest_turn_us: counted.longest_turn_us,
         longest_turn_wall_us: counted.longest_turn_wall_us,
@@ -52,8 +52,9 @@ fn breakdown_of_store(state: &LaneState) -> Breakdown {
     let (store, memory, mut bytes) = (&state.store, state.store.memory(), Breakdown::default());
     let origins = 0..state.shared.origins.len();
     let (regions, cold_bytes) = (store.region_stats(), store.cold_usage().buffer_bytes as usize);
-    let undelivered: usize = origins.map(|it| state.caching.deliveries().bytes_for(it)).sum();
-    bytes[Consumer::Outboxes] = undelivered + state.caching.refused_writes().bytes();
+    let undelivered: usize =
+        origins.map(|it| state.storage.caching.deliveries().bytes_for(it)).sum();
+    bytes[Consumer::Outboxes] = undelivered + state.storage.caching.refused_writes().bytes();
     bytes[Consumer::Regions] = regions.tombstone_bytes + regions.recent_bytes;
     bytes[Consumer::Keys] = (memory.slab_live + memory.blobs)
         .saturating_sub(memory.tables + bytes[Consumer::Outboxes] + bytes[Consumer::Regions]);
@@ -67,15 +68,17 @@ fn breakdown_of_store(state: &LaneState) -> Breakdown {
 
 fn breakdown_of(state: &LaneState) -> Breakdown {
     let mut bytes = breakdown_of_store(state);
-    bytes[Consumer::Clients] =
-        state.client_memory.sum().owned + state.connections.len() * size_of::<Connection>();
-    bytes[Consumer::Messages] =
-        state.outbox.pooled_bytes() + state.intake.forwarded() + state.pubsub.bytes_under_way();
-    bytes += &state.ring_bytes;
-    bytes[Consumer::Scripts] = state.scripts.memory_bytes();
-    if let (Some(nodes), Some(cluster_state)) = (&state.nodes, &state.shared.cluster_state) {
+    bytes[Consumer::Clients] = state.clients.client_memory.sum().owned
+        + state.clients.connections.len() * size_of::<Connection>();
+    bytes[Consumer::Messages] = state.exchange.outbox.pooled_bytes()
+        + state.clients.intake.forwarded()
+        + state.watchers.pubsub.bytes_under_way();
+    bytes += &state.budget.ring_bytes;
+    bytes[Consumer::Scripts] = state.tasks.scripts.memory_bytes();
+    if let (Some(nodes), Some(cluster_state)) = (&state.cluster.nodes, &state.shared.cluster_state)
+    {
         bytes[Consumer::Messages] +=
-            cluster_state.stream_queues().bytes(state.lane) + state.stream.waiting_bytes();
+            cluster_state.stream_queues().bytes(state.lane) + state.cluster.stream.waiting_bytes();
         bytes[Consumer::Links] = nodes.all_links().memory_bytes();
         bytes[Consumer::Backlogs] = nodes.replicas().map_or(0, Replicas::backlog_bytes);
         bytes[Consumer::FullSyncs] = nodes.replicas().map_or(0, Replicas::sync_bytes);
@@ -85,7 +88,7 @@ fn breakdown_of(state: &LaneState) -> Breakdown {
 
 fn changes(state: &LaneState) -> Changes {
     let mut changes = Changes::default();
-    let Some(nodes) = &state.nodes else { return changes };
+    let Some(nodes) = &state.cluster.nodes else { return changes };
     let Some(replicas) = nodes.replicas() else { return changes };
     changes.made = replicas.stats().written;
     let stream = replicas.replica(STREAM_ROW).filter(|_| nodes.is_single());
@@ -106,11 +109,11 @@ fn changes(state: &LaneState) -> Changes {
 
 fn latencies(state: &LaneState) -> Vec<(u16, Vec<(u64, u64)>)> {
     // A tick may be shorter than a nanosecond.
-    let nanoseconds = |ticks: u64| (ticks.saturating_mul(1000) / state.ticks_per_us).max(1);
+    let nanoseconds = |ticks: u64| (ticks.saturating_mul(1000) / state.config.ticks_per_us).max(1);
     let recorded = |durations: &Durations| {
         durations.recorded().map(|(ticks, count)| (nanoseconds(ticks), count)).collect()
     };
-    let commands = [&state.stats.commands[..], state.scripts.called()];
+    let commands = [&state.metrics.stats.commands[..], state.tasks.scripts.called()];
     commands
         .into_iter()
         .flat_map(|them| them.iter().enumerate())
@@ -122,14 +125,14 @@ fn latencies(state: &LaneState) -> Vec<(u16, Vec<(u64, u64)>)> {
 /// the events of LATENCY stay.
 pub fn reset(state: &mut LaneState) {
     state.store.reset_stats();
-    let slowlog = std::mem::take(&mut state.stats.slowlog);
-    let events = std::mem::take(&mut state.stats.events);
-    state.stats = crate::metrics::stats::LaneStats::new();
-    state.stats.slowlog = slowlog;
-    state.stats.events = events;
-    state.scripts.errors = ErrorCodes::default();
-    state.scripts.forget_called();
-    state.outbox.reset_counts();
+    let slowlog = std::mem::take(&mut state.metrics.stats.slowlog);
+    let events = std::mem::take(&mut state.metrics.stats.events);
+    state.metrics.stats = crate::metrics::stats::LaneStats::new();
+    state.metrics.stats.slowlog = slowlog;
+    state.metrics.stats.events = events;
+    state.tasks.scripts.errors = ErrorCodes::default();
+    state.tasks.scripts.forget_called();
+    state.exchange.outbox.reset_counts();
     state.shared.lines[state.lane.index()].inbox.reset();
     if state.lane == LaneId(0) {
         state.shared.denials.reset_counts();
@@ -147,7 +150,7 @@ impl LaneState {
     pub fn sample_rates(&mut self) {
         let (now, is_full) = (self.store.now().steady.0, self.store.is_full());
         let operations = operations(self);
-        let stats = &mut self.stats;
+        let stats = &mut self.metrics.stats;
         stats.full_ms.sample(now, is_full);
         stats.slot_sampler.tick(now);
         let totals = Totals {
@@ -168,7 +171,7 @@ fn command_counts(state: &LaneState) -> impl Iterator<Item = CommandCounts> {
         counts += by_scripts.counts;
         counts
     };
-    state.stats.commands.iter().zip(state.scripts.called()).map(counts)
+    state.metrics.stats.commands.iter().zip(state.tasks.scripts.called()).map(counts)
 }
 
 /// Commands that have run on this lane, calls of scripts included.
@@ -194,24 +197,24 @@ pub fn keys(state: &LaneState) -> u64 {
 
 /// Microseconds that a recent turn of this lane has taken, on average.
 pub fn turn_us(state: &LaneState) -> u64 {
-    let rates = state.stats.rates.per_second();
+    let rates = state.metrics.stats.rates.per_second();
     rates.turns_us / rates.turns.max(1)
 }
 
 /// The most input that waits of one connection, among those that are looked at.
 pub fn largest_input(state: &LaneState) -> u64 {
-    let connections = state.connections.iter().take(CONNECTIONS_LOOKED_AT);
+    let connections = state.clients.connections.iter().take(CONNECTIONS_LOOKED_AT);
     connections.map(|connection| connection.input.len() as u64).max().unwrap_or(0)
 }
 
 /// The most pending output of one connection, among those that are looked at.
 pub fn largest_output(state: &LaneState) -> u64 {
-    let connections = state.connections.iter().take(CONNECTIONS_LOOKED_AT);
+    let connections = state.clients.connections.iter().take(CONNECTIONS_LOOKED_AT);
     connections.map(|connection| connection.output_len() as u64).max().unwrap_or(0)
 }
 
 fn databases_of(state: &LaneState) -> Vec<DatabaseCounts> {
-    (0..state.live.databases)
+    (0..state.config.live.databases)
         .map(Database)
         .map(|database| DatabaseCounts {
             keys: state.store.visible_len(database) as u64,
@@ -229,7 +232,7 @@ fn classes(state: &LaneState) -> Vec<(String, ClassNumbers)> {
             state.store.class_stats(index);
         let compressed = state.store.class_compression(index);
         let [keys, bytes, undelivered] =
-            [usage.keys, usage.bytes, state.caching.deliveries().count_of(class.prefix())]
+            [usage.keys, usage.bytes, state.storage.caching.deliveries().count_of(class.prefix())]
                 .map(|it| it as u64);
         (
             class.name().to_owned(),

@@ -26,7 +26,7 @@ impl LaneState {
         ticks: u64,
         args: &[&[u8]],
     ) {
-        self.stats.slot_sampler.count_unsplit(&self.shared.slot_costs, spec, ticks, args);
+        self.metrics.stats.slot_sampler.count_unsplit(&self.shared.slot_costs, spec, ticks, args);
         if self.count(spec, ticks) {
             self.look_at(id, spec, ticks, args);
         }
@@ -41,7 +41,7 @@ impl LaneState {
         ticks: u64,
         args: &[&[u8]],
     ) {
-        let answer = self.connections.get(id).map_or(0, |it| it.replies.newest_len());
+        let answer = self.clients.connections.get(id).map_or(0, |it| it.replies.newest_len());
         self.note_hot_keys(spec, ticks, args, answer);
         let slow = self.slow(spec, ticks, args);
         self.log_slow(Some(id), slow);
@@ -72,7 +72,7 @@ impl LaneState {
         (ticks, args): (u64, &[&[u8]]),
         answer: Option<(&ReplyBuffer, Mark)>,
     ) {
-        self.stats.slot_sampler.count(&self.shared.slot_costs, request.spec, ticks, args);
+        self.metrics.stats.slot_sampler.count(&self.shared.slot_costs, request.spec, ticks, args);
         if self.count(request.spec, ticks) {
             let answer = answer.map_or(0, |(out, from)| out.len_since(from));
             self.note_hot_keys(request.spec, ticks, args, answer);
@@ -86,8 +86,8 @@ impl LaneState {
     /// Counts a command. True if it is to be looked at closely.
     #[inline]
     fn count(&mut self, spec: &'static CommandSpec, ticks: u64) -> bool {
-        self.stats.count(spec, 1, ticks, self.live.latency_tracking);
-        ticks >= self.watch_ticks
+        self.metrics.stats.count(spec, 1, ticks, self.config.live.latency_tracking);
+        ticks >= self.config.watch_ticks
     }
 
     /// Notes the event of a command that was slow. True if it belongs into the slow log as well.
@@ -95,15 +95,15 @@ impl LaneState {
     fn note_slow(&mut self, spec: &'static CommandSpec, ticks: u64) -> bool {
         let fast = spec.flags.contains(Flags::FAST);
         let event = if fast { Event::FastCommand } else { Event::Command };
-        self.note_event(event, ticks / self.ticks_per_us / 1000);
-        ticks >= self.slow_ticks && !spec.flags.contains(Flags::SKIP_SLOWLOG)
+        self.note_event(event, ticks / self.config.ticks_per_us / 1000);
+        ticks >= self.config.slow_ticks && !spec.flags.contains(Flags::SKIP_SLOWLOG)
     }
 
     /// Keeps an event that took so many milliseconds, if that is long.
     pub fn note_event(&mut self, event: Event, milliseconds: u64) {
-        let threshold = self.live.latency_monitor_threshold_ms;
+        let threshold = self.config.live.latency_monitor_threshold_ms;
         if threshold.is_some_and(|threshold| milliseconds >= threshold) {
-            self.stats.events.note(event, self.store.now().wall.seconds(), milliseconds);
+            self.metrics.stats.events.note(event, self.store.now().wall.seconds(), milliseconds);
         }
     }
 
@@ -117,7 +117,7 @@ impl LaneState {
     pub fn note_upkeep(&mut self, (expired, evicted): (u64, u64), took: Duration) {
         let (expired, evicted) = (self.gone().0 - expired, self.gone().1 - evicted);
         if expired > 0 {
-            self.stats.expiring_us += took.as_micros() as u64;
+            self.metrics.stats.expiring_us += took.as_micros() as u64;
         }
         if expired.max(evicted) > 0 {
             let event = if evicted > expired { Event::EvictionCycle } else { Event::ExpireCycle };
@@ -129,7 +129,8 @@ impl LaneState {
     /// called, if it is a script. None of them takes longer than the script.
     #[cold]
     fn slow(&mut self, spec: &'static CommandSpec, ticks: u64, args: &[&[u8]]) -> Vec<SlowCommand> {
-        let called = if spec.runs_script() { self.scripts.take_slow() } else { VecDeque::new() };
+        let called =
+            if spec.runs_script() { self.tasks.scripts.take_slow() } else { VecDeque::new() };
         let mut slow: Vec<SlowCommand> =
             called.into_iter().filter(|call| self.note_slow(call.spec, call.ticks)).collect();
         if self.note_slow(spec, ticks) {
@@ -143,7 +144,7 @@ impl LaneState {
     fn tell_slow(&mut self, from: LaneId, request: &Request, commands: Vec<SlowCommand>) {
         match request.return_to {
             ReturnTo::Place { connection, .. } if from != self.lane => {
-                self.outbox.post(from, LaneMessage::Slow { connection, commands });
+                self.exchange.outbox.post(from, LaneMessage::Slow { connection, commands });
             }
             ReturnTo::Place { connection, .. } => self.log_slow(Some(connection), commands),
             ReturnTo::Part { .. } | ReturnTo::Slice { .. } => self.log_slow(None, commands),
@@ -154,12 +155,12 @@ impl LaneState {
     /// 0.0.0.0:0.
     #[cold]
     pub fn log_slow(&mut self, id: Option<ConnectionId>, commands: Vec<SlowCommand>) {
-        let limit = self.live.slowlog_max_len;
-        let session = id.and_then(|id| self.connections.get(id)).map(|it| &it.session);
+        let limit = self.config.live.slowlog_max_len;
+        let session = id.and_then(|id| self.clients.connections.get(id)).map(|it| &it.session);
         let (peer, name) =
             session.map_or((Address::NOWHERE, &b""[..]), |it| (it.client(), &it.name));
         for command in commands {
-            self.stats.slowlog.push(command, &peer, name, limit);
+            self.metrics.stats.slowlog.push(command, &peer, name, limit);
         }
     }
 }

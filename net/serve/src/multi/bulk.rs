@@ -56,7 +56,7 @@ impl LaneState {
     /// Readies a bulk command that has its bytes: its first slice is due.
     pub fn start_bulk(&mut self, begun: BulkCall, command: OwnedCommand) {
         let BulkCall { connection, sequence, spec, options } = begun;
-        let session = self.connections.get(connection).map(|it| &it.session);
+        let session = self.clients.connections.get(connection).map(|it| &it.session);
         let port_kind = session.map_or(PortKind::Main, |it| it.port_kind);
         let user = session.and_then(|it| it.restricted_user()).cloned();
         let keys = (command.args.len() - 1) / step_of(spec);
@@ -86,16 +86,16 @@ impl LaneState {
             is_streamed: false,
             ticks: 0,
         });
-        let index = self.bulk_commands.under_way.insert(bulk);
-        self.bulk_commands.due.push_back(index);
+        let index = self.tasks.bulk_commands.under_way.insert(bulk);
+        self.tasks.bulk_commands.due.push_back(index);
     }
 
     /// Runs one slice of the bulk command whose turn it is.
     pub fn work_on_bulk_commands(&mut self) {
-        let Some(index) = self.bulk_commands.due.pop_front() else { return };
+        let Some(index) = self.tasks.bulk_commands.due.pop_front() else { return };
         let begun = clock::ticks();
-        let mut bulk = self.bulk_commands.under_way.take(index);
-        self.stats.long_slices += 1;
+        let mut bulk = self.tasks.bulk_commands.under_way.take(index);
+        self.metrics.stats.long_slices += 1;
         let reads = bulk.spec.access == Access::Read;
         if reads && !self.is_open(bulk.connection) {
             // The client has gone, and the command only reads.
@@ -103,7 +103,7 @@ impl LaneState {
         }
         match std::mem::replace(&mut bulk.stage, Stage::Running) {
             Stage::Check(mut check) => {
-                let until = begun + SLICE_US * self.ticks_per_us;
+                let until = begun + SLICE_US * self.config.ticks_per_us;
                 bulk.stage =
                     match check.slice(bulk.spec, &bulk.command, bulk.options.database, until) {
                         None => Stage::Check(check),
@@ -114,7 +114,7 @@ impl LaneState {
                             return self.refuse_bulk(index, bulk, &error);
                         }
                     };
-                return self.bulk_commands.reschedule(index, bulk);
+                return self.tasks.bulk_commands.reschedule(index, bulk);
             }
             Stage::Survey(set) => return self.survey(index, bulk, set),
             Stage::Waiting => unreachable!("it waits for other lanes"),
@@ -124,7 +124,7 @@ impl LaneState {
                     return self.end_bulk(index, bulk);
                 }
                 bulk.stage = Stage::Merging(parts);
-                return self.bulk_commands.reschedule(index, bulk);
+                return self.tasks.bulk_commands.reschedule(index, bulk);
             }
             Stage::Answered => return self.end_bulk(index, bulk),
             // The commands that it has waited for may have filled the memory.
@@ -138,7 +138,7 @@ impl LaneState {
             }
         }
         if bulk.spec.merge == Merge::Ordered && self.store.may_fetch() {
-            bulk.slice_keys = bulk.slice_keys.min(slice_keys_max(self.handler_limits));
+            bulk.slice_keys = bulk.slice_keys.min(slice_keys_max(self.config.handler_limits));
         }
         let slice = bulk.slice();
         bulk.next = slice.end;
@@ -149,9 +149,9 @@ impl LaneState {
         }
         // If the command goes on, the time of this slice decides how many keys the next may have.
         let taken = clock::ticks().wrapping_sub(begun);
-        if let Some(bulk) = self.bulk_commands.under_way.find(index) {
+        if let Some(bulk) = self.tasks.bulk_commands.under_way.find(index) {
             bulk.ticks += taken;
-            let microseconds = taken / self.ticks_per_us;
+            let microseconds = taken / self.config.ticks_per_us;
             if microseconds > SLICE_US {
                 bulk.slice_keys = (bulk.slice_keys / 2).max(SLICE_KEYS_MIN);
             } else if microseconds < SLICE_US / 2 {
@@ -167,7 +167,7 @@ impl LaneState {
             Ok(true) => bulk.next = 0,
             Ok(false) => {
                 bulk.stage = Stage::Survey(set);
-                return self.bulk_commands.reschedule(index, bulk);
+                return self.tasks.bulk_commands.reschedule(index, bulk);
             }
             Err(error) => return self.refuse_bulk(index, bulk, &error),
         }
@@ -181,39 +181,39 @@ impl LaneState {
         let Survey { has_several_slots, needs_origin, bytes } = bulk.survey;
         let overwrites = bulk.spec.overwrites_pairs();
         let is_atomic = if has_several_slots {
-            overwrites && !self.is_spread
+            overwrites && !self.cluster.is_spread
         } else {
             // Before protocol 4, other nodes take parts with several keys only of commands that overwrite pairs.
-            let has_old_nodes =
-                self.is_spread && self.nodes.as_ref().is_some_and(|it| !it.speaks(4));
+            let has_old_nodes = self.cluster.is_spread
+                && self.cluster.nodes.as_ref().is_some_and(|it| !it.speaks(4));
             (overwrites || !has_old_nodes) && rule::holds(Rule::OneSlotRunsWhole)
         };
         // The whole command is admitted, and may have to fit before any of its keys can be evicted.
         if is_atomic
             && bulk.spec.flags.contains(Flags::DENYOOM)
-            && self.live.maxmemory.is_some_and(|limit| bytes as u64 > limit)
+            && self.config.live.maxmemory.is_some_and(|limit| bytes as u64 > limit)
         {
             self.store.note_refused();
             return self.refuse_bulk(index, bulk, &CommandError::OutOfMemory);
         }
         if !is_atomic || needs_origin || bulk.options.at_replica.is_some() {
-            return self.bulk_commands.reschedule(index, bulk);
+            return self.tasks.bulk_commands.reschedule(index, bulk);
         }
         if !has_several_slots {
             bulk.stage = Stage::Packing(Box::default());
-            return self.bulk_commands.reschedule(index, bulk);
+            return self.tasks.bulk_commands.reschedule(index, bulk);
         }
-        bulk.groups = slots_by_lane(&self.owners, set.iter());
+        bulk.groups = slots_by_lane(&self.cluster.owners, set.iter());
         let slots: usize = bulk.groups.iter().map(|(_, slots)| slots.len()).sum();
         bulk.slot_acquire = SlotAcquire::new(bulk.groups.len(), slots >= WIDE_SLOTS_MIN.get());
         bulk.stage = Stage::Waiting;
-        self.bulk_commands.under_way.put(index, bulk);
+        self.tasks.bulk_commands.under_way.put(index, bulk);
         self.lock_for_bulk(index);
     }
 
     fn refuse_bulk(&mut self, index: u32, mut bulk: Box<BulkCommand>, error: &CommandError) {
-        self.stats.rejected(bulk.spec.id);
-        self.stats.note_error(error.to_string().as_bytes());
+        self.metrics.stats.rejected(bulk.spec.id);
+        self.metrics.stats.note_error(error.to_string().as_bytes());
         bulk.reply.clear();
         RespReply::new(&mut bulk.reply, bulk.options.version).error_line(error);
         release_or_end(self, index, bulk);
@@ -221,7 +221,7 @@ impl LaneState {
 
     /// Asks the next lane for its slots. When all have granted theirs, the pairs are written.
     fn lock_for_bulk(&mut self, index: u32) {
-        let bulk = self.bulk_commands.under_way.get(index);
+        let bulk = self.tasks.bulk_commands.under_way.get(index);
         let (group, ask) = match bulk.slot_acquire.next() {
             Next::Ask(group, ask) => (group, ask),
             Next::Permit
@@ -232,7 +232,7 @@ impl LaneState {
             Next::Permit => return,
             Next::Taken => {
                 bulk.stage = Stage::Locked;
-                return self.bulk_commands.due.push_back(index);
+                return self.tasks.bulk_commands.due.push_back(index);
             }
         };
         let (lane, slots) = &bulk.groups[group];
@@ -243,19 +243,19 @@ impl LaneState {
         if lane == self.lane {
             self.on_lock_request(lane, Box::new(request), 0);
         } else {
-            self.outbox.post(lane, LaneMessage::Lock(Box::new(request)));
+            self.exchange.outbox.post(lane, LaneMessage::Lock(Box::new(request)));
         }
     }
 
     /// A bulk command has got the permit, and asks for its slots.
     pub fn permit_bulk(&mut self, index: u32) {
-        self.bulk_commands.under_way.get(index).slot_acquire.permit();
+        self.tasks.bulk_commands.under_way.get(index).slot_acquire.permit();
         self.lock_for_bulk(index);
     }
 
     /// Takes a lane's answer to a request for its slots.
     pub fn on_bulk_grant(&mut self, index: u32, answer: Answer) {
-        let bulk = self.bulk_commands.under_way.get(index);
+        let bulk = self.tasks.bulk_commands.under_way.get(index);
         let back = bulk.slot_acquire.answered(answer);
         let back = bulk.groups[back].to_vec();
         self.give_back(back);
@@ -276,7 +276,7 @@ impl LaneState {
             let return_to = ReturnTo::Slice { bulk: index, part: part as u32, holds: false };
             let request = Request::new(return_to, bulk.spec, Some(routed), bulk.options)
                 .sent_by(bulk.connection);
-            let lane = self.owners.lane_of(key_of.slot);
+            let lane = self.cluster.owners.lane_of(key_of.slot);
             let (mut args, mut blobs) = (Vec::new(), Vec::new());
             bulk.add_words(number, &mut args, &mut blobs);
             if lane == self.lane {
@@ -285,7 +285,7 @@ impl LaneState {
                 self.request(lane, request, &args, &blobs);
             }
         }
-        self.bulk_commands.under_way.put(index, bulk);
+        self.tasks.bulk_commands.under_way.put(index, bulk);
         if !local.is_empty() {
             self.run_parcel(self.lane, local);
         }
@@ -296,7 +296,7 @@ impl LaneState {
     fn run_pairs(&mut self, index: u32, mut bulk: Box<BulkCommand>, slice: std::ops::Range<usize>) {
         let mut lanes: Vec<(LaneId, Vec<usize>)> = Vec::new();
         for number in slice {
-            let lane = self.owners.lane_of(Slot::of(bulk.key(number)));
+            let lane = self.cluster.owners.lane_of(Slot::of(bulk.key(number)));
             match lanes.iter_mut().find(|(of, _)| *of == lane) {
                 Some((_, numbers)) => numbers.push(number),
                 None => lanes.push((lane, vec![number])),
@@ -318,7 +318,7 @@ impl LaneState {
                 self.request(*lane, request, &args, &blobs);
             }
         }
-        self.bulk_commands.under_way.put(index, bulk);
+        self.tasks.bulk_commands.under_way.put(index, bulk);
         if !local.is_empty() {
             self.run_parcel(self.lane, local);
         }
@@ -332,7 +332,7 @@ impl LaneState {
         replies: &ReplyBuffer,
         stretch: Stretch,
     ) {
-        let bulk = self.bulk_commands.under_way.get(index);
+        let bulk = self.tasks.bulk_commands.under_way.get(index);
         let from = bulk.parts.mark();
         bulk.parts.append(replies, stretch);
         bulk.stretches[part as usize] = Some(Stretch { from, to: bulk.parts.mark() });
@@ -345,17 +345,17 @@ impl LaneState {
             // Encoded values may be far more than fits into memory.
             if has_piece(&bulk.reply, bulk.is_streamed || self.store.encodes_values())
                 && let Some(connection) =
-                    self.connections.get(bulk.connection).filter(|it| it.socket.is_some())
+                    self.clients.connections.get(bulk.connection).filter(|it| it.socket.is_some())
             {
                 connection.replies.take_beginning(bulk.sequence, &mut bulk.reply);
                 bulk.is_streamed |= bulk.reply.is_empty();
-                Self::mark_dirty(&mut self.dirty, connection);
-                return self.bulk_commands.paused.push((index, bulk.connection));
+                Self::mark_dirty(&mut self.clients.dirty, connection);
+                return self.tasks.bulk_commands.paused.push((index, bulk.connection));
             }
-            return self.bulk_commands.due.push_back(index);
+            return self.tasks.bulk_commands.due.push_back(index);
         }
         bulk.merged.finish(&mut bulk.reply);
-        let bulk = self.bulk_commands.under_way.take(index);
+        let bulk = self.tasks.bulk_commands.under_way.take(index);
         release_or_end(self, index, bulk);
     }
 
@@ -380,12 +380,12 @@ impl LaneState {
         } else {
             Stage::Releasing(group, to, ticket)
         };
-        self.bulk_commands.reschedule(index, bulk);
+        self.tasks.bulk_commands.reschedule(index, bulk);
     }
 
     /// Answers the command, and lets its connection go on.
     fn end_bulk(&mut self, index: u32, mut bulk: Box<BulkCommand>) {
-        self.bulk_commands.under_way.end(index);
+        self.tasks.bulk_commands.under_way.end(index);
         if bulk.is_streamed && bulk.merged.is_refused() {
             // The error can no longer replace the answer.
             self.close(bulk.connection);
@@ -395,10 +395,10 @@ impl LaneState {
         let first: Vec<&[u8]> = first.map(|at| bulk.command.arg(at)).collect();
         let arguments = (&first[..], bulk.command.args.len());
         self.observe_bulk(bulk.connection, bulk.spec, bulk.ticks, arguments);
-        if let Some(connection) = self.connections.get(bulk.connection) {
+        if let Some(connection) = self.clients.connections.get(bulk.connection) {
             connection.replies.give_place(bulk.sequence, &mut bulk.reply);
             connection.note_answered();
-            Self::mark_dirty(&mut self.dirty, connection);
+            Self::mark_dirty(&mut self.clients.dirty, connection);
         }
         self.lift_barrier(bulk.connection);
     }
@@ -410,8 +410,9 @@ fn release_or_end(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>)
         return state.end_bulk(index, bulk);
     }
     let releases = bulk.groups.iter().map(|(_, slots)| slots.len().div_ceil(RELEASE_SLOTS.get()));
-    bulk.stage = Stage::Releasing(0, 0, state.stream.draw(releases.sum(), &mut state.store));
-    state.bulk_commands.reschedule(index, bulk);
+    bulk.stage =
+        Stage::Releasing(0, 0, state.cluster.stream.draw(releases.sum(), &mut state.store));
+    state.tasks.bulk_commands.reschedule(index, bulk);
 }
 
 /// Surveys the next keys. Returns whether enough is known about all of them.
@@ -422,13 +423,13 @@ fn survey_keys(
 ) -> Result<bool, CommandError> {
     let (spec, database) = (bulk.spec, bulk.options.database);
     let (end, first) = ((bulk.next + SURVEY_KEYS.get()).min(bulk.keys()), Slot::of(bulk.key(0)));
-    let lanes = if state.is_spread { &[][..] } else { &state.shared.lines };
+    let lanes = if state.cluster.is_spread { &[][..] } else { &state.shared.lines };
     let (full, mut key_bytes) = (full_classes(lanes, &state.store), 0);
     while bulk.next < end && key_bytes < SLICE_BYTES_MAX.get() {
         let words = bulk.words_of(bulk.next);
         let (args, slot) = (Args::new(&words, &[]), Slot::of(words[1]));
         if bulk.port_kind == PortKind::Lane && slot != first {
-            state.stats.cross_slots += 1;
+            state.metrics.stats.cross_slots += 1;
             return Err(CommandError::Fixed(CROSS_SLOT));
         }
         if words[1].len() > KEY_BYTES_MAX && bulk.needs_full_survey() {
@@ -455,22 +456,22 @@ fn survey_keys(
 fn pack(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>, mut parts: Box<Parcel>) {
     if !bulk.pack(&mut parts, &state.store) {
         bulk.stage = Stage::Packing(parts);
-        return state.bulk_commands.reschedule(index, bulk);
+        return state.tasks.bulk_commands.reschedule(index, bulk);
     }
     let slot = Slot::of(bulk.key(0));
     state.note_written(bulk.connection, bulk.spec, std::iter::once(slot));
     let mut coordinator = Coordinator::new(bulk.connection, bulk.sequence, Box::default());
     coordinator.bulk = Some(index);
-    let coordinator = state.coordinators.under_way.insert(coordinator);
+    let coordinator = state.tasks.coordinators.under_way.insert(coordinator);
     bulk.stage = Stage::Waiting;
-    state.bulk_commands.under_way.put(index, bulk);
+    state.tasks.bulk_commands.under_way.put(index, bulk);
     let transaction = Box::new(RemoteTransaction::new(coordinator, None, parts));
-    let lane = state.owners.lane_of(slot);
+    let lane = state.cluster.owners.lane_of(slot);
     if lane == state.lane {
         state.on_remote_transaction(lane, transaction);
-    } else if state.is_spread {
+    } else if state.cluster.is_spread {
         state.send_remote_transaction(lane, transaction);
     } else {
-        state.outbox.post(lane, LaneMessage::RemoteTransaction(transaction));
+        state.exchange.outbox.post(lane, LaneMessage::RemoteTransaction(transaction));
     }
 }

@@ -25,12 +25,12 @@ pub(super) fn has_piece(reply: &ReplyBuffer, is_eager: bool) -> bool {
 
 #[inline]
 pub fn can_resume(state: &LaneState) -> bool {
-    state.bulk_commands.paused().any(|id| !has_full_socket(state, id))
+    state.tasks.bulk_commands.paused().any(|id| !has_full_socket(state, id))
 }
 
 /// Whether a connection's output waits for an event that will wake the lane. A send that succeeds at once is none.
 fn has_full_socket(state: &LaneState, id: ConnectionId) -> bool {
-    state.connections.at(id.index as usize).is_some_and(|it| {
+    state.clients.connections.at(id.index as usize).is_some_and(|it| {
         it.id == id
             && it.phase == Phase::Open
             && it.waits_for_its_reader()
@@ -41,17 +41,18 @@ fn has_full_socket(state: &LaneState, id: ConnectionId) -> bool {
 /// Lets the commands go on whose clients have read.
 #[inline]
 pub fn resume(state: &mut LaneState) {
-    if state.bulk_commands.paused().next().is_none() {
+    if state.tasks.bulk_commands.paused().next().is_none() {
         return;
     }
-    if state.stream.is_draining() {
+    if state.cluster.stream.is_draining() {
         // A handover must not wait for a client that does not read.
-        for id in state.bulk_commands.paused().collect::<Vec<_>>() {
+        for id in state.tasks.bulk_commands.paused().collect::<Vec<_>>() {
             state.close(id);
         }
     }
-    state.bulk_commands.resume(|id| {
+    state.tasks.bulk_commands.resume(|id| {
         state
+            .clients
             .connections
             .get(id)
             .is_none_or(|it| it.phase != Phase::Open || !it.waits_for_its_reader())

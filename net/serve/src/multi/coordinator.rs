@@ -57,24 +57,24 @@ impl LaneState {
         lane_alone: bool,
     ) -> Dispatched {
         let id = call.connection;
-        let connection = self.connections.running(id);
+        let connection = self.clients.connections.running(id);
         connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
         let return_to = ReturnTo::Place { connection: id, sequence };
         let request = Request::new(return_to, call.spec, None, options);
-        let mut commands = self.outbox.fresh();
+        let mut commands = self.exchange.outbox.fresh();
         commands.push(request.named(&call.args[0]), call.args.from(1), call.args.blobs());
         let mut coordinator = Coordinator::new(id, sequence, commands);
         if !lane_alone
             && call.args.len() / 2 <= CLAIMED_KEYS_MAX.get()
             && pairs::can_travel(call.spec, call.args, &self.store)
         {
-            let lanes = (&*self.owners, self.shared.lanes());
+            let lanes = (&*self.cluster.owners, self.shared.lanes());
             coordinator.groups =
                 groups::of_pairs((call.args, options.database), lanes, &self.store);
             coordinator.writes_pairs = true;
         }
-        coordinator.checked_in = Some(self.logins.epoch());
+        coordinator.checked_in = Some(self.clients.logins.epoch());
         if self.allows_undeclared_keys(call.spec, call.args) {
             coordinator.allow_undeclared_keys();
         }
@@ -105,15 +105,15 @@ impl LaneState {
         } else if coordinator.heavy.is_none() {
             self.make_groups(&mut coordinator, watched);
         }
-        coordinator.begin_slot_acquire(&mut self.coordinators.contention);
-        let index = self.coordinators.under_way.insert(coordinator);
+        coordinator.begin_slot_acquire(&mut self.tasks.coordinators.contention);
+        let index = self.tasks.coordinators.under_way.insert(coordinator);
         self.advance_coordinator(index);
     }
 
     /// Makes groups of all slots of the lanes concerned.
     fn group_all(&self, coordinator: &mut Coordinator) {
         for lane in self.lanes_concerned(coordinator.lane_alone) {
-            coordinator.groups.push(Group::new(lane, self.owners.slots_of(lane).collect()));
+            coordinator.groups.push(Group::new(lane, self.cluster.owners.slots_of(lane).collect()));
         }
     }
 
@@ -124,14 +124,14 @@ impl LaneState {
             return self.group_all(coordinator);
         }
         if !coordinator.writes_pairs {
-            coordinator.list_keys(&self.owners, &self.store, self.live.databases);
+            coordinator.list_keys(&self.cluster.owners, &self.store, self.config.live.databases);
         }
         let keys: usize = coordinator.groups.iter().map(|group| group.keys.len()).sum();
         coordinator.claims =
             keys + watched.len() <= CLAIMED_KEYS_MAX.get() && coordinator.may_claim();
         let mut groups = std::mem::take(&mut coordinator.groups);
         if coordinator.claims {
-            groups::add_watched(&mut groups, &self.owners, watched);
+            groups::add_watched(&mut groups, &self.cluster.owners, watched);
         }
         if coordinator.writes_pairs || !watched.is_empty() {
             for group in &mut groups {
@@ -141,7 +141,7 @@ impl LaneState {
         if !coordinator.claims {
             let others =
                 watched.iter().map(|(_, slot, _)| *slot).chain(coordinator.widened_slots());
-            groups::add_slots(&mut groups, &self.owners, others);
+            groups::add_slots(&mut groups, &self.cluster.owners, others);
         }
         groups.sort_unstable_by_key(|group| group.lane);
         coordinator.groups = groups;
@@ -151,7 +151,7 @@ impl LaneState {
     fn advance_coordinator(&mut self, index: u32) {
         let begun = clock::ticks();
         loop {
-            let coordinator = self.coordinators.under_way.get(index);
+            let coordinator = self.tasks.coordinators.under_way.get(index);
             let next =
                 if coordinator.touched { Next::Taken } else { coordinator.slot_acquire.next() };
             if next == Next::Permit {
@@ -167,32 +167,34 @@ impl LaneState {
             match self.take_turn(index) {
                 Some(true) if clock::ticks().wrapping_sub(begun) > self.slice_ticks() => {
                     // A script may turn to thousands of keys, one after the other.
-                    return self.coordinators.due.push_back(index);
+                    return self.tasks.coordinators.due.push_back(index);
                 }
                 Some(true) => continue,
                 Some(false) => return,
                 None => {}
             }
-            let coordinator = self.coordinators.under_way.get(index);
+            let coordinator = self.tasks.coordinators.under_way.get(index);
             if let Some(group) = coordinator.to_fetch.next() {
                 if fetch_entries(self, index, group) {
                     continue;
                 }
                 return;
             }
-            let mut coordinator = self.coordinators.under_way.take(index);
+            let mut coordinator = self.tasks.coordinators.under_way.take(index);
             match self.step(index, &mut coordinator) {
-                Progress::On => self.coordinators.under_way.put(index, coordinator),
-                Progress::Waits => return self.coordinators.under_way.put(index, coordinator),
+                Progress::On => self.tasks.coordinators.under_way.put(index, coordinator),
+                Progress::Waits => {
+                    return self.tasks.coordinators.under_way.put(index, coordinator);
+                }
                 Progress::Ended => {
-                    self.coordinators.under_way.end(index);
+                    self.tasks.coordinators.under_way.end(index);
                     if let Some(number) = coordinator.number {
                         self.finish_coordinated(number);
                     }
                     return self.answer_coordinator(coordinator);
                 }
                 Progress::Blocked => {
-                    self.coordinators.under_way.end(index);
+                    self.tasks.coordinators.under_way.end(index);
                     return self.block_coordinated(coordinator);
                 }
             }
@@ -227,7 +229,7 @@ impl LaneState {
             return self.run_on_databases(index, coordinator);
         }
         if !coordinator.fetched {
-            coordinator.list_keys(&self.owners, &self.store, self.live.databases);
+            coordinator.list_keys(&self.cluster.owners, &self.store, self.config.live.databases);
             coordinator.to_fetch = 0..coordinator.groups.len();
             return Progress::On;
         }
@@ -306,7 +308,7 @@ impl LaneState {
     ) {
         let steps_back = coordinator.steps_back();
         self.release_groups(coordinator, |state, lane| {
-            let here = keys.iter().filter(|(slot, _)| state.owners.lane_of(*slot) == lane);
+            let here = keys.iter().filter(|(slot, _)| state.cluster.owners.lane_of(*slot) == lane);
             let keys = here.map(|(_, key)| key.clone()).collect();
             let waits = Waits { coordinator_lane: state.lane, number, needs_keys, keys };
             Some(if steps_back {
@@ -328,7 +330,7 @@ impl LaneState {
         let writes_pairs = has_written.then(|| coordinator.commands.requests[0].traces);
         let groups = std::mem::take(&mut coordinator.groups);
         let parts = if rule::holds(Rule::OneTicket) { groups.len() } else { 0 };
-        let ticket = self.stream.draw(parts, &mut self.store);
+        let ticket = self.cluster.stream.draw(parts, &mut self.store);
         for Group { lane, slots, keys, effects, .. } in groups {
             let attempted = attempted(self, lane);
             let release = Release {
@@ -349,12 +351,12 @@ impl LaneState {
     /// Sends a lane the changes to its keys, and the slots that it may free.
     pub fn post_release(&mut self, lane: LaneId, release: Release) {
         let has_pairs = release.writes_pairs.is_some() && rule::holds(Rule::PushesFromPairs);
-        if self.tracking.prefixes() > 0 {
+        if self.watchers.tracking.prefixes() > 0 {
             for key in release.effects.iter().flat_map(|effect| effect.keys()) {
-                self.tracking.notify_prefixes(key.database, key.bytes, release.writer);
+                self.watchers.tracking.notify_prefixes(key.database, key.bytes, release.writer);
             }
             for (key, _) in release.keys.pairs().filter(|_| has_pairs) {
-                self.tracking.notify_prefixes(key.database, key.bytes, release.writer);
+                self.watchers.tracking.notify_prefixes(key.database, key.bytes, release.writer);
             }
         }
         if lane == self.lane {
@@ -366,9 +368,9 @@ impl LaneState {
         {
             // The lane of the keys knows which clients have read them.
             let tells = (has_pairs || !release.effects.is_empty()) && self.shared.tracking.any();
-            self.outbox.post(lane, LaneMessage::Release(Box::new(release)));
+            self.exchange.outbox.post(lane, LaneMessage::Release(Box::new(release)));
             if tells {
-                self.outbox.post_relay(lane, &self.shared.relays);
+                self.exchange.outbox.post_relay(lane, &self.shared.relays);
             }
         }
     }
@@ -382,7 +384,7 @@ impl LaneState {
         let mut slices = Slices::new();
         coordinator.commands.slices(&request, &mut slices);
         let args = Args::new(&slices, &coordinator.commands.blobs);
-        let options = request.options(self.handler_limits);
+        let options = request.options(self.config.handler_limits);
         let alone = coordinator.groups.len() == 1;
         let here = match spec.merge {
             Merge::SpreadJoin => false, // A walk over all keys, in slices.
@@ -429,7 +431,7 @@ impl LaneState {
         if self.on_call_answer(index, reply, stretch) {
             return self.advance_coordinator(index);
         }
-        let coordinator = self.coordinators.under_way.get(index);
+        let coordinator = self.tasks.coordinators.under_way.get(index);
         let from = coordinator.replies.mark();
         coordinator.replies.append(reply, stretch);
         coordinator.stretches.push(Stretch { from, to: coordinator.replies.mark() });
@@ -449,13 +451,13 @@ enum Progress {
 
 /// Asks the lanes of the next round for their slots or keys.
 fn ask_lanes(state: &mut LaneState, index: u32, ask: Ask) {
-    let (coordinator, mut own) = (state.coordinators.under_way.get(index), None);
+    let (coordinator, mut own) = (state.tasks.coordinators.under_way.get(index), None);
     for group in coordinator.slot_acquire.begin_round() {
         let (lane, request) = coordinator.lock_request(index, group, ask);
         if lane == state.lane {
             own = Some(request);
         } else {
-            state.outbox.post(lane, LaneMessage::Lock(request));
+            state.exchange.outbox.post(lane, LaneMessage::Lock(request));
         }
     }
     // This comes last, because `on_grant` may follow at once.
@@ -466,14 +468,14 @@ fn ask_lanes(state: &mut LaneState, index: u32, ask: Ask) {
 
 /// Fetches the entries of a group whose slots are locked. Returns false if they will come with a grant.
 fn fetch_entries(state: &mut LaneState, index: u32, group: usize) -> bool {
-    let Group { lane, keys, .. } = &mut state.coordinators.under_way.get(index).groups[group];
+    let Group { lane, keys, .. } = &mut state.tasks.coordinators.under_way.get(index).groups[group];
     if keys.is_empty() {
         return true;
     }
     let (lane, mut keys) = (*lane, std::mem::take(keys));
     if lane == state.lane && !ColdGrant::is_needed(&mut state.store, &keys) {
         grants::export_entries(state, &mut keys);
-        let coordinator = state.coordinators.under_way.get(index);
+        let coordinator = state.tasks.coordinators.under_way.get(index);
         coordinator.groups[group].keys = keys;
         coordinator.listens |= state.store.listening();
         return true;
@@ -483,7 +485,7 @@ fn fetch_entries(state: &mut LaneState, index: u32, group: usize) -> bool {
     if lane == state.lane {
         state.on_lock_request(lane, request, 0);
     } else {
-        state.outbox.post(lane, LaneMessage::Lock(request));
+        state.exchange.outbox.post(lane, LaneMessage::Lock(request));
     }
     false
 }
@@ -498,19 +500,24 @@ fn write_pairs(state: &mut LaneState, coordinator: &mut Coordinator) {
     RespReply::new(replies, request.version).simple("OK");
     let mut words = Slices::with_capacity(request.arguments() + 1);
     commands.slices(request, &mut words);
-    let visit =
-        Visit::of(state.lane, request, Args::new(&words, &commands.blobs), state.handler_limits);
+    let visit = Visit::of(
+        state.lane,
+        request,
+        Args::new(&words, &commands.blobs),
+        state.config.handler_limits,
+    );
     state.count_run(&visit, Outcome::Fine, (replies, from), clock::ticks().wrapping_sub(begun));
 }
 
 /// Writes the error of a single command whose user has lost the right to it while it waited for its slots.
 fn refuse_if_forbidden(state: &mut LaneState, coordinator: &mut Coordinator) -> bool {
-    let is_outdated = coordinator.checked_in.take().is_some_and(|it| it != state.logins.epoch());
+    let is_outdated =
+        coordinator.checked_in.take().is_some_and(|it| it != state.clients.logins.epoch());
     if is_outdated
         && let [request] = &coordinator.commands.requests[..]
         && let Err(error) = waiting::check(state, state.lane, &coordinator.commands, request)
     {
-        state.stats.note_error(&error.text());
+        state.metrics.stats.note_error(&error.text());
         RespReply::new(&mut coordinator.replies, request.version).error_line(&error);
         return true;
     }
@@ -540,7 +547,7 @@ fn refuse_if_full(state: &mut LaneState, coordinator: &mut Coordinator) -> bool 
         error = discarded(&error);
     }
     state.store.note_refused();
-    state.stats.note_error(&error.text());
+    state.metrics.stats.note_error(&error.text());
     RespReply::new(&mut coordinator.replies, request.version).error_line(&error);
     true
 }

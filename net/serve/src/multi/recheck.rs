@@ -31,7 +31,7 @@ pub fn recheck(
     id: ConnectionId,
     transaction: &mut Transaction,
 ) -> Result<(), CommandError> {
-    let session = &state.connections.get(id).expect("its command is running").session;
+    let session = &state.clients.connections.get(id).expect("its command is running").session;
     let Some(user) = session.restricted_user() else { return Ok(()) };
     if transaction.checked_for.as_ref().is_some_and(|it| Arc::ptr_eq(it, user)) {
         return Ok(());
@@ -57,8 +57,12 @@ pub fn recheck(
         if request.spec.flags.contains(Flags::SELECTS_DATABASE) || denials > DENIALS_MAX {
             return Err(error);
         }
-        let refusal =
-            Request::new(request.return_to, exec, None, request.options(state.handler_limits));
+        let refusal = Request::new(
+            request.return_to,
+            exec,
+            None,
+            request.options(state.config.handler_limits),
+        );
         queued.push(refusal, &[error.to_string().as_bytes()], &[]);
         queued.requests.swap_remove(position);
     }

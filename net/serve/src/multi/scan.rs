@@ -24,7 +24,7 @@ impl LaneState {
     ) {
         let mut scan = Scan::new(spec, options, args, self.lane);
         if !alone {
-            scan.aim(&self.owners);
+            scan.aim(&self.cluster.owners);
         }
         self.run_scan(to, scan);
     }
@@ -32,38 +32,38 @@ impl LaneState {
     /// KEYS over all nodes.
     pub fn begin_keys(&mut self, to: Recipient, options: ExecOptions, pattern: &[u8]) {
         let mut scan = Scan::listing(pattern, options, self.lane);
-        scan.aim(&self.owners);
+        scan.aim(&self.cluster.owners);
         self.run_scan(to, scan);
     }
 
     fn run_scan(&mut self, to: Recipient, scan: Scan) {
         let version = scan.options.version;
         let kind = Kind::Scan(Box::new(scan));
-        let gather = self.gathers.insert(Gather { to, version, remaining: 1, kind });
+        let gather = self.exchange.gathers.insert(Gather { to, version, remaining: 1, kind });
         match to {
             Recipient::Place { .. } | Recipient::Round(_) | Recipient::Nobody => {
                 self.scan_slice(gather);
             }
             // A step must not be answered before it has begun.
-            Recipient::Step { .. } => self.own_scans.push_back(gather),
+            Recipient::Step { .. } => self.exchange.own_scans.push_back(gather),
         }
     }
 
     /// A slice has not finished the SCAN: asks for the next.
     pub fn continue_scan(&mut self, gather: u32) {
-        let begun = self.gathers.get(gather);
+        let begun = self.exchange.gathers.get(gather);
         let Kind::Scan(scan) = &mut begun.kind else { unreachable!("it is a SCAN's") };
         if std::mem::take(&mut scan.changes_lane)
             && let Some(first) = scan.end
         {
             scan.args[1] = cursor_at(first).to_string().into_bytes();
-            scan.aim(&self.owners);
+            scan.aim(&self.cluster.owners);
         }
         if scan.left == Some(0) {
             begun.remaining = 0;
             self.finish_gather(gather);
         } else if scan.lane == self.lane {
-            self.own_scans.push_back(gather);
+            self.exchange.own_scans.push_back(gather);
         } else {
             self.scan_slice(gather);
         }
@@ -72,8 +72,10 @@ impl LaneState {
     /// Retries a slice at the current owner, after it reached a lane that does not own all of its slots.
     pub fn restart_scan(&mut self, gather: u32) {
         // Its client may have gone, and the number may be another's.
-        let Some(Gather { kind: Kind::Scan(scan), .. }) = self.gathers.find(gather) else { return };
-        scan.aim(&self.owners);
+        let Some(Gather { kind: Kind::Scan(scan), .. }) = self.exchange.gathers.find(gather) else {
+            return;
+        };
+        scan.aim(&self.cluster.owners);
         self.scan_slice(gather);
     }
 
@@ -83,20 +85,20 @@ impl LaneState {
         if from != self.lane || request.spec.merge != Merge::Cursor {
             return false;
         }
-        let kind = self.gathers.find(gather).map(|gather| &gather.kind);
+        let kind = self.exchange.gathers.find(gather).map(|gather| &gather.kind);
         matches!(kind, Some(Kind::Scan(scan)) if scan.is_alone)
     }
 
     /// One slice of a SCAN of this lane's own keys.
     pub fn work_on_own_scans(&mut self) {
-        if let Some(gather) = self.own_scans.pop_front() {
+        if let Some(gather) = self.exchange.own_scans.pop_front() {
             self.scan_slice(gather);
         }
     }
 
     /// Asks the lane that a SCAN has come to for its next keys.
     fn scan_slice(&mut self, gather: u32) {
-        let Kind::Scan(scan) = &self.gathers.get(gather).kind else {
+        let Kind::Scan(scan) = &self.exchange.gathers.get(gather).kind else {
             unreachable!("it is a SCAN's")
         };
         let slice = scan.slice().map(|keys| keys.to_string());

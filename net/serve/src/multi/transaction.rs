@@ -54,22 +54,22 @@ impl LaneState {
             let error = self.spoil_transaction(id, Some(spec), CommandError::Fixed(NOT_ALLOWED));
             return self.refuse(id, &error);
         }
-        let databases = self.handler_limits.databases;
-        let connection = self.connections.running(id);
+        let databases = self.config.handler_limits.databases;
+        let connection = self.clients.connections.running(id);
         let port_kind = connection.session.port_kind;
         let transaction = connection.transaction.as_mut().expect("asked by the caller");
         if !transaction.spoiled {
             let bytes: usize = args.from(1).iter().map(|arg| arg.len()).sum();
-            if self.client_memory.is_full() && transaction.bytes() + bytes > SMALL_BYTES {
+            if self.clients.client_memory.is_full() && transaction.bytes() + bytes > SMALL_BYTES {
                 transaction.spoil();
-                self.stats.rejected(spec.id);
+                self.metrics.stats.rejected(spec.id);
                 return self.refuse(id, &CommandError::OutOfMemory);
             }
-            if transaction.len() >= self.live.transaction_commands_max
-                || transaction.bytes() + bytes > self.live.transaction_bytes_max
+            if transaction.len() >= self.config.live.transaction_commands_max
+                || transaction.bytes() + bytes > self.config.live.transaction_bytes_max
             {
                 transaction.spoil();
-                self.stats.transactions_too_long += 1;
+                self.metrics.stats.transactions_too_long += 1;
                 return self.refuse(id, &CommandError::Fixed(TOO_LONG));
             }
             // The database and protocol that it will find then, after the commands before it.
@@ -81,7 +81,7 @@ impl LaneState {
             transaction.value_bytes += args.blobs().iter().map(Bytes::len).sum::<usize>();
             transaction.foresee(spec, args, databases);
             transaction.add(call, self.lane);
-            if (port_kind == PortKind::Lane || self.is_spread)
+            if (port_kind == PortKind::Lane || self.cluster.is_spread)
                 && let Some(index) = spec.keys_of(args).next()
             {
                 // A command's own keys are of one slot, or it would have been refused.
@@ -89,7 +89,7 @@ impl LaneState {
                 transaction.several_slots |= *transaction.slot.get_or_insert(slot) != slot;
             }
             if transaction.bytes() > connection.counted.total() + SMALL_BYTES {
-                self.client_memory.count(connection);
+                self.clients.client_memory.count(connection);
             }
         }
         self.reply(id, |reply| reply.simple("QUEUED"));
@@ -104,7 +104,7 @@ impl LaneState {
         spec: Option<&CommandSpec>,
         error: CommandError,
     ) -> CommandError {
-        let connection = self.connections.running(id);
+        let connection = self.clients.connections.running(id);
         if let Some(transaction) = &mut connection.transaction {
             transaction.spoil();
         }
@@ -117,7 +117,7 @@ impl LaneState {
 
     /// DISCARD, RESET, or the end of the connection: nothing is queued or watched any more.
     pub fn leave_transaction(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(id) {
+        if let Some(connection) = self.clients.connections.get(id) {
             connection.transaction = None;
             self.end_watching(id);
         }
@@ -125,22 +125,22 @@ impl LaneState {
 
     /// Runs the connection's queued commands.
     pub fn run_transaction(&mut self, id: ConnectionId, transaction: Transaction) {
-        if self.is_spread {
+        if self.cluster.is_spread {
             return self.run_where_its_slot_is(id, transaction);
         }
-        let session = &self.connections.get(id).expect("its command is running").session;
+        let session = &self.clients.connections.get(id).expect("its command is running").session;
         let watched_keys: Vec<WatchedKey> = session.watched.iter().copied().collect();
         let watched = self.take_watched_slots(id);
         let mut lanes = transaction.lanes;
         let slots = watched.as_ref().map_or(&[][..], |(_, slots)| slots);
         for slot in slots {
-            lanes.add(self.owners.lane_of(*slot));
+            lanes.add(self.cluster.owners.lane_of(*slot));
         }
         let watch = watched.as_ref().map(|(watch, _)| *watch);
         let alone = self.is_alone();
-        let connection = self.connections.get(id).expect("its command is running");
+        let connection = self.clients.connections.get(id).expect("its command is running");
         // A change of whole databases enters the stream for all lanes, so it needs the locks of all.
-        let locks_all = transaction.on_databases && self.stream.is_on();
+        let locks_all = transaction.on_databases && self.cluster.stream.is_on();
         let lane_alone = (connection.session.port_kind == PortKind::Lane || alone) && !locks_all;
         let lane = match lanes {
             Lanes::One(lane) => lane,
@@ -148,23 +148,23 @@ impl LaneState {
         };
         let of_one_lane = lane_alone || lanes != Lanes::Several;
         let in_place = if transaction.on_databases {
-            lane_alone && !transaction.goes_through_all && !self.stream.is_recording()
+            lane_alone && !transaction.goes_through_all && !self.cluster.stream.is_recording()
         } else {
             of_one_lane && lane == self.lane
         };
         let has_undeclared_keys =
             transaction.scripts && self.any_allows_undeclared_keys(&transaction.commands);
         let in_place = in_place && !has_undeclared_keys;
-        if in_place && !self.locks.any() && !transaction.serves && !transaction.is_heavy() {
+        if in_place && !self.tasks.locks.any() && !transaction.serves && !transaction.is_heavy() {
             if watch.is_some_and(|watch| self.unwatch(watch)) {
-                self.stats.transactions_touched += 1;
+                self.metrics.stats.transactions_touched += 1;
                 return self.reply(id, |reply| reply.null_array());
             }
-            self.stats.transactions_executed += 1;
+            self.metrics.stats.transactions_executed += 1;
             return self.run_in_place(id, transaction, slots);
         }
         self.show_transaction(id, &transaction.commands, 0);
-        let connection = self.connections.get(id).expect("its command is running");
+        let connection = self.clients.connections.get(id).expect("its command is running");
         connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
         let has = (transaction.wide, transaction.on_databases);
@@ -185,18 +185,18 @@ impl LaneState {
             return self.lock_and_run(coordinator, &watched_keys, lane_alone);
         }
         let commands = std::mem::take(&mut coordinator.commands);
-        let coordinator = self.coordinators.under_way.insert(coordinator);
+        let coordinator = self.tasks.coordinators.under_way.insert(coordinator);
         let remote_transaction = Box::new(RemoteTransaction::new(coordinator, watch, commands));
         if lane == self.lane {
             self.on_remote_transaction(lane, remote_transaction);
         } else {
-            self.outbox.post(lane, LaneMessage::RemoteTransaction(remote_transaction));
+            self.exchange.outbox.post(lane, LaneMessage::RemoteTransaction(remote_transaction));
         }
     }
 
     /// Runs a transaction of one slot at the lane that owns it, on whichever node that is.
     fn run_where_its_slot_is(&mut self, id: ConnectionId, transaction: Transaction) {
-        let connection = self.connections.get(id).expect("its command is running");
+        let connection = self.clients.connections.get(id).expect("its command is running");
         let touched = connection.session.watch_touched;
         let level = connection.session.level.max(transaction.level);
         let watched = self.take_watched_slots(id);
@@ -205,30 +205,30 @@ impl LaneState {
         let watch = watched.as_ref().map(|(watch, _)| *watch);
         let is_across = slots.iter().any(|other| Some(*other) != slot);
         if is_across || touched {
-            for lane in self.owners.lanes_of(slots) {
+            for lane in self.cluster.owners.lanes_of(slots) {
                 if let Some(watch) = watch {
                     self.post_unwatch(lane, watch);
                 }
             }
             if is_across {
-                self.stats.cross_slots += 1;
+                self.metrics.stats.cross_slots += 1;
                 return self.refuse(id, &CommandError::Fixed(OF_ONE_SLOT));
             }
-            self.stats.transactions_touched += 1;
+            self.metrics.stats.transactions_touched += 1;
             return self.reply(id, |reply| reply.null_array());
         }
-        let lane = slot.map_or(self.lane, |slot| self.owners.lane_of(slot));
+        let lane = slot.map_or(self.lane, |slot| self.cluster.owners.lane_of(slot));
         let is_light = !transaction.serves && !transaction.is_heavy() && level == Level::Async;
-        if lane == self.lane && is_light && !self.locks.any() {
+        if lane == self.lane && is_light && !self.tasks.locks.any() {
             if watch.is_some_and(|watch| self.unwatch(watch)) {
-                self.stats.transactions_touched += 1;
+                self.metrics.stats.transactions_touched += 1;
                 return self.reply(id, |reply| reply.null_array());
             }
-            self.stats.transactions_executed += 1;
+            self.metrics.stats.transactions_executed += 1;
             return self.run_in_place(id, transaction, slots);
         }
         self.show_transaction(id, &transaction.commands, 0);
-        let connection = self.connections.get(id).expect("its command is running");
+        let connection = self.clients.connections.get(id).expect("its command is running");
         connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
         let mut coordinator = Coordinator::new(id, sequence, transaction.commands);
@@ -236,7 +236,7 @@ impl LaneState {
         coordinator.serves = transaction.serves;
         coordinator.watch = watch;
         let commands = std::mem::take(&mut coordinator.commands);
-        let coordinator = self.coordinators.under_way.insert(coordinator);
+        let coordinator = self.tasks.coordinators.under_way.insert(coordinator);
         let remote_transaction = Box::new(RemoteTransaction::new(coordinator, watch, commands));
         if lane == self.lane {
             self.on_remote_transaction(lane, remote_transaction);
@@ -247,7 +247,7 @@ impl LaneState {
 
     /// Shows the commands from `next` on to monitors (MONITOR), just before they run.
     fn show_transaction(&mut self, id: ConnectionId, commands: &Parcel, next: usize) {
-        if !self.monitors.any() {
+        if !self.watchers.monitors.any() {
             return;
         }
         // A queued EXEC stands for a command that `recheck` has refused.
@@ -262,18 +262,18 @@ impl LaneState {
     /// of this lane, no slot is held, and all commands are on data.
     fn run_in_place(&mut self, id: ConnectionId, transaction: Transaction, watched: &[Slot]) {
         let commands = transaction.commands;
-        let connection = self.connections.get(id).expect("its command is running");
+        let connection = self.clients.connections.get(id).expect("its command is running");
         let version = connection.session.version;
         let out = connection.replies.reply_target();
         let from = out.mark();
         RespReply::new(out, version).array_header(commands.requests.len());
         connection.replies.answer_written(from);
-        Self::mark_dirty(&mut self.dirty, connection);
+        Self::mark_dirty(&mut self.clients.dirty, connection);
         self.visit_as_one(commands.writer(self.lane), true, |state| {
             match state.run_some_in_place(id, &commands) {
                 // The slots of the rest are held before any watcher is notified of the changes so far.
                 Some(next) => state.leave_the_rest(id, commands, next, watched),
-                None => state.outbox.recycle(commands),
+                None => state.exchange.outbox.recycle(commands),
             }
         });
     }
@@ -292,13 +292,16 @@ impl LaneState {
             let Request { spec, routed, .. } = *request;
             let call = Call { connection: id, spec, target: Target::Here, routed, args };
             if (self.store.may_fetch()
-                && lacks_values(&mut self.store, &request.reading(args, self.handler_limits)))
-                || self.execute_here(&call, request.options(self.handler_limits))
+                && lacks_values(
+                    &mut self.store,
+                    &request.reading(args, self.config.handler_limits),
+                ))
+                || self.execute_here(&call, request.options(self.config.handler_limits))
                     == Outcome::Offload
             {
                 return Some(position);
             }
-            if self.monitors.any() {
+            if self.watchers.monitors.any() {
                 self.show_command(id, spec, args);
                 self.show_called();
             }
@@ -320,7 +323,7 @@ impl LaneState {
         watched: &[Slot],
     ) {
         self.show_transaction(id, &commands, next);
-        let connection = self.connections.get(id).expect("its command is running");
+        let connection = self.clients.connections.get(id).expect("its command is running");
         connection.parked.add(Reason::Helper);
         let sequence = connection.replies.reserve_place();
         self.begin_offload(
@@ -336,7 +339,7 @@ impl LaneState {
     ) {
         if remote_transaction.share.is_some() {
             self.begin_share(from, remote_transaction);
-        } else if self.nodes.is_some()
+        } else if self.cluster.nodes.is_some()
             && !self.is_remote_transaction_at_home(from, &remote_transaction)
         {
             self.turn_away(from, Work::RemoteTransaction(remote_transaction));
@@ -352,10 +355,13 @@ impl LaneState {
         mut remote_transaction: Box<RemoteTransaction>,
     ) {
         // Its shard may have moved while it waited.
-        if self.nodes.is_some() && !self.is_remote_transaction_at_home(from, &remote_transaction) {
+        if self.cluster.nodes.is_some()
+            && !self.is_remote_transaction_at_home(from, &remote_transaction)
+        {
             return self.turn_away(from, Work::RemoteTransaction(remote_transaction));
         }
-        let watched = remote_transaction.watch.map_or(&[][..], |watch| self.watches.keys_of(watch));
+        let watched =
+            remote_transaction.watch.map_or(&[][..], |watch| self.watchers.watches.keys_of(watch));
         let watched: Vec<Slot> = watched.iter().map(|key| key.slot).collect();
         remote_transaction.touched =
             remote_transaction.watch.is_some_and(|watch| self.unwatch(watch));
@@ -364,7 +370,7 @@ impl LaneState {
         }
         if self.lacks_memory_for(&remote_transaction.commands) {
             self.store.note_refused();
-            remote_transaction.is_refused = !self.is_spread;
+            remote_transaction.is_refused = !self.cluster.is_spread;
             return self.refuse_remote_transaction(
                 from,
                 remote_transaction,
@@ -455,7 +461,10 @@ impl LaneState {
             if ticks.wrapping_sub(begun) > self.slice_ticks()
                 || exceeds_reply_limit(request, replies.len(), &self.store)
                 || (self.store.may_fetch()
-                    && lacks_values(&mut self.store, &request.reading(args, self.handler_limits)))
+                    && lacks_values(
+                        &mut self.store,
+                        &request.reading(args, self.config.handler_limits),
+                    ))
                 || self.run_request(from, request, args, &mut replies, &mut ticks)
                     == Outcome::Offload
             {
@@ -491,7 +500,7 @@ impl LaneState {
         if from == self.lane {
             self.remote_transaction_done(*remote_transaction);
         } else {
-            self.outbox.post(from, LaneMessage::RemoteTransactionDone(remote_transaction));
+            self.exchange.outbox.post(from, LaneMessage::RemoteTransactionDone(remote_transaction));
         }
     }
 
@@ -504,14 +513,15 @@ impl LaneState {
             return self.fail_remote_transaction(&remote_transaction, &UNCONFIRMED);
         }
         if remote_transaction.is_refused
-            && self.coordinators.under_way.get(remote_transaction.coordinator).bulk.is_none()
+            && self.tasks.coordinators.under_way.get(remote_transaction.coordinator).bulk.is_none()
         {
             let error = discarded(&CommandError::OutOfMemory);
             return self.fail_remote_transaction(&remote_transaction, &error);
         }
-        let mut coordinator = self.coordinators.under_way.remove(remote_transaction.coordinator);
+        let mut coordinator =
+            self.tasks.coordinators.under_way.remove(remote_transaction.coordinator);
         if let Some(index) = coordinator.bulk {
-            return self.bulk_commands.on_outcome(index, Ok(remote_transaction.commands));
+            return self.tasks.bulk_commands.on_outcome(index, Ok(remote_transaction.commands));
         }
         coordinator.commands = remote_transaction.commands;
         coordinator.touched = remote_transaction.touched;
@@ -527,12 +537,12 @@ impl LaneState {
         remote_transaction: &RemoteTransaction,
         error: &CommandError,
     ) {
-        let coordinator = self.coordinators.under_way.remove(remote_transaction.coordinator);
+        let coordinator = self.tasks.coordinators.under_way.remove(remote_transaction.coordinator);
         if let Some(index) = coordinator.bulk {
-            return self.bulk_commands.on_outcome(index, Err(error));
+            return self.tasks.bulk_commands.on_outcome(index, Err(error));
         }
         let (connection, sequence) = (coordinator.connection, coordinator.sequence);
-        let Some(client) = self.connections.get(connection) else { return };
+        let Some(client) = self.clients.connections.get(connection) else { return };
         let mut out = ReplyBuffer::default();
         RespReply::new(&mut out, client.session.version).error_line(error);
         self.fill(Recipient::Place { connection, sequence, barrier: true }, &out, out.whole());
@@ -545,12 +555,12 @@ impl LaneState {
         }
         let (id, sequence) = (coordinator.connection, coordinator.sequence);
         if coordinator.is_transaction {
-            let stats = &mut self.stats;
+            let stats = &mut self.metrics.stats;
             stats.transactions_touched += u64::from(coordinator.touched);
             stats.transactions_executed += u64::from(!coordinator.touched);
         }
         // The client has gone: commands about its connection mean nothing any more.
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         let commands = &coordinator.commands.requests;
         let mut out = ReplyBuffer::default();
         let mut reply = RespReply::new(&mut out, connection.session.version);
@@ -570,7 +580,7 @@ impl LaneState {
             out.append_all(&mut coordinator.replies);
         }
         self.fill_place(id, sequence, &out, out.whole());
-        self.outbox.recycle(coordinator.commands);
+        self.exchange.outbox.recycle(coordinator.commands);
         self.lift_barrier(id);
     }
 
@@ -578,14 +588,14 @@ impl LaneState {
     /// of the others.
     fn deliver_in_pieces(&mut self, coordinator: &Coordinator, header: &[u8]) {
         let (id, sequence) = (coordinator.connection, coordinator.sequence);
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         connection.replies.begin_group(sequence);
         let mut stretches = coordinator.stretches.iter();
         for request in &coordinator.commands.requests {
             match request.spec.run {
                 Run::Store(_) => {
                     let stretch = stretches.next().expect("one for each command on data");
-                    let Some(connection) = self.connections.get(id) else { return };
+                    let Some(connection) = self.clients.connections.get(id) else { return };
                     let out = connection.replies.reply_target();
                     let from = out.mark();
                     out.append(&coordinator.replies, *stretch);
@@ -613,9 +623,9 @@ impl LaneState {
                 }
             }
         }
-        if let Some(connection) = self.connections.get(id) {
+        if let Some(connection) = self.clients.connections.get(id) {
             connection.replies.end_group(sequence, header);
-            Self::mark_dirty(&mut self.dirty, connection);
+            Self::mark_dirty(&mut self.clients.dirty, connection);
         }
     }
 }
@@ -624,18 +634,18 @@ impl LaneState {
 impl LaneState {
     /// Has the keys' lanes watch them for the connection, which waits until they all do.
     pub fn begin_watching(&mut self, id: ConnectionId, keys: &[&[u8]]) {
-        let connection = self.connections.get(id).expect("its command is running");
+        let connection = self.clients.connections.get(id).expect("its command is running");
         let session = &mut connection.session;
         let (database, version) = (session.database, session.version);
         let watch = WatchId { client: session.id, round: session.watch_round };
         if session.watched.is_empty() {
-            self.watches.note_begun();
+            self.watchers.watches.note_begun();
         }
         let mut requests: Vec<(LaneId, Vec<Box<[u8]>>)> = Vec::new();
         for bytes in keys {
             let key = self.store.key(database, bytes);
             session.watched.insert((database, key.slot, key.hash.0));
-            let lane = self.owners.lane_of(key.slot);
+            let lane = self.cluster.owners.lane_of(key.slot);
             if lane == LaneId::NOBODY {
                 // The key's next owner will not have seen the changes until then.
                 session.watch_touched = true;
@@ -648,7 +658,7 @@ impl LaneState {
         }
         if let [(lane, _)] = requests[..]
             && lane == self.lane
-            && !self.locks.any()
+            && !self.tasks.locks.any()
         {
             self.watch(watch, (lane, id), database, keys.iter().copied());
             return self.reply(id, |reply| reply.simple("OK"));
@@ -658,14 +668,15 @@ impl LaneState {
         }
         let to = self.reserve(id, true);
         let kind = Kind::Watched(watch);
-        let gather = self.gathers.insert(Gather { to, version, remaining: requests.len(), kind });
+        let gather =
+            self.exchange.gathers.insert(Gather { to, version, remaining: requests.len(), kind });
         for (lane, keys) in requests {
             let request =
                 Box::new(WatchRequest { gather, connection: id, id: watch, database, keys });
             if lane == self.lane {
                 self.on_watch_request(lane, request);
             } else {
-                self.outbox.post(lane, LaneMessage::Watch(request));
+                self.exchange.outbox.post(lane, LaneMessage::Watch(request));
             }
         }
     }
@@ -682,13 +693,13 @@ impl LaneState {
         if from == self.lane {
             self.on_watched(request.gather);
         } else {
-            self.outbox.post(from, LaneMessage::Watched { gather: request.gather });
+            self.exchange.outbox.post(from, LaneMessage::Watched { gather: request.gather });
         }
     }
 
     /// A lane has set the marks that it was asked for.
     pub fn on_watched(&mut self, gather: u32) {
-        self.gathers.get(gather).add_confirmation();
+        self.exchange.gathers.get(gather).add_confirmation();
         self.finish_gather(gather);
     }
 
@@ -696,7 +707,7 @@ impl LaneState {
     /// arrived before the marks were set, so it is sent again.
     pub fn watching_began(&mut self, to: Recipient, watch: WatchId) {
         let Recipient::Place { connection, .. } = to else { return };
-        if self.connections.get(connection).is_none() {
+        if self.clients.connections.get(connection).is_none() {
             for lane in 0..self.shared.lanes() as u16 {
                 self.post_unwatch(LaneId(lane), watch);
             }
@@ -706,7 +717,7 @@ impl LaneState {
     /// Ends the connection's watching.
     pub fn end_watching(&mut self, id: ConnectionId) {
         let Some((watch, slots)) = self.take_watched_slots(id) else { return };
-        for lane in self.owners.lanes_of(&slots) {
+        for lane in self.cluster.owners.lanes_of(&slots) {
             self.post_unwatch(lane, watch);
         }
     }
@@ -714,14 +725,14 @@ impl LaneState {
     /// Takes the slots of the keys that the connection watches, ascending. The next WATCH begins a
     /// new round.
     fn take_watched_slots(&mut self, id: ConnectionId) -> Option<(WatchId, Vec<Slot>)> {
-        let session = &mut self.connections.get(id)?.session;
+        let session = &mut self.clients.connections.get(id)?.session;
         if session.watched.is_empty() {
             return None;
         }
         let watch = WatchId { client: session.id, round: session.watch_round };
         session.watch_round += 1;
         session.watch_touched = false;
-        self.watches.note_ended();
+        self.watchers.watches.note_ended();
         let watched = std::mem::take(&mut session.watched);
         let mut slots: Vec<Slot> = watched.into_iter().map(|(_, slot, _)| slot).collect();
         slots.sort_unstable();
@@ -734,7 +745,7 @@ impl LaneState {
         if lane == self.lane {
             self.unwatch(watch);
         } else if lane != LaneId::NOBODY {
-            self.outbox.post(lane, LaneMessage::Unwatch(watch));
+            self.exchange.outbox.post(lane, LaneMessage::Unwatch(watch));
         }
     }
 }

@@ -52,24 +52,24 @@ impl LaneState {
     #[cold]
     pub fn begin_offload(&mut self, offload: Offload) {
         let mut offload = Box::new(offload);
-        offload.script = self.scripts.take_paused().map(ScriptOffload::new);
+        offload.script = self.tasks.scripts.take_paused().map(ScriptOffload::new);
         let commands = &offload.commands;
         let all = commands.requests.iter().any(|it| commands.formed_keys(it) == FormedKeys::Any);
         offload.slots = if all {
-            self.owners.slots_of(self.lane).collect()
+            self.cluster.owners.slots_of(self.lane).collect()
         } else {
-            offload.find_slots(self.live.databases)
+            offload.find_slots(self.config.live.databases)
         };
         let has_begun = offload.script.is_some() || !offload.is_request();
-        self.stream.hold(&offload.slots, has_begun, &mut self.store);
+        self.cluster.stream.hold(&offload.slots, has_begun, &mut self.store);
         for slot in &offload.slots {
-            self.locks.take(*slot);
+            self.tasks.locks.take(*slot);
             self.store.pin(*slot);
             self.store.revoke_copies_in(*slot);
         }
         self.hold_touched(&mut offload);
         self.notify_key_changes_of(offload.commands.writer(offload.from));
-        let index = self.offloads.under_way.reserve();
+        let index = self.tasks.offloads.under_way.reserve();
         let slice = match offload.origin {
             _ if offload.script.is_some() => self.after_pause(index, &mut offload),
             Origin::Request => Slice::CheckedOut(self.check_out(index, &mut offload)),
@@ -80,41 +80,43 @@ impl LaneState {
 
     /// Begins this lane's share of a transaction, which holds all the slots itself.
     pub fn begin_share(&mut self, from: LaneId, remote_transaction: Box<RemoteTransaction>) {
-        let index = self.offloads.under_way.insert(Box::new(Offload::of_remote_transaction(
+        let index = self.tasks.offloads.under_way.insert(Box::new(Offload::of_remote_transaction(
             from,
             remote_transaction,
             0,
         )));
-        self.offloads.due.push_back(index);
+        self.tasks.offloads.due.push_back(index);
     }
 
     /// Runs one slice of the command or transaction whose turn it is.
     pub fn work_on_offloads(&mut self) {
-        let Some(index) = self.offloads.due.pop_front() else { return };
-        let offload = self.offloads.under_way.take(index);
+        let Some(index) = self.tasks.offloads.due.pop_front() else { return };
+        let offload = self.tasks.offloads.under_way.take(index);
         self.run_slice(index, offload);
     }
 
     fn continue_offload(&mut self, index: u32, offload: Box<Offload>, slice: Slice) {
         match slice {
             Slice::Ended => {
-                self.offloads.under_way.end(index);
+                self.tasks.offloads.under_way.end(index);
                 self.end_offload(*offload);
             }
             Slice::More => {
-                self.offloads.under_way.put(index, offload);
-                self.offloads.due.push_back(index);
+                self.tasks.offloads.under_way.put(index, offload);
+                self.tasks.offloads.due.push_back(index);
             }
             Slice::Fetches => {
-                self.fetches.wait(offload.hold.awaited(&self.store), Fetcher::Offload(index));
-                self.offloads.under_way.put(index, offload);
+                self.storage
+                    .fetches
+                    .wait(offload.hold.awaited(&self.store), Fetcher::Offload(index));
+                self.tasks.offloads.under_way.put(index, offload);
             }
             Slice::CheckedOut(order) => {
-                self.offloads.under_way.put(index, offload);
+                self.tasks.offloads.under_way.put(index, offload);
                 self.order(order);
             }
             Slice::UsesUndeclaredKeys => {
-                self.offloads.under_way.end(index);
+                self.tasks.offloads.under_way.end(index);
                 self.move_to_scratch_store(offload);
             }
         }
@@ -122,7 +124,7 @@ impl LaneState {
 
     /// Runs the next commands in place.
     fn run_slice(&mut self, index: u32, mut offload: Box<Offload>) {
-        self.stats.transaction_slices += u64::from(!offload.is_request());
+        self.metrics.stats.transaction_slices += u64::from(!offload.is_request());
         let writer = offload.commands.writer(offload.from);
         // A transaction was held to the memory limit at EXEC, as a whole.
         let slice = self.visit_as_one(writer, !offload.is_request(), |state| {
@@ -138,7 +140,7 @@ impl LaneState {
         loop {
             let Some(request) = offload.commands.requests.get(offload.next).copied() else {
                 // A script's last slice may have changed slots that it does not hold. No piece may end in between.
-                self.stream.release(&offload.slots, None, &mut self.store);
+                self.cluster.stream.release(&offload.slots, None, &mut self.store);
                 return Slice::Ended;
             };
             if ticks.wrapping_sub(begun) > self.slice_ticks() {
@@ -163,7 +165,7 @@ impl LaneState {
             {
                 Availability::TooLarge
             } else if self.store.has_values_to_fetch() {
-                offload.fetch_next(&mut self.store, self.handler_limits)
+                offload.fetch_next(&mut self.store, self.config.handler_limits)
             } else {
                 Availability::Readable
             };
@@ -174,7 +176,9 @@ impl LaneState {
                     RespReply::new(replies, request.version).error_line(&TOO_MUCH_COLD_DATA);
                     // A bulk command goes on key by key instead.
                     if !request.is_part_in_slot() {
-                        self.stats.failed(request.spec.id, &replies.bytes[start.bytes_before()..]);
+                        self.metrics
+                            .stats
+                            .failed(request.spec.id, &replies.bytes[start.bytes_before()..]);
                     }
                     Some(Outcome::Failed)
                 }
@@ -192,7 +196,7 @@ impl LaneState {
                 Some(Outcome::Fine | Outcome::Failed) => {
                     offload.answers.push((request.return_to, Stretch { from: start, to }));
                 }
-                Some(Outcome::Offload) => match self.scripts.take_paused() {
+                Some(Outcome::Offload) => match self.tasks.scripts.take_paused() {
                     Some(paused) => {
                         offload.script = Some(ScriptOffload::new(paused));
                         return self.after_pause(index, offload);
@@ -215,7 +219,7 @@ impl LaneState {
         let mut slices = Slices::new();
         commands.slices(request, &mut slices);
         let args = Args::new(&slices, &commands.blobs);
-        let visit = Visit::of(*from, request, args, self.handler_limits);
+        let visit = Visit::of(*from, request, args, self.config.handler_limits);
         let ExecOptions { version, limits, .. } = visit.options;
         let mut begun = script.begun_unpaused();
         self.visit_store(&visit, (replies, &mut begun), |store, host, out| {
@@ -229,16 +233,16 @@ impl LaneState {
 
     /// Takes the slots that the script has touched since it was last paused.
     fn hold_touched(&mut self, offload: &mut Offload) {
-        let mut touched = offload.newly_touched(self.owners.slots_of(self.lane));
+        let mut touched = offload.newly_touched(self.cluster.owners.slots_of(self.lane));
         if offload.is_share() && rule::holds(Rule::ShareUsesHeldSlots) {
-            touched.retain(|slot| !self.locks.holds(*slot));
+            touched.retain(|slot| !self.tasks.locks.holds(*slot));
         }
         if touched.is_empty() {
             return;
         }
-        self.stream.hold(&touched, true, &mut self.store);
+        self.cluster.stream.hold(&touched, true, &mut self.store);
         for slot in &touched {
-            self.locks.take(*slot);
+            self.tasks.locks.take(*slot);
             self.store.pin(*slot);
             self.store.revoke_copies_in(*slot);
         }
@@ -253,7 +257,7 @@ impl LaneState {
         let is_request = offload.is_request();
         let script = offload.script.as_mut().expect("it was just paused");
         if script.paused.heavy().is_some_and(|call| call.needs == Needs::Values) {
-            offload.fetch_call(&mut self.store, self.handler_limits);
+            offload.fetch_call(&mut self.store, self.config.handler_limits);
             return Slice::Fetches;
         }
         if script.paused.heavy().is_some_and(|call| call.needs != Needs::Time) {
@@ -267,7 +271,7 @@ impl LaneState {
         }
         let own = offload.commands.requests[offload.next];
         let Some((mut order, commands)) =
-            script.order(Whose::Offload(index), &own, self.live.databases)
+            script.order(Whose::Offload(index), &own, self.config.live.databases)
         else {
             return Slice::More;
         };
@@ -280,7 +284,7 @@ impl LaneState {
     fn check_out(&mut self, index: u32, offload: &mut Offload) -> Box<Order> {
         let request = offload.commands.requests[offload.next];
         let mut keys: Vec<Named> = Vec::new();
-        offload.commands.visit_keys(&request, self.live.databases, &mut |database, key| {
+        offload.commands.visit_keys(&request, self.config.live.databases, &mut |database, key| {
             keys.push((database, key.into()));
         });
         keys.sort_unstable();
@@ -305,7 +309,7 @@ impl LaneState {
             Ok(false)
                 if self.store.has_values_to_fetch()
                     && offload.fetch_lookups(&mut self.store, |slot| {
-                        self.owners.lane_of(slot) == self.lane
+                        self.cluster.owners.lane_of(slot) == self.lane
                     }) =>
             {
                 Slice::Fetches
@@ -349,7 +353,7 @@ impl LaneState {
             let bytes = cold_bytes(&mut self.store, &key);
             let found = self.look_for(request.traces, &key, field.map(|field| &field[..]));
             lookups.push(found);
-            lookups.count_cold(bytes, self.handler_limits);
+            lookups.count_cold(bytes, self.config.handler_limits);
         }
         Ok(true)
     }
@@ -358,7 +362,7 @@ impl LaneState {
     pub fn surroundings(&self, now: Now) -> Surroundings {
         Surroundings {
             now,
-            limits: self.handler_limits,
+            limits: self.config.handler_limits,
             pack_limits: *self.store.pack_limits(),
             policy: self.store.write_policy().clone(),
             import_mode: self.store.import_mode(),
@@ -369,13 +373,14 @@ impl LaneState {
 
     /// Sends an order to the helpers, or keeps it until their queue has a place and the lane has memory credit.
     pub fn order(&mut self, order: Box<Order>) {
-        self.stats.commands_offloaded += u64::from(!order.again);
-        let helpers = self.offloads.helpers.as_ref().expect("without them nothing is offloaded");
-        if !self.offloads.waiting.is_empty() || self.credit.is_closed() {
-            self.offloads.waiting.push_back(order);
+        self.metrics.stats.commands_offloaded += u64::from(!order.again);
+        let helpers =
+            self.tasks.offloads.helpers.as_ref().expect("without them nothing is offloaded");
+        if !self.tasks.offloads.waiting.is_empty() || self.budget.credit.is_closed() {
+            self.tasks.offloads.waiting.push_back(order);
         } else if let Err(order) = helpers.send(order) {
-            self.stats.offload_waits += 1;
-            self.offloads.waiting.push_back(order);
+            self.metrics.stats.offload_waits += 1;
+            self.tasks.offloads.waiting.push_back(order);
         }
     }
 
@@ -390,19 +395,19 @@ impl LaneState {
 
     /// Sends the helpers the orders that have waited.
     pub fn send_waiting_orders(&mut self) {
-        while !self.credit.is_closed()
-            && let Some(order) = self.offloads.waiting.pop_front()
+        while !self.budget.credit.is_closed()
+            && let Some(order) = self.tasks.offloads.waiting.pop_front()
         {
             let helpers =
-                self.offloads.helpers.as_ref().expect("without them nothing is offloaded");
+                self.tasks.offloads.helpers.as_ref().expect("without them nothing is offloaded");
             if let Err(order) = helpers.send(order) {
-                return self.offloads.waiting.push_front(order);
+                return self.tasks.offloads.waiting.push_front(order);
             }
         }
     }
 
     fn take_back(&mut self, index: u32, done: Done) {
-        let mut offload = self.offloads.under_way.take(index);
+        let mut offload = self.tasks.offloads.under_way.take(index);
         let commands = if offload.script.is_some() { &offload.commands } else { &done.commands };
         let writer = commands.writer(offload.from);
         self.take_values(done.back, &done.effects);
@@ -425,7 +430,7 @@ impl LaneState {
         let mut slices = Slices::new();
         offload.commands.slices(&request, &mut slices);
         let args = Args::new(&slices, &offload.commands.blobs);
-        let visit = Visit::of(offload.from, &request, args, self.handler_limits);
+        let visit = Visit::of(offload.from, &request, args, self.config.handler_limits);
         self.count_run(&visit, done.ran, (&done.reply, done.reply.whole().from), done.ticks);
         if let Some(mark) = request.mark {
             self.remember_reads(offload.from, mark, request.database, request.spec, args);
@@ -473,7 +478,7 @@ impl LaneState {
 
     /// The connection's command has been answered: commands that were planned behind it run now.
     fn resume_after_offload(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(id) {
+        if let Some(connection) = self.clients.connections.get(id) {
             connection.parked.remove(Reason::Helper);
         }
         self.lift_barrier(id);
@@ -484,16 +489,18 @@ impl LaneState {
     pub fn run_held_back(&mut self, id: ConnectionId) {
         loop {
             // Connections do not wait for each other: each has an order of its own.
-            let next = self.offloads.held_back.iter().position(|held| held.connection == id);
-            let Some(held) = next.and_then(|next| self.offloads.held_back.remove(next)) else {
+            let next = self.tasks.offloads.held_back.iter().position(|held| held.connection == id);
+            let Some(held) = next.and_then(|next| self.tasks.offloads.held_back.remove(next))
+            else {
                 break;
             };
-            if self.pause.is_some() {
+            if self.clients.pause.is_some() {
                 self.hold_again(held);
                 continue;
             }
             self.run_held(&held);
             if self
+                .clients
                 .connections
                 .get(id)
                 .is_some_and(|connection| connection.parked.has(Reason::Command))

@@ -26,11 +26,11 @@ impl LaneState {
     ) -> Result<(), CommandError> {
         let refusal =
             CommandError::Fixed("ERR too many commands are waiting for the disk, try again");
-        let connection = self.connections.get(id).expect("its command is running");
+        let connection = self.clients.connections.get(id).expect("its command is running");
         let sequence = connection.replies.next_place();
         let ticket = Ticket { connection: id, sequence, spec };
-        if !self.disk_jobs.send(job, self.lane, ticket) {
-            self.stats.disk_jobs_refused += 1;
+        if !self.tasks.disk_jobs.send(job, self.lane, ticket) {
+            self.metrics.stats.disk_jobs_refused += 1;
             return Err(refusal);
         }
         connection.parked.add(Reason::Command);
@@ -43,21 +43,21 @@ impl LaneState {
     pub fn on_disk_job_done(&mut self, written: Written) {
         let Written { ticket, result } = written;
         let Ticket { connection, sequence, spec } = ticket;
-        self.disk_jobs.note_done(ticket);
+        self.tasks.disk_jobs.note_done(ticket);
         // A transaction can have several jobs, and the commands after it wait for the last.
         let to = Recipient::Place {
             connection,
             sequence,
-            barrier: !self.disk_jobs.has_job_of(connection),
+            barrier: !self.tasks.disk_jobs.has_job_of(connection),
         };
         match result {
             Ok(finished) => barrier::begin(self, to, finished),
             Err(text) => {
-                let version = self.connections.get(connection).map(|it| it.session.version);
+                let version = self.clients.connections.get(connection).map(|it| it.session.version);
                 let mut out = ReplyBuffer::default();
                 RespReply::new(&mut out, version.unwrap_or_default())
                     .error_line(&CommandError::Text(text.replace(['\r', '\n'], " ")));
-                self.stats.failed(spec.id, text.as_bytes());
+                self.metrics.stats.failed(spec.id, text.as_bytes());
                 self.fill(to, &out, out.whole());
             }
         }

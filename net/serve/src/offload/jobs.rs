@@ -18,7 +18,7 @@ impl LaneState {
     /// Begins a walk over this lane's store for a request.
     pub fn start_job(&mut self, from: LaneId, request: &Request, args: Args<'_>) {
         let user = user_of_job(self, from, request);
-        self.jobs.push_back(Job {
+        self.tasks.jobs.push_back(Job {
             from,
             return_to: request.return_to,
             database: request.database,
@@ -33,11 +33,11 @@ impl LaneState {
 
     /// Goes on with the walk at the head of the queue for one slice.
     pub fn work_on_jobs(&mut self) {
-        let Some(mut job) = self.jobs.pop_front() else { return };
+        let Some(mut job) = self.tasks.jobs.pop_front() else { return };
         let user = match &job.user {
             Ok(user) => user.as_deref(),
             Err(error) => {
-                let mut parcel = self.outbox.fresh();
+                let mut parcel = self.exchange.outbox.fresh();
                 parcel.refuse(job.return_to, job.version, error);
                 return self.deliver(job.from, parcel);
             }
@@ -55,7 +55,7 @@ impl LaneState {
         job.keys.share_end(PIECE_BYTES);
         self.notify_key_changes(); // Of keys that it found to have expired.
         if job.cursor != 0 {
-            return self.jobs.push_back(job);
+            return self.tasks.jobs.push_back(job);
         }
         let mut parcel = Box::<Parcel>::default();
         RespReply::new(&mut parcel.replies, job.version).array_header(job.found);

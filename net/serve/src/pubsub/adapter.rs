@@ -65,12 +65,12 @@ impl LaneState {
         step: impl FnOnce(&mut PubSub, &mut Mailer, &mut ConnectionSink<'_>) -> T,
     ) -> T {
         let mut sink = ConnectionSink {
-            connections: &mut self.connections,
-            dirty: &mut self.dirty,
-            hard_bytes: self.live.output_limits.pubsub.hard_bytes,
+            connections: &mut self.clients.connections,
+            dirty: &mut self.clients.dirty,
+            hard_bytes: self.config.live.output_limits.pubsub.hard_bytes,
             over_limit: SmallVec::new(),
         };
-        let result = step(&mut self.pubsub, &mut self.outbox, &mut sink);
+        let result = step(&mut self.watchers.pubsub, &mut self.exchange.outbox, &mut sink);
         for id in sink.over_limit {
             if self.output_limit_reached(id) {
                 self.close(id);
@@ -81,29 +81,31 @@ impl LaneState {
 
     /// Registers the result of SUBSCRIBE or UNSUBSCRIBE. The connection gets its reply now, or waits for `confirm`.
     pub(super) fn register(&mut self, id: ConnectionId, update: Update) {
-        let connection = self.connections.get(id).expect("its command is running");
-        let immediate = self.pubsub.register(id, update, &mut self.outbox, |confirmation| {
-            connection.parked.add(Reason::Command);
-            let sequence = connection.replies.reserve_place_of_message();
-            if !confirmation.ended.is_empty() && !connection.replies.is_in_group() {
-                connection.replies.parting.get_or_insert_default();
-            }
-            sequence
-        });
+        let connection = self.clients.connections.get(id).expect("its command is running");
+        let immediate =
+            self.watchers.pubsub.register(id, update, &mut self.exchange.outbox, |confirmation| {
+                connection.parked.add(Reason::Command);
+                let sequence = connection.replies.reserve_place_of_message();
+                if !confirmation.ended.is_empty() && !connection.replies.is_in_group() {
+                    connection.replies.parting.get_or_insert_default();
+                }
+                sequence
+            });
         let Some(confirmation) = immediate else { return };
-        self.pubsub.finish(&confirmation, connection.listening.as_deref());
+        self.watchers.pubsub.finish(&confirmation, connection.listening.as_deref());
         let target = connection.replies.reply_target();
         let from = target.mark();
         target.append(&confirmation.reply, confirmation.reply.whole());
         connection.replies.reply_written(from);
-        Self::mark_dirty(&mut self.dirty, connection);
+        Self::mark_dirty(&mut self.clients.dirty, connection);
     }
 
     /// Sends a deferred confirmation, after the messages that arrived while UNSUBSCRIBE was waiting.
     pub fn confirm(&mut self, Deferred { confirmation, sequence }: Deferred) {
         let id = confirmation.connection;
-        let connection = self.connections.get(id);
-        self.pubsub
+        let connection = self.clients.connections.get(id);
+        self.watchers
+            .pubsub
             .finish(&confirmation, connection.as_ref().and_then(|it| it.listening.as_deref()));
         let mut reply = connection.and_then(|it| it.replies.parting.take()).unwrap_or_default();
         reply.append(&confirmation.reply, confirmation.reply.whole());
@@ -113,8 +115,8 @@ impl LaneState {
 
     /// Ends all subscriptions of a connection that is being reset or closed.
     pub fn stop_listening(&mut self, id: ConnectionId) {
-        if let Some(all) = self.connections.get(id).and_then(|it| it.listening.take()) {
-            self.pubsub.disconnect(id, *all, &mut self.outbox);
+        if let Some(all) = self.clients.connections.get(id).and_then(|it| it.listening.take()) {
+            self.watchers.pubsub.disconnect(id, *all, &mut self.exchange.outbox);
         }
     }
 
@@ -135,8 +137,8 @@ impl LaneState {
 
     /// Handles a lane's acknowledgement, and publishes the messages that were waiting for it.
     pub fn on_delivered(&mut self, from: LaneId, cost: usize) {
-        self.pubsub.flow().acknowledged(from, cost);
-        while let Some(publication) = self.pubsub.flow().resume() {
+        self.watchers.pubsub.flow().acknowledged(from, cost);
+        while let Some(publication) = self.watchers.pubsub.flow().resume() {
             self.publish_admitted(&publication);
         }
     }
@@ -144,22 +146,22 @@ impl LaneState {
     /// Publishes a message from this lane without answering a publisher.
     pub fn announce(&mut self, message: &Message) {
         if !self.with_pubsub(|pubsub, outbox, sink| pubsub.announce(message, outbox, sink)) {
-            self.stats.notices_dropped += 1;
+            self.metrics.stats.notices_dropped += 1;
         }
     }
 
     /// Publishes a message from a client of another node.
     pub fn publish_of_other_node(&mut self, message: Message) {
-        match self.pubsub.sequencer_of(&message) {
+        match self.watchers.pubsub.sequencer_of(&message) {
             sequencer if sequencer == self.lane => self.announce(&message),
-            sequencer => self.outbox.post_note(sequencer, Note::Announce(message)),
+            sequencer => self.exchange.outbox.post_note(sequencer, Note::Announce(message)),
         }
     }
 
     /// Whether keyspace notifications or messages from scripts are waiting to be published.
     #[inline]
     pub fn has_notices(&self) -> bool {
-        self.store.has_notices() || self.scripts.has_published()
+        self.store.has_notices() || self.tasks.scripts.has_published()
     }
 
     /// Publishes the keyspace notifications and the messages from scripts since the last call.
@@ -173,24 +175,24 @@ impl LaneState {
     #[cold]
     fn publish_waiting_notices(&mut self) {
         let notices = self.store.take_notices();
-        if self.pubsub.registry().has_channels() {
-            let classes = self.live.notify_keyspace_events;
+        if self.watchers.pubsub.registry().has_channels() {
+            let classes = self.config.live.notify_keyspace_events;
             for message in
                 notices.iter().flat_map(|notice| ringlane_pubsub::messages(notice, classes))
             {
                 self.announce(&message);
             }
         }
-        for published in self.scripts.take_published() {
+        for published in self.tasks.scripts.take_published() {
             let kind = if published.sharded { Kind::Shard } else { Kind::Channel };
             let message = Message { kind, channel: published.channel, payload: published.payload };
-            post_to_other_nodes(self.nodes.as_deref(), &message, &mut self.outbox);
-            let sequencer = self.pubsub.sequencer_of(&message);
+            post_to_other_nodes(self.cluster.nodes.as_deref(), &message, &mut self.exchange.outbox);
+            let sequencer = self.watchers.pubsub.sequencer_of(&message);
             if sequencer == self.lane {
                 self.announce(&message);
             } else {
-                self.outbox.post_note(sequencer, Note::Announce(message));
-                self.outbox.post_relay(sequencer, &self.shared.relays);
+                self.exchange.outbox.post_note(sequencer, Note::Announce(message));
+                self.exchange.outbox.post_relay(sequencer, &self.shared.relays);
             }
         }
     }
@@ -198,7 +200,7 @@ impl LaneState {
     /// Writes the open run of messages, if there is one.
     #[inline]
     pub fn end_run(&mut self) {
-        if self.pubsub.has_run() {
+        if self.watchers.pubsub.has_run() {
             self.write_run();
         }
     }
@@ -212,14 +214,14 @@ impl LaneState {
     /// Writes one slice of the delivery queue, and acknowledges all pushes that have been written.
     pub fn deliver_more(&mut self) {
         let mut budget = DELIVERIES_A_SLICE.get();
-        while budget > 0 && self.pubsub.has_work() {
+        while budget > 0 && self.watchers.pubsub.has_work() {
             let due = self.with_pubsub(|pubsub, _, sink| pubsub.deliver_next(&mut budget, sink));
             if let Some(deferred) = due {
                 self.confirm(deferred);
             }
         }
-        while self.pubsub.flow().has_unacknowledged()
-            && let Some(cost) = self.pubsub.flow().acknowledge(&mut self.outbox)
+        while self.watchers.pubsub.flow().has_unacknowledged()
+            && let Some(cost) = self.watchers.pubsub.flow().acknowledge(&mut self.exchange.outbox)
         {
             self.on_delivered(self.lane, cost);
         }
@@ -230,8 +232,8 @@ impl LaneState {
 impl LaneState {
     /// Ends MONITOR for a connection that is being reset or closed.
     pub fn stop_monitoring(&mut self, id: ConnectionId) {
-        if self.connections.get(id).is_some_and(|it| std::mem::take(&mut it.monitor)) {
-            self.monitors.remove(id, &self.shared.monitors);
+        if self.clients.connections.get(id).is_some_and(|it| std::mem::take(&mut it.monitor)) {
+            self.watchers.monitors.remove(id, &self.shared.monitors);
             self.refresh_monitors();
         }
     }
@@ -239,17 +241,17 @@ impl LaneState {
     /// Looks up which lanes have monitors. Scripts record their calls only while some lane has one.
     #[inline]
     pub fn refresh_monitors(&mut self) {
-        if self.monitors.may_be_stale(&self.shared.monitors) {
-            self.scripts.set_watcher(self.monitors.refresh(&self.shared.monitors));
+        if self.watchers.monitors.may_be_stale(&self.shared.monitors) {
+            self.tasks.scripts.set_watcher(self.watchers.monitors.refresh(&self.shared.monitors));
         }
     }
 
     /// Sends monitors the commands that scripts have called since the last time.
     #[inline]
     pub fn show_called(&mut self) {
-        if self.monitors.any() {
-            let (lines, dropped) = self.monitors.take_called();
-            self.stats.monitor_lines_dropped += dropped;
+        if self.watchers.monitors.any() {
+            let (lines, dropped) = self.watchers.monitors.take_called();
+            self.metrics.stats.monitor_lines_dropped += dropped;
             for line in &lines {
                 self.broadcast_monitor_line(line);
             }
@@ -259,7 +261,7 @@ impl LaneState {
     /// Sends monitors a command that a connection has just run.
     #[cold]
     pub fn show_command(&mut self, id: ConnectionId, spec: &CommandSpec, args: Args<'_>) {
-        let connection = self.connections.get(id);
+        let connection = self.clients.connections.get(id);
         if let Some(line) = connection.and_then(|it| monitor::line_of(&it.session, spec, args)) {
             self.broadcast_monitor_line(&line);
         }
@@ -267,9 +269,12 @@ impl LaneState {
 
     #[cold]
     fn broadcast_monitor_line(&mut self, line: &Bytes) {
-        self.stats.monitor_lines_dropped +=
-            self.monitors.forward(line, self.pubsub.flow(), &mut self.outbox);
-        if self.monitors.includes_this_lane() {
+        self.metrics.stats.monitor_lines_dropped += self.watchers.monitors.forward(
+            line,
+            self.watchers.pubsub.flow(),
+            &mut self.exchange.outbox,
+        );
+        if self.watchers.monitors.includes_this_lane() {
             self.write_monitor_line(line);
         }
     }
@@ -278,16 +283,16 @@ impl LaneState {
     pub fn write_monitor_line(&mut self, line: &Bytes) {
         let mut text = ReplyBuffer::default();
         text.bytes.extend_from_slice(line);
-        let hard_bytes = self.live.output_limits.pubsub.hard_bytes;
-        for id in self.monitors.local().to_vec() {
-            let Some(connection) = self.connections.get(id) else { continue };
+        let hard_bytes = self.config.live.output_limits.pubsub.hard_bytes;
+        for id in self.watchers.monitors.local().to_vec() {
+            let Some(connection) = self.clients.connections.get(id) else { continue };
             let is_muted =
                 connection.replies.muted || connection.session.reply_mode == ReplyMode::Off;
             if connection.phase != Phase::Open || is_muted {
                 continue;
             }
             connection.push(&text);
-            Self::mark_dirty(&mut self.dirty, connection);
+            Self::mark_dirty(&mut self.clients.dirty, connection);
             if exceeds(connection, hard_bytes) && self.output_limit_reached(id) {
                 self.close(id);
             }

@@ -48,12 +48,12 @@ pub fn subscribe(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args
     let names = args.from(1);
     names.iter().try_for_each(|name| check_name(kind, name))?;
     state.publish_notices(); // The new subscriptions must not receive earlier messages.
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     if kind == Kind::Shard && connection.replies.is_in_group() {
         return Err(CommandError::Fixed(SSUBSCRIBE_IN_TRANSACTION));
     }
     let client = (id, connection.session.version);
-    let update = state.pubsub.subscribe(client, &mut connection.listening, kind, names)?;
+    let update = state.watchers.pubsub.subscribe(client, &mut connection.listening, kind, names)?;
     state.register(id, update);
     Ok(Step::Done)
 }
@@ -62,22 +62,23 @@ pub fn subscribe(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args
 #[allow(clippy::unnecessary_wraps, reason = "all handlers have this signature")]
 pub fn unsubscribe(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
     state.publish_notices(); // The old subscriptions must still receive earlier messages.
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let version = connection.session.version;
-    let update = state.pubsub.unsubscribe(version, &mut connection.listening, kind, args.from(1));
+    let update =
+        state.watchers.pubsub.unsubscribe(version, &mut connection.listening, kind, args.from(1));
     state.register(id, update);
     Ok(Step::Done)
 }
 
 /// `MONITOR`. Replies once every lane knows about the monitor. Repeating the command has no further effect.
 pub fn monitor(state: &mut LaneState, id: ConnectionId) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     if connection.replies.is_in_group() {
         // The lines would appear between the replies of the transaction.
         return Err(CommandError::Fixed(MONITOR_IN_TRANSACTION));
     }
     if !std::mem::replace(&mut connection.monitor, true) {
-        state.monitors.add(id, &state.shared.monitors);
+        state.watchers.monitors.add(id, &state.shared.monitors);
     }
     Ok(Step::Ask(Question::Refresh, finish_ok))
 }
@@ -92,10 +93,10 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
     };
     let message = Message { kind, channel: Bytes::copy_from_slice(channel), payload };
     state.publish_notices(); // Earlier notifications and messages from scripts must arrive first.
-    post_to_other_nodes(state.nodes.as_deref(), &message, &mut state.outbox);
-    let sequencer = state.pubsub.sequencer_of(&message);
-    let connection = state.connections.get(id).expect("its command is running");
-    connection.has_published |= state.is_spread;
+    post_to_other_nodes(state.cluster.nodes.as_deref(), &message, &mut state.exchange.outbox);
+    let sequencer = state.watchers.pubsub.sequencer_of(&message);
+    let connection = state.clients.connections.get(id).expect("its command is running");
+    connection.has_published |= state.cluster.is_spread;
     // A publisher that is also a subscriber must get its reply before the message, so it reserves a place first.
     if sequencer == state.lane
         && connection.listening.is_none()
@@ -104,23 +105,23 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
     {
         return done(state, id, |reply| reply.integer(i64::from(receivers)));
     }
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let return_to =
         ReturnTo::Place { connection: id, sequence: connection.replies.reserve_place() };
     if sequencer == state.lane {
         let publication = Publication { from: sequencer, message, return_to };
-        if let Some(publication) = state.pubsub.flow().admit(publication) {
+        if let Some(publication) = state.watchers.pubsub.flow().admit(publication) {
             state.publish_admitted(&publication);
         }
     } else {
-        state.outbox.post_note(sequencer, Note::Publish { message, return_to });
+        state.exchange.outbox.post_note(sequencer, Note::Publish { message, return_to });
     }
     Ok(Step::Done)
 }
 
 /// A client of a lane port sees only that lane's subscribers, because cluster clients add up the replies of all nodes.
 fn is_on_lane_port(state: &mut LaneState, id: ConnectionId) -> bool {
-    state.connections.get(id).is_some_and(|it| it.session.port_kind == PortKind::Lane)
+    state.clients.connections.get(id).is_some_and(|it| it.session.port_kind == PortKind::Lane)
 }
 
 /// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`.
@@ -148,7 +149,7 @@ fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>)
 /// Lists one slice of the names whose home is this lane.
 pub fn list(state: &LaneState, kind: Kind, pattern: Option<&Vec<u8>>, until: usize) -> Answer {
     let wanted = pattern.map(Vec::as_slice);
-    let (names, rest) = state.pubsub.registry().list(kind, wanted, until, NAMES_A_SLICE);
+    let (names, rest) = state.watchers.pubsub.registry().list(kind, wanted, until, NAMES_A_SLICE);
     let question = |until| Box::new(Question::Channels { kind, pattern: pattern.cloned(), until });
     Answer::Names { names, rest: rest.map(question) }
 }
@@ -160,7 +161,7 @@ fn finish_channels(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespRepl
 /// Replies with only those names that have subscribers on this lane.
 fn finish_lane_channels(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let mut names = names_of(answers.by_lane);
-    names.retain(|name| state.pubsub.subscribers().count(Kind::Channel, name) > 0);
+    names.retain(|name| state.watchers.pubsub.subscribers().count(Kind::Channel, name) > 0);
     write_names(names, reply);
 }
 
@@ -170,7 +171,7 @@ fn finish_lane_shard_channels(
     reply: &mut RespReply<'_>,
 ) {
     let mut names = names_of(answers.by_lane);
-    names.retain(|name| state.pubsub.subscribers().count(Kind::Shard, name) > 0);
+    names.retain(|name| state.watchers.pubsub.subscribers().count(Kind::Shard, name) > 0);
     write_names(names, reply);
 }
 
@@ -192,9 +193,9 @@ fn write_names(names: Vec<Vec<u8>>, reply: &mut RespReply<'_>) {
 /// `PUBSUB NUMPAT`.
 fn patterns(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     let count = if is_on_lane_port(state, id) {
-        state.pubsub.subscribers().patterns()
+        state.watchers.pubsub.subscribers().patterns()
     } else {
-        state.pubsub.registry().patterns()
+        state.watchers.pubsub.registry().patterns()
     };
     done(state, id, |reply| reply.integer(count as i64))
 }
@@ -202,7 +203,7 @@ fn patterns(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
 /// `PUBSUB NUMSUB [channel …]`, `PUBSUB SHARDNUMSUB [shardchannel …]`.
 fn counts(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
     if is_on_lane_port(state, id) {
-        let subscribers = state.pubsub.subscribers();
+        let subscribers = state.watchers.pubsub.subscribers();
         let counts = args.from(2).iter().map(|name| subscribers.count(kind, name) as u64).collect();
         return done(state, id, |reply| write_counts(args.from(2), counts, reply));
     }
@@ -212,7 +213,7 @@ fn counts(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -
 
 /// Counts the subscribers of each name whose home is this lane.
 pub fn listeners(state: &LaneState, kind: Kind, names: &[Vec<u8>]) -> Answer {
-    let count = |name: &Vec<u8>| u64::from(state.pubsub.registry().count(kind, name));
+    let count = |name: &Vec<u8>| u64::from(state.watchers.pubsub.registry().count(kind, name));
     Answer::Counts(names.iter().map(count).collect())
 }
 

@@ -44,33 +44,42 @@ impl LaneState {
         options: Options,
         redirect: Option<Redirect>,
     ) {
-        let Some(connection) = self.connections.get(id) else { return };
-        let added = self.tracking.start(
+        let Some(connection) = self.clients.connections.get(id) else { return };
+        let added = self.watchers.tracking.start(
             id,
             &mut connection.tracking,
             (options, redirect),
             &self.shared.tracking,
         );
-        if self.is_spread && connection.session.port_kind == PortKind::Main {
-            self.tracking.share(id, &added, &self.owners, &mut self.outbox);
+        if self.cluster.is_spread && connection.session.port_kind == PortKind::Main {
+            self.watchers.tracking.share(
+                id,
+                &added,
+                &self.cluster.owners,
+                &mut self.exchange.outbox,
+            );
         }
         self.announce_prefixes(&added, true);
     }
 
     /// Ends tracking for a connection that has asked for it, or is being reset or closed.
     pub fn stop_tracking(&mut self, id: ConnectionId) {
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         let Some(client) = connection.tracking.take() else { return };
-        let is_shared = self.tracking.unshare(id, &client, &mut self.outbox);
+        let is_shared = self.watchers.tracking.unshare(id, &client, &mut self.exchange.outbox);
         if connection.phase == Phase::Closing {
-            for peer in
-                self.nodes.iter().filter(|_| is_shared).flat_map(|nodes| nodes.linked_peers())
+            for peer in self
+                .cluster
+                .nodes
+                .iter()
+                .filter(|_| is_shared)
+                .flat_map(|nodes| nodes.linked_peers())
             {
-                self.outbox.post_note(peer, Note::TrackerGone(id));
+                self.exchange.outbox.post_note(peer, Note::TrackerGone(id));
             }
-            self.tracking.disconnect(id, &mut self.outbox);
+            self.watchers.tracking.disconnect(id, &mut self.exchange.outbox);
         }
-        self.tracking.stop(id, &client, &self.shared.tracking);
+        self.watchers.tracking.stop(id, &client, &self.shared.tracking);
         self.announce_prefixes(client.prefixes(), false);
     }
 
@@ -81,13 +90,13 @@ impl LaneState {
         is_added: bool,
     ) {
         let changes: Vec<_> = prefixes.into_iter().map(|it| (it.clone(), is_added)).collect();
-        let watch = &mut Watch(&mut self.key_watchers, &mut self.store);
-        self.tracking.announce_prefixes(&changes, watch, &mut self.outbox);
+        let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
+        self.watchers.tracking.announce_prefixes(&changes, watch, &mut self.exchange.outbox);
     }
 
     pub fn on_prefixes(&mut self, from: LaneId, changes: &[(Bytes, bool)]) {
-        let watch = &mut Watch(&mut self.key_watchers, &mut self.store);
-        self.tracking.on_prefixes(from, changes, watch);
+        let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
+        self.watchers.tracking.on_prefixes(from, changes, watch);
     }
 
     /// Remembers the keys of this lane that a command of a tracking client has read.
@@ -104,9 +113,9 @@ impl LaneState {
             return;
         }
         if spec.runs_script() {
-            let reads = self.scripts.take_reads();
+            let reads = self.tasks.scripts.take_reads();
             if reads.len() >= READS_MAX {
-                return self.tracking.flush_lane(from);
+                return self.watchers.tracking.flush_lane(from);
             }
             for (database, key) in reads {
                 self.remember_read(from, mark, database, &key);
@@ -126,30 +135,30 @@ impl LaneState {
         if self.owns(key.slot) {
             self.store.note_tracked(&key);
             let reader = Tracker { lane: from, connection: mark.connection, noloop: mark.noloop };
-            let watch = &mut Watch(&mut self.key_watchers, &mut self.store);
-            self.stats.tracking_evicted +=
-                self.tracking.remember(&key, reader, &mut self.random, watch);
+            let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
+            self.metrics.stats.tracking_evicted +=
+                self.watchers.tracking.remember(&key, reader, &mut self.tasks.random, watch);
         }
     }
 
     pub fn notify_trackers(&mut self, change: &KeyChanged) {
-        let watch = &mut Watch(&mut self.key_watchers, &mut self.store);
+        let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
         match change {
-            KeyChanged::Key { key, .. } => self.tracking.key_changed(&key.as_key(), watch),
-            KeyChanged::Sweep => self.tracking.databases_changed(),
-            KeyChanged::Many => self.tracking.invalidate_all(None),
+            KeyChanged::Key { key, .. } => self.watchers.tracking.key_changed(&key.as_key(), watch),
+            KeyChanged::Sweep => self.watchers.tracking.databases_changed(),
+            KeyChanged::Many => self.watchers.tracking.invalidate_all(None),
         }
     }
 
     pub fn invalidate_all(&mut self, sweep: Option<Sweep>) {
-        self.tracking.invalidate_all(sweep);
+        self.watchers.tracking.invalidate_all(sweep);
     }
 
     /// Does one slice of cleaning the table of tracked keys.
     pub fn tend_tracking(&mut self) {
-        let watch = &mut Watch(&mut self.key_watchers, &mut self.store);
-        self.stats.tracking_evicted +=
-            self.tracking.upkeep(&self.shared.tracking, &mut self.random, watch);
+        let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
+        self.metrics.stats.tracking_evicted +=
+            self.watchers.tracking.upkeep(&self.shared.tracking, &mut self.tasks.random, watch);
     }
 }
 
@@ -159,39 +168,40 @@ impl LaneState {
     /// run must be posted first.
     #[inline]
     pub fn send_invalidations(&mut self) {
-        if self.tracking.has_work() {
+        if self.watchers.tracking.has_work() {
             self.send_due_invalidations();
         }
     }
 
     #[cold]
     fn send_due_invalidations(&mut self) {
-        self.tracking.send(
-            self.pubsub.flow(),
-            &mut self.outbox,
+        self.watchers.tracking.send(
+            self.watchers.pubsub.flow(),
+            &mut self.exchange.outbox,
             &self.shared.tracking,
             &self.shared.relays,
         );
         let mut budget = INVALIDATIONS_A_SLICE;
-        while let Some(output) = self.tracking.queue().pop(&mut budget) {
+        while let Some(output) = self.watchers.tracking.queue().pop(&mut budget) {
             match output {
                 Output::Invalidate(id, invalidation) => self.invalidate_client(id, &invalidation),
-                Output::Written(from, cost) => self.pubsub.flow().written(from, cost),
+                Output::Written(from, cost) => self.watchers.pubsub.flow().written(from, cost),
                 Output::Relayed(relay) => {
-                    self.relayed.add(relay);
-                    self.outbox.note_tells();
+                    self.exchange.relayed.add(relay);
+                    self.exchange.outbox.note_tells();
                 }
             }
         }
     }
 
     fn invalidate_client(&mut self, id: ConnectionId, invalidation: &Invalidation) {
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         let Some(client) = connection.tracking.as_deref_mut() else { return };
-        let user = match connection.session.user.as_ref().map(|it| self.live.users.successor(it)) {
-            Some(None) => return, // The user has been deleted, and the connection is about to close.
-            user => user.flatten().map(|user| &**user),
-        };
+        let user =
+            match connection.session.user.as_ref().map(|it| self.config.live.users.successor(it)) {
+                Some(None) => return, // The user has been deleted, and the connection is about to close.
+                user => user.flatten().map(|user| &**user),
+            };
         let Some(Push { keys }) = client.accept((self.lane, id), invalidation, user) else {
             return;
         };
@@ -201,7 +211,7 @@ impl LaneState {
             }
             None => {} // RESP2 has no pushes, so its clients need a redirect.
             Some(redirect) if redirect.lane != self.lane => {
-                redirect.forward(id, keys, self.pubsub.flow(), &mut self.outbox);
+                redirect.forward(id, keys, self.watchers.pubsub.flow(), &mut self.exchange.outbox);
             }
             Some(redirect) => {
                 let is_written = self.write_redirected(redirect.connection, keys.as_deref());
@@ -214,12 +224,14 @@ impl LaneState {
 
     /// Writes an invalidation to the target of a redirect. Returns false if that connection is gone.
     pub fn write_redirected(&mut self, to: ConnectionId, keys: Option<&[Bytes]>) -> bool {
-        let Some(target) = self.connections.get(to).filter(|it| it.phase == Phase::Open) else {
+        let Some(target) = self.clients.connections.get(to).filter(|it| it.phase == Phase::Open)
+        else {
             return false;
         };
         if target.session.version == Version::Resp3 || target.listening.is_some() {
             // A target that may not learn one of the names has to drop its whole cache instead.
-            let user = target.session.user.as_ref().and_then(|it| self.live.users.successor(it));
+            let user =
+                target.session.user.as_ref().and_then(|it| self.config.live.users.successor(it));
             let may_see = |key: &Bytes| {
                 user.map_or(target.session.is_unrestricted, |user| user.may_see_anywhere(key))
             };
@@ -231,21 +243,23 @@ impl LaneState {
 
     /// Records that the target of a client's redirect is gone, and notifies the client.
     pub fn break_redirect(&mut self, id: ConnectionId) {
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         let Some(client) = connection.tracking.as_deref_mut() else { return };
         if let Some(push) = client.break_redirect(connection.session.version) {
             connection.push(&push);
-            Self::mark_dirty(&mut self.dirty, connection);
+            Self::mark_dirty(&mut self.clients.dirty, connection);
         }
     }
 
     fn write_invalidation(&mut self, id: ConnectionId, keys: Option<&[Bytes]>) {
-        let Some(connection) = self.connections.get(id).filter(|it| it.phase == Phase::Open) else {
+        let Some(connection) =
+            self.clients.connections.get(id).filter(|it| it.phase == Phase::Open)
+        else {
             return;
         };
         connection.push(&encode_invalidation(connection.session.version, keys));
-        Self::mark_dirty(&mut self.dirty, connection);
-        let limits = &self.live.output_limits;
+        Self::mark_dirty(&mut self.clients.dirty, connection);
+        let limits = &self.config.live.output_limits;
         let class = if connection.listening.is_some() { limits.pubsub } else { limits.normal };
         let exceeds = class.hard_bytes > 0 && connection.output_len() as u64 > class.hard_bytes;
         if exceeds && self.output_limit_reached(id) {

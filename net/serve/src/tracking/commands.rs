@@ -29,8 +29,8 @@ pub fn tracking(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
         state.stop_tracking(id);
         return ok(state, id);
     };
-    let connection = state.connections.get(id).expect("its command is running");
-    if state.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(3))
+    let connection = state.clients.connections.get(id).expect("its command is running");
+    if state.cluster.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(3))
         && connection.session.port_kind != PortKind::Lane
     {
         return Err(LANE_PORTS_ONLY);
@@ -71,7 +71,7 @@ fn finish_redirected(state: &mut LaneState, answers: Answers<'_>, reply: &mut Re
 
 /// Finds the connection of a client on this lane, and pins it to the lane.
 pub fn find_client(state: &mut LaneState, client: u64) -> Answer {
-    let mut connections = state.connections.iter_mut();
+    let mut connections = state.clients.connections.iter_mut();
     let found = connections.find(|it| it.session.id == client && it.phase == Phase::Open);
     Answer::Client(found.map(|connection| {
         connection.is_redirect_target = true;
@@ -83,7 +83,7 @@ pub fn find_client(state: &mut LaneState, client: u64) -> Answer {
 pub fn caching(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     const NOT_TRACKING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking \
         mode with OPTIN or OPTOUT mode enabled";
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let Some(tracking) = connection.tracking.as_mut() else {
         return Err(CommandError::Fixed(NOT_TRACKING));
     };
@@ -98,14 +98,14 @@ pub fn redirect_id(tracking: Option<&Tracking>) -> i64 {
 
 /// `CLIENT GETREDIR`.
 pub fn get_redirect(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let redirect = redirect_id(connection.tracking.as_deref());
     done(state, id, |reply| reply.integer(redirect))
 }
 
 /// `CLIENT TRACKINGINFO`.
 pub fn info(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    let connection = state.connections.get(id).expect("its command is running");
+    let connection = state.clients.connections.get(id).expect("its command is running");
     let tracking = connection.tracking.as_deref();
     let redirect = redirect_id(tracking);
     let flags = tracking.map_or_else(|| vec!["off"], Tracking::flags);

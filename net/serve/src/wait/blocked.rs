@@ -54,15 +54,15 @@ impl LaneState {
     /// Notes the lane where a command that may wait will stand, and holds back later commands of
     /// its connection.
     pub fn begin_blocking(&mut self, id: ConnectionId, lane: LaneId) {
-        let connection = self.connections.running(id);
+        let connection = self.clients.connections.running(id);
         connection.parked.add(Reason::Command);
         connection.blocked = Some((connection.replies.next_place(), lane));
-        self.blocked.clients.insert(connection.session.id, id);
+        self.watchers.blocked.clients.insert(connection.session.id, id);
     }
 
     /// A reply has come. If it is that of the blocked command, the connection goes on.
     pub fn end_blocking(&mut self, id: ConnectionId, sequence: u32) {
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         if connection.blocked.is_some_and(|(place, _)| place == sequence) {
             connection.blocked = None;
             if let Some(command) = &mut connection.session.blocked_command {
@@ -70,13 +70,13 @@ impl LaneState {
             }
             connection.parked.remove(Reason::Command);
             let client = connection.session.id;
-            self.blocked.clients.remove(&client);
+            self.watchers.blocked.clients.remove(&client);
         }
     }
 
     /// Ends the client's blocked command. False if the client is not of this lane or does not wait.
     pub fn unblock_client(&mut self, client: u64, how: Unblock) -> bool {
-        let id = self.blocked.clients.get(&client).copied();
+        let id = self.watchers.blocked.clients.get(&client).copied();
         id.is_some_and(|id| self.unblock_connection(id, how))
     }
 
@@ -126,7 +126,8 @@ impl LaneState {
         let args = Args::new(&slices, &parcel.blobs);
         // The time is counted where the command came from: it may run many times.
         let counted = Counted::Error;
-        let visit = Visit { counted, ..Visit::of(from, &request, args, self.handler_limits) };
+        let visit =
+            Visit { counted, ..Visit::of(from, &request, args, self.config.handler_limits) };
         let options = ExecOptions { client: request.client_at(from), ..visit.options };
         let mut waits = None;
         let ran = self.visit_store(&visit, (&mut replies, &mut 0), |store, _, out| {
@@ -150,7 +151,11 @@ impl LaneState {
             }
             (Outcome::Fine | Outcome::Failed, None) => {
                 if let Some(note) = lease_update(&self.store, (from, &parcel), None) {
-                    self.blocked.lease_tasks.send((self.lane, from), note, &mut self.outbox);
+                    self.watchers.blocked.lease_tasks.send(
+                        (self.lane, from),
+                        note,
+                        &mut self.exchange.outbox,
+                    );
                 }
                 let to = parcel.replies.mark();
                 parcel.answers.push((request.return_to, Stretch { from: start, to }));
@@ -164,7 +169,7 @@ impl LaneState {
     /// Puts a command into the queues of its keys.
     fn block(&mut self, from: LaneId, parcel: Box<Parcel>, wait: &Wait) {
         let now = self.store.now().steady;
-        let is_crowded = self.blocked.waiters.len() >= FILL_WAITERS_MAX
+        let is_crowded = self.watchers.blocked.waiters.len() >= FILL_WAITERS_MAX
             && parcel.requests[0].spec.flags.contains(Flags::AWAITS_FILL);
         if is_crowded || wait.until.is_some_and(|until| until <= now) {
             self.attempt(from, parcel, Attempt::Last);
@@ -184,10 +189,10 @@ impl LaneState {
         let keys = keys.map(|index| self.store.key(request.database, slices[index]).into());
         let keys: Vec<OwnedKey> = keys.collect();
         drop(slices);
-        if self.blocked.gone.remove(&(from, request.return_to)) {
+        if self.watchers.blocked.gone.remove(&(from, request.return_to)) {
             return;
         }
-        let number = self.blocked.number(self.lane);
+        let number = self.watchers.blocked.number(self.lane);
         let runner = Runner::Here(from, parcel);
         let (times, needs_keys, since) = (Times::of(wait), wait.needs_keys, self.store.clock());
         self.enqueue(number, Waiter { runner, keys, times, needs_keys, since });
@@ -198,36 +203,40 @@ impl LaneState {
             && let Some(note) =
                 lease_update(&self.store, (*from, parcel), Some(number)).or_else(|| {
                     queued_update(&self.store, parcel)
-                        .filter(|_| self.nodes.as_ref().is_none_or(|it| it.speaks(4)))
+                        .filter(|_| self.cluster.nodes.as_ref().is_none_or(|it| it.speaks(4)))
                 })
         {
-            self.blocked.lease_tasks.send((self.lane, *from), note, &mut self.outbox);
+            self.watchers.blocked.lease_tasks.send(
+                (self.lane, *from),
+                note,
+                &mut self.exchange.outbox,
+            );
         }
         for key in &waiter.keys {
-            let queue = self.blocked.queues.entry(key.clone()).or_default();
+            let queue = self.watchers.blocked.queues.entry(key.clone()).or_default();
             queue.all.insert(number);
             if waiter.needs_keys {
                 queue.needing.insert(number);
             }
-            self.key_watchers.want(&mut self.store, Watcher::Blocked, &key.as_key());
+            self.watchers.key_watchers.want(&mut self.store, Watcher::Blocked, &key.as_key());
         }
-        self.blocked.set_timer(waiter.times, number);
-        self.blocked.waiters.insert(number, waiter);
+        self.watchers.blocked.set_timer(waiter.times, number);
+        self.watchers.blocked.waiters.insert(number, waiter);
     }
 
     pub fn dequeue(&mut self, number: Number) -> Option<Waiter> {
-        let waiter = self.blocked.waiters.remove(&number)?;
+        let waiter = self.watchers.blocked.waiters.remove(&number)?;
         for key in &waiter.keys {
             // A key may be named twice.
-            let Some(queue) = self.blocked.queues.get_mut(key) else { continue };
+            let Some(queue) = self.watchers.blocked.queues.get_mut(key) else { continue };
             queue.all.remove(&number);
             queue.needing.remove(&number);
             if queue.all.is_empty() {
-                self.blocked.queues.remove(key);
-                self.key_watchers.forget(&mut self.store, Watcher::Blocked, &key.as_key());
+                self.watchers.blocked.queues.remove(key);
+                self.watchers.key_watchers.forget(&mut self.store, Watcher::Blocked, &key.as_key());
             }
         }
-        self.blocked.end_timer(waiter.times, number);
+        self.watchers.blocked.end_timer(waiter.times, number);
         Some(waiter)
     }
 
@@ -239,14 +248,15 @@ impl LaneState {
         let Runner::Here(from, parcel) = runner else {
             unreachable!("the coordinating lane runs this command");
         };
-        let is_served = self.role_check.admits_all() && keys.iter().all(|key| self.owns(key.slot));
+        let is_served =
+            self.cluster.role_check.admits_all() && keys.iter().all(|key| self.owns(key.slot));
         let tried = if !is_served
             && parcel.requests[0].spec.flags.intersects(Flags::QUORUM | Flags::AWAITS_FILL)
         {
             let again = Some(self.store.now().steady.plus(POSTPONED_MS));
             Tried::Waits(parcel, Box::new(Wait { again, ..Wait::default() }))
         } else if parcel.requests[0].spec.flags.contains(Flags::AWAITS_FILL)
-            && self.blocked.has_departed(from, parcel.requests[0].return_to)
+            && self.watchers.blocked.has_departed(from, parcel.requests[0].return_to)
         {
             self.attempt(from, parcel, Attempt::Last)
         } else {
@@ -263,13 +273,13 @@ impl LaneState {
     /// Whether another command holds the slot of a key that this blocked command would take from, or a
     /// value has to be fetched first.
     pub fn is_held(&mut self, number: Number) -> bool {
-        (self.locks.any() || self.store.has_values_to_fetch())
-            && self.blocked.waiters.get(&number).is_some_and(|waiter| {
+        (self.tasks.locks.any() || self.store.has_values_to_fetch())
+            && self.watchers.blocked.waiters.get(&number).is_some_and(|waiter| {
                 is_held(
                     (number, waiter),
-                    &self.locks,
-                    (&mut self.fetches, &mut self.store),
-                    self.handler_limits,
+                    &self.tasks.locks,
+                    (&mut self.storage.fetches, &mut self.store),
+                    self.config.handler_limits,
                 )
             })
     }
@@ -278,7 +288,7 @@ impl LaneState {
         if lane == self.lane {
             self.retry_coordinated(number);
         } else {
-            self.outbox.post(lane, LaneMessage::Ready(number));
+            self.exchange.outbox.post(lane, LaneMessage::Ready(number));
         }
     }
 
@@ -300,7 +310,7 @@ impl LaneState {
     /// Removes a command over several lanes, which has ended, from the queues here.
     pub fn forget_waiter(&mut self, number: Number) {
         if self.dequeue(number).is_some() {
-            let wake_orders = self.blocked.take_wake_orders(number);
+            let wake_orders = self.watchers.blocked.take_wake_orders(number);
             self.wake_on(wake_orders);
             self.resume_lock_waiters();
         }
@@ -311,33 +321,33 @@ impl LaneState {
     pub fn block_coordinated(&mut self, mut coordinator: Coordinator) {
         let wait = coordinator.wait.take().expect("it waits");
         let (now, lane) = (self.store.now().steady, self.lane);
-        let number = coordinator.number.unwrap_or_else(|| self.blocked.number(lane));
+        let number = coordinator.number.unwrap_or_else(|| self.watchers.blocked.number(lane));
         let (connection, sequence) = (coordinator.connection, coordinator.sequence);
-        let here = self.connections.get(connection).is_some_and(|connection| {
+        let here = self.clients.connections.get(connection).is_some_and(|connection| {
             connection.phase != Phase::Closing
                 && connection.blocked.is_some_and(|(place, _)| place == sequence)
         });
-        let keys = coordinator.keys(0..1, self.live.databases);
-        let lanes = self.owners.lanes_of(keys.iter().map(|(slot, _)| slot));
+        let keys = coordinator.keys(0..1, self.config.live.databases);
+        let lanes = self.cluster.owners.lanes_of(keys.iter().map(|(slot, _)| slot));
         let mut commands = std::mem::take(&mut coordinator.commands);
         let (mut times, needs_keys) = (Times::of(&wait), wait.needs_keys);
         if let Some(arguments) = wait.arguments {
             let slices: Slices<'_> = arguments.iter().map(|argument| &argument[..]).collect();
             commands = Parcel::of_one(commands.requests[0], Args::new(&slices, &[]));
         }
-        let before = self.blocked.coordinated.remove(&number);
+        let before = self.watchers.blocked.coordinated.remove(&number);
         let expired = before.is_some_and(|command| {
             // The timeout counts from the first attempt.
             times.until = command.times.until;
-            self.blocked.end_timer(command.times, number);
+            self.watchers.blocked.end_timer(command.times, number);
             command.expired
         });
-        self.blocked.set_timer(times, number);
+        self.watchers.blocked.set_timer(times, number);
         let commands = Some(commands);
         let command =
             Coordinated { connection, sequence, commands, lanes, times, needs_keys, expired };
         // This precedes freeing the slots, because a lane may then report a changed key at once.
-        self.blocked.coordinated.insert(number, command);
+        self.watchers.blocked.coordinated.insert(number, command);
         self.release_to_wait(&mut coordinator, (number, needs_keys), &keys);
         if !here {
             self.unblock(number, Unblock::Gone);
@@ -349,15 +359,20 @@ impl LaneState {
     /// The wait of a command over several lanes that lets an older one try first: the same as
     /// before.
     pub fn wait_as_before(&self, number: Number, needs_keys: bool) -> Wait {
-        let times =
-            self.blocked.coordinated.get(&number).map(|command| command.times).unwrap_or_default();
+        let times = self
+            .watchers
+            .blocked
+            .coordinated
+            .get(&number)
+            .map(|command| command.times)
+            .unwrap_or_default();
         let Times { until, again } = times;
         Wait { until, again, needs_keys, arguments: None }
     }
 
     /// Runs a command over several lanes again after a lane has reported a change to one of its keys.
     pub fn retry_coordinated(&mut self, number: Number) {
-        let command = self.blocked.coordinated.get_mut(&number);
+        let command = self.watchers.blocked.coordinated.get_mut(&number);
         // The command has ended, and its lanes are being told.
         let Some(command) = command else { return };
         let (connection, sequence) = (command.connection, command.sequence);
@@ -371,13 +386,13 @@ impl LaneState {
 
     /// A command over several lanes has been answered: its lanes need not watch the keys any more.
     pub fn finish_coordinated(&mut self, number: Number) {
-        let Some(command) = self.blocked.coordinated.remove(&number) else { return };
-        self.blocked.end_timer(command.times, number);
+        let Some(command) = self.watchers.blocked.coordinated.remove(&number) else { return };
+        self.watchers.blocked.end_timer(command.times, number);
         for lane in command.lanes {
             if lane == self.lane {
                 self.forget_waiter(number);
             } else {
-                self.outbox.post(lane, LaneMessage::Forget(number));
+                self.exchange.outbox.post(lane, LaneMessage::Forget(number));
             }
         }
     }
@@ -386,18 +401,19 @@ impl LaneState {
     pub fn expire_blocked(&mut self) -> bool {
         let now = self.store.now().steady;
         let due: Vec<Number> = self
+            .watchers
             .blocked
             .timeouts
             .range(..=(now, Number::MAX))
             .map(|(_, number)| *number)
             // A command whose keys are held is looked at again with the next tick.
             .filter(|number| {
-                self.blocked.waiters.get(number).is_none_or(|waiter| {
+                self.watchers.blocked.waiters.get(number).is_none_or(|waiter| {
                     !is_held(
                         (*number, waiter),
-                        &self.locks,
-                        (&mut self.fetches, &mut self.store),
-                        self.handler_limits,
+                        &self.tasks.locks,
+                        (&mut self.storage.fetches, &mut self.store),
+                        self.config.handler_limits,
                     )
                 })
             })
@@ -411,8 +427,10 @@ impl LaneState {
 
     /// The timeout of a blocked command has come, or the time of an attempt that needs no change.
     fn time_has_come(&mut self, number: Number, now: Millis) {
-        let times = match (self.blocked.coordinated.get(&number), self.blocked.waiters.get(&number))
-        {
+        let times = match (
+            self.watchers.blocked.coordinated.get(&number),
+            self.watchers.blocked.waiters.get(&number),
+        ) {
             (Some(command), _) => command.times,
             (None, Some(waiter)) => waiter.times,
             (None, None) => return,
@@ -420,10 +438,10 @@ impl LaneState {
         if times.is_over(now) && !times.tries_first() {
             return self.unblock(number, Unblock::Timeout);
         }
-        let Some(command) = self.blocked.coordinated.get_mut(&number) else {
+        let Some(command) = self.watchers.blocked.coordinated.get_mut(&number) else {
             // A key that has expired wakes its commands in their order, which their timers need not have.
-            if let Some(waiter) = self.blocked.waiters.get(&number) {
-                for key in waiter.keys.iter().filter(|key| self.locks.lets_expire(key.slot)) {
+            if let Some(waiter) = self.watchers.blocked.waiters.get(&number) {
+                for key in waiter.keys.iter().filter(|key| self.tasks.locks.lets_expire(key.slot)) {
                     self.store.peek_shape(&key.as_key());
                 }
             }
@@ -434,9 +452,9 @@ impl LaneState {
             return;
         };
         if let Some(again) = command.times.again.take() {
-            self.blocked.timeouts.remove(&(again, number));
+            self.watchers.blocked.timeouts.remove(&(again, number));
             if let Some(until) = command.times.until {
-                self.blocked.timeouts.insert((until, number));
+                self.watchers.blocked.timeouts.insert((until, number));
             }
         }
         self.retry_coordinated(number);
@@ -444,7 +462,7 @@ impl LaneState {
 
     /// Ends a blocked command.
     pub fn unblock(&mut self, number: Number, how: Unblock) {
-        if self.blocked.coordinated.contains_key(&number) {
+        if self.watchers.blocked.coordinated.contains_key(&number) {
             return self.unblock_coordinated(number, how);
         }
         if how == Unblock::Timeout
@@ -464,14 +482,15 @@ impl LaneState {
                 self.attempt(from, parcel, Attempt::Last);
             }
             Unblock::Error => self.answer_error(from, parcel, &UNBLOCKED),
-            Unblock::Gone => self.outbox.recycle(parcel),
+            Unblock::Gone => self.exchange.outbox.recycle(parcel),
         }
     }
 
     fn unblock_coordinated(&mut self, number: Number, how: Unblock) {
-        let command = self.blocked.coordinated.get_mut(&number).expect("looked up by the caller");
+        let command =
+            self.watchers.blocked.coordinated.get_mut(&number).expect("looked up by the caller");
         if let Some(next) = std::mem::take(&mut command.times).next() {
-            self.blocked.timeouts.remove(&(next, number));
+            self.watchers.blocked.timeouts.remove(&(next, number));
         }
         let (connection, sequence) = (command.connection, command.sequence);
         match (how, command.commands.take()) {
@@ -502,7 +521,7 @@ impl LaneState {
         let request = parcel.requests[0];
         let start = parcel.replies.mark();
         RespReply::new(&mut parcel.replies, request.version).error_line(error);
-        self.stats.failed(request.spec.id, &parcel.replies.bytes[start.bytes_before()..]);
+        self.metrics.stats.failed(request.spec.id, &parcel.replies.bytes[start.bytes_before()..]);
         let to = parcel.replies.mark();
         parcel.answers.push((request.return_to, Stretch { from: start, to }));
         parcel.clear_requests();
@@ -520,7 +539,7 @@ impl LaneState {
             Runner::Here(from, _) => waiter.keys.iter().any(|key| is_wanted(from, key.slot)),
             Runner::Coordinated(_) => false,
         };
-        let waiters = self.blocked.waiters.iter().filter(|(_, waiter)| is_such(waiter));
+        let waiters = self.watchers.blocked.waiters.iter().filter(|(_, waiter)| is_such(waiter));
         // In the order of their coming.
         let mut numbers: Vec<Number> = waiters.map(|(number, _)| *number).collect();
         numbers.sort_unstable();
@@ -539,7 +558,7 @@ impl LaneState {
     pub fn end_waiting_of(&mut self, gone: LaneId) {
         let is_its =
             |waiter: &Waiter| matches!(waiter.runner, Runner::Here(from, _) if from == gone);
-        let waiters = self.blocked.waiters.iter().filter(|(_, waiter)| is_its(waiter));
+        let waiters = self.watchers.blocked.waiters.iter().filter(|(_, waiter)| is_its(waiter));
         let numbers: Vec<Number> = waiters.map(|(number, _)| *number).collect();
         for number in numbers {
             self.unblock(number, Unblock::Gone);
@@ -555,36 +574,36 @@ impl LaneState {
         how: Unblock,
     ) {
         let place = ReturnTo::Place { connection, sequence };
-        let has_parked = self.locks.any() || !self.fetches.queues().is_empty();
-        match self.blocked.find(from, place) {
+        let has_parked = self.tasks.locks.any() || !self.storage.fetches.queues().is_empty();
+        match self.watchers.blocked.find(from, place) {
             Some(number) => self.unblock(number, how),
             None if from == self.lane
-                && (self.end_wait(place) || self.disk.waits().cut_short(connection)) => {}
+                && (self.end_wait(place) || self.storage.disk.waits().cut_short(connection)) => {}
             // The command has been answered meanwhile, or is still parked behind a held slot or a fetch.
             None if how == Unblock::Gone && has_parked => {
-                if self.blocked.gone.len() < GONE_MAX {
-                    self.blocked.gone.insert((from, place));
+                if self.watchers.blocked.gone.len() < GONE_MAX {
+                    self.watchers.blocked.gone.insert((from, place));
                 }
             }
             None if has_parked => {}
-            None => self.blocked.gone.clear(),
+            None => self.watchers.blocked.gone.clear(),
         }
     }
 
     /// Ends the blocked command of a connection of this lane. False if it has none.
     pub fn unblock_connection(&mut self, id: ConnectionId, how: Unblock) -> bool {
-        let Some(connection) = self.connections.get(id) else { return false };
+        let Some(connection) = self.clients.connections.get(id) else { return false };
         let Some((sequence, lane)) = connection.blocked else { return false };
         if how == Unblock::Gone {
             let client = connection.session.id;
-            self.blocked.clients.remove(&client);
+            self.watchers.blocked.clients.remove(&client);
         }
         if lane == LaneId::NOBODY {
             self.on_unblock_held(ReturnTo::Place { connection: id, sequence }, how);
         } else if lane == self.lane {
             self.on_unblock(lane, id, sequence, how);
         } else {
-            self.outbox.post(lane, LaneMessage::Unblock { connection: id, sequence, how });
+            self.exchange.outbox.post(lane, LaneMessage::Unblock { connection: id, sequence, how });
         }
         true
     }

@@ -12,41 +12,41 @@ impl LaneState {
     /// command over several lanes, after a slice of upkeep.
     #[inline]
     pub fn notify_key_changes(&mut self) {
-        if self.key_watchers.is_touched(&self.store) {
+        if self.watchers.key_watchers.is_touched(&self.store) {
             self.notify_all();
         }
     }
 
     /// `notify_key_changes` after several commands of this connection, if it tracks.
     pub fn notify_key_changes_of(&mut self, writer: Option<(LaneId, ConnectionId)>) {
-        self.tracking.set_writer(writer);
-        self.tracking.set_in_group(true);
+        self.watchers.tracking.set_writer(writer);
+        self.watchers.tracking.set_in_group(true);
         self.notify_key_changes();
-        self.tracking.set_in_group(false);
-        self.tracking.set_writer(None);
+        self.watchers.tracking.set_in_group(false);
+        self.watchers.tracking.set_writer(None);
     }
 
     #[cold]
     fn notify_all(&mut self) {
         // A watcher may run commands that change keys: those come in the next round of this loop.
-        if std::mem::replace(&mut self.key_watchers.handing_out, true) {
+        if std::mem::replace(&mut self.watchers.key_watchers.handing_out, true) {
             return;
         }
         // The author of the changes in the first round; later rounds have other authors.
-        let mut writer = self.tracking.writer();
+        let mut writer = self.watchers.tracking.writer();
         // The loop ends: a round changes keys only by serving blocked commands, each of which is
         // served once.
-        while self.key_watchers.is_touched(&self.store) {
-            for change in self.key_watchers.take(&mut self.store) {
+        while self.watchers.key_watchers.is_touched(&self.store) {
+            for change in self.watchers.key_watchers.take(&mut self.store) {
                 for watcher in Watcher::ALL {
-                    self.tracking.set_writer(writer);
+                    self.watchers.tracking.set_writer(writer);
                     self.tell(watcher, &change);
                 }
             }
             writer = None;
-            self.tracking.set_prefixes_notified(false);
+            self.watchers.tracking.set_prefixes_notified(false);
         }
-        self.key_watchers.handing_out = false;
+        self.watchers.key_watchers.handing_out = false;
     }
 
     /// One line a watcher; how it handles a change is in its own file.

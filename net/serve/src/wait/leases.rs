@@ -20,7 +20,7 @@ pub const LEASES_SLICE_US: u64 = 50;
 
 #[inline]
 pub fn is_due(state: &LaneState) -> bool {
-    !state.blocked.lease_tasks.is_empty() || state.store.has_ended_absences()
+    !state.watchers.blocked.lease_tasks.is_empty() || state.store.has_ended_absences()
 }
 
 #[inline(never)]
@@ -28,23 +28,24 @@ pub fn work(state: &mut LaneState) {
     for key in state.store.take_ended_absences() {
         // A write has been reported already.
         if !state.store.exists(&key.as_key()) {
-            state.key_watchers.change_for_trackers(key);
+            state.watchers.key_watchers.change_for_trackers(key);
         }
     }
     state.notify_key_changes();
     let begun = clock::ticks();
-    while clock::ticks().wrapping_sub(begun) <= LEASES_SLICE_US * state.ticks_per_us
-        && let Some(task) = state.blocked.lease_tasks.pop()
+    while clock::ticks().wrapping_sub(begun) <= LEASES_SLICE_US * state.config.ticks_per_us
+        && let Some(task) = state.watchers.blocked.lease_tasks.pop()
     {
         match task {
             LeaseTask::Note(note) => on_note(state, state.lane, note),
             LeaseTask::Review(id) => {
-                let followed = state.connections.get(id).map(|it| it.leases.take_followed());
+                let followed =
+                    state.clients.connections.get(id).map(|it| it.leases.take_followed());
                 stop_waits(state, followed.unwrap_or_default());
             }
             LeaseTask::Release(clients, newest) => {
                 if state.store.end_lease_of(&clients, newest) {
-                    state.blocked.lease_tasks.push(LeaseTask::Release(clients, newest));
+                    state.watchers.blocked.lease_tasks.push(LeaseTask::Release(clients, newest));
                 }
             }
         }
@@ -53,7 +54,7 @@ pub fn work(state: &mut LaneState) {
 
 /// Ends the leases of a connection that will run no more commands.
 pub fn release(state: &mut LaneState, id: ConnectionId) {
-    let Some(connection) = state.connections.get(id) else { return };
+    let Some(connection) = state.clients.connections.get(id) else { return };
     for lane in connection.leases.take_lanes(state.store.now().steady) {
         order(state, lane, LeaseOrder::Release { client: client_tag(id) });
     }
@@ -71,7 +72,7 @@ pub fn on_note(state: &mut LaneState, from: LaneId, note: LeaseNote) {
         LeaseNote::Order(LeaseOrder::Release { client }) => {
             let task =
                 LeaseTask::Release(client_id(client)..=client_id(client), state.store.clock());
-            state.blocked.lease_tasks.push(task);
+            state.watchers.blocked.lease_tasks.push(task);
         }
         LeaseNote::Order(LeaseOrder::Disown { client, token }) => {
             state.store.disown_lease(client_id(client), Stamp(token));
@@ -86,7 +87,8 @@ fn on_update(
     news: LeaseNews,
 ) {
     let client = client_tag(id);
-    let Some(connection) = state.connections.get(id).filter(|it| it.phase == Phase::Open) else {
+    let Some(connection) = state.clients.connections.get(id).filter(|it| it.phase == Phase::Open)
+    else {
         return match news {
             LeaseNews::Held { .. } => order(state, from, LeaseOrder::Release { client }),
             LeaseNews::Awaited { .. } | LeaseNews::Queued => {}
@@ -128,13 +130,17 @@ fn stop_waits(state: &mut LaneState, gets: Vec<WaitingGet>) {
 }
 
 fn order(state: &mut LaneState, to: LaneId, order: LeaseOrder) {
-    state.blocked.lease_tasks.send((state.lane, to), LeaseNote::Order(order), &mut state.outbox);
+    state.watchers.blocked.lease_tasks.send(
+        (state.lane, to),
+        LeaseNote::Order(order),
+        &mut state.exchange.outbox,
+    );
 }
 
 /// Answers a GET of the lane `from` as at its timeout, unless it has been answered meanwhile.
 fn end_wait(state: &mut LaneState, from: LaneId, number: Number) {
     let is_held = state.is_held(number);
-    let Some(waiter) = state.blocked.waiters.get_mut(&number) else { return };
+    let Some(waiter) = state.watchers.blocked.waiters.get_mut(&number) else { return };
     if !matches!(&waiter.runner, Runner::Here(lane, it) if *lane == from && may_take_lease(it.requests[0].spec))
     {
         return;
@@ -143,8 +149,8 @@ fn end_wait(state: &mut LaneState, from: LaneId, number: Number) {
         // Its timer makes the last attempt when the key can be read.
         let now = Times { until: Some(state.store.now().steady), again: None };
         let before = std::mem::replace(&mut waiter.times, now);
-        state.blocked.end_timer(before, number);
-        state.blocked.set_timer(now, number);
+        state.watchers.blocked.end_timer(before, number);
+        state.watchers.blocked.set_timer(now, number);
     } else {
         state.unblock(number, Unblock::Timeout);
     }

@@ -11,9 +11,9 @@ use crate::wait::queues::Runner;
 /// Reviews waiting reads for the time of one slice. Returns true if some are left.
 pub fn end_reads(state: &mut LaneState) -> bool {
     let begun = clock::ticks();
-    while let Some(number) = state.blocked.next_to_review(state.logins.epoch()) {
+    while let Some(number) = state.watchers.blocked.next_to_review(state.clients.logins.epoch()) {
         if let Some(Runner::Here(from, parcel)) =
-            state.blocked.waiters.get(&number).map(|waiter| &waiter.runner)
+            state.watchers.blocked.waiters.get(&number).map(|waiter| &waiter.runner)
             && let (from, request) = (*from, parcel.requests[0])
             && request.spec.flags.contains(Flags::AWAITS_FILL)
             && let Some(forbidden) = waiting::judge(state, from, parcel, &request)

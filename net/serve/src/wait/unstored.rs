@@ -22,7 +22,7 @@ pub type Loaded = Result<Option<Bytes>, CommandError>;
 
 /// Answers the reads of a key that began to wait before the store issued the stamp `before`.
 pub fn answer_reads(state: &mut LaneState, key: &OwnedKey, before: Stamp, loaded: &Loaded) {
-    let blocked = &state.blocked;
+    let blocked = &state.watchers.blocked;
     let mut numbers: Vec<_> =
         blocked.queues.get(key).into_iter().flat_map(|queue| &queue.all).copied().collect();
     numbers.retain(|number| {
@@ -41,7 +41,7 @@ pub fn answer_reads(state: &mut LaneState, key: &OwnedKey, before: Stamp, loaded
         }
     }
     // No later invalidation would find the key, so neither WATCH nor a client-side cache may rely on this result.
-    state.key_watchers.change(&key.as_key(), state.store.exists(&key.as_key()));
+    state.watchers.key_watchers.change(&key.as_key(), state.store.exists(&key.as_key()));
 }
 
 fn answer(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>, loaded: &Loaded) {
@@ -53,7 +53,7 @@ fn answer(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>, loaded: 
     };
     let (mut replies, mut words) = (ReplyBuffer::default(), Slices::new());
     parcel.slices(&request, &mut words);
-    let visit = Visit::of(from, &request, Args::new(&words, &[]), state.handler_limits);
+    let visit = Visit::of(from, &request, Args::new(&words, &[]), state.config.handler_limits);
     let visit = Visit { counted: Counted::Error, ..visit };
     state.visit_store(&visit, (&mut replies, &mut 0), |_, _, out| {
         let mut reply = RespReply::new(out, request.version);

@@ -27,10 +27,10 @@ impl LaneState {
 
     /// Starts the wake order of a key that has changed, or starts it anew.
     pub fn serve_blocked(&mut self, key: &OwnedKey) {
-        let Some(walk) = self.blocked.wake_orders.get_mut(key) else {
+        let Some(walk) = self.watchers.blocked.wake_orders.get_mut(key) else {
             return self.walk(key, WakeOrder::default());
         };
-        let oldest = self.blocked.queues.get(key).and_then(|queue| queue.all.first());
+        let oldest = self.watchers.blocked.queues.get(key).and_then(|queue| queue.all.first());
         if oldest.is_none_or(|oldest| *oldest >= walk.told) {
             return; // It has not tried yet, so it finds this change as well.
         }
@@ -39,34 +39,34 @@ impl LaneState {
             return;
         }
         let restarts = walk.restarts + 1;
-        self.blocked.wake_orders.remove(key);
+        self.watchers.blocked.wake_orders.remove(key);
         self.walk_on(key, WakeOrder { restarts, ..WakeOrder::default() });
         self.resume_lock_waiters();
     }
 
     /// An order stands still.
     fn stop_at(&mut self, key: &OwnedKey, walk: WakeOrder) {
-        if self.blocked.wake_orders.insert(key.clone(), walk).is_none() {
-            self.locks.reserve(key.slot);
+        if self.watchers.blocked.wake_orders.insert(key.clone(), walk).is_none() {
+            self.tasks.locks.reserve(key.slot);
         }
     }
 
     /// Lets an order go on that has stood still, and was taken from the others.
     fn walk_on(&mut self, key: &OwnedKey, walk: WakeOrder) {
         self.walk(key, walk);
-        self.locks.unreserve(key.slot);
+        self.tasks.locks.unreserve(key.slot);
     }
 
     /// Lets the commands behind the one told last try, until nothing is left to take. If the key
     /// does not exist, only those that need it are run, to be refused.
     fn walk(&mut self, key: &OwnedKey, mut walk: WakeOrder) {
         loop {
-            let is_there = if self.locks.lets_expire(key.slot) {
+            let is_there = if self.tasks.locks.lets_expire(key.slot) {
                 self.store.peek_shape(&key.as_key()).is_some()
             } else {
                 self.store.exists(&key.as_key())
             };
-            let Some(queue) = self.blocked.queues.get(key) else { return };
+            let Some(queue) = self.watchers.blocked.queues.get(key) else { return };
             let waiting = if is_there { &queue.all } else { &queue.needing };
             let Some(number) = waiting.range(walk.told + 1..).next().copied() else {
                 if walk.changed {
@@ -79,9 +79,9 @@ impl LaneState {
             if self.is_held(number) {
                 // No other command overtakes it: it tries when its slots are free.
                 self.stop_at(key, walk);
-                return self.blocked.deferred.push(key.clone());
+                return self.watchers.blocked.deferred.push(key.clone());
             }
-            if let Some(lane) = self.blocked.waiters[&number].coordinator_lane() {
+            if let Some(lane) = self.watchers.blocked.waiters[&number].coordinator_lane() {
                 self.stop_at(key, walk);
                 return self.notify_coordinator(lane, number);
             }
@@ -93,8 +93,8 @@ impl LaneState {
     /// anew.
     pub fn wake_on(&mut self, wake_orders: Vec<(OwnedKey, WakeOrder)>) {
         for (key, walk) in wake_orders {
-            if self.blocked.wake_orders.contains_key(&key) {
-                self.locks.unreserve(key.slot);
+            if self.watchers.blocked.wake_orders.contains_key(&key) {
+                self.tasks.locks.unreserve(key.slot);
             } else {
                 self.walk_on(&key, walk);
             }
@@ -112,7 +112,7 @@ impl LaneState {
             Attempted::FoundNothing(waits) => (self.watch_for(waits), true),
             Attempted::SteppedBack(waits) => (self.watch_for(waits), false),
         };
-        let mut wake_orders = self.blocked.take_wake_orders(number);
+        let mut wake_orders = self.watchers.blocked.take_wake_orders(number);
         if !looked {
             // The command has not looked, so it must be told again.
             for (_, walk) in &mut wake_orders {
@@ -124,11 +124,11 @@ impl LaneState {
 
     /// Slots have been released: lets wake orders go on that stood at a command of this lane.
     pub fn serve_deferred(&mut self) {
-        for key in std::mem::take(&mut self.blocked.deferred) {
-            let Some(walk) = self.blocked.wake_orders.get(&key).copied() else { continue };
-            let waiter = self.blocked.waiters.get(&walk.told);
+        for key in std::mem::take(&mut self.watchers.blocked.deferred) {
+            let Some(walk) = self.watchers.blocked.wake_orders.get(&key).copied() else { continue };
+            let waiter = self.watchers.blocked.waiters.get(&walk.told);
             if waiter.is_none_or(|waiter| waiter.coordinator_lane().is_none()) {
-                self.blocked.wake_orders.remove(&key);
+                self.watchers.blocked.wake_orders.remove(&key);
                 self.walk_on(&key, WakeOrder { told: walk.told - 1, ..walk });
             }
         }

@@ -24,21 +24,21 @@ impl LaneState {
             // A key that has expired is removed now, so that its removal is no change later.
             let _ = self.store.expiry(&key);
             self.notify_key_changes();
-            if self.watches.mark(id, &key) {
-                self.key_watchers.want(&mut self.store, Watcher::Watch, &key);
+            if self.watchers.watches.mark(id, &key) {
+                self.watchers.key_watchers.want(&mut self.store, Watcher::Watch, &key);
             }
             if self.store.is_known_absent(&key) {
-                self.watches.note_absent(&key);
+                self.watchers.watches.note_absent(&key);
             }
         }
-        if let Some(marks) = self.watches.by_client.get_mut(&id) {
+        if let Some(marks) = self.watchers.watches.by_client.get_mut(&id) {
             marks.client = Some(client);
         }
     }
 
     /// A watched key of a connection of this lane was touched: CLIENT LIST shows it.
     pub fn watch_touched(&mut self, id: ConnectionId, watch: WatchId) {
-        if let Some(connection) = self.connections.get(id)
+        if let Some(connection) = self.clients.connections.get(id)
             && connection.session.watch_round == watch.round
         {
             connection.session.watch_touched = true;
@@ -49,29 +49,32 @@ impl LaneState {
     /// since counts as touched, whether that was noticed or not. Keys in held slots are looked at only if the client's
     /// transaction `is_holder`.
     pub fn is_watch_touched(&mut self, id: WatchId, is_holder: bool) -> bool {
-        let Some(marks) = self.watches.by_client.get(&id) else { return false };
+        let Some(marks) = self.watchers.watches.by_client.get(&id) else { return false };
         if !marks.touched {
-            for key in marks.keys.iter().filter(|key| is_holder || self.locks.lets_expire(key.slot))
+            for key in
+                marks.keys.iter().filter(|key| is_holder || self.tasks.locks.lets_expire(key.slot))
             {
                 let _ = self.store.expiry(&key.as_key());
             }
             self.notify_key_changes();
         }
-        self.watches.by_client.get(&id).is_some_and(|marks| marks.touched)
+        self.watchers.watches.by_client.get(&id).is_some_and(|marks| marks.touched)
     }
 
     /// Ends the client's marks on this lane. True if a key was touched meanwhile.
     pub fn unwatch(&mut self, id: WatchId) -> bool {
         let touched = self.is_watch_touched(id, false);
-        let Some(marks) = self.watches.by_client.remove(&id) else { return false };
+        let Some(marks) = self.watchers.watches.by_client.remove(&id) else { return false };
         for key in &marks.keys {
             let key = key.as_key();
             let is_it = |watchers: &Marked| watchers.key.as_key() == key;
-            let Ok(mut found) = self.watches.by_key.find_entry(key.hash.0, is_it) else { continue };
+            let Ok(mut found) = self.watchers.watches.by_key.find_entry(key.hash.0, is_it) else {
+                continue;
+            };
             found.get_mut().ids.retain(|watcher| *watcher != id);
             if found.get().ids.is_empty() {
                 found.remove();
-                self.key_watchers.forget(&mut self.store, Watcher::Watch, &key);
+                self.watchers.key_watchers.forget(&mut self.store, Watcher::Watch, &key);
             }
         }
         touched
@@ -81,11 +84,11 @@ impl LaneState {
     pub fn notify_watchers(&mut self, change: &KeyChanged) {
         match change {
             KeyChanged::Key { key, .. } => {
-                for (watch, (lane, connection)) in self.watches.change(&key.as_key()) {
+                for (watch, (lane, connection)) in self.watchers.watches.change(&key.as_key()) {
                     if lane == self.lane {
                         self.watch_touched(connection, watch);
                     } else {
-                        self.outbox.post(lane, LaneMessage::Touched { connection, watch });
+                        self.exchange.outbox.post(lane, LaneMessage::Touched { connection, watch });
                     }
                 }
             }

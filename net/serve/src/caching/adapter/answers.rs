@@ -30,12 +30,16 @@ pub fn finish_write(state: &mut LaneState, job: &OriginJob, answer: &OriginAnswe
             on_delivery(state, job)
         }
     };
-    state.caching.deliveries.end_call(&job.key.bytes, then);
+    state.storage.caching.deliveries.end_call(&job.key.bytes, then);
 }
 
 fn on_delivery(state: &mut LaneState, job: &OriginJob) -> Then {
     let key = job.key.as_key();
-    state.caching.deliveries.edit_history(key.bytes, |it| it.forget(|stamp| stamp <= job.stamp));
+    state
+        .storage
+        .caching
+        .deliveries
+        .edit_history(key.bytes, |it| it.forget(|stamp| stamp <= job.stamp));
     let is_latest = serves(state, key.slot) && state.store.clear_undelivered(&key, job.stamp);
     answer_clients(state, job, Stamp(0), None);
     let (due, now) = (due_time(state, key.bytes), state.store.now().steady);
@@ -44,10 +48,10 @@ fn on_delivery(state: &mut LaneState, job: &OriginJob) -> Then {
 
 fn on_refusal(state: &mut LaneState, job: &OriginJob, reason: &str, may_pass: bool) -> Then {
     let (key, now) = (job.key.as_key(), state.store.now().steady);
-    let is_awaited = state.caching.write_waits.has(key.bytes, job.stamp);
+    let is_awaited = state.storage.caching.write_waits.has(key.bytes, job.stamp);
     let is_latest = serves(state, key.slot)
         && state.store.undelivered(&key).is_some_and(|it| it.stamp == job.stamp);
-    let deliveries = &mut state.caching.deliveries;
+    let deliveries = &mut state.storage.caching.deliveries;
     // The clients of the earlier writes in the history get answers of their own.
     let earlier = deliveries
         .history(key.bytes)
@@ -78,9 +82,10 @@ fn on_refusal(state: &mut LaneState, job: &OriginJob, reason: &str, may_pass: bo
 fn withdraw(state: &mut LaneState, job: &OriginJob) -> Then {
     let key = job.key.as_key();
     state.store.invalidate_key(&key);
-    let earlier = state.caching.deliveries.edit_history(key.bytes, |it| it.fall_back(job.stamp));
-    if state.caching.deliveries.edit_history(key.bytes, History::take_loss) == Some(true) {
-        state.caching.refused_writes.note_dropped(1);
+    let earlier =
+        state.storage.caching.deliveries.edit_history(key.bytes, |it| it.fall_back(job.stamp));
+    if state.storage.caching.deliveries.edit_history(key.bytes, History::take_loss) == Some(true) {
+        state.storage.caching.refused_writes.note_dropped(1);
     }
     if let Some(write) = earlier.flatten() {
         state.store.restore_undelivered(&key, &write);
@@ -98,7 +103,9 @@ fn answer_clients(
     after: Stamp,
     error: Option<&CommandError>,
 ) {
-    while let Some(mut reply) = state.caching.write_waits.take(&job.key.bytes, after, job.stamp) {
+    while let Some(mut reply) =
+        state.storage.caching.write_waits.take(&job.key.bytes, after, job.stamp)
+    {
         if !serves(state, job.key.slot) {
             // The replicas have confirmed the write before the call, and a former primary cannot ask them again.
             reply.1.required_acks = None;
@@ -109,7 +116,7 @@ fn answer_clients(
 
 pub fn give_up_overdue(state: &mut LaneState) {
     repeat(state, |state| {
-        let overdue = state.caching.write_waits.take_overdue(state.store.now().steady);
+        let overdue = state.storage.caching.write_waits.take_overdue(state.store.now().steady);
         overdue.map(|reply| release(state, reply, Some(&NOT_DELIVERED))).is_some()
     });
 }
@@ -123,7 +130,7 @@ fn release(
     if let Some(error) = error
         && let Some((return_to, _)) = parcel.answers.pop()
     {
-        state.stats.note_error(&error.text());
+        state.metrics.stats.note_error(&error.text());
         parcel.refuse(return_to, Version::Resp2, error);
     }
     state.deliver(to, parcel);

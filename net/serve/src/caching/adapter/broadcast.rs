@@ -12,7 +12,8 @@ pub(super) fn send_round(state: &mut LaneState) {
     let Some((id, round)) = state.store.next_round() else { return };
     let spec = table::find(b"region|invalidate").expect("it is in the table");
     // Outside the layout `spread`, one stream puts the lanes' changes before the rise of `seen`.
-    let level = if state.is_spread && round.has_items() { Level::Quorum } else { Level::Async };
+    let level =
+        if state.cluster.is_spread && round.has_items() { Level::Quorum } else { Level::Async };
     let options = ExecOptions { level, ..ExecOptions::default() };
     let args = vec![b"region".to_vec(), b"invalidate".to_vec(), bytes_of(&round)];
     state.run_on_primaries(Box::new(Spread {

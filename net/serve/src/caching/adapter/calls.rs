@@ -24,21 +24,23 @@ const HELD_PART: usize = 4;
 
 /// Begins one call that is due for each origin. Returns whether there was any.
 pub fn begin(state: &mut LaneState) -> bool {
-    let bytes_max = OriginJob::memory_bytes_max(state.live.maxmemory, state.shared.origins.len());
-    if state.caching.held_calls.bytes() > bytes_max / HELD_PART / state.shared.lanes() {
+    let bytes_max =
+        OriginJob::memory_bytes_max(state.config.live.maxmemory, state.shared.origins.len());
+    if state.storage.caching.held_calls.bytes() > bytes_max / HELD_PART / state.shared.lanes() {
         return false;
     }
     let (now, mut has_begun) = (state.store.now().steady, false);
     for origin in 0..=state.shared.origins.len() {
         let calls_max = state.shared.origins.get(origin).map_or(1, |it| it.writes_max(bytes_max));
-        let Some(bytes) = state.caching.deliveries.begin_call(origin, calls_max, now) else {
+        let Some(bytes) = state.storage.caching.deliveries.begin_call(origin, calls_max, now)
+        else {
             continue;
         };
         let key = state.store.key(Database(0), &bytes);
         let has_value = holds(Rule::ValueInOutbox) || state.store.exists(&key);
         match if has_value { choose(state, &key) } else { Err(Then::Forget) } {
             Ok(job) => hold(state, job),
-            Err(then) => state.caching.deliveries.end_call(&bytes, then),
+            Err(then) => state.storage.caching.deliveries.end_call(&bytes, then),
         }
         has_begun = true;
     }
@@ -50,13 +52,17 @@ fn choose(state: &mut LaneState, key: &Key<'_>) -> Result<OriginJob, Then> {
     if !is_primary(state, key.slot) {
         return choose_handed_over(state, key);
     }
-    if state.locks.holds(key.slot) {
+    if state.tasks.locks.holds(key.slot) {
         return Err(Then::SendAt(now.plus(POSTPONED_MS)));
     }
     let latest = state.store.undelivered(key).ok_or(Then::Forget)?;
-    state.caching.deliveries.edit_history(key.bytes, |it| it.compare_with_outbox(latest.stamp));
-    let waits = &state.caching.write_waits;
-    let history = state.caching.deliveries.history(key.bytes);
+    state
+        .storage
+        .caching
+        .deliveries
+        .edit_history(key.bytes, |it| it.compare_with_outbox(latest.stamp));
+    let waits = &state.storage.caching.write_waits;
+    let history = state.storage.caching.deliveries.history(key.bytes);
     let oldest_awaited = (history.filter(|_| waits.can_take_turns(key.bytes, now)))
         .and_then(|history| history.writes().find(|(stamp, _)| waits.has(key.bytes, *stamp)));
     match oldest_awaited {
@@ -70,8 +76,8 @@ fn choose(state: &mut LaneState, key: &Key<'_>) -> Result<OriginJob, Then> {
 
 /// The next primary delivers the write too, but only this lane can answer the clients that wait for it.
 fn choose_handed_over(state: &mut LaneState, key: &Key<'_>) -> Result<OriginJob, Then> {
-    let waits = &state.caching.write_waits;
-    let (stamp, write) = (state.caching.deliveries.history(key.bytes))
+    let waits = &state.storage.caching.write_waits;
+    let (stamp, write) = (state.storage.caching.deliveries.history(key.bytes))
         .and_then(|history| history.writes().rfind(|(stamp, _)| waits.has(key.bytes, *stamp)))
         .ok_or(Then::Forget)?;
     let latest = state.store.undelivered(key).map(|it| it.stamp);
@@ -101,44 +107,49 @@ fn job_of(
 }
 
 fn hold(state: &mut LaneState, job: OriginJob) {
-    let replicas = state.nodes.as_mut().and_then(|nodes| nodes.replicas_mut());
-    let has_journal = state.disk.holds_replies();
+    let replicas = state.cluster.nodes.as_mut().and_then(|nodes| nodes.replicas_mut());
+    let has_journal = state.storage.disk.holds_replies();
     let replication = match replicas.filter(|_| holds(Rule::DeliveryAwaitsReplicas)) {
         None if !has_journal => return send(state, job),
         None => Replication::Known(Kept::Yes),
-        Some(_) if state.stream.is_on() => Replication::Stream(None),
+        Some(_) if state.cluster.stream.is_on() => Replication::Stream(None),
         // Any in-sync replica may be promoted, so a majority is not enough.
         Some(replicas) => (replicas.pending_ack(Shard::of(job.key.slot), false, &mut state.store))
-            .or_else(|| state.caching.write_waits.ack(&job.key.bytes, job.stamp))
+            .or_else(|| state.storage.caching.write_waits.ack(&job.key.bytes, job.stamp))
             .map_or(Replication::Known(Kept::Lost), Replication::Shard),
     };
     if has_journal {
-        state.disk.waits().has_held_calls = true;
+        state.storage.disk.waits().has_held_calls = true;
     }
-    state.caching.held_calls.add(job, replication, has_journal, state.store.now().steady);
+    state.storage.caching.held_calls.add(job, replication, has_journal, state.store.now().steady);
 }
 
 /// Sends the held calls that have become safe, and asks for the confirmation of new ones.
 pub fn release(state: &mut LaneState) {
-    let (mut held, now) = (std::mem::take(&mut state.caching.held_calls), state.store.now().steady);
+    let (mut held, now) =
+        (std::mem::take(&mut state.storage.caching.held_calls), state.store.now().steady);
     for (job, may_send) in held.release(|job, replication| status(state, job, replication), now) {
         if may_send {
             send(state, job);
         } else {
-            state.caching.deliveries.end_call(&job.key.bytes, Then::SendAt(now.plus(POSTPONED_MS)));
+            state
+                .storage
+                .caching
+                .deliveries
+                .end_call(&job.key.bytes, Then::SendAt(now.plus(POSTPONED_MS)));
         }
         // The limits may allow another call now.
-        state.caching.is_due = true;
+        state.storage.caching.is_due = true;
     }
     if let Some(id) = held.next_request() {
-        state.stream.confirm(id, false, &mut state.store);
+        state.cluster.stream.confirm(id, false, &mut state.store);
     }
-    state.caching.held_calls = held;
+    state.storage.caching.held_calls = held;
 }
 
 /// A shard without another in-sync replica cannot fail over, so its writes do not wait.
 fn status(state: &LaneState, job: &OriginJob, replication: Replication) -> Kept {
-    let (nodes, slot) = (state.nodes.as_deref(), job.key.slot);
+    let (nodes, slot) = (state.cluster.nodes.as_deref(), job.key.slot);
     let (kept, has_replica) = match (replication, nodes.zip(nodes.and_then(|it| it.replicas()))) {
         (Replication::Known(kept), _) => return kept,
         (_, None) => return Kept::Lost,
@@ -154,6 +165,6 @@ fn send(state: &mut LaneState, mut job: OriginJob) {
     let key = job.key.bytes.clone();
     job.queued_at = Instant::now();
     if !state.shared.origins[job.origin].push(job) {
-        state.caching.deliveries.end_call(&key, Then::PauseFrom(state.store.now().steady));
+        state.storage.caching.deliveries.end_call(&key, Then::PauseFrom(state.store.now().steady));
     }
 }

@@ -18,9 +18,9 @@ const OUTBOX_BYTES: u64 = 256 << 20;
 /// Notes that a region with keys of its own is not new, and proposes what the cluster has not recorded about its region.
 /// No client waits for that, so each tick simply proposes it again.
 pub(super) fn record_region(state: &mut LaneState) {
-    let (status, logged) = (&state.shared.region_status, &state.caching.catalog);
+    let (status, logged) = (&state.shared.region_status, &state.storage.caching.catalog);
     if !status.is_established()
-        && state.live.regions.links().is_empty()
+        && state.config.live.regions.links().is_empty()
         && state.shared.lines[state.lane.index()].keys.load(Ordering::Relaxed) > 0
     {
         status.establish();
@@ -29,7 +29,8 @@ pub(super) fn record_region(state: &mut LaneState) {
     if state.lane.index() > 0 || logged.version() == 0 {
         return;
     }
-    let (recorded, configured) = (&logged.decoded().regions, state.settings.configured_regions());
+    let (recorded, configured) =
+        (&logged.decoded().regions, state.config.settings.configured_regions());
     let regions = match recorded.name() {
         None if configured.name().is_some() => configured.clone(),
         Some(_) if status.is_established() && !recorded.is_established() => {
@@ -48,7 +49,7 @@ pub(super) fn record_region(state: &mut LaneState) {
 /// Finds the classes that are over their shares on this node. The node's demands for memory name them to the primaries.
 pub(super) fn compare_shares(state: &mut LaneState) {
     let classes = state.store.classes();
-    let over_share = match state.live.maxmemory.filter(|_| classes.uses(ClassUses::SHARES)) {
+    let over_share = match state.config.live.maxmemory.filter(|_| classes.uses(ClassUses::SHARES)) {
         None => ClassSet(0),
         Some(limit) => {
             let mut lanes = state.shared.class_bytes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -64,21 +65,25 @@ pub(super) fn compare_shares(state: &mut LaneState) {
             })
         }
     };
-    if state.caching.shares.set_own(over_share) {
+    if state.storage.caching.shares.set_own(over_share) {
         state
             .shared
             .ledger
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .set_over_share(over_share);
-        state.pacer.note_news();
+        state.budget.pacer.note_news();
     }
     apply_limits(state);
 }
 
 /// The lane's part of `outbox-max`.
 pub(super) fn outbox_bytes_max(state: &LaneState) -> usize {
-    let bytes = state.live.outbox_bytes_max.or(state.live.maxmemory.map(|it| it / OUTBOX_PART));
+    let bytes = state.config.live.outbox_bytes_max.or(state
+        .config
+        .live
+        .maxmemory
+        .map(|it| it / OUTBOX_PART));
     bytes.unwrap_or(OUTBOX_BYTES) as usize / state.shared.lanes()
 }
 
@@ -89,13 +94,16 @@ pub(super) fn apply_limits(state: &mut LaneState) {
         return;
     }
     let bytes_max = outbox_bytes_max(state) / shared.origins.len().max(1);
-    let over_share =
-        state.caching.shares.over(classes, state.pacer.over_share(), state.store.now().steady);
+    let over_share = state.storage.caching.shares.over(
+        classes,
+        state.budget.pacer.over_share(),
+        state.store.now().steady,
+    );
     let is_over = |index, class: &Class| class.share_percent > 0 && over_share.has(index);
     let has_full_outbox = |class: &Class| {
         class.write != WriteMode::No
             && class.origin.as_ref().is_some_and(|name| {
-                state.caching.deliveries.bytes_for(shared.origin_position(name)) > bytes_max
+                state.storage.caching.deliveries.bytes_for(shared.origin_position(name)) > bytes_max
             })
     };
     let evicted = classes.select(|index, class| is_over(index, class) && !class.is_kept);

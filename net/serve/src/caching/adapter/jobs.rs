@@ -25,27 +25,27 @@ enum Status {
 
 /// Does one step of the next job. Returns whether that job can go on at once.
 pub fn step(state: &mut LaneState) -> bool {
-    let Some(mut job) = state.caching.jobs.take() else { return false };
+    let Some(mut job) = state.storage.caching.jobs.take() else { return false };
     let (status, met, now) = (advance(state, &mut job), job.take_met(), state.store.now().steady);
-    if met.was_tracked || (met.shards > 0 && state.key_watchers.wants_all()) {
+    if met.was_tracked || (met.shards > 0 && state.watchers.key_watchers.wants_all()) {
         state.invalidate_all(None);
     }
     job.waits_since =
         matches!(status, Status::WaitsForNodes).then(|| job.waits_since.unwrap_or(now));
-    let wait_ms_max = state.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max());
+    let wait_ms_max = state.cluster.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max());
     match status {
         Status::Done => answer(state, job, true),
         Status::Moved if !holds(Rule::RestartInvalidation) => answer(state, job, true),
-        Status::Moved if state.is_spread && job.parcel.requests[0].epoch != Epoch(0) => {
+        Status::Moved if state.cluster.is_spread && job.parcel.requests[0].epoch != Epoch(0) => {
             state.turn_away(job.from, Work::Request(job.parcel));
         }
         Status::Moved => answer(state, job, false),
         Status::WaitsForNodes if job.waits_since.is_some_and(|it| now.since(it) >= wait_ms_max) => {
             answer(state, job, false);
         }
-        Status::More => state.caching.jobs.resume(job),
+        Status::More => state.storage.caching.jobs.resume(job),
         Status::WaitsHere | Status::WaitsForNodes => {
-            state.caching.jobs.put_back(job);
+            state.storage.caching.jobs.put_back(job);
         }
     }
     // This may release slots, so the job must be back first.
@@ -62,27 +62,27 @@ fn advance(state: &mut LaneState, job: &mut Running) -> Status {
             state.refresh_settings();
         }
         // A primary in `single` finishes its jobs before it hands over.
-        if !(state.role_check.admits_all() || state.stream.is_draining())
-            || job.classes_version() > Some(state.caching.catalog.version())
+        if !(state.cluster.role_check.admits_all() || state.cluster.stream.is_draining())
+            || job.classes_version() > Some(state.storage.caching.catalog.version())
         {
             return Status::WaitsForNodes;
         }
-        if state.caching.jobs.holds_back(job) {
+        if state.storage.caching.jobs.holds_back(job) {
             return Status::WaitsHere;
         }
         state.store.begin_command();
         match job.step(
             &mut state.store,
-            &state.locks.held().to_set(),
-            &state.caching.refused_writes,
+            &state.tasks.locks.held().to_set(),
+            &state.storage.caching.refused_writes,
         ) {
             JobProgress::More => {
-                if let Some(nodes) = &mut state.nodes {
+                if let Some(nodes) = &mut state.cluster.nodes {
                     nodes.log_changes(&mut state.store);
                 }
                 return Status::More;
             }
-            JobProgress::Waits if job.is_announcing() && state.is_spread => {
+            JobProgress::Waits if job.is_announcing() && state.cluster.is_spread => {
                 return Status::WaitsForNodes;
             }
             JobProgress::Waits => return Status::WaitsHere,
@@ -94,18 +94,20 @@ fn advance(state: &mut LaneState, job: &mut Running) -> Status {
 
 /// Whether the lane has other shards or epochs than when the job began.
 fn has_moved(state: &LaneState, job: &mut Running) -> bool {
-    if Arc::ptr_eq(&job.owners, &state.owners) {
+    if Arc::ptr_eq(&job.owners, &state.cluster.owners) {
         return false;
     }
-    let old = std::mem::replace(&mut job.owners, Arc::clone(&state.owners));
+    let old = std::mem::replace(&mut job.owners, Arc::clone(&state.cluster.owners));
     let epochs = state
+        .cluster
         .nodes
         .as_ref()
-        .filter(|_| state.is_spread)
+        .filter(|_| state.cluster.is_spread)
         .map_or(Epoch(0), |nodes| nodes.own_epochs());
     epochs != job.parcel.requests[0].epoch
         || Shard::all().any(|it| {
-            (old.lane_of_shard(it) == state.lane) != (state.owners.lane_of_shard(it) == state.lane)
+            (old.lane_of_shard(it) == state.lane)
+                != (state.cluster.owners.lane_of_shard(it) == state.lane)
         })
 }
 
@@ -114,6 +116,7 @@ fn has_moved(state: &LaneState, job: &mut Running) -> bool {
 fn await_replicas(state: &mut LaneState, job: &mut Running) -> Status {
     let level = job.parcel.requests[0].level;
     let Some(replicas) = state
+        .cluster
         .nodes
         .as_mut()
         .filter(|_| level != Level::Async && holds(Rule::InvalidationAwaitsReplicas))
@@ -123,7 +126,8 @@ fn await_replicas(state: &mut LaneState, job: &mut Running) -> Status {
         return Status::Done;
     };
     if job.acks.is_none() {
-        let own = Shard::all().filter(|shard| state.owners.lane_of_shard(*shard) == state.lane);
+        let own =
+            Shard::all().filter(|shard| state.cluster.owners.lane_of_shard(*shard) == state.lane);
         job.acks = own
             .map(|shard| {
                 Some((
@@ -157,5 +161,5 @@ fn answer(state: &mut LaneState, job: Running, is_done: bool) {
     parcel.clear_requests();
     state.deliver(job.from, parcel);
     // Another job may have waited for this one.
-    state.caching.is_due |= !state.caching.jobs.is_empty();
+    state.storage.caching.is_due |= !state.storage.caching.jobs.is_empty();
 }

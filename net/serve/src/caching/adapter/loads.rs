@@ -34,7 +34,7 @@ impl Kept {
 pub(super) fn begin(state: &mut LaneState, key: OwnedKey, token: Stamp) {
     if let Err(reason) = queue(state, &key, token) {
         let job = job(state, (0, 0), key, token, OriginAction::Load);
-        state.caching.on_origin_answer(Box::new((job, OriginAnswer::Failed(reason))));
+        state.storage.caching.on_origin_answer(Box::new((job, OriginAnswer::Failed(reason))));
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) fn finish(state: &mut LaneState, job: &OriginJob, answer: OriginAnswe
         }
         OriginAnswer::Absent | OriginAnswer::Delivered => {
             let ms = state.store.classes().find(key.bytes).map_or(0, |it| it.1.absent_ttl_ms);
-            state.watches.note_absent(&key);
+            state.watchers.watches.note_absent(&key);
             (Kept::if_valid(state.store.end_lease(&key, token, LeaseEnd::Absent(ms))), Ok(None))
         }
         OriginAnswer::Refused(reason)
@@ -112,7 +112,7 @@ fn keep_value(
         Ok(true) if state.store.exists(&key) => {
             state.store.notify(NoticeClasses::STRING, "set", &key);
             if was_missing {
-                state.watches.note_loaded(&key);
+                state.watchers.watches.note_loaded(&key);
             }
             Kept::Yes
         }

@@ -23,7 +23,7 @@ pub const CACHING_SLICE_US: u64 = 75;
 
 #[inline]
 pub fn is_due(state: &LaneState) -> bool {
-    state.caching.is_due() || state.store.has_events() || is_round_due(state)
+    state.storage.caching.is_due() || state.store.has_events() || is_round_due(state)
 }
 
 #[inline]
@@ -33,20 +33,20 @@ fn is_round_due(state: &LaneState) -> bool {
 
 #[inline]
 pub fn turn(state: &mut LaneState) {
-    if !state.caching.is_idle() || state.store.has_events() || is_round_due(state) {
+    if !state.storage.caching.is_idle() || state.store.has_events() || is_round_due(state) {
         work(state);
     }
 }
 
 #[inline(never)]
 fn work(state: &mut LaneState) {
-    state.caching.is_due = false;
+    state.storage.caching.is_due = false;
     if is_round_due(state) {
         broadcast::send_round(state);
     }
     // The jobs must know of all refused writes.
     while origins::take_event(state) {}
-    let mut left = state.caching.jobs.begin_round();
+    let mut left = state.storage.caching.jobs.begin_round();
     repeat(state, |state| {
         left.checked_sub(1).is_some_and(|rest| {
             left = rest + usize::from(jobs::step(state));
@@ -55,7 +55,7 @@ fn work(state: &mut LaneState) {
     });
     // Events come from the commands of this turn, or from a bounded slice of upkeep.
     while origins::take_event(state) {}
-    let mut left = state.caching.tasks.len();
+    let mut left = state.storage.caching.tasks.len();
     repeat(state, |state| {
         left.checked_sub(1).is_some_and(|rest| {
             left = rest;
@@ -64,14 +64,14 @@ fn work(state: &mut LaneState) {
         })
     });
     repeat(state, |state| {
-        let has_freed = state.caching.deliveries.free_one();
+        let has_freed = state.storage.caching.deliveries.free_one();
         let has_tidied = refused::tidy(state);
         calls::begin(state) || has_freed || has_tidied
     });
     calls::release(state);
     state.shared.lines[state.lane.index()]
         .undelivered
-        .store(state.caching.deliveries.count(), Ordering::Relaxed);
+        .store(state.storage.caching.deliveries.count(), Ordering::Relaxed);
     classes::apply_limits(state);
 }
 
@@ -79,23 +79,24 @@ fn work(state: &mut LaneState) {
 fn repeat(state: &mut LaneState, mut step: impl FnMut(&mut LaneState) -> bool) {
     let begun = clock::ticks();
     while step(state) {
-        if clock::ticks().wrapping_sub(begun) > CACHING_SLICE_US * state.ticks_per_us {
-            state.caching.is_due = true;
+        if clock::ticks().wrapping_sub(begun) > CACHING_SLICE_US * state.config.ticks_per_us {
+            state.storage.caching.is_due = true;
             return;
         }
     }
 }
 
 pub fn tick(state: &mut LaneState) {
-    if state.caching.hot_copies.tick(state.store.now().steady) {
+    if state.storage.caching.hot_copies.tick(state.store.now().steady) {
         state.store.forget_ended_copies();
     }
     let leads = Slot::new(0).is_some_and(|slot| is_primary(state, slot));
     state.shared.lines[state.lane.index()].leads_first_shard.store(leads, Ordering::Relaxed);
     state.store.sweep_if_urgent();
     state.store.review_broadcast();
-    if let Some(nodes) = &state.nodes
-        && std::mem::replace(&mut state.caching.table_version, nodes.version()) != nodes.version()
+    if let Some(nodes) = &state.cluster.nodes
+        && std::mem::replace(&mut state.storage.caching.table_version, nodes.version())
+            != nodes.version()
     {
         // A lane may have got its first shard.
         state.store.hurry_broadcast();
@@ -108,19 +109,19 @@ pub fn tick(state: &mut LaneState) {
 
 /// Whether the lane is the primary of a slot, even if it is handing it over or has no lease.
 fn is_primary(state: &LaneState, slot: Slot) -> bool {
-    state.store.is_primary_of(Shard::of(slot)) && (state.is_spread || state.owns(slot))
+    state.store.is_primary_of(Shard::of(slot)) && (state.cluster.is_spread || state.owns(slot))
 }
 
 /// Whether the lane may read and write the keys of a slot as their primary.
 fn serves(state: &LaneState, slot: Slot) -> bool {
-    state.owns(slot) && state.role_check.admits_all()
+    state.owns(slot) && state.cluster.role_check.admits_all()
 }
 
 /// Answers another lane that asks for a copy of a hot key.
 pub fn lend(state: &mut LaneState, to: LaneId, key: &OwnedKey) {
-    if serves(state, key.slot) && !state.locks.is_closed(key.slot) {
+    if serves(state, key.slot) && !state.tasks.locks.is_closed(key.slot) {
         if let Some(copy) = state.store.lend(&key.as_key()) {
-            state.outbox.post_note(to, Note::Lent(copy));
+            state.exchange.outbox.post_note(to, Note::Lent(copy));
         }
         state.notify_key_changes(); // The key may have been found to have expired.
     }

@@ -32,17 +32,18 @@ pub fn take_event(state: &mut LaneState) -> bool {
             extend_history(state, &key, stamp, [replaced, unlisted]);
         }
         Event::Refused(key) => refused::look_up(state, &key.bytes),
-        Event::Demoted => state.caching.refused_writes.begin_review(),
+        Event::Demoted => state.storage.caching.refused_writes.begin_review(),
         Event::Flushed => {
-            let count = state.caching.deliveries.count() + state.caching.refused_writes.count();
+            let count = state.storage.caching.deliveries.count()
+                + state.storage.caching.refused_writes.count();
             if count > 0 {
                 tracing::warn!(
                     "A flush has dropped {count} writes that had not reached their origins."
                 );
             }
-            state.caching.deliveries.clear();
-            state.caching.refused_writes.note_dropped(count);
-            state.caching.refused_writes.begin_review();
+            state.storage.caching.deliveries.clear();
+            state.storage.caching.refused_writes.note_dropped(count);
+            state.storage.caching.refused_writes.begin_review();
         }
     }
     true
@@ -77,8 +78,8 @@ fn note_write(state: &mut LaneState, key: &OwnedKey) {
     match state.store.undelivered(&key.as_key()) {
         Some(found) => schedule(state, key, write_of(state, &found)),
         // The outbox may be checked out.
-        None if state.locks.holds(key.slot) => {
-            state.caching.tasks.push_back(Task::Queued(key.clone()));
+        None if state.tasks.locks.holds(key.slot) => {
+            state.storage.caching.tasks.push_back(Task::Queued(key.clone()));
         }
         None => {}
     }
@@ -94,7 +95,7 @@ fn write_of(state: &LaneState, write: &Undelivered<'_>) -> Write {
 
 fn schedule(state: &mut LaneState, key: &OwnedKey, write: Write) {
     let due = due_time(state, &key.bytes);
-    state.caching.deliveries.add(&key.bytes, write, due, state.store.now().steady);
+    state.storage.caching.deliveries.add(&key.bytes, write, due, state.store.now().steady);
 }
 
 /// A write that a history may keep.
@@ -122,13 +123,14 @@ fn extend_history(
     let [replaced, unlisted] = earlier.map(|it| Candidate::read(state, it?.into()));
     let first = replaced.as_ref().or(unlisted.as_ref());
     if let Some(first) = first
-        && state.locks.holds(key.slot)
-        && state.caching.deliveries.history(&key.bytes).is_none()
+        && state.tasks.locks.holds(key.slot)
+        && state.storage.caching.deliveries.history(&key.bytes).is_none()
     {
         // The outbox is checked out, so the new write has not been scheduled yet.
         schedule(state, key, first.write);
     }
     state
+        .storage
         .caching
         .deliveries
         .edit_history(&key.bytes, |it| it.note_write(stamp, first.map(|it| it.stamp)));
@@ -141,7 +143,7 @@ fn extend_history(
         // Its memory only moves from the list to the outbox, which refuses writes when it is full.
         keep(state, key, unlisted, usize::MAX);
     }
-    if state.caching.write_waits.has(&key.bytes, stamp)
+    if state.storage.caching.write_waits.has(&key.bytes, stamp)
         && let Some(latest) = state.store.undelivered(&key.as_key()).filter(|it| it.stamp == stamp)
         && let Some(awaited) = Candidate::read(state, bytes_of(&latest).into())
     {
@@ -152,7 +154,8 @@ fn extend_history(
 /// Keeps a write if those to its origin then take at most `bytes_max`, and notes an acknowledged one that is left out.
 fn keep(state: &mut LaneState, key: &OwnedKey, candidate: Candidate, bytes_max: usize) {
     let Candidate { stamp, write, encoded } = candidate;
-    let (deliveries, waits) = (&mut state.caching.deliveries, &state.caching.write_waits);
+    let (deliveries, waits) =
+        (&mut state.storage.caching.deliveries, &state.storage.caching.write_waits);
     let fits = deliveries.bytes_for(write.origin) + encoded.len() <= bytes_max;
     deliveries.edit_history(&key.bytes, |history| {
         let left_out = if fits { history.keep(stamp, encoded) } else { Some(stamp) };
@@ -164,12 +167,12 @@ fn keep(state: &mut LaneState, key: &OwnedKey, candidate: Candidate, bytes_max: 
 
 /// Runs the next task, or puts it back if its slot is locked.
 pub fn run_task(state: &mut LaneState) {
-    match state.caching.tasks.pop_front() {
+    match state.storage.caching.tasks.pop_front() {
         None => {}
         Some(Task::Queued(key)) => note_write(state, &key),
         Some(Task::Refused(key)) => refused::look_up(state, &key.bytes),
-        Some(Task::Answered(answered)) if state.locks.holds(answered.0.key.slot) => {
-            state.caching.on_origin_answer(answered);
+        Some(Task::Answered(answered)) if state.tasks.locks.holds(answered.0.key.slot) => {
+            state.storage.caching.on_origin_answer(answered);
         }
         Some(Task::Answered(answered)) => {
             let (job, answer) = *answered;
@@ -187,6 +190,6 @@ pub fn run_task(state: &mut LaneState) {
 
 pub fn tick(state: &mut LaneState) {
     if state.shared.running() == Running::Draining {
-        state.caching.deliveries.hurry();
+        state.storage.caching.deliveries.hurry();
     }
 }

@@ -29,19 +29,19 @@ pub fn add(state: &mut LaneState, key: &Key<'_>, reason: &str) {
     let bytes = bytes_of(key.bytes, write.value, reason);
     let bytes_max = classes::outbox_bytes_max(state) / LIST_PART;
     // A primary of an older version would leave the entry in place when the key is written again.
-    let fate = if state.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(4)) {
-        state.caching.refused_writes.note_dropped(1);
+    let fate = if state.cluster.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(4)) {
+        state.storage.caching.refused_writes.note_dropped(1);
         "is dropped, because the cluster has not been upgraded yet"
-    } else if state.caching.refused_writes.make_room(bytes, bytes_max) {
+    } else if state.storage.caching.refused_writes.make_room(bytes, bytes_max) {
         state.store.add_refused(key, reason);
         "is kept (see CLASS REFUSED)"
     } else {
-        state.caching.refused_writes.note_dropped(1);
+        state.storage.caching.refused_writes.note_dropped(1);
         "is dropped, because it is too large for the list of refused writes (see outbox-max)"
     };
     let now = state.store.now().steady;
-    if state.caching.refusal_logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL_MS) {
-        state.caching.refusal_logged_at = Some(now);
+    if state.storage.caching.refusal_logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL_MS) {
+        state.storage.caching.refusal_logged_at = Some(now);
         let key = parse::printable(key.bytes, 128);
         tracing::warn!(?key, "An origin has refused a write, which {fate}: {reason}");
     }
@@ -51,36 +51,36 @@ pub fn add(state: &mut LaneState, key: &Key<'_>, reason: &str) {
 pub fn look_up(state: &mut LaneState, key: &[u8]) {
     let key = state.store.key(Database(0), key);
     if !is_primary(state, key.slot) {
-        return state.caching.refused_writes.remove(key.bytes);
+        return state.storage.caching.refused_writes.remove(key.bytes);
     }
     match state.store.refused(&key) {
         Some(it) => {
             let bytes = bytes_of(key.bytes, it.write.value, it.reason);
-            state.caching.refused_writes.insert(key.bytes, it.at, bytes);
+            state.storage.caching.refused_writes.insert(key.bytes, it.at, bytes);
         }
         // The hash may be checked out.
-        None if state.locks.holds(key.slot) => {
-            state.caching.tasks.push_back(Task::Refused(key.into()));
+        None if state.tasks.locks.holds(key.slot) => {
+            state.storage.caching.tasks.push_back(Task::Refused(key.into()));
         }
-        None => state.caching.refused_writes.remove(key.bytes),
+        None => state.storage.caching.refused_writes.remove(key.bytes),
     }
 }
 
 /// Compares one entry with the store, or drops the oldest from a full list. Returns false if there is nothing to do now.
 pub fn tidy(state: &mut LaneState) -> bool {
-    if let Some(key) = state.caching.refused_writes.next_to_review() {
+    if let Some(key) = state.storage.caching.refused_writes.next_to_review() {
         look_up(state, &key);
         return true;
     }
-    let Some(oldest) = state.caching.refused_writes.displaced() else { return false };
+    let Some(oldest) = state.storage.caching.refused_writes.displaced() else { return false };
     let key = state.store.key(Database(0), &oldest);
-    if !serves(state, key.slot) || state.locks.holds(key.slot) {
+    if !serves(state, key.slot) || state.tasks.locks.holds(key.slot) {
         return false;
     }
     state.store.begin_command();
     let is_dropped = state.store.discard_refused(&key);
-    state.caching.refused_writes.note_dropped(is_dropped.into());
-    state.caching.refused_writes.remove(&oldest);
+    state.storage.caching.refused_writes.note_dropped(is_dropped.into());
+    state.storage.caching.refused_writes.remove(&oldest);
     state.notify_key_changes();
     true
 }

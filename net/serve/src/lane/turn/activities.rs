@@ -120,7 +120,7 @@ activities! {
             slice |lane| if cold::has_completions(&lane.state) { lane.store_is_due |= cold::take_completions(&mut lane.state) };
         // This runs before any command, because shard ownership must not change within a turn.
         "table" within 1 "check",
-            due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.is_due()),
+            due |lane| lane.state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.is_due()),
             slice |lane| {
                 lane.state.look_at_table();
                 repeat_unconfirmed_reads(&mut lane.state);
@@ -136,8 +136,8 @@ activities! {
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve;
         // Lending may remove expired keys, and "copies" must number those changes before the grants leave.
-        "grants" within (GRANTED_KEYS_MAX.usual()) "keys", due |lane| lane.state.coordinators.has_grants(),
-            slice |lane| if lane.state.coordinators.has_grants() { send_grants(&mut lane.state) };
+        "grants" within (GRANTED_KEYS_MAX.usual()) "keys", due |lane| lane.state.tasks.coordinators.has_grants(),
+            slice |lane| if lane.state.tasks.coordinators.has_grants() { send_grants(&mut lane.state) };
         "caching" within CACHING_SLICE_US "microseconds for each kind of work",
             due |lane| caching::is_due(&lane.state),
             slice |lane| caching::turn(&mut lane.state);
@@ -147,7 +147,7 @@ activities! {
             slice |lane| if leases::is_due(&lane.state) { leases::work(&mut lane.state) };
         // Before notices and replicas are told what this turn has changed.
         "eviction" within EVICTION_UNITS "entries",
-            due |lane| lane.state.pacer.is_due(&lane.state.store), slice |lane| lane.state.evict_at_pace();
+            due |lane| lane.state.budget.pacer.is_due(&lane.state.store), slice |lane| lane.state.evict_at_pace();
         // This may evict keys too. The jobs of the rows below make it due again.
         "cold_jobs" within COLD_JOBS_MAX "jobs", due |lane| cold::has_jobs(&lane.state),
             slice |lane| if lane.state.store.has_cold_file() { cold::submit_jobs(&mut lane.state) };
@@ -156,23 +156,23 @@ activities! {
         "notices" within NOTICES_MAX "notices",
             due |lane| lane.state.has_notices(), slice |lane| lane.state.publish_notices();
         "monitor" within CALLED_BYTES_MAX "bytes",
-            due |lane| lane.state.monitors.has_called(), slice |lane| lane.state.show_called();
+            due |lane| lane.state.watchers.monitors.has_called(), slice |lane| lane.state.show_called();
         "invalidations" within INVALIDATIONS_A_SLICE "connections",
-            due |lane| lane.state.tracking.has_work(), slice |lane| lane.state.send_invalidations();
+            due |lane| lane.state.watchers.tracking.has_work(), slice |lane| lane.state.send_invalidations();
         "messages" within (DELIVERIES_A_SLICE.usual()) "connections",
-            due |lane| lane.state.pubsub.has_work(), slice |lane| lane.state.deliver_more();
+            due |lane| lane.state.watchers.pubsub.has_work(), slice |lane| lane.state.deliver_more();
         // Sends this turn's changes to the replicas.
         "copies" within TURN_MS_MAX "milliseconds",
-            due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.replication_is_due()),
+            due |lane| lane.state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.replication_is_due()),
             slice |lane| { lane.state.flush_replication(); stale_reads::end_turn(&mut lane.state); };
         "disk" within 1 "task",
             due |lane| disk::is_due(&lane.state),
-            slice |lane| if lane.state.disk.is_active() { disk::pass_changes(&mut lane.state) };
+            slice |lane| if lane.state.storage.disk.is_active() { disk::pass_changes(&mut lane.state) };
         "compression" within 1 "turn's allowance",
             due |lane| lane.state.store.is_compression_turn_due(),
             slice |lane| if lane.state.store.end_compression_turn() { trainer::wake(&lane.state.shared) };
         // Before other lanes learn what this turn did: they look at whether this lane is full.
-        "memory" within 1 "check", due |lane| lane.state.pacer.must_update_account(), slice Lane::enforce_memory_limit;
+        "memory" within 1 "check", due |lane| lane.state.budget.pacer.must_update_account(), slice Lane::enforce_memory_limit;
         "demands" within 1 "message per lane", due never, slice |lane| lane.state.exchange_demands();
         "letters" within MAILBOX_BLOCKS_MAX "blocks per lane", due Lane::can_send, slice Lane::send_blocks;
         "links" within 1 "send per link", due Lane::has_link_output, slice Lane::drive_links;
@@ -181,7 +181,7 @@ activities! {
             due Lane::has_replies, slice Lane::send_replies;
         "disk_waits" within 1 "check per waiting connection",
             due never,
-            slice |lane| if lane.state.disk.is_active() { lane.end_disk_turn() };
+            slice |lane| if lane.state.storage.disk.is_active() { lane.end_disk_turn() };
         "shortcuts" within 1 "wake-up per HTTP thread",
             due |lane| !lane.couriers.is_empty(), slice Lane::wake_couriers;
         "connections" within CLOSED_A_TURN "closing connections",
@@ -212,8 +212,8 @@ activities! {
             slice |lane| { lane.state.keep_clients_within_bound(); false };
         "pools" within 1 "check", slice |lane| {
             budget::tick(&mut lane.state);
-            lane.state.ring_bytes[Consumer::Relays] = lane.ring.channels_mut().trim();
-            lane.state.ring_bytes[Consumer::Clients] = lane.ring.buffer_bytes();
+            lane.state.budget.ring_bytes[Consumer::Relays] = lane.ring.channels_mut().trim();
+            lane.state.budget.ring_bytes[Consumer::Clients] = lane.ring.buffer_bytes();
             false
         };
         "spare_memory" within 1 "kind of memory", slice Lane::return_spare_memory;
@@ -233,30 +233,30 @@ activities! {
             lane.store_is_due = true;
         };
         "disk_copy" within SLICE_BYTES "bytes",
-            due |lane| lane.state.stream.is_copy_due(&lane.state.store) && !lane.is_stream_congested(),
+            due |lane| lane.state.cluster.stream.is_copy_due(&lane.state.store) && !lane.is_stream_congested(),
             slice |lane| disk::copy_slice(&mut lane.state);
         "users" within SLICE_US "microseconds",
-            due |lane| lane.state.logins.is_review_due(), slice |lane| { review::slice(&mut lane.state); };
+            due |lane| lane.state.clients.logins.is_review_due(), slice |lane| { review::slice(&mut lane.state); };
         "unpaused" within SLICE_US "microseconds",
-            due |lane| !lane.state.unpaused.is_empty(), slice |lane| lane.state.run_unpaused();
+            due |lane| !lane.state.clients.unpaused.is_empty(), slice |lane| lane.state.run_unpaused();
         "tracking" within KEYS_A_SLICE "keys",
-            due |lane| lane.state.tracking.needs_upkeep(&lane.state.shared.tracking), slice |lane| lane.state.tend_tracking();
+            due |lane| lane.state.watchers.tracking.needs_upkeep(&lane.state.shared.tracking), slice |lane| lane.state.tend_tracking();
         "key_walks" within JOB_UNITS "entries",
-            due |lane| !lane.state.jobs.is_empty(), slice |lane| lane.state.work_on_jobs();
+            due |lane| !lane.state.tasks.jobs.is_empty(), slice |lane| lane.state.work_on_jobs();
         "client_lists" within CONNECTIONS_A_SLICE "connections",
-            due |lane| !lane.state.own_questions.is_empty(), slice |lane| lane.state.work_on_own_questions();
+            due |lane| !lane.state.exchange.own_questions.is_empty(), slice |lane| lane.state.work_on_own_questions();
         "scans" within SLICE_KEYS "keys",
-            due |lane| !lane.state.own_scans.is_empty(), slice |lane| lane.state.work_on_own_scans();
+            due |lane| !lane.state.exchange.own_scans.is_empty(), slice |lane| lane.state.work_on_own_scans();
         "many_keys" within SLICE_KEYS_MAX "keys",
-            due |lane| lane.state.bulk_commands.is_due() || bulk_replies::can_resume(&lane.state),
+            due |lane| lane.state.tasks.bulk_commands.is_due() || bulk_replies::can_resume(&lane.state),
             slice |lane| { bulk_replies::resume(&mut lane.state); lane.state.work_on_bulk_commands() };
         "held_slots" within SLICE_US "microseconds",
-            due |lane| lane.state.offloads.is_due(), slice |lane| lane.state.work_on_offloads();
+            due |lane| lane.state.tasks.offloads.is_due(), slice |lane| lane.state.work_on_offloads();
         "several_lanes" within SLICE_US "microseconds",
-            due |lane| lane.state.coordinators.is_due(), slice |lane| lane.state.work_on_coordinators();
+            due |lane| lane.state.tasks.coordinators.is_due(), slice |lane| lane.state.work_on_coordinators();
         "curve" within REFERENCES_A_SLICE "references",
             due |lane| lane.state.has_sampled(), slice |lane| lane.state.learn_sampled();
         "script_garbage" within GARBAGE_KIBIBYTES "kibibytes",
-            due |lane| lane.state.scripts.has_garbage(), slice |lane| lane.state.scripts.collect_some();
+            due |lane| lane.state.tasks.scripts.has_garbage(), slice |lane| lane.state.tasks.scripts.collect_some();
     }
 }

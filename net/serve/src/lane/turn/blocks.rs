@@ -71,7 +71,7 @@ impl Lane {
     /// Reads the blocks of other lanes for as long as a batch may take. While parcels of theirs are cut, every second
     /// call continues the one that has waited longest instead.
     pub(super) fn read_blocks(&mut self) {
-        let mut cut = self.state.cut_parcels.iter().map(|(from, ..)| *from);
+        let mut cut = self.state.exchange.cut_parcels.iter().map(|(from, ..)| *from);
         let cut = cut.find(|from| from.index() < self.peers.len());
         self.inbound.has_continued = cut.is_some() && !self.inbound.has_continued;
         self.take_blocks();
@@ -99,8 +99,8 @@ impl Lane {
                 && let Some(block) = peer.receiver.pop()
             {
                 block.prefetch();
-                state.stats.parcels_received += 1;
-                state.stats.requests_received += u64::from(block.requests());
+                state.metrics.stats.parcels_received += 1;
+                state.metrics.stats.requests_received += u64::from(block.requests());
                 inbound.counts[index] += 1;
                 inbound.arrived.push_back(Arrived { from, block, cursor: Cursor::default() });
             }
@@ -123,13 +123,13 @@ impl Lane {
         let begun = clock::ticks();
         let (mut ticks, mut at) = (begun, 0);
         for _ in 0..prepared {
-            if ticks.wrapping_sub(begun) > self.state.batch_ticks {
+            if ticks.wrapping_sub(begun) > self.state.config.batch_ticks {
                 break;
             }
             if self.read_block(&mut arrived[at], &mut lookahead, (begun, &mut ticks)) {
                 let Arrived { from, block, .. } = arrived.remove(at).expect("it was just read");
                 self.inbound.counts[from.index()] -= 1;
-                self.state.outbox.recycle_buffer(block.into_parts().0);
+                self.state.exchange.outbox.recycle_buffer(block.into_parts().0);
             } else {
                 at += 1;
             }
@@ -150,7 +150,7 @@ impl Lane {
         loop {
             let next = block.next(cursor);
             let must_wait = self.state.has_cut_parcel(from)
-                || ticks.wrapping_sub(begun) > self.state.batch_ticks;
+                || ticks.wrapping_sub(begun) > self.state.config.batch_ticks;
             match next {
                 Next::End => return true,
                 Next::Request | Next::Answer | Next::Message if must_wait => return false,
@@ -163,7 +163,7 @@ impl Lane {
                 Next::Message => {
                     let message = block.take_message(cursor);
                     if let LaneMessage::Requests(parcel) = &message {
-                        self.state.stats.requests_received += parcel.requests.len() as u64;
+                        self.state.metrics.stats.requests_received += parcel.requests.len() as u64;
                     }
                     self.handle_message(Envelope { from, message });
                 }
@@ -174,14 +174,14 @@ impl Lane {
 
     /// Posts this turn's blocks. It wakes the sleeping lanes that have got one, or that may be waiting for space.
     pub(super) fn send_blocks(&mut self) {
-        if self.state.outbox.take_tells() {
+        if self.state.exchange.outbox.take_tells() {
             self.publish_watermarks();
         }
         let Self { peers, inbound: Inbound { senders, recipients, .. }, state, ring, .. } = self;
-        if state.outbox.local_recipients().is_empty() && senders.is_empty() {
+        if state.exchange.outbox.local_recipients().is_empty() && senders.is_empty() {
             return;
         }
-        state.outbox.deliver(peers, |to| recipients.push(to));
+        state.exchange.outbox.deliver(peers, |to| recipients.push(to));
         mailbox::fence_before_waking();
         let was_full = |from: &LaneId| {
             peers[from.index()].as_mut().is_some_and(|peer| peer.receiver.take_was_full())
@@ -199,7 +199,7 @@ impl Lane {
     /// Whether something waits in the outbox that its mailbox or link would take.
     #[inline]
     pub(super) fn can_send(&self) -> bool {
-        self.state.outbox.can_deliver(&self.peers)
+        self.state.exchange.outbox.can_deliver(&self.peers)
     }
 }
 

@@ -16,11 +16,11 @@ impl Lane {
     /// Takes a message from a lane for which this one carries, or from the carrier of one of its channels.
     pub(super) fn on_carried(&mut self, carried: Carried) {
         if carried.address.near != self.state.lane {
-            if let Some(nodes) = &mut self.state.nodes {
-                nodes.transport_mut().carry(carried, &mut self.state.outbox);
+            if let Some(nodes) = &mut self.state.cluster.nodes {
+                nodes.transport_mut().carry(carried, &mut self.state.exchange.outbox);
             }
         } else if let Some(id) = self.on_channel_message(carried)
-            && !self.state.disk.is_overfull()
+            && !self.state.storage.disk.is_overfull()
         {
             // The links have had their part of this turn.
             self.read_link(id, self.do_requests_of_peers_wait());
@@ -29,8 +29,8 @@ impl Lane {
 
     /// Passes on the frames of a shared link.
     pub(super) fn read_shared_link(&mut self, id: ConnectionId) -> Result<(), Malformed> {
-        let Some(nodes) = &mut self.state.nodes else { return Ok(()) };
-        let result = nodes.transport_mut().read_shared_link(id, &mut self.state.outbox);
+        let Some(nodes) = &mut self.state.cluster.nodes else { return Ok(()) };
+        let result = nodes.transport_mut().read_shared_link(id, &mut self.state.exchange.outbox);
         let next = self.link(id).and_then(Link::resume_receiving);
         self.advance_link(id, next);
         self.take_carrier_events();
@@ -39,7 +39,7 @@ impl Lane {
 
     #[inline]
     pub(super) fn take_carrier_events(&mut self) {
-        while let Some(nodes) = &mut self.state.nodes
+        while let Some(nodes) = &mut self.state.cluster.nodes
             && let Some(event) = nodes.transport_mut().next_carrier_event()
         {
             match event {
@@ -57,10 +57,10 @@ impl Lane {
 
     /// Returns the channel if it has something to read now.
     fn on_channel_message(&mut self, carried: Carried) -> Option<ConnectionId> {
-        let displaced = self.state.nodes.as_mut()?.transport_mut().displaced_by(&carried);
+        let displaced = self.state.cluster.nodes.as_mut()?.transport_mut().displaced_by(&carried);
         displaced.into_iter().flatten().for_each(|id| self.lose_link(id));
-        let transport = self.state.nodes.as_mut()?.transport_mut();
-        match transport.on_carried(carried, &mut self.state.outbox, clock::since_boot())? {
+        let transport = self.state.cluster.nodes.as_mut()?.transport_mut();
+        match transport.on_carried(carried, &mut self.state.exchange.outbox, clock::since_boot())? {
             ChannelNews::Input(id) => return Some(id),
             ChannelNews::Opened(id) => self.state.begin_link(id),
             ChannelNews::Invited(by) => self.state.on_invited(by),
@@ -70,8 +70,8 @@ impl Lane {
 
     /// Closes a channel. Everything that was in flight on it is answered or sent again.
     pub(super) fn lose_channel(&mut self, id: ConnectionId) {
-        let Some(nodes) = &mut self.state.nodes else { return };
-        match nodes.transport_mut().lose_channel(id, &mut self.state.outbox) {
+        let Some(nodes) = &mut self.state.cluster.nodes else { return };
+        match nodes.transport_mut().lose_channel(id, &mut self.state.exchange.outbox) {
             Some(ChannelLoss::Peer(peer)) => self.state.lose_peer(peer),
             Some(ChannelLoss::DirectLink(id)) => self.lose_link(id),
             None => {}

@@ -496,7 +496,7 @@ fn replies_wait_for_the_requested_number_of_replicas() {
 fn requests_that_take_their_time_go_on_though_nothing_more_comes() {
     let mut nodes = Nodes::new(2);
     // Each is cut off from those behind it.
-    nodes.lanes().for_each(|lane| lane.state.batch_ticks = 0);
+    nodes.lanes().for_each(|lane| lane.state.config.batch_ticks = 0);
     let mut client = nodes.client(0);
     let key = nodes.key_at(1);
     let commands = vec![format!("INCR {key}"); 20].join("\n");

@@ -13,22 +13,22 @@ impl Lane {
     #[inline]
     pub(super) fn launch_when_safe(&mut self, id: ConnectionId) {
         let state = &mut self.state;
-        let Some(connection) = state.connections.get(id) else { return };
+        let Some(connection) = state.clients.connections.get(id) else { return };
         let required_acks = connection.replies.take_required_acks();
         let mut data_use = connection.replies.take_data_use();
-        if state.disk.holds_replies() && connection.is_bound() {
+        if state.storage.disk.holds_replies() && connection.is_bound() {
             // Notifications show changes too.
             data_use = data_use.max(DataUse::Reads);
         }
         if data_use != DataUse::None
-            && let Some(safe) = state.disk.safe_position(data_use, &state.shared.disk)
+            && let Some(safe) = state.storage.disk.safe_position(data_use, &state.shared.disk)
         {
             connection.pending_send.send_state = SendState::Unconfirmed;
             let position = adapter::position(state);
-            if state.disk.is_broken() {
+            if state.storage.disk.is_broken() {
                 return state.close(id);
             } else if !safe.covers(position) {
-                let held = &mut state.disk.waits().outputs;
+                let held = &mut state.storage.disk.waits().outputs;
                 held.buffer().push((id, required_acks));
                 return held.seal(position);
             }
@@ -39,40 +39,43 @@ impl Lane {
     /// Holds back this turn's replies to other nodes, and releases those of earlier turns.
     pub(super) fn hold_link_output(&mut self) {
         let state = &mut self.state;
-        let Some(nodes) = &mut state.nodes else { return };
-        let safe = state.disk.safe_position(DataUse::Writes, &state.shared.disk);
-        let position = Position { feed: state.stream.last_records(), ..Position::default() };
-        state.disk.waits().has_held_links = nodes.all_links_mut().hold_replies(position, safe);
+        let Some(nodes) = &mut state.cluster.nodes else { return };
+        let safe = state.storage.disk.safe_position(DataUse::Writes, &state.shared.disk);
+        let position =
+            Position { feed: state.cluster.stream.last_records(), ..Position::default() };
+        state.storage.disk.waits().has_held_links =
+            nodes.all_links_mut().hold_replies(position, safe);
     }
 
     /// Sends the output that has become safe. If the journal has failed, the remaining connections are closed, which
     /// tells their clients that the outcome is unknown.
     pub(super) fn end_disk_turn(&mut self) {
-        let safe = self.state.disk.safe_position(DataUse::Writes, &self.state.shared.disk);
+        let safe = self.state.storage.disk.safe_position(DataUse::Writes, &self.state.shared.disk);
         let mut released = std::mem::take(&mut self.released);
         let is_safe = |position| safe.is_none_or(|safe| safe.covers(position));
-        self.state.disk.waits().outputs.release(is_safe, &mut released);
+        self.state.storage.disk.waits().outputs.release(is_safe, &mut released);
         for (id, required_acks) in released.drain(..) {
             if let Some(connection) =
-                self.state.connections.get(id).filter(|it| it.phase != Phase::Closing)
+                self.state.clients.connections.get(id).filter(|it| it.phase != Phase::Closing)
             {
                 // A successful send wakes nobody, and later replies wait for it.
                 self.tried.is_awaited |= !connection.replies.output.is_empty();
                 self.launch_when_confirmed(id, required_acks);
             }
         }
-        if self.state.disk.is_broken() {
-            self.state.disk.waits().outputs.release(|_| true, &mut released);
+        if self.state.storage.disk.is_broken() {
+            self.state.storage.disk.waits().outputs.release(|_| true, &mut released);
             for (id, _) in released.drain(..) {
                 self.state.close(id);
             }
         }
         self.released = released;
-        if self.state.disk.waits().has_held_calls {
+        if self.state.storage.disk.waits().has_held_calls {
             // A journal that has failed must not keep writes from their origins.
-            let safe = safe.filter(|_| !self.state.disk.is_broken());
+            let safe = safe.filter(|_| !self.state.storage.disk.is_broken());
             let position = adapter::position(&self.state);
-            self.state.disk.waits().has_held_calls = self.state.caching.on_journal(position, safe);
+            self.state.storage.disk.waits().has_held_calls =
+                self.state.storage.caching.on_journal(position, safe);
         }
         adapter::end_turn(&mut self.state);
     }

@@ -97,7 +97,7 @@ impl Node {
         let lanes = peers.into_iter().enumerate().map(|(lane, peers)| {
             let (lane, now) = (LaneId(lane as u16), clock::now());
             let mut state = LaneState::new(lane, Arc::clone(&shared), Arc::clone(&settings), now);
-            state.offloads = Offloads::new(helpers.clone());
+            state.tasks.offloads = Offloads::new(helpers.clone());
             let ring = Ring::new(way()).expect("the kernel allows it");
             Lane::new(state, ring, Listeners { listeners: Vec::new() }, peers).expect("a doorbell")
         });
@@ -252,7 +252,7 @@ impl Nodes {
         for (at, to) in [(one, other), (other, one)] {
             for lane in &mut self.nodes[at].lanes {
                 let to = identity(to).node;
-                let links = lane.state.nodes.as_ref().map(|nodes| nodes.links_to(to));
+                let links = lane.state.cluster.nodes.as_ref().map(|nodes| nodes.links_to(to));
                 links.into_iter().flatten().for_each(|link| lane.lose_link(link));
             }
         }
@@ -263,7 +263,7 @@ impl Nodes {
 #[cfg(test)]
 pub fn add_cold_file(lane: &mut Lane, seed: u64) -> ringlane_store::TestDisk {
     use ringlane_store::{ColdOptions, TestDisk};
-    let read_timeout_ms = lane.state.live.cold_read_timeout_ms.into();
+    let read_timeout_ms = lane.state.config.live.cold_read_timeout_ms.into();
     lane.state.store.enable_cold(ColdOptions {
         spills_all: true,
         block_bytes: 512,
@@ -286,7 +286,7 @@ pub fn connect(
     let shared = &lane.state.shared;
     let address = "127.0.0.1:1".parse().expect("an address");
     let mut session = Session::new(shared.next_client_id(), port_kind, address, address, 0);
-    login::set_user(&mut session, Arc::clone(lane.state.live.users.default_user()));
+    login::set_user(&mut session, Arc::clone(lane.state.config.live.users.default_user()));
     alter(&mut session);
     shared.clients.fetch_add(1, Ordering::Relaxed);
     if port_kind == PortKind::Main {
@@ -301,11 +301,14 @@ pub fn connect(
 pub fn rests_now(lane: &mut Lane) -> bool {
     let rests = lane.prepare_to_wait();
     lane.state.shared.lines[lane.state.lane.index()].doze.awake();
-    rests && !lane.state.nodes.as_ref().is_some_and(|nodes| nodes.all_links().is_sending())
+    rests && !lane.state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.all_links().is_sending())
 }
 
 pub fn has_under_way(lane: &Lane) -> bool {
-    lane.state.offloads.len() + lane.state.coordinators.len() + lane.state.bulk_commands.len() > 0
+    lane.state.tasks.offloads.len()
+        + lane.state.tasks.coordinators.len()
+        + lane.state.tasks.bulk_commands.len()
+        > 0
 }
 
 /// Names something that a lane still has although all clients have left.
@@ -313,14 +316,14 @@ pub fn left_behind(lane: &Lane) -> Option<&'static str> {
     let state = &lane.state;
     let remains = [
         (state.shared.clients.load(Ordering::Relaxed) > 0, "connections stay"),
-        (state.locks.any(), "slots stay held"),
-        (state.locks.waiting() > 0, "requests stay parked"),
-        (!state.fetches.is_idle(), "commands still wait for cold values"),
+        (state.tasks.locks.any(), "slots stay held"),
+        (state.tasks.locks.waiting() > 0, "requests stay parked"),
+        (!state.storage.fetches.is_idle(), "commands still wait for cold values"),
         (has_under_way(lane), "commands stay under way"),
-        (state.blocked.commands() > 0, "commands stay blocked"),
-        (state.watches.keys() > 0, "keys stay watched"),
-        (state.intake.bytes() > 0, "input stays counted"),
-        (state.client_memory.sum().total() > 0, "buffers stay counted"),
+        (state.watchers.blocked.commands() > 0, "commands stay blocked"),
+        (state.watchers.watches.keys() > 0, "keys stay watched"),
+        (state.clients.intake.bytes() > 0, "input stays counted"),
+        (state.clients.client_memory.sum().total() > 0, "buffers stay counted"),
     ];
     remains.into_iter().find_map(|(stays, what)| stays.then_some(what))
 }

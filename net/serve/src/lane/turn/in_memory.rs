@@ -125,6 +125,9 @@ impl InMemoryLane {
 
     pub fn counts(&self) -> Counts {
         let state = &self.lane.state;
-        Counts { parcels: state.outbox.parcels_sent(), hot_copy_hits: state.stats.hot_copy_hits }
+        Counts {
+            parcels: state.exchange.outbox.parcels_sent(),
+            hot_copy_hits: state.metrics.stats.hot_copy_hits,
+        }
     }
 }

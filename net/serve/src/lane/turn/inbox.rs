@@ -58,7 +58,7 @@ impl Lane {
                     let socket = socket.filter(|it| it.is_encrypted() || !self.requires_tls());
                     self.dials.on_answer(to, socket, clock::since_boot());
                 }
-                Message::Origin(answer) => self.state.caching.on_origin_answer(answer),
+                Message::Origin(answer) => self.state.storage.caching.on_origin_answer(answer),
                 Message::Invited(by) => self.state.on_invited(by),
                 Message::Linked(link) => self.linked(link),
                 Message::Report(asked) => {
@@ -83,7 +83,7 @@ impl Lane {
 
     /// Serves a thread's socket as a client of the main port.
     fn serve_socket(&mut self, socket: OwnedFd, prepare: impl FnOnce(&mut Session)) {
-        self.state.stats.connections_received += 1;
+        self.state.metrics.stats.connections_received += 1;
         // The peer may have gone again already.
         let Ok(ends) = listeners::take_over(&socket) else { return };
         let mut socket = Socket::from(socket);
@@ -102,9 +102,9 @@ impl LaneState {
     /// Makes a client for a command, and lets it run.
     fn begin_call(&mut self, call: Call) {
         let Call { port_kind, caller, input, answer } = call;
-        let refusal = if caller.database.0 >= self.handler_limits.databases {
+        let refusal = if caller.database.0 >= self.config.handler_limits.databases {
             Some(NO_DATABASE)
-        } else if self.shared.clients.load(Ordering::Relaxed) >= self.live.maxclients {
+        } else if self.shared.clients.load(Ordering::Relaxed) >= self.config.live.maxclients {
             self.shared.rejected_clients.fetch_add(1, Ordering::Relaxed);
             Some(FULL)
         } else {
@@ -128,20 +128,20 @@ impl LaneState {
         login::as_server(&mut session);
         session.database = caller.database;
         session.version = caller.version;
-        let id = self.connections.insert(None, session);
-        let connection = self.connections.get(id).expect("just inserted");
+        let id = self.clients.connections.insert(None, session);
+        let connection = self.clients.connections.get(id).expect("just inserted");
         connection.caller = Some(answer);
         connection.pending_send.send_state = SendState::Given;
         connection.input.bytes = input;
         // Looked at once the command has run, whether it writes a reply or none.
-        Self::mark_dirty(&mut self.dirty, connection);
+        Self::mark_dirty(&mut self.clients.dirty, connection);
         self.mark_ready(id);
     }
 
     /// The command of a thread has had a turn: if it is done, the thread gets its reply.
     #[cold]
     pub(super) fn answer_caller(&mut self, id: ConnectionId) {
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else { return };
         // Input behind a protocol error is never run.
         let waits = connection.phase == Phase::Open
             && (!connection.input.is_empty() || connection.parked.has(Reason::Command));

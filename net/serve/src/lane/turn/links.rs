@@ -54,6 +54,7 @@ impl Lane {
     /// Whether the shard table forbids plain connections between nodes.
     pub(super) fn requires_tls(&self) -> bool {
         self.state
+            .cluster
             .nodes
             .as_ref()
             .and_then(|nodes| nodes.topology())
@@ -62,7 +63,8 @@ impl Lane {
 
     /// Handles the completion of a receive on a link.
     pub(super) fn link_received(&mut self, id: ConnectionId, completion: Completion) {
-        let mut link = self.state.nodes.as_mut().and_then(|nodes| nodes.all_links_mut().get(id));
+        let mut link =
+            self.state.cluster.nodes.as_mut().and_then(|nodes| nodes.all_links_mut().get(id));
         if let Some(buffer) = completion.buffer {
             if let Some(link) = &mut link {
                 let length = usize::try_from(completion.result).unwrap_or(0);
@@ -100,27 +102,28 @@ impl Lane {
 
     #[inline]
     pub(super) fn do_requests_of_peers_wait(&self) -> bool {
-        self.state.pacer.must_wait() || self.state.store.is_compression_swamped()
+        self.state.budget.pacer.must_wait() || self.state.store.is_compression_swamped()
     }
 
     /// Whether a link has frames that can be read now.
     pub(super) fn has_frames(&self) -> bool {
-        let Some(nodes) = &self.state.nodes else { return false };
+        let Some(nodes) = &self.state.cluster.nodes else { return false };
         let has_frames = || nodes.all_links().has_frames(self.do_requests_of_peers_wait());
-        !self.state.disk.is_overfull() && (has_frames() || nodes.transport().has_carrier_events())
+        !self.state.storage.disk.is_overfull()
+            && (has_frames() || nodes.transport().has_carrier_events())
     }
 
     /// Reads the frames that have arrived completely. Without `takes_requests`, it reads only those for replicas
     /// and for other lanes.
     pub(super) fn read_links(&mut self, takes_requests: bool) {
         self.catch_up.set_behind(false);
-        if self.state.disk.is_overfull() {
+        if self.state.storage.disk.is_overfull() {
             return;
         }
         // A parcel that was cut is finished now, because the peer's next frame may be a long way off.
-        let cut = self.state.cut_parcels.iter().map(|(from, ..)| *from);
+        let cut = self.state.exchange.cut_parcels.iter().map(|(from, ..)| *from);
         let cut: Vec<LaneId> = cut.filter(|from| from.index() >= self.peers.len()).collect();
-        if takes_requests && !self.state.pacer.must_wait() {
+        if takes_requests && !self.state.budget.pacer.must_wait() {
             for from in cut {
                 self.state.finish_cut_parcel(from);
             }
@@ -133,7 +136,7 @@ impl Lane {
             self.read_link(id, do_requests_wait);
         }
         if self.state.store.has_had_dictionaries()
-            && let Some(nodes) = &self.state.nodes
+            && let Some(nodes) = &self.state.cluster.nodes
         {
             self.catch_up.set_behind(nodes.all_links().has_frames_for_replicas());
         }
@@ -181,7 +184,12 @@ impl Lane {
         for _ in 0..FRAMES_MAX {
             let must_wait = if has_requests {
                 self.state.has_cut_parcel(peer)
-                    || self.state.nodes.as_ref().is_some_and(|it| it.newer_users().waits_for(peer))
+                    || self
+                        .state
+                        .cluster
+                        .nodes
+                        .as_ref()
+                        .is_some_and(|it| it.newer_users().waits_for(peer))
             } else {
                 self.is_stream_congested() && self.state.store.is_passive()
             };
@@ -206,28 +214,30 @@ impl Lane {
 
     /// Whether a link has bytes that the kernel could take.
     pub(super) fn has_link_output(&self) -> bool {
-        self.state.nodes.as_ref().is_some_and(|nodes| nodes.all_links().has_output())
+        self.state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.all_links().has_output())
     }
 
     /// Sends this turn's messages for peers.
     pub(super) fn drive_links(&mut self) {
-        if self.state.nodes.is_none() {
+        if self.state.cluster.nodes.is_none() {
             return;
         }
         self.state.flush_to_peers();
-        if self.state.disk.is_active() {
+        if self.state.storage.disk.is_active() {
             self.hold_link_output();
         }
         // While clients keep sending, the next turn is likely to add to the output. The lane does not sleep meanwhile.
-        let reads = self.state.stats.reads;
+        let reads = self.state.metrics.stats.reads;
         let has_read = std::mem::replace(&mut self.link_sends.client_reads, reads) != reads;
         let has_requests = has_read || self.has_requests();
-        if let Some(nodes) = self.state.nodes.as_mut().filter(|it| it.all_links().has_channels()) {
-            nodes.transport_mut().drive_channels(has_requests, &mut self.state.outbox);
+        if let Some(nodes) =
+            self.state.cluster.nodes.as_mut().filter(|it| it.all_links().has_channels())
+        {
+            nodes.transport_mut().drive_channels(has_requests, &mut self.state.exchange.outbox);
             // This turn's blocks have left already, and the carriers should not wait for the next.
             self.send_blocks();
         }
-        let Some(nodes) = &mut self.state.nodes else { return };
+        let Some(nodes) = &mut self.state.cluster.nodes else { return };
         if !self.link_sends.has_alarm && nodes.replicas().is_some_and(Replicas::has_delayed) {
             self.link_sends.has_alarm = true;
             self.ring.set_alarm();
@@ -254,11 +264,16 @@ impl Lane {
 
     /// Runs with each tick. It probes quiet links, and closes those that stay silent.
     pub(super) fn tick_links(&mut self) -> bool {
-        let due = self.state.nodes.as_mut().map(|nodes| nodes.due_links(clock::since_boot()));
+        let due =
+            self.state.cluster.nodes.as_mut().map(|nodes| nodes.due_links(clock::since_boot()));
         for (id, due) in due.unwrap_or_default() {
             match due {
                 Due::Probe => {
-                    self.state.nodes.iter_mut().for_each(|nodes| nodes.transport_mut().probe(id));
+                    self.state
+                        .cluster
+                        .nodes
+                        .iter_mut()
+                        .for_each(|nodes| nodes.transport_mut().probe(id));
                 }
                 Due::End => self.lose_link(id),
             }
@@ -288,7 +303,9 @@ impl Lane {
 
     /// Closes a link's socket, unless the kernel still uses it.
     fn remove_link(&mut self, id: ConnectionId) {
-        let Some(links) = self.state.nodes.as_mut().map(|it| it.all_links_mut()) else { return };
+        let Some(links) = self.state.cluster.nodes.as_mut().map(|it| it.all_links_mut()) else {
+            return;
+        };
         if links.get(id).is_some_and(|link| link.is_released()) {
             self.ring.forget_socket(id);
             links.remove(id);
@@ -296,7 +313,7 @@ impl Lane {
     }
 
     fn links(&mut self) -> Option<&mut Links> {
-        self.state.nodes.as_mut().map(|nodes| nodes.all_links_mut())
+        self.state.cluster.nodes.as_mut().map(|nodes| nodes.all_links_mut())
     }
 
     pub(super) fn link(&mut self, id: ConnectionId) -> Option<&mut Link> {

@@ -114,11 +114,12 @@ impl UnderWay for View<'_> {
     }
 
     fn untold(&self) -> [End; 2] {
-        [self.state.pubsub.end(), self.state.tracking.end()]
+        [self.state.watchers.pubsub.end(), self.state.watchers.tracking.end()]
     }
 
     fn are_told(&self, [messages, invalidations]: [End; 2]) -> bool {
-        self.state.pubsub.has_passed(messages) && self.state.tracking.has_passed(invalidations)
+        self.state.watchers.pubsub.has_passed(messages)
+            && self.state.watchers.tracking.has_passed(invalidations)
     }
 }
 
@@ -129,7 +130,7 @@ impl Lane {
     pub(super) fn check_push_barrier(&mut self, arrival: Arrival) {
         let view = View { state: &self.state, peers: &self.peers, inbound: &self.inbound };
         let has_passed_barrier = Look::begin(&view).is_over(&view);
-        let connection = self.state.connections.get(arrival.connection).expect("just seen");
+        let connection = self.state.clients.connections.get(arrival.connection).expect("just seen");
         if has_passed_barrier && connection.input.arrivals_waiting == 0 {
             self.arrivals.push_front(Arrival { has_passed_barrier, ..arrival });
         } else {
@@ -154,7 +155,7 @@ impl Lane {
             // Input that has passed before may be of the same connections, and must stay ahead.
             let passed = self.arrivals.iter().take_while(|it| it.has_passed_barrier).count();
             while let Some(arrival) = push_barrier.looked_for.pop_back() {
-                if let Some(connection) = self.state.connections.get(arrival.connection) {
+                if let Some(connection) = self.state.clients.connections.get(arrival.connection) {
                     connection.input.arrivals_waiting -= 1;
                 }
                 self.arrivals.insert(passed, Arrival { has_passed_barrier: true, ..arrival });
@@ -166,8 +167,8 @@ impl Lane {
     /// of this turn leaves the lane.
     #[cold]
     pub(super) fn publish_watermarks(&mut self) {
-        self.state.outbox.publish_watermarks(&mut self.peers);
-        self.state.shared.relays.end(&mut self.state.relayed);
+        self.state.exchange.outbox.publish_watermarks(&mut self.peers);
+        self.state.shared.relays.end(&mut self.state.exchange.relayed);
     }
 }
 

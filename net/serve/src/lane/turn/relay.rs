@@ -66,14 +66,15 @@ impl Lane {
             (socket, rest.to_vec())
         };
         let upstream = Box::new(Upstream::new(id, socket, primary, preamble, &mut self.ring));
-        self.state.connections.get(id).expect("it has just waited").upstream = Some(upstream);
-        self.state.role_check.note_relay_begun();
+        self.state.clients.connections.get(id).expect("it has just waited").upstream =
+            Some(upstream);
+        self.state.cluster.role_check.note_relay_begun();
         self.relays.due.push(id);
     }
 
     /// Whether relayed clients share a trunk.
     fn uses_trunk(&self) -> bool {
-        self.state.nodes.as_ref().is_some_and(|nodes| nodes.speaks(4))
+        self.state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.speaks(4))
     }
 
     /// Makes a connection that has opened the trunk, and gives up a trunk that does not answer. It runs before the
@@ -102,7 +103,7 @@ impl Lane {
     }
 
     fn keep_alive(&self, socket: &Socket) {
-        if let Some(seconds) = self.state.live.tcp_keepalive_seconds {
+        if let Some(seconds) = self.state.config.live.tcp_keepalive_seconds {
             listeners::keep_alive(socket, seconds);
         }
     }
@@ -156,7 +157,7 @@ impl Lane {
         (peer, local): (Address, Address),
         is_encrypted: bool,
     ) -> Result<Session, Option<String>> {
-        self.state.stats.connections_received += 1;
+        self.state.metrics.stats.connections_received += 1;
         // The other node has applied protected mode.
         let session =
             self.state.open_session(PortKind::Main, (Address::LOCAL, local), socket, None);
@@ -164,7 +165,7 @@ impl Lane {
         session.peer = peer;
         let refusal = match relayed_session::restore(encoded, &mut session) {
             Err(error) => error.to_string(),
-            Ok(()) if session.database.0 >= self.state.live.databases => {
+            Ok(()) if session.database.0 >= self.state.config.live.databases => {
                 "its DB index is out of range. Give all nodes the same number of databases"
                     .to_owned()
             }
@@ -219,7 +220,9 @@ impl Lane {
         while let Some(opening) = self.ring.channels_mut().take_opening() {
             self.adopt_channel(opening);
         }
-        let room = if self.state.intake.is_tight() || self.state.client_memory.is_frugal() {
+        let room = if self.state.clients.intake.is_tight()
+            || self.state.clients.client_memory.is_frugal()
+        {
             Room::Short
         } else if self.state.is_crowded() {
             Room::Crowded
@@ -231,15 +234,15 @@ impl Lane {
 
     #[inline(never)]
     fn drive_relay(&mut self, id: ConnectionId) {
-        let has_ended = self.state.connections.get(id).is_some_and(|it| it.input.ended)
+        let has_ended = self.state.clients.connections.get(id).is_some_and(|it| it.input.ended)
             && !self.has_arrivals_of(id);
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         let has_room = has_room(connection);
         let Some(upstream) = &mut connection.upstream else { return };
         match connection.phase {
             Phase::Open => {}
             Phase::Draining => return upstream.stop_receiving(&mut self.ring),
-            Phase::Closing => return self.state.closing.push(id),
+            Phase::Closing => return self.state.clients.closing.push(id),
         }
         if has_room {
             upstream.receive(connection.thrifty, &mut self.ring);
@@ -249,7 +252,8 @@ impl Lane {
             upstream.end_forwarding();
         }
         if waiting > 0 && upstream.wants_input() {
-            let Some(preamble) = access::relay::preamble(&connection.session, &self.state.settings)
+            let Some(preamble) =
+                access::relay::preamble(&connection.session, &self.state.config.settings)
             else {
                 return self.state.close(id);
             };
@@ -260,7 +264,7 @@ impl Lane {
         }
         self.tried.is_awaited |= upstream.is_trying() && upstream.has_more(&connection.input);
         if connection.input.len() < waiting && connection.parked.has(Reason::InputFull) {
-            self.state.resume.push(id);
+            self.state.clients.resume.push(id);
         }
         self.state.count_input(id);
     }
@@ -270,20 +274,22 @@ impl Lane {
         let state = &mut self.state;
         let (mut is_full, mut is_broken) = (true, false);
         if let Some(buffer) = completion.buffer {
-            if let Some(connection) = state.connections.get(id).filter(|it| it.phase == Phase::Open)
+            if let Some(connection) =
+                state.clients.connections.get(id).filter(|it| it.phase == Phase::Open)
                 && let Some(upstream) = &mut connection.upstream
             {
                 let length = usize::try_from(completion.result).unwrap_or(0);
                 let output = &mut connection.replies.output.bytes;
                 is_broken = upstream.take_in(self.ring.received(buffer, length), output).is_err();
                 connection.session.active_ms = state.store.now().steady.0;
-                LaneState::mark_dirty(&mut state.dirty, connection);
+                LaneState::mark_dirty(&mut state.clients.dirty, connection);
                 is_full = !has_room(connection);
-                state.stats.reads += 1;
+                state.metrics.stats.reads += 1;
             }
             self.ring.recycle(buffer);
         }
-        let Some(upstream) = state.connections.get(id).and_then(|it| it.upstream.as_mut()) else {
+        let Some(upstream) = state.clients.connections.get(id).and_then(|it| it.upstream.as_mut())
+        else {
             return;
         };
         if !completion.more {
@@ -314,7 +320,7 @@ impl Lane {
 
     /// Completes a tried send on the upstream of this client.
     pub(super) fn upstream_sent_whole(&mut self, id: ConnectionId) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         let Some(upstream) = &mut connection.upstream else { return };
         upstream.on_sent_whole();
         if upstream.has_more(&connection.input) || connection.phase == Phase::Closing {
@@ -323,7 +329,7 @@ impl Lane {
     }
 
     fn upstream(&mut self, id: ConnectionId) -> Option<&mut Upstream> {
-        self.state.connections.get(id)?.upstream.as_deref_mut()
+        self.state.clients.connections.get(id)?.upstream.as_deref_mut()
     }
 }
 

@@ -126,17 +126,17 @@ impl Lane {
     /// A number that changes with any traffic other than probes and reports, and all the time without a lease.
     fn activity(&self) -> u64 {
         let state = &self.state;
-        let of_cluster = state.nodes.as_ref().map_or(0, |nodes| {
-            nodes.activity() + if nodes.may_write() { 0 } else { state.stats.turns }
+        let of_cluster = state.cluster.nodes.as_ref().map_or(0, |nodes| {
+            nodes.activity() + if nodes.may_write() { 0 } else { state.metrics.stats.turns }
         });
         self.rest.calls
             + self.brought()
-            + state.stats.writes
-            + state.stats.connections_received
-            + state.connections.len() as u64
+            + state.metrics.stats.writes
+            + state.metrics.stats.connections_received
+            + state.clients.connections.len() as u64
             + state.store.stats().evicted
-            + state.live_version
-            + state.ledger_version
+            + state.config.live_version
+            + state.budget.ledger_version
             + of_cluster
     }
 
@@ -149,11 +149,11 @@ impl Lane {
         let left_ms = [
             state.store.next_due_ms(),
             state.store.cold_due_ms(),
-            state.blocked.next_timeout().map(|at| at.since(steady)),
+            state.watchers.blocked.next_timeout().map(|at| at.since(steady)),
             Some(self.rest.survey.deadline_ms.saturating_sub(steady.0)),
         ];
         let own = now.plus(left_ms.into_iter().flatten().fold(REST_TICK_MS, u64::min));
-        match (&state.nodes, &state.shared.cluster_state) {
+        match (&state.cluster.nodes, &state.shared.cluster_state) {
             (Some(nodes), Some(shared)) => own.min(nodes.calm_until()).min(shared.writes_until()),
             _ => own,
         }
@@ -162,7 +162,7 @@ impl Lane {
     /// Whether nothing that a tick looks at is under way. Regions and the shares of classes need every tick.
     fn is_calm(&self) -> bool {
         let state = &self.state;
-        let has_role = match state.role_check.role() {
+        let has_role = match state.cluster.role_check.role() {
             Role::Unrestricted | Role::Primary | Role::Replica(_) => true,
             Role::Parked | Role::Down | Role::Changing { .. } | Role::Unknown => false,
         };
@@ -170,18 +170,18 @@ impl Lane {
             && state.shared.running() == Running::Serving
             && !state.shared.memory.is_defragmenting()
             && self.resting_listeners.is_empty()
-            && state.pause.is_none()
-            && state.document_waits.is_empty()
-            && !state.locks.any()
-            && state.offloads.len() == 0
-            && state.fetches.is_idle()
-            && !state.pacer.must_wait()
-            && state.ready.is_empty()
-            && !state.disk.is_loading()
-            && !state.stream.has_checkpoints()
-            && state.caching.is_calm()
+            && state.clients.pause.is_none()
+            && state.cluster.document_waits.is_empty()
+            && !state.tasks.locks.any()
+            && state.tasks.offloads.len() == 0
+            && state.storage.fetches.is_idle()
+            && !state.budget.pacer.must_wait()
+            && state.clients.ready.is_empty()
+            && !state.storage.disk.is_loading()
+            && !state.cluster.stream.has_checkpoints()
+            && state.storage.caching.is_calm()
             && !state.store.classes().uses(ClassUses::SHARES)
-            && !state.regions.is_active()
+            && !state.cluster.regions.is_active()
             && state.store.region().is_none()
     }
 
@@ -191,10 +191,12 @@ impl Lane {
         if clock::now().steady.0 < survey.deadline_ms {
             return;
         }
-        let places = state.connections.places();
+        let places = state.clients.connections.places();
         let until = places.min(survey.next + IDLE_CHECKS_A_TICK);
-        let connections = (survey.next..until).filter_map(|place| state.connections.at(place));
-        let deadlines = connections.map(|it| idle_deadline_ms(it, state.live.timeout_seconds));
+        let connections =
+            (survey.next..until).filter_map(|place| state.clients.connections.at(place));
+        let deadlines =
+            connections.map(|it| idle_deadline_ms(it, state.config.live.timeout_seconds));
         let so_far_ms = if survey.next == 0 { u64::MAX } else { survey.earliest_ms };
         (survey.next, survey.earliest_ms) = (until, deadlines.fold(so_far_ms, u64::min));
         if until == places {

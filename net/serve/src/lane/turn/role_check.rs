@@ -21,7 +21,7 @@ use crate::nodes::role::title::Title;
 impl Lane {
     #[inline]
     pub(super) fn is_role_review_due(&self) -> bool {
-        self.state.role_check.has_new_waits()
+        self.state.cluster.role_check.has_new_waits()
             || self.dials.has_opened()
             || self.ring.channels().has_probe_ended()
     }
@@ -30,12 +30,12 @@ impl Lane {
     #[inline]
     pub(super) fn follow_role(&mut self) {
         let state = &mut self.state;
-        let Some(nodes) = &state.nodes else { return };
-        let role = nodes.role(state.stream.is_open());
-        state
-            .role_check
-            .retain_overdue(|id| state.connections.get(*id).is_some_and(|it| !it.input.is_empty()));
-        if role != state.role_check.role() {
+        let Some(nodes) = &state.cluster.nodes else { return };
+        let role = nodes.role(state.cluster.stream.is_open());
+        state.cluster.role_check.retain_overdue(|id| {
+            state.clients.connections.get(*id).is_some_and(|it| !it.input.is_empty())
+        });
+        if role != state.cluster.role_check.role() {
             self.change_role(role);
         } else if self.is_role_review_due() {
             self.review_waits();
@@ -44,10 +44,10 @@ impl Lane {
 
     /// Runs with each tick, and applies the time limits.
     pub(super) fn apply_role_deadlines(&mut self) {
-        let Some(nodes) = &self.state.nodes else { return };
+        let Some(nodes) = &self.state.cluster.nodes else { return };
         let now = clock::since_boot();
-        if self.state.role_check.take_outage(nodes.wait_ms_max(), now) {
-            let keeps_readers = self.state.live.allows_reads_when_down;
+        if self.state.cluster.role_check.take_outage(nodes.wait_ms_max(), now) {
+            let keeps_readers = self.state.config.live.allows_reads_when_down;
             self.end_connections(|it| {
                 // Its reads can still be answered, and it has no state that another primary would lack.
                 let is_reader = keeps_readers
@@ -67,7 +67,7 @@ impl Lane {
 
     #[cold]
     fn change_role(&mut self, role: Role) {
-        self.state.role_check.set_role(role, clock::since_boot());
+        self.state.cluster.role_check.set_role(role, clock::since_boot());
         self.dials.restart(role.other_primary());
         self.ring.channels_mut().abandon_trunk();
         self.update_title();
@@ -83,7 +83,7 @@ impl Lane {
                         || it.session.is_relayed
                         || (role == Role::Unrestricted && it.session.is_of_replica())
                 });
-                for connection in self.state.connections.iter_mut() {
+                for connection in self.state.clients.connections.iter_mut() {
                     connection.session.uses_primary = false;
                 }
             }
@@ -94,9 +94,10 @@ impl Lane {
 
     /// Closes the connections to the role port if the node has changed its role there.
     fn update_title(&mut self) {
-        let title = Title::of(self.state.nodes.as_deref(), self.state.role_check.role());
-        if self.state.role_check.set_title(title) {
-            let connections = self.state.connections.iter_mut();
+        let title =
+            Title::of(self.state.cluster.nodes.as_deref(), self.state.cluster.role_check.role());
+        if self.state.cluster.role_check.set_title(title) {
+            let connections = self.state.clients.connections.iter_mut();
             let ending: HashSet<ConnectionId> = connections
                 .filter_map(|it| (!role_port::follow(&mut it.session, title)).then_some(it.id))
                 .collect();
@@ -106,7 +107,7 @@ impl Lane {
 
     /// Closes connections after the replies to their finished commands.
     pub(super) fn end_connections(&mut self, ends: impl Fn(&Connection) -> bool) {
-        let ending = self.state.connections.iter().filter(|it| ends(it));
+        let ending = self.state.clients.connections.iter().filter(|it| ends(it));
         let ending: Vec<_> =
             ending.map(|it| (it.id, it.upstream.is_some(), it.blocked.is_some())).collect();
         for (id, is_relayed, is_blocked) in ending {
@@ -125,14 +126,14 @@ impl Lane {
         let now = clock::since_boot();
         self.renew_trunk(now);
         let mut unrelayed = 0;
-        self.state.role_check.begin_review();
-        for (id, wait) in self.state.parked.take(Reason::Primary) {
+        self.state.cluster.role_check.begin_review();
+        for (id, wait) in self.state.clients.parked.take(Reason::Primary) {
             let Wait::Primary(wait) = wait else { unreachable!("each reason has its own queue") };
             unrelayed += usize::from(self.review_wait(id, wait, now));
         }
         let needed = self.connections_needed(unrelayed, now);
         let count = self.dials.request(needed, now);
-        if let Some(to) = self.state.role_check.role().other_primary().filter(|_| count > 0)
+        if let Some(to) = self.state.cluster.role_check.role().other_primary().filter(|_| count > 0)
             && let Some(cluster_state) = &self.state.shared.cluster_state
         {
             cluster_state
@@ -143,14 +144,19 @@ impl Lane {
     /// Returns true if the connection goes on waiting, and needs a connection to the primary.
     fn review_wait(&mut self, id: ConnectionId, mut wait: PrimaryWait, now: Millis) -> bool {
         let state = &mut self.state;
-        let connection = state.connections.get(id).filter(|it| it.phase == Phase::Open);
-        if let (Some(connection), Some(nodes)) = (connection, &state.nodes) {
-            let target =
-                state.role_check.relay_target(connection).filter(|_| wait.missing.is_none());
+        let connection = state.clients.connections.get(id).filter(|it| it.phase == Phase::Open);
+        if let (Some(connection), Some(nodes)) = (connection, &state.cluster.nodes) {
+            let target = state
+                .cluster
+                .role_check
+                .relay_target(connection)
+                .filter(|_| wait.missing.is_none());
             let waited_ms = now.since(wait.since);
             let still_waits = match wait.missing {
-                Some(missing) => missing.is_awaited(&state.shared, state.logins.may_authenticate()),
-                None => state.role_check.verdict_for_primary(connection) == Verdict::Wait,
+                Some(missing) => {
+                    missing.is_awaited(&state.shared, state.clients.logins.may_authenticate())
+                }
+                None => state.cluster.role_check.verdict_for_primary(connection) == Verdict::Wait,
             };
             wait.has_stalled |= target.is_none() || self.dials.has_just_failed(now);
             // A client that has only shut down its sending side looks the same, and is served if nothing is wrong.
@@ -167,18 +173,18 @@ impl Lane {
                     return false;
                 }
                 if waited_ms < nodes.wait_ms_max() {
-                    state.parked.put_back(id, Wait::Primary(wait));
+                    state.clients.parked.put_back(id, Wait::Primary(wait));
                     return target.is_some();
                 }
-                state.role_check.note_overdue(id);
+                state.cluster.role_check.note_overdue(id);
             }
         }
-        if let Some(connection) = state.connections.get(id) {
+        if let Some(connection) = state.clients.connections.get(id) {
             connection.parked.remove(Reason::Primary);
             connection.parked.remove(Reason::Pause);
         }
         state.lift_barrier(id);
-        state.resume.push(id);
+        state.clients.resume.push(id);
         false
     }
 }

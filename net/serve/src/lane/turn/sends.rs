@@ -30,7 +30,7 @@ impl Lane {
     /// Submits a connection's pending send from its first unsent byte, either as a try or as a send that waits for
     /// space.
     pub(super) fn launch(&mut self, id: ConnectionId, send_state: SendState) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         if connection.is_encrypted() {
             return self.launch_encrypted(id, send_state);
         }
@@ -77,7 +77,7 @@ impl Lane {
 
     /// Completes a tried send for which the kernel reported nothing, which means that all its bytes were sent.
     pub(super) fn completed_whole(&mut self, id: ConnectionId) {
-        let Some(connection) = self.state.connections.get(id) else {
+        let Some(connection) = self.state.clients.connections.get(id) else {
             if let Some(client) = id.relayed_client() {
                 self.upstream_sent_whole(client);
             }
@@ -92,7 +92,7 @@ impl Lane {
 
     /// Handles the completion of a send that waited for space, or of a tried send that left bytes unsent.
     pub(super) fn sent(&mut self, id: ConnectionId, result: i32) {
-        let Some(connection) = self.state.connections.get(id) else {
+        let Some(connection) = self.state.clients.connections.get(id) else {
             return match id.relayed_client() {
                 Some(client) => self.upstream_sent(client, result),
                 None => self.link_sent(id, result),
@@ -117,7 +117,7 @@ impl Lane {
             _ => {
                 connection.pending_send.send_state = SendState::Completed;
                 match connection.phase {
-                    Phase::Closing => self.state.closing.push(id),
+                    Phase::Closing => self.state.clients.closing.push(id),
                     Phase::Open | Phase::Draining => self.state.close(id),
                 }
             }
@@ -127,24 +127,24 @@ impl Lane {
     /// Records that the kernel has finished a send and taken `taken` bytes. Any remaining bytes are submitted in the
     /// state `next`.
     fn completed(&mut self, id: ConnectionId, taken: usize, next: SendState) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         let taken = connection.socket.as_mut().map_or(taken, |it| it.on_sent(taken));
         let pending_send = &mut connection.pending_send;
         pending_send.send_state = SendState::Completed;
         pending_send.sent += taken;
         connection.session.bytes_out += taken as u64;
-        self.state.stats.bytes_out += taken as u64;
-        self.state.stats.writes += 1;
+        self.state.metrics.stats.bytes_out += taken as u64;
+        self.state.metrics.stats.writes += 1;
         if connection.phase == Phase::Closing {
-            return self.state.closing.push(id);
+            return self.state.clients.closing.push(id);
         }
         if pending_send.sent < pending_send.buffer.len() {
             return self.launch(id, next);
         }
         self.state.output_has_left(id);
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         if !connection.replies.output.is_empty() || connection.phase == Phase::Draining {
-            LaneState::mark_dirty(&mut self.state.dirty, connection);
+            LaneState::mark_dirty(&mut self.state.clients.dirty, connection);
         }
         if connection.has_paused_upstream() {
             self.relays.due.push(id);
@@ -152,7 +152,7 @@ impl Lane {
         let may_resume = connection.output_len() <= connection.output_pause_bytes() / 2;
         if may_resume && (!connection.input.is_empty() || !connection.receiving) {
             self.state.mark_ready(id);
-            self.state.resume.push(id);
+            self.state.clients.resume.push(id);
         }
     }
 }

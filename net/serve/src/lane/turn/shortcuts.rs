@@ -13,18 +13,19 @@ impl Lane {
     /// Makes a request the input of its connection, or refuses it.
     pub(super) fn take_request(&mut self, request: Request) {
         let (state, id) = (&mut self.state, request.connection);
-        let Some(connection) = state.connections.get(id).filter(|it| takes_requests(it)) else {
+        let Some(connection) = state.clients.connections.get(id).filter(|it| takes_requests(it))
+        else {
             return;
         };
         let Connection { session, input, .. } = connection;
         let Some(speaks_for) = &session.speaks_for else { return };
         request.deliver(speaks_for.shortcut(), |bytes| {
             input.push(bytes);
-            input.received_turn = state.stats.turns;
+            input.received_turn = state.metrics.stats.turns;
             session.active_ms = state.store.now().steady.0;
             session.bytes_in += bytes.len() as u64;
-            state.stats.bytes_in += bytes.len() as u64;
-            state.stats.reads += 1;
+            state.metrics.stats.bytes_in += bytes.len() as u64;
+            state.metrics.stats.reads += 1;
         });
         state.count_input(id);
         state.mark_ready(id);

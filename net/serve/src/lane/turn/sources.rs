@@ -8,7 +8,7 @@ use crate::clients::connection::{Connection, Lists};
 use crate::clients::parked::{Reason, Wait};
 use crate::execute::batch::{InputBytes, Source};
 use crate::io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneBudget, LaneState};
 use crate::memory::intake::discard_long_commands;
 use crate::message::account::Standing;
 use crate::wait::lease_tasks::LeaseTask;
@@ -30,7 +30,7 @@ impl Lane {
     /// Acts on a new measurement of the process. It takes up the input that has waited, if the lane has credit again.
     #[inline]
     pub(super) fn follow_account(&mut self) {
-        let LaneState { credit, shared, lane, .. } = &mut self.state;
+        let LaneState { budget: LaneBudget { credit, .. }, shared, lane, .. } = &mut self.state;
         let was_closed = credit.is_closed();
         if let Some(standing) = credit.follow(shared.memory.account(), shared.memory.lane(*lane))
             && (was_closed || standing >= Standing::Overdrawn)
@@ -41,13 +41,13 @@ impl Lane {
 
     #[cold]
     fn take_up_credit(&mut self, standing: Standing) {
-        self.state.pacer.note_news();
+        self.state.budget.pacer.note_news();
         if standing == Standing::Exhausted {
             discard_long_commands(&mut self.state);
         }
-        let is_closed = self.state.credit.is_closed();
+        let is_closed = self.state.budget.credit.is_closed();
         // Links need the ring's buffers too, and they bring the evictions for which a replica waits.
-        if is_closed && self.state.nodes.is_none() {
+        if is_closed && self.state.cluster.nodes.is_none() {
             return;
         }
         while let Some(arrival) = self.deferred.pop_back() {
@@ -58,15 +58,16 @@ impl Lane {
         }
         self.state.send_waiting_orders();
         let state = &mut self.state;
-        while let Some(id) = state.parked.unpark_next(Reason::MemoryCredit, &mut state.connections)
+        while let Some(id) =
+            state.clients.parked.unpark_next(Reason::MemoryCredit, &mut state.clients.connections)
         {
-            state.resume.push(id);
+            state.clients.resume.push(id);
         }
     }
 
     /// Moves the input of clients out of the ring's buffers while requests wait, because the links need those buffers.
     pub(super) fn free_receive_buffers(&mut self) {
-        if self.state.nodes.is_some() && self.state.pacer.must_wait() {
+        if self.state.cluster.nodes.is_some() && self.state.budget.pacer.must_wait() {
             self.tls.begin_batch();
             let source = self.next_arrived(true);
             debug_assert!(source.is_none(), "all input is kept");
@@ -76,12 +77,12 @@ impl Lane {
     /// Whether input that was left over from earlier turns may run.
     #[inline]
     pub(super) fn may_run_left_overs(&self) -> bool {
-        !self.state.credit.is_closed() && self.transit_room() > 0
+        !self.state.budget.credit.is_closed() && self.transit_room() > 0
     }
 
     #[inline]
     fn transit_room(&self) -> usize {
-        self.state.transit.room(self.state.outbox.requests_made())
+        self.state.budget.transit.room(self.state.exchange.outbox.requests_made())
     }
 
     /// Whether bytes of a connection are in the ring's buffers.
@@ -108,12 +109,12 @@ impl Lane {
         }
         let any = !batch.sources.is_empty();
         self.state.prefetch(&mut batch, &self.ring);
-        let allocated = self.state.credit.is_closed().then(thread_taken);
+        let allocated = self.state.budget.credit.is_closed().then(thread_taken);
         let taken = self.state.execute_batch(&batch, &mut self.unfinished, &self.ring);
         if let Some(before) = allocated {
-            self.state.credit.note_short_commands(thread_taken().wrapping_sub(before));
+            self.state.budget.credit.note_short_commands(thread_taken().wrapping_sub(before));
         }
-        batch.fit(taken, self.state.batch_ticks);
+        batch.fit(taken, self.state.config.batch_ticks);
         self.state.finish_batch(&mut batch, &mut self.unfinished, &mut self.ring);
         self.batch = batch;
         any
@@ -122,7 +123,7 @@ impl Lane {
     /// The next connection's bytes. The connection that has waited for more turns comes first, so
     /// that neither single commands nor pipelines of many batches starve the others.
     fn next_source(&mut self) -> Option<Source> {
-        let left_over = self.state.ready.front().map_or(u64::MAX, |(_, turn)| *turn);
+        let left_over = self.state.clients.ready.front().map_or(u64::MAX, |(_, turn)| *turn);
         let keeps_all = self.transit_room() == 0;
         if self.arrivals.front().is_some_and(|arrival| arrival.turn <= left_over) {
             self.next_arrived(keeps_all).or_else(|| self.next_left_over())
@@ -136,7 +137,7 @@ impl Lane {
     fn next_arrived(&mut self, keeps_all: bool) -> Option<Source> {
         while let Some(arrival) = self.arrivals.pop_front() {
             let (id, buffer, length) = (arrival.connection, arrival.buffer, arrival.length);
-            let Some(connection) = self.state.connections.get(id) else {
+            let Some(connection) = self.state.clients.connections.get(id) else {
                 self.ring.recycle(buffer);
                 continue;
             };
@@ -145,18 +146,18 @@ impl Lane {
                 continue;
             }
             connection.session.active_ms = self.state.store.now().steady.0;
-            let credit = &self.state.credit;
+            let credit = &self.state.budget.credit;
             let lacks_credit = credit.is_closed()
                 && (credit.stops_short_commands() || !is_short(connection, length));
             if lacks_credit {
-                self.state.parked.park_once(connection, Wait::MemoryCredit);
+                self.state.clients.parked.park_once(connection, Wait::MemoryCredit);
                 if !arrival.is_overdue {
                     // If its client begins to receive pushes, this must not wait behind later input.
                     self.deferred.push_back(Arrival { has_passed_barrier: true, ..arrival });
                     continue;
                 }
             }
-            self.state.client_memory.tell(connection);
+            self.state.clients.client_memory.tell(connection);
             let waits = !connection.input.is_empty()
                 || !connection.may_execute()
                 || lacks_credit
@@ -173,7 +174,7 @@ impl Lane {
                 }
                 self.decrypt(id, Some(&arrival));
                 self.ring.recycle(buffer);
-                if !waits && let Some(connection) = self.state.connections.get(id) {
+                if !waits && let Some(connection) = self.state.clients.connections.get(id) {
                     return Some(kept_source(connection));
                 }
             } else if waits {
@@ -197,28 +198,28 @@ impl Lane {
         if !self.may_run_left_overs() {
             return None;
         }
-        for _ in 0..self.state.ready.len() {
-            let (id, turn) = self.state.ready.pop_front()?;
-            let Some(connection) = self.state.connections.get(id) else { continue };
+        for _ in 0..self.state.clients.ready.len() {
+            let (id, turn) = self.state.clients.ready.pop_front()?;
+            let Some(connection) = self.state.clients.connections.get(id) else { continue };
             if connection.lists.contains(Lists::BATCH) {
-                self.state.ready.push_back((id, turn));
+                self.state.clients.ready.push_back((id, turn));
                 continue;
             }
             connection.lists.remove(Lists::READY);
-            self.state.client_memory.tell(connection);
+            self.state.clients.client_memory.tell(connection);
             if connection.input.is_empty() || !connection.may_execute() {
                 // The holder's SET may be in the input, so that counts as another command.
                 if connection.is_held_up_by_leases()
                     && connection.leases.note_command(None, connection.replies.next_place())
                 {
-                    self.state.blocked.lease_tasks().push(LeaseTask::Review(id));
+                    self.state.watchers.blocked.lease_tasks().push(LeaseTask::Review(id));
                 }
                 if connection.upstream.is_some() {
                     self.relays.due.push(id);
                 }
                 if connection.parked.has(Reason::InputFull) {
                     // It may wait for its client now, and must then be read again.
-                    self.state.resume.push(id);
+                    self.state.clients.resume.push(id);
                 }
                 continue;
             }

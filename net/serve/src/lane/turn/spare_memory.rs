@@ -19,10 +19,10 @@ const STACK_KEPT_BYTES: usize = 8 << 10;
 /// What a quiet lane does, each in a slice of its own. The allocator comes last, because the others free memory.
 const STEPS: [fn(&mut Lane); 6] = [
     |lane| lane.ring.return_buffers(),
-    |lane| lane.state.outbox.empty_pools(),
+    |lane| lane.state.exchange.outbox.empty_pools(),
     |lane| lane.state.store.return_buffers(),
-    |lane| lane.state.coordinators.return_memory(),
-    |lane| lane.state.scripts.return_memory(),
+    |lane| lane.state.tasks.coordinators.return_memory(),
+    |lane| lane.state.tasks.scripts.return_memory(),
     |_| return_thread_memory(),
 ];
 
@@ -50,8 +50,8 @@ impl Lane {
     /// Does one step, and returns whether another may follow.
     pub(super) fn return_spare_memory(&mut self) -> bool {
         let state = &self.state;
-        self.ring.fit_buffers(state.live.maxmemory, state.shared.lanes());
-        let step = self.spare_memory.next_step(state.store.now().steady, state.stats.turns);
+        self.ring.fit_buffers(state.config.live.maxmemory, state.shared.lanes());
+        let step = self.spare_memory.next_step(state.store.now().steady, state.metrics.stats.turns);
         step.inspect(|step| STEPS[*step](self)).is_some()
     }
 }

@@ -5,7 +5,7 @@ use super::Lane;
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneBudget, LaneCluster, LaneState};
 use crate::nodes::replication::Parts;
 
 impl Lane {
@@ -17,7 +17,11 @@ impl Lane {
 
     #[inline]
     pub(super) fn is_stream_due(&self) -> bool {
-        let LaneState { nodes: Some(nodes), stream, store, .. } = &self.state else { return false };
+        let LaneState { cluster: LaneCluster { nodes: Some(nodes), stream, .. }, store, .. } =
+            &self.state
+        else {
+            return false;
+        };
         nodes.has_stream_work()
             || stream.is_due(store)
             || self.has_stream_messages()
@@ -27,7 +31,7 @@ impl Lane {
     /// Whether new commands and frames have to wait for another lane to catch up with the stream.
     #[inline]
     pub(super) fn is_stream_congested(&self) -> bool {
-        let LaneState { shared, lane, stream, .. } = &self.state;
+        let LaneState { cluster: LaneCluster { stream, .. }, shared, lane, .. } = &self.state;
         stream.is_on()
             && shared
                 .cluster_state
@@ -38,7 +42,13 @@ impl Lane {
     /// Reads the stream's messages from other lanes until the turn's time is up.
     #[inline]
     pub(super) fn read_stream(&mut self) {
-        let LaneState { nodes: Some(nodes), stream, store, pacer, shared, .. } = &mut self.state
+        let LaneState {
+            cluster: LaneCluster { nodes: Some(nodes), stream, .. },
+            budget: LaneBudget { pacer, .. },
+            store,
+            shared,
+            ..
+        } = &mut self.state
         else {
             return;
         };
@@ -46,20 +56,23 @@ impl Lane {
             && self.clock.wall_us() <= self.budget_us
         {}
         if stream.is_draining() && self.is_idle() {
-            self.state.stream.note_idle(self.state.stats.parcels_received);
+            self.state.cluster.stream.note_idle(self.state.metrics.stats.parcels_received);
         }
     }
 
     /// Whether no command is in progress here, other than those that wait for a key, and no reply waits for replicas.
     fn is_idle(&self) -> bool {
         let state = &self.state;
-        state.coordinators.len() + state.bulk_commands.len() + state.offloads.len() == 0
-            && !state.locks.any()
-            && state.fetches.is_idle()
-            && !state.caching.has_jobs()
-            && state.nodes.as_ref().is_none_or(|nodes| nodes.awaiting_ack() == 0)
-            && state.cut_parcels.is_empty()
-            && state.outbox.is_empty()
+        state.tasks.coordinators.len()
+            + state.tasks.bulk_commands.len()
+            + state.tasks.offloads.len()
+            == 0
+            && !state.tasks.locks.any()
+            && state.storage.fetches.is_idle()
+            && !state.storage.caching.has_jobs()
+            && state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.awaiting_ack() == 0)
+            && state.exchange.cut_parcels.is_empty()
+            && state.exchange.outbox.is_empty()
             && !self.has_messages()
     }
 
@@ -67,8 +80,8 @@ impl Lane {
     #[inline]
     pub(super) fn launch_when_confirmed(&mut self, id: ConnectionId, required_acks: Option<bool>) {
         if let Some(by_majority) = required_acks
-            && let Some(nodes) = &mut self.state.nodes
-            && let Some(connection) = self.state.connections.get(id)
+            && let Some(nodes) = &mut self.state.cluster.nodes
+            && let Some(connection) = self.state.clients.connections.get(id)
         {
             connection.pending_send.send_state = SendState::Unconfirmed;
             return nodes.hold_until_confirmed(id, by_majority);
@@ -80,13 +93,18 @@ impl Lane {
     /// client that the outcome is unknown.
     #[inline]
     pub(super) fn launch_confirmed(&mut self) {
-        while let Some((confirmation, is_kept)) = self.state.stream.take_confirmed()
-            && let Some(nodes) = &mut self.state.nodes
+        while let Some((confirmation, is_kept)) = self.state.cluster.stream.take_confirmed()
+            && let Some(nodes) = &mut self.state.cluster.nodes
         {
-            self.state.caching.on_stream_confirmed(confirmation, is_kept);
+            self.state.storage.caching.on_stream_confirmed(confirmation, is_kept);
             for id in nodes.take_confirmed(confirmation) {
                 if is_kept
-                    && self.state.connections.get(id).is_some_and(|it| it.phase != Phase::Closing)
+                    && self
+                        .state
+                        .clients
+                        .connections
+                        .get(id)
+                        .is_some_and(|it| it.phase != Phase::Closing)
                 {
                     self.launch(id, SendState::Tried);
                 } else {

@@ -75,7 +75,7 @@ impl Bench {
         shared.clients.fetch_add(1, Ordering::Relaxed);
         shared.lines[0].main_connections.fetch_add(1, Ordering::Relaxed);
         self.lane.adopt(server.into(), session);
-        let newest = self.lane.state.connections.iter().max_by_key(|it| it.session.id);
+        let newest = self.lane.state.clients.connections.iter().max_by_key(|it| it.session.id);
         (newest.expect("just adopted").id, client)
     }
 
@@ -120,7 +120,7 @@ impl Bench {
     /// Begins to hand a connection to the other lane, as `even_out` does.
     fn begin_to_move(&mut self, id: ConnectionId) {
         self.lane.ring.cancel_receive(id);
-        let connection = self.lane.state.connections.get(id).expect("it is open");
+        let connection = self.lane.state.clients.connections.get(id).expect("it is open");
         connection.leaving_for = Some(LaneId(1));
     }
 
@@ -137,7 +137,7 @@ impl Bench {
                 break;
             }
             // A throttle ends by the clock, and a fast machine would use up the turns before that.
-            if self.lane.state.pacer.must_wait() {
+            if self.lane.state.budget.pacer.must_wait() {
                 std::thread::sleep(std::time::Duration::from_millis(1));
             }
             self.turn();
@@ -158,7 +158,7 @@ fn what_comes_while_a_connection_is_to_move_is_answered() {
     assert_eq!(bench.lane.arrivals.len(), 1);
     bench.begin_to_move(id);
     bench.read(&mut client, b"+PONG\r\n");
-    let connection = bench.lane.state.connections.get(id).expect("it stays");
+    let connection = bench.lane.state.clients.connections.get(id).expect("it stays");
     assert!(connection.leaving_for.is_none());
     client.write_all(b"PING\r\n").expect("a socket");
     bench.read(&mut client, b"+PONG\r\n");
@@ -170,16 +170,16 @@ fn a_client_that_closes_while_its_connection_is_to_move_is_let_go() {
     let (id, mut client) = bench.connect();
     client.write_all(b"PING\r\n").expect("a socket");
     bench.read(&mut client, b"+PONG\r\n");
-    let connection = bench.lane.state.connections.get(id).expect("it is open");
+    let connection = bench.lane.state.clients.connections.get(id).expect("it is open");
     connection.leaving_for = Some(LaneId(1));
     drop(client);
     for _ in 0..TURNS_MAX {
-        if bench.lane.state.connections.is_empty() {
+        if bench.lane.state.clients.connections.is_empty() {
             break;
         }
         bench.turn();
     }
-    assert!(bench.lane.state.connections.is_empty(), "its descriptor is kept");
+    assert!(bench.lane.state.clients.connections.is_empty(), "its descriptor is kept");
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn connections_for_which_no_receive_buffer_is_left_are_all_served() {
     for round in 1..=3 {
         // Connections that the last round left without a buffer are received from again.
         bench.turn();
-        let before = bench.lane.state.stats.receive_buffers_exhausted;
+        let before = bench.lane.state.metrics.stats.receive_buffers_exhausted;
         for client in &mut clients {
             client.write_all(b"PING\r\n").expect("a socket");
         }
@@ -199,11 +199,14 @@ fn connections_for_which_no_receive_buffer_is_left_are_all_served() {
         // at a time.
         for _ in 0..TURNS_MAX {
             bench.only_reap();
-            if bench.lane.state.stats.receive_buffers_exhausted > before {
+            if bench.lane.state.metrics.stats.receive_buffers_exhausted > before {
                 break;
             }
         }
-        assert!(bench.lane.state.stats.receive_buffers_exhausted > before, "in round {round}");
+        assert!(
+            bench.lane.state.metrics.stats.receive_buffers_exhausted > before,
+            "in round {round}"
+        );
         assert_eq!(bench.lane.arrivals.len(), usize::from(RECEIVE_BUFFERS), "in round {round}");
         for client in &mut clients {
             bench.read(client, b"+PONG\r\n");
@@ -216,14 +219,15 @@ fn a_receive_that_ends_while_the_input_is_full_is_started_again() {
     const PINGS: usize = 20_000;
     let mut bench = Bench::new(&[]);
     let (id, mut client) = bench.connect();
-    let is_read = |bench: &mut Bench| bench.lane.state.connections.get(id).unwrap().receiving;
+    let is_read =
+        |bench: &mut Bench| bench.lane.state.clients.connections.get(id).unwrap().receiving;
     bench.lane.ring.cancel_receive(id);
     while is_read(&mut bench) {
         bench.only_reap();
     }
     // The commands have no replies, whose sending would also start the receive.
     let pipeline = format!("CLIENT REPLY OFF\r\n{}", "PING\r\n".repeat(PINGS));
-    bench.lane.state.connections.get(id).unwrap().input.push(pipeline.as_bytes());
+    bench.lane.state.clients.connections.get(id).unwrap().input.push(pipeline.as_bytes());
     bench.lane.close_connections();
     assert!(!is_read(&mut bench));
     bench.lane.state.mark_ready(id);
@@ -263,7 +267,7 @@ fn while_room_is_short_a_connection_brings_a_buffer_at_a_time() {
         bench.turn();
     }
     // The bytes that have arrived are more than half of the limit.
-    bench.lane.state.intake.set_limit(MUCH);
+    bench.lane.state.clients.intake.set_limit(MUCH);
     assert_eq!(bring(&mut bench, &bytes), 1);
 }
 
@@ -327,7 +331,7 @@ fn a_long_command_that_is_arriving_gets_oom_when_the_account_is_exhausted() {
     bench.read(&mut client, b"+OK\r\n");
     let mut set = set_command(0);
     let mut rest = set.split_off(set.len() - 100);
-    while !set.is_empty() || bench.lane.state.intake.bytes() < 16 << 10 {
+    while !set.is_empty() || bench.lane.state.clients.intake.bytes() < 16 << 10 {
         fill(&mut client, &mut set);
         bench.turn();
     }
@@ -335,7 +339,7 @@ fn a_long_command_that_is_arriving_gets_oom_when_the_account_is_exhausted() {
     for _ in 0..100 {
         bench.turn();
     }
-    assert!(bench.lane.state.intake.bytes() < 1024);
+    assert!(bench.lane.state.clients.intake.bytes() < 1024);
     rest.extend(b"EXEC\r\nPING\r\n");
     client.write_all(&rest).expect("a socket");
     let discarded = "-EXECABORT Transaction discarded because of previous errors.";
@@ -350,10 +354,10 @@ fn large_input_waits_while_the_account_is_overdrawn() {
     let mut large: Vec<UnixStream> =
         (0..usize::from(RECEIVE_BUFFERS)).map(|_| bench.connect().1).collect();
     bench.turn();
-    assert!(!bench.lane.state.credit.is_closed());
+    assert!(!bench.lane.state.budget.credit.is_closed());
     grant(&bench, Standing::Overdrawn, 0);
     bench.turn();
-    assert!(bench.lane.state.credit.is_closed());
+    assert!(bench.lane.state.budget.credit.is_closed());
     // Beginnings of large values wait in their buffers, and other clients are served.
     for (number, client) in large[..9].iter_mut().enumerate() {
         client.write_all(&set_command(number)[..PIECE_BYTES]).expect("a socket");
@@ -363,7 +367,7 @@ fn large_input_waits_while_the_account_is_overdrawn() {
     }
     small.write_all(b"PING\r\n").expect("a socket");
     bench.read(&mut small, b"+PONG\r\n");
-    assert_eq!(bench.lane.state.intake.bytes(), 0);
+    assert_eq!(bench.lane.state.clients.intake.bytes(), 0);
     // Even if they take all buffers: then the lane sleeps until it hears that there is room.
     for client in &mut large[9..] {
         client.write_all(&set_command(0)[..PIECE_BYTES]).expect("a socket");
@@ -371,8 +375,8 @@ fn large_input_waits_while_the_account_is_overdrawn() {
     for _ in 0..100 {
         bench.turn();
     }
-    assert!(bench.lane.state.stats.receive_buffers_exhausted > 0);
-    assert_eq!(bench.lane.state.intake.bytes(), 0);
+    assert!(bench.lane.state.metrics.stats.receive_buffers_exhausted > 0);
+    assert_eq!(bench.lane.state.clients.intake.bytes(), 0);
     while bench.lane.is_upkeep_due() {
         bench.lane.upkeep();
     }
@@ -392,8 +396,8 @@ fn large_input_waits_while_the_account_is_overdrawn() {
         }
         bench.read(client, b"+OK\r\n");
     }
-    assert!(!bench.lane.state.credit.is_closed());
-    assert_eq!(bench.lane.state.stats.looks_awaited, 1);
+    assert!(!bench.lane.state.budget.credit.is_closed());
+    assert_eq!(bench.lane.state.metrics.stats.looks_awaited, 1);
 }
 
 /// Writes as much of these bytes as the socket takes.
@@ -444,7 +448,10 @@ fn a_small_sender_is_served_while_others_exhaust_the_receive_buffers() {
             waited = None;
         }
     }
-    assert!(bench.lane.state.stats.receive_buffers_exhausted > 0, "there were buffers for all");
+    assert!(
+        bench.lane.state.metrics.stats.receive_buffers_exhausted > 0,
+        "there were buffers for all"
+    );
     assert!(
         answered >= TURNS / 2 / TURNS_A_PING && longest <= TURNS_A_PING,
         "{answered} answered within {longest} turns"
@@ -473,12 +480,12 @@ fn values_that_arrive_at_once_take_their_share_and_all_come_in() {
         // No client gets ahead with commands that the lane had no time for.
         loop {
             bench.turn();
-            most = most.max(bench.lane.state.intake.bytes());
+            most = most.max(bench.lane.state.clients.intake.bytes());
             if bench.lane.arrivals.is_empty() {
                 break;
             }
         }
-        held_back += usize::from(bench.lane.state.parked.count(Reason::Intake) > 0);
+        held_back += usize::from(bench.lane.state.clients.parked.count(Reason::Intake) > 0);
         if clients.iter().all(|(_, bytes)| bytes.is_empty()) {
             break;
         }
@@ -489,14 +496,14 @@ fn values_that_arrive_at_once_take_their_share_and_all_come_in() {
         assert!(bytes.is_empty(), "it was never read to its end");
         bench.read(client, b"+OK\r\n");
     }
-    assert_eq!(bench.lane.state.intake.bytes(), 0);
+    assert_eq!(bench.lane.state.clients.intake.bytes(), 0);
 }
 
 #[test]
 fn a_batch_that_has_taken_its_time_leaves_the_rest_of_a_pipeline_for_later() {
     let mut bench = Bench::new(&[]);
     // Every command takes longer than a batch may.
-    bench.lane.state.batch_ticks = 0;
+    bench.lane.state.config.batch_ticks = 0;
     let (_, mut client) = bench.connect();
     let large = "x".repeat(20_000);
     // A value that comes in pieces, with a command behind it, and half of another.
@@ -506,7 +513,11 @@ fn a_batch_that_has_taken_its_time_leaves_the_rest_of_a_pipeline_for_later() {
     let expected = (1..=20).map(answers).collect::<String>() + "+OK\r\n:20000\r\n";
     client.write_all(pipeline.as_bytes()).expect("a socket");
     bench.read(&mut client, expected.as_bytes());
-    assert!(bench.lane.state.stats.batches_cut >= 60, "{}", bench.lane.state.stats.batches_cut);
+    assert!(
+        bench.lane.state.metrics.stats.batches_cut >= 60,
+        "{}",
+        bench.lane.state.metrics.stats.batches_cut
+    );
     client.write_all(b"NG\r\n").expect("a socket");
     bench.read(&mut client, b"+PONG\r\n");
 }
@@ -562,12 +573,12 @@ fn a_lane_does_not_sleep_on_the_rest_of_a_long_reply() {
         // Until its reply is on its way.
         for _ in 0..TURNS_MAX {
             bench.turn();
-            let connection = bench.lane.state.connections.get(id).expect("it is open");
+            let connection = bench.lane.state.clients.connections.get(id).expect("it is open");
             if connection.pending_send.send_state == SendState::Tried {
                 break;
             }
         }
-        let connection = bench.lane.state.connections.get(id).expect("it is open");
+        let connection = bench.lane.state.clients.connections.get(id).expect("it is open");
         assert_eq!(connection.pending_send.send_state, SendState::Tried, "{command}");
         while bench.lane.is_upkeep_due() {
             bench.lane.upkeep();
@@ -590,7 +601,15 @@ fn a_lane_does_not_sleep_with_input_behind_a_send_that_was_tried() {
         }
         client.write_all(format!("ECHO {long}\r\n{pipeline}").as_bytes()).expect("a socket");
         let send_state = |bench: &mut Bench| {
-            bench.lane.state.connections.get(id).expect("it is open").pending_send.send_state
+            bench
+                .lane
+                .state
+                .clients
+                .connections
+                .get(id)
+                .expect("it is open")
+                .pending_send
+                .send_state
         };
         for _ in 0..TURNS_MAX {
             bench.turn();
@@ -622,7 +641,7 @@ fn without_memory_for_buffers_a_client_that_only_writes_is_closed() {
         bench.turn();
     }
     // However long that took, the wait begins now.
-    let (now, connection) = (clock::now().steady, bench.lane.state.connections.get(id));
+    let (now, connection) = (clock::now().steady, bench.lane.state.clients.connections.get(id));
     connection.expect("it is open").session.bytes_out += 1;
     for (passed_ms, is_open) in [(0, true), (STALL_MS_MAX, true), (STALL_MS_MAX + 1, false)] {
         bench.lane.state.store.begin_turn(Now::both(now.plus(passed_ms)));
@@ -675,10 +694,10 @@ fn unread_replies_stay_within_their_memory_share_and_all_arrive() {
     }
     for _ in 0..1000 {
         bench.turn();
-        let waiting = bench.lane.state.client_memory.sum().total();
+        let waiting = bench.lane.state.clients.client_memory.sum().total();
         assert!(waiting <= MOST, "{waiting} bytes of {BUDGET}");
     }
-    assert!(bench.lane.state.client_memory.is_frugal(), "there was room for all");
+    assert!(bench.lane.state.clients.client_memory.is_frugal(), "there was room for all");
     let reply = "$100000\r\n".len() + VALUE + 2;
     for client in &mut clients {
         let (mut seen, mut bytes) = (0, vec![0; 1 << 20]);
@@ -694,7 +713,7 @@ fn unread_replies_stay_within_their_memory_share_and_all_arrive() {
     for _ in 0..100 {
         bench.turn();
     }
-    assert_eq!(bench.lane.state.client_memory.sum().checked_out, 0);
+    assert_eq!(bench.lane.state.clients.client_memory.sum().checked_out, 0);
 }
 
 #[test]
@@ -717,7 +736,8 @@ fn beyond_maxmemory_clients_those_that_take_most_are_closed_but_for_the_spared()
         ids.push(id);
         clients.push(client);
         if bytes == 1_800_000 {
-            bench.lane.state.connections.get(id).expect("it is open").session.no_evict = true;
+            bench.lane.state.clients.connections.get(id).expect("it is open").session.no_evict =
+                true;
         }
     }
     for _ in 0..100 {
@@ -725,7 +745,7 @@ fn beyond_maxmemory_clients_those_that_take_most_are_closed_but_for_the_spared()
     }
     // The bound is checked with each tick, whenever that comes. All clients have connected by the
     // next.
-    let bound = bench.lane.state.settings.set(&[("maxmemory-clients", "3mb")]);
+    let bound = bench.lane.state.config.settings.set(&[("maxmemory-clients", "3mb")]);
     assert!(bound.is_ok());
     bench.lane.state.refresh_settings();
     bench.lane.state.apply_budget();
@@ -733,12 +753,12 @@ fn beyond_maxmemory_clients_those_that_take_most_are_closed_but_for_the_spared()
     let is_open = |bench: &mut Bench, id| bench.lane.state.is_open(id);
     let open: Vec<bool> = ids.iter().map(|id| is_open(&mut bench, *id)).collect();
     assert_eq!(open, [true, false, false, true]);
-    assert_eq!(bench.lane.state.stats.clients_evicted, 2);
+    assert_eq!(bench.lane.state.metrics.stats.clients_evicted, 2);
 }
 
 /// The options of a client that has asked for nothing special.
 fn options(bench: &Bench) -> ExecOptions {
-    ExecOptions { limits: bench.lane.state.handler_limits, ..ExecOptions::default() }
+    ExecOptions { limits: bench.lane.state.config.handler_limits, ..ExecOptions::default() }
 }
 
 /// Adds a request of the other lane for a key of this one. `part` marks its answer.
@@ -755,7 +775,7 @@ fn a_cut_parcel_is_finished_before_further_messages_from_its_lane() {
     const REQUESTS: u32 = 9;
     let mut bench = Bench::new(&[]);
     // Every request takes longer than a batch may.
-    bench.lane.state.batch_ticks = 0;
+    bench.lane.state.config.batch_ticks = 0;
     let (_, mut client) = bench.connect();
     let (mut first, mut second) = (Box::<Parcel>::default(), Box::<Parcel>::default());
     for part in 0..REQUESTS {
@@ -765,7 +785,7 @@ fn a_cut_parcel_is_finished_before_further_messages_from_its_lane() {
     bench.post(LaneMessage::Requests(first));
     bench.post(LaneMessage::Requests(second));
     bench.turn();
-    assert_eq!(bench.lane.state.cut_parcels.len(), 1);
+    assert_eq!(bench.lane.state.exchange.cut_parcels.len(), 1);
     // Other clients are served meanwhile.
     client.write_all(b"PING\r\n").expect("a socket");
     let answers = bench.parcel_for_other();
@@ -779,8 +799,8 @@ fn a_cut_parcel_is_finished_before_further_messages_from_its_lane() {
     let all = (0..REQUESTS).map(|part| ReturnTo::Part { gather: 0, part });
     assert_eq!(parts, all.collect::<Vec<_>>());
     assert_eq!(bench.parcel_for_other().replies.bytes, b"$9\r\nxxxxxxxxx\r\n");
-    assert_eq!(bench.lane.state.stats.parcels_cut, u64::from(REQUESTS) - 1);
-    assert!(bench.lane.state.cut_parcels.is_empty());
+    assert_eq!(bench.lane.state.metrics.stats.parcels_cut, u64::from(REQUESTS) - 1);
+    assert!(bench.lane.state.exchange.cut_parcels.is_empty());
     bench.read(&mut client, b"+PONG\r\n");
 }
 
@@ -837,7 +857,7 @@ fn what_was_kept_back_is_sent_when_an_answer_will_take_its_time() {
         bench.post(LaneMessage::Late(parcel.requests[0].return_to));
         if let Some(told) = told_in_one_turn(&mut bench, &mut client) {
             assert_eq!(told, ":0\r\n");
-            let connection = bench.lane.state.connections.get(id).expect("it is open");
+            let connection = bench.lane.state.clients.connections.get(id).expect("it is open");
             assert!(connection.replies.late && connection.replies.places_waiting() == 1);
             return;
         }
@@ -848,7 +868,7 @@ fn what_was_kept_back_is_sent_when_an_answer_will_take_its_time() {
 #[test]
 fn the_sender_is_notified_when_its_request_is_parked() {
     let mut bench = Bench::new(&[]);
-    bench.lane.state.locks.take(ringlane_base::Slot::of(b"{2}k"));
+    bench.lane.state.tasks.locks.take(ringlane_base::Slot::of(b"{2}k"));
     let mut parcel = Box::<Parcel>::default();
     push_request(&bench, &mut parcel, &["GET", "{2}k"], 3);
     bench.post(LaneMessage::Requests(parcel));
@@ -872,7 +892,7 @@ fn a_long_chain_of_waiting_commands_runs_without_recursion() {
     let options = options(&bench);
     let state = &mut bench.lane.state;
     let slot = ringlane_base::Slot::of(b"{2}k");
-    state.locks.take(slot);
+    state.tasks.locks.take(slot);
     let spec = ringlane_command::table::lookup(b"flushall").expect("a row");
     let words: [&[u8]; 1] = [b"flushall"];
     for _ in 0..MANY {
@@ -880,10 +900,10 @@ fn a_long_chain_of_waiting_commands_runs_without_recursion() {
         let call = Call { connection: id, spec, target, routed: None, args };
         state.begin_coordinator(&call, options, true);
     }
-    assert_eq!(state.locks.waiting(), MANY);
+    assert_eq!(state.tasks.locks.waiting(), MANY);
     state.on_release(Release { slots: vec![slot], ..Release::default() });
-    assert!(!state.locks.any() && state.locks.waiting() == 0);
-    let connection = state.connections.get(id).expect("it is open");
+    assert!(!state.tasks.locks.any() && state.tasks.locks.waiting() == 0);
+    let connection = state.clients.connections.get(id).expect("it is open");
     assert_eq!(connection.replies.places_waiting(), 0);
     assert_eq!(connection.output_len(), MANY * "+OK\r\n".len());
 }
@@ -910,7 +930,7 @@ fn a_full_inbox_refuses_and_is_worked_off_in_slices() {
         bench.turn();
     }
     for _ in 0..TURNS_MAX {
-        if bench.lane.state.connections.is_empty() {
+        if bench.lane.state.clients.connections.is_empty() {
             break;
         }
         bench.turn();

@@ -61,7 +61,7 @@ impl Lane {
     pub(super) fn admit_tls(&mut self, client: TlsClient) {
         let TlsClient { port_kind, is_role_port, mut socket, ends, certificate_name, server_name } =
             client;
-        self.state.stats.connections_received += 1;
+        self.state.metrics.stats.connections_received += 1;
         let session =
             self.state.open_session(port_kind, ends, &mut socket, certificate_name.as_deref());
         if let Some(mut session) = session {
@@ -73,8 +73,10 @@ impl Lane {
 
     /// Takes the input that arrived together with the end of the handshake, and counts the cipher's memory.
     pub(super) fn take_early_input(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.state.connections.get(id).filter(|it| it.is_encrypted()) {
-            self.state.client_memory.count(connection);
+        if let Some(connection) =
+            self.state.clients.connections.get(id).filter(|it| it.is_encrypted())
+        {
+            self.state.clients.client_memory.count(connection);
             self.decrypt(id, None);
             self.state.count_input(id);
             self.state.mark_ready(id);
@@ -84,7 +86,7 @@ impl Lane {
     /// Decrypts into the input of a connection that is not part of the current batch.
     #[inline(never)]
     pub(super) fn decrypt(&mut self, id: ConnectionId, arrival: Option<&Arrival>) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         let is_open = connection.phase == Phase::Open;
         let Some(tls) = connection.tls().filter(|_| is_open) else { return };
         let received = arrival.map_or(&[][..], |it| self.ring.received(it.buffer, it.length));
@@ -94,7 +96,7 @@ impl Lane {
             Ok(is_closed) => is_closed,
             Err(error) => {
                 debug!(peer = %connection.session.client(), %error, "Closed a connection after a TLS error.");
-                self.state.stats.tls_errors += 1;
+                self.state.metrics.stats.tls_errors += 1;
                 self.state.note_client_left(id);
                 return self.state.close(id);
             }
@@ -102,14 +104,14 @@ impl Lane {
         self.tls.decrypted_bytes += received.len().max(plaintext.len());
         if plaintext.is_empty() {
             // The cipher keeps the incomplete record.
-            self.state.client_memory.count(connection);
+            self.state.clients.client_memory.count(connection);
         } else {
             connection.input.push(plaintext);
             connection.session.bytes_in += plaintext.len() as u64;
-            self.state.stats.bytes_in += plaintext.len() as u64;
+            self.state.metrics.stats.bytes_in += plaintext.len() as u64;
         }
         if is_closed || connection.input.ended {
-            self.state.resume.push(id);
+            self.state.clients.resume.push(id);
         }
         // `close_notify` has the same effect as shutting down the sending side of the socket.
         if is_closed && !std::mem::replace(&mut connection.input.ended, true) {
@@ -123,7 +125,7 @@ impl Lane {
     /// Does what `launch` does, for an encrypted connection.
     #[inline(never)]
     pub(super) fn launch_encrypted(&mut self, id: ConnectionId, send_state: SendState) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         if connection.pending_send.waiting() >= QUEUED_BYTES_MIN
             && connection.tls().is_some_and(|tls| tls.unsent().is_empty())
         {
@@ -141,20 +143,20 @@ impl Lane {
             && let Some(id) = self.tls.queued.pop_front()
         {
             if let Some(connection) =
-                self.state.connections.get(id).filter(|it| it.phase != Phase::Closing)
+                self.state.clients.connections.get(id).filter(|it| it.phase != Phase::Closing)
             {
                 bytes += connection.pending_send.waiting().min(SEND_ENCRYPTED_BYTES_MAX);
                 self.send_records(id, SendState::Tried);
             }
-            if let Some(connection) = self.state.connections.get(id) {
-                self.state.client_memory.count(connection);
+            if let Some(connection) = self.state.clients.connections.get(id) {
+                self.state.clients.client_memory.count(connection);
             }
         }
     }
 
     /// Submits the records that a short send has left, or else encrypts and submits the next part of the output.
     fn send_records(&mut self, id: ConnectionId, send_state: SendState) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         let (socket, waits) = (connection.socket(), awaits_send(connection));
         let Some(tls) = connection.socket.as_mut().and_then(Socket::tls) else { return };
         let pending = &mut connection.pending_send;
@@ -162,7 +164,7 @@ impl Lane {
             let part =
                 pending.buffer.part(pending.sent, SEND_ENCRYPTED_BYTES_MAX, &mut self.tls.scratch);
             if !tls.encrypt(part) {
-                self.state.stats.tls_errors += 1;
+                self.state.metrics.stats.tls_errors += 1;
                 return self.state.close(id);
             }
         }
@@ -184,7 +186,7 @@ impl Lane {
     /// Closes a client that has begun a TLS handshake at a plain port. Otherwise each side could wait for the other.
     #[cold]
     pub(super) fn refuse_tls_at_plain_port(&mut self, id: ConnectionId) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
         ringlane_tls::log_tls_at_plain_port(&connection.session.client());
         self.state.reply(id, |reply| reply.error_line(&NOT_TLS));
         self.state.drain(id);

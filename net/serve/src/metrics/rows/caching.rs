@@ -7,17 +7,17 @@ use crate::metrics::table::{Metric, metrics};
 pub const CACHING: &[Metric] = metrics! {
     "tags" Gauge Count Sum(|lane| lane.store.tag_count() as u64), "Tags in use. A tag counts once for each lane that has it.";
     "leases" Gauge Count Sum(|lane| lane.store.lease_count() as u64), "Leases, including remembered absences and failures.";
-    "undelivered_writes" Gauge Count Sum(|lane| lane.caching.deliveries().count() as u64),
+    "undelivered_writes" Gauge Count Sum(|lane| lane.storage.caching.deliveries().count() as u64),
         "Writes that their origins have not taken yet.";
-    "oldest_undelivered_seconds" Gauge Seconds Greatest(|lane| lane.caching.deliveries().oldest_age_ms(lane.store.now().steady) / 1000),
+    "oldest_undelivered_seconds" Gauge Seconds Greatest(|lane| lane.storage.caching.deliveries().oldest_age_ms(lane.store.now().steady) / 1000),
         "How long the oldest of those writes has waited.";
-    "origin_refused_writes" Gauge Count Sum(|lane| lane.caching.refused_writes().count() as u64),
+    "origin_refused_writes" Gauge Count Sum(|lane| lane.storage.caching.refused_writes().count() as u64),
         "Writes in the list of those that origins have refused, which CLASS REFUSED shows.";
-    "origin_dropped_writes" Counter Count Sum(|lane| lane.caching.refused_writes().dropped()),
+    "origin_dropped_writes" Counter Count Sum(|lane| lane.storage.caching.refused_writes().dropped()),
         "Acknowledged writes that will never reach their origins, because there was no room to keep them or a flush has removed them.";
     "origins_failing" Gauge Count Process(|it| (failing(&it.shared.origins).count() as u64).into()),
         "Origins that are not healthy, and whose last error is less than 90 seconds old.";
-    "hot_copy_hits" Counter Count Sum(|lane| lane.stats.hot_copy_hits), "Reads that a copy of a hot key has answered.";
+    "hot_copy_hits" Counter Count Sum(|lane| lane.metrics.stats.hot_copy_hits), "Reads that a copy of a hot key has answered.";
 };
 
 pub const CLASSES: &[Metric] = metrics! {

@@ -16,7 +16,7 @@ fn line(lane: &LaneState) -> &LaneLine {
 }
 
 fn slots(lane: &LaneState) -> Value {
-    let runs = lane.owners.runs_of(lane.lane);
+    let runs = lane.cluster.owners.runs_of(lane.lane);
     let runs: Vec<String> = runs.map(|run| format!("{}-{}", run.start, run.end - 1)).collect();
     runs.join(" ").into()
 }
@@ -25,30 +25,30 @@ pub const LANES: &[Metric] = metrics! {
     "port" Gauge Count Lane(|lane| u64::from(lane.shared.lane_ports[lane.lane.index()]).into()),
         "The lane port of this lane.";
     "slots" Text Count Lane(slots), "The ranges of slots that the lane owns.";
-    "connections" Gauge Count Sum(|lane| lane.connections.len() as u64), "Client connections that the lane serves.";
+    "connections" Gauge Count Sum(|lane| lane.clients.connections.len() as u64), "Client connections that the lane serves.";
     "front_connections" Gauge Count Sum(|lane| line(lane).main_connections.load(Relaxed) as u64),
         "Client connections on the main port that the lane serves.";
     "operations" Counter Count Sum(collect::operations), "Commands executed on the lane.";
-    "ops_per_sec" Gauge Count Sum(|lane| lane.stats.rates.per_second().operations),
+    "ops_per_sec" Gauge Count Sum(|lane| lane.metrics.stats.rates.per_second().operations),
         "Recent rate of commands per second on the lane." => ;
-    "requests_sent" Counter Count Sum(|lane| lane.outbox.requests_sent()),
+    "requests_sent" Counter Count Sum(|lane| lane.exchange.outbox.requests_sent()),
         "Commands that the lane has forwarded to the lanes that own their keys.";
-    "requests_received" Counter Count Sum(|lane| lane.stats.requests_received),
+    "requests_received" Counter Count Sum(|lane| lane.metrics.stats.requests_received),
         "Commands that other lanes have forwarded to this lane.";
-    "parcels_sent" Counter Count Sum(|lane| lane.outbox.parcels_sent()),
+    "parcels_sent" Counter Count Sum(|lane| lane.exchange.outbox.parcels_sent()),
         "Blocks sent to other lanes. A block holds the commands, replies and other messages of a turn for one lane.";
-    "parcels_received" Counter Count Sum(|lane| lane.stats.parcels_received), "Blocks received from other lanes.";
-    "moved" Counter Count Sum(|lane| lane.stats.moved), "MOVED replies sent by the lane.";
-    "turns" Counter Count Sum(|lane| lane.stats.turns), "Turns (event loop iterations) of the lane.";
-    "longest_turn_us" Gauge Microseconds Greatest(|lane| lane.stats.longest_turn_us),
+    "parcels_received" Counter Count Sum(|lane| lane.metrics.stats.parcels_received), "Blocks received from other lanes.";
+    "moved" Counter Count Sum(|lane| lane.metrics.stats.moved), "MOVED replies sent by the lane.";
+    "turns" Counter Count Sum(|lane| lane.metrics.stats.turns), "Turns (event loop iterations) of the lane.";
+    "longest_turn_us" Gauge Microseconds Greatest(|lane| lane.metrics.stats.longest_turn_us),
         "CPU time of the longest turn.";
-    "longest_turn_wall_us" Gauge Microseconds Greatest(|lane| lane.stats.longest_turn_wall_us),
+    "longest_turn_wall_us" Gauge Microseconds Greatest(|lane| lane.metrics.stats.longest_turn_wall_us),
         "Wall-clock time of the longest turn, including time spent waiting for the CPU.";
-    "long_turns" Counter Count Sum(|lane| lane.stats.long_turns),
+    "long_turns" Counter Count Sum(|lane| lane.metrics.stats.long_turns),
         "Turns that took more than 500 µs of CPU time.";
-    "batches_cut" Counter Count Sum(|lane| lane.stats.batches_cut),
+    "batches_cut" Counter Count Sum(|lane| lane.metrics.stats.batches_cut),
         "Batches that exceeded their time budget, so that the rest of a pipeline waited for the next turn.";
-    "parcels_cut" Counter Count Sum(|lane| lane.stats.parcels_cut),
+    "parcels_cut" Counter Count Sum(|lane| lane.metrics.stats.parcels_cut),
         "Parcels of forwarded commands that exceeded their time budget and continued in the next turn.";
     "keys" Gauge Count Sum(collect::keys), "Keys in the slots that the lane owns.";
     "memory" Gauge Bytes Sum(|lane| lane.store.memory().total() as u64), "Memory used by the lane's store.";
@@ -83,33 +83,33 @@ pub const QUEUES: &[Metric] = metrics! {
         "Messages from other threads, such as HTTP commands and new connections, that are waiting for a lane.";
     "inbox_refused" Counter Count Sum(|lane| line(lane).inbox.refused()),
         "Messages from other threads that were refused because a lane's inbox was full.";
-    "letters_waiting" Gauge Count Sum(|lane| lane.outbox.waiting() as u64),
+    "letters_waiting" Gauge Count Sum(|lane| lane.exchange.outbox.waiting() as u64),
         "Blocks between lanes that are waiting for space in the receiver's mailbox.";
-    "mailboxes_full" Counter Count Sum(|lane| lane.outbox.mailboxes_full()),
+    "mailboxes_full" Counter Count Sum(|lane| lane.exchange.outbox.mailboxes_full()),
         "Number of times that a lane found another lane's mailbox full.";
-    "arriving_bytes" Gauge Bytes Sum(|lane| lane.intake.bytes() as u64),
+    "arriving_bytes" Gauge Bytes Sum(|lane| lane.clients.intake.bytes() as u64),
         "Memory held by commands that are partly received or waiting to be executed.";
-    "arriving_held_back" Gauge Count Sum(|lane| lane.parked.count(Reason::Intake) as u64),
+    "arriving_held_back" Gauge Count Sum(|lane| lane.clients.parked.count(Reason::Intake) as u64),
         "Clients whose input is paused because unexecuted commands take too much of `maxmemory`.";
-    "publish_bytes_under_way" Gauge Bytes Sum(|lane| lane.pubsub.bytes_under_way() as u64),
+    "publish_bytes_under_way" Gauge Bytes Sum(|lane| lane.watchers.pubsub.bytes_under_way() as u64),
         "Size of the published messages in transit to the lanes of their subscribers.";
-    "publishers_waiting" Gauge Count Sum(|lane| lane.pubsub.publishers_waiting() as u64),
+    "publishers_waiting" Gauge Count Sum(|lane| lane.watchers.pubsub.publishers_waiting() as u64),
         "Messages whose publishers are waiting because a lane with subscribers has fallen behind.";
-    "deliveries_waiting" Gauge Count Sum(|lane| lane.pubsub.deliveries_waiting() as u64),
+    "deliveries_waiting" Gauge Count Sum(|lane| lane.watchers.pubsub.deliveries_waiting() as u64),
         "Published messages that are waiting until earlier ones have been written to all subscribers.";
-    "invalidations_waiting" Gauge Count Sum(|lane| lane.tracking.waiting() as u64),
+    "invalidations_waiting" Gauge Count Sum(|lane| lane.watchers.tracking.waiting() as u64),
         "Invalidations that have not been sent to tracking clients yet.";
-    "helper_commands_waiting" Gauge Count Greatest(|lane| lane.offloads.queued() as u64),
+    "helper_commands_waiting" Gauge Count Greatest(|lane| lane.tasks.offloads.queued() as u64),
         "Offloaded commands in the queue of the helper threads.";
-    "helper_commands_kept" Gauge Count Sum(|lane| lane.offloads.kept() as u64),
+    "helper_commands_kept" Gauge Count Sum(|lane| lane.tasks.offloads.kept() as u64),
         "Offloaded commands that are waiting on their lanes because the queue of the helper threads is full.";
-    "disk_jobs_waiting" Gauge Count Greatest(|lane| lane.disk_jobs.waiting() as u64),
+    "disk_jobs_waiting" Gauge Count Greatest(|lane| lane.tasks.disk_jobs.waiting() as u64),
         "Jobs that are waiting for the disk thread.";
-    "disk_jobs_refused" Counter Count Sum(|lane| lane.stats.disk_jobs_refused),
+    "disk_jobs_refused" Counter Count Sum(|lane| lane.metrics.stats.disk_jobs_refused),
         "Commands refused because the queue of the disk thread was full.";
-    "page_requests_dropped" Counter Count Sum(|lane| lane.stats.page_requests_dropped),
+    "page_requests_dropped" Counter Count Sum(|lane| lane.metrics.stats.page_requests_dropped),
         "Requests to preallocate memory pages that were dropped because their queue was full.";
-    "slowlog_entries" Gauge Count Sum(|lane| lane.stats.slowlog.len() as u64), "Entries in the slow log."
+    "slowlog_entries" Gauge Count Sum(|lane| lane.metrics.stats.slowlog.len() as u64), "Entries in the slow log."
         => "redis_slowlog_length";
     "slowlog_last_id" Gauge Count Process(|it| last_slow(it).0.into()), "ID of the newest entry in the slow log."
         => "redis_slowlog_last_id";

@@ -66,10 +66,10 @@ pub const MEMORY: &[Metric] = metrics! {
     "total_system_memory" Gauge Size Process(|it| it.settings.machine().memory_bytes.into()),
         "Memory of the machine, or the limit of the control group if that is lower."
         => "redis_total_system_memory_bytes";
-    "used_memory_vm_eval" Gauge Bytes Sum(|lane| lane.scripts.memory_bytes() as u64),
+    "used_memory_vm_eval" Gauge Bytes Sum(|lane| lane.tasks.scripts.memory_bytes() as u64),
         "Memory used by the Lua interpreters, which scripts and functions share."
         => "redis_memory_used_vm_eval_bytes";
-    "used_memory_lua" Gauge Size Sum(|lane| lane.scripts.memory_bytes() as u64),
+    "used_memory_lua" Gauge Size Sum(|lane| lane.tasks.scripts.memory_bytes() as u64),
         "Memory used by the Lua interpreters; the older name of `used_memory_vm_eval`."
         => "redis_memory_used_lua_bytes";
     "used_memory_scripts_eval" Gauge Bytes Process(|it| it.shared.scripts.scripts().1.into()),
@@ -86,7 +86,7 @@ pub const MEMORY: &[Metric] = metrics! {
     "used_memory_vm_functions" Gauge Bytes Always("0"),
         "Always 0: functions run in the same interpreters as scripts."
         => "redis_memory_used_vm_functions_bytes";
-    "used_memory_vm_total" Gauge Size Sum(|lane| lane.scripts.memory_bytes() as u64),
+    "used_memory_vm_total" Gauge Size Sum(|lane| lane.tasks.scripts.memory_bytes() as u64),
         "Memory used by all Lua interpreters."
         => "redis_memory_used_vm_total";
     "used_memory_functions" Gauge Bytes Process(|it| library_bytes(it).into()),

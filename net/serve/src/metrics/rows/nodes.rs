@@ -8,12 +8,13 @@ use crate::nodes::state::Nodes;
 
 /// Returns 0 on a standalone server.
 fn of(lane: &LaneState, read: impl Fn(&Nodes) -> u64) -> u64 {
-    lane.nodes.as_deref().map_or(0, read)
+    lane.cluster.nodes.as_deref().map_or(0, read)
 }
 
 fn refusals(lane: &LaneState) -> u64 {
     let given_up = of(lane, Nodes::held_too_long);
-    given_up.saturating_sub(lane.replica_reads.counts().diverted) + lane.role_check.refusals()
+    given_up.saturating_sub(lane.cluster.replica_reads.counts().diverted)
+        + lane.cluster.role_check.refusals()
 }
 
 pub const NODES: &[Metric] = metrics! {
@@ -22,9 +23,9 @@ pub const NODES: &[Metric] = metrics! {
     "may_write" Gauge Count Sum(|lane| of(lane, |it| it.may_write().into())),
         "1 while the node holds a lease, otherwise 0. Without a lease its lanes run no commands on keys, \
          except for stale reads.";
-    "shards_led" Gauge Count Sum(|lane| of(lane, |it| it.primary_shards(lane.stream.is_open()))),
+    "shards_led" Gauge Count Sum(|lane| of(lane, |it| it.primary_shards(lane.cluster.stream.is_open()))),
         "Shards of which the lane is the primary.";
-    "shards_resting" Gauge Count Sum(|lane| of(lane, |it| it.shards_resting(lane.stream.is_open()))),
+    "shards_resting" Gauge Count Sum(|lane| of(lane, |it| it.shards_resting(lane.cluster.stream.is_open()))),
         "Shards of which the shard table makes the lane the primary, but which it is not serving. Their commands \
          wait.";
     "shards_settling" Gauge Count Sum(|lane| of(lane, Nodes::shards_settling)),
@@ -50,24 +51,24 @@ pub const NODES: &[Metric] = metrics! {
         "Commands that reached the lane when it no longer owned their keys, or did not own them yet.";
     "unknown" Counter Count Sum(|lane| of(lane, |it| it.counts().unknown)),
         "UNKNOWN replies, for commands that may or may not have run.";
-    "held" Gauge Count Sum(|lane| of(lane, |it| it.held() as u64) + lane.parked.count(Reason::Primary) as u64),
+    "held" Gauge Count Sum(|lane| of(lane, |it| it.held() as u64) + lane.clients.parked.count(Reason::Primary) as u64),
         "Commands that are waiting for their shard to have a reachable primary.";
     "held_too_long" Counter Count Sum(refusals),
         "Commands that waited too long for a primary and were answered with CLUSTERDOWN, or whose connection was \
          closed instead.";
-    "relayed_connections" Gauge Count Sum(|lane| lane.role_check.relayed()),
+    "relayed_connections" Gauge Count Sum(|lane| lane.cluster.role_check.relayed()),
         "Client connections that are relayed to the primary in the layout `single`.";
     "promised" Gauge Count Sum(|lane| of(lane, |it| it.awaiting_ack() as u64)),
         "Replies that are waiting for replicas to acknowledge.";
-    "replica_reads" Counter Count Sum(|lane| lane.replica_reads.counts().keys),
+    "replica_reads" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().keys),
         "Keys that the lane's clients have asked of replicas on this node or in its zone.";
-    "replica_reads_for_zone" Counter Count Sum(|lane| lane.replica_reads.counts().for_peers),
+    "replica_reads_for_zone" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().for_peers),
         "Reads that the lane's replicas have answered for other nodes of the zone.";
-    "replica_read_waits" Counter Count Sum(|lane| lane.replica_reads.counts().waits),
+    "replica_read_waits" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().waits),
         "Times that a read has waited for its replica to be fresh enough.";
-    "replica_read_timeouts" Counter Count Sum(|lane| lane.replica_reads.counts().timeouts),
+    "replica_read_timeouts" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().timeouts),
         "Reads that waited for their replica in vain and went to the primary.";
-    "stale_reads" Counter Count Sum(|lane| lane.replica_reads.counts().stale),
+    "stale_reads" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().stale),
         "Reads that this node's replicas have answered without knowing how old they are: under \
          `cluster-allow-reads-when-down`, or at the role port while the primary is silent. A transaction or a command on several keys may count more than once.";
     "copies_misfit" Counter Count Sum(|lane| of(lane, Nodes::replicas_misfit)),

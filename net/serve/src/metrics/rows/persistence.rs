@@ -33,7 +33,7 @@ pub const PERSISTENCE: &[Metric] = metrics! {
         "Always 0: the progress of a save is not counted.";
     "current_save_keys_total" Gauge Count Always("0"),
         "Always 0: the progress of a save is not counted.";
-    "rdb_changes_since_last_save" Counter Count Sum(|lane| lane.disk.unsaved(lane.stats.write_calls())),
+    "rdb_changes_since_last_save" Counter Count Sum(|lane| lane.storage.disk.unsaved(lane.metrics.stats.write_calls())),
         "Successful write commands since the last successful save began, or since the start."
         => "redis_rdb_changes_since_last_save" Gauge;
     "rdb_bgsave_in_progress" Gauge Count Process(|it| flag(status(it).saves.since.is_some())),

@@ -18,9 +18,9 @@ pub const REGION: &[Metric] = metrics! {
         "The greatest difference between this server's clock and that of another region." => "ringlane_region_clock_offset_seconds";
     "region_conflicts" Counter Count Process(|it| it.shared.region_status.conflicts().into()), "Conflicts on all links since the start.";
     "region_resets" Counter Count Process(|it| it.shared.region_status.resets().into()), "Resets of shards on all links since the start.";
-    "region_compression_input_bytes" Counter Bytes Sum(|lane| lane.regions.compression_totals().input_bytes),
+    "region_compression_input_bytes" Counter Bytes Sum(|lane| lane.cluster.regions.compression_totals().input_bytes),
         "Traffic to other regions that has passed through `link-compression`, at its original size.";
-    "region_compression_output_bytes" Counter Bytes Sum(|lane| lane.regions.compression_totals().output_bytes),
+    "region_compression_output_bytes" Counter Bytes Sum(|lane| lane.cluster.regions.compression_totals().output_bytes),
         "The size of that traffic as it was sent, without RESP and TLS.";
     "region_tombstones" Gauge Count Process(|it| node(it).tombstones.into()), "Tombstones that are kept for other regions.";
     "region_tombstones_dropped" Counter Count Process(|it| node(it).tombstones_dropped.into()),

@@ -35,7 +35,7 @@ pub const TLS: &[Metric] = metrics! {
         "Handshakes that did not finish in time.";
     "tls_handshakes_evicted" Counter Count Tls(|it| Some(handshakes(it)?.evicted.into())),
         "Silent handshakes that were closed to make room for new ones.";
-    "tls_connection_errors" Counter Count Sum(|lane| lane.stats.tls_errors),
+    "tls_connection_errors" Counter Count Sum(|lane| lane.metrics.stats.tls_errors),
         "Client connections that were closed because of a TLS error after their handshake.";
 };
 

@@ -15,7 +15,7 @@ use crate::metrics::value::Value;
 use crate::metrics::{collect, report};
 
 pub const CLIENTS: &[Metric] = metrics! {
-    "connected_clients" Gauge Count Sum(|lane| lane.connections.len() as u64), "Open client connections."
+    "connected_clients" Gauge Count Sum(|lane| lane.clients.connections.len() as u64), "Open client connections."
         => "redis_connected_clients";
     "cluster_connections" Gauge Count Always("0"), "Always 0: nodes do not use the cluster bus of Redis.";
     "maxclients" Gauge Count Process(|it| it.live.maxclients.into()), "The setting `maxclients`."
@@ -26,41 +26,41 @@ pub const CLIENTS: &[Metric] = metrics! {
     "client_recent_max_output_buffer" Gauge Bytes Greatest(collect::largest_output),
         "The largest amount of pending output of any client."
         => "redis_client_recent_max_output_buffer_bytes";
-    "blocked_clients" Gauge Count Sum(|lane| (lane.blocked.commands() + lane.clients_in_pause()) as u64),
+    "blocked_clients" Gauge Count Sum(|lane| (lane.watchers.blocked.commands() + lane.clients_in_pause()) as u64),
         "Clients that are waiting in a blocking command or for the end of CLIENT PAUSE."
         => "redis_blocked_clients";
-    "tracking_clients" Gauge Count Sum(|lane| lane.tracking.clients() as u64),
+    "tracking_clients" Gauge Count Sum(|lane| lane.watchers.tracking.clients() as u64),
         "Clients that use client-side caching (CLIENT TRACKING)."
         => "redis_tracking_clients";
-    "pubsub_clients" Gauge Count Sum(|lane| lane.pubsub.connections() as u64),
+    "pubsub_clients" Gauge Count Sum(|lane| lane.watchers.pubsub.connections() as u64),
         "Clients with at least one Pub/Sub subscription."
         => "redis_pubsub_clients";
-    "watching_clients" Gauge Count Sum(|lane| lane.watches.connections()), "Clients that are watching keys with WATCH."
+    "watching_clients" Gauge Count Sum(|lane| lane.watchers.watches.connections()), "Clients that are watching keys with WATCH."
         => "redis_watching_clients";
     "clients_in_timeout_table" Gauge Count Always("0"), "Always 0: Ringlane has no timeout table."
         => "redis_clients_in_timeout_table";
-    "total_watched_keys" Gauge Count Sum(|lane| lane.watches.keys() as u64), "Keys that are watched with WATCH."
+    "total_watched_keys" Gauge Count Sum(|lane| lane.watchers.watches.keys() as u64), "Keys that are watched with WATCH."
         => "redis_total_watched_keys";
-    "total_blocking_keys" Gauge Count Sum(|lane| lane.blocked.keys() as u64),
+    "total_blocking_keys" Gauge Count Sum(|lane| lane.watchers.blocked.keys() as u64),
         "Keys that blocked commands are waiting for."
         => "redis_total_blocking_keys";
-    "total_blocking_keys_on_nokey" Gauge Count Sum(|lane| lane.blocked.keys_needed() as u64),
+    "total_blocking_keys_on_nokey" Gauge Count Sum(|lane| lane.watchers.blocked.keys_needed() as u64),
         "Keys with a blocked command that is also unblocked when the key is deleted."
         => "redis_total_blocking_keys_on_nokey";
 };
 
 pub const STATS: &[Metric] = metrics! {
-    "total_connections_received" Counter Count Sum(|lane| lane.stats.connections_received),
+    "total_connections_received" Counter Count Sum(|lane| lane.metrics.stats.connections_received),
         "Connections received, including rejected ones."
         => "redis_connections_received_total";
     "total_commands_processed" Counter Count Sum(collect::operations),
         "Commands executed, including those called by scripts."
         => "redis_commands_processed_total";
-    "instantaneous_ops_per_sec" Gauge Count Sum(|lane| lane.stats.rates.per_second().operations),
+    "instantaneous_ops_per_sec" Gauge Count Sum(|lane| lane.metrics.stats.rates.per_second().operations),
         "Recent rate of commands per second." => ;
-    "total_net_input_bytes" Counter Bytes Sum(|lane| lane.stats.bytes_in), "Bytes received from clients."
+    "total_net_input_bytes" Counter Bytes Sum(|lane| lane.metrics.stats.bytes_in), "Bytes received from clients."
         => "redis_net_input_bytes_total";
-    "total_net_output_bytes" Counter Bytes Sum(|lane| lane.stats.bytes_out), "Bytes sent to clients."
+    "total_net_output_bytes" Counter Bytes Sum(|lane| lane.metrics.stats.bytes_out), "Bytes sent to clients."
         => "redis_net_output_bytes_total";
     "total_net_repl_input_bytes" Counter Bytes Always("0"),
         "Always 0: Ringlane replicates by its own protocol, not by that of Redis."
@@ -68,9 +68,9 @@ pub const STATS: &[Metric] = metrics! {
     "total_net_repl_output_bytes" Counter Bytes Always("0"),
         "Always 0: Ringlane replicates by its own protocol, not by that of Redis."
         => "redis_net_repl_output_bytes_total";
-    "instantaneous_input_kbps" Gauge Kibibytes Kibibytes(|lane| lane.stats.rates.per_second().bytes_in),
+    "instantaneous_input_kbps" Gauge Kibibytes Kibibytes(|lane| lane.metrics.stats.rates.per_second().bytes_in),
         "Recent rate of input from clients, per second." => ;
-    "instantaneous_output_kbps" Gauge Kibibytes Kibibytes(|lane| lane.stats.rates.per_second().bytes_out),
+    "instantaneous_output_kbps" Gauge Kibibytes Kibibytes(|lane| lane.metrics.stats.rates.per_second().bytes_out),
         "Recent rate of output to clients, per second." => ;
     "instantaneous_input_repl_kbps" Gauge Kibibytes Always("0"),
         "Always 0: Ringlane replicates by its own protocol, not by that of Redis.";
@@ -93,21 +93,21 @@ pub const STATS: &[Metric] = metrics! {
     "expired_subkeys" Counter Count Sum(|lane| lane.store.stats().expired_fields),
         "Hash fields that have expired."
         => "redis_expired_subkeys_total";
-    "expire_cycle_cpu_milliseconds" Counter Milliseconds Sum(|lane| lane.stats.expiring_us / 1000),
+    "expire_cycle_cpu_milliseconds" Counter Milliseconds Sum(|lane| lane.metrics.stats.expiring_us / 1000),
         "Time spent removing expired keys in the background."
         => "redis_expire_cycle_cpu_time_ms_total";
     "evicted_keys" Counter Count Sum(|lane| lane.store.stats().evicted), "Keys evicted because of `maxmemory`."
         => "redis_evicted_keys_total";
-    "evicted_clients" Counter Count Sum(|lane| lane.stats.clients_evicted),
+    "evicted_clients" Counter Count Sum(|lane| lane.metrics.stats.clients_evicted),
         "Clients disconnected because of `maxmemory-clients`."
         => "redis_evicted_clients_total";
     "evicted_scripts" Counter Count Process(|it| it.shared.scripts.evicted.load(Relaxed).into()),
         "Scripts evicted from the script cache because EVAL had added too many."
         => "redis_evicted_scripts_total";
-    "total_eviction_exceeded_time" Counter Milliseconds Greatest(|lane| lane.stats.full_ms.all),
+    "total_eviction_exceeded_time" Counter Milliseconds Greatest(|lane| lane.metrics.stats.full_ms.all),
         "Total time that a lane has been out of memory with nothing to evict, for the lane with the most."
         => "redis_eviction_exceeded_time_ms_total";
-    "current_eviction_exceeded_time" Gauge Milliseconds Greatest(|lane| lane.stats.full_ms.now),
+    "current_eviction_exceeded_time" Gauge Milliseconds Greatest(|lane| lane.metrics.stats.full_ms.now),
         "Time for which a lane has currently been out of memory with nothing to evict; 0 if none is."
         => "redis_current_eviction_exceeded_time_ms";
     "keyspace_hits" Counter Count Sum(|lane| lane.store.stats().reads.hits), "Key lookups that found the key."
@@ -115,13 +115,13 @@ pub const STATS: &[Metric] = metrics! {
     "keyspace_misses" Counter Count Sum(|lane| lane.store.stats().reads.misses),
         "Key lookups that did not find the key."
         => "redis_keyspace_misses_total";
-    "pubsub_channels" Gauge Count Sum(|lane| lane.pubsub.channels() as u64),
+    "pubsub_channels" Gauge Count Sum(|lane| lane.watchers.pubsub.channels() as u64),
         "Pub/Sub channels with at least one subscriber."
         => "redis_pubsub_channels";
-    "pubsub_patterns" Gauge Count Greatest(|lane| lane.pubsub.patterns() as u64),
+    "pubsub_patterns" Gauge Count Greatest(|lane| lane.watchers.pubsub.patterns() as u64),
         "Pub/Sub patterns with at least one subscriber."
         => "redis_pubsub_patterns";
-    "pubsubshard_channels" Gauge Count Sum(|lane| lane.pubsub.shard_channels() as u64),
+    "pubsubshard_channels" Gauge Count Sum(|lane| lane.watchers.pubsub.shard_channels() as u64),
         "Pub/Sub shard channels with at least one subscriber."
         => "redis_pubsubshard_channels";
     "latest_fork_usec" Gauge Microseconds Always("0"), "Always 0: the process never forks."
@@ -142,30 +142,30 @@ pub const STATS: &[Metric] = metrics! {
         => "redis_defrag_key_misses" Gauge;
     "total_active_defrag_time" Counter Milliseconds Always("0"), "Always 0: see `settled_elements`.";
     "current_active_defrag_time" Gauge Milliseconds Always("0"), "Always 0: see `settled_elements`.";
-    "tracking_total_keys" Gauge Count Sum(|lane| lane.tracking.keys() as u64),
+    "tracking_total_keys" Gauge Count Sum(|lane| lane.watchers.tracking.keys() as u64),
         "Keys that are tracked for client-side caching."
         => "redis_tracking_total_keys";
-    "tracking_total_items" Gauge Count Sum(|lane| lane.tracking.readers() as u64),
+    "tracking_total_items" Gauge Count Sum(|lane| lane.watchers.tracking.readers() as u64),
         "Tracked keys, counted once for each client that tracks them."
         => "redis_tracking_total_items";
-    "tracking_total_prefixes" Gauge Count Greatest(|lane| lane.tracking.prefixes() as u64),
+    "tracking_total_prefixes" Gauge Count Greatest(|lane| lane.watchers.tracking.prefixes() as u64),
         "Prefixes that are tracked in broadcast mode."
         => "redis_tracking_total_prefixes";
-    "tracking_evicted_keys" Counter Count Sum(|lane| lane.stats.tracking_evicted),
+    "tracking_evicted_keys" Counter Count Sum(|lane| lane.metrics.stats.tracking_evicted),
         "Keys evicted from the tracking table because of `tracking-table-max-keys`.";
     "unexpected_error_replies" Counter Count Always("0"),
         "Always 0: Ringlane replays no commands from a Redis primary or an append-only file."
         => "redis_unexpected_error_replies";
-    "total_error_replies" Counter Count Sum(|lane| lane.stats.errors + lane.scripts.errors.total()),
+    "total_error_replies" Counter Count Sum(|lane| lane.metrics.stats.errors + lane.tasks.scripts.errors.total()),
         "Error replies, including those to commands called by scripts."
         => "redis_total_error_replies";
     "dump_payload_sanitizations" Counter Count Sum(|lane| collect::calls_of(lane, "restore")),
         "Payloads passed to RESTORE, which validates every one."
         => "redis_dump_payload_sanitizations";
-    "total_reads_processed" Counter Count Sum(|lane| lane.stats.reads),
+    "total_reads_processed" Counter Count Sum(|lane| lane.metrics.stats.reads),
         "Socket reads that returned data."
         => "redis_total_reads_processed";
-    "total_writes_processed" Counter Count Sum(|lane| lane.stats.writes), "Socket writes."
+    "total_writes_processed" Counter Count Sum(|lane| lane.metrics.stats.writes), "Socket writes."
         => "redis_total_writes_processed";
     "io_threaded_reads_processed" Counter Count Always("0"),
         "Always 0: each lane reads and writes its own sockets."
@@ -177,26 +177,26 @@ pub const STATS: &[Metric] = metrics! {
         "Always 0: each lane reads and writes its own sockets.";
     "io_threaded_total_prefetch_entries" Counter Count Always("0"),
         "Always 0: each lane reads and writes its own sockets.";
-    "client_query_buffer_limit_disconnections" Counter Count Sum(|lane| lane.stats.query_limit_closed),
+    "client_query_buffer_limit_disconnections" Counter Count Sum(|lane| lane.metrics.stats.query_limit_closed),
         "Clients disconnected because a command exceeded `client-query-buffer-limit`."
         => "redis_client_query_buffer_limit_disconnections_total";
-    "client_output_buffer_limit_disconnections" Counter Count Sum(|lane| lane.stats.output_limit_closed),
+    "client_output_buffer_limit_disconnections" Counter Count Sum(|lane| lane.metrics.stats.output_limit_closed),
         "Clients disconnected because their output exceeded `client-output-buffer-limit`."
         => "redis_client_output_buffer_limit_disconnections_total";
     "reply_buffer_shrinks" Counter Count Always("0"), "Always 0: reply buffers are allocated and freed on demand."
         => "redis_reply_buffer_shrinks_total";
     "reply_buffer_expands" Counter Count Always("0"), "Always 0: reply buffers are allocated and freed on demand."
         => "redis_reply_buffer_expands_total";
-    "eventloop_cycles" Counter Count Sum(|lane| lane.stats.turns),
+    "eventloop_cycles" Counter Count Sum(|lane| lane.metrics.stats.turns),
         "Turns (event loop iterations) of all lanes."
         => "redis_eventloop_cycles_total";
-    "eventloop_duration_sum" Counter Microseconds Sum(|lane| lane.stats.turns_us),
+    "eventloop_duration_sum" Counter Microseconds Sum(|lane| lane.metrics.stats.turns_us),
         "Total time spent in the turns of all lanes."
         => "redis_eventloop_duration_sum_usec_total";
     "eventloop_duration_cmd_sum" Counter Microseconds Sum(collect::commands_us),
         "Total time spent executing commands."
         => "redis_eventloop_duration_cmd_sum_usec_total";
-    "instantaneous_eventloop_cycles_per_sec" Gauge Count Sum(|lane| lane.stats.rates.per_second().turns),
+    "instantaneous_eventloop_cycles_per_sec" Gauge Count Sum(|lane| lane.metrics.stats.rates.per_second().turns),
         "Recent rate of turns per second."
         => "redis_instantaneous_eventloop_cycles_per_sec";
     "instantaneous_eventloop_duration_usec" Gauge Microseconds Greatest(collect::turn_us),
@@ -227,50 +227,50 @@ pub const STATS: &[Metric] = metrics! {
         "Entries moved to consolidate free memory.";
     "settled_elements" Counter Count Sum(|lane| lane.store.stats().defragmented),
         "Allocations of large collections moved by defragmentation.";
-    "rejected_commands" Counter Count Sum(|lane| lane.stats.rejected_commands),
+    "rejected_commands" Counter Count Sum(|lane| lane.metrics.stats.rejected_commands),
         "Commands rejected because they were unknown or had the wrong number of arguments.";
-    "protocol_errors" Counter Count Sum(|lane| lane.stats.protocol_errors), "Requests that were not valid RESP.";
-    "moved_replies" Counter Count Sum(|lane| lane.stats.moved), "MOVED replies, which only lane ports send.";
-    "cross_slot_replies" Counter Count Sum(|lane| lane.stats.cross_slots),
+    "protocol_errors" Counter Count Sum(|lane| lane.metrics.stats.protocol_errors), "Requests that were not valid RESP.";
+    "moved_replies" Counter Count Sum(|lane| lane.metrics.stats.moved), "MOVED replies, which only lane ports send.";
+    "cross_slot_replies" Counter Count Sum(|lane| lane.metrics.stats.cross_slots),
         "CROSSSLOT replies, on lane ports and in a cluster.";
-    "unauthenticated_disconnections" Counter Count Sum(|lane| lane.stats.unauthenticated_closed),
+    "unauthenticated_disconnections" Counter Count Sum(|lane| lane.metrics.stats.unauthenticated_closed),
         "Unauthenticated clients disconnected because they had too much pending output.";
-    "timeout_disconnections" Counter Count Sum(|lane| lane.stats.timeouts),
+    "timeout_disconnections" Counter Count Sum(|lane| lane.metrics.stats.timeouts),
         "Clients disconnected because they were idle for longer than `timeout`.";
-    "accept_errors" Counter Count Sum(|lane| lane.stats.accept_errors),
+    "accept_errors" Counter Count Sum(|lane| lane.metrics.stats.accept_errors),
         "Connections that could not be accepted, usually for lack of file descriptors.";
-    "receive_buffers_exhausted" Counter Count Sum(|lane| lane.stats.receive_buffers_exhausted),
+    "receive_buffers_exhausted" Counter Count Sum(|lane| lane.metrics.stats.receive_buffers_exhausted),
         "Number of times that a client had to wait because all receive buffers were in use.";
-    "memory_looks_awaited" Counter Count Sum(|lane| lane.stats.looks_awaited),
+    "memory_looks_awaited" Counter Count Sum(|lane| lane.metrics.stats.looks_awaited),
         "Number of times that input had to wait for room in the memory account.";
-    "web_request_disconnections" Counter Count Sum(|lane| lane.stats.web_requests),
+    "web_request_disconnections" Counter Count Sum(|lane| lane.metrics.stats.web_requests),
         "Clients disconnected because they sent an HTTP request to a RESP port.";
-    "commands_run_aside" Counter Count Sum(|lane| lane.stats.commands_offloaded),
+    "commands_run_aside" Counter Count Sum(|lane| lane.metrics.stats.commands_offloaded),
         "Commands offloaded to a helper thread because they would have held their lane for too long.";
-    "commands_run_aside_waited" Counter Count Sum(|lane| lane.stats.offload_waits),
+    "commands_run_aside_waited" Counter Count Sum(|lane| lane.metrics.stats.offload_waits),
         "Offloaded commands that had to wait on their lane because the queue of the helper threads was full.";
-    "scripts_paused" Gauge Count Sum(|lane| lane.scripts.paused_count() as u64),
+    "scripts_paused" Gauge Count Sum(|lane| lane.tasks.scripts.paused_count() as u64),
         "Scripts and functions that are paused between two slices.";
-    "transaction_slices" Counter Count Sum(|lane| lane.stats.transaction_slices),
+    "transaction_slices" Counter Count Sum(|lane| lane.metrics.stats.transaction_slices),
         "Slices of transactions that were too long for one turn.";
-    "slots_given_back" Counter Count Sum(|lane| lane.stats.slots_given_back),
+    "slots_given_back" Counter Count Sum(|lane| lane.metrics.stats.slots_given_back),
         "Number of times that a command released its locked slots to retry, because it needed others that were not \
          free.";
-    "long_command_slices" Counter Count Sum(|lane| lane.stats.long_slices),
+    "long_command_slices" Counter Count Sum(|lane| lane.metrics.stats.long_slices),
         "Slices of commands with very many keys.";
-    "notices_dropped" Counter Count Sum(|lane| lane.stats.notices_dropped + lane.store.notices_dropped()),
+    "notices_dropped" Counter Count Sum(|lane| lane.metrics.stats.notices_dropped + lane.store.notices_dropped()),
         "Keyspace notifications dropped because their subscribers had fallen behind.";
-    "monitor_lines_dropped" Counter Count Sum(|lane| lane.stats.monitor_lines_dropped),
+    "monitor_lines_dropped" Counter Count Sum(|lane| lane.metrics.stats.monitor_lines_dropped),
         "MONITOR lines dropped because their clients had fallen behind.";
-    "connections_handed_over" Counter Count Sum(|lane| lane.stats.handed_over),
+    "connections_handed_over" Counter Count Sum(|lane| lane.metrics.stats.handed_over),
         "Connections moved to a lane with fewer connections.";
-    "transactions_executed" Counter Count Sum(|lane| lane.stats.transactions_executed),
+    "transactions_executed" Counter Count Sum(|lane| lane.metrics.stats.transactions_executed),
         "Transactions executed.";
-    "transactions_stopped_by_watch" Counter Count Sum(|lane| lane.stats.transactions_touched),
+    "transactions_stopped_by_watch" Counter Count Sum(|lane| lane.metrics.stats.transactions_touched),
         "Transactions aborted because a watched key had changed.";
-    "transactions_too_long" Counter Count Sum(|lane| lane.stats.transactions_too_long),
+    "transactions_too_long" Counter Count Sum(|lane| lane.metrics.stats.transactions_too_long),
         "Transactions refused because they exceeded `transaction-commands-max` or `transaction-bytes-max`.";
-    "requests_waiting_for_slots" Gauge Count Sum(|lane| lane.locks.waiting() as u64),
+    "requests_waiting_for_slots" Gauge Count Sum(|lane| lane.tasks.locks.waiting() as u64),
         "Commands that are waiting for slots locked by other commands.";
 };
 

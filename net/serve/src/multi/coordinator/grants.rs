@@ -7,7 +7,7 @@ use ringlane_store::{Asked, Traces};
 
 use crate::cold::fetches::Fetcher;
 use crate::cold::grant_holds::{ColdGrant, GrantHolds, export};
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneTasks};
 use crate::message::slots::keys::{KeyList, Need};
 use crate::message::slots::{Answer, Grant, LockRequest};
 use crate::multi::coordinator::pairs;
@@ -29,7 +29,7 @@ pub(super) fn answer(state: &mut LaneState, to: LaneId, request: Box<LockRequest
         }
         return fetch_values(state, to, *request);
     }
-    let coordinators = &mut state.coordinators;
+    let coordinators = &mut state.tasks.coordinators;
     coordinators.granted_keys.extend(places(&request.keys, |need| need != Need::Nothing));
     coordinators.granted.push((to, request));
     if coordinators.granted_keys.len().max(coordinators.granted.len()) >= GRANTED_KEYS_MAX.get() {
@@ -39,24 +39,24 @@ pub(super) fn answer(state: &mut LaneState, to: LaneId, request: Box<LockRequest
 
 /// Prefetches the keys of the requests that wait for their grants, and answers them.
 pub fn send_grants(state: &mut LaneState) {
-    let LaneState { coordinators, store, .. } = state;
+    let LaneState { tasks: LaneTasks { coordinators, .. }, store, .. } = state;
     store.fetch_rest(&mut Asked::default(), &coordinators.granted_keys, |key| *key);
     coordinators.granted_keys.clear();
     let mut granted = std::mem::take(&mut coordinators.granted);
     for (to, request) in granted.drain(..) {
-        let overwritten = &mut state.coordinators.overwritten_keys;
+        let overwritten = &mut state.tasks.coordinators.overwritten_keys;
         let room = OVERWRITTEN_KEYS_MAX - overwritten.len();
         overwritten.extend(places(&request.keys, |need| need == Need::Nothing).take(room));
         fetch_values(state, to, *request);
     }
     // Lending may have led to further grants.
-    granted.append(&mut state.coordinators.granted);
-    state.coordinators.granted = granted;
+    granted.append(&mut state.tasks.coordinators.granted);
+    state.tasks.coordinators.granted = granted;
 }
 
 /// Prefetches the keys that have been granted for overwriting since the last call.
 pub(super) fn prefetch_overwritten(state: &mut LaneState) {
-    let keys = &mut state.coordinators.overwritten_keys;
+    let keys = &mut state.tasks.coordinators.overwritten_keys;
     state.store.fetch_rest(&mut Asked::default(), keys, |key| *key);
     keys.clear();
 }
@@ -71,9 +71,9 @@ fn fetch_values(state: &mut LaneState, to: LaneId, mut request: LockRequest) {
     if !ColdGrant::is_needed(&mut state.store, &request.keys) {
         return send_grant(state, to, request, ColdGrant::default());
     }
-    let cold = ColdGrant::begin(&mut state.store, &mut request.keys, state.handler_limits);
+    let cold = ColdGrant::begin(&mut state.store, &mut request.keys, state.config.handler_limits);
     let ticket = cold.hold.awaited(&state.store);
-    state.fetches.wait(ticket, Fetcher::Grant(to, Box::new((request, cold))));
+    state.storage.fetches.wait(ticket, Fetcher::Grant(to, Box::new((request, cold))));
 }
 
 /// Answers a request whose slots are held, and whose values are readable.
@@ -88,12 +88,12 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
         pairs::write(&mut state.store, &request.keys, Traces::default());
     }
     match hold.ticket().and_then(|_| GrantHolds::key_of(&request)) {
-        Some(key) => state.fetches.grant_holds().add(key, hold),
+        Some(key) => state.storage.fetches.grant_holds().add(key, hold),
         None => hold.release(&mut state.store),
     }
     let grant = Grant {
         touched,
-        behind: request.waiter.is_some_and(|waiter| state.blocked.is_behind(waiter)),
+        behind: request.waiter.is_some_and(|waiter| state.watchers.blocked.is_behind(waiter)),
         listens: state.store.listening(),
         clock: state.store.clock(),
         cold_values,

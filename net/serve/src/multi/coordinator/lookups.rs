@@ -51,10 +51,10 @@ impl LaneState {
     ) {
         let mut named: Vec<Named> = if let Some(undeclared_keys) = &coordinator.undeclared_keys {
             // Keys that the script has declared may have gone back to their lanes since.
-            let on_scratch = self.scripts.scratch().unwrap_or(&undeclared_keys.on_scratch);
+            let on_scratch = self.tasks.scripts.scratch().unwrap_or(&undeclared_keys.on_scratch);
             on_scratch.iter().map(|(database, key)| (database, key.into())).collect()
         } else {
-            let named = coordinator.keys(coordinator.segment(), self.live.databases);
+            let named = coordinator.keys(coordinator.segment(), self.config.live.databases);
             named.into_iter().map(|(_, named)| named).collect()
         };
         named.sort_unstable();
@@ -137,7 +137,7 @@ impl LaneState {
             {
                 return CheckedClient::Refused(refusal);
             }
-            let lane = self.owners.lane_of(key.slot);
+            let lane = self.cluster.owners.lane_of(key.slot);
             let on_scratch =
                 named.binary_search_by(|it| (it.0, &*it.1).cmp(&(database, &name[..])));
             let on_scratch = on_scratch.is_ok() && !scratch.store.has_stub(&key);
@@ -169,7 +169,7 @@ impl LaneState {
         if looks_up.awaited > 0 {
             CheckedClient::Waits
         } else if looks_up.lookups.next().is_some() {
-            self.coordinators.due.push_back(index);
+            self.tasks.coordinators.due.push_back(index);
             CheckedClient::Waits
         } else {
             CheckedClient::All
@@ -193,25 +193,27 @@ impl LaneState {
             }
         }
         if message.found.is_empty() {
-            self.fetches.look_up(from, message, &mut self.store);
+            self.storage.fetches.look_up(from, message, &mut self.store);
         } else if from == self.lane {
             self.on_looked_up(from, message);
         } else {
-            self.outbox.post(from, LaneMessage::LookedUp(message));
+            self.exchange.outbox.post(from, LaneMessage::LookedUp(message));
         }
     }
 
     /// Takes the values that a lane has found.
     pub fn on_looked_up(&mut self, from: LaneId, mut message: Box<LookUp>) {
         let index = message.coordinator;
-        let coordinator = self.coordinators.under_way.get(index);
+        let coordinator = self.tasks.coordinators.under_way.get(index);
         let looks_up = coordinator.scratch.as_mut().and_then(|scratch| scratch.looks_up.as_mut());
         let looks_up = looks_up.expect("it waits for this");
         let answered = message.found.len();
         for (asked, found) in message.asked.drain(..answered).zip(message.found.drain(..)) {
             looks_up.lookups.fill(asked.index, found);
         }
-        looks_up.lookups.count_cold(std::mem::take(&mut message.cold_bytes), self.handler_limits);
+        looks_up
+            .lookups
+            .count_cold(std::mem::take(&mut message.cold_bytes), self.config.handler_limits);
         if !message.asked.is_empty() && !looks_up.lookups.is_refused() {
             return ask(self, from, message);
         }
@@ -228,19 +230,19 @@ impl LaneState {
             let changes = group.take_changes();
             self.post_release(group.lane, Release { slots: group.slots, ..changes });
         }
-        self.stats.slots_given_back += 1;
+        self.metrics.stats.slots_given_back += 1;
         self.end_permit(&mut coordinator.slot_acquire);
         coordinator.fetched = false;
         self.make_groups(coordinator, &[]);
-        coordinator.begin_slot_acquire(&mut self.coordinators.contention);
+        coordinator.begin_slot_acquire(&mut self.tasks.coordinators.contention);
     }
 }
 
 /// Asks a lane for values. A lane asks itself only for cold ones.
 fn ask(state: &mut LaneState, lane: LaneId, message: Box<LookUp>) {
     if lane == state.lane {
-        state.fetches.look_up(lane, message, &mut state.store);
+        state.storage.fetches.look_up(lane, message, &mut state.store);
     } else {
-        state.outbox.post(lane, LaneMessage::LookUp(message));
+        state.exchange.outbox.post(lane, LaneMessage::LookUp(message));
     }
 }

@@ -28,9 +28,13 @@ impl LaneState {
             if request.spec.runs_script() {
                 continue;
             }
-            coordinator.commands.visit_keys(request, self.live.databases, &mut |database, key| {
-                self.remember_anywhere((client_lane, mark), database, key);
-            });
+            coordinator.commands.visit_keys(
+                request,
+                self.config.live.databases,
+                &mut |database, key| {
+                    self.remember_anywhere((client_lane, mark), database, key);
+                },
+            );
         }
     }
 
@@ -41,11 +45,11 @@ impl LaneState {
         database: Database,
         key: &[u8],
     ) {
-        let lane = self.owners.lane_of(Slot::of(key));
+        let lane = self.cluster.owners.lane_of(Slot::of(key));
         if lane == self.lane {
             self.remember_read(client_lane, mark, database, key);
         } else {
-            self.outbox.post_note(
+            self.exchange.outbox.post_note(
                 lane,
                 Note::Remember { client_lane, mark, keys: vec![(database, key.to_vec())] },
             );

@@ -65,11 +65,11 @@ enum OnScratch {
 impl LaneState {
     /// An empty scratch store.
     pub(super) fn empty_scratch(&mut self, coordinator: &Coordinator) -> Scratch {
-        let mut store = self.coordinators.store.take().unwrap_or_else(|| {
+        let mut store = self.tasks.coordinators.store.take().unwrap_or_else(|| {
             Box::new(Store::new(Options {
                 hash_seed: self.shared.hash_seed,
-                random_seed: self.random.u64(..),
-                databases: self.live.databases,
+                random_seed: self.tasks.random.u64(..),
+                databases: self.config.live.databases,
                 slots: 0..SLOT_COUNT as u16,
             }))
         });
@@ -91,7 +91,7 @@ impl LaneState {
             scratch
         } else {
             if coordinator.undeclared_keys.is_some() {
-                let keys = coordinator.keys(coordinator.segment(), self.live.databases);
+                let keys = coordinator.keys(coordinator.segment(), self.config.live.databases);
                 coordinator.note_keys_on_scratch(keys.into_iter().map(|(_, named)| named));
             }
             self.empty_scratch(coordinator)
@@ -112,7 +112,7 @@ impl LaneState {
             }
             Segment::Ended(_) | Segment::Elsewhere => {
                 self.clear_scratch(coordinator, &mut scratch.store);
-                self.coordinators.store = Some(scratch.store);
+                self.tasks.coordinators.store = Some(scratch.store);
             }
         }
         segment
@@ -125,21 +125,21 @@ impl LaneState {
         scratch: &mut Scratch,
     ) -> Segment {
         let begun = clock::ticks();
-        self.scripts.set_place(StoreKind::Scratch);
+        self.tasks.scripts.set_place(StoreKind::Scratch);
         // A transaction was checked as a whole.
         let is_script =
             !coordinator.is_transaction && coordinator.commands.requests[0].spec.runs_script();
-        self.scripts.set_full(is_script && self.shared.memory.is_full());
+        self.tasks.scripts.set_full(is_script && self.shared.memory.is_full());
         if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
-            self.scripts.set_scratch(std::mem::take(&mut undeclared_keys.on_scratch));
+            self.tasks.scripts.set_scratch(std::mem::take(&mut undeclared_keys.on_scratch));
         }
         let segment = loop {
             if scratch.position == scratch.end {
                 break Segment::Ended(scratch.end);
             }
             if clock::ticks().wrapping_sub(begun) > self.slice_ticks() {
-                self.stats.transaction_slices += 1;
-                self.coordinators.due.push_back(index);
+                self.metrics.stats.transaction_slices += 1;
+                self.tasks.coordinators.due.push_back(index);
                 break Segment::Waits;
             }
             if scratch.looks_up.is_some() {
@@ -160,7 +160,7 @@ impl LaneState {
             }
             match self.run_next_on_scratch(coordinator, scratch) {
                 OnScratch::Outcome(Outcome::Offload) => {
-                    if let Some(paused) = self.scripts.take_paused() {
+                    if let Some(paused) = self.tasks.scripts.take_paused() {
                         scratch.script = Some(ScriptOffload::new(paused));
                     }
                     if scratch.wants_more(coordinator) {
@@ -173,9 +173,9 @@ impl LaneState {
                 OnScratch::LooksUp(lookups) => self.begin_look_up(coordinator, scratch, lookups),
             }
         };
-        self.scripts.set_place(StoreKind::Lane);
+        self.tasks.scripts.set_place(StoreKind::Lane);
         if let (Some(undeclared_keys), Some(on_scratch)) =
-            (&mut coordinator.undeclared_keys, self.scripts.take_scratch())
+            (&mut coordinator.undeclared_keys, self.tasks.scripts.take_scratch())
         {
             undeclared_keys.on_scratch = on_scratch;
         }
@@ -197,12 +197,12 @@ impl LaneState {
         let mut slices = Slices::new();
         coordinator.commands.slices(&request, &mut slices);
         let args = Args::new(&slices, &coordinator.commands.blobs);
-        let mut options = request.options(self.handler_limits);
+        let mut options = request.options(self.config.handler_limits);
         let from = coordinator.replies.mark();
         let may_wait = coordinator.may_wait();
         let client_lane = coordinator.client_lane(self.lane);
         let user = carried_user(self, client_lane, request.user());
-        let mut host = Host { scripts: &mut self.scripts, user };
+        let mut host = Host { scripts: &mut self.tasks.scripts, user };
         let (store, out) = (&mut scratch.store, &mut coordinator.replies);
         store.set_traces(options.traces);
         let spec = request.spec;
@@ -214,7 +214,7 @@ impl LaneState {
             if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
                 undeclared_keys.ready = false;
             }
-            let within = (store.as_mut(), self.handler_limits);
+            let within = (store.as_mut(), self.config.handler_limits);
             match script.resume(host.scripts, within, request.version, out) {
                 Ok(ran) => ran,
                 Err(script) => {
@@ -267,9 +267,10 @@ impl LaneState {
     ) -> impl Iterator<Item = (Mark, Database, Bytes)> + use<> {
         let remembers = |mark: &Mark| mark.remember && script.spec.runs_script();
         let mark = script.mark.filter(remembers);
-        let mut reads = if mark.is_some() { self.scripts.take_reads() } else { HashSet::new() };
+        let mut reads =
+            if mark.is_some() { self.tasks.scripts.take_reads() } else { HashSet::new() };
         if reads.len() >= READS_MAX {
-            self.tracking.flush_lane(self.lane);
+            self.watchers.tracking.flush_lane(self.lane);
             reads.clear();
         }
         let told = move |(database, key)| mark.map(|mark| (mark, database, key));
@@ -284,8 +285,9 @@ impl LaneState {
         };
         let own = coordinator.commands.requests[scratch.position];
         let whose = Whose::Coordinator(index);
-        let Some((mut order, commands)) = script.order(whose, &own, self.live.databases) else {
-            return self.coordinators.due.push_back(index);
+        let Some((mut order, commands)) = script.order(whose, &own, self.config.live.databases)
+        else {
+            return self.tasks.coordinators.due.push_back(index);
         };
         order.lookups = scratch.lookups.take();
         let surroundings =
@@ -300,7 +302,7 @@ impl LaneState {
         coordinator: &mut Coordinator,
         scratch: &mut Scratch,
     ) {
-        let (position, databases) = (scratch.position, self.live.databases);
+        let (position, databases) = (scratch.position, self.config.live.databases);
         let request = coordinator.commands.requests[position];
         let keys = coordinator.keys(position..position + 1, databases);
         let keys: Vec<Named> = keys.into_iter().map(|(_, named)| named).collect();
@@ -318,7 +320,7 @@ impl LaneState {
 
     /// Takes back a command that a helper has run.
     pub fn on_done_for_scratch(&mut self, index: u32, done: Done) {
-        let mut coordinator = self.coordinators.under_way.take(index);
+        let mut coordinator = self.tasks.coordinators.under_way.take(index);
         let mut scratch = coordinator.scratch.take().expect("it waits for this");
         give_back(&mut scratch.store, done.back);
         scratch.store.record_effects(&done.effects);
@@ -330,13 +332,13 @@ impl LaneState {
             }
             self.begin_look_up(&coordinator, &mut scratch, lookups);
             coordinator.scratch = Some(scratch);
-            self.coordinators.under_way.put(index, coordinator);
+            self.tasks.coordinators.under_way.put(index, coordinator);
             return self.advance_coordinator(index);
         }
         if let Some(answer) = done.called {
             scratch.script.as_mut().expect("it waits for this").on_answer(answer, done.ticks);
             coordinator.scratch = Some(scratch);
-            self.coordinators.under_way.put(index, coordinator);
+            self.tasks.coordinators.under_way.put(index, coordinator);
             return self.advance_coordinator(index);
         }
         coordinator.commands = done.commands;
@@ -346,23 +348,24 @@ impl LaneState {
         coordinator.commands.slices(&request, &mut slices);
         let args = Args::new(&slices, &coordinator.commands.blobs);
         let counted = coordinator.counted(&request);
-        let visit = Visit { counted, ..Visit::of(self.lane, &request, args, self.handler_limits) };
+        let visit =
+            Visit { counted, ..Visit::of(self.lane, &request, args, self.config.handler_limits) };
         self.count_run(&visit, done.ran, (&done.reply, done.reply.whole().from), done.ticks);
         drop(slices);
         let from = coordinator.replies.mark();
         coordinator.replies.append(&done.reply, done.reply.whole());
         coordinator.stretches.push(Stretch { from, to: coordinator.replies.mark() });
         coordinator.scratch = Some(scratch);
-        self.coordinators.under_way.put(index, coordinator);
+        self.tasks.coordinators.under_way.put(index, coordinator);
         self.advance_coordinator(index);
     }
 
     /// Runs one slice of the command or transaction whose turn it is.
     pub fn work_on_coordinators(&mut self) {
-        if let Some(holder) = self.coordinators.permitted.take() {
+        if let Some(holder) = self.tasks.coordinators.permitted.take() {
             self.take_permit(holder);
         }
-        if let Some(index) = self.coordinators.due.pop_front() {
+        if let Some(index) = self.tasks.coordinators.due.pop_front() {
             self.advance_coordinator(index);
         }
     }
@@ -370,17 +373,17 @@ impl LaneState {
     /// Takes the values and changes from the scratch store, for their lanes. The store is empty
     /// then.
     pub(super) fn clear_scratch(&mut self, coordinator: &mut Coordinator, store: &mut Store) {
-        add_effects(&mut coordinator.groups, &self.owners, &store.take_effects());
+        add_effects(&mut coordinator.groups, &self.cluster.owners, &store.take_effects());
         store.listen(Listener::Replicas, Detail::Nothing);
         store.set_notice_mask(NoticeClasses::empty());
         if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
             for (database, name) in undeclared_keys.on_scratch.take() {
                 let key = store.key(database, &name);
-                let group = group_of(&mut coordinator.groups, &self.owners, key.slot);
+                let group = group_of(&mut coordinator.groups, &self.cluster.owners, key.slot);
                 group.keys.push(&key, Need::Entry, true);
             }
         }
-        let removed = &mut self.coordinators.keys_removed;
+        let removed = &mut self.tasks.coordinators.keys_removed;
         *removed += coordinator.groups.iter().map(|group| group.keys.len()).sum::<usize>();
         // The removal of a key that travels between regions would leave a tombstone.
         let removes_keys =

@@ -63,7 +63,7 @@ impl LaneState {
                 self.ask_for_slots(coordinator, &heavy.survey.found);
                 Some(Progress::On)
             } else {
-                self.coordinators.due.push_back(index);
+                self.tasks.coordinators.due.push_back(index);
                 Some(Progress::Waits)
             }
         };
@@ -103,7 +103,7 @@ impl LaneState {
                         self.add_all(lane, &mut survey.found);
                     }
                 }
-                commands.visit_keys(request, self.live.databases, &mut |_, key| {
+                commands.visit_keys(request, self.config.live.databases, &mut |_, key| {
                     survey.found.add(Slot::of(key));
                     left = left.saturating_sub(1);
                 });
@@ -114,27 +114,27 @@ impl LaneState {
     }
 
     fn add_all(&self, lane: LaneId, found: &mut SlotSet) {
-        for slot in self.owners.slots_of(lane) {
+        for slot in self.cluster.owners.slots_of(lane) {
             found.add(slot);
         }
     }
 
     /// Makes the groups out of the slots that were found. No value travels with them.
     fn ask_for_slots(&mut self, coordinator: &mut Coordinator, found: &SlotSet) {
-        let groups = slots_by_lane(&self.owners, found.iter()).into_iter();
+        let groups = slots_by_lane(&self.cluster.owners, found.iter()).into_iter();
         coordinator.groups = groups.map(|(lane, slots)| Group::new(lane, slots)).collect();
-        coordinator.begin_slot_acquire(&mut self.coordinators.contention);
+        coordinator.begin_slot_acquire(&mut self.tasks.coordinators.contention);
     }
 
     /// The lane that can run a command whole: the one that owns all its keys, or this one if it has
     /// none.
     fn only_lane(&self, commands: &Parcel, request: &Request) -> Option<LaneId> {
         if let (Some(routed), Merge::Single) = (request.routed, request.spec.merge) {
-            return Some(self.owners.lane_of(routed.slot));
+            return Some(self.cluster.owners.lane_of(routed.slot));
         }
         let (mut lane, mut one) = (None, true);
-        commands.visit_keys(request, self.live.databases, &mut |_, key| {
-            let of = self.owners.lane_of(Slot::of(key));
+        commands.visit_keys(request, self.config.live.databases, &mut |_, key| {
+            let of = self.cluster.owners.lane_of(Slot::of(key));
             one &= *lane.get_or_insert(of) == of;
         });
         one.then(|| lane.unwrap_or(self.lane))
@@ -181,7 +181,8 @@ impl LaneState {
             if lane == self.lane {
                 self.on_remote_transaction(lane, Box::new(remote_transaction));
             } else {
-                self.outbox
+                self.exchange
+                    .outbox
                     .post(lane, LaneMessage::RemoteTransaction(Box::new(remote_transaction)));
             }
         }
@@ -204,7 +205,7 @@ impl LaneState {
             let cut = step.filter(|step| *step == 1 || !heavy.has_overlong_key);
             let (lane, request, arguments) = if let Some(step) = cut {
                 let from = heavy.key * step;
-                let lane = self.owners.lane_of(Slot::of(commands.argument(&request, from)));
+                let lane = self.cluster.owners.lane_of(Slot::of(commands.argument(&request, from)));
                 // The request is one part of an answer that is merged from several.
                 let return_to = ReturnTo::Part { gather: 0, part: 0 };
                 (lane, request.of_one_key(return_to), from..from + step)
@@ -219,7 +220,7 @@ impl LaneState {
             };
             let shares = &mut heavy.shares;
             let share = shares.iter().position(|it| it.lane == lane).unwrap_or_else(|| {
-                shares.push(Share { lane, commands: self.outbox.fresh() });
+                shares.push(Share { lane, commands: self.exchange.outbox.fresh() });
                 shares.len() - 1
             });
             let to = &mut shares[share].commands;
@@ -240,7 +241,7 @@ impl LaneState {
 
     /// Takes back a share that a lane has run.
     pub fn on_share(&mut self, share: usize, remote_transaction: RemoteTransaction) {
-        let coordinator = self.coordinators.under_way.get(remote_transaction.coordinator);
+        let coordinator = self.tasks.coordinators.under_way.get(remote_transaction.coordinator);
         let heavy = coordinator.heavy.as_mut().expect("its shares are under way");
         coordinator.cold_bytes += remote_transaction.commands.cold_bytes - heavy.cold_bytes;
         heavy.shares[share].commands = remote_transaction.commands;
@@ -288,7 +289,7 @@ impl LaneState {
             }
         }
         for share in shares {
-            self.outbox.recycle(share.commands);
+            self.exchange.outbox.recycle(share.commands);
         }
     }
 

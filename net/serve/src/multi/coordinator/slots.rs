@@ -31,7 +31,7 @@ impl LaneState {
             // The writes to an origin all change the outbox of their slot.
             let may_join = !self.store.classes().uses(ClassUses::ORIGIN_WRITES);
             let may_claim = request.ask != Ask::Look && !request.has_permit;
-            if may_claim && self.locks.try_claim(&request.keys, may_join) {
+            if may_claim && self.tasks.locks.try_claim(&request.keys, may_join) {
                 // Pinning revokes the hot copies. The stream holds the slots only during the release.
                 request.keys.slots().for_each(|slot| self.store.pin(slot));
                 return grants::answer(self, from, request);
@@ -42,10 +42,10 @@ impl LaneState {
             request.slots = request.keys.slots().collect();
         }
         match request.ask {
-            Ask::Try if self.locks.try_acquire(&request.slots) => self.grant(from, request),
+            Ask::Try if self.tasks.locks.try_acquire(&request.slots) => self.grant(from, request),
             Ask::Try => self.post_grant(from, Grant::to(*request, Answer::NotFree)),
             Ask::Wait | Ask::Look => {
-                let acquired = self.locks.acquire(from, request, next);
+                let acquired = self.tasks.locks.acquire(from, request, next);
                 self.on_acquired(from, acquired);
             }
         }
@@ -68,7 +68,7 @@ impl LaneState {
         if ask == Ask::Look {
             return self.post_grant(from, Grant::to(*request, Answer::Free));
         }
-        self.stream.hold(slots, false, &mut self.store);
+        self.cluster.stream.hold(slots, false, &mut self.store);
         for slot in slots {
             self.store.revoke_copies_in(*slot);
         }
@@ -84,7 +84,7 @@ impl LaneState {
         if to == self.lane {
             self.on_grant(grant);
         } else {
-            self.outbox.post(to, LaneMessage::Grant(Box::new(grant)));
+            self.exchange.outbox.post(to, LaneMessage::Grant(Box::new(grant)));
         }
     }
 
@@ -98,7 +98,7 @@ impl LaneState {
         if self.on_turn_grant(index, &mut grant) {
             return self.advance_coordinator(index);
         }
-        let coordinator = self.coordinators.under_way.get(index);
+        let coordinator = self.tasks.coordinators.under_way.get(index);
         let group = &mut coordinator.groups[grant.group];
         (group.keys, group.is_granted) = (grant.keys, grant.answer == Answer::Taken);
         group.cold_values += grant.cold_values;
@@ -109,8 +109,8 @@ impl LaneState {
         // The first segment may be lent several times, before its slots are all locked.
         if grant.cold_bytes > 0 && coordinator.next > 0 {
             coordinator.cold_bytes += grant.cold_bytes;
-            coordinator.is_refused |=
-                coordinator.cold_bytes / self.shared.lanes() > self.handler_limits.cold_bytes_max;
+            coordinator.is_refused |= coordinator.cold_bytes / self.shared.lanes()
+                > self.config.handler_limits.cold_bytes_max;
         }
         let acquire = &mut coordinator.slot_acquire;
         if let Next::Ask(..) = acquire.next() {
@@ -120,7 +120,7 @@ impl LaneState {
             }
             let lacks_lanes = acquire.next() != Next::Taken;
             if has_asked_all {
-                self.coordinators.contention.note_attempt(lacks_lanes);
+                self.tasks.coordinators.contention.note_attempt(lacks_lanes);
             }
             if lacks_lanes && (rule::holds(Rule::GiveBackLaterLanes) || !has_asked_all) {
                 self.give_way(index);
@@ -131,7 +131,7 @@ impl LaneState {
 
     /// Frees what lanes have granted but the command may not keep while it waits, and returns their entries unchanged.
     fn give_way(&mut self, index: u32) {
-        let coordinator = self.coordinators.under_way.get(index);
+        let coordinator = self.tasks.coordinators.under_way.get(index);
         let (kept, ends_claims) = (coordinator.slot_acquire.taken().end, coordinator.claims);
         coordinator.behind &= kept > 0;
         let later = coordinator.groups[kept..].iter_mut().filter(|group| group.is_granted);
@@ -141,7 +141,7 @@ impl LaneState {
             (group.lane, Release { slots, keys, ends_claims, ..Release::default() })
         });
         let releases: Vec<_> = releases.collect();
-        self.stats.slots_given_back += u64::from(!releases.is_empty());
+        self.metrics.stats.slots_given_back += u64::from(!releases.is_empty());
         for (lane, release) in releases {
             self.post_release(lane, release);
         }
@@ -161,9 +161,9 @@ impl LaneState {
         if lane == self.lane {
             // Its turn comes after the present command's, not within it: many may wait for each
             // other.
-            self.coordinators.permitted = Some(holder);
+            self.tasks.coordinators.permitted = Some(holder);
         } else {
-            self.outbox.post(lane, LaneMessage::Permit(holder));
+            self.exchange.outbox.post(lane, LaneMessage::Permit(holder));
         }
     }
 
@@ -171,7 +171,7 @@ impl LaneState {
     pub fn take_permit(&mut self, holder: Holder) {
         match holder {
             Holder::Coordinator(index) => {
-                self.coordinators.under_way.get(index).slot_acquire.permit();
+                self.tasks.coordinators.under_way.get(index).slot_acquire.permit();
                 self.advance_coordinator(index);
             }
             Holder::BulkCommand(index) => self.permit_bulk(index),
@@ -180,7 +180,7 @@ impl LaneState {
 
     /// Frees slots that a command has taken and not used.
     pub fn give_back(&mut self, groups: Vec<(LaneId, Vec<Slot>)>) {
-        self.stats.slots_given_back += u64::from(!groups.is_empty());
+        self.metrics.stats.slots_given_back += u64::from(!groups.is_empty());
         for (lane, slots) in groups {
             self.post_release(lane, Release { slots, ..Release::default() });
         }
@@ -190,17 +190,17 @@ impl LaneState {
     /// free, unless other commands still have claims there.
     pub fn on_release(&mut self, mut release: Release) {
         self.notify_key_changes();
-        let holds = self.fetches.grant_holds().take_ended(&release);
+        let holds = self.storage.fetches.grant_holds().take_ended(&release);
         let claimed: ClaimedSlots = release.keys.slots().filter(|_| release.ends_claims).collect();
         if release.ends_claims {
             // No other change comes between this and the stream's release below.
-            self.stream.hold(&claimed, false, &mut self.store);
+            self.cluster.stream.hold(&claimed, false, &mut self.store);
         }
         let are_prefixes_notified = apply_changes(self, &mut release);
         let unclaimed = end_claims(self, &release);
         for slot in &release.slots {
             self.store.unpin(*slot);
-            self.locks.release(*slot);
+            self.tasks.locks.release(*slot);
         }
         let (held, freed) = if release.ends_claims {
             (&claimed[..], &unclaimed[..])
@@ -208,17 +208,17 @@ impl LaneState {
             (&release.slots[..], &release.slots[..])
         };
         if rule::holds(Rule::CopyAtLastRelease) {
-            self.stream.release_part(held, freed, release.ticket, &mut self.store);
+            self.cluster.stream.release_part(held, freed, release.ticket, &mut self.store);
         } else {
             for slot in held {
                 self.store.unpin(*slot);
             }
-            self.stream.release(held, release.ticket, &mut self.store);
+            self.cluster.stream.release(held, release.ticket, &mut self.store);
             held.iter().filter(|slot| !freed.contains(slot)).for_each(|slot| self.store.pin(*slot));
         }
         let invalidated = if rule::holds(Rule::InvalidateAtLastRelease) { freed } else { held };
-        if self.caching.jobs().on_release(invalidated, &mut self.store)
-            && let Some(nodes) = &mut self.nodes
+        if self.storage.caching.jobs().on_release(invalidated, &mut self.store)
+            && let Some(nodes) = &mut self.cluster.nodes
         {
             nodes.log_changes(&mut self.store);
         }
@@ -226,9 +226,9 @@ impl LaneState {
             hold.release(&mut self.store);
         }
         let wake_orders = release.attempted.map(|attempted| self.end_attempt(&attempted));
-        self.tracking.set_prefixes_notified(are_prefixes_notified);
+        self.watchers.tracking.set_prefixes_notified(are_prefixes_notified);
         self.notify_key_changes_of(release.writer);
-        self.tracking.set_prefixes_notified(false);
+        self.watchers.tracking.set_prefixes_notified(false);
         regions::on_release(self, freed);
         // Before requests that were parked: blocked commands came earlier.
         self.wake_on(wake_orders.unwrap_or_default());
@@ -237,7 +237,7 @@ impl LaneState {
                 // An earlier release of a shared slot may have changed their keys.
                 self.serve_deferred();
             }
-            self.locks.note_given_back();
+            self.tasks.locks.note_given_back();
             self.resume_lock_waiters();
         }
     }
@@ -245,24 +245,24 @@ impl LaneState {
     /// Runs commands and requests whose slots are free now. Those that become free through one of
     /// them have their turn after it, not within it: thousands may wait for each other.
     pub fn resume_lock_waiters(&mut self) {
-        if !self.locks.begin_resuming() {
+        if !self.tasks.locks.begin_resuming() {
             return;
         }
         loop {
-            if let Some((arrival, waiter)) = self.locks.next_freed() {
+            if let Some((arrival, waiter)) = self.tasks.locks.next_freed() {
                 self.park_or_run(waiter, Some(arrival));
-            } else if let Some((from, request)) = self.locks.next_that_gave_way() {
+            } else if let Some((from, request)) = self.tasks.locks.next_that_gave_way() {
                 self.post_grant(from, Grant::to(*request, Answer::NotFree));
-            } else if let Some((from, acquired)) = self.locks.next_wide() {
+            } else if let Some((from, acquired)) = self.tasks.locks.next_wide() {
                 self.on_acquired(from, acquired);
             } else {
                 self.serve_deferred();
-                if !self.locks.has_freed() {
+                if !self.tasks.locks.has_freed() {
                     break;
                 }
             }
         }
-        self.locks.end_resuming();
+        self.tasks.locks.end_resuming();
     }
 
     /// Runs a request, or queues it if one of its slots is closed. `arrival` is set if it has waited.
@@ -273,7 +273,7 @@ impl LaneState {
                 Waiter::RemoteTransaction(_, it) => it.commands.has_waited = true,
                 Waiter::Watch(..) | Waiter::Queue(_) | Waiter::Lock { .. } => {}
             }
-            return self.locks.park(slot, waiter, arrival);
+            return self.tasks.locks.park(slot, waiter, arrival);
         }
         match waiter {
             Waiter::Request(from, parcel) => self.run_parcel(from, parcel),
@@ -288,10 +288,10 @@ impl LaneState {
 
     /// The first slot that a request has to wait for.
     fn closed_slot_of(&self, waiter: &Waiter) -> Option<Slot> {
-        if !self.locks.any() {
+        if !self.tasks.locks.any() {
             return None;
         }
-        let is_closed = |slot: &Slot| self.locks.is_closed(*slot);
+        let is_closed = |slot: &Slot| self.tasks.locks.is_closed(*slot);
         match waiter {
             Waiter::Request(_, parcel) => {
                 let request = &parcel.requests[0];
@@ -300,8 +300,9 @@ impl LaneState {
                 self.held_slot_of(request.spec, &slices)
             }
             Waiter::RemoteTransaction(_, remote_transaction) => {
-                let watched =
-                    remote_transaction.watch.map_or(&[][..], |watch| self.watches.keys_of(watch));
+                let watched = remote_transaction
+                    .watch
+                    .map_or(&[][..], |watch| self.watchers.watches.keys_of(watch));
                 let closed = watched.iter().map(|key| key.slot).find(is_closed);
                 closed.or_else(|| self.held_slot(&remote_transaction.commands))
             }
@@ -316,15 +317,16 @@ impl LaneState {
     /// The first slot that is closed to requests, among those of these commands.
     pub fn held_slot(&self, commands: &Parcel) -> Option<Slot> {
         for request in &commands.requests {
-            if request.only_slot().is_some_and(|slot| !self.locks.is_closed(slot)) {
+            if request.only_slot().is_some_and(|slot| !self.tasks.locks.is_closed(slot)) {
                 continue;
             }
             if commands.formed_keys(request) == FormedKeys::Any {
-                return self.locks.first_closed();
+                return self.tasks.locks.first_closed();
             }
             let mut held = None;
-            commands.visit_keys(request, self.live.databases, &mut |_, key| {
-                held = held.or(Some(Slot::of(key)).filter(|slot| self.locks.is_closed(*slot)));
+            commands.visit_keys(request, self.config.live.databases, &mut |_, key| {
+                held =
+                    held.or(Some(Slot::of(key)).filter(|slot| self.tasks.locks.is_closed(*slot)));
             });
             if held.is_some() {
                 return held;
@@ -360,7 +362,7 @@ fn apply_changes(state: &mut LaneState, release: &mut Release) -> bool {
 fn end_claims(state: &mut LaneState, release: &Release) -> ClaimedSlots {
     let mut freed = ClaimedSlots::new();
     for (slot, keys) in release.keys.by_slot().filter(|_| release.ends_claims) {
-        let is_free = state.locks.end_claims(slot, keys);
+        let is_free = state.tasks.locks.end_claims(slot, keys);
         if is_free {
             freed.push(slot);
         }

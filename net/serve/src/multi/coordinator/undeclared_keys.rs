@@ -43,7 +43,7 @@ impl LaneState {
     /// Whether the script of this command may touch keys that it does not name.
     pub fn allows_undeclared_keys(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
         spec.runs_script()
-            && args.get(1).is_some_and(|source| self.scripts.allows_undeclared_keys(source))
+            && args.get(1).is_some_and(|source| self.tasks.scripts.allows_undeclared_keys(source))
     }
 
     /// True if a script of any of these commands may touch keys that it does not name.
@@ -57,7 +57,7 @@ impl LaneState {
     pub fn request_allows_undeclared_keys(&self, commands: &Parcel, request: &Request) -> bool {
         request.spec.runs_script()
             && request.arguments() > 0
-            && self.scripts.allows_undeclared_keys(commands.argument(request, 0))
+            && self.tasks.scripts.allows_undeclared_keys(commands.argument(request, 0))
     }
 
     /// Moves an offloaded script, which needs more than this lane has, to a scratch store. It goes
@@ -71,15 +71,15 @@ impl LaneState {
         let mut coordinator = Coordinator::new(connection, sequence, commands);
         coordinator.allow_undeclared_keys();
         if script.paused.heavy().is_some_and(|call| call.needs == Needs::Permit) {
-            let within = (&mut self.store, self.handler_limits);
-            self.scripts.abandon(script.paused, within);
+            let within = (&mut self.store, self.config.handler_limits);
+            self.tasks.scripts.abandon(script.paused, within);
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed").origin =
                 Some(offload);
             self.on_release(Release { slots, ..Release::default() });
             return self.lock_and_run(coordinator, &[], false);
         }
         script.paused.move_to_scratch();
-        self.locks.keep(&slots);
+        self.tasks.locks.keep(&slots);
         coordinator.groups.push(Group::new(self.lane, slots));
         coordinator.slot_acquire = SlotAcquire::all_taken(1);
         coordinator.fetched = true;
@@ -90,7 +90,7 @@ impl LaneState {
         let mut scratch = self.empty_scratch(&coordinator);
         scratch.take_script(script);
         coordinator.scratch = Some(scratch);
-        let index = self.coordinators.under_way.insert(coordinator);
+        let index = self.tasks.coordinators.under_way.insert(coordinator);
         self.resume_lock_waiters();
         self.advance_coordinator(index);
     }
@@ -131,9 +131,9 @@ impl LaneState {
                     return true;
                 }
                 let is_full = on_scratch.len() + missing.len() > KEYS_ON_SCRATCH_MAX.get()
-                    || undeclared_keys.cold_bytes > self.handler_limits.cold_bytes_max;
+                    || undeclared_keys.cold_bytes > self.config.handler_limits.cold_bytes_max;
                 let read = if self.store.may_fetch() {
-                    keys_read_by(call, self.live.databases)
+                    keys_read_by(call, self.config.live.databases)
                 } else {
                     Vec::new()
                 };
@@ -172,7 +172,7 @@ impl LaneState {
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
         let keys = keys.into_iter().map(|key| (Slot::of(&key.1), key)).collect();
         let begin = |lane| Turn { lane, slots: Vec::new(), keys: KeyList::default() };
-        let turns = by_lane(&self.owners, keys, begin, |turn, slot, key| {
+        let turns = by_lane(&self.cluster.owners, keys, begin, |turn, slot, key| {
             if !undeclared_keys.held.contains(slot) && turn.slots.last() != Some(&slot) {
                 turn.slots.push(slot);
             }
@@ -190,7 +190,7 @@ impl LaneState {
         let undeclared_keys =
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
         for lane in (0..self.shared.lanes() as u16).map(LaneId) {
-            let slots = self.owners.slots_of(lane);
+            let slots = self.cluster.owners.slots_of(lane);
             let slots: Vec<Slot> =
                 slots.filter(|slot| !undeclared_keys.held.contains(*slot)).collect();
             if !slots.is_empty() {
@@ -202,19 +202,20 @@ impl LaneState {
     /// Asks the next lane for keys and slots that the script needs. False: the lane will answer.
     /// None: nothing is needed.
     pub(super) fn take_turn(&mut self, index: u32) -> Option<bool> {
-        let undeclared_keys = self.coordinators.under_way.get(index).undeclared_keys.as_mut()?;
+        let undeclared_keys =
+            self.tasks.coordinators.under_way.get(index).undeclared_keys.as_mut()?;
         let mut turn = undeclared_keys.turns.pop_front()?;
         let (lane, slots, mut keys) =
             (turn.lane, turn.slots.clone(), std::mem::take(&mut turn.keys));
         undeclared_keys.asked = Some(turn);
         if lane == self.lane
             && !ColdGrant::is_needed(&mut self.store, &keys)
-            && self.locks.try_acquire(&slots)
+            && self.tasks.locks.try_acquire(&slots)
         {
             // At once, and not by way of a grant: a script may turn to thousands of keys, one after
             // the other.
-            self.locks.keep(&slots);
-            self.stream.hold(&slots, false, &mut self.store);
+            self.tasks.locks.keep(&slots);
+            self.cluster.stream.hold(&slots, false, &mut self.store);
             for slot in &slots {
                 self.store.pin(*slot);
             }
@@ -227,7 +228,7 @@ impl LaneState {
         if lane == self.lane {
             self.on_lock_request(lane, request, 0);
         } else {
-            self.outbox.post(lane, LaneMessage::Lock(request));
+            self.exchange.outbox.post(lane, LaneMessage::Lock(request));
         }
         Some(false)
     }
@@ -235,7 +236,8 @@ impl LaneState {
     /// Takes a lane's grant if it was asked for on behalf of a script. False: it was for another
     /// reason.
     pub(super) fn on_turn_grant(&mut self, index: u32, grant: &mut Grant) -> bool {
-        let Coordinator { undeclared_keys, scratch, .. } = self.coordinators.under_way.get(index);
+        let Coordinator { undeclared_keys, scratch, .. } =
+            self.tasks.coordinators.under_way.get(index);
         let Some(undeclared_keys) = undeclared_keys.as_mut().filter(|it| it.asked.is_some()) else {
             return false;
         };
@@ -248,7 +250,7 @@ impl LaneState {
     }
 
     fn arrive(&mut self, index: u32, keys: KeyList, (listens, cold_values): (Detail, u64)) {
-        let coordinator = self.coordinators.under_way.get(index);
+        let coordinator = self.tasks.coordinators.under_way.get(index);
         let undeclared_keys =
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
         let Turn { lane, slots, .. } = undeclared_keys.asked.take().expect("it was asked");
@@ -276,7 +278,7 @@ impl LaneState {
         let call =
             scratch.paused_script().and_then(|script| script.heavy()).expect("it has called");
         let (spec, args) = (call.spec, call.args.clone());
-        let options = own.options(self.handler_limits);
+        let options = own.options(self.config.handler_limits);
         let user = options.user.and_then(|user| user_for(spec, user));
         let options = ExecOptions { database: call.database, mark: None, user, ..options };
         let mut words: Slices<'_> = args.iter().map(|arg| &arg[..]).collect();
@@ -320,7 +322,7 @@ impl LaneState {
         reply: &ReplyBuffer,
         stretch: Stretch,
     ) -> bool {
-        let coordinator = self.coordinators.under_way.get(index);
+        let coordinator = self.tasks.coordinators.under_way.get(index);
         let undeclared_keys = coordinator.undeclared_keys.as_mut();
         let called = undeclared_keys
             .is_some_and(|undeclared_keys| std::mem::take(&mut undeclared_keys.on_lanes));

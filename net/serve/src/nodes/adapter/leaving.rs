@@ -37,7 +37,8 @@ pub fn tick(state: &mut LaneState) {
         return;
     }
     state.flush_to_peers();
-    if let (Some(nodes), Some(cluster_state)) = (&mut state.nodes, &state.shared.cluster_state)
+    if let (Some(nodes), Some(cluster_state)) =
+        (&mut state.cluster.nodes, &state.shared.cluster_state)
         && nodes.transport.say_leaving()
     {
         cluster_state.note_left(state.lane);
@@ -47,9 +48,9 @@ pub fn tick(state: &mut LaneState) {
 fn may_owe_replies(state: &mut LaneState) -> bool {
     let may_run =
         |it: &Nodes| it.may_write() || it.table.is_stale() || it.pending_replies.count() > 0;
-    state.nodes.as_deref().is_some_and(may_run)
-        || state.locks.any()
-        || state.offloads.len() > 0
-        || !state.cut_parcels.is_empty()
-        || !state.caching.write_waits().is_empty()
+    state.cluster.nodes.as_deref().is_some_and(may_run)
+        || state.tasks.locks.any()
+        || state.tasks.offloads.len() > 0
+        || !state.exchange.cut_parcels.is_empty()
+        || !state.storage.caching.write_waits().is_empty()
 }

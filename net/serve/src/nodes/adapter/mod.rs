@@ -55,7 +55,7 @@ impl LaneState {
                 if let LaneMessage::Requests(parcel) = &message {
                     self.note_blocked_at(parcel.requests[0].return_to, to);
                 }
-                self.outbox.post(to, message);
+                self.exchange.outbox.post(to, message);
             }
             Output::Hold(work) => self.on_not_home(work, TAKEN_BACK),
             Output::BlockedNowhere(place) => self.note_blocked_at(place, LaneId::NOBODY),
@@ -88,7 +88,7 @@ impl LaneState {
             Ok(output) => return self.apply_outputs(output),
             Err(work) => work,
         };
-        if let Some(nodes) = &mut self.nodes {
+        if let Some(nodes) = &mut self.cluster.nodes {
             nodes.unknown += u64::from(failure == Failure::Unknown);
         }
         let is_job = matches!(&work, Work::Spread(it) if it.spec.flags.contains(Flags::JOB));
@@ -99,7 +99,7 @@ impl LaneState {
     /// Records the lane at which a request waits from now on, if it is its client's blocking command.
     fn note_blocked_at(&mut self, return_to: ReturnTo, lane: LaneId) {
         if let ReturnTo::Place { connection, sequence } = return_to
-            && let Some(connection) = self.connections.get(connection)
+            && let Some(connection) = self.clients.connections.get(connection)
             && let Some((place, at)) = &mut connection.blocked
             && *place == sequence
         {
@@ -112,7 +112,7 @@ impl LaneState {
 /// primary, ahead of later commands. Only under protocol 4 does the sender keep its later writes back for that.
 #[inline]
 pub fn repeat_unconfirmed_reads(state: &mut LaneState) {
-    while let Some(nodes) = state.nodes.as_deref_mut()
+    while let Some(nodes) = state.cluster.nodes.as_deref_mut()
         && nodes.pending_replies.count() > 0
         && nodes.speaks(4)
         && let Some(replicas) = nodes.replication.replicas()
@@ -129,7 +129,7 @@ pub fn repeat_unconfirmed_reads(state: &mut LaneState) {
 }
 
 fn refuse_work(state: &mut LaneState, work: Work, error: &CommandError) {
-    state.stats.note_error(error.to_string().as_bytes());
+    state.metrics.stats.note_error(error.to_string().as_bytes());
     match work {
         Work::Request(mut parcel) => {
             let Request { return_to, version, .. } = parcel.requests[0];

@@ -26,12 +26,15 @@ impl LaneState {
     /// Passes all messages for peers from the outbox to their links.
     pub fn flush_to_peers(&mut self) {
         self.tell_scripts();
-        let Some(nodes) = &mut self.nodes else { return };
-        nodes.transport.set_holds_replies(self.disk.holds_replies() || self.disk.is_broken());
-        let waiting: SmallVec<[LaneId; 16]> = SmallVec::from_slice(self.outbox.remote_recipients());
+        let Some(nodes) = &mut self.cluster.nodes else { return };
+        nodes
+            .transport
+            .set_holds_replies(self.storage.disk.holds_replies() || self.storage.disk.is_broken());
+        let waiting: SmallVec<[LaneId; 16]> =
+            SmallVec::from_slice(self.exchange.outbox.remote_recipients());
         for peer in waiting {
-            let Some(nodes) = &mut self.nodes else { return };
-            let version = self.live.users.version();
+            let Some(nodes) = &mut self.cluster.nodes else { return };
+            let version = self.config.live.users.version();
             let names_clients = self.store.classes().uses(ClassUses::LEASES) && nodes.speaks(4);
             if let Some(peer) = nodes.transport.peers_mut().get_mut(peer) {
                 peer.in_flight.set_users_version(version);
@@ -39,23 +42,26 @@ impl LaneState {
             }
             // The users have no version until the Raft log holds them.
             let has_own_users =
-                version == 0 && self.live.users.iter().any(|user| !user.is_unrestricted());
-            let withheld =
-                if has_own_users { users::withhold(peer, &mut self.outbox) } else { Vec::new() };
-            let outputs = nodes.transport.flush(peer, &mut self.outbox, nodes.now);
+                version == 0 && self.config.live.users.iter().any(|user| !user.is_unrestricted());
+            let withheld = if has_own_users {
+                users::withhold(peer, &mut self.exchange.outbox)
+            } else {
+                Vec::new()
+            };
+            let outputs = nodes.transport.flush(peer, &mut self.exchange.outbox, nodes.now);
             self.apply_outputs(withheld.into_iter().chain(outputs));
         }
     }
 
     /// Sends this lane's changes to scripts to the other nodes. Returns the lanes that they were sent to.
     pub fn tell_scripts(&mut self) -> Vec<LaneId> {
-        if !self.scripts.has_news() {
+        if !self.tasks.scripts.has_news() {
             return Vec::new();
         }
-        let changes = self.scripts.take_news();
-        let Some(nodes) = &mut self.nodes else { return Vec::new() };
+        let changes = self.tasks.scripts.take_news();
+        let Some(nodes) = &mut self.cluster.nodes else { return Vec::new() };
         let peers = nodes.transport.peers_mut();
-        nodes.script_sync.broadcast(&changes, peers, &mut self.outbox)
+        nodes.script_sync.broadcast(&changes, peers, &mut self.exchange.outbox)
     }
 
     /// Takes a frame from a peer's request link. The caller handles a returned message as if a lane of this node had
@@ -68,9 +74,10 @@ impl LaneState {
         from: LaneId,
         frame: &[u8],
     ) -> Result<Option<LaneMessage>, Malformed> {
-        let Some(nodes) = &mut self.nodes else { return Ok(None) };
+        let Some(nodes) = &mut self.cluster.nodes else { return Ok(None) };
         let (seed, now) = (self.shared.hash_seed, nodes.now);
-        let Some(received) = nodes.transport.receive(from, frame, seed, &mut self.outbox, now)?
+        let Some(received) =
+            nodes.transport.receive(from, frame, seed, &mut self.exchange.outbox, now)?
         else {
             return Ok(None);
         };
@@ -80,18 +87,22 @@ impl LaneState {
                 return Ok(Some(LaneMessage::Notes(vec![note.into_note(self.lane)])));
             }
             Received::UsersVersion(version) => {
-                if nodes.newer_users.on_version((from, version), self.live.users.version(), now) {
+                if nodes.newer_users.on_version(
+                    (from, version),
+                    self.config.live.users.version(),
+                    now,
+                ) {
                     nodes.set_paused(from, true);
                 }
             }
             Received::Publish(message) => self.publish_of_other_node(message),
             Received::ScriptNews(news) => {
-                if !self.scripts.hear(&news) {
+                if !self.tasks.scripts.hear(&news) {
                     return Err(Malformed::Meaningless);
                 }
             }
             Received::RequestAbandoned(id) => {
-                self.blocked.note_departed(from, Departed::Request(id));
+                self.watchers.blocked.note_departed(from, Departed::Request(id));
                 self.on_abandoned(from, |work| work.return_to().map(id_of) == Some(id));
             }
             Received::TransactionAbandoned(number) => self.on_abandoned(
@@ -100,12 +111,12 @@ impl LaneState {
             ),
             Received::CloseOffer => {
                 let is_needed = self.needs_link(from);
-                let Some(nodes) = &mut self.nodes else { return Ok(None) };
+                let Some(nodes) = &mut self.cluster.nodes else { return Ok(None) };
                 nodes.transport.on_close_offer(from, is_needed, now);
             }
             Received::CloseResponse { agrees } => {
-                let (is_needed, outbox) = (self.needs_link(from), &mut self.outbox);
-                let Some(nodes) = &mut self.nodes else { return Ok(None) };
+                let (is_needed, outbox) = (self.needs_link(from), &mut self.exchange.outbox);
+                let Some(nodes) = &mut self.cluster.nodes else { return Ok(None) };
                 let outputs =
                     nodes.transport.on_close_response((from, agrees), is_needed, outbox, now);
                 self.apply_outputs(outputs);
@@ -126,12 +137,16 @@ impl LaneState {
         &mut self,
         link: interface::Link,
     ) -> Option<(ConnectionId, Option<ConnectionId>)> {
-        self.nodes.as_mut()?.transport.add_link(link, &mut self.outbox, clock::since_boot())
+        self.cluster.nodes.as_mut()?.transport.add_link(
+            link,
+            &mut self.exchange.outbox,
+            clock::since_boot(),
+        )
     }
 
     /// Starts to use a link, and sends what has waited for it.
     pub fn begin_link(&mut self, id: ConnectionId) {
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(link) = nodes.transport.links_mut().get(id) else { return };
         let (peer, carries) = (link.peer(), link.carries());
         if nodes.transport.peers().get(peer).is_some_and(|it| !it.demand.is_reachable()) {
@@ -141,18 +156,18 @@ impl LaneState {
         if carries != Carries::Requests {
             // A replica that was away has missed the setting.
             if carries == Carries::Shards
-                && self.stream.is_open()
+                && self.cluster.stream.is_open()
                 && let Some(cluster_state) = &self.shared.cluster_state
                 && let Some(value) = cluster_state.keyspace_events()
             {
-                self.outbox.post(peer, LaneMessage::KeyspaceEvents(value));
+                self.exchange.outbox.post(peer, LaneMessage::KeyspaceEvents(value));
             }
             return;
         }
-        let outputs = nodes.transport.write_unsent(peer, &mut self.outbox, nodes.now);
+        let outputs = nodes.transport.write_unsent(peer, &mut self.exchange.outbox, nodes.now);
         if nodes.script_sync.on_link_opened(self.lane, peer, nodes.transport.peers_mut()) {
             for news in self.shared.scripts.all_news() {
-                self.outbox.post(peer, LaneMessage::News(news));
+                self.exchange.outbox.post(peer, LaneMessage::News(news));
             }
         }
         self.apply_outputs(outputs);
@@ -160,16 +175,17 @@ impl LaneState {
 
     /// Opens a request link that a lane of another node has asked for.
     pub fn on_invited(&mut self, by: Member) {
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(peer) = nodes.transport.peers().number(by) else { return };
-        let output = nodes.transport.open_link(peer, &mut self.outbox, nodes.now);
+        let output = nodes.transport.open_link(peer, &mut self.exchange.outbox, nodes.now);
         self.apply_outputs(output);
     }
 
     /// Runs with each tick. It asks for missing links, closes idle ones, and reports to the control plane.
     pub fn tend_nodes(&mut self) {
         let shared = Arc::clone(&self.shared);
-        let (Some(nodes), Some(cluster_state)) = (&mut self.nodes, &shared.cluster_state) else {
+        let (Some(nodes), Some(cluster_state)) = (&mut self.cluster.nodes, &shared.cluster_state)
+        else {
             return;
         };
         let now = clock::since_boot();
@@ -177,16 +193,17 @@ impl LaneState {
         cluster_state.note_turn(self.lane, now);
         nodes.held.mark_due();
         let shares_shard = |member| nodes.replication.shares_shard_with(member);
-        let Some(tick) = nodes.transport.tick(&nodes.table, shares_shard, &mut self.outbox, now)
+        let Some(tick) =
+            nodes.transport.tick(&nodes.table, shares_shard, &mut self.exchange.outbox, now)
         else {
             return;
         };
         cluster_state.report(tick.reports);
         tick.unreachable.into_iter().for_each(|peer| self.lose_peer(peer));
         tick.idle.into_iter().for_each(|peer| self.offer_to_close(peer));
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(topology) = nodes.table.topology() else { return };
-        let (peers, maxmemory) = (nodes.transport.peers(), self.live.maxmemory);
+        let (peers, maxmemory) = (nodes.transport.peers(), self.config.live.maxmemory);
         if let Some(usage) = nodes.usage.report(topology, peers, &self.store, maxmemory, now) {
             cluster_state.note_usage(self.lane, usage);
         }
@@ -195,23 +212,24 @@ impl LaneState {
     /// Offers a peer to close the idle request link.
     pub fn offer_to_close(&mut self, peer: LaneId) {
         let is_needed = self.needs_link(peer);
-        if let Some(nodes) = &mut self.nodes {
+        if let Some(nodes) = &mut self.cluster.nodes {
             nodes.transport.offer_to_close(peer, is_needed, nodes.now);
         }
     }
 
     /// Whether a message in the outbox, a handover, a watch, a lease or a cached key depends on the request link to a peer.
     fn needs_link(&self, peer: LaneId) -> bool {
-        self.outbox.has_messages(peer)
-            || self.nodes.as_ref().is_some_and(|nodes| nodes.table.awaits_handover(peer))
-            || self.tracking.needs_link(peer)
+        self.exchange.outbox.has_messages(peer)
+            || self.cluster.nodes.as_ref().is_some_and(|nodes| nodes.table.awaits_handover(peer))
+            || self.watchers.tracking.needs_link(peer)
             || self.store.has_lease_of(&clients_of(peer))
-            || self.watches.ids().any(|id| is_of_peer(id, peer))
+            || self.watchers.watches.ids().any(|id| is_of_peer(id, peer))
     }
 
     pub fn link_lost(&mut self, peer: LaneId, carries: Carries) {
-        let Some(nodes) = &mut self.nodes else { return };
-        let Some(member) = nodes.transport.on_link_lost(peer, carries, &mut self.outbox) else {
+        let Some(nodes) = &mut self.cluster.nodes else { return };
+        let Some(member) = nodes.transport.on_link_lost(peer, carries, &mut self.exchange.outbox)
+        else {
             return;
         };
         match carries {
@@ -227,30 +245,33 @@ impl LaneState {
 
     /// Ends everything between this lane and a peer whose request link was lost or did not open in time.
     pub fn lose_peer(&mut self, peer: LaneId) {
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(owed) = nodes.transport.lose_peer(peer, nodes.now) else { return };
         nodes.script_sync.on_peer_lost(peer, nodes.transport.peers_mut());
         nodes.newer_users.on_peer_lost(peer);
         nodes.table.on_peer_lost(peer);
-        self.tracking.on_peer_lost(peer);
-        self.regions.on_peer_lost(peer);
-        let owners = Arc::clone(&self.owners);
+        self.watchers.tracking.on_peer_lost(peer);
+        self.cluster.regions.on_peer_lost(peer);
+        let owners = Arc::clone(&self.cluster.owners);
         self.touch_watches(|slot| owners.lane_of(slot) == peer);
         self.apply_outputs(owed);
         // Applying those outputs may have posted more messages for the peer.
-        let Some(nodes) = &mut self.nodes else { return };
-        let unsent = nodes.transport.take_back_unsent(peer, &mut self.outbox);
+        let Some(nodes) = &mut self.cluster.nodes else { return };
+        let unsent = nodes.transport.take_back_unsent(peer, &mut self.exchange.outbox);
         self.apply_outputs(unsent);
         // The peer's own commands, leases and watches end too.
-        self.blocked.lease_tasks().push(LeaseTask::Release(clients_of(peer), self.store.clock()));
+        self.watchers
+            .blocked
+            .lease_tasks()
+            .push(LeaseTask::Release(clients_of(peer), self.store.clock()));
         self.end_waiting_of(peer);
-        self.fetches.withdraw(&mut self.store, |from, _| from == peer);
-        self.cut_parcels.retain(|(from, ..)| *from != peer);
-        if let Some(nodes) = &mut self.nodes {
+        self.storage.fetches.withdraw(&mut self.store, |from, _| from == peer);
+        self.exchange.cut_parcels.retain(|(from, ..)| *from != peer);
+        if let Some(nodes) = &mut self.cluster.nodes {
             nodes.replica_waits.forget(peer);
             nodes.held.forget(peer);
         }
-        for id in self.watches.ids().filter(|id| is_of_peer(*id, peer)) {
+        for id in self.watchers.watches.ids().filter(|id| is_of_peer(*id, peer)) {
             self.unwatch(id);
         }
     }

@@ -28,7 +28,7 @@ impl LaneState {
     /// Sends this turn's changes to the replicas, and releases the replies that no longer have to wait for them.
     #[inline]
     pub fn flush_replication(&mut self) {
-        if self.nodes.is_some() {
+        if self.cluster.nodes.is_some() {
             self.end_replication_turn();
             waits::end_turn(self);
             end_reads_turn(self);
@@ -36,17 +36,20 @@ impl LaneState {
     }
 
     fn end_replication_turn(&mut self) {
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         let (now, timeout) = (nodes.now, nodes.table.failure_timeout());
         while let Some((id, by_majority)) = nodes.next_confirmation() {
-            self.stream.confirm(id, by_majority, &mut self.store);
+            self.cluster.stream.confirm(id, by_majority, &mut self.store);
         }
-        let parts =
-            Parts { stream: &mut self.stream, store: &mut self.store, pacer: &mut self.pacer };
+        let parts = Parts {
+            stream: &mut self.cluster.stream,
+            store: &mut self.store,
+            pacer: &mut self.budget.pacer,
+        };
         nodes.replication.turn(parts, now);
         self.apply_replication();
 
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(replicas) = nodes.replication.replicas() else { return };
         let outputs = nodes.pending_replies.release(|ack| replicas.is_kept(ack), timeout, now);
         self.apply_outputs(outputs);
@@ -55,9 +58,12 @@ impl LaneState {
     /// Tells primaries what this node wants evicted, and replicas what this lane has evicted for them.
     #[inline]
     pub fn exchange_demands(&mut self) {
-        if let Some(nodes) = &mut self.nodes {
-            let parts =
-                Parts { stream: &mut self.stream, store: &mut self.store, pacer: &mut self.pacer };
+        if let Some(nodes) = &mut self.cluster.nodes {
+            let parts = Parts {
+                stream: &mut self.cluster.stream,
+                store: &mut self.store,
+                pacer: &mut self.budget.pacer,
+            };
             nodes.replication.exchange_demands(parts, nodes.now);
             self.apply_replication();
         }
@@ -68,7 +74,7 @@ impl LaneState {
     /// # Errors
     /// The frame is malformed, and the link is to be closed.
     pub fn on_shard_frame(&mut self, from: LaneId, frame: &[u8]) -> Result<(), Malformed> {
-        let Some(nodes) = &mut self.nodes else { return Ok(()) };
+        let Some(nodes) = &mut self.cluster.nodes else { return Ok(()) };
         let batch = match frame {
             [COMPRESSED_VERSION, part @ ..] => {
                 nodes.transport.decompress(from, part)?.map(Cow::Owned)
@@ -78,8 +84,11 @@ impl LaneState {
         let Some((peer, batch)) = nodes.transport.peers().get(from).zip(batch) else {
             return Ok(());
         };
-        let parts =
-            Parts { stream: &mut self.stream, store: &mut self.store, pacer: &mut self.pacer };
+        let parts = Parts {
+            stream: &mut self.cluster.stream,
+            store: &mut self.store,
+            pacer: &mut self.budget.pacer,
+        };
         let result = nodes.replication.receive(peer.member, &batch, parts, nodes.now);
         self.apply_replication();
         result
@@ -87,9 +96,10 @@ impl LaneState {
 
     /// Applies the outputs of the last step of replication.
     pub fn apply_replication(&mut self) {
-        if let (Some(nodes), Some(cluster_state)) = (&mut self.nodes, &self.shared.cluster_state)
+        if let (Some(nodes), Some(cluster_state)) =
+            (&mut self.cluster.nodes, &self.shared.cluster_state)
             && nodes.replication.flush(
-                &mut self.stream,
+                &mut self.cluster.stream,
                 (&mut nodes.transport, &nodes.table),
                 cluster_state,
                 |lane| self.shared.wake_if_asleep(lane),
@@ -106,7 +116,7 @@ impl LaneState {
     #[cold]
     pub fn cannot_acknowledge(&self, request: &Request) -> Option<CommandError> {
         let RequiredAcks { shard, .. } = request.required_acks()?;
-        let replicas = self.nodes.as_ref().and_then(|nodes| nodes.replicas());
+        let replicas = self.cluster.nodes.as_ref().and_then(|nodes| nodes.replicas());
         (!replicas.is_some_and(|replicas| replicas.has_enough_in_sync(shard)))
             .then_some(NO_REPLICAS)
     }
@@ -142,10 +152,10 @@ impl LaneState {
             let origin = self.shared.origins.get(self.shared.origin_position(write.origin));
             let (stamp, timeout_ms) = (write.stamp, origin.map_or(0, |it| it.timeout_ms));
             let shard = Shard::of(Slot::of(&args[1]));
-            let ack = (self.nodes.as_mut().filter(|_| self.is_spread))
+            let ack = (self.cluster.nodes.as_mut().filter(|_| self.cluster.is_spread))
                 .and_then(|nodes| nodes.replication.pending_ack(shard, true, &mut self.store));
             let wait = WriteWait::new((from, alone), ack, self.store.now().steady, timeout_ms);
-            return self.caching.write_waits().add(&args[1], stamp, wait);
+            return self.storage.caching.write_waits().add(&args[1], stamp, wait);
         }
         self.deliver(from, alone);
     }
@@ -170,7 +180,7 @@ impl LaneState {
 
     fn await_acks(&mut self, from: LaneId, required: RequiredAcks, finished: Finished) {
         let RequiredAcks { shard, by_majority } = required;
-        if let Some(nodes) = &mut self.nodes
+        if let Some(nodes) = &mut self.cluster.nodes
             && let Some(ack) = nodes.replication.pending_ack(shard, by_majority, &mut self.store)
         {
             nodes.pending_replies.add(from, finished, ack, nodes.now);
@@ -182,23 +192,27 @@ impl LaneState {
 
 /// Resumes the reads that have waited for replicas, and tells primaries of the keys that were read.
 fn end_reads_turn(state: &mut LaneState) {
-    let Some(nodes) = state.nodes.as_deref_mut() else { return };
+    let Some(nodes) = state.cluster.nodes.as_deref_mut() else { return };
     if nodes.replication.replicas_mut().is_some_and(Replicas::take_freshened) {
-        state.replica_reads.wake_lanes(&mut state.outbox);
+        state.cluster.replica_reads.wake_lanes(&mut state.exchange.outbox);
     }
     let (table, peers) = (&nodes.table, nodes.transport.peers());
     let primary_of = |shard| Some(table.number_of(table.topology()?.primary(shard)?, peers));
     for key in state.store.take_renewals() {
-        state.replica_reads.note_renewal(key);
+        state.cluster.replica_reads.note_renewal(key);
     }
-    state.replica_reads.send_uses(primary_of, &mut state.outbox);
-    if state.parked.count(Reason::FreshReplica) == 0 {
+    state.cluster.replica_reads.send_uses(primary_of, &mut state.exchange.outbox);
+    if state.clients.parked.count(Reason::FreshReplica) == 0 {
         return;
     }
-    let reads = &mut state.replica_reads;
+    let reads = &mut state.cluster.replica_reads;
     let is_over = |wait| matches!(wait, Wait::FreshReplica(wait) if reads.try_end_wait(wait));
-    let unparked = state.parked.unpark_if(Reason::FreshReplica, &mut state.connections, is_over);
-    reads.board().set_waiting(state.lane, state.parked.count(Reason::FreshReplica) > 0);
+    let unparked = state.clients.parked.unpark_if(
+        Reason::FreshReplica,
+        &mut state.clients.connections,
+        is_over,
+    );
+    reads.board().set_waiting(state.lane, state.clients.parked.count(Reason::FreshReplica) > 0);
     for id in unparked {
         state.mark_ready(id);
     }

@@ -15,14 +15,16 @@ use crate::nodes::work::Work;
 
 /// Reviews requests for the time of one slice. Returns true if some are left.
 pub fn review_sent(state: &mut LaneState) -> bool {
-    let (begun, epoch) = (clock::ticks(), state.logins.epoch());
-    if state.nodes.as_ref().is_some_and(|nodes| nodes.sent_review.needs_pass(epoch)) {
+    let (begun, epoch) = (clock::ticks(), state.clients.logins.epoch());
+    if state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.sent_review.needs_pass(epoch)) {
         // The outbox may hold requests that the former users have permitted.
         state.flush_to_peers();
-        let Some(nodes) = &mut state.nodes else { return false };
+        let Some(nodes) = &mut state.cluster.nodes else { return false };
         nodes.sent_review.begin_pass(epoch, nodes.transport.peers());
     }
-    while let Some((peer, id)) = state.nodes.as_mut().and_then(|it| it.sent_review.take_next()) {
+    while let Some((peer, id)) =
+        state.cluster.nodes.as_mut().and_then(|it| it.sent_review.take_next())
+    {
         review(state, peer, id);
         if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
             return true;
@@ -32,10 +34,10 @@ pub fn review_sent(state: &mut LaneState) -> bool {
 }
 
 fn review(state: &mut LaneState, peer: LaneId, id: RequestId) -> Option<()> {
-    let sent = state.nodes.as_ref()?.transport.peers().get(peer)?.in_flight.requests();
+    let sent = state.cluster.nodes.as_ref()?.transport.peers().get(peer)?.in_flight.requests();
     let (parcel, &request) = sent.get(id)?;
     let forbidden = waiting::judge(state, state.lane, parcel, &request)?;
-    let (spec, nodes) = (request.spec, state.nodes.as_mut()?);
+    let (spec, nodes) = (request.spec, state.cluster.nodes.as_mut()?);
     if spec.runs_script() {
         // The peer knows the user of a script.
         return None;

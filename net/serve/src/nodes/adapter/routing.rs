@@ -14,7 +14,7 @@ use crate::clients::connection::Phase;
 use crate::documents::barrier;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
 use crate::message::directory;
 use crate::message::exec_options::Slices;
 use crate::message::gather::{Kind, Recipient, Spread};
@@ -38,24 +38,26 @@ impl LaneState {
     /// Runs first in each turn, so that the owners stay the same while commands run.
     #[inline]
     pub fn look_at_table(&mut self) {
-        if self.nodes.is_some() {
+        if self.cluster.nodes.is_some() {
             self.follow_cluster_state();
         }
     }
 
     fn follow_cluster_state(&mut self) {
-        let (Some(nodes), Some(cluster_state)) = (&mut self.nodes, &self.shared.cluster_state)
+        let (Some(nodes), Some(cluster_state)) =
+            (&mut self.cluster.nodes, &self.shared.cluster_state)
         else {
             return;
         };
         nodes.now = clock::since_boot();
-        self.replica_reads.begin_turn(nodes.now);
+        self.cluster.replica_reads.begin_turn(nodes.now);
         nodes.table.set_lease(nodes.now < cluster_state.writes_until());
         if let Some(replicas) = nodes.replication.replicas_mut() {
             replicas.set_lease(nodes.table.has_lease());
         }
         let resigns = cluster_state.resigns() && !nodes.replication.has_resigned();
-        let (has_started, is_loading) = (nodes.replicas().is_some(), self.disk.is_loading());
+        let (has_started, is_loading) =
+            (nodes.replicas().is_some(), self.storage.disk.is_loading());
         // A lane that has loaded its keys starts replication with the table that it may have already.
         let known = if has_started || is_loading { nodes.table.version() } else { 0 };
         if let Some(table) = cluster_state.newer_than(known) {
@@ -72,16 +74,18 @@ impl LaneState {
                 return cluster_state.adopt(self.lane, table.version);
             }
         }
-        if let Some(nodes) = self.nodes.as_mut().filter(|it| !it.newer_users.is_empty()) {
-            for peer in nodes.newer_users.release(self.live.users.version(), nodes.now) {
+        if let Some(nodes) = self.cluster.nodes.as_mut().filter(|it| !it.newer_users.is_empty()) {
+            for peer in nodes.newer_users.release(self.config.live.users.version(), nodes.now) {
                 nodes.set_paused(peer, false);
             }
         }
-        if resigns && let Some(nodes) = self.nodes.as_mut().filter(|it| it.replicas().is_some()) {
+        if resigns
+            && let Some(nodes) = self.cluster.nodes.as_mut().filter(|it| it.replicas().is_some())
+        {
             nodes.replication.resign(&mut self.store, nodes.now);
             self.apply_replication();
         }
-        if self.nodes.as_ref().is_some_and(|nodes| nodes.table.is_stale()) {
+        if self.cluster.nodes.as_ref().is_some_and(|nodes| nodes.table.is_stale()) {
             self.update_owners();
         }
         self.route_held();
@@ -89,16 +93,16 @@ impl LaneState {
 
     /// Routes by a table from now on. Unless the lane `replicates`, it leaves the keys of its store alone.
     fn adopt_table(&mut self, new: Arc<Published>, replicates: bool) {
-        let has_new_catalog = self.caching.catalog().adopt(new.table.classes());
+        let has_new_catalog = self.storage.caching.catalog().adopt(new.table.classes());
         if has_new_catalog {
             share_catalog(self);
         }
         // The users of a table reach the settings before it is published.
         self.refresh_settings();
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         let at_risk = nodes.table.writes_at_risk(&new);
         if !at_risk.is_empty() {
-            for connection in self.connections.iter_mut() {
+            for connection in self.clients.connections.iter_mut() {
                 connection.session.written.note_new_primaries(&at_risk);
             }
         }
@@ -108,11 +112,11 @@ impl LaneState {
         let has_single = nodes.table.is_single() || new.table.is_single();
         let (version, peers) = (new.version, nodes.transport.peers_mut());
         let is_new_identity =
-            nodes.table.adopt(Arc::clone(&new), peers, &mut self.outbox, nodes.now);
+            nodes.table.adopt(Arc::clone(&new), peers, &mut self.exchange.outbox, nodes.now);
         let has_new_layout = has_single && (is_new_identity || old_layout != Some(new_layout));
         adopt_write_policy(&nodes.table, &mut self.store);
         // They also replace those that a journal has left.
-        self.store.set_classes(&self.caching.catalog().decoded().classes);
+        self.store.set_classes(&self.storage.caching.catalog().decoded().classes);
         if has_new_layout {
             nodes.unconfirmed = Default::default();
         }
@@ -124,19 +128,19 @@ impl LaneState {
             close_for_layout(self);
         }
         self.apply_replication();
-        if self.nodes.as_ref().is_some_and(|nodes| nodes.table.is_stale()) {
+        if self.cluster.nodes.as_ref().is_some_and(|nodes| nodes.table.is_stale()) {
             self.update_owners();
         }
         turn_away_fetching(self);
         // Blocked commands and watches leave with their keys.
-        let (owners, lane) = (Arc::clone(&self.owners), self.lane);
+        let (owners, lane) = (Arc::clone(&self.cluster.owners), self.lane);
         for (from, mut parcel) in
             self.take_waiting(|_, slot| has_new_layout || owners.lane_of(slot) != lane)
         {
             parcel.held_since = None;
             self.turn_away(from, Work::Request(parcel));
         }
-        for watch in self.watches.ids_with(|key| owners.lane_of(key.slot) != lane) {
+        for watch in self.watchers.watches.ids_with(|key| owners.lane_of(key.slot) != lane) {
             self.unwatch(watch);
         }
         if let Some(cluster_state) = &self.shared.cluster_state {
@@ -146,30 +150,30 @@ impl LaneState {
     }
 
     pub(super) fn update_owners(&mut self) {
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         nodes.held.mark_due();
         let takes_writes = |shard| nodes.replication.takes_writes(shard);
         let Some(new) = nodes.table.compute_owners(nodes.transport.peers(), takes_writes) else {
             return;
         };
-        self.replica_reads.choose_peers(&nodes.table, nodes.transport.peers());
-        let (old, lane) = (Arc::clone(&self.owners), self.lane);
+        self.cluster.replica_reads.choose_peers(&nodes.table, nodes.transport.peers());
+        let (old, lane) = (Arc::clone(&self.cluster.owners), self.lane);
         if Shard::all().any(|it| old.lane_of_shard(it) == lane && new.lane_of_shard(it) != lane) {
             // This lane no longer sees the changes of a shard, so tracking clients have to drop their caches.
             self.invalidate_all(None);
         }
         self.touch_watches(|slot| old.lane_of(slot) != new.lane_of(slot));
-        self.tracking.on_new_owners(&old, &new, &mut self.outbox);
+        self.watchers.tracking.on_new_owners(&old, &new, &mut self.exchange.outbox);
         self.set_owners(Arc::new(new));
         turn_away_fetching(self);
     }
 
     /// Fails the next EXEC of the clients that watch keys in these slots, because a change may have gone unnoticed.
     pub(super) fn touch_watches(&mut self, is_affected: impl Fn(Slot) -> bool) {
-        if self.watches.connections() == 0 {
+        if self.watchers.watches.connections() == 0 {
             return;
         }
-        for connection in self.connections.iter_mut() {
+        for connection in self.clients.connections.iter_mut() {
             if connection.session.watched.iter().any(|(_, slot, _)| is_affected(*slot)) {
                 connection.session.watch_touched = true;
             }
@@ -181,21 +185,23 @@ impl LaneState {
         let mut shards = ShardSet::default();
         shards.extend(wanted.shards.iter().copied());
         let blocked = self.take_waiting(|of, slot| of == from && shards.has(Shard::of(slot)));
-        let fetching = self.fetches.withdraw(&mut self.store, |of, parcel| {
+        let fetching = self.storage.fetches.withdraw(&mut self.store, |of, parcel| {
             of == from
                 && parcel.requests[0].at_replica.is_none()
                 && work::route_of(parcel).is_some_and(|(slot, _)| shards.has(Shard::of(slot)))
         });
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         for (_, parcel) in blocked.into_iter().chain(fetching) {
-            self.outbox.post(from, held::returning(Work::Request(parcel), &nodes.table, false));
+            self.exchange
+                .outbox
+                .post(from, held::returning(Work::Request(parcel), &nodes.table, false));
         }
-        nodes.held.return_to_sender(from, &shards, &nodes.table, &mut self.outbox);
-        self.outbox.post(from, LaneMessage::Settled(wanted.version));
+        nodes.held.return_to_sender(from, &shards, &nodes.table, &mut self.exchange.outbox);
+        self.exchange.outbox.post(from, LaneMessage::Settled(wanted.version));
     }
 
     pub fn on_settled(&mut self, from: LaneId, version: u64) {
-        if let Some(nodes) = &mut self.nodes {
+        if let Some(nodes) = &mut self.cluster.nodes {
             nodes.table.end_handovers(from, version);
         }
     }
@@ -215,10 +221,10 @@ impl LaneState {
         if to == LaneId::NOBODY {
             return self.hold_request(request, args, blobs);
         }
-        if let Some(nodes) = self.nodes.as_ref().filter(|_| self.is_spread) {
-            Router::new(&nodes.table, &self.owners).stamp_request(&mut request, args);
+        if let Some(nodes) = self.cluster.nodes.as_ref().filter(|_| self.cluster.is_spread) {
+            Router::new(&nodes.table, &self.cluster.owners).stamp_request(&mut request, args);
         }
-        self.outbox.request(to, request, args, blobs);
+        self.exchange.outbox.request(to, request, args, blobs);
     }
 
     #[cold]
@@ -233,20 +239,20 @@ impl LaneState {
         if to == LaneId::NOBODY {
             return self.hold(self.lane, Work::RemoteTransaction(transaction));
         }
-        if let Some(nodes) = &self.nodes {
-            Router::new(&nodes.table, &self.owners).stamp(&mut transaction.commands);
+        if let Some(nodes) = &self.cluster.nodes {
+            Router::new(&nodes.table, &self.cluster.owners).stamp(&mut transaction.commands);
         }
-        self.outbox.post(to, LaneMessage::RemoteTransaction(transaction));
+        self.exchange.outbox.post(to, LaneMessage::RemoteTransaction(transaction));
     }
 
     /// Has each owner run its part of a command on all shards. The command is held while a shard has no owner.
     pub fn run_everywhere(&mut self, mut spread: Box<Spread>) {
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         if spread.since.is_some_and(|since| held::is_overdue(since, &nodes.table, nodes.now)) {
             let output = nodes.held.give_up(Work::Spread(spread));
             return self.apply_output(output);
         }
-        let Some(parts) = everywhere::parts(&nodes.table, &self.owners) else {
+        let Some(parts) = everywhere::parts(&nodes.table, &self.cluster.owners) else {
             return self.hold(self.lane, Work::Spread(spread));
         };
         spread.since.get_or_insert(nodes.now);
@@ -254,7 +260,7 @@ impl LaneState {
         let words = spread.args.clone();
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let gather = self.begin_gather(to, spec, options.version, parts.len());
-        if let Kind::Replies { whole, .. } = &mut self.gathers.get(gather).kind {
+        if let Kind::Replies { whole, .. } = &mut self.exchange.gathers.get(gather).kind {
             *whole = Some(spread);
         }
         for (part, (lane, epochs)) in parts.into_iter().enumerate() {
@@ -265,7 +271,7 @@ impl LaneState {
             if lane == self.lane {
                 self.run_parcel(lane, Parcel::of_one(request, args));
             } else {
-                self.outbox.request(lane, request, args.from(1), &[]);
+                self.exchange.outbox.request(lane, request, args.from(1), &[]);
             }
         }
     }
@@ -273,11 +279,14 @@ impl LaneState {
     /// Whether the cluster allows this lane to run a request from the lane `from`.
     #[inline]
     pub fn may_run_here(&mut self, from: LaneId, request: &Request, words: &[&[u8]]) -> bool {
-        let Some(nodes) = &self.nodes else { return true };
+        let Some(nodes) = &self.cluster.nodes else { return true };
         if request.at_replica.is_some() {
-            return self.replica_reads.accepts(request, from.index() >= self.shared.lanes());
+            return self
+                .cluster
+                .replica_reads
+                .accepts(request, from.index() >= self.shared.lanes());
         }
-        Router::new(&nodes.table, &self.owners).may_run(from, request, words)
+        Router::new(&nodes.table, &self.cluster.owners).may_run(from, request, words)
             || self.scans_alone(from, request)
     }
 
@@ -287,8 +296,8 @@ impl LaneState {
         from: LaneId,
         transaction: &RemoteTransaction,
     ) -> bool {
-        let Some(nodes) = &self.nodes else { return true };
-        Router::new(&nodes.table, &self.owners).may_run_transaction(from, transaction)
+        let Some(nodes) = &self.cluster.nodes else { return true };
+        Router::new(&nodes.table, &self.cluster.owners).may_run_transaction(from, transaction)
     }
 
     /// Takes work that this lane may not run. It is held if the lane may own its keys soon, and returned otherwise.
@@ -296,16 +305,16 @@ impl LaneState {
     pub fn turn_away(&mut self, from: LaneId, mut work: Work) {
         if let Work::Request(parcel) = &mut work
             && parcel.requests[0].redirect_to_primary()
-            && !self.is_spread
+            && !self.cluster.is_spread
         {
             let (Request { return_to, version, .. }, mut refusal) =
-                (parcel.requests[0], self.outbox.fresh());
+                (parcel.requests[0], self.exchange.outbox.fresh());
             refusal.refuse(return_to, version, &REPLICA_LOST);
             return self.apply_output(Output::Deliver { to: from, parcel: refusal });
         }
-        let Some(nodes) = &mut self.nodes else { return };
-        let router = Router::new(&nodes.table, &self.owners);
-        if let Some(work) = nodes.held.turn_away(from, work, router, &mut self.outbox) {
+        let Some(nodes) = &mut self.cluster.nodes else { return };
+        let router = Router::new(&nodes.table, &self.cluster.owners);
+        if let Some(work) = nodes.held.turn_away(from, work, router, &mut self.exchange.outbox) {
             self.hold(from, work);
         }
     }
@@ -313,7 +322,7 @@ impl LaneState {
     /// Takes work of this lane's clients that another lane has returned.
     pub fn on_not_home(&mut self, work: Work, returned: Returned) {
         let Some(work) = self.withdraw_work(work) else { return };
-        let Some(nodes) = &mut self.nodes else { return };
+        let Some(nodes) = &mut self.cluster.nodes else { return };
         let output = nodes.held.on_returned(self.lane, work, returned, nodes.now);
         self.apply_outputs(output);
     }
@@ -327,14 +336,14 @@ impl LaneState {
         if is_own && let Some(return_to) = work.return_to() {
             self.note_blocked_at(return_to, LaneId::NOBODY);
         }
-        if let Some(nodes) = &mut self.nodes {
+        if let Some(nodes) = &mut self.cluster.nodes {
             nodes.held.hold(from, work, nodes.now);
         }
     }
 
     /// Applies `everywhere::withdraw`, and returns the work to route again.
     fn withdraw_work(&mut self, work: Work) -> Option<Work> {
-        let Withdrawn { work, gather } = everywhere::withdraw(work, &mut self.gathers);
+        let Withdrawn { work, gather } = everywhere::withdraw(work, &mut self.exchange.gathers);
         if let Some(gather) = gather {
             self.finish_gather(gather);
         }
@@ -342,21 +351,24 @@ impl LaneState {
     }
 
     fn route_held(&mut self) {
-        let Some(due) = self.nodes.as_mut().and_then(|nodes| nodes.held.take_due()) else { return };
+        let Some(due) = self.cluster.nodes.as_mut().and_then(|nodes| nodes.held.take_due()) else {
+            return;
+        };
         for mut held in due {
             if let Err(error) = check_again(self, &mut held) {
                 super::refuse_work(self, held.into_work(), &error);
                 continue;
             }
-            let Some(nodes) = &mut self.nodes else { return };
+            let Some(nodes) = &mut self.cluster.nodes else { return };
             let has_client_left = |work: &Work| {
-                let client = work.client(&mut self.gathers, |it| self.coordinators.client_of(it));
+                let client = work
+                    .client(&mut self.exchange.gathers, |it| self.tasks.coordinators.client_of(it));
                 client.is_some_and(|id| {
-                    let connection = self.connections.get(id);
+                    let connection = self.clients.connections.get(id);
                     connection.is_none_or(|it| it.input.ended || it.phase == Phase::Closing)
                 })
             };
-            let router = Router::new(&nodes.table, &self.owners);
+            let router = Router::new(&nodes.table, &self.cluster.owners);
             let output = nodes.held.route(held, router, nodes.now, has_client_left);
             self.apply_outputs(output);
         }
@@ -364,35 +376,39 @@ impl LaneState {
 
     /// Ends a client's blocking command that is held.
     pub fn on_unblock_held(&mut self, place: ReturnTo, how: Unblock) {
-        let output = self.nodes.as_mut().and_then(|nodes| nodes.held.unblock(place, how));
+        let output = self.cluster.nodes.as_mut().and_then(|nodes| nodes.held.unblock(place, how));
         self.apply_outputs(output);
     }
 
     /// Tells the lanes that may hold a client's commands that it has closed its side of the connection.
     pub fn note_client_left(&mut self, id: ConnectionId) {
-        let is_owed = self.connections.get(id).is_some_and(|it| {
-            it.replies.places_waiting() > 0 && (it.replies.late || self.nodes.is_some())
+        let is_owed = self.clients.connections.get(id).is_some_and(|it| {
+            it.replies.places_waiting() > 0 && (it.replies.late || self.cluster.nodes.is_some())
         });
         if !is_owed {
             return;
         }
-        self.blocked.note_departed(self.lane, Departed::Connection(id));
+        self.watchers.blocked.note_departed(self.lane, Departed::Connection(id));
         let abandoned = Abandoned {
             connection: id,
-            gathers: self.gathers.numbers_of(|it| work::client_of(it.to) == Some(id)).collect(),
-            remote_transaction: self.coordinators.number_of_client(id),
+            gathers: self
+                .exchange
+                .gathers
+                .numbers_of(|it| work::client_of(it.to) == Some(id))
+                .collect(),
+            remote_transaction: self.tasks.coordinators.number_of_client(id),
         };
-        let peers = self.nodes.iter().flat_map(|it| it.transport.peers().attended());
+        let peers = self.cluster.nodes.iter().flat_map(|it| it.transport.peers().attended());
         let owing = peers.filter(|(_, peer)| peer.is_owed());
         let here = self.shared.lanes_except(self.lane);
         for lane in here.chain(owing.map(|(number, _)| number)) {
-            self.outbox.post(lane, LaneMessage::Abandoned(Box::new(abandoned.clone())));
+            self.exchange.outbox.post(lane, LaneMessage::Abandoned(Box::new(abandoned.clone())));
         }
     }
 
     /// Records that the client of some work from another lane has left.
     pub fn on_abandoned(&mut self, from: LaneId, is_its: impl Fn(&Work) -> bool) {
-        if let Some(nodes) = &mut self.nodes {
+        if let Some(nodes) = &mut self.cluster.nodes {
             nodes.held.mark_abandoned(from, is_its);
         }
     }
@@ -406,14 +422,12 @@ fn replicate_by(
     has_new_layout: bool,
 ) {
     let LaneState {
-        nodes: Some(nodes),
-        stream,
+        config: LaneConfig { live, .. },
+        cluster: LaneCluster { nodes: Some(nodes), stream, replica_reads, .. },
+        budget: LaneBudget { pacer, .. },
         store,
-        pacer,
         shared,
         lane,
-        live,
-        replica_reads,
         ..
     } = state
     else {
@@ -446,9 +460,9 @@ fn replicate_by(
 
 /// Turns away the requests that wait for cold values and may no longer run here, before later ones can overtake them.
 fn turn_away_fetching(state: &mut LaneState) {
-    let Some(nodes) = &state.nodes else { return };
-    let router = Router::new(&nodes.table, &state.owners);
-    let left = state.fetches.withdraw(&mut state.store, |from, parcel| {
+    let Some(nodes) = &state.cluster.nodes else { return };
+    let router = Router::new(&nodes.table, &state.cluster.owners);
+    let left = state.storage.fetches.withdraw(&mut state.store, |from, parcel| {
         let (request, mut words) = (&parcel.requests[0], Slices::new());
         parcel.slices(request, &mut words);
         request.at_replica.is_none() && !router.may_run(from, request, &words)
@@ -497,7 +511,7 @@ fn adopt_write_policy(table: &Table, store: &mut Store) {
 /// Copies the cluster's catalog to the settings. Every lane does so, because it needs the region's name before it takes a
 /// write. It copies the newest one, so that a slow lane undoes nothing.
 fn share_catalog(state: &LaneState) {
-    let _ = state.settings.update_catalog(|current| {
+    let _ = state.config.settings.update_catalog(|current| {
         let newest = state.shared.cluster_state.as_ref().and_then(|it| it.newer_than(0));
         let catalog = newest.and_then(|it| Catalog::decode(it.table.classes().1).ok());
         Ok(catalog.unwrap_or_else(|| current.clone()))
@@ -506,11 +520,11 @@ fn share_catalog(state: &LaneState) {
 
 /// Closes the connections whose state does not fit a new layout.
 fn close_for_layout(state: &mut LaneState) {
-    let ending = state.connections.iter().filter(|it| {
+    let ending = state.clients.connections.iter().filter(|it| {
         it.depends_on_layout()
-            || it.session.database.0 >= state.handler_limits.databases
+            || it.session.database.0 >= state.config.handler_limits.databases
             // A relay would not tell the primary of it.
-            || (!state.is_spread && it.session.written.has_unreported_loss())
+            || (!state.cluster.is_spread && it.session.written.has_unreported_loss())
     });
     let ending: Vec<ConnectionId> = ending.map(|connection| connection.id).collect();
     for id in ending {

@@ -22,8 +22,10 @@ use crate::nodes::work::Work;
 
 /// Begins a turn, after the lane has looked at its lease.
 pub fn follow_lease(state: &mut LaneState) {
-    let (Some(nodes), reads) = (&mut state.nodes, &mut state.replica_reads) else { return };
-    let is_allowed = state.live.allows_reads_when_down && nodes.table.topology().is_some();
+    let (Some(nodes), reads) = (&mut state.cluster.nodes, &mut state.cluster.replica_reads) else {
+        return;
+    };
+    let is_allowed = state.config.live.allows_reads_when_down && nodes.table.topology().is_some();
     let (has_lease, before) = (nodes.table.has_lease(), reads.outage.stage());
     let conditions = Conditions { has_lease, is_allowed, wait_ms: nodes.wait_ms_max() };
     reads.outage.follow(conditions, reads.board.losses(), nodes.now);
@@ -44,7 +46,7 @@ pub fn follow_lease(state: &mut LaneState) {
     nodes.held.set_impatient(after == Stage::Down);
     if after == Stage::Normal {
         // No invalidation will come for what clients have read from replicas.
-        state.tracking.flush_lane(state.lane);
+        state.watchers.tracking.flush_lane(state.lane);
     }
     if is_first_lane && after == Stage::Down {
         tracing::warn!(
@@ -63,8 +65,8 @@ pub fn follow_lease(state: &mut LaneState) {
 /// No replica may answer the work, which is returned to fail as usual.
 pub fn divert(state: &mut LaneState, work: Work, failure: Failure) -> Result<Option<Output>, Work> {
     let is_possible = failure == Failure::Down
-        && state.is_spread
-        && state.replica_reads.outage.stage() != Stage::Normal;
+        && state.cluster.is_spread
+        && state.cluster.replica_reads.outage.stage() != Stage::Normal;
     if !is_possible {
         return Err(work);
     }
@@ -75,20 +77,20 @@ pub fn divert(state: &mut LaneState, work: Work, failure: Failure) -> Result<Opt
         Ok(output) => output,
         Err(work) => return refuse_part(state, work),
     };
-    state.replica_reads.counts.diverted += 1;
-    state.replica_reads.note_stale_read();
+    state.cluster.replica_reads.counts.diverted += 1;
+    state.cluster.replica_reads.note_stale_read();
     if is_guarded {
-        state.replica_reads.outage.guard(client);
+        state.cluster.replica_reads.outage.guard(client);
     }
     Ok(output)
 }
 
 /// Begins a SCAN over this node's replicas, all of which are complete.
 pub fn begin_scan(state: &mut LaneState, to: Recipient, mut scan: Scan) {
-    scan.use_replicas(Arc::clone(&state.replica_reads.stale_holders));
+    scan.use_replicas(Arc::clone(&state.cluster.replica_reads.stale_holders));
     let (version, kind) = (scan.options.version, Kind::Scan(Box::new(scan)));
-    let gather = state.gathers.insert(Gather { to, version, remaining: 1, kind });
-    state.own_scans.push_back(gather);
+    let gather = state.exchange.gathers.insert(Gather { to, version, remaining: 1, kind });
+    state.exchange.own_scans.push_back(gather);
 }
 
 /// Refuses a part of an MGET in a way that fails all of it, and returns any other work.
@@ -96,7 +98,7 @@ fn refuse_part(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work
     match work {
         Work::Request(mut parcel) if parcel.requests[0].spec.merge == Merge::Ordered => {
             let Request { return_to, version, .. } = parcel.requests[0];
-            state.stats.note_error(UNREADABLE_KEY.as_bytes());
+            state.metrics.stats.note_error(UNREADABLE_KEY.as_bytes());
             parcel.refuse(return_to, version, &CommandError::Fixed(UNREADABLE_KEY));
             parcel.clear_requests();
             Ok(Some(Output::Deliver { to: state.lane, parcel }))
@@ -108,15 +110,15 @@ fn refuse_part(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work
 /// The client of some work, if it accepts stale reads.
 fn accepting_client(state: &mut LaneState, work: &Work) -> Option<ConnectionId> {
     let id = if let Some(ReturnTo::Slice { bulk, .. }) = work.return_to() {
-        state.bulk_commands.client_of(bulk)
+        state.tasks.bulk_commands.client_of(bulk)
     } else {
-        work.client(&mut state.gathers, |it| state.coordinators.client_of(it))
+        work.client(&mut state.exchange.gathers, |it| state.tasks.coordinators.client_of(it))
     }?;
-    state.connections.get(id)?.session.reader.has_accepted_stale().then_some(id)
+    state.clients.connections.get(id)?.session.reader.has_accepted_stale().then_some(id)
 }
 
 fn send(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work> {
-    let (reads, from) = (&state.replica_reads, state.lane);
+    let (reads, from) = (&state.cluster.replica_reads, state.lane);
     let holder = work.route().and_then(|(slot, _)| reads.complete_holder(slot));
     let has_all = || reads.complete_shards() == SHARD_COUNT;
     let is_scan = work.is_scan();
@@ -125,7 +127,8 @@ fn send(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work> {
             if let ReturnTo::Part { gather, .. } = parcel.requests[0].return_to
                 && only_reads(&parcel)
                 && has_all()
-                && let Some(Gather { kind: Kind::Scan(scan), .. }) = state.gathers.find(gather)
+                && let Some(Gather { kind: Kind::Scan(scan), .. }) =
+                    state.exchange.gathers.find(gather)
             {
                 scan.use_replicas(Arc::clone(&reads.stale_holders));
                 return Ok(Some(Output::RestartScan { gather }));

@@ -30,40 +30,41 @@ fn a_lane_may_sleep_at_a_full_mailbox_and_is_woken_when_there_is_room() {
     let Node { shared, mut lanes } = node(2);
     let [sender, receiver] = &mut lanes[..] else { unreachable!("there are two") };
     for _ in 0..MAILBOX_BLOCKS_MAX + 5 {
-        sender.state.outbox.post(LaneId(1), LaneMessage::Late(NOBODY));
+        sender.state.exchange.outbox.post(LaneId(1), LaneMessage::Late(NOBODY));
         turn(sender);
     }
     // The last five messages share a block.
-    assert_eq!(sender.state.outbox.waiting(), 1);
+    assert_eq!(sender.state.exchange.outbox.waiting(), 1);
     assert!(!sender.can_send());
     shared.lines[0].doze.prepare_sleep();
 
     turn(receiver);
-    assert_eq!(receiver.state.stats.parcels_received, MAILBOX_BLOCKS_MAX as u64);
+    assert_eq!(receiver.state.metrics.stats.parcels_received, MAILBOX_BLOCKS_MAX as u64);
     assert!(!shared.lines[0].doze.sender_should_wake(), "the receiver has not woken it");
     assert!(sender.can_send());
     turn(sender);
-    assert!(sender.state.outbox.is_empty());
+    assert!(sender.state.exchange.outbox.is_empty());
 }
 
 #[test]
 fn the_cut_parcels_of_all_lanes_go_on_in_turn() {
     let mut node = node(4);
-    let owners = &node.lanes[0].state.owners;
+    let owners = &node.lanes[0].state.cluster.owners;
     let mut keys = (0..).map(|number: u32| number.to_string());
     let key = keys.find(|key| owners.lane_of(Slot::of(key.as_bytes())) == LaneId(0)).unwrap();
     // Without a routed key, a request travels in a parcel.
     let request = Request::new(NOBODY, table::find(b"incr").unwrap(), None, ExecOptions::default());
     for lane in &mut node.lanes[1..] {
         for _ in 0..100 {
-            lane.state.outbox.request(LaneId(0), request, &[key.as_bytes()], &[]);
+            lane.state.exchange.outbox.request(LaneId(0), request, &[key.as_bytes()], &[]);
         }
         turn(lane);
     }
     let owner = &mut node.lanes[0];
     // Every request takes longer than a batch may.
-    owner.state.batch_ticks = 0;
+    owner.state.config.batch_ticks = 0;
     (0..60).for_each(|_| turn(owner));
-    let done: Vec<usize> = owner.state.cut_parcels.iter().map(|(.., next)| *next).collect();
+    let done: Vec<usize> =
+        owner.state.exchange.cut_parcels.iter().map(|(.., next)| *next).collect();
     assert!(done.len() == 3 && done.iter().all(|done| *done >= 5), "{done:?}");
 }

@@ -67,7 +67,7 @@ fn requests_follow_a_shard_that_moves_during_their_fetch_in_order() {
         nodes.hand_over_to_replica(&key, 1);
         assert_eq!(nodes.ask(&mut client, &format!("GET {key}")), ":4 :5 $5 old12");
         disks.finish(&mut nodes);
-        assert!(nodes.lanes().all(|lane| lane.state.fetches.is_idle()));
+        assert!(nodes.lanes().all(|lane| lane.state.storage.fetches.is_idle()));
     }
 }
 

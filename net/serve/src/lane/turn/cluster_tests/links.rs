@@ -20,7 +20,7 @@ fn upgraded() -> (Nodes, Client, String) {
 /// Has that lane do what it does after an idle minute.
 fn offer_to_close(nodes: &mut Nodes) {
     let state = &mut nodes.nodes[0].lanes[1].state;
-    let peer = state.nodes.as_ref().map(|it| it.number_of(member(1, 1)));
+    let peer = state.cluster.nodes.as_ref().map(|it| it.number_of(member(1, 1)));
     state.offer_to_close(peer.expect("it is in the table"));
 }
 

@@ -51,7 +51,7 @@ fn a_client_keeps_its_order_while_a_shard_moves() {
                 // Parcels are cut.
                 6 => {
                     let ticks = if random.bool() { 0 } else { u64::MAX };
-                    nodes.lanes().for_each(|lane| lane.state.batch_ticks = ticks);
+                    nodes.lanes().for_each(|lane| lane.state.config.batch_ticks = ticks);
                 }
                 5 => nodes.show(random.usize(..NODES)),
                 _ => nodes.turn_of_one(random.usize(..NODES), random.bool()),

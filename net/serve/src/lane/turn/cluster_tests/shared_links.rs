@@ -21,7 +21,12 @@ fn two_nodes() -> World {
 }
 
 fn links_lost(world: &mut World) -> u64 {
-    world.nodes.lanes().flat_map(|it| &it.state.nodes).map(|it| it.counts().links_lost).sum()
+    world
+        .nodes
+        .lanes()
+        .flat_map(|it| &it.state.cluster.nodes)
+        .map(|it| it.counts().links_lost)
+        .sum()
 }
 
 #[test]
@@ -45,7 +50,7 @@ fn all_pairs_of_lanes_share_a_link_for_each_lane_until_they_are_idle() {
     assert_eq!(sockets(&mut world), [[6, 0]; 2]);
 
     let blocks = |world: &mut World| -> u64 {
-        world.nodes.lanes().map(|it| it.state.stats.parcels_received).sum()
+        world.nodes.lanes().map(|it| it.state.metrics.stats.parcels_received).sum()
     };
     let before = blocks(&mut world);
     world.pass(10_000);

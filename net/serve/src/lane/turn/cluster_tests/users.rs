@@ -15,7 +15,7 @@ const DENIED: &str =
 fn set_users(nodes: &mut Nodes, node: usize, version: u64, denied: &str) {
     let rules = ["on", "nopass", "~*", "+@all", denied];
     let lanes = &mut nodes.nodes[node].lanes;
-    let changed = lanes[0].state.settings.update_users(|users| {
+    let changed = lanes[0].state.config.settings.update_users(|users| {
         Ok((users.with_rules(b"app", &rules, PubsubDefault::default())?.with_version(version), ()))
     });
     changed.expect("the rules are valid");

@@ -40,14 +40,14 @@ pub fn catch_up(node: &mut Node) -> bool {
 
 /// Runs a transaction of reads on the stores of the replica. Returns None before its full sync is complete.
 pub fn read(node: &mut Node, request: &Request) -> Option<Value> {
-    let replicas = node.lanes[0].state.nodes.as_ref()?.replicas()?;
+    let replicas = node.lanes[0].state.cluster.nodes.as_ref()?.replicas()?;
     assert_eq!(replicas.stats().misfits, 0, "a group did not fit the replica");
     replicas.replica(STREAM_ROW)?.last()?;
     let Request::Transaction(calls) = request else { return None };
     let replies = calls.iter().map(|call| {
         let Call::Command(words) = call else { return None };
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        let lane = node.lanes[0].state.owners.lane_of(Slot::of(words[1]));
+        let lane = node.lanes[0].state.cluster.owners.lane_of(Slot::of(words[1]));
         let (state, mut out) = (&mut node.lanes[lane.index()].state, ReplyBuffer::default());
         let options = ExecOptions::default();
         let spec = table::resolve(&words).ok()?;

@@ -247,8 +247,13 @@ impl World {
     fn connect_to(&mut self, at: usize) -> Client {
         let (lane, mut id) = (&mut self.cluster.nodes[0].lanes[at], 0);
         let stream = connect(lane, PortKind::Main, |session| id = session.id);
-        let served =
-            lane.state.connections.iter().find(|it| it.session.id == id).expect("it is new");
+        let served = lane
+            .state
+            .clients
+            .connections
+            .iter()
+            .find(|it| it.session.id == id)
+            .expect("it is new");
         // SAFETY: the connection owns the descriptor and outlives this use.
         let server_end = unsafe { BorrowedFd::borrow_raw(served.socket()) };
         for end in [stream.as_fd(), server_end] {
@@ -281,7 +286,8 @@ impl World {
             };
             self.unblock(waiting)?;
         }
-        if self.cluster.nodes[0].lanes.iter().any(|lane| lane.state.blocked.commands() > 0) {
+        if self.cluster.nodes[0].lanes.iter().any(|lane| lane.state.watchers.blocked.commands() > 0)
+        {
             return Err("a command stays blocked after its client has left".to_owned());
         }
         let snapshot = self.ask(self.workload.snapshot())?;
@@ -295,7 +301,7 @@ impl World {
     fn close_unread_connections(&mut self) -> Result<(), String> {
         for lane in &mut self.cluster.nodes[0].lanes {
             let is_here = |id| self.clients.iter().chain(&self.subscribers).any(|it| it.id == id);
-            let left = lane.state.connections.iter().filter(|it| !is_here(it.session.id));
+            let left = lane.state.clients.connections.iter().filter(|it| !is_here(it.session.id));
             let left: Vec<_> = left
                 .map(|it| (it.id, it.blocked.is_some() && it.input.is_backlog_full()))
                 .collect();
@@ -316,7 +322,7 @@ impl World {
         let is_blocked = self.cluster.nodes[0]
             .lanes
             .iter()
-            .flat_map(|lane| lane.state.connections.iter())
+            .flat_map(|lane| lane.state.clients.connections.iter())
             .any(|it| it.session.id == id && it.blocked.is_some());
         if is_blocked && std::mem::take(&mut client.writes_first) {
             return Ok(());

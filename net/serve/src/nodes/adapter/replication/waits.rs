@@ -41,7 +41,7 @@ impl LaneState {
         journals: Option<bool>,
         timeout_ms: u64,
     ) {
-        let Some(nodes) = &self.nodes else { return };
+        let Some(nodes) = &self.cluster.nodes else { return };
         let goal = Goal { replicas: replicas_of_a_shard(nodes, replicas), journals };
         let until = (timeout_ms > 0).then(|| nodes.now.plus(timeout_ms));
         let Some(plan) = plan(self, id, goal) else { return };
@@ -49,7 +49,8 @@ impl LaneState {
             return self.reply(id, |reply| write_count(reply, goal, count));
         }
         self.begin_blocking(id, self.lane);
-        let sequence = self.connections.get(id).expect("it has a plan").replies.reserve_place();
+        let sequence =
+            self.clients.connections.get(id).expect("it has a plan").replies.reserve_place();
         follow(
             self,
             ClientWait {
@@ -66,11 +67,15 @@ impl LaneState {
 
     /// Starts this lane's part of a WAIT by a client of the lane `from`.
     pub fn on_await(&mut self, from: LaneId, wanted: Await) {
-        if let Some(nodes) = &mut self.nodes
-            && self.stream.is_on()
+        if let Some(nodes) = &mut self.cluster.nodes
+            && self.cluster.stream.is_on()
             && !wanted.shards.is_empty()
         {
-            nodes.replica_waits.defer(self.stream.last_number(&mut self.store), from, wanted);
+            nodes.replica_waits.defer(
+                self.cluster.stream.last_number(&mut self.store),
+                from,
+                wanted,
+            );
         } else {
             begin(self, from, wanted);
         }
@@ -79,7 +84,8 @@ impl LaneState {
     /// Has all lanes answer a WAIT at once, because its client was unblocked or has left. Returns false if the command
     /// at this place is not a WAIT.
     pub fn end_wait(&mut self, place: ReturnTo) -> bool {
-        let (Some(nodes), ReturnTo::Place { connection, sequence }) = (&mut self.nodes, place)
+        let (Some(nodes), ReturnTo::Place { connection, sequence }) =
+            (&mut self.cluster.nodes, place)
         else {
             return false;
         };
@@ -91,19 +97,19 @@ impl LaneState {
 
     /// Ends this lane's part of a WAIT by a client of the lane `from`.
     pub fn on_enough(&mut self, from: LaneId, gather: u32) {
-        if let Some(nodes) = &mut self.nodes {
+        if let Some(nodes) = &mut self.cluster.nodes {
             nodes.replica_waits.cut_short(from, gather);
         }
     }
 
     /// Takes one lane's answer to an `Await` of this lane.
     pub fn on_awaited(&mut self, gather: u32, count: u32) {
-        let next = self.nodes.as_mut().and_then(|nodes| {
+        let next = self.cluster.nodes.as_mut().and_then(|nodes| {
             let is_confirmed = is_on_all_replicas(nodes, count);
             nodes.client_waits.confirmations.on_answer(gather, is_confirmed);
             nodes.client_waits.on_answer(gather, count, nodes.now)
         });
-        self.gathers.get(gather).add_confirmation();
+        self.exchange.gathers.get(gather).add_confirmation();
         self.finish_gather(gather);
         match next {
             Some(Next::Ends { wait, least, cap }) => conclude(self, wait, least, cap),
@@ -119,13 +125,13 @@ impl LaneState {
 /// Runs after each turn of replication.
 #[inline]
 pub(super) fn end_turn(state: &mut LaneState) {
-    let Some(nodes) = &mut state.nodes else { return };
-    for wait in nodes.client_waits.take_due(&state.owners, nodes.now) {
+    let Some(nodes) = &mut state.cluster.nodes else { return };
+    for wait in nodes.client_waits.take_due(&state.cluster.owners, nodes.now) {
         ask_again(state, wait);
     }
     confirm_old_writes(state);
     answer_as_primary(state);
-    let Some(nodes) = &mut state.nodes else { return };
+    let Some(nodes) = &mut state.cluster.nodes else { return };
     let stalled_ms_max = nodes.wait_ms_max();
     for wait in nodes.client_waits.take_overdue(stalled_ms_max, nodes.now) {
         conclude(state, wait, 0, 0);
@@ -134,15 +140,15 @@ pub(super) fn end_turn(state: &mut LaneState) {
 
 #[inline]
 fn answer_as_primary(state: &mut LaneState) {
-    let Some(nodes) = state.nodes.as_deref_mut() else { return };
+    let Some(nodes) = state.cluster.nodes.as_deref_mut() else { return };
     // The numbers of a stream mean nothing under another layout.
     let is_due = |number, wanted: &Await| {
-        state.stream.has_logged(number) || !nodes.table.has_epochs_of(wanted)
+        state.cluster.stream.has_logged(number) || !nodes.table.has_epochs_of(wanted)
     };
     for (from, wanted) in nodes.replica_waits.take_deferred(is_due) {
         begin(state, from, wanted);
     }
-    let Some(nodes) = state.nodes.as_deref_mut() else { return };
+    let Some(nodes) = state.cluster.nodes.as_deref_mut() else { return };
     let Some(replicas) = nodes.replication.replicas_mut() else { return };
     let outputs = nodes.replica_waits.release(|mark, goal| mark.count(goal, replicas), nodes.now);
     nodes.replica_waits.request_syncs(nodes.now, |shard| {
@@ -152,7 +158,7 @@ fn answer_as_primary(state: &mut LaneState) {
 }
 
 fn begin(state: &mut LaneState, from: LaneId, wanted: Await) {
-    let Some(nodes) = state.nodes.as_deref_mut() else { return };
+    let Some(nodes) = state.cluster.nodes.as_deref_mut() else { return };
     let output = if nodes.replicas().is_some() && nodes.table.has_epochs_of(&wanted) {
         let mark = |shard| {
             let ack = nodes.replication.pending_ack(shard, true, &mut state.store)?;
@@ -184,17 +190,17 @@ fn is_on_all_replicas(nodes: &Nodes, replicas: u32) -> bool {
 
 /// Returns None if the client has left.
 fn plan(state: &mut LaneState, id: ConnectionId, goal: Goal) -> Option<Plan> {
-    let table = &state.nodes.as_ref()?.table;
+    let table = &state.cluster.nodes.as_ref()?.table;
     let in_sync = table.in_sync_replicas_min();
-    let written = &mut state.connections.get(id)?.session.written;
+    let written = &mut state.clients.connections.get(id)?.session.written;
     if written.report_loss() {
-        if !state.is_spread {
+        if !state.cluster.is_spread {
             // No write is tracked, so none would end the report.
             *written = Written::default();
         }
         return Some(Plan::Answer(0));
     }
-    if !state.is_spread {
+    if !state.cluster.is_spread {
         return Some(Plan::Ask { lanes: vec![(STREAM_LANE, vec![STREAM_ROW])], cap: u32::MAX });
     }
     // Every in-sync replica has the writes that are known to be replicated, so their primaries need not be reachable.
@@ -211,11 +217,11 @@ fn plan(state: &mut LaneState, id: ConnectionId, goal: Goal) -> Option<Plan> {
 /// A primary that is handing over owns its shard no longer, but can still count its replicas.
 fn by_primary(state: &LaneState, shards: ShardSet) -> Vec<(LaneId, Vec<Shard>)> {
     let in_table = |shard| {
-        let nodes = state.nodes.as_ref()?;
+        let nodes = state.cluster.nodes.as_ref()?;
         Some(nodes.number_of(nodes.topology()?.primary(shard)?))
     };
     replica_waits::by_primary(shards, |shard| {
-        let owner = state.owners.lane_of_shard(shard);
+        let owner = state.cluster.owners.lane_of_shard(shard);
         if owner == LaneId::NOBODY { in_table(shard).unwrap_or(owner) } else { owner }
     })
 }
@@ -231,7 +237,7 @@ fn follow(state: &mut LaneState, wait: ClientWait, plan: Plan) {
     // This lane may answer at once and so end the question, which the others must have got by then.
     lanes.sort_by_key(|(lane, _)| *lane == state.lane);
     let gather = begin_gather(state, lanes.len());
-    let Some(nodes) = &mut state.nodes else { return };
+    let Some(nodes) = &mut state.cluster.nodes else { return };
     nodes.client_waits.note_asked(gather, wait, lanes.iter().map(|it| it.0).collect(), cap);
     let timeout_ms = wait.until.map(|until| until.since(nodes.now));
     let mut goal = wait.goal;
@@ -248,7 +254,12 @@ fn follow(state: &mut LaneState, wait: ClientWait, plan: Plan) {
 /// The gather keeps its number until all lanes have answered or are lost, so that no late answer counts for another.
 fn begin_gather(state: &mut LaneState, remaining: usize) -> u32 {
     let kind = Kind::Told(ReplyBuffer::default());
-    state.gathers.insert(Gather { to: Recipient::Nobody, version: Version::Resp2, remaining, kind })
+    state.exchange.gathers.insert(Gather {
+        to: Recipient::Nobody,
+        version: Version::Resp2,
+        remaining,
+        kind,
+    })
 }
 
 fn ask(
@@ -258,44 +269,45 @@ fn ask(
     Goal { replicas, journals }: Goal,
     timeout_ms: Option<u64>,
 ) {
-    let nodes = state.nodes.as_ref().filter(|nodes| nodes.speaks(4));
+    let nodes = state.cluster.nodes.as_ref().filter(|nodes| nodes.speaks(4));
     let epochs = nodes.map(|nodes| nodes.table.sum_of_epochs(&shards));
     let wanted = Await { gather, shards, replicas, timeout_ms, journals, epochs };
     if lane == state.lane {
         state.on_await(lane, wanted);
     } else {
-        state.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
+        state.exchange.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
     }
 }
 
 /// Has these lanes answer at once.
 fn cut_short(state: &mut LaneState, gather: u32, lanes: Vec<LaneId>) {
-    let Some(nodes) = &mut state.nodes else { return };
+    let Some(nodes) = &mut state.cluster.nodes else { return };
     for lane in lanes {
         if lane == state.lane {
             nodes.replica_waits.cut_short(lane, gather);
         } else if lane.index() < state.shared.lanes() || nodes.transport.peers().get(lane).is_some()
         {
-            state.outbox.post(lane, LaneMessage::Enough { gather });
+            state.exchange.outbox.post(lane, LaneMessage::Enough { gather });
         }
     }
 }
 
 fn stall(state: &mut LaneState, wait: ClientWait) {
-    if let Some(nodes) = &mut state.nodes {
+    if let Some(nodes) = &mut state.cluster.nodes {
         let version = nodes.table.version();
-        nodes.client_waits.stall(wait, Arc::clone(&state.owners), version, nodes.now);
+        nodes.client_waits.stall(wait, Arc::clone(&state.cluster.owners), version, nodes.now);
     }
 }
 
 /// Answers a command whose question has ended, unless that was only about the replicas in sync.
 fn conclude(state: &mut LaneState, wait: ClientWait, least: u32, cap: u32) {
-    let (Some(connection), Some(nodes)) = (state.connections.get(wait.connection), &state.nodes)
+    let (Some(connection), Some(nodes)) =
+        (state.clients.connections.get(wait.connection), &state.cluster.nodes)
     else {
         return;
     };
     let written = &mut connection.session.written;
-    if state.is_spread && written.report_loss() {
+    if state.cluster.is_spread && written.report_loss() {
         return answer(state, wait, 0);
     }
     let replicas = if wait.goal.journals.is_some() { least / 2 } else { least };
@@ -336,16 +348,17 @@ fn write_count(reply: &mut RespReply<'_>, goal: Goal, count: u32) {
 
 #[inline]
 fn confirm_old_writes(state: &mut LaneState) {
-    let Some(nodes) = state.nodes.as_deref_mut().filter(|it| state.is_spread && it.speaks(4))
+    let Some(nodes) =
+        state.cluster.nodes.as_deref_mut().filter(|it| state.cluster.is_spread && it.speaks(4))
     else {
         return;
     };
     let confirmations = &mut nodes.client_waits.confirmations;
-    match confirmations.take_due(state.connections.places(), nodes.now) {
+    match confirmations.take_due(state.clients.connections.places(), nodes.now) {
         Some(Due::Sweep(places)) => {
             for place in places {
-                let id = state.connections.at(place).map(|connection| connection.id);
-                let Some(connection) = id.and_then(|id| state.connections.get(id)) else {
+                let id = state.clients.connections.at(place).map(|connection| connection.id);
+                let Some(connection) = id.and_then(|id| state.clients.connections.get(id)) else {
                     continue;
                 };
                 let is_idle =
@@ -359,7 +372,9 @@ fn confirm_old_writes(state: &mut LaneState) {
 }
 
 fn ask_for_confirmations(state: &mut LaneState, shards: ShardSet) {
-    let Some(table) = state.nodes.as_ref().and_then(|nodes| nodes.topology()) else { return };
+    let Some(table) = state.cluster.nodes.as_ref().and_then(|nodes| nodes.topology()) else {
+        return;
+    };
     let copies = table.copies().count();
     // In any other row, the replicas that are counted might not be those that can take over.
     let is_complete = |shard: &Shard| {
@@ -372,7 +387,7 @@ fn ask_for_confirmations(state: &mut LaneState, shards: ShardSet) {
     for (lane, shards) in by_primary(state, shards) {
         if lane != LaneId::NOBODY {
             let gather = begin_gather(state, 1);
-            let Some(nodes) = &mut state.nodes else { return };
+            let Some(nodes) = &mut state.cluster.nodes else { return };
             nodes.client_waits.confirmations.note_asked(gather, shards.iter().copied().collect());
             ask(state, (lane, shards), gather, goal, Some(ANSWER_MS));
         }

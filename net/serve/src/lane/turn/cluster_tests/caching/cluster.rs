@@ -36,9 +36,9 @@ pub fn node_of(member: Member) -> usize {
 
 fn add_proposer(node: &mut Node) -> SteppedProposer {
     let (proposer, queues) = SteppedProposer::new();
-    node.cluster_state().documents().attach(Arc::clone(&node.lanes[0].state.settings));
+    node.cluster_state().documents().attach(Arc::clone(&node.lanes[0].state.config.settings));
     for lane in &mut node.lanes {
-        lane.state.disk_jobs = DiskJobs::new(Some(queues.clone()));
+        lane.state.tasks.disk_jobs = DiskJobs::new(Some(queues.clone()));
     }
     proposer
 }
@@ -156,7 +156,7 @@ impl Cluster {
     }
 
     fn links(&mut self, from: Member, to: Member, carries: Carries) -> Vec<ConnectionId> {
-        let nodes = self.lane(from).state.nodes.as_mut().unwrap();
+        let nodes = self.lane(from).state.cluster.nodes.as_mut().unwrap();
         let (peer, mut links) = (nodes.number_of(to), nodes.links_to(to.node));
         links.retain(|id| {
             nodes

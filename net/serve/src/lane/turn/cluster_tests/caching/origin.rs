@@ -49,7 +49,7 @@ impl Origin {
         let (node, job, answer) = self.calls.swap_remove(at);
         if let Some(answer) = answer {
             let lane = &mut nodes.nodes[node].lanes[job.lane.index()];
-            lane.state.caching.on_origin_answer(Box::new((job, answer)));
+            lane.state.storage.caching.on_origin_answer(Box::new((job, answer)));
         } else {
             let answer = self.run(&job, random);
             self.calls.push((node, job, Some(answer)));

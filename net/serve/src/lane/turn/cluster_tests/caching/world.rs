@@ -161,7 +161,7 @@ impl World {
             let mut lanes = world.cluster.nodes.nodes.iter().flat_map(|node| &node.lanes);
             lanes.all(|lane| {
                 let store = &lane.state.store;
-                lane.state.caching.deliveries().count() == 0
+                lane.state.storage.caching.deliveries().count() == 0
                     && !store.is_marking()
                     && !store.has_events()
             })

@@ -15,7 +15,7 @@ fn take_calls(cluster: &Cluster, node: usize) -> Vec<OriginJob> {
 }
 
 fn caching(cluster: &mut Cluster, node: usize) -> &mut Caching {
-    &mut cluster.nodes.nodes[node].lanes[0].state.caching
+    &mut cluster.nodes.nodes[node].lanes[0].state.storage.caching
 }
 
 /// Answers the calls that a node has made, and returns their values.

@@ -147,7 +147,7 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
             world.hear(subscriber).iter().filter_map(|it| it.parse().ok()).collect();
         // A node drops messages of other nodes while its lanes are behind, and the limit for that may be tiny too.
         let lanes_there = world.nodes.nodes[2].lanes.iter();
-        let dropped: u64 = lanes_there.map(|lane| lane.state.stats.notices_dropped).sum();
+        let dropped: u64 = lanes_there.map(|lane| lane.state.metrics.stats.notices_dropped).sum();
         assert!(received.is_sorted_by(|a, b| a < b), "{received:?}");
         assert_eq!(received.len() + dropped as usize, ROUNDS);
         let pushes = world.hear(tracker).join(" ");
@@ -163,7 +163,7 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
         world.send(watcher, &format!("INCR {guarded}"));
         assert_eq!(world.ask(watcher, "EXEC"), "+OK +QUEUED *1 :1");
         for lane in world.nodes.lanes() {
-            assert_eq!(lane.state.nodes.as_ref().map(|it| it.counts().links_lost), Some(0));
+            assert_eq!(lane.state.cluster.nodes.as_ref().map(|it| it.counts().links_lost), Some(0));
         }
     });
 }

@@ -96,13 +96,13 @@ impl World {
     }
 
     pub fn links(&mut self, member: Member) -> &Links {
-        self.lane(member).state.nodes.as_ref().expect("it is in a cluster").all_links()
+        self.lane(member).state.cluster.nodes.as_ref().expect("it is in a cluster").all_links()
     }
 
     /// Counts the sockets of one kind that a node has to another.
     pub fn sockets(&mut self, [from, to]: [usize; 2], carries: Carries) -> usize {
         let count = |lane: &mut Lane| {
-            let nodes = lane.state.nodes.as_ref().expect("it is in a cluster");
+            let nodes = lane.state.cluster.nodes.as_ref().expect("it is in a cluster");
             let ids = nodes.links_to(member(to, 0).node);
             nodes
                 .all_links()

@@ -72,7 +72,7 @@ impl World {
         (later.wall, later.steady) = (later.wall.plus(7_200_000), later.steady.plus(7_200_000));
         let state = self.state(self.last());
         state.store.begin_turn(later);
-        for watch in state.watches.ids() {
+        for watch in state.watchers.watches.ids() {
             state.unwatch(watch);
         }
         self.compare_replica()
@@ -120,7 +120,7 @@ impl World {
         self.send("SET {b}s1 old")?;
         self.come_to_rest()?;
         let slot = Slot::of(b"a");
-        self.state(self.last()).locks.take(slot);
+        self.state(self.last()).tasks.locks.take(slot);
         self.send_from(0, transaction(["APPEND {b}s1 x", "APPEND {a}s1 x"]))?;
         self.turn_all();
         moves(&mut self)?;

@@ -41,7 +41,7 @@ impl World {
         self.state(lane).store.set_limits(limits);
         self.state(lane).store.set_whole_limit(None);
         work(self);
-        self.state(lane).limits_set = None;
+        self.state(lane).budget.limits_set = None;
         self.state(lane).apply_budget();
     }
 
@@ -69,7 +69,7 @@ impl World {
     }
 
     pub(super) fn check_claimants(&mut self, lane: usize) -> Result<(), String> {
-        let is_bounded = self.state(lane).locks.claimants_max() <= CLAIMANTS_MAX.get();
+        let is_bounded = self.state(lane).tasks.locks.claimants_max() <= CLAIMANTS_MAX.get();
         if is_bounded { Ok(()) } else { Err(PASSED.to_owned()) }
     }
 
