@@ -1,10 +1,11 @@
 //! This file records the denials of a lane in the node's ACL LOG.
 
-use ringlane_access::LogEvent;
+use crate::message::shared::Shared;
 
-use crate::lane::state::LaneState;
+use ringlane_access::LogEvent;
+use ringlane_settings::LiveSettings;
 
 #[cold]
-pub fn record(state: &LaneState, event: LogEvent) {
-    state.shared.denials.record(event, state.config.live.acl_log_entries_max);
+pub fn record(live: &LiveSettings, shared: &Shared, event: LogEvent) {
+    shared.denials.record(event, live.acl_log_entries_max);
 }

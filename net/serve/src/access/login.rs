@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ringlane_access::{Denial, LogContext, LogEvent, User, Users};
 use ringlane_command::CommandError;
+use ringlane_settings::LiveSettings;
 
 use crate::access::credentials::{Credentials, LoginError};
 use crate::access::log;
@@ -18,8 +19,8 @@ use crate::lane::state::LaneState;
 const PROXY_NAME: &[u8] = b"http";
 
 /// Whether clients need no password, which is when protected mode applies.
-pub fn is_open(state: &LaneState) -> bool {
-    Credentials::None.user(&state.config.live.users).is_some()
+pub fn is_open(live: &LiveSettings) -> bool {
+    Credentials::None.user(&live.users).is_some()
 }
 
 /// Logs a new or reset session out. `refresh` then gives it the user of its certificate, or `default` if that is open.
@@ -79,7 +80,11 @@ pub fn log_denial(
         .get(id)
         .map(|it| description::line(it, state.lane, state.store.now().steady));
     let client_info = line.unwrap_or_default().trim_end().into();
-    log::record(state, LogEvent { denial, context, username: name.to_vec(), client_info });
+    log::record(
+        &state.config.live,
+        &state.shared,
+        LogEvent { denial, context, username: name.to_vec(), client_info },
+    );
 }
 
 /// Logs the session in as this user.

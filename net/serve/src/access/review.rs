@@ -24,7 +24,7 @@ pub fn slice(state: &mut LaneState) -> bool {
         if id.is_none_or(|id| step(state, id)) {
             state.clients.logins.finish_place();
         }
-        if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
+        if clock::ticks().wrapping_sub(begun) > state.config.slice_ticks() {
             break;
         }
     }

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use ringlane_access::{Denial, LogContext, LogEvent, User};
 use ringlane_base::LaneId;
 use ringlane_command::{Access, CommandError};
+use ringlane_store::Store;
 
 use crate::access::check::by_user;
 use crate::access::{log, login};
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneConfig, LaneState};
 use crate::message::exec_options::{Slices, USER_GONE};
 use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::message::shared::Shared;
 
 /// Why a request may no longer run.
 pub enum Forbidden {
@@ -30,7 +32,10 @@ pub fn check(
     parcel: &Parcel,
     request: &Request,
 ) -> Result<(), CommandError> {
-    let Some(forbidden) = judge(state, from, parcel, request) else { return Ok(()) };
+    let Some(forbidden) = judge(&state.store, &state.config, &state.shared, from, parcel, request)
+    else {
+        return Ok(());
+    };
     Err(report(state, from, request, forbidden))
 }
 
@@ -47,7 +52,9 @@ pub fn refuse(state: &mut LaneState, from: LaneId, parcel: &mut Parcel) -> bool 
 
 /// Returns why the newest users forbid a request from the lane `from`, if they do.
 pub fn judge(
-    state: &LaneState,
+    store: &Store,
+    config: &LaneConfig,
+    shared: &Shared,
     from: LaneId,
     parcel: &Parcel,
     request: &Request,
@@ -56,11 +63,10 @@ pub fn judge(
     // Other parts of the same write may have run.
     let can_be_refused = matches!(return_to, ReturnTo::Place { .. })
         || (spec.access == Access::Read && spec.merge.is_by_key());
-    let id = request.sender.filter(|_| can_be_refused && from.index() < state.shared.lanes())?;
+    let id = request.sender.filter(|_| can_be_refused && from.index() < shared.lanes())?;
     // The client's lane may have seen a change that this lane has not adopted yet.
-    let newer = (state.config.settings.version() != state.config.live_version)
-        .then(|| state.config.settings.live());
-    let Some(user) = newer.as_ref().unwrap_or(&state.config.live).users.by_id(id) else {
+    let newer = (config.settings.version() != config.live_version).then(|| config.settings.live());
+    let Some(user) = newer.as_ref().unwrap_or(&config.live).users.by_id(id) else {
         return Some(Forbidden::UserDeleted);
     };
     if user.is_unrestricted() {
@@ -69,7 +75,7 @@ pub fn judge(
     let mut words = Slices::new();
     parcel.slices(request, &mut words);
     // A request does not say whether a proxy has composed it.
-    let denial = by_user(user, (spec, &words), database, state.store.classes(), || true).err()?;
+    let denial = by_user(user, (spec, &words), database, store.classes(), || true).err()?;
     Some(Forbidden::Denied(Arc::clone(user), denial))
 }
 
@@ -87,7 +93,11 @@ pub fn report(
         login::log_denial(state, id, denial, context, user.name());
     } else {
         let (username, client_info) = (user.name().to_vec(), [b"user=", user.name()].concat());
-        log::record(state, LogEvent { denial, context, username, client_info });
+        log::record(
+            &state.config.live,
+            &state.shared,
+            LogEvent { denial, context, username, client_info },
+        );
     }
     error
 }

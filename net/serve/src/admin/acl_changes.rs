@@ -31,7 +31,7 @@ pub fn delete_users(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> 
 
 /// `ACL LOAD`
 pub fn load(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    let deadline = deadline(state);
+    let deadline = deadline(&state.cluster);
     let job = DiskJob::on_documents(move |shared, settings| {
         let declared = settings.read_acl_file().map_err(|reason| format!("ERR {reason}"))?;
         users::commit(Change::Load(declared), deadline, shared, settings)
@@ -63,7 +63,7 @@ fn commit(
     change: Change,
     bytes: usize,
 ) -> Served {
-    let deadline = deadline(state);
+    let deadline = deadline(&state.cluster);
     // The commands of a transaction do not wait for each other, so a change must queue behind earlier ones.
     if state.cluster.nodes.is_some()
         || bytes > ON_LANE_BYTES_MAX
@@ -76,7 +76,7 @@ fn commit(
     }
     let finished = users::commit(change, deadline, &state.shared, &state.config.settings)
         .map_err(CommandError::Text)?;
-    let to = state.reserve(id, true);
+    let to = state.clients.reserve(id, true);
     barrier::begin(state, to, finished);
     Ok(Step::Done)
 }

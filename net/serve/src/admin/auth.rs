@@ -107,7 +107,11 @@ pub fn hello(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     if greeting.name.is_some_and(|name| !is_printable_name(name)) {
         return Err(CommandError::Fixed(NAME_REFUSED));
     }
-    let role = if tell_is_primary(state, id) { "master" } else { "replica" };
+    let role = if tell_is_primary(&mut state.clients.connections, &mut state.cluster, id) {
+        "master"
+    } else {
+        "replica"
+    };
     let advertise = state.config.live.advertise;
     let session = session(state, id);
     if let Some(user) = user {
@@ -208,7 +212,7 @@ pub fn select(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served
 /// `QUIT`: answers OK, and runs none of the following commands.
 #[allow(clippy::unnecessary_wraps, reason = "the form of commands")]
 pub fn quit(state: &mut LaneState, id: ConnectionId) -> Served {
-    state.reply(id, |reply| reply.simple("OK"));
+    state.clients.reply(id, |reply| reply.simple("OK"));
     state.drain(id);
     Ok(Step::Done)
 }

@@ -70,7 +70,7 @@ pub(super) fn commit(
     change: Change,
 ) -> Served {
     if state.cluster.nodes.is_some() {
-        let proposal = change.into_proposal(barrier::deadline(state));
+        let proposal = change.into_proposal(barrier::deadline(&state.cluster));
         return offload(state, id, command, DiskJob::commit(proposal));
     }
     let mut count = None;
@@ -79,7 +79,7 @@ pub(super) fn commit(
         .settings
         .update_catalog(|catalog| change.apply(catalog, &mut count))
         .map_err(|reason| refusal(&reason))?;
-    let to = state.reserve(id, true);
+    let to = state.clients.reserve(id, true);
     state.run_on_primaries(barrier::class_wait(to, 0, count));
     Ok(Step::Done)
 }
@@ -130,7 +130,7 @@ fn finish_stats(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'
 
 fn origins(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     // An origin's error may quote a key or a value.
-    let shows_errors = reads_all_keys(state, id);
+    let shows_errors = reads_all_keys(&mut state.clients.connections, id);
     let shared = std::sync::Arc::clone(&state.shared);
     done(state, id, |reply| {
         reply.map(shared.origins.len());

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use ringlane_base::{Millis, number};
 use ringlane_command::{Args, CommandError, Reply, parse};
+use ringlane_settings::LiveSettings;
 
 use crate::admin::{consistency, reads};
 use crate::clients::connection::{Connection, Phase};
@@ -181,14 +182,14 @@ fn info(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     done(state, id, |reply| reply.verbatim(&text))
 }
 
-fn asking(state: &LaneState, client: u64) -> Asking {
-    Asking { client, databases: state.config.live.databases }
+fn asking(live: &LiveSettings, client: u64) -> Asking {
+    Asking { client, databases: live.databases }
 }
 
 /// `CLIENT LIST [condition …]`, as `client_filter` reads them.
 fn list(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let client = session(state, id).id;
-    let asking = asking(state, client);
+    let asking = asking(&state.config.live, client);
     let filter = Filter::of_list(args, asking)?.check_users(&state.config.live.users)?;
     Ok(Step::Ask(Question::Clients(filter, 0), finish_list))
 }
@@ -202,8 +203,8 @@ fn finish_list(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_
 /// `CLIENT KILL ip:port`, or `CLIENT KILL condition value …`.
 fn kill(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let client = session(state, id).id;
-    let filter =
-        Filter::of_kill(args, asking(state, client))?.check_users(&state.config.live.users)?;
+    let filter = Filter::of_kill(args, asking(&state.config.live, client))?
+        .check_users(&state.config.live.users)?;
     let finish = if args.len() == 3 { finish_kill_one } else { finish_kill };
     Ok(Step::Ask(Question::KillClients(filter, 0), finish))
 }

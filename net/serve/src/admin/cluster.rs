@@ -16,7 +16,7 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::fresh::Reads;
 use ringlane_cluster_core::zones::Zone;
 use ringlane_command::{Args, CommandError, Reply, parse};
-use ringlane_settings::Advertise;
+use ringlane_settings::{Advertise, LiveSettings};
 
 use crate::admin::cluster_view::View;
 use crate::admin::slot_stats::slot_stats;
@@ -29,6 +29,7 @@ use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::message::ask::{Answer, Answers, Question};
 use crate::message::directory::Naming;
+use crate::nodes::reads::ReplicaReads;
 use crate::nodes::reads::outage::Stage;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
@@ -56,8 +57,8 @@ const CUT_OFF: &str = "CLUSTERDOWN This node cannot reach a majority of the Raft
     outdated. Ask another node";
 
 /// Refuses a command that only a cluster can answer, if the settings say that there is none.
-pub fn check_enabled(state: &LaneState) -> Result<(), CommandError> {
-    match state.config.live.advertise {
+pub fn check_enabled(live: &LiveSettings) -> Result<(), CommandError> {
+    match live.advertise {
         Advertise::Auto | Advertise::Node | Advertise::Lanes => Ok(()),
         Advertise::Off => Err(CommandError::Fixed(DISABLED)),
     }
@@ -83,15 +84,19 @@ fn check_found(state: &mut LaneState, id: ConnectionId) -> Result<(), CommandErr
     if found { Ok(()) } else { Err(CommandError::Fixed(DISABLED)) }
 }
 
-fn answers_stale_reads(state: &LaneState) -> bool {
-    state.cluster.replica_reads.outage().stage() == Stage::Down
+fn answers_stale_reads(replica_reads: &ReplicaReads) -> bool {
+    replica_reads.outage().stage() == Stage::Down
 }
 
 fn view(state: &mut LaneState, id: ConnectionId) -> View {
     let (shared, advertise, lane) =
         (Arc::clone(&state.shared), state.config.live.advertise, state.lane);
     let zone = Zone::new(&state.config.live.availability_zone);
-    let naming = if answers_stale_reads(state) { Naming::OwnReplicas } else { Naming::Primaries };
+    let naming = if answers_stale_reads(&state.cluster.replica_reads) {
+        Naming::OwnReplicas
+    } else {
+        Naming::Primaries
+    };
     View::new(&shared, (advertise, naming), &zone, lane, session(state, id))
 }
 
@@ -130,7 +135,7 @@ fn nodes(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     let view = view_with_map(state, id)?;
     let is_reached = |slot| {
         state.cluster.owners.lane_of(slot) != LaneId::NOBODY
-            || (answers_stale_reads(state)
+            || (answers_stale_reads(&state.cluster.replica_reads)
                 && state.cluster.replica_reads.complete_holder(slot).is_some())
     };
     let text = view.nodes_text(state.store.now().wall.0, is_reached);
@@ -190,8 +195,8 @@ fn answers_alone(state: &mut LaneState, id: ConnectionId, slot: Slot) -> bool {
 }
 
 /// Refuses to look into a slot at a node that may answer stale reads, because the slot would appear empty.
-fn check_has_owners(state: &LaneState) -> Result<(), CommandError> {
-    match state.cluster.replica_reads.outage().stage() {
+fn check_has_owners(replica_reads: &ReplicaReads) -> Result<(), CommandError> {
+    match replica_reads.outage().stage() {
         Stage::Normal => Ok(()),
         Stage::Lapsed | Stage::Down => Err(CommandError::Fixed(
             "CLUSTERDOWN This node cannot reach a majority of the Raft voters, and this command needs a primary.",
@@ -202,7 +207,7 @@ fn check_has_owners(state: &LaneState) -> Result<(), CommandError> {
 /// `CLUSTER COUNTKEYSINSLOT slot`.
 fn count_keys_in_slot(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let slot = slot(&args[2], INVALID_SLOT)?;
-    check_has_owners(state)?;
+    check_has_owners(&state.cluster.replica_reads)?;
     if answers_alone(state, id, slot) {
         let count = slot_length(state, slot);
         return done(state, id, |reply| reply.integer(count as i64));
@@ -219,7 +224,7 @@ fn get_keys_in_slot(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> 
     let count = usize::try_from(parse::integer(&args[3])?)
         .map_err(|_| CommandError::Fixed(REFUSAL))?
         .min(SLOT_KEYS_MAX);
-    check_has_owners(state)?;
+    check_has_owners(&state.cluster.replica_reads)?;
     let user = session(state, id).restricted_user().map(|user| user.id());
     if answers_alone(state, id, slot) {
         let keys = slot_keys(state, slot, count, user);
@@ -265,13 +270,13 @@ pub fn slot_keys(state: &LaneState, slot: Slot, max: usize, user: Option<UserId>
 
 /// `ASKING`: changes nothing. A lane redirects with MOVED and never with ASK.
 pub fn asking(state: &mut LaneState, id: ConnectionId) -> Served {
-    check_enabled(state)?;
+    check_enabled(&state.config.live)?;
     ok(state, id)
 }
 
 /// `READONLY`: as `CLIENT READS replica`, unless the connection reads from replicas already.
 pub fn read_only(state: &mut LaneState, id: ConnectionId) -> Served {
-    check_enabled(state)?;
+    check_enabled(&state.config.live)?;
     let (lag_ms_max, session) = (state.config.live.reads_lag_ms_max, session(state, id));
     session.read_only = true;
     if session.reader.reads() == Reads::Primary {
@@ -282,7 +287,7 @@ pub fn read_only(state: &mut LaneState, id: ConnectionId) -> Served {
 
 /// `READWRITE`.
 pub fn read_write(state: &mut LaneState, id: ConnectionId) -> Served {
-    check_enabled(state)?;
+    check_enabled(&state.config.live)?;
     session(state, id).read_only = false;
     session(state, id).reader.choose(Reads::Primary, 0);
     ok(state, id)

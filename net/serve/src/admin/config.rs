@@ -14,7 +14,7 @@ use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::io::clock;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneState};
 use crate::message::ask::Question;
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::gather::{Gather, Kind};
@@ -71,7 +71,7 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
         texts.push((name, value));
     }
     let pairs: Vec<(&str, &str)> = texts.iter().map(|(name, value)| (&**name, *value)).collect();
-    refuse_before_upgrade(state, &pairs)?;
+    refuse_before_upgrade(&state.cluster, &pairs)?;
     let value_of = |id| {
         let pair = pairs.iter().find(|(name, _)| row_named(name).is_some_and(|row| row.is(id)));
         pair.map(|(_, value)| *value)
@@ -107,7 +107,7 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     // If the client cannot wait for the Raft log, the values reach it later.
     let has_lease = |it: &SharedClusterState| clock::since_boot() < it.writes_until();
     if is_cluster_wide && state.shared.cluster_state.as_ref().is_some_and(has_lease) {
-        let job = DiskJob::commit(settings::proposal(deadline(state)));
+        let job = DiskJob::commit(settings::proposal(deadline(&state.cluster)));
         if let Ok(step) = offload(state, id, "config|set", job) {
             return Ok(step);
         }
@@ -137,7 +137,7 @@ fn set_off_lane(
             pairs.iter().map(|(name, value)| (&**name, &**value)).collect();
         apply(&pairs, &shared, settings)
     };
-    let deadline = deadline(state);
+    let deadline = deadline(&state.cluster);
     let job = match password.map(|password| users::Change::Requirepass(password.to_owned())) {
         Some(change) => DiskJob::on_documents(move |shared, settings| {
             let finished = users::commit(change, deadline, shared, settings)?;
@@ -172,7 +172,7 @@ fn share_keyspace_events(state: &mut LaneState, id: ConnectionId, value: &[u8]) 
     state.refresh_settings();
     let mut reply = ReplyBuffer::default();
     reply.bytes.extend_from_slice(b"+OK\r\n");
-    let to = state.reserve(id, true);
+    let to = state.clients.reserve(id, true);
     let gather = state.exchange.gathers.insert(Gather {
         to,
         version,
@@ -207,11 +207,14 @@ pub fn on_keyspace_events(state: &mut LaneState, from: LaneId, value: &[u8]) {
 }
 
 /// `balance-load` needs protocol 4.
-fn refuse_before_upgrade(state: &LaneState, pairs: &[(&str, &str)]) -> Result<(), CommandError> {
+fn refuse_before_upgrade(
+    cluster: &LaneCluster,
+    pairs: &[(&str, &str)],
+) -> Result<(), CommandError> {
     let is_balance_load =
         |name: &str| row_named(name).is_some_and(|row| row.position == Id::BalanceLoad as usize);
     if let Some((name, _)) = pairs.iter().find(|(name, _)| is_balance_load(name))
-        && state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.speaks(3) && !nodes.speaks(4))
+        && cluster.nodes.as_ref().is_some_and(|nodes| nodes.speaks(3) && !nodes.speaks(4))
     {
         let reason = "some nodes run an older version. `ringlane cluster status` names them: upgrade or remove \
                       them first";

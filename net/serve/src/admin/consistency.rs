@@ -12,7 +12,7 @@ use crate::disk::waits::{Awaited, WaitingCommand};
 use crate::execute::call::Call;
 use crate::execute::served::{Served, Step, done, ok, session};
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneState};
 
 const NO_LEVEL: CommandError = CommandError::Fixed("ERR level must be async, quorum or strong");
 const NOT_WITH: CommandError =
@@ -25,8 +25,8 @@ fn level(word: &[u8]) -> Result<Level, CommandError> {
 
 /// The level at which commands run when a client asks for `requested`. A standalone server is its own only replica, so
 /// it meets every level without waiting.
-fn effective(state: &LaneState, requested: Level) -> Level {
-    if state.cluster.nodes.is_some() { requested } else { Level::Async }
+fn effective(cluster: &LaneCluster, requested: Level) -> Level {
+    if cluster.nodes.is_some() { requested } else { Level::Async }
 }
 
 /// `CLIENT CONSISTENCY [ASYNC|QUORUM|STRONG]`.
@@ -35,7 +35,7 @@ pub fn consistency(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> S
         Some(_) if args.len() > 3 => Err(CommandError::Syntax),
         Some(word) => {
             let requested = level(word)?;
-            session(state, id).level = effective(state, requested);
+            session(state, id).level = effective(&state.cluster, requested);
             session(state, id).requested_level = requested;
             ok(state, id)
         }
@@ -55,7 +55,7 @@ pub fn with(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     if !is_on_keys && !spec.flags.contains(Flags::INVALIDATES) {
         return Err(NOT_WITH);
     }
-    let level = effective(state, level);
+    let level = effective(&state.cluster, level);
     let args = Args::new(words, args.blobs());
     let (target, routed) = state.route_again(spec, args);
     let session = session(state, id);

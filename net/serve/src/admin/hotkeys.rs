@@ -5,13 +5,15 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use ringlane_base::{Now, SLOT_COUNT, Slot, number};
 use ringlane_command::{Args, CommandError, CommandSpec, Reply, Run};
+use ringlane_store::Store;
 
 use crate::admin::cluster::is_found;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok, ok, session};
 use crate::io::reply::RespReply;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneMetrics, LaneState};
 use crate::message::ask::{Answer, Answers, Question};
+use crate::message::shared::Shared;
 use crate::metrics::hotkeys::{Cost, Counted, HotKeys, Session, Wanted, heaviest};
 use crate::metrics::process::CpuTime;
 
@@ -31,13 +33,13 @@ fn refused<T>(error: &'static str) -> Result<T, CommandError> {
 }
 
 /// The session of all lanes; None before the first and after RESET.
-fn current(state: &LaneState) -> MutexGuard<'_, Option<Session>> {
-    state.shared.hotkeys.lock().unwrap_or_else(PoisonError::into_inner)
+fn current(shared: &Shared) -> MutexGuard<'_, Option<Session>> {
+    shared.hotkeys.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn is_active(state: &LaneState) -> bool {
-    let now = state.store.now();
-    current(state).as_ref().is_some_and(|session| session.is_active(now))
+fn is_active(store: &Store, shared: &Shared) -> bool {
+    let now = store.now();
+    current(shared).as_ref().is_some_and(|session| session.is_active(now))
 }
 
 /// A number from `least` to `most`.
@@ -53,7 +55,7 @@ fn within(
 /// `HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio]
 /// [SLOTS count slot ...]`.
 fn start(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    if is_active(state) {
+    if is_active(&state.store, &state.shared) {
         return refused("ERR hotkey tracking session already in progress");
     }
     let port_kind = session(state, id).port_kind;
@@ -62,7 +64,7 @@ fn start(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let now = state.store.now();
     let words: Vec<&[u8]> = args.from(2).to_vec();
     let wanted = Arc::new(read(&words, now, in_cluster.then_some(&|slot| is_own(state, slot)))?);
-    let mut current = current(state);
+    let mut current = current(&state.shared);
     if current.as_ref().is_some_and(|session| session.is_active(now)) {
         return refused("ERR hotkey tracking session already in progress");
     }
@@ -175,7 +177,7 @@ fn is_own(state: &LaneState, slot: Slot) -> bool {
 /// `HOTKEYS STOP`: what was counted stays.
 fn stop(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     let now = state.store.now();
-    let stopped = current(state).as_mut().filter(|it| it.is_active(now)).map(|session| {
+    let stopped = current(&state.shared).as_mut().filter(|it| it.is_active(now)).map(|session| {
         session.stopped_after_ms = Some(session.lasted_ms(now));
     });
     match stopped {
@@ -186,16 +188,16 @@ fn stop(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
 
 /// `HOTKEYS RESET`: forgets what was counted.
 fn reset(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    if is_active(state) {
+    if is_active(&state.store, &state.shared) {
         return refused("ERR hotkey tracking session in progress, stop tracking first");
     }
-    let was_there = current(state).take().is_some();
+    let was_there = current(&state.shared).take().is_some();
     if was_there { Ok(Step::Ask(Question::HotKeysBegin(None), finish_ok)) } else { ok(state, id) }
 }
 
 /// `HOTKEYS GET`.
 fn get(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    if current(state).is_none() {
+    if current(&state.shared).is_none() {
         return done(state, id, |reply| reply.null());
     }
     Ok(Step::Ask(Question::HotKeys, finish_get))
@@ -209,7 +211,7 @@ enum Field {
 }
 
 fn finish_get(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
-    let Some(session) = current(state).clone() else { return reply.null() };
+    let Some(session) = current(&state.shared).clone() else { return reply.null() };
     let mut counted = Counted::default();
     answers.by_lane.into_iter().map(Answer::hot_keys).for_each(|lane| counted.add(lane));
     let fields = fields(&session, counted, state.store.now(), state.config.ticks_per_us);
@@ -318,12 +320,6 @@ impl LaneState {
         Answer::Done
     }
 
-    /// What this lane has counted.
-    pub fn hot_keys(&self) -> Answer {
-        let counted = self.metrics.hot_keys.as_ref().map(|hot| hot.counted()).unwrap_or_default();
-        Answer::HotKeys(Box::new(counted))
-    }
-
     /// Counts a command by its keys, if a session runs.
     pub fn note_hot_keys(
         &mut self,
@@ -344,6 +340,14 @@ impl LaneState {
         let keys: Vec<&[u8]> = positions.map(|at| args[at]).collect();
         let bytes = (request_bytes(args) + answer_bytes) as u64;
         hot.note(Cost { ticks, bytes }, keys.iter().copied(), &mut self.tasks.random);
+    }
+}
+
+impl LaneMetrics {
+    /// What this lane has counted.
+    pub fn hot_keys(&self) -> Answer {
+        let counted = self.hot_keys.as_ref().map(|hot| hot.counted()).unwrap_or_default();
+        Answer::HotKeys(Box::new(counted))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::message::ask::{Answer, Answers, Question, reports};
 use crate::metrics::latency_events::{Event, LatencyEvents, Sample};
 use crate::metrics::names::command_name;
 use crate::metrics::report::{self, LaneReport, Latencies};
-use crate::metrics::stats::TURN_US_MAX;
+use crate::metrics::stats::{LaneStats, TURN_US_MAX};
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
     ("doctor", |_, _, _| Ok(Step::Ask(Question::Report { histograms: false }, finish_doctor))),
@@ -143,12 +143,12 @@ fn of_reset(args: Args<'_>) -> Option<Box<[Event]>> {
 
 /// Forgets these events of this lane; without any, all events and the longest turns. Answers with
 /// the forgotten ones.
-pub fn reset(state: &mut LaneState, events: Option<&[Event]>) -> Answer {
-    let before = state.metrics.stats.reset_events(events.unwrap_or(&Event::ALL));
+pub fn reset(stats: &mut LaneStats, events: Option<&[Event]>) -> Answer {
+    let before = stats.reset_events(events.unwrap_or(&Event::ALL));
     if events.is_none() {
-        state.metrics.stats.longest_turn_us = 0;
-        state.metrics.stats.longest_turn_wall_us = 0;
-        state.metrics.stats.long_turns = 0;
+        stats.longest_turn_us = 0;
+        stats.longest_turn_wall_us = 0;
+        stats.long_turns = 0;
     }
     Answer::LatencyEvents(Box::new(before))
 }

@@ -65,7 +65,7 @@ impl LaneState {
             ServeCommand::Class => subcommand(self, id, spec, args, class::SUBCOMMANDS),
             ServeCommand::Client => subcommand(self, id, spec, args, client::SUBCOMMANDS),
             ServeCommand::Cluster => {
-                cluster::check_enabled(self)?;
+                cluster::check_enabled(&self.config.live)?;
                 role_port::refuse_cluster(self, id)?;
                 subcommand(self, id, spec, args, cluster::SUBCOMMANDS)
             }
@@ -146,15 +146,19 @@ impl LaneState {
             }
             Question::HotKeysBegin(wanted) => self.begin_hot_keys(wanted.clone()),
             Question::HotKeysEnd => self.end_hot_keys(),
-            Question::HotKeys => self.hot_keys(),
-            Question::Curve => Answer::Curve(Box::new(self.curve())),
+            Question::HotKeys => self.metrics.hot_keys(),
+            Question::Curve => {
+                Answer::Curve(Box::new(self.budget.curve(&mut self.store, &self.shared)))
+            }
             Question::LatencyEvents => {
                 Answer::LatencyEvents(Box::new(self.metrics.stats.events().clone()))
             }
-            Question::LatencyReset(events) => latency::reset(self, events.as_deref()),
+            Question::LatencyReset(events) => {
+                latency::reset(&mut self.metrics.stats, events.as_deref())
+            }
             Question::Refresh => {
                 self.refresh_settings();
-                self.refresh_pause();
+                self.clients.refresh_pause(&self.store, &self.shared);
                 Answer::Done
             }
             Question::ReviewClients => {
@@ -167,13 +171,19 @@ impl LaneState {
             }
             Question::FindClient(client) => crate::tracking::commands::find_client(self, *client),
             Question::Channels { kind, pattern, until } => {
-                pubsub::list(self, *kind, pattern.as_ref(), *until)
+                pubsub::list(&self.watchers.pubsub, *kind, pattern.as_ref(), *until)
             }
-            Question::Listeners { kind, names } => pubsub::listeners(self, *kind, names),
+            Question::Listeners { kind, names } => {
+                pubsub::listeners(&self.watchers.pubsub, *kind, names)
+            }
             Question::SlotLength(slot) => Answer::Count(cluster::slot_length(self, *slot)),
             Question::SlotLengths { first, last } => slot_stats::slot_lengths(self, *first, *last),
-            Question::KillScripts { functions } => Answer::Kills(self.kill_scripts(*functions)),
-            Question::RunningFunction => Answer::Function(self.running_function()),
+            Question::KillScripts { functions } => {
+                Answer::Kills(self.tasks.kill_scripts(*functions))
+            }
+            Question::RunningFunction => {
+                Answer::Function(self.tasks.running_function(&self.config))
+            }
             Question::SlotKeys(slot, max, user) => {
                 Answer::Keys(cluster::slot_keys(self, *slot, *max, *user))
             }

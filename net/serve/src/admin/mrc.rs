@@ -2,13 +2,14 @@
 //! lane's background work for it.
 
 use ringlane_command::Reply;
-use ringlane_store::{Curve, MEMORY_FACTORS, PRESENT};
+use ringlane_store::{Curve, MEMORY_FACTORS, PRESENT, Store};
 
 use crate::execute::served::{Served, Step};
 use crate::io::clock;
 use crate::io::reply::RespReply;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneBudget, LaneState};
 use crate::message::ask::{Answer, Answers, Question};
+use crate::message::shared::Shared;
 use crate::metrics::sampling::LaneCurve;
 
 /// References to sampled keys that one slice takes up, some 200 ns each.
@@ -58,7 +59,7 @@ impl LaneState {
     /// fewer keys are sampled from then on.
     pub fn learn_sampled(&mut self) {
         let begun = clock::ticks();
-        self.store.learn(REFERENCES_A_SLICE, self.rooms());
+        self.store.learn(REFERENCES_A_SLICE, rooms(&self.budget, &self.shared));
         if self.metrics.sampler.is_over(self.store.now().steady.0) {
             self.store.begin_curve_period();
         }
@@ -67,18 +68,20 @@ impl LaneState {
             self.store.thin_sample();
         }
     }
+}
 
+impl LaneBudget {
     /// What the lane has learned.
-    pub fn curve(&mut self) -> LaneCurve {
-        self.store.learn(usize::MAX, self.rooms());
-        LaneCurve { curve: self.store.curve(), bytes: self.store.memory().total() }
+    pub fn curve(&self, store: &mut Store, shared: &Shared) -> LaneCurve {
+        store.learn(usize::MAX, rooms(self, shared));
+        LaneCurve { curve: store.curve(), bytes: store.memory().total() }
     }
+}
 
-    /// The bytes that the store could take with each of `MEMORY_FACTORS`: its part of what all lanes
-    /// could. None: there is no limit.
-    fn rooms(&self) -> Option<[usize; MEMORY_FACTORS.len()]> {
-        let own = self.budget.store_share? as f64;
-        let pools = self.shared.memory.pools().map(|bytes| bytes as f64);
-        Some(pools.map(|pool| (own * pool / pools[PRESENT].max(1.0)) as usize))
-    }
+/// The bytes that the store could take with each of `MEMORY_FACTORS`: its part of what all lanes
+/// could. None: there is no limit.
+fn rooms(budget: &LaneBudget, shared: &Shared) -> Option<[usize; MEMORY_FACTORS.len()]> {
+    let own = budget.store_share? as f64;
+    let pools = shared.memory.pools().map(|bytes| bytes as f64);
+    Some(pools.map(|pool| (own * pool / pools[PRESENT].max(1.0)) as usize))
 }

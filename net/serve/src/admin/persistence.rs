@@ -26,7 +26,7 @@ pub fn save(state: &mut LaneState, id: ConnectionId, spec: &'static CommandSpec)
     {
         return Err(SAVING);
     }
-    state.reserve(id, true);
+    state.clients.reserve(id, true);
     state.shared.disk.wake_thread();
     Ok(Step::Done)
 }

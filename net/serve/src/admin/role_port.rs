@@ -9,11 +9,12 @@ use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_cluster_core::{Member, NodeId, Topology};
 use ringlane_command::{CommandError, Reply};
 
+use crate::clients::connection::Connections;
 use crate::execute::served::session;
 use crate::io::reply::RespReply;
 use crate::io::ring::ConnectionId;
 use crate::io::session::PortRole;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneState};
 use crate::message::directory::{Directory, ReplicaNode};
 use crate::metrics::report::{Changes, LaneReport};
 use crate::nodes::role::title::Title;
@@ -53,9 +54,13 @@ enum Link {
 
 /// Whether a client is to be told that its node is a primary. A client that is told otherwise is disconnected when the
 /// node becomes one.
-pub fn tell_is_primary(state: &mut LaneState, id: ConnectionId) -> bool {
-    let title = Title::of(state.cluster.nodes.as_deref(), state.cluster.role_check.role());
-    let role = state.clients.connections.get(id).and_then(|it| it.session.port_role.as_mut());
+pub fn tell_is_primary(
+    connections: &mut Connections,
+    cluster: &mut LaneCluster,
+    id: ConnectionId,
+) -> bool {
+    let title = Title::of(cluster.nodes.as_deref(), cluster.role_check.role());
+    let role = connections.get(id).and_then(|it| it.session.port_role.as_mut());
     let Some(role) = role else { return true };
     match role {
         PortRole::Replica | PortRole::Detached => false,
@@ -64,7 +69,7 @@ pub fn tell_is_primary(state: &mut LaneState, id: ConnectionId) -> bool {
             *role = PortRole::Detached;
             if title == Title::Detached {
                 // The lease may be back before the next tick, which has to see a change all the same.
-                state.cluster.role_check.set_title(title);
+                cluster.role_check.set_title(title);
             }
             false
         }
@@ -80,7 +85,7 @@ pub fn refuse_cluster(state: &mut LaneState, id: ConnectionId) -> Result<(), Com
 impl RoleReport {
     /// None unless the client has connected to the role port of a cluster node.
     pub fn tell(state: &mut LaneState, id: ConnectionId, lanes: &[LaneReport]) -> Option<Self> {
-        let is_primary = tell_is_primary(state, id);
+        let is_primary = tell_is_primary(&mut state.clients.connections, &mut state.cluster, id);
         let title =
             Title::of(Some(state.cluster.nodes.as_deref()?), state.cluster.role_check.role());
         let session = &state.clients.connections.get(id)?.session;

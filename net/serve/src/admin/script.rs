@@ -7,8 +7,9 @@ use crate::execute::rights::reads_all_keys;
 use crate::execute::served::{Served, Step, Subcommand};
 use crate::io::reply::RespReply;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneConfig, LaneState, LaneTasks};
 use crate::message::ask::{Answer, Answers, Kills, Question, RunningFunction};
+use crate::metrics::stats::LaneStats;
 
 pub const SCRIPT_SUBCOMMANDS: &[Subcommand] = &[("kill", kill_scripts)];
 pub const FUNCTION_SUBCOMMANDS: &[Subcommand] = &[
@@ -29,7 +30,7 @@ const A_FUNCTION_RUNS: &str =
 #[allow(clippy::unnecessary_wraps, reason = "the shape of all commands")]
 fn kill_scripts(_: &mut LaneState, _: ConnectionId, _: Args<'_>) -> Served {
     Ok(Step::Ask(Question::KillScripts { functions: false }, |state, answers, reply| {
-        finish(state, answers, reply, A_FUNCTION_RUNS);
+        finish(&mut state.metrics.stats, answers, reply, A_FUNCTION_RUNS);
     }))
 }
 
@@ -37,14 +38,14 @@ fn kill_scripts(_: &mut LaneState, _: ConnectionId, _: Args<'_>) -> Served {
 #[allow(clippy::unnecessary_wraps, reason = "the shape of all commands")]
 fn kill_functions(_: &mut LaneState, _: ConnectionId, _: Args<'_>) -> Served {
     Ok(Step::Ask(Question::KillScripts { functions: true }, |state, answers, reply| {
-        finish(state, answers, reply, A_SCRIPT_RUNS);
+        finish(&mut state.metrics.stats, answers, reply, A_SCRIPT_RUNS);
     }))
 }
 
 /// `FUNCTION STATS`: the function that has run longest over all lanes, and how many libraries and
 /// functions there are.
 fn finish_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
-    let shows_arguments = reads_all_keys(state, answers.connection);
+    let shows_arguments = reads_all_keys(&mut state.clients.connections, answers.connection);
     let running = answers.by_lane.into_iter().filter_map(Answer::function);
     let (libraries, functions) = state.shared.scripts.library_counts();
     reply.map(2);
@@ -80,7 +81,7 @@ fn finish_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespRep
 
 /// `others`: the error if only scripts of the other kind are running.
 fn finish(
-    state: &mut LaneState,
+    stats: &mut LaneStats,
     answers: Answers<'_>,
     reply: &mut RespReply<'_>,
     others: &'static str,
@@ -97,23 +98,22 @@ fn finish(
         Kills { others: 1.., .. } => others,
         Kills { .. } => NOT_BUSY,
     };
-    state.metrics.stats.note_error(text.as_bytes());
+    stats.note_error(text.as_bytes());
     reply.error(&CommandError::Fixed(text));
 }
 
-impl LaneState {
+impl LaneTasks {
     /// The function of this lane that has run longest.
-    pub fn running_function(&self) -> Option<RunningFunction> {
-        let per_us = self.config.ticks_per_us;
-        let all =
-            self.tasks.offloads.functions(per_us).chain(self.tasks.coordinators.functions(per_us));
+    pub fn running_function(&self, config: &LaneConfig) -> Option<RunningFunction> {
+        let per_us = config.ticks_per_us;
+        let all = self.offloads.functions(per_us).chain(self.coordinators.functions(per_us));
         all.max_by_key(|function| function.milliseconds)
     }
 
     /// Ends the scripts of this lane that have not written; with `functions`, its functions.
     pub fn kill_scripts(&mut self, functions: bool) -> Kills {
         let mut kills = Kills::default();
-        let scripts = self.tasks.offloads.scripts().chain(self.tasks.coordinators.scripts());
+        let scripts = self.offloads.scripts().chain(self.coordinators.scripts());
         for script in scripts {
             if script.is_function() != functions {
                 kills.others += 1;

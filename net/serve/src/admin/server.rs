@@ -15,7 +15,7 @@ use crate::message::ask::{Answers, Question, reports};
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::directory::ReplicaNode;
 use crate::message::disk::Problem;
-use crate::message::shared::Running;
+use crate::message::shared::{Running, Shared};
 use crate::metrics::report::Changes;
 
 /// `PING [message]`.
@@ -107,7 +107,7 @@ pub fn shutdown(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
             "ERR No shutdown in progress."
         }));
     }
-    choose_last_save(state, args)?;
+    choose_last_save(&state.shared, args)?;
     if let Some(connection) = state.clients.connections.get(id) {
         connection.awaits_last_save =
             state.config.live.append_only || state.shared.disk.saves_at_end(&state.config.live);
@@ -129,9 +129,9 @@ pub fn shutdown(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
 }
 
 /// Notes whether to save. The save follows the last reply, so it can be refused only if an earlier one has failed.
-fn choose_last_save(state: &LaneState, args: Args<'_>) -> Result<(), CommandError> {
+fn choose_last_save(shared: &Shared, args: Args<'_>) -> Result<(), CommandError> {
     let has = |word| args.from(1).iter().any(|arg| parse::is(arg, word));
-    let mut status = state.shared.disk.status();
+    let mut status = shared.disk.status();
     if let Some(reason) =
         status.problems.get(&Problem::Save).filter(|_| has("save") && !has("force"))
     {

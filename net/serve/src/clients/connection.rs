@@ -475,6 +475,15 @@ impl Connection {
             && !self.input.ended
     }
 
+    /// Puts a connection that has output into the list of those to send.
+    #[inline]
+    pub fn mark_dirty(&mut self, dirty: &mut Vec<ConnectionId>) {
+        if !self.lists.contains(Lists::DIRTY) {
+            self.lists.insert(Lists::DIRTY);
+            dirty.push(self.id);
+        }
+    }
+
     /// Parks the connection until it is owed no reply. Returns false if it is owed none.
     #[inline]
     pub fn await_replies(&mut self) -> bool {

@@ -3,41 +3,44 @@
 
 use std::sync::atomic::Ordering;
 
+use ringlane_base::LaneId;
 use ringlane_disk::cold::ColdFile;
+use ringlane_store::Store;
 
 use crate::clients::parked::Reason;
 use crate::cold::fetches::Fetcher;
 use crate::execute::cold::{lacks_interpreter, run_queue};
 use crate::io::clock;
-use crate::lane::state::{LaneState, LaneStorage};
+use crate::lane::state::{LaneState, LaneStorage, LaneTasks};
+use crate::message::shared::Shared;
 use crate::message::waits::Unblock;
 use crate::multi::coordinator::grants::send_grant;
 
-fn file(state: &LaneState) -> Option<&ColdFile> {
-    state.shared.lines[state.lane.index()].cold_file.get()
+fn file(shared: &Shared, lane: LaneId) -> Option<&ColdFile> {
+    shared.lines[lane.index()].cold_file.get()
 }
 
 #[inline]
-pub fn has_completions(state: &LaneState) -> bool {
-    state.store.has_cold_file() && file(state).is_some_and(ColdFile::has_completions)
+pub fn has_completions(store: &Store, shared: &Shared, lane: LaneId) -> bool {
+    store.has_cold_file() && file(shared, lane).is_some_and(ColdFile::has_completions)
 }
 
 /// Returns true if the store has upkeep to do as a result.
 #[inline(never)]
-pub fn take_completions(state: &mut LaneState) -> bool {
+pub fn take_completions(store: &mut Store, shared: &Shared, lane: LaneId) -> bool {
     let mut jobs = Vec::new();
-    if let Some(file) = file(state) {
+    if let Some(file) = file(shared, lane) {
         file.take_completions(&mut jobs);
     }
     for job in jobs {
-        state.store.finish_cold_job(job);
+        store.finish_cold_job(job);
     }
-    state.store.next_due_ms() == Some(0)
+    store.next_due_ms() == Some(0)
 }
 
 #[inline]
-pub fn has_jobs(state: &LaneState) -> bool {
-    state.store.has_cold_file() && state.store.cold_due_ms() == Some(0) && file(state).is_some()
+pub fn has_jobs(store: &Store, shared: &Shared, lane: LaneId) -> bool {
+    store.has_cold_file() && store.cold_due_ms() == Some(0) && file(shared, lane).is_some()
 }
 
 #[inline(never)]
@@ -70,13 +73,13 @@ fn share_lag(state: &mut LaneState) {
 }
 
 #[inline]
-pub fn can_resume(state: &LaneState) -> bool {
-    state.store.encodes_values()
-        && (state.store.has_fetched()
-            || state.store.has_decompression_work()
-            || state.store.has_room_for_long_writes()
-            || state.storage.fetches.is_due(|| !lacks_interpreter(state))
-            || state.storage.cold_writers.is_due(&state.store))
+pub fn can_resume(tasks: &LaneTasks, storage: &LaneStorage, store: &Store) -> bool {
+    store.encodes_values()
+        && (store.has_fetched()
+            || store.has_decompression_work()
+            || store.has_room_for_long_writes()
+            || storage.fetches.is_due(|| !lacks_interpreter(tasks))
+            || storage.cold_writers.is_due(store))
 }
 
 /// Decompresses long values for one slice, and resumes commands for another.
@@ -92,15 +95,15 @@ pub fn resume(state: &mut LaneState) {
     if state.storage.cold_writers.end_delay(&state.store) {
         state.unpark_all(Reason::ColdFile);
     }
-    if state.storage.fetches.is_idle() && !can_resume(state) {
+    if state.storage.fetches.is_idle() && !can_resume(&state.tasks, &state.storage, &state.store) {
         return;
     }
     let begun = clock::ticks();
-    while let has_interpreter = !lacks_interpreter(state)
+    while let has_interpreter = !lacks_interpreter(&state.tasks)
         && let Some(fetcher) = state.storage.fetches.next(&mut state.store, has_interpreter)
     {
         resume_one(state, fetcher, begun);
-        if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
+        if clock::ticks().wrapping_sub(begun) > state.config.slice_ticks() {
             break;
         }
     }

@@ -6,7 +6,7 @@ use flume::TryRecvError;
 use ringlane_base::Shard;
 use ringlane_command::{Reply, table};
 use ringlane_resp::Version;
-use ringlane_store::TaskStatus;
+use ringlane_store::{Store, TaskStatus};
 
 use crate::clients::parked::Reason;
 use crate::disk::waits::Awaited;
@@ -14,6 +14,8 @@ use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState, LaneStorage, LaneTasks};
 use crate::message::disk::{DiskLine, Position, Stage};
+use crate::message::shared::Shared;
+use crate::metrics::stats::LaneStats;
 use crate::nodes::replication::Parts;
 
 fn line(state: &LaneState) -> &DiskLine {
@@ -42,7 +44,8 @@ fn read_orders(state: &mut LaneState) {
         let status = state.shared.disk.status();
         (status.orders, status.import.is_some())
     };
-    let counted = state.storage.disk.changes.reset + counted_changes(state);
+    let counted =
+        state.storage.disk.changes.reset + counted_changes(&state.cluster, &state.metrics.stats);
     let LaneState {
         config: LaneConfig { live, .. },
         tasks: LaneTasks { locks, .. },
@@ -77,14 +80,13 @@ fn read_orders(state: &mut LaneState) {
 }
 
 /// The lane's write commands since CONFIG RESETSTAT and, on a replica in `single`, the groups that it has received.
-pub fn counted_changes(state: &LaneState) -> u64 {
-    let replicas = state
-        .cluster
+pub fn counted_changes(cluster: &LaneCluster, stats: &LaneStats) -> u64 {
+    let replicas = cluster
         .nodes
         .as_ref()
         .and_then(|nodes| nodes.replicas())
-        .filter(|_| state.cluster.stream.is_on());
-    state.metrics.stats.write_calls() + replicas.map_or(0, |it| it.stats().appended)
+        .filter(|_| cluster.stream.is_on());
+    stats.write_calls() + replicas.map_or(0, |it| it.stats().appended)
 }
 
 /// Publishes what the setting `save` goes by.
@@ -94,7 +96,7 @@ pub fn tick(state: &mut LaneState) {
     let flushes = table::find(b"flushall").map_or(0, |spec| state.metrics.stats.successes(spec));
     let was_flushed = std::mem::replace(&mut state.storage.disk.changes.flushes, flushes) < flushes;
     if state.storage.disk.orders.counts_changes {
-        let counted = counted_changes(state);
+        let counted = counted_changes(&state.cluster, &state.metrics.stats);
         line(state).changes.store(state.storage.disk.changes.reset + counted, Ordering::Relaxed);
         line(state).unsaved.store(state.storage.disk.unsaved(counted), Ordering::Relaxed);
         state.shared.disk.was_flushed.fetch_or(was_flushed, Ordering::Relaxed);
@@ -200,12 +202,9 @@ fn run_task(state: &mut LaneState) {
 }
 
 /// Copies some keys for a snapshot or a rewrite of the journal.
-pub fn copy_slice(state: &mut LaneState) {
-    state.cluster.stream.copy_slice(
-        state.cluster.nodes.as_mut().and_then(|it| it.replicas_mut()),
-        &mut state.store,
-    );
-    state.shared.disk.wake_thread();
+pub fn copy_slice(cluster: &mut LaneCluster, store: &mut Store, shared: &Shared) {
+    cluster.stream.copy_slice(cluster.nodes.as_mut().and_then(|it| it.replicas_mut()), store);
+    shared.disk.wake_thread();
 }
 
 /// A position that covers every change of which this lane knows, once `pass_changes` has run.
@@ -276,7 +275,7 @@ fn send_downloads(state: &mut LaneState) {
                 let mut out = ReplyBuffer::default();
                 out.push_blob(part);
                 connection.push(&out);
-                LaneState::mark_dirty(&mut state.clients.dirty, connection);
+                connection.mark_dirty(&mut state.clients.dirty);
             }
             Err(TryRecvError::Empty) => {}
             Err(TryRecvError::Disconnected) => {

@@ -10,16 +10,17 @@ use crate::documents::waits::Wait;
 use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneState};
 use crate::message::ask::Question;
 use crate::message::exec_options::ExecOptions;
 use crate::message::gather::{Gather, Kind, Recipient, Spread};
 use crate::message::lane_message::LaneMessage;
 use crate::message::returns::Finished;
+use crate::message::shared::Shared;
 
 /// The time until which a wait for the Raft log may last if it begins now.
-pub fn deadline(state: &LaneState) -> Millis {
-    clock::since_boot().plus(state.cluster.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max()))
+pub fn deadline(cluster: &LaneCluster) -> Millis {
+    clock::since_boot().plus(cluster.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max()))
 }
 
 /// Answers a command once what it has done is in force.
@@ -68,7 +69,7 @@ pub fn on_await(
     document: Document,
     version: u64,
 ) {
-    let wait = Wait { from, gather, document, version, deadline: deadline(state) };
+    let wait = Wait { from, gather, document, version, deadline: deadline(&state.cluster) };
     if !state.cluster.document_waits.add(wait) {
         answer(state, wait);
     }
@@ -76,10 +77,10 @@ pub fn on_await(
 }
 
 /// Reports the versions that this lane enforces as soon as it has their table.
-pub fn on_table_adopted(state: &LaneState) {
-    if let Some(table) = state.cluster.nodes.as_ref().and_then(|nodes| nodes.topology()) {
+pub fn on_table_adopted(cluster: &LaneCluster, shared: &Shared, lane: LaneId) {
+    if let Some(table) = cluster.nodes.as_ref().and_then(|nodes| nodes.topology()) {
         for document in [Document::Catalog, Document::Settings] {
-            note_enforced(state, document, document.version(table));
+            note_enforced(shared, lane, document, document.version(table));
         }
     }
 }
@@ -99,7 +100,7 @@ pub fn tick(state: &mut LaneState) -> bool {
             .as_ref()
             .is_none_or(|nodes| nodes.has_ended_forbidden(state.clients.logins.epoch()))
         {
-            note_enforced(state, Document::Users, version);
+            note_enforced(&state.shared, state.lane, Document::Users, version);
         }
     }
     end_waits(state);
@@ -130,11 +131,11 @@ fn await_nodes(state: &mut LaneState, gather: u32, document: Document, version: 
     on_await(state, state.lane, gather, document, version);
 }
 
-fn note_enforced(state: &LaneState, document: Document, version: u64) {
-    if let Some(cluster_state) = &state.shared.cluster_state
-        && cluster_state.documents().note_enforced(state.lane, document, version)
+fn note_enforced(shared: &Shared, lane: LaneId, document: Document, version: u64) {
+    if let Some(cluster_state) = &shared.cluster_state
+        && cluster_state.documents().note_enforced(lane, document, version)
     {
-        state.shared.ring_doorbells();
+        shared.ring_doorbells();
     }
 }
 

@@ -11,7 +11,7 @@ use ringlane_store::Store;
 
 use crate::clients::connection::Connection;
 use crate::clients::parked::{Parked, Wait};
-use crate::cold::fetches::Fetcher;
+use crate::cold::fetches::{Fetcher, Fetches};
 use crate::cold::queues::{First, QueueId, Queued};
 use crate::cold::replies::{Window, parts_exceed};
 use crate::cold::writers::{Write, Writers};
@@ -19,7 +19,7 @@ use crate::execute::call::{Admission, Call, Dispatched, Stop};
 use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneTasks};
 use crate::message::exec_options::{ExecOptions, Slices};
 use crate::message::gather::{Kind, Merger};
 use crate::message::parcel::{Parcel, Request, ReturnTo};
@@ -35,14 +35,14 @@ pub fn lacks_values(store: &mut Store, reading: &Reading<'_>) -> bool {
 }
 
 /// Whether scripts have to wait, because those that wait for the disk would otherwise use up the interpreters.
-pub fn lacks_interpreter(state: &LaneState) -> bool {
-    state.tasks.scripts.is_crowded() && state.tasks.offloads.has_fetching_script()
+pub fn lacks_interpreter(tasks: &LaneTasks) -> bool {
+    tasks.scripts.is_crowded() && tasks.offloads.has_fetching_script()
 }
 
 fn must_queue(state: &mut LaneState, id: QueueId, reading: &Reading<'_>) -> bool {
     (state.storage.fetches.queues().contains(id) && rule::holds(Rule::QueueBehindFetch))
         || lacks_values(&mut state.store, reading)
-        || (reading.spec.runs_script() && lacks_interpreter(state))
+        || (reading.spec.runs_script() && lacks_interpreter(&state.tasks))
 }
 
 fn enqueue(
@@ -115,7 +115,7 @@ pub(super) fn queue_request(
 
 /// Runs the requests of a queue until one has to wait, or the slice that began at `begun` is over.
 pub fn run_queue(state: &mut LaneState, id: QueueId, begun: u64) {
-    while !is_held_up(state, id)
+    while !is_held_up(&mut state.tasks, &mut state.storage.fetches, &mut state.store, id)
         && let Some(first) = state.storage.fetches.queues_mut().take_first(
             id,
             &mut state.store,
@@ -136,29 +136,34 @@ pub fn run_queue(state: &mut LaneState, id: QueueId, begun: u64) {
             }
         };
         state.storage.fetches.end_request(hold, &mut state.store);
-        if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
+        if clock::ticks().wrapping_sub(begun) > state.config.slice_ticks() {
             return state.storage.fetches.wait(None, Fetcher::Queue(id));
         }
     }
 }
 
 /// Has a queue wait if its first request needs a locked slot or an interpreter.
-fn is_held_up(state: &mut LaneState, id: QueueId) -> bool {
-    let Some(parcel) = state.storage.fetches.queues().first(id) else { return false };
+fn is_held_up(
+    tasks: &mut LaneTasks,
+    fetches: &mut Fetches,
+    store: &mut Store,
+    id: QueueId,
+) -> bool {
+    let Some(parcel) = fetches.queues().first(id) else { return false };
     let request = &parcel.requests[0];
-    let locked = state.tasks.locks.any().then(|| {
+    let locked = tasks.locks.any().then(|| {
         let mut words = Slices::new();
         parcel.slices(request, &mut words);
-        state.held_slot_of(request.spec, &words)
+        tasks.held_slot_of(request.spec, &words)
     });
     if let Some(slot) = locked.flatten() {
-        state.tasks.locks.park(slot, Waiter::Queue(id), None);
-    } else if request.spec.runs_script() && lacks_interpreter(state) {
-        state.storage.fetches.wait_for_interpreter(id);
+        tasks.locks.park(slot, Waiter::Queue(id), None);
+    } else if request.spec.runs_script() && lacks_interpreter(tasks) {
+        fetches.wait_for_interpreter(id);
     } else {
         return false;
     }
-    state.storage.fetches.queues_mut().pause(id, &mut state.store);
+    fetches.queues_mut().pause(id, store);
     true
 }
 

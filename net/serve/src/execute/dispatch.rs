@@ -9,7 +9,7 @@ use ringlane_command::{
     ServeCommand, Waiting,
 };
 use ringlane_resp::ProtocolError;
-use ringlane_store::{ClassUses, KEY_BYTES_MAX};
+use ringlane_store::{ClassUses, KEY_BYTES_MAX, Store};
 
 use crate::access::{login, waiting};
 use crate::caching::policy::{is_scattered, may_take_lease, writes_through};
@@ -40,7 +40,7 @@ use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::{PortKind, ReplyMode, Session};
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneExchange, LaneState, LaneTasks};
 use crate::message::exec_options::{ExecOptions, Mark, Outcome, Slices};
 use crate::message::gather::{Gather, Kind, Recipient, Spread};
 use crate::message::lane_message::LaneMessage;
@@ -116,7 +116,7 @@ impl LaneState {
                     let call = Call { target: replica.unwrap_or(target), ..call };
                     let admission = self.run_command(run, index, &call);
                     if replica.is_some() {
-                        replica_reads::finish(self, call.connection);
+                        replica_reads::finish(&mut self.clients.connections, call.connection);
                     }
                     admission
                 });
@@ -151,7 +151,7 @@ impl LaneState {
             run.unfinished.cut_behind(command);
         }
         if !is_queued {
-            if may_be_overtaken(self, spec, (target, is_deferred), args)
+            if may_be_overtaken(&self.tasks, spec, (target, is_deferred), args)
                 && self.clients.connections.get(id).is_some_and(Connection::await_replies)
             {
                 run.unfinished.cut_behind(command);
@@ -168,7 +168,7 @@ impl LaneState {
         if let Dispatched::Bulk(begun) = dispatched {
             run.unfinished.bulk_calls.push((index, *begun));
         }
-        if run.taken() > self.config.batch_ticks || self.must_pause(id) {
+        if run.taken() > self.config.batch_ticks || self.clients.must_pause(id) {
             run.unfinished.cut_for_time(command, &mut self.metrics.stats);
         }
         Ok(())
@@ -179,9 +179,9 @@ impl LaneState {
     fn refuse_malformed(&mut self, id: ConnectionId, error: ProtocolError) {
         self.metrics.stats.protocol_errors += 1;
         self.metrics.stats.query_limit_closed += u64::from(error == ProtocolError::TooBigCommand);
-        self.mute(id);
+        self.clients.mute(id);
         self.refuse(id, &CommandError::Text(format!("ERR Protocol error: {error}")));
-        self.unmute(id);
+        self.clients.unmute(id);
         self.drain(id);
     }
 
@@ -195,8 +195,10 @@ impl LaneState {
         session.last_command = Some(call.spec.id);
         let is_muted = ClientChecks::of(connection).is_muted;
         // Later commands of the same connection in this batch wait behind one that is held back.
-        if LaneChecks::of(self).has_pause && (waits || self.is_paused(call)) {
-            self.hold_for_pause(call);
+        if LaneChecks::of(self).has_pause
+            && (waits || self.clients.is_paused(&mut self.store, &self.shared, call))
+        {
+            self.clients.hold_for_pause(call);
             return Dispatched::CountedLater;
         }
         self.execute_now(call, is_muted)
@@ -206,7 +208,7 @@ impl LaneState {
     #[inline]
     pub fn execute_now(&mut self, call: &Call<'_>, is_muted: bool) -> Dispatched {
         if is_muted {
-            self.mute(call.connection);
+            self.clients.mute(call.connection);
         }
         let dispatched = self.admit(call).map(|options| self.dispatch(call, options));
         if LaneChecks::of(self).has_monitors && dispatched.is_some() {
@@ -214,7 +216,7 @@ impl LaneState {
             self.show_called();
         }
         if is_muted {
-            self.unmute(call.connection);
+            self.clients.unmute(call.connection);
         }
         dispatched.unwrap_or(Dispatched::Done)
     }
@@ -372,7 +374,7 @@ impl LaneState {
         let lane_port = connection.session.port_kind == PortKind::Lane;
         let is_job = spec.flags.contains(Flags::JOB);
         if is_job && !self.cluster.is_spread {
-            let to = self.reserve(id, true);
+            let to = self.clients.reserve(id, true);
             self.spread(to, spec, options, args, self.lanes_concerned(false));
             return Dispatched::Done;
         }
@@ -405,15 +407,15 @@ impl LaneState {
                 return self.begin_coordinator(call, options, lane_alone);
             }
             Merge::SpreadJoin => {
-                let to = self.reserve(id, true);
+                let to = self.clients.reserve(id, true);
                 self.spread(to, spec, options, args, self.lanes_concerned(lane_alone));
             }
             Merge::Cursor => {
-                let to = self.reserve(id, true);
+                let to = self.clients.reserve(id, true);
                 self.begin_scan(to, spec, options, args, lane_alone);
             }
             Merge::SpreadSum | Merge::Pick => {
-                let to = self.reserve(id, spec.merge == Merge::Pick);
+                let to = self.clients.reserve(id, spec.merge == Merge::Pick);
                 self.spread(to, spec, options, args, self.lanes_concerned(false));
             }
             Merge::Single => unreachable!("a command of one key has one lane"),
@@ -429,16 +431,16 @@ impl LaneState {
             Merge::Together => self.scatter_pairs(call, options),
             Merge::Single => self.execute_for_all_nodes(call, options),
             Merge::Cursor => {
-                let to = self.reserve(id, true);
+                let to = self.clients.reserve(id, true);
                 self.begin_scan(to, spec, options, args, false);
             }
             Merge::SpreadJoin => {
-                let to = self.reserve(id, true);
+                let to = self.clients.reserve(id, true);
                 self.begin_keys(to, options, &args[1]);
             }
             Merge::SpreadOk | Merge::SpreadSum | Merge::Pick => {
                 // It may run later than it was sent, and its client's next commands must not come before it.
-                let to = self.reserve(id, true);
+                let to = self.clients.reserve(id, true);
                 let args = args.from(0).iter().map(|arg| arg.to_vec()).collect();
                 self.run_everywhere(Box::new(Spread { to, spec, options, args, since: None }));
             }
@@ -452,8 +454,8 @@ impl LaneState {
         if pairs.clone().any(|pair| pair[0].len() > KEY_BYTES_MAX) {
             return self.refuse(id, &CommandError::KeyTooLong);
         }
-        let to = self.reserve(id, false);
-        let gather = self.begin_gather(to, Merge::SpreadOk, options.version, pairs.len());
+        let to = self.clients.reserve(id, false);
+        let gather = self.exchange.begin_gather(to, Merge::SpreadOk, options.version, pairs.len());
         for (part, pair) in pairs.enumerate() {
             let key_of = self.store.key(options.database, pair[0]);
             let routed = RoutedKey::new(1, key_of.slot, key_of.hash);
@@ -476,8 +478,8 @@ impl LaneState {
         let (first, merge) =
             if let Keys::From(first) = spec.keys { (first, Merge::Sum) } else { (1, spec.merge) };
         let keys = args.len() - first;
-        let to = self.reserve(id, false);
-        let gather = self.begin_gather(to, merge, options.version, keys);
+        let to = self.clients.reserve(id, false);
+        let gather = self.exchange.begin_gather(to, merge, options.version, keys);
         for (part, key) in args.from(first).iter().enumerate() {
             let words = &[&args[1], key][2 - first..];
             let key_of = self.store.key(options.database, key);
@@ -518,7 +520,7 @@ impl LaneState {
         args: Args<'_>,
         lanes: Vec<LaneId>,
     ) {
-        let gather = self.begin_gather(to, spec, options.version, lanes.len());
+        let gather = self.exchange.begin_gather(to, spec, options.version, lanes.len());
         for (part, lane) in lanes.into_iter().enumerate() {
             let return_to = ReturnTo::Part { gather, part: part as u32 };
             let request = Request::new(return_to, spec, None, options);
@@ -555,7 +557,7 @@ impl LaneState {
                 let version = connection.session.version;
                 let lanes = self.shared.lanes();
                 let gather = Gather {
-                    to: self.reserve(id, true),
+                    to: self.clients.reserve(id, true),
                     version,
                     remaining: lanes,
                     kind: Kind::Answers {
@@ -658,7 +660,7 @@ impl LaneState {
             && connection.replies.places_waiting() > 0
         {
             connection.replies.late = true;
-            Self::mark_dirty(&mut self.clients.dirty, connection);
+            connection.mark_dirty(&mut self.clients.dirty);
         }
     }
 
@@ -669,13 +671,7 @@ impl LaneState {
             let (from, parcel, next) = self.exchange.cut_parcels.remove(at);
             self.run_requests(from, parcel, next);
         }
-        !self.has_cut_parcel(from)
-    }
-
-    /// Whether a parcel of that lane has been begun and not finished.
-    #[inline]
-    pub fn has_cut_parcel(&self, from: LaneId) -> bool {
-        self.exchange.cut_parcels.iter().any(|(of, ..)| *of == from)
+        !self.exchange.has_cut_parcel(from)
     }
 
     /// Runs one request of a parcel. It begins at `ticks`, which are then set to its end.
@@ -792,11 +788,21 @@ impl LaneState {
             }
         }
     }
+}
 
+impl LaneExchange {
+    /// Whether a parcel of that lane has been begun and not finished.
+    #[inline]
+    pub fn has_cut_parcel(&self, from: LaneId) -> bool {
+        self.cut_parcels.iter().any(|(of, ..)| *of == from)
+    }
+}
+
+impl LaneClients {
     /// Suppresses the reply to the next request if the client has asked for that (`CLIENT REPLY`).
     #[cold]
     pub fn mute(&mut self, id: ConnectionId) {
-        let Some(connection) = self.clients.connections.get(id) else { return };
+        let Some(connection) = self.connections.get(id) else { return };
         let mode = &mut connection.session.reply_mode;
         connection.replies.muted = *mode != ReplyMode::On;
         if *mode == ReplyMode::Skip {
@@ -807,26 +813,28 @@ impl LaneState {
     /// Ends `mute` after the request has been dispatched. If its reply comes later, its reserved place stays muted.
     #[cold]
     pub fn unmute(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.clients.connections.get(id) {
+        if let Some(connection) = self.connections.get(id) {
             connection.replies.muted = false;
         }
+    }
+}
+
+impl LaneTasks {
+    /// The first slot that is closed to requests, among those that the command may touch.
+    pub fn held_slot_of(&self, spec: &CommandSpec, words: &[&[u8]]) -> Option<Slot> {
+        // By its patterns. Scripts do not count: they find out as they run.
+        if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
+            return self.locks.first_closed();
+        }
+        spec.key_positions(words.len(), |index| words[index])
+            .map(|index| Slot::of(words[index]))
+            .find(|slot| self.locks.is_closed(*slot))
     }
 
     /// Whether any key of the command lies in a slot that is closed to requests.
     #[cold]
     pub fn touches_held_slot(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
         self.held_slot_of(spec, args.from(0)).is_some()
-    }
-
-    /// The first slot that is closed to requests, among those that the command may touch.
-    pub fn held_slot_of(&self, spec: &CommandSpec, words: &[&[u8]]) -> Option<Slot> {
-        // By its patterns. Scripts do not count: they find out as they run.
-        if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
-            return self.tasks.locks.first_closed();
-        }
-        spec.key_positions(words.len(), |index| words[index])
-            .map(|index| Slot::of(words[index]))
-            .find(|slot| self.tasks.locks.is_closed(*slot))
     }
 }
 
@@ -884,20 +892,20 @@ fn run_or_defer(
     }
     if request.level != Level::Async
         && !request.spec.flags.contains(Flags::INVALIDATES)
-        && let Some(error) = state.cannot_acknowledge(request)
+        && let Some(error) = state.cluster.cannot_acknowledge(request)
     {
         RespReply::new(replies, request.version).error_line(&error);
         return answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
     }
     let holds = matches!(request.return_to, ReturnTo::Slice { holds: true, .. });
-    if state.tasks.locks.any() && !holds && state.touches_held_slot(request.spec, args) {
+    if state.tasks.locks.any() && !holds && state.tasks.touches_held_slot(request.spec, args) {
         state.park_copy(from, request, args);
         return state.announce_late_reply(from, request.return_to);
     }
     if may_fetch && !holds && cold::queue_request(state, (from, request, args), parcel.left_ms) {
         return;
     }
-    if leaves_parcel(state, request, args) {
+    if leaves_parcel(&state.store, request, args) {
         run_alone(state, (from, request, args), parcel.left_ms);
         *ticks = clock::ticks();
     } else if state.run_request(from, request, args, replies, ticks) != Outcome::Offload {
@@ -912,11 +920,11 @@ fn run_or_defer(
 
 /// Whether a request runs alone, because its reply may come late.
 #[inline]
-fn leaves_parcel(state: &LaneState, request: &Request, args: Args<'_>) -> bool {
+fn leaves_parcel(store: &Store, request: &Request, args: Args<'_>) -> bool {
     request.spec.merge == Merge::SpreadJoin
         || request.spec.flags.intersects(Flags::BLOCKING | Flags::JOB | Flags::LONG_POLL)
         || request.level != Level::Async
-        || writes_through(state.store.classes(), request.spec, args, request.database)
+        || writes_through(store.classes(), request.spec, args, request.database)
 }
 
 /// True if the command publishes a message, which may join the messages just before it.
@@ -947,7 +955,7 @@ fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> 
     if spec.flags.intersects(Flags::BLOCKING | Flags::LONG_POLL)
         || options.level != Level::Async
         || writes_through(state.store.classes(), spec, args, options.database)
-        || (LaneChecks::of(state).has_locks && state.touches_held_slot(spec, args))
+        || (LaneChecks::of(state).has_locks && state.tasks.touches_held_slot(spec, args))
     {
         state.execute_here_later(call, options)
     } else if state.store.encodes_values()

@@ -17,7 +17,7 @@ impl LaneState {
         let Call { connection: id, spec, args, .. } = *call;
         let port_kind =
             self.clients.connections.get(id).map(|connection| connection.session.port_kind);
-        let to = self.reserve(id, true);
+        let to = self.clients.reserve(id, true);
         let mut reply = ReplyBuffer::default();
         let visit = Visit { from: self.lane, spec, args, options, counted: Counted::Error };
         self.visit_store(&visit, (&mut reply, &mut 0), |store, host, out| {

@@ -10,37 +10,15 @@ use crate::clients::parked::Reason;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneCluster, LaneExchange, LaneState};
 use crate::message::ask::{Answer, Answers};
 use crate::message::gather::{Gather, Kind, Merger, Recipient, Spread};
 use crate::message::lane_message::LaneMessage;
 use crate::message::merge::{greatest_integer, merge_replies};
+use crate::message::shared::Shared;
 use crate::message::{refused_reply, region_reply};
 
 impl LaneState {
-    /// Reserves the place of an answer that comes in parts. With `barrier` the connection's later
-    /// commands wait for it.
-    pub fn reserve(&mut self, id: ConnectionId, barrier: bool) -> Recipient {
-        let connection = self.clients.connections.get(id).expect("looked up by the caller");
-        if barrier {
-            connection.parked.add(Reason::Command);
-        }
-        Recipient::Place { connection: id, sequence: connection.replies.reserve_place(), barrier }
-    }
-
-    /// Begins an answer that comes in parts.
-    pub fn begin_gather(
-        &mut self,
-        to: Recipient,
-        merge: impl Into<Merger>,
-        version: Version,
-        parts: usize,
-    ) -> u32 {
-        let (merge, replies) = (merge.into(), self.exchange.outbox.fresh_buffer());
-        let kind = Kind::Replies { merge, replies, stretches: vec![None; parts], whole: None };
-        self.exchange.gathers.insert(Gather { to, version, remaining: parts, kind })
-    }
-
     /// Takes a lane's answer to a question. If it is only a slice, the lane is asked to go on.
     pub fn on_answer(&mut self, gather: u32, part: u32, mut answer: Answer) {
         let rest = answer.take_rest();
@@ -94,7 +72,7 @@ impl LaneState {
             Kind::Replies { merge: Merger::Row(merge), replies, stretches, whole: _ } => {
                 let mut parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
                 if merge == Merge::Pick {
-                    let weights = key_counts(self, parts.len());
+                    let weights = key_counts(&self.cluster, &self.shared, parts.len());
                     shuffle(&mut parts, weights, &mut self.tasks.random);
                 }
                 if matches!(gather.to, Recipient::Round(_))
@@ -162,12 +140,39 @@ impl LaneState {
     }
 }
 
+impl LaneClients {
+    /// Reserves the place of an answer that comes in parts. With `barrier` the connection's later
+    /// commands wait for it.
+    pub fn reserve(&mut self, id: ConnectionId, barrier: bool) -> Recipient {
+        let connection = self.connections.get(id).expect("looked up by the caller");
+        if barrier {
+            connection.parked.add(Reason::Command);
+        }
+        Recipient::Place { connection: id, sequence: connection.replies.reserve_place(), barrier }
+    }
+}
+
+impl LaneExchange {
+    /// Begins an answer that comes in parts.
+    pub fn begin_gather(
+        &mut self,
+        to: Recipient,
+        merge: impl Into<Merger>,
+        version: Version,
+        parts: usize,
+    ) -> u32 {
+        let (merge, replies) = (merge.into(), self.outbox.fresh_buffer());
+        let kind = Kind::Replies { merge, replies, stretches: vec![None; parts], whole: None };
+        self.gathers.insert(Gather { to, version, remaining: parts, kind })
+    }
+}
+
 /// The weight of each lane in a random choice. The key counts of lanes on other nodes are unknown here.
-fn key_counts(state: &LaneState, lanes: usize) -> Vec<usize> {
-    if state.cluster.is_spread {
+fn key_counts(cluster: &LaneCluster, shared: &Shared, lanes: usize) -> Vec<usize> {
+    if cluster.is_spread {
         return vec![1; lanes];
     }
-    state.shared.lines.iter().map(|line| line.keys.load(Ordering::Relaxed).max(1)).collect()
+    shared.lines.iter().map(|line| line.keys.load(Ordering::Relaxed).max(1)).collect()
 }
 
 /// Puts parts into a random order. Those of greater weight are likely to come early.

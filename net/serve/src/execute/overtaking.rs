@@ -6,7 +6,7 @@ use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, Run, S
 use crate::caching::policy::overtakes_read;
 use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::cold;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneTasks};
 use crate::rule::{self, Rule};
 
 /// Parks the connection if its command could overtake an earlier one that has not been answered.
@@ -50,7 +50,7 @@ fn may_overtake(state: &LaneState, spec: &CommandSpec, target: Target, args: Arg
                     )
                 )
                 || cold::may_overtake_fetch(state, spec)
-                || state.allows_undeclared_keys(spec, args)
+                || state.tasks.allows_undeclared_keys(spec, args)
                 || spec.formed_keys(args.len(), |at| args.from(at)[0]) == FormedKeys::Any
         }
     }
@@ -59,14 +59,14 @@ fn may_overtake(state: &LaneState, spec: &CommandSpec, target: Target, args: Arg
 /// True if a command that has been sent elsewhere, or runs `later`, may wait for one slot while later commands of
 /// its connection would find another of its slots free.
 pub(super) fn may_be_overtaken(
-    state: &LaneState,
+    tasks: &LaneTasks,
     spec: &CommandSpec,
     (target, later): (Target, bool),
     args: Args<'_>,
 ) -> bool {
     let in_parts = matches!(spec.merge, Merge::Ordered | Merge::Sum);
     (later || !in_parts && matches!(target, Target::Lane(_)))
-        && (has_several_slots(spec, args) || state.allows_undeclared_keys(spec, args))
+        && (has_several_slots(spec, args) || tasks.allows_undeclared_keys(spec, args))
 }
 
 /// True if the command's keys are of several slots.

@@ -4,8 +4,10 @@ use std::sync::atomic::Ordering;
 
 use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_script::writes_nothing;
+use ringlane_store::Store;
 
 use crate::access::login;
+use crate::clients::connection::Connections;
 use crate::clients::parked::Reason;
 use crate::execute::batch::OwnedCommand;
 use crate::execute::call::{Call, Dispatched, Stop, Target};
@@ -16,80 +18,17 @@ use crate::execute::role_check::check_role;
 use crate::execute::stale_reads;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneState};
 use crate::message::exec_options::Slices;
+use crate::message::shared::Shared;
 
 impl LaneState {
-    /// Whether the pause holds this command.
-    #[cold]
-    pub fn is_paused(&mut self, call: &Call<'_>) -> bool {
-        let Some(pause) = &self.clients.pause else { return false };
-        let Call { connection, spec, args, .. } = *call;
-        if spec.flags.contains(Flags::PASSES_PAUSE) {
-            false
-        } else if !pause.writes_only {
-            true
-        } else if spec.flags.contains(Flags::RUNS_QUEUED) {
-            self.transaction_writes(connection)
-        } else {
-            self.may_write(spec, args)
-        }
-    }
-
-    /// Whether a command may change data. Scripts may, unless they say that they do not.
-    fn may_write(&mut self, spec: &CommandSpec, args: Args<'_>) -> bool {
-        spec.may_replicate() && !writes_nothing(&self.shared.scripts, spec, args, &mut self.store)
-    }
-
-    /// Whether the connection's transaction may change data.
-    fn transaction_writes(&mut self, id: ConnectionId) -> bool {
-        let connection = self.clients.connections.get(id);
-        let Some(transaction) = connection.and_then(|it| it.transaction.take()) else {
-            return false;
-        };
-        let writes = transaction
-            .writing()
-            .any(|(spec, slices)| self.may_write(spec, Args::new(&slices, &[])));
-        self.clients.connections.get(id).expect("looked up above").transaction = Some(transaction);
-        writes
-    }
-
-    /// Holds a command back until the pause is over. Its connection waits.
-    #[cold]
-    pub fn hold_for_pause(&mut self, call: &Call<'_>) {
-        let Call { connection: id, spec, target, routed, args } = *call;
-        let Some(connection) = self.clients.connections.get(id) else { return };
-        connection.parked.add(Reason::Pause);
-        let held = Held { connection: id, spec, target, routed, args: args.to_shared() };
-        self.clients
-            .pause
-            .as_mut()
-            .expect("asked by the caller")
-            .held
-            .entry(id)
-            .or_default()
-            .push(held);
-    }
-
-    /// Begins, changes or ends this lane's pause, after the state that all lanes share.
-    pub fn refresh_pause(&mut self) {
-        let until = self.shared.pause_until_ms.load(Ordering::Acquire);
-        if until > self.store.now().steady.0 {
-            let writes_only = self.shared.pause_writes_only.load(Ordering::Acquire);
-            self.clients.pause.get_or_insert_default().writes_only = writes_only;
-            return;
-        }
-        if let Some(pause) = self.clients.pause.take() {
-            self.clients.unpaused.0.extend(pause.held);
-        }
-    }
-
     /// Runs some of the commands whose pause is over.
     pub fn run_unpaused(&mut self) {
         let begun = clock::ticks();
         while let Some((id, held)) = self.clients.unpaused.0.pop_front() {
             self.resume_after_pause(id, held);
-            if clock::ticks().wrapping_sub(begun) > self.slice_ticks() {
+            if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() {
                 return;
             }
         }
@@ -98,7 +37,7 @@ impl LaneState {
     fn resume_after_pause(&mut self, id: ConnectionId, all: Vec<Held>) {
         if self.clients.pause.is_some() {
             // Another pause has begun.
-            return all.into_iter().for_each(|held| self.hold_again(held));
+            return all.into_iter().for_each(|held| self.clients.hold_again(held));
         }
         if let Some(connection) = self.clients.connections.get(id) {
             connection.parked.end_pause();
@@ -115,26 +54,11 @@ impl LaneState {
         }
     }
 
-    /// Connections with commands that a pause holds, or has held until now.
-    pub fn clients_in_pause(&self) -> usize {
-        self.clients.pause.as_ref().map_or(0, |pause| pause.held.len())
-            + self.clients.unpaused.0.len()
-    }
-
-    /// Holds back until the pause is over a command that was held back for another reason.
-    pub fn hold_again(&mut self, held: Held) {
-        if let Some(connection) = self.clients.connections.get(held.connection) {
-            connection.parked.add(Reason::Pause);
-            let held_by = &mut self.clients.pause.get_or_insert_default().held;
-            held_by.entry(held.connection).or_default().push(held);
-        }
-    }
-
     /// Runs a command that was held back.
     pub fn run_held(&mut self, held: &Held) {
         let Held { connection: id, spec, target, routed, .. } = *held;
         login::refresh(self, id);
-        if !self.is_open(id) {
+        if !self.clients.is_open(id) {
             return;
         }
         let slices: Slices<'_> = held.args.iter().map(|arg| &arg[..]).collect();
@@ -159,7 +83,7 @@ impl LaneState {
         let queued = connection.queues(spec);
         let is_muted = ClientChecks::of(connection).is_muted;
         let dispatched = self.execute_now(&call, is_muted);
-        replica_reads::finish(self, id);
+        replica_reads::finish(&mut self.clients.connections, id);
         if let Dispatched::Bulk(begun) = dispatched {
             self.start_bulk(*begun, OwnedCommand::copy_of(args));
         } else if !queued && dispatched.is_counted_now(call.target) {
@@ -167,4 +91,82 @@ impl LaneState {
         }
         self.mark_ready(id);
     }
+}
+
+impl LaneClients {
+    /// Holds a command back until the pause is over. Its connection waits.
+    #[cold]
+    pub fn hold_for_pause(&mut self, call: &Call<'_>) {
+        let Call { connection: id, spec, target, routed, args } = *call;
+        let Some(connection) = self.connections.get(id) else { return };
+        connection.parked.add(Reason::Pause);
+        let held = Held { connection: id, spec, target, routed, args: args.to_shared() };
+        self.pause.as_mut().expect("asked by the caller").held.entry(id).or_default().push(held);
+    }
+
+    /// Begins, changes or ends this lane's pause, after the state that all lanes share.
+    pub fn refresh_pause(&mut self, store: &Store, shared: &Shared) {
+        let until = shared.pause_until_ms.load(Ordering::Acquire);
+        if until > store.now().steady.0 {
+            let writes_only = shared.pause_writes_only.load(Ordering::Acquire);
+            self.pause.get_or_insert_default().writes_only = writes_only;
+            return;
+        }
+        if let Some(pause) = self.pause.take() {
+            self.unpaused.0.extend(pause.held);
+        }
+    }
+
+    /// Connections with commands that a pause holds, or has held until now.
+    pub fn clients_in_pause(&self) -> usize {
+        self.pause.as_ref().map_or(0, |pause| pause.held.len()) + self.unpaused.0.len()
+    }
+
+    /// Holds back until the pause is over a command that was held back for another reason.
+    pub fn hold_again(&mut self, held: Held) {
+        if let Some(connection) = self.connections.get(held.connection) {
+            connection.parked.add(Reason::Pause);
+            let held_by = &mut self.pause.get_or_insert_default().held;
+            held_by.entry(held.connection).or_default().push(held);
+        }
+    }
+
+    /// Whether the pause holds this command.
+    #[cold]
+    pub fn is_paused(&mut self, store: &mut Store, shared: &Shared, call: &Call<'_>) -> bool {
+        let Some(pause) = &self.pause else { return false };
+        let Call { connection, spec, args, .. } = *call;
+        if spec.flags.contains(Flags::PASSES_PAUSE) {
+            false
+        } else if !pause.writes_only {
+            true
+        } else if spec.flags.contains(Flags::RUNS_QUEUED) {
+            transaction_writes(&mut self.connections, store, shared, connection)
+        } else {
+            may_write(store, shared, spec, args)
+        }
+    }
+}
+
+/// Whether the connection's transaction may change data.
+fn transaction_writes(
+    connections: &mut Connections,
+    store: &mut Store,
+    shared: &Shared,
+    id: ConnectionId,
+) -> bool {
+    let connection = connections.get(id);
+    let Some(transaction) = connection.and_then(|it| it.transaction.take()) else {
+        return false;
+    };
+    let writes = transaction
+        .writing()
+        .any(|(spec, slices)| may_write(store, shared, spec, Args::new(&slices, &[])));
+    connections.get(id).expect("looked up above").transaction = Some(transaction);
+    writes
+}
+
+/// Whether a command may change data. Scripts may, unless they say that they do not.
+fn may_write(store: &mut Store, shared: &Shared, spec: &CommandSpec, args: Args<'_>) -> bool {
+    spec.may_replicate() && !writes_nothing(&shared.scripts, spec, args, store)
 }

@@ -30,7 +30,7 @@ use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::{DataUse, PortKind};
-use crate::lane::state::{LaneClients, LaneMetrics, LaneState};
+use crate::lane::state::LaneState;
 use crate::memory::connections::ClientMemory;
 use crate::memory::connections::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome};
@@ -186,24 +186,12 @@ impl LaneState {
 
         let (batch_ticks, watch_ticks) = (self.config.batch_ticks, self.config.watch_ticks);
         let (keeps_latency, lenders) = (self.config.live.latency_tracking, lenders(self));
-        let Self {
-            clients: LaneClients { connections, client_memory, dirty, .. },
-            metrics: LaneMetrics { stats, .. },
-            store,
-            ..
-        } = self;
-        let Some(connection) = connections.get(id) else { return 0 };
-        client_memory.tell(connection);
-        let router =
-            concerns(&connection.session, &self.cluster.role_check, self.cluster.nodes.is_some())
-                .then(|| {
-                    Router::new(
-                        &mut self.cluster.replica_reads,
-                        self.lane,
-                        &self.cluster.role_check,
-                    )
-                });
-        let may_run = self.cluster.role_check.admits_all() || router.is_some();
+        let Self { clients, cluster, store, .. } = self;
+        let Some(connection) = clients.connections.get(id) else { return 0 };
+        clients.client_memory.tell(connection);
+        let router = concerns(&connection.session, &cluster.role_check, cluster.nodes.is_some())
+            .then(|| Router::new(&mut cluster.replica_reads, self.lane, &cluster.role_check));
+        let may_run = cluster.role_check.admits_all() || router.is_some();
         if connection.phase != Phase::Open || connection.thrifty || !may_run {
             return 0;
         }
@@ -218,18 +206,18 @@ impl LaneState {
             copies: self.storage.caching.hot_copies(),
             lenders: if router.is_none() && options.traces.used { lenders } else { 0 },
             has_checks: has_checks(store.classes(), connection),
-            longest: longest_output(client_memory, connection),
+            longest: longest_output(&clients.client_memory, connection),
             router,
             store,
             connection,
-            stats,
+            stats: &mut self.metrics.stats,
             outbox: &mut self.exchange.outbox,
             key_watchers: &self.watchers.key_watchers,
             options,
             batch,
             source,
             input: batch.input(source, ring),
-            spread: self.cluster.nodes.as_deref().filter(|_| self.cluster.is_spread),
+            spread: cluster.nodes.as_deref().filter(|_| cluster.is_spread),
         };
 
         while let rest @ [command, ..] = &batch.commands[next..]
@@ -252,7 +240,7 @@ impl LaneState {
             // A command that is forwarded is counted where it runs.
             if here > 0 {
                 client.count(&self.shared, spec, (&rest[..done], here), (ticks, keeps_latency));
-                Self::mark_dirty(dirty, client.connection);
+                client.connection.mark_dirty(&mut clients.dirty);
             }
             let slow_ticks = (here > 0 && ticks >= watch_ticks).then_some(ticks);
             if slow_ticks.is_some() || run.taken() > batch_ticks || end == End::Interrupted {
@@ -281,7 +269,7 @@ impl LaneState {
             let (slices, _) = run.batch.arguments(command, run.ring, &mut room);
             self.look_at(command.connection, spec, ticks, slices);
         }
-        if run.taken() > self.config.batch_ticks || self.must_pause(command.connection) {
+        if run.taken() > self.config.batch_ticks || self.clients.must_pause(command.connection) {
             run.unfinished.cut_for_time(command, &mut self.metrics.stats);
         }
     }

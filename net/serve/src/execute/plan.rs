@@ -14,7 +14,7 @@ use crate::execute::batch::{
     Action, BATCH_COMMANDS_MAX, Batch, InputBytes, Named, Naming, Planned, Room, Source, is_full,
 };
 use crate::execute::call::Target;
-use crate::execute::openings::Known;
+use crate::execute::openings::{Known, Openings};
 use crate::execute::unfinished::{Cut, Unfinished};
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::PortKind;
@@ -85,7 +85,8 @@ impl LaneState {
                 Ok(Step::Empty { .. }) => continue,
                 Ok(Step::Command { .. }) => {
                     let (args, blobs) = (&args[first_arg..], &blobs[first_blob..]);
-                    let spec = known.or_else(|| self.find(begins, args, rest, blobs));
+                    let spec = known
+                        .or_else(|| find(&mut self.clients.openings, begins, args, rest, blobs));
                     let naming = Naming { keys, command: commands.len() as u32, member: None };
                     self.place(spec, args, rest, blobs, naming)
                 }
@@ -153,25 +154,6 @@ impl LaneState {
             from += length;
         }
         from
-    }
-
-    /// The row of a command that may have so many arguments. One that `begins` where its input does is remembered.
-    fn find(
-        &mut self,
-        begins: bool,
-        args: &[Arg],
-        input: &[u8],
-        blobs: &[Bytes],
-    ) -> Option<&'static CommandSpec> {
-        let mut spec = table::lookup(args[0].resolve(input, blobs))?;
-        if let (false, Some(name)) = (spec.subcommands.is_empty(), args.get(1)) {
-            spec = spec.subcommand(name.resolve(input, blobs))?;
-        }
-        spec.check_arity(args.len()).ok()?;
-        if begins {
-            self.clients.openings.note(input, args, spec);
-        }
-        Some(spec)
     }
 
     /// Finds out where the command of this row runs. If that is here, its keys are added to `naming`.
@@ -398,11 +380,30 @@ impl LaneState {
                     self.clients.resume.push(source.connection);
                 }
             }
-            self.count_input(source.connection);
-            self.park_if_intake_is_full(source.connection, ring);
+            self.clients.count_input(source.connection);
+            self.clients.park_if_intake_is_full(source.connection, ring);
         }
         batch.clear();
     }
+}
+
+/// The row of a command that may have so many arguments. One that `begins` where its input does is remembered.
+fn find(
+    openings: &mut Openings,
+    begins: bool,
+    args: &[Arg],
+    input: &[u8],
+    blobs: &[Bytes],
+) -> Option<&'static CommandSpec> {
+    let mut spec = table::lookup(args[0].resolve(input, blobs))?;
+    if let (false, Some(name)) = (spec.subcommands.is_empty(), args.get(1)) {
+        spec = spec.subcommand(name.resolve(input, blobs))?;
+    }
+    spec.check_arity(args.len()).ok()?;
+    if begins {
+        openings.note(input, args, spec);
+    }
+    Some(spec)
 }
 
 fn is_store(spec: &CommandSpec) -> bool {

@@ -54,9 +54,9 @@ fn reject(
     {
         state.metrics.stats.rejected(spec.id);
     }
-    state.mute(id);
+    state.clients.mute(id);
     state.refuse(id, &error);
-    state.unmute(id);
+    state.clients.unmute(id);
 }
 
 impl LaneState {
@@ -76,7 +76,7 @@ impl LaneState {
         let peer = connection.session.peer;
         // No browser reaches a Unix socket.
         if is_web_request(&args[0]) && !peer.is_unix() {
-            self.warn_of_web_request(peer);
+            self.metrics.warn_of_web_request(&self.store, peer);
             return self.close(id);
         }
         reject(self, id, named, error);

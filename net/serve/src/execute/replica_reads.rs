@@ -8,7 +8,7 @@ use ringlane_store::{Classes, KEY_BYTES_MAX};
 
 use crate::access::check;
 use crate::caching::policy::needs_primary;
-use crate::clients::connection::Connection;
+use crate::clients::connection::{Connection, Connections};
 use crate::clients::parked::{Reason, Wait};
 use crate::clients::role_check::RoleCheck;
 use crate::execute::call::{Call, Target};
@@ -109,8 +109,8 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
     Placement::Waits
 }
 
-pub(super) fn finish(state: &mut LaneState, id: ConnectionId) {
-    if let Some(connection) = state.clients.connections.get(id) {
+pub(super) fn finish(connections: &mut Connections, id: ConnectionId) {
+    if let Some(connection) = connections.get(id) {
         connection.session.at_replica = None;
     }
 }

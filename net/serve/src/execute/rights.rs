@@ -8,11 +8,13 @@ use ringlane_command::CommandError;
 use ringlane_script::Rights;
 
 use crate::access::{log, login};
+use crate::clients::connection::Connections;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneConfig, LaneState};
 use crate::message::exec_options::USER_GONE;
 use crate::message::notes::Note;
 use crate::message::parcel::Request;
+use crate::message::shared::Shared;
 
 const USERS_BEHIND: &str =
     "TRYAGAIN The node that owns the keys has not received the current users yet";
@@ -24,7 +26,9 @@ pub fn carried_user(
     from: LaneId,
     id: Option<UserId>,
 ) -> Result<Arc<User>, &'static str> {
-    id.map_or(Err(USER_GONE), |id| find_user(state, from, id))
+    id.map_or(Err(USER_GONE), |id| {
+        find_user(&state.cluster, &state.config, &state.shared, from, id)
+    })
 }
 
 /// Returns the restricted user of a request that runs in slices. It keeps these rights until it ends.
@@ -33,33 +37,39 @@ pub fn user_of_job(
     from: LaneId,
     request: &Request,
 ) -> Result<Option<Arc<User>>, CommandError> {
-    request.user().map(|id| find_user(state, from, id).map_err(CommandError::Fixed)).transpose()
+    request
+        .user()
+        .map(|id| {
+            find_user(&state.cluster, &state.config, &state.shared, from, id)
+                .map_err(CommandError::Fixed)
+        })
+        .transpose()
 }
 
 #[inline(never)]
-fn find_user(state: &LaneState, from: LaneId, id: UserId) -> Result<Arc<User>, &'static str> {
-    if state
-        .cluster
-        .nodes
-        .as_ref()
-        .is_some_and(|nodes| nodes.newer_users().has_waited_in_vain(from))
-    {
+fn find_user(
+    cluster: &LaneCluster,
+    config: &LaneConfig,
+    shared: &Shared,
+    from: LaneId,
+    id: UserId,
+) -> Result<Arc<User>, &'static str> {
+    if cluster.nodes.as_ref().is_some_and(|nodes| nodes.newer_users().has_waited_in_vain(from)) {
         return Err(USERS_BEHIND);
     }
     // The client's lane may have seen a change that this lane has not adopted yet.
-    let newer = (state.config.settings.version() != state.config.live_version)
-        .then(|| state.config.settings.live());
-    let user = newer.as_ref().unwrap_or(&state.config.live).users.by_id(id).ok_or(USER_GONE)?;
+    let newer = (config.settings.version() != config.live_version).then(|| config.settings.live());
+    let user = newer.as_ref().unwrap_or(&config.live).users.by_id(id).ok_or(USER_GONE)?;
     // Each node has its own `default` until the Raft log holds that user, and the sender's is restricted.
-    if id == UserId::DEFAULT && user.is_unrestricted() && from.index() >= state.shared.lanes() {
+    if id == UserId::DEFAULT && user.is_unrestricted() && from.index() >= shared.lanes() {
         return Err(USERS_BEHIND);
     }
     Ok(Arc::clone(user))
 }
 
 /// Whether a client may see texts that can contain any key or value.
-pub fn reads_all_keys(state: &mut LaneState, id: ConnectionId) -> bool {
-    state.clients.connections.get(id).is_some_and(|it| {
+pub fn reads_all_keys(connections: &mut Connections, id: ConnectionId) -> bool {
+    connections.get(id).is_some_and(|it| {
         it.session.is_unrestricted || it.session.user.as_ref().is_some_and(|it| it.reads_all_keys())
     })
 }
@@ -83,7 +93,11 @@ pub fn log_denials(state: &mut LaneState, id: Option<ConnectionId>, rights: &Rig
             login::log_denial(state, id, denial, context, name);
         } else {
             let client_info = [b"user=", name].concat();
-            log::record(state, LogEvent { denial, context, username: name.to_vec(), client_info });
+            log::record(
+                &state.config.live,
+                &state.shared,
+                LogEvent { denial, context, username: name.to_vec(), client_info },
+            );
         }
     }
 }

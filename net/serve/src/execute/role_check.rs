@@ -74,8 +74,8 @@ pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: boo
             None
         }
     };
-    state.mute(id);
+    state.clients.mute(id);
     state.reject_command(id, spec, error.unwrap_or_else(|| Failure::Down.error()));
-    state.unmute(id);
+    state.clients.unmute(id);
     Err(Stop::Refused)
 }

@@ -38,7 +38,7 @@ pub fn done(
     id: ConnectionId,
     write: impl FnOnce(&mut RespReply<'_>),
 ) -> Served {
-    state.reply(id, write);
+    state.clients.reply(id, write);
     Ok(Step::Done)
 }
 

@@ -103,8 +103,8 @@ pub(super) fn walk(state: &mut LaneState, call: &Call<'_>, options: ExecOptions)
         | Merge::SpreadOk
         | Merge::Pick => return false,
     };
-    let to = state.reserve(id, true);
-    diversion::begin_scan(state, to, scan);
+    let to = state.clients.reserve(id, true);
+    diversion::begin_scan(&mut state.exchange, &state.cluster.replica_reads, to, scan);
     true
 }
 
@@ -300,8 +300,8 @@ fn refuse(
             "{code} This node cannot reach a majority of the Raft voters, and {consequence}. The command has not run."
         ))
     });
-    state.mute(id);
+    state.clients.mute(id);
     state.reject_command(id, spec, error);
-    state.unmute(id);
+    state.clients.unmute(id);
     Err(Stop::Refused)
 }

@@ -21,6 +21,7 @@ use crate::message::notes::Writer;
 use crate::message::parcel::Request;
 use crate::message::slots::Returned;
 use crate::offload::offloads::give_back;
+use crate::tracking::state::Trackings;
 
 /// One command, with the details that the lane's bookkeeping needs.
 #[derive(Clone, Copy)]
@@ -69,13 +70,13 @@ impl LaneState {
                 self.metrics.stats.failed(spec.id, &out.bytes[from.bytes_before()..])
             }
             Outcome::Offload => {
-                self.leave_unanswered();
+                leave_unanswered(&mut self.watchers.tracking, &mut self.store);
                 return ran;
             }
         }
         self.metrics.stats.slot_sampler().note_unsplit();
         connection.replies.answer_written(from);
-        Self::mark_dirty(&mut self.clients.dirty, connection);
+        connection.mark_dirty(&mut self.clients.dirty);
         if options.user.is_some() {
             report_denials(self, self.lane, Some(id));
         }
@@ -101,7 +102,7 @@ impl LaneState {
         let ran = run(&mut self.store, &mut Host { scripts: &mut self.tasks.scripts, user }, out);
         let begun = std::mem::replace(ticks, clock::ticks());
         if ran == Outcome::Offload {
-            self.leave_unanswered();
+            leave_unanswered(&mut self.watchers.tracking, &mut self.store);
             return ran;
         }
         if let (Some(_), Counted::Whole(request)) = (visit.options.user, visit.counted) {
@@ -177,16 +178,6 @@ impl LaneState {
         self.notify_key_changes();
     }
 
-    /// Finishes a command that will run again, on a helper thread or when it is unblocked. It may have removed expired
-    /// keys, and a script may have changed some. Watchers are not notified until the command holds its slots or waits,
-    /// because a watcher may need the same slots.
-    #[cold]
-    fn leave_unanswered(&mut self) {
-        self.store.set_replica_full(false);
-        self.store.set_traces(Traces::default());
-        self.watchers.tracking.set_writer(None);
-    }
-
     /// Runs commands as one unit: key watchers receive all changes as one group at the end. `checked` means that the
     /// memory limit was checked for the whole unit, so that no single command is refused for lack of memory.
     pub fn visit_as_one<T>(
@@ -225,4 +216,14 @@ impl LaneState {
         self.end_access(); // The key may have been found to have expired.
         found
     }
+}
+
+/// Finishes a command that will run again, on a helper thread or when it is unblocked. It may have removed expired
+/// keys, and a script may have changed some. Watchers are not notified until the command holds its slots or waits,
+/// because a watcher may need the same slots.
+#[cold]
+fn leave_unanswered(tracking: &mut Trackings, store: &mut Store) {
+    store.set_replica_full(false);
+    store.set_traces(Traces::default());
+    tracking.set_writer(None);
 }

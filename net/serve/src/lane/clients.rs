@@ -5,18 +5,21 @@ use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
 use ringlane_command::{Flags, table};
+use ringlane_settings::LiveSettings;
 use tracing::{debug, warn};
 
 use crate::access::login;
 use crate::admin::reads::default_reader;
-use crate::clients::connection::{Connection, Phase, UNAUTHENTICATED_OUTPUT_BYTES_MAX};
+use crate::clients::connection::{
+    Connection, Connections, Phase, UNAUTHENTICATED_OUTPUT_BYTES_MAX,
+};
 use crate::clients::parked::Reason;
 use crate::io::address::Address;
 use crate::io::listeners;
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::{PortKind, Session};
 use crate::io::socket::Socket;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneState};
 use crate::metrics::names::command_name;
 
 /// Connections that a tick looks at for idleness.
@@ -76,7 +79,7 @@ impl LaneState {
         socket: &mut Socket,
         certificate_name: Option<&[u8]>,
     ) -> Option<Session> {
-        let open = login::is_open(self);
+        let open = login::is_open(&self.config.live);
         let refusal = if self.shared.clients.load(Ordering::Relaxed) >= self.config.live.maxclients
         {
             self.shared.rejected_clients.fetch_add(1, Ordering::Relaxed);
@@ -164,18 +167,6 @@ impl LaneState {
         if until == places { 0 } else { until }
     }
 
-    /// Stops reading from a connection whose input piles up unexecuted.
-    pub fn pause_reading_if_full(&mut self, id: ConnectionId, ring: &mut Ring) {
-        let Some(connection) = self.clients.connections.get(id) else { return };
-        if connection.parked.has(Reason::InputFull) || !connection.input_is_full() {
-            return;
-        }
-        connection.parked.add(Reason::InputFull);
-        if connection.receiving {
-            ring.cancel_receive(id);
-        }
-    }
-
     /// Whether the output of a connection has passed `client-output-buffer-limit`, or the small
     /// bound of one that has not authenticated. Counted and logged.
     pub fn output_limit_reached(&mut self, id: ConnectionId) -> bool {
@@ -243,7 +234,7 @@ impl LaneState {
                 || (drains && (idle_ms > DRAINING_MS_MAX || is_long_polling(connection)))
             {
                 self.close(id);
-            } else if self.is_overdue(id, idle_ms) {
+            } else if is_overdue(&mut self.clients.connections, &self.config.live, id, idle_ms) {
                 self.metrics.stats.timeouts += 1;
                 self.close(id);
             } else if self.is_deadlocked(id, now) || self.output_limit_reached(id) {
@@ -285,18 +276,6 @@ impl LaneState {
         is_deadlocked
     }
 
-    fn is_overdue(&mut self, id: ConnectionId, idle_ms: u64) -> bool {
-        let Some(seconds) = self.config.live.timeout_seconds else { return false };
-        let waits = |connection: &mut Connection| {
-            connection.phase == Phase::Open
-                && !connection.parked.suspends_timeout()
-                && connection.replies.places_waiting() == 0
-                && !connection.is_restricted()
-                && !connection.session.is_own_import
-        };
-        idle_ms > u64::from(seconds) * 1000 && self.clients.connections.get(id).is_some_and(waits)
-    }
-
     /// Writes this lane's line for the others to read.
     pub fn publish(&self) {
         let line = &self.shared.lines[self.lane.index()];
@@ -308,6 +287,37 @@ impl LaneState {
             self.shared.memory.lane(self.lane).publish_store_total(self.store.memory().total());
         }
     }
+}
+
+impl LaneClients {
+    /// Stops reading from a connection whose input piles up unexecuted.
+    pub fn pause_reading_if_full(&mut self, id: ConnectionId, ring: &mut Ring) {
+        let Some(connection) = self.connections.get(id) else { return };
+        if connection.parked.has(Reason::InputFull) || !connection.input_is_full() {
+            return;
+        }
+        connection.parked.add(Reason::InputFull);
+        if connection.receiving {
+            ring.cancel_receive(id);
+        }
+    }
+}
+
+fn is_overdue(
+    connections: &mut Connections,
+    live: &LiveSettings,
+    id: ConnectionId,
+    idle_ms: u64,
+) -> bool {
+    let Some(seconds) = live.timeout_seconds else { return false };
+    let waits = |connection: &mut Connection| {
+        connection.phase == Phase::Open
+            && !connection.parked.suspends_timeout()
+            && connection.replies.places_waiting() == 0
+            && !connection.is_restricted()
+            && !connection.session.is_own_import
+    };
+    idle_ms > u64::from(seconds) * 1000 && connections.get(id).is_some_and(waits)
 }
 
 /// How many connections a lane is to give away, and how many each lane has room for.

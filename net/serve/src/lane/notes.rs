@@ -47,7 +47,9 @@ impl LaneState {
                     self.write_monitor_line(&line);
                     self.watchers.pubsub.flow().written(from, line.len());
                 }
-                Note::Prefixes(changes) => self.on_prefixes(from, &changes),
+                Note::Prefixes(changes) => {
+                    self.watchers.on_prefixes(&mut self.store, from, &changes)
+                }
                 Note::Remember { client_lane, mark, keys } => {
                     for (database, key) in keys {
                         self.remember_read(client_lane, mark, database, &key);
@@ -73,7 +75,7 @@ impl LaneState {
                 Note::Lent(copy) => self.storage.caching.hot_copies().add(copy),
                 Note::Denied(id, rights) => log_denials(self, Some(id), &rights),
                 Note::Wake => {}
-                Note::RedirectBroken { of } => self.break_redirect(of),
+                Note::RedirectBroken { of } => self.clients.break_redirect(of),
             }
         }
         self.end_run();

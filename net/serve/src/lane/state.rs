@@ -493,7 +493,7 @@ impl LaneState {
                 time: TimeLimits {
                     cpu_ns: self.config.live.script_time_ms * NS_PER_MS,
                     instructions: self.config.live.script_instructions,
-                    slice_ticks: self.slice_ticks(),
+                    slice_ticks: self.config.slice_ticks(),
                 },
                 memory_bytes_max: self.config.live.script_memory_bytes,
                 undeclared: self.config.live.script_allow_undeclared_keys
@@ -539,27 +539,11 @@ impl LaneState {
         self.config.watch_ticks = if self.metrics.counts_hot_keys { 0 } else { slow };
     }
 
-    /// Whether a script has given the permit back, and the next command that waits for it is still
-    /// to be told.
-    #[inline]
-    pub fn has_permit_to_pass(&self) -> bool {
-        self.tasks.slot_access.has_next()
-    }
-
     /// Tells the command that the permit is now its own.
     #[inline]
     pub fn pass_permit_on(&mut self) {
         if let Some(next) = self.tasks.slot_access.take_next() {
             self.grant_permit(next);
-        }
-    }
-
-    /// Has pages backed that the store will need soon.
-    pub fn ask_for_pages(&mut self) {
-        if let Some(arena) = self.store.take_short_arena()
-            && let Some(backer) = &self.budget.backer
-        {
-            self.metrics.stats.page_requests_dropped += u64::from(!backer.back(arena));
         }
     }
 
@@ -583,31 +567,6 @@ impl LaneState {
         }
     }
 
-    /// Puts a connection that has output into the list of those to send.
-    #[inline]
-    pub fn mark_dirty(dirty: &mut Vec<ConnectionId>, connection: &mut Connection) {
-        if !connection.lists.contains(Lists::DIRTY) {
-            connection.lists.insert(Lists::DIRTY);
-            dirty.push(connection.id);
-        }
-    }
-
-    /// Writes one reply of a connection, in its order.
-    pub fn reply(&mut self, id: ConnectionId, write: impl FnOnce(&mut RespReply<'_>)) {
-        let Some(connection) = self.clients.connections.get(id) else { return };
-        let version = connection.session.version;
-        let target = connection.replies.reply_target();
-        let from = target.mark();
-        write(&mut RespReply::new(target, version));
-        connection.replies.answer_written(from);
-        Self::mark_dirty(&mut self.clients.dirty, connection);
-    }
-
-    /// Ticks that one slice of a transaction or script should take.
-    pub fn slice_ticks(&self) -> u64 {
-        SLICE_US * self.config.ticks_per_us
-    }
-
     /// Answers with an error.
     pub fn refuse(&mut self, id: ConnectionId, error: &CommandError) {
         let text = error.to_string();
@@ -615,18 +574,7 @@ impl LaneState {
         if self.cluster.is_spread && matches!(error, CommandError::Fixed(_)) {
             suggest_single_layout(&text);
         }
-        self.reply(id, |reply| reply.error_line(error));
-    }
-
-    /// Whether a connection of this lane receives Pub/Sub messages or invalidations.
-    #[inline]
-    pub fn has_push_clients(&self) -> bool {
-        self.watchers.pubsub.connections() > 0 || self.watchers.tracking.clients() > 0
-    }
-
-    /// Whether a connection is still being served.
-    pub fn is_open(&mut self, id: ConnectionId) -> bool {
-        self.clients.connections.get(id).is_some_and(|connection| connection.phase == Phase::Open)
+        self.clients.reply(id, |reply| reply.error_line(error));
     }
 
     /// Nothing more is read from a connection; it closes when its output has left.
@@ -646,7 +594,7 @@ impl LaneState {
                 connection.replies.reply_written(from);
             }
             connection.phase = Phase::Draining;
-            Self::mark_dirty(&mut self.clients.dirty, connection);
+            connection.mark_dirty(&mut self.clients.dirty);
         }
     }
 
@@ -706,7 +654,7 @@ impl LaneState {
             self.clients.intake.answered(std::mem::take(&mut connection.forwarded));
         }
         let waits_for_room = !connection.input.is_empty();
-        Self::mark_dirty(&mut self.clients.dirty, connection);
+        connection.mark_dirty(&mut self.clients.dirty);
         if waited {
             self.end_blocking(id, sequence);
         }
@@ -722,6 +670,59 @@ impl LaneState {
         }
         self.run_held_back(id);
         self.mark_ready(id);
+    }
+}
+
+impl LaneTasks {
+    /// Whether a script has given the permit back, and the next command that waits for it is still
+    /// to be told.
+    #[inline]
+    pub fn has_permit_to_pass(&self) -> bool {
+        self.slot_access.has_next()
+    }
+}
+
+impl LaneBudget {
+    /// Has pages backed that the store will need soon.
+    pub fn ask_for_pages(&self, stats: &mut LaneStats, store: &mut Store) {
+        if let Some(arena) = store.take_short_arena()
+            && let Some(backer) = &self.backer
+        {
+            stats.page_requests_dropped += u64::from(!backer.back(arena));
+        }
+    }
+}
+
+impl LaneClients {
+    /// Writes one reply of a connection, in its order.
+    pub fn reply(&mut self, id: ConnectionId, write: impl FnOnce(&mut RespReply<'_>)) {
+        let Some(connection) = self.connections.get(id) else { return };
+        let version = connection.session.version;
+        let target = connection.replies.reply_target();
+        let from = target.mark();
+        write(&mut RespReply::new(target, version));
+        connection.replies.answer_written(from);
+        connection.mark_dirty(&mut self.dirty);
+    }
+
+    /// Whether a connection is still being served.
+    pub fn is_open(&mut self, id: ConnectionId) -> bool {
+        self.connections.get(id).is_some_and(|connection| connection.phase == Phase::Open)
+    }
+}
+
+impl LaneConfig {
+    /// Ticks that one slice of a transaction or script should take.
+    pub fn slice_ticks(&self) -> u64 {
+        SLICE_US * self.ticks_per_us
+    }
+}
+
+impl LaneWatchers {
+    /// Whether a connection of this lane receives Pub/Sub messages or invalidations.
+    #[inline]
+    pub fn has_push_clients(&self) -> bool {
+        self.pubsub.connections() > 0 || self.tracking.clients() > 0
     }
 }
 

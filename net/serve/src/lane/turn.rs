@@ -328,7 +328,11 @@ impl Lane {
             || self.can_send()
             || self.has_stream_messages()
             || crate::disk::adapter::has_progressed(&self.state)
-            || crate::cold::adapter::has_completions(&self.state)
+            || crate::cold::adapter::has_completions(
+                &self.state.store,
+                &self.state.shared,
+                self.state.lane,
+            )
             || self.state.cluster.regions.has_answers()
         {
             line.doze.awake();
@@ -368,7 +372,7 @@ impl Lane {
         }
         // If clients receive pushes, messages are read first, so that a batch need not wait at the push barrier for
         // messages that have already arrived.
-        let messages_first = self.state.has_push_clients();
+        let messages_first = self.state.watchers.has_push_clients();
         loop {
             if messages_first {
                 self.read_messages();
@@ -393,7 +397,7 @@ impl Lane {
         self.store_is_due |= self.state.apply_budget();
         budget::throttle(&mut self.state);
         self.state.budget.transit.end_turn(self.state.exchange.outbox.requests_made());
-        self.state.ask_for_pages();
+        self.state.budget.ask_for_pages(&mut self.state.metrics.stats, &mut self.state.store);
     }
 
     /// Handles the kernel's completions.
@@ -516,7 +520,7 @@ impl Lane {
         let connection = self.state.clients.connections.get(id).expect("just inserted");
         connection.receiving = true;
         self.ring.register_socket(id, descriptor);
-        self.state.receive(id, &mut self.ring);
+        self.state.clients.receive(id, &mut self.ring);
         self.take_early_input(id);
         login::refresh(&mut self.state, id);
         if !has_same_role {
@@ -557,7 +561,7 @@ impl Lane {
                     has_passed_barrier: false,
                     is_overdue: false,
                 });
-                self.state.note_received(id, length, completion.more, &mut self.ring);
+                self.state.clients.note_received(id, length, completion.more, &mut self.ring);
                 if is_misdirected {
                     self.refuse_tls_at_plain_port(id);
                 }
@@ -605,29 +609,29 @@ impl Lane {
     }
 
     /// Handles a message from a lane of this node or of another node.
-    fn handle_message(&mut self, envelope: Envelope) {
-        match envelope.message {
-            LaneMessage::Requests(parcel) => self.state.run_parcel(envelope.from, parcel),
+    fn handle_message(&mut self, Envelope { from, message }: Envelope) {
+        match message {
+            LaneMessage::Requests(parcel) => self.state.run_parcel(from, parcel),
             LaneMessage::Answers(parcel) => self.state.on_answers(parcel),
             LaneMessage::Adopt(migrant) => self.adopt(migrant.socket, migrant.session),
             LaneMessage::Late(return_to) => self.state.expect_late(return_to),
-            LaneMessage::Lease(note) => leases::on_note(&mut self.state, envelope.from, *note),
+            LaneMessage::Lease(note) => leases::on_note(&mut self.state, from, *note),
             LaneMessage::Slow { connection, commands } => {
                 self.state.log_slow(Some(connection), commands);
             }
             LaneMessage::Ready(number) => self.state.retry_coordinated(number),
             LaneMessage::Forget(number) => self.state.forget_waiter(number),
             LaneMessage::Unblock { connection, sequence, how } => {
-                self.state.on_unblock(envelope.from, connection, sequence, how);
+                self.state.on_unblock(from, connection, sequence, how);
             }
-            LaneMessage::Lock(request) => self.state.on_lock_request(envelope.from, request, 0),
+            LaneMessage::Lock(request) => self.state.on_lock_request(from, request, 0),
             LaneMessage::Grant(grant) => self.state.on_grant(*grant),
             LaneMessage::Release(release) => self.state.on_release(*release),
             LaneMessage::Permit(holder) => self.state.take_permit(holder),
-            LaneMessage::LookUp(asked) => self.state.on_look_up(envelope.from, asked),
-            LaneMessage::LookedUp(asked) => self.state.on_looked_up(envelope.from, asked),
+            LaneMessage::LookUp(asked) => self.state.on_look_up(from, asked),
+            LaneMessage::LookedUp(asked) => self.state.on_looked_up(from, asked),
             LaneMessage::RemoteTransaction(remote_transaction) => {
-                self.state.on_remote_transaction(envelope.from, remote_transaction);
+                self.state.on_remote_transaction(from, remote_transaction);
             }
             LaneMessage::RemoteTransactionDone(remote_transaction) => {
                 self.state.remote_transaction_done(*remote_transaction);
@@ -638,42 +642,39 @@ impl Lane {
             LaneMessage::RemoteTransactionNotHome(remote_transaction, returned) => {
                 self.state.on_not_home(Work::RemoteTransaction(remote_transaction), returned);
             }
-            LaneMessage::Await(wanted) => self.state.on_await(envelope.from, *wanted),
-            LaneMessage::Enough { gather } => self.state.on_enough(envelope.from, gather),
+            LaneMessage::Await(wanted) => self.state.on_await(from, *wanted),
+            LaneMessage::Enough { gather } => self.state.cluster.on_enough(from, gather),
             LaneMessage::Awaited { gather, replicas } => self.state.on_awaited(gather, replicas),
             LaneMessage::Abandoned(abandoned) => {
                 self.state
                     .watchers
                     .blocked
-                    .note_departed(envelope.from, Departed::Connection(abandoned.connection));
-                self.state.on_abandoned(envelope.from, |work| work.is_among(&abandoned));
+                    .note_departed(from, Departed::Connection(abandoned.connection));
+                self.state.cluster.on_abandoned(from, |work| work.is_among(&abandoned));
             }
-            LaneMessage::Settle(wanted) => self.state.on_settle(envelope.from, &wanted),
-            LaneMessage::Settled(version) => self.state.on_settled(envelope.from, version),
-            LaneMessage::Watch(request) => self.state.on_watch_request(envelope.from, request),
+            LaneMessage::Settle(wanted) => self.state.on_settle(from, &wanted),
+            LaneMessage::Settled(version) => self.state.cluster.on_settled(from, version),
+            LaneMessage::Watch(request) => self.state.on_watch_request(from, request),
             LaneMessage::Watched { gather } => self.state.on_watched(gather),
             LaneMessage::Touched { connection, watch } => {
-                self.state.watch_touched(connection, watch);
+                self.state.clients.watch_touched(connection, watch);
             }
             LaneMessage::Unwatch(watch) => {
                 self.state.unwatch(watch);
             }
             LaneMessage::Ask { gather, part, question } => {
                 let answer = Box::new(self.state.answer_question(&question));
-                self.state
-                    .exchange
-                    .outbox
-                    .post(envelope.from, LaneMessage::Answer { gather, part, answer });
+                self.state.exchange.outbox.post(from, LaneMessage::Answer { gather, part, answer });
             }
             LaneMessage::Answer { gather, part, answer } => {
                 self.state.on_answer(gather, part, *answer);
             }
-            LaneMessage::Notes(notes) => self.state.on_notes(envelope.from, notes),
+            LaneMessage::Notes(notes) => self.state.on_notes(from, notes),
             LaneMessage::KeyspaceEvents(value) => {
-                config::on_keyspace_events(&mut self.state, envelope.from, &value);
+                config::on_keyspace_events(&mut self.state, from, &value);
             }
             LaneMessage::AwaitDocument { gather, document, version } => {
-                barrier::on_await(&mut self.state, envelope.from, gather, document, version);
+                barrier::on_await(&mut self.state, from, gather, document, version);
             }
             LaneMessage::Carried(carried) => self.on_carried(*carried),
             LaneMessage::News(_) => unreachable!("the lanes of a node know the same scripts"),
@@ -776,7 +777,7 @@ impl Lane {
     /// Receives again from connections that may go on, hands over those that leave, and closes
     /// those whose end has been decided.
     fn close_connections(&mut self) {
-        self.state.unpark_for_intake();
+        self.state.clients.unpark_for_intake(&self.state.store);
         let mut resume = std::mem::take(&mut self.state.clients.resume);
         if resume.len() > 1 {
             // Where buffers are short, the first to be armed gets them: the connection that has
@@ -836,7 +837,7 @@ impl Lane {
         }
         connection.parked.remove(Reason::InputFull);
         connection.receiving = true;
-        self.state.receive(id, &mut self.ring);
+        self.state.clients.receive(id, &mut self.ring);
     }
 
     /// Hands a quiet connection to another lane, once the kernel has let go of it.
@@ -857,7 +858,7 @@ impl Lane {
         }
         let connection = self.state.clients.connections.remove(id).expect("just looked up");
         self.ring.forget_socket(id);
-        self.state.forget_input(&connection);
+        self.state.clients.forget_input(&connection);
         let (socket, session) = connection.into_parts();
         let lines = &self.state.shared.lines;
         lines[self.state.lane.index()].main_connections.fetch_sub(1, Ordering::Relaxed);
@@ -901,7 +902,7 @@ impl Lane {
         self.state.leave_transaction(id);
         let Some(connection) = self.state.clients.connections.remove(id) else { return };
         self.ring.forget_socket(id);
-        self.state.forget_input(&connection);
+        self.state.clients.forget_input(&connection);
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.connections.fetch_sub(1, Ordering::Relaxed);
         if connection.session.port_kind == PortKind::Main {

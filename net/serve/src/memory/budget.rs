@@ -12,6 +12,7 @@ use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_memory::LaneMemory;
 use ringlane_resp::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES};
+use ringlane_settings::LiveSettings;
 use ringlane_store::{Budget, Limits};
 
 use crate::lane::state::{
@@ -21,6 +22,7 @@ use crate::memory::controller::{self, CLIENTS_PART_ABOVE, Parts, split_budget};
 use crate::memory::throttle::Reason;
 use crate::memory::transit::UNSAMPLED_BYTES_MAX;
 use crate::message::account::Standing;
+use crate::message::shared::Shared;
 
 /// A store with its own budget claims memory in advance for a value that takes one part in this many of the budget.
 /// Shorter values fit into the headroom that each memory check leaves.
@@ -96,11 +98,10 @@ impl LaneState {
     /// `apply_budget` while `moving` bytes are on their way from the buffers into the store, of which another lane has
     /// handed over `received`.
     fn apply_budget_while(&mut self, moving: usize, received: usize) -> bool {
-        let is_shared = self.shares_memory();
-        let limit =
-            self.config.live.maxmemory.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        let (line, clients) =
-            (self.shared.memory.lane(self.lane), self.clients.client_memory.sum());
+        let is_shared = shares_memory(&self.cluster, &self.config.live, &self.shared);
+        let limit = self.config.live.maxmemory.map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+        let line = self.shared.memory.lane(self.lane);
+        let clients = self.clients.client_memory.sum();
         let keys_alone =
             limit.is_some_and(|limit| controller::counts_keys_alone(&self.shared.memory, limit));
         let buffers = if keys_alone {
@@ -170,22 +171,15 @@ impl LaneState {
         wants_upkeep
     }
 
-    fn shares_memory(&self) -> bool {
-        match &self.cluster.nodes {
-            // A lane that is loading has a table, but takes no part in eviction yet.
-            Some(nodes) => nodes.replicas().is_some(),
-            None => self.shared.lanes() > 1 && self.config.live.maxmemory.is_some(),
-        }
-    }
-
     /// Gives the buffers their parts of the budget, and returns that of the store.
     fn limit_buffers(&mut self, parts: Option<Parts>) -> Option<usize> {
         self.clients.intake.set_limit(parts.map_or(usize::MAX, |parts| parts.input));
         let (clients, queues) =
             parts.map_or((usize::MAX, usize::MAX), |it| (it.clients, it.queues));
         self.clients.client_memory.set_limits(clients, queues);
-        let tight =
-            self.clients.intake.is_tight() || self.budget.credit.is_closed() || self.is_crowded();
+        let tight = self.clients.intake.is_tight()
+            || self.budget.credit.is_closed()
+            || self.clients.is_crowded();
         self.config.limits.blob_reserve_bytes =
             if tight { BLOB_BYTES_MIN } else { BLOB_RESERVE_BYTES };
         parts.map(|parts| parts.store)
@@ -272,7 +266,7 @@ impl LaneState {
         if self.store.memory().total().saturating_add(bytes) <= limit {
             return;
         }
-        if self.shares_memory() {
+        if shares_memory(&self.cluster, &self.config.live, &self.shared) {
             // The lane that has forwarded the value counts it until the reply. Counted twice, it would evict keys.
             let received = if from != self.lane && from.index() < self.shared.lanes() {
                 let mut ledger = self.shared.ledger.lock().unwrap_or_else(PoisonError::into_inner);
@@ -286,5 +280,13 @@ impl LaneState {
             controller::claim(&self.shared.memory, self.lane, from, bytes);
             self.apply_budget_while(bytes, 0);
         }
+    }
+}
+
+fn shares_memory(cluster: &LaneCluster, live: &LiveSettings, shared: &Shared) -> bool {
+    match &cluster.nodes {
+        // A lane that is loading has a table, but takes no part in eviction yet.
+        Some(nodes) => nodes.replicas().is_some(),
+        None => shared.lanes() > 1 && live.maxmemory.is_some(),
     }
 }

@@ -7,44 +7,13 @@ use tracing::warn;
 
 use crate::clients::connection::{Connection, Phase};
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneState};
 use crate::memory::connections::SMALL_BYTES;
 
 /// The number of connections that are sampled at once to find the largest.
 pub const CLIENTS_LOOKED_AT: usize = 4096;
 
 impl LaneState {
-    /// Decides after each command of a batch whether the connection's next command must wait. It waits if the client
-    /// has enough unread output, or if buffers take too much memory and this connection has its share of it. Replies
-    /// can be long, so their memory is counted during the batch, to within a few kilobytes per connection.
-    #[inline]
-    pub fn must_pause(&mut self, id: ConnectionId) -> bool {
-        if !self.clients.client_memory.is_bounded() {
-            return false;
-        }
-        let Some(connection) = self.clients.connections.get(id) else { return false };
-        if connection.output_len() >= connection.counted.total() + SMALL_BYTES {
-            self.clients.client_memory.count(connection);
-        } else {
-            self.clients.client_memory.tell(connection);
-        }
-        if connection.thrifty {
-            connection.is_owed_enough()
-        } else {
-            connection.waits_for_its_reader() || connection.has_full_window()
-        }
-    }
-
-    /// Called when all output of a connection has been sent.
-    pub fn output_has_left(&mut self, id: ConnectionId) {
-        let frugal = self.clients.client_memory.is_frugal();
-        let Some(connection) = self.clients.connections.get(id) else { return };
-        connection.clear_pending_send(frugal);
-        if connection.counted.total() > SMALL_BYTES {
-            self.clients.client_memory.count(connection);
-        }
-    }
-
     /// Closes connections of this lane, the largest first, if those of all lanes take more than
     /// `maxmemory-clients`. Each lane closes its share of the surplus, out of some connections at a
     /// time. Those spared by `CLIENT NO-EVICT` stay.
@@ -81,6 +50,39 @@ impl LaneState {
                 warn!(%peer, bytes, "closed a client because client buffers exceed maxmemory-clients");
             }
             self.close(id);
+        }
+    }
+}
+
+impl LaneClients {
+    /// Decides after each command of a batch whether the connection's next command must wait. It waits if the client
+    /// has enough unread output, or if buffers take too much memory and this connection has its share of it. Replies
+    /// can be long, so their memory is counted during the batch, to within a few kilobytes per connection.
+    #[inline]
+    pub fn must_pause(&mut self, id: ConnectionId) -> bool {
+        if !self.client_memory.is_bounded() {
+            return false;
+        }
+        let Some(connection) = self.connections.get(id) else { return false };
+        if connection.output_len() >= connection.counted.total() + SMALL_BYTES {
+            self.client_memory.count(connection);
+        } else {
+            self.client_memory.tell(connection);
+        }
+        if connection.thrifty {
+            connection.is_owed_enough()
+        } else {
+            connection.waits_for_its_reader() || connection.has_full_window()
+        }
+    }
+
+    /// Called when all output of a connection has been sent.
+    pub fn output_has_left(&mut self, id: ConnectionId) {
+        let frugal = self.client_memory.is_frugal();
+        let Some(connection) = self.connections.get(id) else { return };
+        connection.clear_pending_send(frugal);
+        if connection.counted.total() > SMALL_BYTES {
+            self.client_memory.count(connection);
         }
     }
 }

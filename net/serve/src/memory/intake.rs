@@ -4,11 +4,12 @@
 //! gets its turn, however large its value. Commands are refused here only when the node's account is exhausted.
 
 use ringlane_resp::BLOB_BYTES_MIN;
+use ringlane_store::Store;
 
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::parked::{Reason, Wait};
 use crate::io::ring::{Brings, ConnectionId, RECEIVE_BUFFER_BYTES, Ring};
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneState};
 use crate::memory::connections::{Guest, SMALL_BYTES};
 
 /// While others wait, the one connection that may exceed the limit must receive this many bytes ...
@@ -44,53 +45,53 @@ pub fn discard_long_commands(state: &mut LaneState) {
         let Some(Connection { input, .. }) = state.clients.connections.get(id) else { continue };
         if input.arriving >= BLOB_BYTES_MIN && input.parser.discard() {
             input.seen = input.start;
-            state.count_input(id);
+            state.clients.count_input(id);
             state.mark_ready(id);
         }
     }
 }
 
-impl LaneState {
+impl LaneClients {
     /// Counts the input of a connection after some has come or was executed.
     #[inline]
     pub fn count_input(&mut self, id: ConnectionId) {
-        let Some(connection) = self.clients.connections.get(id) else { return };
-        if connection.input.bytes.capacity() > 0 && self.clients.client_memory.is_frugal() {
+        let Some(connection) = self.connections.get(id) else { return };
+        if connection.input.bytes.capacity() > 0 && self.client_memory.is_frugal() {
             connection.release_spare_input();
         }
         let now = connection.input.unexecuted_bytes();
         if connection.output_len() > SMALL_BYTES {
-            self.clients.client_memory.count(connection);
+            self.client_memory.count(connection);
         }
         if now == 0 && connection.input.arriving == 0 {
             // The connection may have queued much since, or have freed it, with no answer on which
             // it would be counted.
             if connection.counted.total() > SMALL_BYTES {
-                self.clients.client_memory.count(connection);
+                self.client_memory.count(connection);
             }
             return;
         }
-        self.clients.client_memory.count(connection);
+        self.client_memory.count(connection);
         let before = std::mem::replace(&mut connection.input.arriving, now);
-        self.clients.intake.changed(before, now);
-        if let Some(guest) = &mut self.clients.intake.guest {
+        self.intake.changed(before, now);
+        if let Some(guest) = &mut self.intake.guest {
             guest.done |= guest.id == id && now < before;
         }
         let owed = connection.replies.places_waiting() > 0;
         let forwarded = if owed { 0 } else { std::mem::take(&mut connection.forwarded) };
-        self.clients.intake.answered(forwarded);
+        self.intake.answered(forwarded);
     }
 
     /// Stops counting a connection that leaves this lane.
     pub fn forget_input(&mut self, connection: &Connection) {
-        self.clients.client_memory.forget(connection);
-        self.clients.intake.changed(connection.input.arriving, 0);
-        self.clients.intake.answered(connection.forwarded);
+        self.client_memory.forget(connection);
+        self.intake.changed(connection.input.arriving, 0);
+        self.intake.answered(connection.forwarded);
     }
 
     /// Whether the lane's connections together could receive more at once than the limit allows.
     pub fn is_crowded(&self) -> bool {
-        self.clients.connections.len().saturating_mul(NEXT_BYTES) > self.clients.intake.limit
+        self.connections.len().saturating_mul(NEXT_BYTES) > self.intake.limit
     }
 
     /// Reads from a connection: continuously, or one buffer while room is short. Where room might
@@ -98,12 +99,12 @@ impl LaneState {
     /// buffer.
     pub fn receive(&mut self, id: ConnectionId, ring: &mut Ring) {
         let crowded = self.is_crowded();
-        let Some(connection) = self.clients.connections.get(id) else { return };
+        let Some(connection) = self.connections.get(id) else { return };
         let socket = connection.socket();
         let is_long = connection.input.arriving >= LONG_BYTES_MIN;
         let brings = if is_long { Brings::LongValues } else { Brings::Usual };
         let might_be_much = crowded && connection.input.calm_receives < CALM_RECEIVES;
-        if might_be_much || self.clients.intake.is_tight() || self.clients.client_memory.is_over() {
+        if might_be_much || self.intake.is_tight() || self.client_memory.is_over() {
             ring.receive_one(id, socket, brings);
         } else {
             ring.receive(id, socket, brings);
@@ -114,7 +115,7 @@ impl LaneState {
     /// connection has sent little so far, and the lane would exceed the limit if all others sent as much.
     #[inline]
     pub fn note_received(&mut self, id: ConnectionId, length: usize, more: bool, ring: &mut Ring) {
-        let Some(connection) = self.clients.connections.get(id) else { return };
+        let Some(connection) = self.connections.get(id) else { return };
         if length < RECEIVE_BUFFER_BYTES {
             connection.input.calm_receives = connection.input.calm_receives.saturating_add(1);
             return;
@@ -129,12 +130,10 @@ impl LaneState {
     /// limit and it is not this connection's turn.
     #[inline]
     pub fn park_if_intake_is_full(&mut self, id: ConnectionId, ring: &mut Ring) {
-        if self.clients.intake.bytes <= self.clients.intake.limit
-            || self.clients.intake.is_guest(id)
-        {
+        if self.intake.bytes <= self.intake.limit || self.intake.is_guest(id) {
             return;
         }
-        let Some(connection) = self.clients.connections.get(id) else { return };
+        let Some(connection) = self.connections.get(id) else { return };
         // A connection whose unexecuted input is full is paused anyway; it needs no place in this queue.
         if connection.parked.has(Reason::Intake)
             || connection.input.arriving == 0
@@ -142,51 +141,21 @@ impl LaneState {
         {
             return;
         }
-        self.clients.parked.park(connection, Wait::Intake);
+        self.parked.park(connection, Wait::Intake);
         connection.parked.add(Reason::InputFull);
         if connection.receiving {
             ring.cancel_receive(id);
         }
     }
 
-    /// Resumes the connections that now fit within the limit, or whose turn has come.
-    pub fn unpark_for_intake(&mut self) {
-        let now = self.store.now().steady.0;
-        let mut room = self.clients.intake.limit.saturating_sub(self.clients.intake.bytes);
-        while self.clients.parked.count(Reason::Intake) > 0 {
-            let is_full = room < NEXT_BYTES;
-            if is_full && !self.next_is_due(now) {
-                return;
-            }
-            let Some(id) =
-                self.clients.parked.unpark_next(Reason::Intake, &mut self.clients.connections)
-            else {
-                return;
-            };
-            let Some(connection) = self.clients.connections.get(id) else { continue };
-            self.clients.resume.push(id);
-            if connection.input_is_full() {
-                continue; // It is not read from anyway, so its turn would be lost.
-            }
-            if is_full {
-                let brought = connection.input.arriving;
-                self.clients.intake.guest =
-                    Some(Guest { id, since: now, seen: now, brought, done: false });
-                return;
-            }
-            room -= NEXT_BYTES;
-        }
-        self.clients.intake.guest = None;
-    }
-
     /// True if another connection may pass the limit now.
     fn next_is_due(&mut self, now: u64) -> bool {
-        if self.clients.intake.forwarded > self.clients.intake.limit {
+        if self.intake.forwarded > self.intake.limit {
             // Large arguments are on their way: the other lanes will answer, whatever clients do.
             return false;
         }
-        let Some(guest) = &mut self.clients.intake.guest else { return true };
-        let Some(connection) = self.clients.connections.get(guest.id) else { return true };
+        let Some(guest) = &mut self.intake.guest else { return true };
+        let Some(connection) = self.connections.get(guest.id) else { return true };
         let rests = connection.phase != Phase::Open || connection.input_is_full();
         if guest.done || connection.input.arriving == 0 || rests {
             return true;
@@ -197,5 +166,32 @@ impl LaneState {
         }
         now.saturating_sub(guest.seen) >= WINDOW_MS
             || now.saturating_sub(guest.since) >= TURN_MS_MAX
+    }
+
+    /// Resumes the connections that now fit within the limit, or whose turn has come.
+    pub fn unpark_for_intake(&mut self, store: &Store) {
+        let now = store.now().steady.0;
+        let mut room = self.intake.limit.saturating_sub(self.intake.bytes);
+        while self.parked.count(Reason::Intake) > 0 {
+            let is_full = room < NEXT_BYTES;
+            if is_full && !self.next_is_due(now) {
+                return;
+            }
+            let Some(id) = self.parked.unpark_next(Reason::Intake, &mut self.connections) else {
+                return;
+            };
+            let Some(connection) = self.connections.get(id) else { continue };
+            self.resume.push(id);
+            if connection.input_is_full() {
+                continue; // It is not read from anyway, so its turn would be lost.
+            }
+            if is_full {
+                let brought = connection.input.arriving;
+                self.intake.guest = Some(Guest { id, since: now, seen: now, brought, done: false });
+                return;
+            }
+            room -= NEXT_BYTES;
+        }
+        self.intake.guest = None;
     }
 }

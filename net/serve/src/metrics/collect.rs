@@ -4,13 +4,16 @@ use ringlane_base::{Database, LaneId};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_command::{CommandCounts, CommandStats, Durations, ErrorCodes};
-use ringlane_store::ClassCounts;
+use ringlane_script::LaneScripts;
+use ringlane_store::{ClassCounts, Store};
 
+use crate::caching::state::Caching;
 use crate::clients::connection::Connection;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneConfig, LaneState};
 use crate::metrics::consumers::{Breakdown, Consumer};
 use crate::metrics::rates::Totals;
 use crate::metrics::report::{Changes, ClassNumbers, DatabaseCounts, LaneReport, ticks_to_us};
+use crate::metrics::stats::LaneStats;
 use crate::metrics::table;
 use crate::nodes::role::title::primary_silent_ms;
 
@@ -28,8 +31,12 @@ pub fn report(state: &LaneState, histograms: bool) -> LaneReport {
     LaneReport {
         lane: state.lane.0,
         values: table::values_of(state),
-        commands: command_counts(state).collect(),
-        latencies: if histograms { latencies(state) } else { Vec::new() },
+        commands: command_counts(&state.tasks.scripts, &state.metrics.stats).collect(),
+        latencies: if histograms {
+            latencies(&state.tasks.scripts, &state.metrics.stats, &state.config)
+        } else {
+            Vec::new()
+        },
         databases: databases_of(state),
         memory: state.store.memory(),
         cold_health: state.store.has_cold_file().then(|| state.store.cold_health()),
@@ -40,8 +47,8 @@ pub fn report(state: &LaneState, histograms: bool) -> LaneReport {
         longest_turn_wall_us: counted.longest_turn_wall_us,
         error_codes,
         events: counted.events.clone(),
-        changes: changes(state),
-        classes: classes(state),
+        changes: changes(&state.cluster),
+        classes: classes(&state.storage.caching, &state.store),
         activities: counted.activities.clone(),
         last_slow: counted.slowlog.last(),
     }
@@ -86,9 +93,9 @@ fn breakdown_of(state: &LaneState) -> Breakdown {
     bytes
 }
 
-fn changes(state: &LaneState) -> Changes {
+fn changes(cluster: &LaneCluster) -> Changes {
     let mut changes = Changes::default();
-    let Some(nodes) = &state.cluster.nodes else { return changes };
+    let Some(nodes) = &cluster.nodes else { return changes };
     let Some(replicas) = nodes.replicas() else { return changes };
     changes.made = replicas.stats().written;
     let stream = replicas.replica(STREAM_ROW).filter(|_| nodes.is_single());
@@ -107,13 +114,17 @@ fn changes(state: &LaneState) -> Changes {
     changes
 }
 
-fn latencies(state: &LaneState) -> Vec<(u16, Vec<(u64, u64)>)> {
+fn latencies(
+    scripts: &LaneScripts,
+    stats: &LaneStats,
+    config: &LaneConfig,
+) -> Vec<(u16, Vec<(u64, u64)>)> {
     // A tick may be shorter than a nanosecond.
-    let nanoseconds = |ticks: u64| (ticks.saturating_mul(1000) / state.config.ticks_per_us).max(1);
+    let nanoseconds = |ticks: u64| (ticks.saturating_mul(1000) / config.ticks_per_us).max(1);
     let recorded = |durations: &Durations| {
         durations.recorded().map(|(ticks, count)| (nanoseconds(ticks), count)).collect()
     };
-    let commands = [&state.metrics.stats.commands[..], state.tasks.scripts.called()];
+    let commands = [&stats.commands[..], scripts.called()];
     commands
         .into_iter()
         .flat_map(|them| them.iter().enumerate())
@@ -165,29 +176,33 @@ impl LaneState {
 }
 
 /// The counts of every command on this lane, by the ids of their rows, calls of scripts included.
-fn command_counts(state: &LaneState) -> impl Iterator<Item = CommandCounts> {
+fn command_counts(scripts: &LaneScripts, stats: &LaneStats) -> impl Iterator<Item = CommandCounts> {
     let counts = |(own, by_scripts): (&CommandStats, &CommandStats)| {
         let mut counts = own.counts;
         counts += by_scripts.counts;
         counts
     };
-    state.metrics.stats.commands.iter().zip(state.tasks.scripts.called()).map(counts)
+    stats.commands.iter().zip(scripts.called()).map(counts)
 }
 
 /// Commands that have run on this lane, calls of scripts included.
 pub fn operations(state: &LaneState) -> u64 {
-    command_counts(state).map(|command| command.calls).sum()
+    command_counts(&state.tasks.scripts, &state.metrics.stats).map(|command| command.calls).sum()
 }
 
 /// Microseconds that those commands have taken.
 pub fn commands_us(state: &LaneState) -> u64 {
-    ticks_to_us(command_counts(state).map(|command| command.ticks).sum())
+    ticks_to_us(
+        command_counts(&state.tasks.scripts, &state.metrics.stats)
+            .map(|command| command.ticks)
+            .sum(),
+    )
 }
 
 /// How often the command of this name has run on this lane.
-pub fn calls_of(state: &LaneState, name: &str) -> u64 {
+pub fn calls_of(scripts: &LaneScripts, stats: &LaneStats, name: &str) -> u64 {
     let row = ringlane_command::table::find(name.as_bytes()).expect("the name is that of a row");
-    command_counts(state).nth(usize::from(row.id)).map_or(0, |command| command.calls)
+    command_counts(scripts, stats).nth(usize::from(row.id)).map_or(0, |command| command.calls)
 }
 
 /// Keys of this lane in all databases.
@@ -225,14 +240,14 @@ fn databases_of(state: &LaneState) -> Vec<DatabaseCounts> {
         .collect()
 }
 
-fn classes(state: &LaneState) -> Vec<(String, ClassNumbers)> {
-    let all = state.store.classes().all().iter().enumerate();
+fn classes(caching: &Caching, store: &Store) -> Vec<(String, ClassNumbers)> {
+    let all = store.classes().all().iter().enumerate();
     all.map(|(index, class)| {
         let (ClassCounts { hits, misses, stale_hits, evictions, leases, loads }, usage) =
-            state.store.class_stats(index);
-        let compressed = state.store.class_compression(index);
+            store.class_stats(index);
+        let compressed = store.class_compression(index);
         let [keys, bytes, undelivered] =
-            [usage.keys, usage.bytes, state.storage.caching.deliveries().count_of(class.prefix())]
+            [usage.keys, usage.bytes, caching.deliveries().count_of(class.prefix())]
                 .map(|it| it as u64);
         (
             class.name().to_owned(),

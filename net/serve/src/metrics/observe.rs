@@ -7,14 +7,17 @@ use std::time::Duration;
 use ringlane_base::LaneId;
 use ringlane_command::slow::SlowCommand;
 use ringlane_command::{CommandSpec, Flags};
+use ringlane_settings::LiveSettings;
+use ringlane_store::Store;
 
 use crate::io::address::Address;
 use crate::io::reply_buffer::{Mark, ReplyBuffer};
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneConfig, LaneState};
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Request, ReturnTo};
 use crate::metrics::latency_events::Event;
+use crate::metrics::stats::LaneStats;
 
 impl LaneState {
     /// Notes a command of a connection of this lane that has run for so many ticks.
@@ -27,7 +30,7 @@ impl LaneState {
         args: &[&[u8]],
     ) {
         self.metrics.stats.slot_sampler.count_unsplit(&self.shared.slot_costs, spec, ticks, args);
-        if self.count(spec, ticks) {
+        if count(&mut self.metrics.stats, &self.config, spec, ticks) {
             self.look_at(id, spec, ticks, args);
         }
     }
@@ -55,7 +58,7 @@ impl LaneState {
         ticks: u64,
         (first, arguments): (&[&[u8]], usize),
     ) {
-        if self.count(spec, ticks) {
+        if count(&mut self.metrics.stats, &self.config, spec, ticks) {
             let slow = self.slow(spec, ticks, first).into_iter();
             let slow = slow.map(|command| command.of_many(arguments)).collect();
             self.log_slow(Some(id), slow);
@@ -73,37 +76,13 @@ impl LaneState {
         answer: Option<(&ReplyBuffer, Mark)>,
     ) {
         self.metrics.stats.slot_sampler.count(&self.shared.slot_costs, request.spec, ticks, args);
-        if self.count(request.spec, ticks) {
+        if count(&mut self.metrics.stats, &self.config, request.spec, ticks) {
             let answer = answer.map_or(0, |(out, from)| out.len_since(from));
             self.note_hot_keys(request.spec, ticks, args, answer);
             let slow = self.slow(request.spec, ticks, args);
             if !slow.is_empty() {
                 self.tell_slow(from, request, slow);
             }
-        }
-    }
-
-    /// Counts a command. True if it is to be looked at closely.
-    #[inline]
-    fn count(&mut self, spec: &'static CommandSpec, ticks: u64) -> bool {
-        self.metrics.stats.count(spec, 1, ticks, self.config.live.latency_tracking);
-        ticks >= self.config.watch_ticks
-    }
-
-    /// Notes the event of a command that was slow. True if it belongs into the slow log as well.
-    #[cold]
-    fn note_slow(&mut self, spec: &'static CommandSpec, ticks: u64) -> bool {
-        let fast = spec.flags.contains(Flags::FAST);
-        let event = if fast { Event::FastCommand } else { Event::Command };
-        self.note_event(event, ticks / self.config.ticks_per_us / 1000);
-        ticks >= self.config.slow_ticks && !spec.flags.contains(Flags::SKIP_SLOWLOG)
-    }
-
-    /// Keeps an event that took so many milliseconds, if that is long.
-    pub fn note_event(&mut self, event: Event, milliseconds: u64) {
-        let threshold = self.config.live.latency_monitor_threshold_ms;
-        if threshold.is_some_and(|threshold| milliseconds >= threshold) {
-            self.metrics.stats.events.note(event, self.store.now().wall.seconds(), milliseconds);
         }
     }
 
@@ -121,7 +100,13 @@ impl LaneState {
         }
         if expired.max(evicted) > 0 {
             let event = if evicted > expired { Event::EvictionCycle } else { Event::ExpireCycle };
-            self.note_event(event, took.as_millis() as u64);
+            note_event(
+                &mut self.metrics.stats,
+                &self.store,
+                &self.config.live,
+                event,
+                took.as_millis() as u64,
+            );
         }
     }
 
@@ -131,9 +116,13 @@ impl LaneState {
     fn slow(&mut self, spec: &'static CommandSpec, ticks: u64, args: &[&[u8]]) -> Vec<SlowCommand> {
         let called =
             if spec.runs_script() { self.tasks.scripts.take_slow() } else { VecDeque::new() };
-        let mut slow: Vec<SlowCommand> =
-            called.into_iter().filter(|call| self.note_slow(call.spec, call.ticks)).collect();
-        if self.note_slow(spec, ticks) {
+        let mut slow: Vec<SlowCommand> = called
+            .into_iter()
+            .filter(|call| {
+                note_slow(&mut self.metrics.stats, &self.store, &self.config, call.spec, call.ticks)
+            })
+            .collect();
+        if note_slow(&mut self.metrics.stats, &self.store, &self.config, spec, ticks) {
             slow.push(SlowCommand::new(spec, args, (self.store.now().wall, ticks)));
         }
         slow
@@ -163,4 +152,45 @@ impl LaneState {
             self.metrics.stats.slowlog.push(command, &peer, name, limit);
         }
     }
+}
+
+/// Notes the event of a command that was slow. True if it belongs into the slow log as well.
+#[cold]
+fn note_slow(
+    stats: &mut LaneStats,
+    store: &Store,
+    config: &LaneConfig,
+    spec: &'static CommandSpec,
+    ticks: u64,
+) -> bool {
+    let fast = spec.flags.contains(Flags::FAST);
+    let event = if fast { Event::FastCommand } else { Event::Command };
+    note_event(stats, store, &config.live, event, ticks / config.ticks_per_us / 1000);
+    ticks >= config.slow_ticks && !spec.flags.contains(Flags::SKIP_SLOWLOG)
+}
+
+/// Keeps an event that took so many milliseconds, if that is long.
+fn note_event(
+    stats: &mut LaneStats,
+    store: &Store,
+    live: &LiveSettings,
+    event: Event,
+    milliseconds: u64,
+) {
+    let threshold = live.latency_monitor_threshold_ms;
+    if threshold.is_some_and(|threshold| milliseconds >= threshold) {
+        stats.events.note(event, store.now().wall.seconds(), milliseconds);
+    }
+}
+
+/// Counts a command. True if it is to be looked at closely.
+#[inline]
+fn count(
+    stats: &mut LaneStats,
+    config: &LaneConfig,
+    spec: &'static CommandSpec,
+    ticks: u64,
+) -> bool {
+    stats.count(spec, 1, ticks, config.live.latency_tracking);
+    ticks >= config.watch_ticks
 }

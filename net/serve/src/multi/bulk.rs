@@ -97,7 +97,7 @@ impl LaneState {
         let mut bulk = self.tasks.bulk_commands.under_way.take(index);
         self.metrics.stats.long_slices += 1;
         let reads = bulk.spec.access == Access::Read;
-        if reads && !self.is_open(bulk.connection) {
+        if reads && !self.clients.is_open(bulk.connection) {
             // The client has gone, and the command only reads.
             return self.end_bulk(index, bulk);
         }
@@ -349,7 +349,7 @@ impl LaneState {
             {
                 connection.replies.take_beginning(bulk.sequence, &mut bulk.reply);
                 bulk.is_streamed |= bulk.reply.is_empty();
-                Self::mark_dirty(&mut self.clients.dirty, connection);
+                connection.mark_dirty(&mut self.clients.dirty);
                 return self.tasks.bulk_commands.paused.push((index, bulk.connection));
             }
             return self.tasks.bulk_commands.due.push_back(index);
@@ -398,7 +398,7 @@ impl LaneState {
         if let Some(connection) = self.clients.connections.get(bulk.connection) {
             connection.replies.give_place(bulk.sequence, &mut bulk.reply);
             connection.note_answered();
-            Self::mark_dirty(&mut self.clients.dirty, connection);
+            connection.mark_dirty(&mut self.clients.dirty);
         }
         self.lift_barrier(bulk.connection);
     }

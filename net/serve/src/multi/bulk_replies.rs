@@ -1,11 +1,12 @@
 //! This file sends the long reply of a bulk command in pieces, as fast as the client reads them. The command pauses
 //! after each piece.
 
-use crate::clients::connection::Phase;
+use crate::clients::connection::{Connections, Phase};
 use crate::clients::replies::SendState;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
+use crate::multi::bulk_commands::BulkCommands;
 use crate::threshold::Threshold;
 
 /// The length of a piece.
@@ -24,13 +25,13 @@ pub(super) fn has_piece(reply: &ReplyBuffer, is_eager: bool) -> bool {
 }
 
 #[inline]
-pub fn can_resume(state: &LaneState) -> bool {
-    state.tasks.bulk_commands.paused().any(|id| !has_full_socket(state, id))
+pub fn can_resume(connections: &Connections, bulk_commands: &BulkCommands) -> bool {
+    bulk_commands.paused().any(|id| !has_full_socket(connections, id))
 }
 
 /// Whether a connection's output waits for an event that will wake the lane. A send that succeeds at once is none.
-fn has_full_socket(state: &LaneState, id: ConnectionId) -> bool {
-    state.clients.connections.at(id.index as usize).is_some_and(|it| {
+fn has_full_socket(connections: &Connections, id: ConnectionId) -> bool {
+    connections.at(id.index as usize).is_some_and(|it| {
         it.id == id
             && it.phase == Phase::Open
             && it.waits_for_its_reader()

@@ -75,7 +75,7 @@ impl LaneState {
             coordinator.writes_pairs = true;
         }
         coordinator.checked_in = Some(self.clients.logins.epoch());
-        if self.allows_undeclared_keys(call.spec, call.args) {
+        if self.tasks.allows_undeclared_keys(call.spec, call.args) {
             coordinator.allow_undeclared_keys();
         }
         let may_wait = coordinator.may_wait();
@@ -165,7 +165,7 @@ impl LaneState {
                 return ask_lanes(self, index, ask);
             }
             match self.take_turn(index) {
-                Some(true) if clock::ticks().wrapping_sub(begun) > self.slice_ticks() => {
+                Some(true) if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() => {
                     // A script may turn to thousands of keys, one after the other.
                     return self.tasks.coordinators.due.push_back(index);
                 }
@@ -211,7 +211,8 @@ impl LaneState {
             return Progress::Ended;
         }
         if let Some(number) = coordinator.number.filter(|_| coordinator.steps_back()) {
-            coordinator.wait = Some(Box::new(self.wait_as_before(number, coordinator.needs_keys)));
+            coordinator.wait =
+                Some(Box::new(self.watchers.wait_as_before(number, coordinator.needs_keys)));
             return Progress::Blocked;
         }
         if coordinator.writes_pairs {
@@ -428,7 +429,7 @@ impl LaneState {
 
     /// The lanes have answered a command on whole databases.
     pub fn on_step(&mut self, index: u32, reply: &ReplyBuffer, stretch: Stretch) {
-        if self.on_call_answer(index, reply, stretch) {
+        if self.tasks.on_call_answer(index, reply, stretch) {
             return self.advance_coordinator(index);
         }
         let coordinator = self.tasks.coordinators.under_way.get(index);

@@ -6,7 +6,7 @@ use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandSpec, Merge};
 use ringlane_store::cursor_at;
 
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneExchange, LaneState};
 use crate::message::exec_options::ExecOptions;
 use crate::message::gather::{Gather, Kind, Recipient};
 use crate::message::parcel::{Parcel, Request, ReturnTo};
@@ -79,16 +79,6 @@ impl LaneState {
         self.scan_slice(gather);
     }
 
-    /// Whether this is a part of a SCAN that keeps to its lane.
-    pub fn scans_alone(&mut self, from: LaneId, request: &Request) -> bool {
-        let ReturnTo::Part { gather, .. } = request.return_to else { return false };
-        if from != self.lane || request.spec.merge != Merge::Cursor {
-            return false;
-        }
-        let kind = self.exchange.gathers.find(gather).map(|gather| &gather.kind);
-        matches!(kind, Some(Kind::Scan(scan)) if scan.is_alone)
-    }
-
     /// One slice of a SCAN of this lane's own keys.
     pub fn work_on_own_scans(&mut self) {
         if let Some(gather) = self.exchange.own_scans.pop_front() {
@@ -120,5 +110,17 @@ impl LaneState {
             let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
             self.request(lane, request, &args, &[]);
         }
+    }
+}
+
+impl LaneExchange {
+    /// Whether this is a part of a SCAN that keeps to its lane.
+    pub fn scans_alone(&mut self, lane: LaneId, from: LaneId, request: &Request) -> bool {
+        let ReturnTo::Part { gather, .. } = request.return_to else { return false };
+        if from != lane || request.spec.merge != Merge::Cursor {
+            return false;
+        }
+        let kind = self.gathers.find(gather).map(|gather| &gather.kind);
+        matches!(kind, Some(Kind::Scan(scan)) if scan.is_alone)
     }
 }

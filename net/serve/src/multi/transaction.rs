@@ -10,6 +10,7 @@ use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, ServeCommand};
 
 use crate::access::{check, login, waiting};
+use crate::clients::connection::Connections;
 use crate::clients::parked::Reason;
 use crate::execute::call::{Call, Target};
 use crate::execute::cold::lacks_values;
@@ -33,6 +34,7 @@ use crate::multi::queue::{Lanes, Transaction};
 use crate::nodes::wire;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
+use crate::wait::marks::Watches;
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "ERR Transaction is too long: it exceeds transaction-commands-max or \
@@ -92,7 +94,7 @@ impl LaneState {
                 self.clients.client_memory.count(connection);
             }
         }
-        self.reply(id, |reply| reply.simple("QUEUED"));
+        self.clients.reply(id, |reply| reply.simple("QUEUED"));
     }
 
     /// A request was refused, which may be a command: the transaction that it was meant for, if there is one, will
@@ -130,7 +132,8 @@ impl LaneState {
         }
         let session = &self.clients.connections.get(id).expect("its command is running").session;
         let watched_keys: Vec<WatchedKey> = session.watched.iter().copied().collect();
-        let watched = self.take_watched_slots(id);
+        let watched =
+            take_watched_slots(&mut self.clients.connections, &mut self.watchers.watches, id);
         let mut lanes = transaction.lanes;
         let slots = watched.as_ref().map_or(&[][..], |(_, slots)| slots);
         for slot in slots {
@@ -153,12 +156,12 @@ impl LaneState {
             of_one_lane && lane == self.lane
         };
         let has_undeclared_keys =
-            transaction.scripts && self.any_allows_undeclared_keys(&transaction.commands);
+            transaction.scripts && self.tasks.any_allows_undeclared_keys(&transaction.commands);
         let in_place = in_place && !has_undeclared_keys;
         if in_place && !self.tasks.locks.any() && !transaction.serves && !transaction.is_heavy() {
             if watch.is_some_and(|watch| self.unwatch(watch)) {
                 self.metrics.stats.transactions_touched += 1;
-                return self.reply(id, |reply| reply.null_array());
+                return self.clients.reply(id, |reply| reply.null_array());
             }
             self.metrics.stats.transactions_executed += 1;
             return self.run_in_place(id, transaction, slots);
@@ -199,7 +202,8 @@ impl LaneState {
         let connection = self.clients.connections.get(id).expect("its command is running");
         let touched = connection.session.watch_touched;
         let level = connection.session.level.max(transaction.level);
-        let watched = self.take_watched_slots(id);
+        let watched =
+            take_watched_slots(&mut self.clients.connections, &mut self.watchers.watches, id);
         let slots = watched.as_ref().map_or(&[][..], |(_, slots)| slots);
         let slot = transaction.slot.or(slots.first().copied());
         let watch = watched.as_ref().map(|(watch, _)| *watch);
@@ -215,14 +219,14 @@ impl LaneState {
                 return self.refuse(id, &CommandError::Fixed(OF_ONE_SLOT));
             }
             self.metrics.stats.transactions_touched += 1;
-            return self.reply(id, |reply| reply.null_array());
+            return self.clients.reply(id, |reply| reply.null_array());
         }
         let lane = slot.map_or(self.lane, |slot| self.cluster.owners.lane_of(slot));
         let is_light = !transaction.serves && !transaction.is_heavy() && level == Level::Async;
         if lane == self.lane && is_light && !self.tasks.locks.any() {
             if watch.is_some_and(|watch| self.unwatch(watch)) {
                 self.metrics.stats.transactions_touched += 1;
-                return self.reply(id, |reply| reply.null_array());
+                return self.clients.reply(id, |reply| reply.null_array());
             }
             self.metrics.stats.transactions_executed += 1;
             return self.run_in_place(id, transaction, slots);
@@ -268,7 +272,7 @@ impl LaneState {
         let from = out.mark();
         RespReply::new(out, version).array_header(commands.requests.len());
         connection.replies.answer_written(from);
-        Self::mark_dirty(&mut self.clients.dirty, connection);
+        connection.mark_dirty(&mut self.clients.dirty);
         self.visit_as_one(commands.writer(self.lane), true, |state| {
             match state.run_some_in_place(id, &commands) {
                 // The slots of the rest are held before any watcher is notified of the changes so far.
@@ -280,7 +284,7 @@ impl LaneState {
 
     /// Runs the commands until one needs a cold value, or more time than is left. Returns the position of that one.
     fn run_some_in_place(&mut self, id: ConnectionId, commands: &Parcel) -> Option<usize> {
-        let (slice_begun, slice_ticks) = (clock::ticks(), self.slice_ticks());
+        let (slice_begun, slice_ticks) = (clock::ticks(), self.config.slice_ticks());
         let mut begun = slice_begun;
         for (position, request) in commands.requests.iter().enumerate() {
             if begun.wrapping_sub(slice_begun) > slice_ticks {
@@ -338,9 +342,9 @@ impl LaneState {
         remote_transaction: Box<RemoteTransaction>,
     ) {
         if remote_transaction.share.is_some() {
-            self.begin_share(from, remote_transaction);
+            self.tasks.begin_share(from, remote_transaction);
         } else if self.cluster.nodes.is_some()
-            && !self.is_remote_transaction_at_home(from, &remote_transaction)
+            && !self.cluster.is_remote_transaction_at_home(from, &remote_transaction)
         {
             self.turn_away(from, Work::RemoteTransaction(remote_transaction));
         } else {
@@ -356,7 +360,7 @@ impl LaneState {
     ) {
         // Its shard may have moved while it waited.
         if self.cluster.nodes.is_some()
-            && !self.is_remote_transaction_at_home(from, &remote_transaction)
+            && !self.cluster.is_remote_transaction_at_home(from, &remote_transaction)
         {
             return self.turn_away(from, Work::RemoteTransaction(remote_transaction));
         }
@@ -380,6 +384,7 @@ impl LaneState {
         let commands = &remote_transaction.commands;
         if let Some(first) = commands.requests.first().filter(|it| it.is_part_in_slot())
             && let Some(error) = self
+                .cluster
                 .cannot_acknowledge(first)
                 .or_else(|| check_classes(commands, &self.store).err())
                 .or_else(|| {
@@ -458,7 +463,7 @@ impl LaneState {
             commands.slices(request, &mut slices);
             let args = Args::new(&slices, &commands.blobs);
             let start = replies.mark();
-            if ticks.wrapping_sub(begun) > self.slice_ticks()
+            if ticks.wrapping_sub(begun) > self.config.slice_ticks()
                 || exceeds_reply_limit(request, replies.len(), &self.store)
                 || (self.store.may_fetch()
                     && lacks_values(
@@ -625,7 +630,7 @@ impl LaneState {
         }
         if let Some(connection) = self.clients.connections.get(id) {
             connection.replies.end_group(sequence, header);
-            Self::mark_dirty(&mut self.clients.dirty, connection);
+            connection.mark_dirty(&mut self.clients.dirty);
         }
     }
 }
@@ -661,12 +666,12 @@ impl LaneState {
             && !self.tasks.locks.any()
         {
             self.watch(watch, (lane, id), database, keys.iter().copied());
-            return self.reply(id, |reply| reply.simple("OK"));
+            return self.clients.reply(id, |reply| reply.simple("OK"));
         }
         if requests.is_empty() {
-            return self.reply(id, |reply| reply.simple("OK"));
+            return self.clients.reply(id, |reply| reply.simple("OK"));
         }
-        let to = self.reserve(id, true);
+        let to = self.clients.reserve(id, true);
         let kind = Kind::Watched(watch);
         let gather =
             self.exchange.gathers.insert(Gather { to, version, remaining: requests.len(), kind });
@@ -716,28 +721,14 @@ impl LaneState {
 
     /// Ends the connection's watching.
     pub fn end_watching(&mut self, id: ConnectionId) {
-        let Some((watch, slots)) = self.take_watched_slots(id) else { return };
+        let Some((watch, slots)) =
+            take_watched_slots(&mut self.clients.connections, &mut self.watchers.watches, id)
+        else {
+            return;
+        };
         for lane in self.cluster.owners.lanes_of(&slots) {
             self.post_unwatch(lane, watch);
         }
-    }
-
-    /// Takes the slots of the keys that the connection watches, ascending. The next WATCH begins a
-    /// new round.
-    fn take_watched_slots(&mut self, id: ConnectionId) -> Option<(WatchId, Vec<Slot>)> {
-        let session = &mut self.clients.connections.get(id)?.session;
-        if session.watched.is_empty() {
-            return None;
-        }
-        let watch = WatchId { client: session.id, round: session.watch_round };
-        session.watch_round += 1;
-        session.watch_touched = false;
-        self.watchers.watches.note_ended();
-        let watched = std::mem::take(&mut session.watched);
-        let mut slots: Vec<Slot> = watched.into_iter().map(|(_, slot, _)| slot).collect();
-        slots.sort_unstable();
-        slots.dedup();
-        Some((watch, slots))
     }
 
     /// Ends a client's marks on a lane.
@@ -748,6 +739,28 @@ impl LaneState {
             self.exchange.outbox.post(lane, LaneMessage::Unwatch(watch));
         }
     }
+}
+
+/// Takes the slots of the keys that the connection watches, ascending. The next WATCH begins a
+/// new round.
+fn take_watched_slots(
+    connections: &mut Connections,
+    watches: &mut Watches,
+    id: ConnectionId,
+) -> Option<(WatchId, Vec<Slot>)> {
+    let session = &mut connections.get(id)?.session;
+    if session.watched.is_empty() {
+        return None;
+    }
+    let watch = WatchId { client: session.id, round: session.watch_round };
+    session.watch_round += 1;
+    session.watch_touched = false;
+    watches.note_ended();
+    let watched = std::mem::take(&mut session.watched);
+    let mut slots: Vec<Slot> = watched.into_iter().map(|(_, slot, _)| slot).collect();
+    slots.sort_unstable();
+    slots.dedup();
+    Some((watch, slots))
 }
 
 /// The acknowledgements that the first command with the highest level requires.

@@ -16,7 +16,7 @@ use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::Stretch;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneTasks};
 use crate::message::exec_options::{ExecOptions, Outcome, Slices};
 use crate::message::lane_message::RemoteTransaction;
 use crate::message::parcel::{Named, Request};
@@ -78,16 +78,6 @@ impl LaneState {
         self.continue_offload(index, offload, slice);
     }
 
-    /// Begins this lane's share of a transaction, which holds all the slots itself.
-    pub fn begin_share(&mut self, from: LaneId, remote_transaction: Box<RemoteTransaction>) {
-        let index = self.tasks.offloads.under_way.insert(Box::new(Offload::of_remote_transaction(
-            from,
-            remote_transaction,
-            0,
-        )));
-        self.tasks.offloads.due.push_back(index);
-    }
-
     /// Runs one slice of the command or transaction whose turn it is.
     pub fn work_on_offloads(&mut self) {
         let Some(index) = self.tasks.offloads.due.pop_front() else { return };
@@ -143,7 +133,7 @@ impl LaneState {
                 self.cluster.stream.release(&offload.slots, None, &mut self.store);
                 return Slice::Ended;
             };
-            if ticks.wrapping_sub(begun) > self.slice_ticks() {
+            if ticks.wrapping_sub(begun) > self.config.slice_ticks() {
                 return Slice::More;
             }
             if offload.lookups.is_some() {
@@ -341,7 +331,7 @@ impl LaneState {
         let database = call.map_or(request.database, |call| call.database);
         let mut name = Vec::new();
         while let Some(index) = lookups.next() {
-            if clock::ticks().wrapping_sub(begun) > self.slice_ticks() {
+            if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() {
                 return Ok(false);
             }
             let field = lookups.name(index, &mut name);
@@ -495,7 +485,7 @@ impl LaneState {
                 break;
             };
             if self.clients.pause.is_some() {
-                self.hold_again(held);
+                self.clients.hold_again(held);
                 continue;
             }
             self.run_held(&held);
@@ -508,5 +498,17 @@ impl LaneState {
                 return;
             }
         }
+    }
+}
+
+impl LaneTasks {
+    /// Begins this lane's share of a transaction, which holds all the slots itself.
+    pub fn begin_share(&mut self, from: LaneId, remote_transaction: Box<RemoteTransaction>) {
+        let index = self.offloads.under_way.insert(Box::new(Offload::of_remote_transaction(
+            from,
+            remote_transaction,
+            0,
+        )));
+        self.offloads.due.push_back(index);
     }
 }

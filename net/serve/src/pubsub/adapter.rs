@@ -14,11 +14,12 @@ use ringlane_pubsub::{self, DELIVERIES_A_SLICE, Deferred, Encoded, PubSub, Sink,
 use ringlane_resp::Version;
 use ringlane_session::ReplyMode;
 use ringlane_session::reply::RespReply;
+use ringlane_store::Store;
 use smallvec::SmallVec;
 
 use crate::clients::connection::{Connection, Connections, Phase};
 use crate::clients::parked::Reason;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneTasks};
 use crate::nodes::state::Nodes;
 
 /// Writes pushes to the lane's connections.
@@ -40,7 +41,7 @@ impl Sink for ConnectionSink<'_> {
                 self.over_limit.push(to);
             }
         }
-        LaneState::mark_dirty(self.dirty, connection);
+        connection.mark_dirty(self.dirty);
     }
 }
 
@@ -97,7 +98,7 @@ impl LaneState {
         let from = target.mark();
         target.append(&confirmation.reply, confirmation.reply.whole());
         connection.replies.reply_written(from);
-        Self::mark_dirty(&mut self.clients.dirty, connection);
+        connection.mark_dirty(&mut self.clients.dirty);
     }
 
     /// Sends a deferred confirmation, after the messages that arrived while UNSUBSCRIBE was waiting.
@@ -158,16 +159,10 @@ impl LaneState {
         }
     }
 
-    /// Whether keyspace notifications or messages from scripts are waiting to be published.
-    #[inline]
-    pub fn has_notices(&self) -> bool {
-        self.store.has_notices() || self.tasks.scripts.has_published()
-    }
-
     /// Publishes the keyspace notifications and the messages from scripts since the last call.
     #[inline]
     pub fn publish_notices(&mut self) {
-        if self.has_notices() {
+        if self.tasks.has_notices(&self.store) {
             self.publish_waiting_notices();
         }
     }
@@ -292,10 +287,18 @@ impl LaneState {
                 continue;
             }
             connection.push(&text);
-            Self::mark_dirty(&mut self.clients.dirty, connection);
+            connection.mark_dirty(&mut self.clients.dirty);
             if exceeds(connection, hard_bytes) && self.output_limit_reached(id) {
                 self.close(id);
             }
         }
+    }
+}
+
+impl LaneTasks {
+    /// Whether keyspace notifications or messages from scripts are waiting to be published.
+    #[inline]
+    pub fn has_notices(&self, store: &Store) -> bool {
+        store.has_notices() || self.scripts.has_published()
     }
 }

@@ -10,9 +10,11 @@ use ringlane_message::notes::{Kind, Message, Note};
 use ringlane_message::parcel::ReturnTo;
 use ringlane_session::reply::RespReply;
 
+use crate::clients::connection::Connections;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::lane::state::LaneState;
 use crate::pubsub::adapter::post_to_other_nodes;
+use crate::pubsub::state::PubSub;
 
 /// The longest channel name. Each name is matched against every pattern.
 const CHANNEL_BYTES_MAX: usize = 64 << 10;
@@ -120,8 +122,8 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
 }
 
 /// A client of a lane port sees only that lane's subscribers, because cluster clients add up the replies of all nodes.
-fn is_on_lane_port(state: &mut LaneState, id: ConnectionId) -> bool {
-    state.clients.connections.get(id).is_some_and(|it| it.session.port_kind == PortKind::Lane)
+fn is_on_lane_port(connections: &mut Connections, id: ConnectionId) -> bool {
+    connections.get(id).is_some_and(|it| it.session.port_kind == PortKind::Lane)
 }
 
 /// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`.
@@ -136,7 +138,7 @@ fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>)
     if let Some(pattern) = &pattern {
         check_name(Kind::Pattern, pattern)?;
     }
-    let is_lane_only = is_on_lane_port(state, id);
+    let is_lane_only = is_on_lane_port(&mut state.clients.connections, id);
     let question = Question::Channels { kind, pattern, until: usize::MAX };
     let finish = match (is_lane_only, kind) {
         (false, _) => finish_channels,
@@ -147,9 +149,9 @@ fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>)
 }
 
 /// Lists one slice of the names whose home is this lane.
-pub fn list(state: &LaneState, kind: Kind, pattern: Option<&Vec<u8>>, until: usize) -> Answer {
+pub fn list(pubsub: &PubSub, kind: Kind, pattern: Option<&Vec<u8>>, until: usize) -> Answer {
     let wanted = pattern.map(Vec::as_slice);
-    let (names, rest) = state.watchers.pubsub.registry().list(kind, wanted, until, NAMES_A_SLICE);
+    let (names, rest) = pubsub.registry().list(kind, wanted, until, NAMES_A_SLICE);
     let question = |until| Box::new(Question::Channels { kind, pattern: pattern.cloned(), until });
     Answer::Names { names, rest: rest.map(question) }
 }
@@ -192,7 +194,7 @@ fn write_names(names: Vec<Vec<u8>>, reply: &mut RespReply<'_>) {
 
 /// `PUBSUB NUMPAT`.
 fn patterns(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    let count = if is_on_lane_port(state, id) {
+    let count = if is_on_lane_port(&mut state.clients.connections, id) {
         state.watchers.pubsub.subscribers().patterns()
     } else {
         state.watchers.pubsub.registry().patterns()
@@ -202,7 +204,7 @@ fn patterns(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
 
 /// `PUBSUB NUMSUB [channel …]`, `PUBSUB SHARDNUMSUB [shardchannel …]`.
 fn counts(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
-    if is_on_lane_port(state, id) {
+    if is_on_lane_port(&mut state.clients.connections, id) {
         let subscribers = state.watchers.pubsub.subscribers();
         let counts = args.from(2).iter().map(|name| subscribers.count(kind, name) as u64).collect();
         return done(state, id, |reply| write_counts(args.from(2), counts, reply));
@@ -212,8 +214,8 @@ fn counts(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -
 }
 
 /// Counts the subscribers of each name whose home is this lane.
-pub fn listeners(state: &LaneState, kind: Kind, names: &[Vec<u8>]) -> Answer {
-    let count = |name: &Vec<u8>| u64::from(state.watchers.pubsub.registry().count(kind, name));
+pub fn listeners(pubsub: &PubSub, kind: Kind, names: &[Vec<u8>]) -> Answer {
+    let count = |name: &Vec<u8>| u64::from(pubsub.registry().count(kind, name));
     Answer::Counts(names.iter().map(count).collect())
 }
 

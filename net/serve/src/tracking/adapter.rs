@@ -16,7 +16,7 @@ use ringlane_tracking::{
 };
 
 use crate::clients::connection::Phase;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneState, LaneWatchers};
 use crate::wait::key_watchers::{KeyChanged, KeyWatchers, Watcher};
 
 /// Registers tracked keys with the lane's key watchers.
@@ -94,11 +94,6 @@ impl LaneState {
         self.watchers.tracking.announce_prefixes(&changes, watch, &mut self.exchange.outbox);
     }
 
-    pub fn on_prefixes(&mut self, from: LaneId, changes: &[(Bytes, bool)]) {
-        let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
-        self.watchers.tracking.on_prefixes(from, changes, watch);
-    }
-
     /// Remembers the keys of this lane that a command of a tracking client has read.
     #[cold]
     pub fn remember_reads(
@@ -139,19 +134,6 @@ impl LaneState {
             self.metrics.stats.tracking_evicted +=
                 self.watchers.tracking.remember(&key, reader, &mut self.tasks.random, watch);
         }
-    }
-
-    pub fn notify_trackers(&mut self, change: &KeyChanged) {
-        let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
-        match change {
-            KeyChanged::Key { key, .. } => self.watchers.tracking.key_changed(&key.as_key(), watch),
-            KeyChanged::Sweep => self.watchers.tracking.databases_changed(),
-            KeyChanged::Many => self.watchers.tracking.invalidate_all(None),
-        }
-    }
-
-    pub fn invalidate_all(&mut self, sweep: Option<Sweep>) {
-        self.watchers.tracking.invalidate_all(sweep);
     }
 
     /// Does one slice of cleaning the table of tracked keys.
@@ -216,7 +198,7 @@ impl LaneState {
             Some(redirect) => {
                 let is_written = self.write_redirected(redirect.connection, keys.as_deref());
                 if !is_written {
-                    self.break_redirect(id);
+                    self.clients.break_redirect(id);
                 }
             }
         }
@@ -241,16 +223,6 @@ impl LaneState {
         true
     }
 
-    /// Records that the target of a client's redirect is gone, and notifies the client.
-    pub fn break_redirect(&mut self, id: ConnectionId) {
-        let Some(connection) = self.clients.connections.get(id) else { return };
-        let Some(client) = connection.tracking.as_deref_mut() else { return };
-        if let Some(push) = client.break_redirect(connection.session.version) {
-            connection.push(&push);
-            Self::mark_dirty(&mut self.clients.dirty, connection);
-        }
-    }
-
     fn write_invalidation(&mut self, id: ConnectionId, keys: Option<&[Bytes]>) {
         let Some(connection) =
             self.clients.connections.get(id).filter(|it| it.phase == Phase::Open)
@@ -258,12 +230,44 @@ impl LaneState {
             return;
         };
         connection.push(&encode_invalidation(connection.session.version, keys));
-        Self::mark_dirty(&mut self.clients.dirty, connection);
+        connection.mark_dirty(&mut self.clients.dirty);
         let limits = &self.config.live.output_limits;
         let class = if connection.listening.is_some() { limits.pubsub } else { limits.normal };
         let exceeds = class.hard_bytes > 0 && connection.output_len() as u64 > class.hard_bytes;
         if exceeds && self.output_limit_reached(id) {
             self.close(id);
+        }
+    }
+}
+
+impl LaneWatchers {
+    pub fn on_prefixes(&mut self, store: &mut Store, from: LaneId, changes: &[(Bytes, bool)]) {
+        let watch = &mut Watch(&mut self.key_watchers, store);
+        self.tracking.on_prefixes(from, changes, watch);
+    }
+
+    pub fn notify_trackers(&mut self, store: &mut Store, change: &KeyChanged) {
+        let watch = &mut Watch(&mut self.key_watchers, store);
+        match change {
+            KeyChanged::Key { key, .. } => self.tracking.key_changed(&key.as_key(), watch),
+            KeyChanged::Sweep => self.tracking.databases_changed(),
+            KeyChanged::Many => self.tracking.invalidate_all(None),
+        }
+    }
+
+    pub fn invalidate_all(&mut self, sweep: Option<Sweep>) {
+        self.tracking.invalidate_all(sweep);
+    }
+}
+
+impl LaneClients {
+    /// Records that the target of a client's redirect is gone, and notifies the client.
+    pub fn break_redirect(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get(id) else { return };
+        let Some(client) = connection.tracking.as_deref_mut() else { return };
+        if let Some(push) = client.break_redirect(connection.session.version) {
+            connection.push(&push);
+            connection.mark_dirty(&mut self.dirty);
         }
     }
 }

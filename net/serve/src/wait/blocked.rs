@@ -16,7 +16,7 @@ use crate::execute::visit::Visit;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::Stretch;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneWatchers};
 use crate::message::exec_options::{ExecOptions, Outcome, Slices};
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
@@ -356,20 +356,6 @@ impl LaneState {
         }
     }
 
-    /// The wait of a command over several lanes that lets an older one try first: the same as
-    /// before.
-    pub fn wait_as_before(&self, number: Number, needs_keys: bool) -> Wait {
-        let times = self
-            .watchers
-            .blocked
-            .coordinated
-            .get(&number)
-            .map(|command| command.times)
-            .unwrap_or_default();
-        let Times { until, again } = times;
-        Wait { until, again, needs_keys, arguments: None }
-    }
-
     /// Runs a command over several lanes again after a lane has reported a change to one of its keys.
     pub fn retry_coordinated(&mut self, number: Number) {
         let command = self.watchers.blocked.coordinated.get_mut(&number);
@@ -606,6 +592,17 @@ impl LaneState {
             self.exchange.outbox.post(lane, LaneMessage::Unblock { connection: id, sequence, how });
         }
         true
+    }
+}
+
+impl LaneWatchers {
+    /// The wait of a command over several lanes that lets an older one try first: the same as
+    /// before.
+    pub fn wait_as_before(&self, number: Number, needs_keys: bool) -> Wait {
+        let times =
+            self.blocked.coordinated.get(&number).map(|command| command.times).unwrap_or_default();
+        let Times { until, again } = times;
+        Wait { until, again, needs_keys, arguments: None }
     }
 }
 

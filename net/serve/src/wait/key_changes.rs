@@ -57,7 +57,7 @@ impl LaneState {
         match watcher {
             Watcher::Watch => self.notify_watchers(change),
             Watcher::Blocked => self.notify_blocked(change),
-            Watcher::Tracked => self.notify_trackers(change),
+            Watcher::Tracked => self.watchers.notify_trackers(&mut self.store, change),
         }
     }
 }

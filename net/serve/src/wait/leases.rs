@@ -3,13 +3,13 @@
 //! (`held_leases`), or of the leases when the connection closes.
 
 use ringlane_base::{ClientId, LaneId};
-use ringlane_store::{LEASE_MS_MAX, Stamp};
+use ringlane_store::{LEASE_MS_MAX, Stamp, Store};
 
 use crate::caching::policy::may_take_lease;
 use crate::clients::connection::Phase;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneWatchers};
 use crate::message::parcel::{ReturnTo, client_tag};
 use crate::message::waits::{LeaseNews, LeaseNote, LeaseOrder, Number, Unblock};
 use crate::wait::held_leases::WaitingGet;
@@ -19,8 +19,8 @@ use crate::wait::queues::{Runner, Times};
 pub const LEASES_SLICE_US: u64 = 50;
 
 #[inline]
-pub fn is_due(state: &LaneState) -> bool {
-    !state.watchers.blocked.lease_tasks.is_empty() || state.store.has_ended_absences()
+pub fn is_due(watchers: &LaneWatchers, store: &Store) -> bool {
+    !watchers.blocked.lease_tasks.is_empty() || store.has_ended_absences()
 }
 
 #[inline(never)]

@@ -16,13 +16,14 @@ pub fn end_reads(state: &mut LaneState) -> bool {
             state.watchers.blocked.waiters.get(&number).map(|waiter| &waiter.runner)
             && let (from, request) = (*from, parcel.requests[0])
             && request.spec.flags.contains(Flags::AWAITS_FILL)
-            && let Some(forbidden) = waiting::judge(state, from, parcel, &request)
+            && let Some(forbidden) =
+                waiting::judge(&state.store, &state.config, &state.shared, from, parcel, &request)
             && let Some(Runner::Here(_, parcel)) = state.dequeue(number).map(|waiter| waiter.runner)
         {
             let error = waiting::report(state, from, &request, forbidden);
             state.answer_error(from, parcel, &error);
         }
-        if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
+        if clock::ticks().wrapping_sub(begun) > state.config.slice_ticks() {
             return true;
         }
     }

@@ -4,8 +4,9 @@
 
 use ringlane_store::OwnedKey;
 
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneWatchers};
 use crate::message::waits::Attempted;
+use crate::multi::locks::Locks;
 use crate::threshold::Threshold;
 use crate::wait::key_watchers::KeyChanged;
 use crate::wait::queues::WakeOrder;
@@ -44,13 +45,6 @@ impl LaneState {
         self.resume_lock_waiters();
     }
 
-    /// An order stands still.
-    fn stop_at(&mut self, key: &OwnedKey, walk: WakeOrder) {
-        if self.watchers.blocked.wake_orders.insert(key.clone(), walk).is_none() {
-            self.tasks.locks.reserve(key.slot);
-        }
-    }
-
     /// Lets an order go on that has stood still, and was taken from the others.
     fn walk_on(&mut self, key: &OwnedKey, walk: WakeOrder) {
         self.walk(key, walk);
@@ -78,11 +72,11 @@ impl LaneState {
             walk.told = number;
             if self.is_held(number) {
                 // No other command overtakes it: it tries when its slots are free.
-                self.stop_at(key, walk);
+                stop_at(&mut self.tasks.locks, &mut self.watchers, key, walk);
                 return self.watchers.blocked.deferred.push(key.clone());
             }
             if let Some(lane) = self.watchers.blocked.waiters[&number].coordinator_lane() {
-                self.stop_at(key, walk);
+                stop_at(&mut self.tasks.locks, &mut self.watchers, key, walk);
                 return self.notify_coordinator(lane, number);
             }
             self.try_again(number);
@@ -132,5 +126,12 @@ impl LaneState {
                 self.walk_on(&key, WakeOrder { told: walk.told - 1, ..walk });
             }
         }
+    }
+}
+
+/// An order stands still.
+fn stop_at(locks: &mut Locks, watchers: &mut LaneWatchers, key: &OwnedKey, walk: WakeOrder) {
+    if watchers.blocked.wake_orders.insert(key.clone(), walk).is_none() {
+        locks.reserve(key.slot);
     }
 }

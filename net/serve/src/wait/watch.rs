@@ -4,7 +4,7 @@
 use ringlane_base::{Database, LaneId};
 
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneState};
 use crate::message::lane_message::LaneMessage;
 use crate::message::waits::WatchId;
 use crate::wait::key_watchers::{KeyChanged, Watcher};
@@ -33,15 +33,6 @@ impl LaneState {
         }
         if let Some(marks) = self.watchers.watches.by_client.get_mut(&id) {
             marks.client = Some(client);
-        }
-    }
-
-    /// A watched key of a connection of this lane was touched: CLIENT LIST shows it.
-    pub fn watch_touched(&mut self, id: ConnectionId, watch: WatchId) {
-        if let Some(connection) = self.clients.connections.get(id)
-            && connection.session.watch_round == watch.round
-        {
-            connection.session.watch_touched = true;
         }
     }
 
@@ -86,7 +77,7 @@ impl LaneState {
             KeyChanged::Key { key, .. } => {
                 for (watch, (lane, connection)) in self.watchers.watches.change(&key.as_key()) {
                     if lane == self.lane {
-                        self.watch_touched(connection, watch);
+                        self.clients.watch_touched(connection, watch);
                     } else {
                         self.exchange.outbox.post(lane, LaneMessage::Touched { connection, watch });
                     }
@@ -94,6 +85,17 @@ impl LaneState {
             }
             // The watched keys concerned were named before.
             KeyChanged::Sweep | KeyChanged::Many => {}
+        }
+    }
+}
+
+impl LaneClients {
+    /// A watched key of a connection of this lane was touched: CLIENT LIST shows it.
+    pub fn watch_touched(&mut self, id: ConnectionId, watch: WatchId) {
+        if let Some(connection) = self.connections.get(id)
+            && connection.session.watch_round == watch.round
+        {
+            connection.session.watch_touched = true;
         }
     }
 }

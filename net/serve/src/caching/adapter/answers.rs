@@ -4,12 +4,13 @@ use ringlane_base::LaneId;
 use ringlane_command::CommandError;
 use ringlane_command::caching::origin_error;
 use ringlane_resp::Version;
-use ringlane_store::Stamp;
+use ringlane_store::{Stamp, Store};
 
 use crate::caching::adapter::origins::due_time;
 use crate::caching::adapter::{refused, repeat, serves};
 use crate::caching::deliveries::Then;
 use crate::caching::history::History;
+use crate::caching::state::Caching;
 use crate::lane::state::LaneState;
 use crate::message::origins::{OriginAnswer, OriginJob};
 use crate::message::parcel::Parcel;
@@ -42,7 +43,7 @@ fn on_delivery(state: &mut LaneState, job: &OriginJob) -> Then {
         .edit_history(key.bytes, |it| it.forget(|stamp| stamp <= job.stamp));
     let is_latest = serves(state, key.slot) && state.store.clear_undelivered(&key, job.stamp);
     answer_clients(state, job, Stamp(0), None);
-    let (due, now) = (due_time(state, key.bytes), state.store.now().steady);
+    let (due, now) = (due_time(&state.store, key.bytes), state.store.now().steady);
     if is_latest { Then::Forget } else { Then::SendNewerAt { due, now } }
 }
 
@@ -70,28 +71,27 @@ fn on_refusal(state: &mut LaneState, job: &OriginJob, reason: &str, may_pass: bo
         if !is_awaited {
             refused::add(state, &key, reason);
         }
-        withdraw(state, job)
+        withdraw(&mut state.storage.caching, &mut state.store, job)
     } else {
-        Then::SendAt(due_time(state, key.bytes))
+        Then::SendAt(due_time(&state.store, key.bytes))
     };
     answer_clients(state, job, earlier.unwrap_or_default(), Some(&origin_error(reason)));
     then
 }
 
 /// Takes a key's latest write out of the cache and the outbox. The write that it has replaced is sent instead.
-fn withdraw(state: &mut LaneState, job: &OriginJob) -> Then {
+fn withdraw(caching: &mut Caching, store: &mut Store, job: &OriginJob) -> Then {
     let key = job.key.as_key();
-    state.store.invalidate_key(&key);
-    let earlier =
-        state.storage.caching.deliveries.edit_history(key.bytes, |it| it.fall_back(job.stamp));
-    if state.storage.caching.deliveries.edit_history(key.bytes, History::take_loss) == Some(true) {
-        state.storage.caching.refused_writes.note_dropped(1);
+    store.invalidate_key(&key);
+    let earlier = caching.deliveries.edit_history(key.bytes, |it| it.fall_back(job.stamp));
+    if caching.deliveries.edit_history(key.bytes, History::take_loss) == Some(true) {
+        caching.refused_writes.note_dropped(1);
     }
     if let Some(write) = earlier.flatten() {
-        state.store.restore_undelivered(&key, &write);
-        Then::SendAt(state.store.now().steady)
+        store.restore_undelivered(&key, &write);
+        Then::SendAt(store.now().steady)
     } else {
-        state.store.clear_undelivered(&key, job.stamp);
+        store.clear_undelivered(&key, job.stamp);
         Then::Forget
     }
 }

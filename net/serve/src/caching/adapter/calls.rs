@@ -6,14 +6,16 @@ use bytes::Bytes;
 use ringlane_base::wire::read_whole;
 use ringlane_base::{Database, Shard};
 use ringlane_cluster_copies::Kept;
-use ringlane_store::{Key, Undelivered};
+use ringlane_store::{Key, Store, Undelivered};
 
 use crate::caching::adapter::origins::job;
 use crate::caching::adapter::{is_primary, serves};
 use crate::caching::deliveries::{DELAY_MS, Then};
 use crate::caching::held_calls::Replication;
+use crate::caching::state::Caching;
 use crate::lane::state::LaneState;
 use crate::message::origins::{OriginAction, OriginJob};
+use crate::message::shared::Shared;
 use crate::rule::{Rule, holds};
 
 /// A write whose slot is locked, or that the replicas have not confirmed, is looked at again after this time.
@@ -110,7 +112,9 @@ fn hold(state: &mut LaneState, job: OriginJob) {
     let replicas = state.cluster.nodes.as_mut().and_then(|nodes| nodes.replicas_mut());
     let has_journal = state.storage.disk.holds_replies();
     let replication = match replicas.filter(|_| holds(Rule::DeliveryAwaitsReplicas)) {
-        None if !has_journal => return send(state, job),
+        None if !has_journal => {
+            return send(&mut state.storage.caching, &state.store, &state.shared, job);
+        }
         None => Replication::Known(Kept::Yes),
         Some(_) if state.cluster.stream.is_on() => Replication::Stream(None),
         // Any in-sync replica may be promoted, so a majority is not enough.
@@ -130,7 +134,7 @@ pub fn release(state: &mut LaneState) {
         (std::mem::take(&mut state.storage.caching.held_calls), state.store.now().steady);
     for (job, may_send) in held.release(|job, replication| status(state, job, replication), now) {
         if may_send {
-            send(state, job);
+            send(&mut state.storage.caching, &state.store, &state.shared, job);
         } else {
             state
                 .storage
@@ -161,10 +165,10 @@ fn status(state: &LaneState, job: &OriginJob, replication: Replication) -> Kept 
     if kept == Kept::NotYet && !has_replica && serves(state, slot) { Kept::Yes } else { kept }
 }
 
-fn send(state: &mut LaneState, mut job: OriginJob) {
+fn send(caching: &mut Caching, store: &Store, shared: &Shared, mut job: OriginJob) {
     let key = job.key.bytes.clone();
     job.queued_at = Instant::now();
-    if !state.shared.origins[job.origin].push(job) {
-        state.storage.caching.deliveries.end_call(&key, Then::PauseFrom(state.store.now().steady));
+    if !shared.origins[job.origin].push(job) {
+        caching.deliveries.end_call(&key, Then::PauseFrom(store.now().steady));
     }
 }

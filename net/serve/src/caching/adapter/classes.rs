@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering;
 
 use ringlane_base::Share;
 use ringlane_cluster_core::interface::Report;
-use ringlane_settings::Catalog;
+use ringlane_settings::{Catalog, LiveSettings};
 use ringlane_store::{Class, ClassSet, ClassUses, WriteMode};
 
 use crate::documents::catalog::replacement;
 use crate::lane::state::LaneState;
+use crate::message::shared::Shared;
 
 /// Without `outbox-max`, outboxes may take this part of `maxmemory`, or this many bytes if there is none.
 const OUTBOX_PART: u64 = Share::Outboxes.part() as u64;
@@ -78,13 +79,9 @@ pub(super) fn compare_shares(state: &mut LaneState) {
 }
 
 /// The lane's part of `outbox-max`.
-pub(super) fn outbox_bytes_max(state: &LaneState) -> usize {
-    let bytes = state.config.live.outbox_bytes_max.or(state
-        .config
-        .live
-        .maxmemory
-        .map(|it| it / OUTBOX_PART));
-    bytes.unwrap_or(OUTBOX_BYTES) as usize / state.shared.lanes()
+pub(super) fn outbox_bytes_max(live: &LiveSettings, shared: &Shared) -> usize {
+    let bytes = live.outbox_bytes_max.or(live.maxmemory.map(|it| it / OUTBOX_PART));
+    bytes.unwrap_or(OUTBOX_BYTES) as usize / shared.lanes()
 }
 
 /// Tells the store which classes to evict first, and in which to refuse writes.
@@ -93,7 +90,8 @@ pub(super) fn apply_limits(state: &mut LaneState) {
     if !classes.uses(ClassUses::SHARES | ClassUses::ORIGIN_WRITES) {
         return;
     }
-    let bytes_max = outbox_bytes_max(state) / shared.origins.len().max(1);
+    let bytes_max =
+        outbox_bytes_max(&state.config.live, &state.shared) / shared.origins.len().max(1);
     let over_share = state.storage.caching.shares.over(
         classes,
         state.budget.pacer.over_share(),

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use ringlane_base::Shard;
+use ringlane_base::{LaneId, Shard};
 use ringlane_cluster_copies::{Kept, Level};
 use ringlane_cluster_core::Epoch;
 use ringlane_command::Reply;
+use ringlane_store::Store;
 use ringlane_store::regions::JobProgress;
 
 use crate::caching::jobs::Running;
 use crate::io::reply::RespReply;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneState};
 use crate::nodes::outputs::Failure;
 use crate::nodes::work::Work;
 use crate::rule::{Rule, holds};
@@ -28,7 +29,7 @@ pub fn step(state: &mut LaneState) -> bool {
     let Some(mut job) = state.storage.caching.jobs.take() else { return false };
     let (status, met, now) = (advance(state, &mut job), job.take_met(), state.store.now().steady);
     if met.was_tracked || (met.shards > 0 && state.watchers.key_watchers.wants_all()) {
-        state.invalidate_all(None);
+        state.watchers.invalidate_all(None);
     }
     job.waits_since =
         matches!(status, Status::WaitsForNodes).then(|| job.waits_since.unwrap_or(now));
@@ -54,7 +55,7 @@ pub fn step(state: &mut LaneState) -> bool {
 }
 
 fn advance(state: &mut LaneState, job: &mut Running) -> Status {
-    if has_moved(state, job) {
+    if has_moved(&state.cluster, state.lane, job) {
         return Status::Moved;
     }
     if job.acks.is_none() {
@@ -89,34 +90,35 @@ fn advance(state: &mut LaneState, job: &mut Running) -> Status {
             JobProgress::Done => {}
         }
     }
-    await_replicas(state, job)
+    await_replicas(&mut state.cluster, &mut state.store, state.lane, job)
 }
 
 /// Whether the lane has other shards or epochs than when the job began.
-fn has_moved(state: &LaneState, job: &mut Running) -> bool {
-    if Arc::ptr_eq(&job.owners, &state.cluster.owners) {
+fn has_moved(cluster: &LaneCluster, lane: LaneId, job: &mut Running) -> bool {
+    if Arc::ptr_eq(&job.owners, &cluster.owners) {
         return false;
     }
-    let old = std::mem::replace(&mut job.owners, Arc::clone(&state.cluster.owners));
-    let epochs = state
-        .cluster
+    let old = std::mem::replace(&mut job.owners, Arc::clone(&cluster.owners));
+    let epochs = cluster
         .nodes
         .as_ref()
-        .filter(|_| state.cluster.is_spread)
+        .filter(|_| cluster.is_spread)
         .map_or(Epoch(0), |nodes| nodes.own_epochs());
     epochs != job.parcel.requests[0].epoch
-        || Shard::all().any(|it| {
-            (old.lane_of_shard(it) == state.lane)
-                != (state.cluster.owners.lane_of_shard(it) == state.lane)
-        })
+        || Shard::all()
+            .any(|it| (old.lane_of_shard(it) == lane) != (cluster.owners.lane_of_shard(it) == lane))
 }
 
 /// Waits in all shards, because a replica may still have a tagged key that this lane has dropped. In the layout `single`
 /// the request has no level, and its connection waits instead.
-fn await_replicas(state: &mut LaneState, job: &mut Running) -> Status {
+fn await_replicas(
+    cluster: &mut LaneCluster,
+    store: &mut Store,
+    lane: LaneId,
+    job: &mut Running,
+) -> Status {
     let level = job.parcel.requests[0].level;
-    let Some(replicas) = state
-        .cluster
+    let Some(replicas) = cluster
         .nodes
         .as_mut()
         .filter(|_| level != Level::Async && holds(Rule::InvalidationAwaitsReplicas))
@@ -126,15 +128,9 @@ fn await_replicas(state: &mut LaneState, job: &mut Running) -> Status {
         return Status::Done;
     };
     if job.acks.is_none() {
-        let own =
-            Shard::all().filter(|shard| state.cluster.owners.lane_of_shard(*shard) == state.lane);
+        let own = Shard::all().filter(|shard| cluster.owners.lane_of_shard(*shard) == lane);
         job.acks = own
-            .map(|shard| {
-                Some((
-                    shard,
-                    replicas.pending_ack(shard, level == Level::Quorum, &mut state.store)?,
-                ))
-            })
+            .map(|shard| Some((shard, replicas.pending_ack(shard, level == Level::Quorum, store)?)))
             .collect();
     }
     let Some(acks) = &mut job.acks else { return Status::Moved };

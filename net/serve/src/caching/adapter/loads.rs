@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringlane_base::Due;
 use ringlane_command::caching::{check_tags, origin_error};
 use ringlane_store::{
-    Annotations, BLOB_BYTES_MIN, Expiry, LeaseEnd, NewValue, NoticeClasses, OwnedKey, Stamp,
+    Annotations, BLOB_BYTES_MIN, Expiry, LeaseEnd, NewValue, NoticeClasses, OwnedKey, Stamp, Store,
 };
 
 use crate::caching::adapter::origins::job;
@@ -68,7 +68,7 @@ pub(super) fn finish(state: &mut LaneState, job: &OriginJob, answer: OriginAnswe
             match check_tags(&tags) {
                 Ok(()) => (keep_value(state, job, (&value, ttl_ms), &tags), Ok(Some(value))),
                 Err(error) => keep_failure(
-                    state,
+                    &mut state.store,
                     job,
                     &error.to_string().replacen("ERR", "bad Surrogate-Key:", 1),
                 ),
@@ -81,7 +81,7 @@ pub(super) fn finish(state: &mut LaneState, job: &OriginJob, answer: OriginAnswe
         }
         OriginAnswer::Refused(reason)
         | OriginAnswer::RefusedForNow(reason)
-        | OriginAnswer::Failed(reason) => keep_failure(state, job, &reason),
+        | OriginAnswer::Failed(reason) => keep_failure(&mut state.store, job, &reason),
     };
     match kept {
         Kept::Yes => {}
@@ -120,8 +120,8 @@ fn keep_value(
     }
 }
 
-fn keep_failure(state: &mut LaneState, job: &OriginJob, reason: &str) -> (Kept, Loaded) {
+fn keep_failure(store: &mut Store, job: &OriginJob, reason: &str) -> (Kept, Loaded) {
     let how = LeaseEnd::Failed(reason.into());
-    let is_valid = state.store.end_lease(&job.key.as_key(), job.stamp, how);
+    let is_valid = store.end_lease(&job.key.as_key(), job.stamp, how);
     (Kept::if_valid(is_valid), Err(origin_error(reason)))
 }

@@ -103,7 +103,7 @@ pub fn tick(state: &mut LaneState) {
     }
     classes::compare_shares(state);
     classes::record_region(state);
-    origins::tick(state);
+    origins::tick(&mut state.storage.caching, &state.shared);
     answers::give_up_overdue(state);
 }
 

@@ -5,14 +5,14 @@ use std::time::Instant;
 use bytes::Bytes;
 use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{Database, Millis};
-use ringlane_store::{Event, OwnedKey, Stamp, Undelivered, WriteMode};
+use ringlane_store::{Event, OwnedKey, Stamp, Store, Undelivered, WriteMode};
 
 use crate::caching::adapter::{answers, classes, loads, refused};
 use crate::caching::deliveries::{DELAY_MS, Write};
-use crate::caching::state::Task;
+use crate::caching::state::{Caching, Task};
 use crate::lane::state::LaneState;
 use crate::message::origins::{OriginAction, OriginJob};
-use crate::message::shared::Running;
+use crate::message::shared::{Running, Shared};
 
 /// Histories grow only while the writes to their origin take less than this part of their limit.
 const HISTORY_PART: usize = 4;
@@ -69,14 +69,16 @@ pub(super) fn job(
 }
 
 /// When a new write of this key is sent. A write-through comes before all others.
-pub(super) fn due_time(state: &LaneState, key: &[u8]) -> Millis {
-    let is_through = state.store.classes().write_mode(Database(0), key) == WriteMode::Through;
-    if is_through { Millis(0) } else { state.store.now().steady.plus(DELAY_MS) }
+pub(super) fn due_time(store: &Store, key: &[u8]) -> Millis {
+    let is_through = store.classes().write_mode(Database(0), key) == WriteMode::Through;
+    if is_through { Millis(0) } else { store.now().steady.plus(DELAY_MS) }
 }
 
 fn note_write(state: &mut LaneState, key: &OwnedKey) {
     match state.store.undelivered(&key.as_key()) {
-        Some(found) => schedule(state, key, write_of(state, &found)),
+        Some(found) => {
+            schedule(&mut state.storage.caching, &state.store, key, write_of(&state.shared, &found))
+        }
         // The outbox may be checked out.
         None if state.tasks.locks.holds(key.slot) => {
             state.storage.caching.tasks.push_back(Task::Queued(key.clone()));
@@ -85,17 +87,17 @@ fn note_write(state: &mut LaneState, key: &OwnedKey) {
     }
 }
 
-fn write_of(state: &LaneState, write: &Undelivered<'_>) -> Write {
+fn write_of(shared: &Shared, write: &Undelivered<'_>) -> Write {
     Write {
-        origin: state.shared.origin_position(write.origin),
+        origin: shared.origin_position(write.origin),
         prefix_bytes: write.prefix_bytes.into(),
         value_bytes: write.value.map_or(0, <[u8]>::len),
     }
 }
 
-fn schedule(state: &mut LaneState, key: &OwnedKey, write: Write) {
-    let due = due_time(state, &key.bytes);
-    state.storage.caching.deliveries.add(&key.bytes, write, due, state.store.now().steady);
+fn schedule(caching: &mut Caching, store: &Store, key: &OwnedKey, write: Write) {
+    let due = due_time(store, &key.bytes);
+    caching.deliveries.add(&key.bytes, write, due, store.now().steady);
 }
 
 /// A write that a history may keep.
@@ -108,7 +110,7 @@ struct Candidate {
 impl Candidate {
     fn read(state: &LaneState, encoded: Bytes) -> Option<Self> {
         let found: Undelivered<'_> = read_whole(&encoded).ok()?;
-        Some(Self { stamp: found.stamp, write: write_of(state, &found), encoded })
+        Some(Self { stamp: found.stamp, write: write_of(&state.shared, &found), encoded })
     }
 }
 
@@ -127,35 +129,35 @@ fn extend_history(
         && state.storage.caching.deliveries.history(&key.bytes).is_none()
     {
         // The outbox is checked out, so the new write has not been scheduled yet.
-        schedule(state, key, first.write);
+        schedule(&mut state.storage.caching, &state.store, key, first.write);
     }
     state
         .storage
         .caching
         .deliveries
         .edit_history(&key.bytes, |it| it.note_write(stamp, first.map(|it| it.stamp)));
-    let bytes_max =
-        classes::outbox_bytes_max(state) / state.shared.origins.len().max(1) / HISTORY_PART;
+    let bytes_max = classes::outbox_bytes_max(&state.config.live, &state.shared)
+        / state.shared.origins.len().max(1)
+        / HISTORY_PART;
     if let Some(replaced) = replaced {
-        keep(state, key, replaced, bytes_max);
+        keep(&mut state.storage.caching, key, replaced, bytes_max);
     }
     if let Some(unlisted) = unlisted {
         // Its memory only moves from the list to the outbox, which refuses writes when it is full.
-        keep(state, key, unlisted, usize::MAX);
+        keep(&mut state.storage.caching, key, unlisted, usize::MAX);
     }
     if state.storage.caching.write_waits.has(&key.bytes, stamp)
         && let Some(latest) = state.store.undelivered(&key.as_key()).filter(|it| it.stamp == stamp)
         && let Some(awaited) = Candidate::read(state, bytes_of(&latest).into())
     {
-        keep(state, key, awaited, bytes_max);
+        keep(&mut state.storage.caching, key, awaited, bytes_max);
     }
 }
 
 /// Keeps a write if those to its origin then take at most `bytes_max`, and notes an acknowledged one that is left out.
-fn keep(state: &mut LaneState, key: &OwnedKey, candidate: Candidate, bytes_max: usize) {
+fn keep(caching: &mut Caching, key: &OwnedKey, candidate: Candidate, bytes_max: usize) {
     let Candidate { stamp, write, encoded } = candidate;
-    let (deliveries, waits) =
-        (&mut state.storage.caching.deliveries, &state.storage.caching.write_waits);
+    let (deliveries, waits) = (&mut caching.deliveries, &caching.write_waits);
     let fits = deliveries.bytes_for(write.origin) + encoded.len() <= bytes_max;
     deliveries.edit_history(&key.bytes, |history| {
         let left_out = if fits { history.keep(stamp, encoded) } else { Some(stamp) };
@@ -188,8 +190,8 @@ pub fn run_task(state: &mut LaneState) {
     }
 }
 
-pub fn tick(state: &mut LaneState) {
-    if state.shared.running() == Running::Draining {
-        state.storage.caching.deliveries.hurry();
+pub fn tick(caching: &mut Caching, shared: &Shared) {
+    if shared.running() == Running::Draining {
+        caching.deliveries.hurry();
     }
 }

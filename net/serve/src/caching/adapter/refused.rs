@@ -27,7 +27,7 @@ pub fn add(state: &mut LaneState, key: &Key<'_>, reason: &str) {
     let reason =
         reason.char_indices().nth(REASON_CHARS_MAX).map_or(reason, |(at, _)| &reason[..at]);
     let bytes = bytes_of(key.bytes, write.value, reason);
-    let bytes_max = classes::outbox_bytes_max(state) / LIST_PART;
+    let bytes_max = classes::outbox_bytes_max(&state.config.live, &state.shared) / LIST_PART;
     // A primary of an older version would leave the entry in place when the key is written again.
     let fate = if state.cluster.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(4)) {
         state.storage.caching.refused_writes.note_dropped(1);

@@ -116,8 +116,8 @@ fn never(_: &Lane) -> bool {
 activities! {
     each turn {
         "disk_orders" within 1 "check", due never, slice |lane| disk::begin_turn(&mut lane.state);
-        "cold_completions" within COLD_JOBS_MAX "jobs", due |lane| cold::has_completions(&lane.state),
-            slice |lane| if cold::has_completions(&lane.state) { lane.store_is_due |= cold::take_completions(&mut lane.state) };
+        "cold_completions" within COLD_JOBS_MAX "jobs", due |lane| cold::has_completions(&lane.state.store, &lane.state.shared, lane.state.lane),
+            slice |lane| if cold::has_completions(&lane.state.store, &lane.state.shared, lane.state.lane) { lane.store_is_due |= cold::take_completions(&mut lane.state.store, &lane.state.shared, lane.state.lane) };
         // This runs before any command, because shard ownership must not change within a turn.
         "table" within 1 "check",
             due |lane| lane.state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.is_due()),
@@ -128,7 +128,7 @@ activities! {
             };
         "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
         "role_check" within 1 "check per waiting connection", due Lane::is_role_review_due, slice Lane::follow_role;
-        "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state),
+        "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state.tasks, &lane.state.storage, &lane.state.store),
             slice |lane| if lane.state.store.encodes_values() { cold::resume(&mut lane.state) };
         // The requests get what this leaves of the turn, and at least one batch.
         "regions" within STEP_US "microseconds",
@@ -143,18 +143,18 @@ activities! {
             slice |lane| caching::turn(&mut lane.state);
         // After the commands of this turn, so that a GET which stops waiting sees a SET that was queued behind it.
         "leases" within LEASES_SLICE_US "microseconds",
-            due |lane| leases::is_due(&lane.state),
-            slice |lane| if leases::is_due(&lane.state) { leases::work(&mut lane.state) };
+            due |lane| leases::is_due(&lane.state.watchers, &lane.state.store),
+            slice |lane| if leases::is_due(&lane.state.watchers, &lane.state.store) { leases::work(&mut lane.state) };
         // Before notices and replicas are told what this turn has changed.
         "eviction" within EVICTION_UNITS "entries",
             due |lane| lane.state.budget.pacer.is_due(&lane.state.store), slice |lane| lane.state.evict_at_pace();
         // This may evict keys too. The jobs of the rows below make it due again.
-        "cold_jobs" within COLD_JOBS_MAX "jobs", due |lane| cold::has_jobs(&lane.state),
+        "cold_jobs" within COLD_JOBS_MAX "jobs", due |lane| cold::has_jobs(&lane.state.store, &lane.state.shared, lane.state.lane),
             slice |lane| if lane.state.store.has_cold_file() { cold::submit_jobs(&mut lane.state) };
         "permit" within 1 "command",
-            due |lane| lane.state.has_permit_to_pass(), slice |lane| lane.state.pass_permit_on();
+            due |lane| lane.state.tasks.has_permit_to_pass(), slice |lane| lane.state.pass_permit_on();
         "notices" within NOTICES_MAX "notices",
-            due |lane| lane.state.has_notices(), slice |lane| lane.state.publish_notices();
+            due |lane| lane.state.tasks.has_notices(&lane.state.store), slice |lane| lane.state.publish_notices();
         "monitor" within CALLED_BYTES_MAX "bytes",
             due |lane| lane.state.watchers.monitors.has_called(), slice |lane| lane.state.show_called();
         "invalidations" within INVALIDATIONS_A_SLICE "connections",
@@ -204,7 +204,7 @@ activities! {
         };
         "disk" within 1 "check", slice |lane| { disk::tick(&mut lane.state); false };
         "regions" within 1 "check per session", slice |lane| { regions::tick(&mut lane.state); false };
-        "pause" within 1 "check", slice |lane| { lane.state.refresh_pause(); false };
+        "pause" within 1 "check", slice |lane| { lane.state.clients.refresh_pause(&lane.state.store, &lane.state.shared); false };
         // A command of another lane may have left a place in the helpers' queue.
         "helpers" within (ORDERS_MAX.usual()) "commands", slice |lane| { lane.state.send_waiting_orders(); false };
         "numbers" within 1 "check", slice |lane| { lane.state.publish(); lane.state.sample_rates(); false };
@@ -234,7 +234,7 @@ activities! {
         };
         "disk_copy" within SLICE_BYTES "bytes",
             due |lane| lane.state.cluster.stream.is_copy_due(&lane.state.store) && !lane.is_stream_congested(),
-            slice |lane| disk::copy_slice(&mut lane.state);
+            slice |lane| disk::copy_slice(&mut lane.state.cluster, &mut lane.state.store, &lane.state.shared);
         "users" within SLICE_US "microseconds",
             due |lane| lane.state.clients.logins.is_review_due(), slice |lane| { review::slice(&mut lane.state); };
         "unpaused" within SLICE_US "microseconds",
@@ -248,7 +248,7 @@ activities! {
         "scans" within SLICE_KEYS "keys",
             due |lane| !lane.state.exchange.own_scans.is_empty(), slice |lane| lane.state.work_on_own_scans();
         "many_keys" within SLICE_KEYS_MAX "keys",
-            due |lane| lane.state.tasks.bulk_commands.is_due() || bulk_replies::can_resume(&lane.state),
+            due |lane| lane.state.tasks.bulk_commands.is_due() || bulk_replies::can_resume(&lane.state.clients.connections, &lane.state.tasks.bulk_commands),
             slice |lane| { bulk_replies::resume(&mut lane.state); lane.state.work_on_bulk_commands() };
         "held_slots" within SLICE_US "microseconds",
             due |lane| lane.state.tasks.offloads.is_due(), slice |lane| lane.state.work_on_offloads();

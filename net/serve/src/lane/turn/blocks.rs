@@ -115,7 +115,7 @@ impl Lane {
             if lookahead.len() >= REQUESTS_AHEAD_MAX.get() {
                 break;
             }
-            if !self.state.has_cut_parcel(*from) {
+            if !self.state.exchange.has_cut_parcel(*from) {
                 lookahead.add(block, cursor, &self.state.store);
             }
             prepared += 1;
@@ -149,7 +149,7 @@ impl Lane {
         let from = *from;
         loop {
             let next = block.next(cursor);
-            let must_wait = self.state.has_cut_parcel(from)
+            let must_wait = self.state.exchange.has_cut_parcel(from)
                 || ticks.wrapping_sub(begun) > self.state.config.batch_ticks;
             match next {
                 Next::End => return true,

@@ -134,7 +134,7 @@ impl LaneState {
         connection.pending_send.send_state = SendState::Given;
         connection.input.bytes = input;
         // Looked at once the command has run, whether it writes a reply or none.
-        Self::mark_dirty(&mut self.clients.dirty, connection);
+        connection.mark_dirty(&mut self.clients.dirty);
         self.mark_ready(id);
     }
 

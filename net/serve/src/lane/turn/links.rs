@@ -183,7 +183,7 @@ impl Lane {
         let mut owed_bytes = if has_requests { 0 } else { REPLICATION_BYTES_MIN };
         for _ in 0..FRAMES_MAX {
             let must_wait = if has_requests {
-                self.state.has_cut_parcel(peer)
+                self.state.exchange.has_cut_parcel(peer)
                     || self
                         .state
                         .cluster
@@ -204,7 +204,8 @@ impl Lane {
                 self.handle_message(Envelope { from: peer, message });
             }
             if owed_bytes == 0
-                && (self.state.has_cut_parcel(peer) || self.clock.wall_us() > self.budget_us)
+                && (self.state.exchange.has_cut_parcel(peer)
+                    || self.clock.wall_us() > self.budget_us)
             {
                 break;
             }

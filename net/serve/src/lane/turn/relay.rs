@@ -24,7 +24,6 @@ use crate::io::ring::{Completion, ConnectionId};
 use crate::io::session::{PortKind, Session};
 use crate::io::socket::Socket;
 use crate::io::{clock, listeners, relayed_session};
-use crate::lane::state::LaneState;
 use crate::message::inbox::Message;
 
 /// The primary is not read while a client has this much pending output.
@@ -224,7 +223,7 @@ impl Lane {
             || self.state.clients.client_memory.is_frugal()
         {
             Room::Short
-        } else if self.state.is_crowded() {
+        } else if self.state.clients.is_crowded() {
             Room::Crowded
         } else {
             Room::Ample
@@ -266,7 +265,7 @@ impl Lane {
         if connection.input.len() < waiting && connection.parked.has(Reason::InputFull) {
             self.state.clients.resume.push(id);
         }
-        self.state.count_input(id);
+        self.state.clients.count_input(id);
     }
 
     /// Handles the completion of a receive on the upstream of this client.
@@ -282,7 +281,7 @@ impl Lane {
                 let output = &mut connection.replies.output.bytes;
                 is_broken = upstream.take_in(self.ring.received(buffer, length), output).is_err();
                 connection.session.active_ms = state.store.now().steady.0;
-                LaneState::mark_dirty(&mut state.clients.dirty, connection);
+                connection.mark_dirty(&mut state.clients.dirty);
                 is_full = !has_room(connection);
                 state.metrics.stats.reads += 1;
             }

@@ -5,7 +5,6 @@ use super::{Lane, shortcuts};
 use crate::clients::connection::{Connection, Phase, SEND_BYTES_MAX, SEND_PIECES_MAX};
 use crate::clients::replies::SendState;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
 
 /// Sends that the kernel tries at the next entry into the ring.
 #[derive(Default)]
@@ -141,10 +140,10 @@ impl Lane {
         if pending_send.sent < pending_send.buffer.len() {
             return self.launch(id, next);
         }
-        self.state.output_has_left(id);
+        self.state.clients.output_has_left(id);
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         if !connection.replies.output.is_empty() || connection.phase == Phase::Draining {
-            LaneState::mark_dirty(&mut self.state.clients.dirty, connection);
+            connection.mark_dirty(&mut self.state.clients.dirty);
         }
         if connection.has_paused_upstream() {
             self.relays.due.push(id);

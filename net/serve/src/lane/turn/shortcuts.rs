@@ -27,7 +27,7 @@ impl Lane {
             state.metrics.stats.bytes_in += bytes.len() as u64;
             state.metrics.stats.reads += 1;
         });
-        state.count_input(id);
+        state.clients.count_input(id);
         state.mark_ready(id);
     }
 

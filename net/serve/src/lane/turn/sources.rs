@@ -185,9 +185,9 @@ impl Lane {
                 let bytes = InputBytes::Received { buffer, length };
                 return Some(Source { connection: id, bytes, from: 0, starved: false });
             }
-            self.state.pause_reading_if_full(id, &mut self.ring);
-            self.state.count_input(id);
-            self.state.park_if_intake_is_full(id, &mut self.ring);
+            self.state.clients.pause_reading_if_full(id, &mut self.ring);
+            self.state.clients.count_input(id);
+            self.state.clients.park_if_intake_is_full(id, &mut self.ring);
             self.state.mark_ready(id);
         }
         None

@@ -646,7 +646,7 @@ fn without_memory_for_buffers_a_client_that_only_writes_is_closed() {
     for (passed_ms, is_open) in [(0, true), (STALL_MS_MAX, true), (STALL_MS_MAX + 1, false)] {
         bench.lane.state.store.begin_turn(Now::both(now.plus(passed_ms)));
         bench.lane.state.check_idle(0);
-        assert_eq!(bench.lane.state.is_open(id), is_open, "after {passed_ms} ms");
+        assert_eq!(bench.lane.state.clients.is_open(id), is_open, "after {passed_ms} ms");
     }
 }
 
@@ -750,7 +750,7 @@ fn beyond_maxmemory_clients_those_that_take_most_are_closed_but_for_the_spared()
     bench.lane.state.refresh_settings();
     bench.lane.state.apply_budget();
     bench.lane.state.keep_clients_within_bound();
-    let is_open = |bench: &mut Bench, id| bench.lane.state.is_open(id);
+    let is_open = |bench: &mut Bench, id| bench.lane.state.clients.is_open(id);
     let open: Vec<bool> = ids.iter().map(|id| is_open(&mut bench, *id)).collect();
     assert_eq!(open, [true, false, false, true]);
     assert_eq!(bench.lane.state.metrics.stats.clients_evicted, 2);

@@ -78,7 +78,7 @@ impl Lane {
         {
             self.state.clients.client_memory.count(connection);
             self.decrypt(id, None);
-            self.state.count_input(id);
+            self.state.clients.count_input(id);
             self.state.mark_ready(id);
         }
     }
@@ -188,7 +188,7 @@ impl Lane {
     pub(super) fn refuse_tls_at_plain_port(&mut self, id: ConnectionId) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         ringlane_tls::log_tls_at_plain_port(&connection.session.client());
-        self.state.reply(id, |reply| reply.error_line(&NOT_TLS));
+        self.state.clients.reply(id, |reply| reply.error_line(&NOT_TLS));
         self.state.drain(id);
     }
 }

@@ -1,18 +1,20 @@
 //! These rows describe lanes, databases, bounded queues and background work: the INFO sections `lanes`, `keyspace`,
 //! `queues` and `work`.
 
+use ringlane_base::LaneId;
+
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::clients::parked::Reason;
 use crate::lane::state::LaneState;
-use crate::message::shared::LaneLine;
+use crate::message::shared::{LaneLine, Shared};
 use crate::metrics::collect;
 use crate::metrics::table::Source::{Activity, Database, Greatest, Lane, Process, Sum};
 use crate::metrics::table::{Facts, Metric, metrics};
 use crate::metrics::value::Value;
 
-fn line(lane: &LaneState) -> &LaneLine {
-    &lane.shared.lines[lane.lane.index()]
+fn line(shared: &Shared, lane: LaneId) -> &LaneLine {
+    &shared.lines[lane.index()]
 }
 
 fn slots(lane: &LaneState) -> Value {
@@ -26,7 +28,7 @@ pub const LANES: &[Metric] = metrics! {
         "The lane port of this lane.";
     "slots" Text Count Lane(slots), "The ranges of slots that the lane owns.";
     "connections" Gauge Count Sum(|lane| lane.clients.connections.len() as u64), "Client connections that the lane serves.";
-    "front_connections" Gauge Count Sum(|lane| line(lane).main_connections.load(Relaxed) as u64),
+    "front_connections" Gauge Count Sum(|lane| line(&lane.shared, lane.lane).main_connections.load(Relaxed) as u64),
         "Client connections on the main port that the lane serves.";
     "operations" Counter Count Sum(collect::operations), "Commands executed on the lane.";
     "ops_per_sec" Gauge Count Sum(|lane| lane.metrics.stats.rates.per_second().operations),
@@ -79,9 +81,9 @@ fn last_slow(facts: &Facts<'_>) -> (u64, u64) {
 }
 
 pub const QUEUES: &[Metric] = metrics! {
-    "inbox_messages" Gauge Count Sum(|lane| line(lane).inbox.waiting() as u64),
+    "inbox_messages" Gauge Count Sum(|lane| line(&lane.shared, lane.lane).inbox.waiting() as u64),
         "Messages from other threads, such as HTTP commands and new connections, that are waiting for a lane.";
-    "inbox_refused" Counter Count Sum(|lane| line(lane).inbox.refused()),
+    "inbox_refused" Counter Count Sum(|lane| line(&lane.shared, lane.lane).inbox.refused()),
         "Messages from other threads that were refused because a lane's inbox was full.";
     "letters_waiting" Gauge Count Sum(|lane| lane.exchange.outbox.waiting() as u64),
         "Blocks between lanes that are waiting for space in the receiver's mailbox.";

@@ -26,7 +26,7 @@ pub const CLIENTS: &[Metric] = metrics! {
     "client_recent_max_output_buffer" Gauge Bytes Greatest(collect::largest_output),
         "The largest amount of pending output of any client."
         => "redis_client_recent_max_output_buffer_bytes";
-    "blocked_clients" Gauge Count Sum(|lane| (lane.watchers.blocked.commands() + lane.clients_in_pause()) as u64),
+    "blocked_clients" Gauge Count Sum(|lane| (lane.watchers.blocked.commands() + lane.clients.clients_in_pause()) as u64),
         "Clients that are waiting in a blocking command or for the end of CLIENT PAUSE."
         => "redis_blocked_clients";
     "tracking_clients" Gauge Count Sum(|lane| lane.watchers.tracking.clients() as u64),
@@ -159,7 +159,7 @@ pub const STATS: &[Metric] = metrics! {
     "total_error_replies" Counter Count Sum(|lane| lane.metrics.stats.errors + lane.tasks.scripts.errors.total()),
         "Error replies, including those to commands called by scripts."
         => "redis_total_error_replies";
-    "dump_payload_sanitizations" Counter Count Sum(|lane| collect::calls_of(lane, "restore")),
+    "dump_payload_sanitizations" Counter Count Sum(|lane| collect::calls_of(&lane.tasks.scripts, &lane.metrics.stats, "restore")),
         "Payloads passed to RESTORE, which validates every one."
         => "redis_dump_payload_sanitizations";
     "total_reads_processed" Counter Count Sum(|lane| lane.metrics.stats.reads),

@@ -3,13 +3,14 @@
 //! with pairs arrives, because the lane's other work would push them out of the caches until then.
 
 use ringlane_base::{KeyHash, LaneId, Slot};
-use ringlane_store::{Asked, Traces};
+use ringlane_store::{Asked, Store, Traces};
 
 use crate::cold::fetches::Fetcher;
 use crate::cold::grant_holds::{ColdGrant, GrantHolds, export};
 use crate::lane::state::{LaneState, LaneTasks};
 use crate::message::slots::keys::{KeyList, Need};
 use crate::message::slots::{Answer, Grant, LockRequest};
+use crate::multi::coordinator::coordinators::Coordinators;
 use crate::multi::coordinator::pairs;
 use crate::rule::{self, Rule};
 use crate::threshold::Threshold;
@@ -55,9 +56,9 @@ pub fn send_grants(state: &mut LaneState) {
 }
 
 /// Prefetches the keys that have been granted for overwriting since the last call.
-pub(super) fn prefetch_overwritten(state: &mut LaneState) {
-    let keys = &mut state.tasks.coordinators.overwritten_keys;
-    state.store.fetch_rest(&mut Asked::default(), keys, |key| *key);
+pub(super) fn prefetch_overwritten(coordinators: &mut Coordinators, store: &Store) {
+    let keys = &mut coordinators.overwritten_keys;
+    store.fetch_rest(&mut Asked::default(), keys, |key| *key);
     keys.clear();
 }
 

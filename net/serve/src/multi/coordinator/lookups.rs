@@ -11,10 +11,11 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_command::lookups::look_up;
 use ringlane_command::{CommandError, FormedKeys, Lookups};
 use ringlane_script::PausedScript;
+use ringlane_settings::LiveSettings;
 
 use crate::cold::hold::{cold_bytes, is_on_disk};
 use crate::io::clock;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneTasks};
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::Named;
 use crate::message::slots::{Asked, LookUp, Release, SlotSet};
@@ -42,31 +43,6 @@ pub(super) enum CheckedClient {
 }
 
 impl LaneState {
-    /// Begins to look up the keys that the present command asks about.
-    pub(super) fn begin_look_up(
-        &self,
-        coordinator: &Coordinator,
-        scratch: &mut Scratch,
-        lookups: Box<Lookups>,
-    ) {
-        let mut named: Vec<Named> = if let Some(undeclared_keys) = &coordinator.undeclared_keys {
-            // Keys that the script has declared may have gone back to their lanes since.
-            let on_scratch = self.tasks.scripts.scratch().unwrap_or(&undeclared_keys.on_scratch);
-            on_scratch.iter().map(|(database, key)| (database, key.into())).collect()
-        } else {
-            let named = coordinator.keys(coordinator.segment(), self.config.live.databases);
-            named.into_iter().map(|(_, named)| named).collect()
-        };
-        named.sort_unstable();
-        let request = &coordinator.commands.requests[scratch.position];
-        // A script may touch only keys that it was given, and a transaction has locked every slot
-        // that it may need.
-        let locked = scratch.paused_script().is_some()
-            || coordinator.is_transaction
-            || coordinator.commands.formed_keys(request) != FormedKeys::Any;
-        scratch.looks_up = Some(LookingUp { lookups, named, awaited: 0, locked });
-    }
-
     /// Runs one slice of the lookups.
     pub(super) fn look_up_on_scratch(
         &mut self,
@@ -126,7 +102,7 @@ impl LaneState {
         let LookingUp { lookups, named, .. } = looks_up;
         while let Some(number) = lookups.next() {
             if asked == ASKED_AT_ONCE_MAX.get()
-                || clock::ticks().wrapping_sub(begun) > self.slice_ticks()
+                || clock::ticks().wrapping_sub(begun) > self.config.slice_ticks()
             {
                 break;
             }
@@ -188,7 +164,7 @@ impl LaneState {
             }
             *bytes += cold_bytes(&mut self.store, &key);
             found.push(self.look_for(*traces, &key, field.as_deref()));
-            if clock::ticks().wrapping_sub(begun) > self.slice_ticks() {
+            if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() {
                 break;
             }
         }
@@ -235,6 +211,34 @@ impl LaneState {
         coordinator.fetched = false;
         self.make_groups(coordinator, &[]);
         coordinator.begin_slot_acquire(&mut self.tasks.coordinators.contention);
+    }
+}
+
+impl LaneTasks {
+    /// Begins to look up the keys that the present command asks about.
+    pub(super) fn begin_look_up(
+        &self,
+        live: &LiveSettings,
+        coordinator: &Coordinator,
+        scratch: &mut Scratch,
+        lookups: Box<Lookups>,
+    ) {
+        let mut named: Vec<Named> = if let Some(undeclared_keys) = &coordinator.undeclared_keys {
+            // Keys that the script has declared may have gone back to their lanes since.
+            let on_scratch = self.scripts.scratch().unwrap_or(&undeclared_keys.on_scratch);
+            on_scratch.iter().map(|(database, key)| (database, key.into())).collect()
+        } else {
+            let named = coordinator.keys(coordinator.segment(), live.databases);
+            named.into_iter().map(|(_, named)| named).collect()
+        };
+        named.sort_unstable();
+        let request = &coordinator.commands.requests[scratch.position];
+        // A script may touch only keys that it was given, and a transaction has locked every slot
+        // that it may need.
+        let locked = scratch.paused_script().is_some()
+            || coordinator.is_transaction
+            || coordinator.commands.formed_keys(request) != FormedKeys::Any;
+        scratch.looks_up = Some(LookingUp { lookups, named, awaited: 0, locked });
     }
 }
 

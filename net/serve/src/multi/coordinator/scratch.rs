@@ -137,7 +137,7 @@ impl LaneState {
             if scratch.position == scratch.end {
                 break Segment::Ended(scratch.end);
             }
-            if clock::ticks().wrapping_sub(begun) > self.slice_ticks() {
+            if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() {
                 self.metrics.stats.transaction_slices += 1;
                 self.tasks.coordinators.due.push_back(index);
                 break Segment::Waits;
@@ -170,7 +170,9 @@ impl LaneState {
                     break Segment::Waits;
                 }
                 OnScratch::Outcome(Outcome::Fine | Outcome::Failed) => scratch.position += 1,
-                OnScratch::LooksUp(lookups) => self.begin_look_up(coordinator, scratch, lookups),
+                OnScratch::LooksUp(lookups) => {
+                    self.tasks.begin_look_up(&self.config.live, coordinator, scratch, lookups)
+                }
             }
         };
         self.tasks.scripts.set_place(StoreKind::Lane);
@@ -330,7 +332,7 @@ impl LaneState {
             if scratch.script.is_none() {
                 coordinator.commands = done.commands;
             }
-            self.begin_look_up(&coordinator, &mut scratch, lookups);
+            self.tasks.begin_look_up(&self.config.live, &coordinator, &mut scratch, lookups);
             coordinator.scratch = Some(scratch);
             self.tasks.coordinators.under_way.put(index, coordinator);
             return self.advance_coordinator(index);

@@ -3,7 +3,7 @@
 //! moves between lanes. Commands over several lanes that cannot be split run on the scratch store between the shares.
 //! `coordinator` locks and frees the slots.
 
-use ringlane_base::{LaneId, Slot};
+use ringlane_base::{LaneId, Owners, Slot};
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{CommandSpec, Merge, Run};
 use ringlane_store::KEY_BYTES_MAX;
@@ -17,7 +17,9 @@ use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::merge::Merged;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::slots::SlotSet;
-use crate::multi::coordinator::coordinators::{Coordinator, Heavy, Partial, Piece, Share};
+use crate::multi::coordinator::coordinators::{
+    Coordinator, Coordinators, Heavy, Partial, Piece, Share,
+};
 use crate::multi::coordinator::groups::Group;
 use crate::multi::order::slots_by_lane;
 use crate::threshold::Threshold;
@@ -60,7 +62,12 @@ impl LaneState {
         } else {
             self.survey_keys(coordinator, &mut heavy);
             if heavy.survey.ended {
-                self.ask_for_slots(coordinator, &heavy.survey.found);
+                ask_for_slots(
+                    &mut self.tasks.coordinators,
+                    &self.cluster.owners,
+                    coordinator,
+                    &heavy.survey.found,
+                );
                 Some(Progress::On)
             } else {
                 self.tasks.coordinators.due.push_back(index);
@@ -100,7 +107,7 @@ impl LaneState {
             } else {
                 if coordinator.forms_any(survey.command, self.shared.lanes()) {
                     for lane in self.lanes_concerned(coordinator.lane_alone) {
-                        self.add_all(lane, &mut survey.found);
+                        add_all(&self.cluster.owners, lane, &mut survey.found);
                     }
                 }
                 commands.visit_keys(request, self.config.live.databases, &mut |_, key| {
@@ -111,19 +118,6 @@ impl LaneState {
             }
             (survey.command, survey.key) = (survey.command + 1, 0);
         }
-    }
-
-    fn add_all(&self, lane: LaneId, found: &mut SlotSet) {
-        for slot in self.cluster.owners.slots_of(lane) {
-            found.add(slot);
-        }
-    }
-
-    /// Makes the groups out of the slots that were found. No value travels with them.
-    fn ask_for_slots(&mut self, coordinator: &mut Coordinator, found: &SlotSet) {
-        let groups = slots_by_lane(&self.cluster.owners, found.iter()).into_iter();
-        coordinator.groups = groups.map(|(lane, slots)| Group::new(lane, slots)).collect();
-        coordinator.begin_slot_acquire(&mut self.tasks.coordinators.contention);
     }
 
     /// The lane that can run a command whole: the one that owns all its keys, or this one if it has
@@ -303,6 +297,24 @@ impl LaneState {
         first.extend((0..arguments.min(FIRST_ARGS - 1)).map(|at| commands.argument(request, at)));
         let arguments = (&first[..], arguments + 1);
         self.observe_bulk(coordinator.connection, request.spec, ticks, arguments);
+    }
+}
+
+/// Makes the groups out of the slots that were found. No value travels with them.
+fn ask_for_slots(
+    coordinators: &mut Coordinators,
+    owners: &Owners,
+    coordinator: &mut Coordinator,
+    found: &SlotSet,
+) {
+    let groups = slots_by_lane(owners, found.iter()).into_iter();
+    coordinator.groups = groups.map(|(lane, slots)| Group::new(lane, slots)).collect();
+    coordinator.begin_slot_acquire(&mut coordinators.contention);
+}
+
+fn add_all(owners: &Owners, lane: LaneId, found: &mut SlotSet) {
+    for slot in owners.slots_of(lane) {
+        found.add(slot);
     }
 }
 

@@ -4,22 +4,24 @@
 
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::FormedKeys;
-use ringlane_store::ClassUses;
+use ringlane_settings::LiveSettings;
+use ringlane_store::{ClassUses, Store};
 use smallvec::SmallVec;
 
 use crate::execute::cold::run_queue;
 use crate::io::clock;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneTasks};
 use crate::message::exec_options::Slices;
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::Parcel;
 use crate::message::permit::Holding;
 use crate::message::slots::{Answer, Ask, Grant, Holder, LockRequest, Release};
 use crate::multi::coordinator::{grants, pairs};
-use crate::multi::locks::{Acquired, Arrival, Waiter};
+use crate::multi::locks::{Acquired, Arrival, Locks, Waiter};
 use crate::multi::slot_acquire::{Next, SlotAcquire};
 use crate::regions::adapter as regions;
 use crate::rule::{self, Rule};
+use crate::wait::marks::Watches;
 
 /// The slots of the keys that one command has claimed.
 type ClaimedSlots = SmallVec<[Slot; 16]>;
@@ -95,7 +97,7 @@ impl LaneState {
             Holder::Coordinator(index) => index,
             Holder::BulkCommand(index) => return self.on_bulk_grant(index, grant.answer),
         };
-        if self.on_turn_grant(index, &mut grant) {
+        if self.tasks.on_turn_grant(index, &mut grant) {
             return self.advance_coordinator(index);
         }
         let coordinator = self.tasks.coordinators.under_way.get(index);
@@ -197,7 +199,7 @@ impl LaneState {
             self.cluster.stream.hold(&claimed, false, &mut self.store);
         }
         let are_prefixes_notified = apply_changes(self, &mut release);
-        let unclaimed = end_claims(self, &release);
+        let unclaimed = end_claims(&mut self.tasks.locks, &mut self.store, &release);
         for slot in &release.slots {
             self.store.unpin(*slot);
             self.tasks.locks.release(*slot);
@@ -267,7 +269,9 @@ impl LaneState {
 
     /// Runs a request, or queues it if one of its slots is closed. `arrival` is set if it has waited.
     pub fn park_or_run(&mut self, mut waiter: Waiter, arrival: Option<Arrival>) {
-        if let Some(slot) = self.closed_slot_of(&waiter) {
+        if let Some(slot) =
+            closed_slot_of(&self.tasks, &self.watchers.watches, &self.config.live, &waiter)
+        {
             match &mut waiter {
                 Waiter::Request(_, parcel) => parcel.has_waited = true,
                 Waiter::RemoteTransaction(_, it) => it.commands.has_waited = true,
@@ -285,55 +289,55 @@ impl LaneState {
             Waiter::Lock { from, request, next } => self.on_lock_request(from, request, next + 1),
         }
     }
+}
 
-    /// The first slot that a request has to wait for.
-    fn closed_slot_of(&self, waiter: &Waiter) -> Option<Slot> {
-        if !self.tasks.locks.any() {
-            return None;
+/// The first slot that a request has to wait for.
+fn closed_slot_of(
+    tasks: &LaneTasks,
+    watches: &Watches,
+    live: &LiveSettings,
+    waiter: &Waiter,
+) -> Option<Slot> {
+    if !tasks.locks.any() {
+        return None;
+    }
+    let is_closed = |slot: &Slot| tasks.locks.is_closed(*slot);
+    match waiter {
+        Waiter::Request(_, parcel) => {
+            let request = &parcel.requests[0];
+            let mut slices = Slices::new();
+            parcel.slices(request, &mut slices);
+            tasks.held_slot_of(request.spec, &slices)
         }
-        let is_closed = |slot: &Slot| self.tasks.locks.is_closed(*slot);
-        match waiter {
-            Waiter::Request(_, parcel) => {
-                let request = &parcel.requests[0];
-                let mut slices = Slices::new();
-                parcel.slices(request, &mut slices);
-                self.held_slot_of(request.spec, &slices)
-            }
-            Waiter::RemoteTransaction(_, remote_transaction) => {
-                let watched = remote_transaction
-                    .watch
-                    .map_or(&[][..], |watch| self.watchers.watches.keys_of(watch));
-                let closed = watched.iter().map(|key| key.slot).find(is_closed);
-                closed.or_else(|| self.held_slot(&remote_transaction.commands))
-            }
-            Waiter::Watch(_, request) => {
-                request.keys.iter().map(|key| Slot::of(key)).find(is_closed)
-            }
-            // The one holds the slot that it has waited for, and the other checks its slots itself.
-            Waiter::Lock { .. } | Waiter::Queue(_) => None,
+        Waiter::RemoteTransaction(_, remote_transaction) => {
+            let watched = remote_transaction.watch.map_or(&[][..], |watch| watches.keys_of(watch));
+            let closed = watched.iter().map(|key| key.slot).find(is_closed);
+            closed.or_else(|| held_slot(&tasks.locks, live, &remote_transaction.commands))
+        }
+        Waiter::Watch(_, request) => request.keys.iter().map(|key| Slot::of(key)).find(is_closed),
+        // The one holds the slot that it has waited for, and the other checks its slots itself.
+        Waiter::Lock { .. } | Waiter::Queue(_) => None,
+    }
+}
+
+/// The first slot that is closed to requests, among those of these commands.
+fn held_slot(locks: &Locks, live: &LiveSettings, commands: &Parcel) -> Option<Slot> {
+    for request in &commands.requests {
+        if request.only_slot().is_some_and(|slot| !locks.is_closed(slot)) {
+            continue;
+        }
+        if commands.formed_keys(request) == FormedKeys::Any {
+            return locks.first_closed();
+        }
+        let mut held = None;
+        commands.visit_keys(request, live.databases, &mut |_, key| {
+            held = held.or(Some(Slot::of(key)).filter(|slot| locks.is_closed(*slot)));
+        });
+        if held.is_some() {
+            return held;
         }
     }
-
-    /// The first slot that is closed to requests, among those of these commands.
-    pub fn held_slot(&self, commands: &Parcel) -> Option<Slot> {
-        for request in &commands.requests {
-            if request.only_slot().is_some_and(|slot| !self.tasks.locks.is_closed(slot)) {
-                continue;
-            }
-            if commands.formed_keys(request) == FormedKeys::Any {
-                return self.tasks.locks.first_closed();
-            }
-            let mut held = None;
-            commands.visit_keys(request, self.config.live.databases, &mut |_, key| {
-                held =
-                    held.or(Some(Slot::of(key)).filter(|slot| self.tasks.locks.is_closed(*slot)));
-            });
-            if held.is_some() {
-                return held;
-            }
-        }
-        None
-    }
+    None
 }
 
 /// Stores the values and pairs of a release, and records its effects. Returns whether the coordinator has already
@@ -351,7 +355,7 @@ fn apply_changes(state: &mut LaneState, release: &mut Release) -> bool {
     state.store.record_effects(&release.effects);
     // A node that has become a replica meanwhile changes only by following its primary.
     if let Some(traces) = release.writes_pairs.filter(|_| !state.store.is_passive()) {
-        grants::prefetch_overwritten(state);
+        grants::prefetch_overwritten(&mut state.tasks.coordinators, &state.store);
         pairs::write(&mut state.store, &release.keys, traces);
     }
     // The coordinator does not know the keys that had to go to make room.
@@ -359,15 +363,15 @@ fn apply_changes(state: &mut LaneState, release: &mut Release) -> bool {
 }
 
 /// Ends the claims of a release, if it has any. Returns the slots that have become free.
-fn end_claims(state: &mut LaneState, release: &Release) -> ClaimedSlots {
+fn end_claims(locks: &mut Locks, store: &mut Store, release: &Release) -> ClaimedSlots {
     let mut freed = ClaimedSlots::new();
     for (slot, keys) in release.keys.by_slot().filter(|_| release.ends_claims) {
-        let is_free = state.tasks.locks.end_claims(slot, keys);
+        let is_free = locks.end_claims(slot, keys);
         if is_free {
             freed.push(slot);
         }
         if is_free || !rule::holds(Rule::PinUntilLastRelease) {
-            state.store.unpin(slot);
+            store.unpin(slot);
         }
     }
     freed

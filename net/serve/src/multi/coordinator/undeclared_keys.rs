@@ -3,11 +3,11 @@
 //! order. A command on whole databases runs on the lanes, after the values on the scratch store have been returned and
 //! all slots locked. The script reports which keys it needs (`ringlane_script::Needs`).
 
-use ringlane_base::{LaneId, Slot};
+use ringlane_base::{LaneId, Owners, Slot};
 use ringlane_command::cold::{TOO_MUCH_COLD_DATA, ValueUse, meets_stub, value_use};
 use ringlane_command::{Args, CommandSpec, Merge};
-use ringlane_script::{HeavyCall, Needs};
-use ringlane_store::{Detail, Listener};
+use ringlane_script::{HeavyCall, LaneScripts, Needs};
+use ringlane_store::{Detail, Listener, Store};
 
 use crate::cold::grant_holds::ColdGrant;
 use crate::execute::counted::Counted;
@@ -15,7 +15,7 @@ use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneTasks};
 use crate::message::exec_options::{ExecOptions, Slices, user_for};
 use crate::message::gather::Recipient;
 use crate::message::lane_message::LaneMessage;
@@ -23,7 +23,7 @@ use crate::message::parcel::{Named, Parcel, Request, ReturnTo};
 use crate::message::scan;
 use crate::message::slots::keys::{KeyList, Need};
 use crate::message::slots::{Ask, Grant, Holder, LockRequest, Release};
-use crate::multi::coordinator::coordinators::{Coordinator, Scratch, Turn};
+use crate::multi::coordinator::coordinators::{Coordinator, Coordinators, Scratch, Turn};
 use crate::multi::coordinator::grants::export_entries;
 use crate::multi::coordinator::groups::{Group, group_of_lane};
 use crate::multi::order::by_lane;
@@ -40,26 +40,6 @@ const KEYS_ON_SCRATCH_MAX: Threshold = Threshold::new(512, 3);
 const SCAN_COUNT_DEFAULT: &[u8] = b"256";
 
 impl LaneState {
-    /// Whether the script of this command may touch keys that it does not name.
-    pub fn allows_undeclared_keys(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
-        spec.runs_script()
-            && args.get(1).is_some_and(|source| self.tasks.scripts.allows_undeclared_keys(source))
-    }
-
-    /// True if a script of any of these commands may touch keys that it does not name.
-    pub fn any_allows_undeclared_keys(&self, commands: &Parcel) -> bool {
-        commands
-            .requests
-            .iter()
-            .any(|request| self.request_allows_undeclared_keys(commands, request))
-    }
-
-    pub fn request_allows_undeclared_keys(&self, commands: &Parcel, request: &Request) -> bool {
-        request.spec.runs_script()
-            && request.arguments() > 0
-            && self.tasks.scripts.allows_undeclared_keys(commands.argument(request, 0))
-    }
-
     /// Moves an offloaded script, which needs more than this lane has, to a scratch store. It goes
     /// on there with the slots that it holds; or, if another command has the permit, it begins anew
     /// there once it has that.
@@ -141,7 +121,7 @@ impl LaneState {
                     missing.clone_from(keys);
                     self.send_all_home(coordinator, scratch);
                 }
-                self.plan_turns(coordinator, missing, &read);
+                plan_turns(&self.cluster.owners, &self.store, coordinator, missing, &read);
             }
             Needs::Everything if !undeclared_keys.on_scratch.has_all_slots => {
                 self.plan_all_slots(coordinator);
@@ -164,26 +144,6 @@ impl LaneState {
         scratch.store.listen(Listener::Replicas, coordinator.listens);
         scratch.end = scratch.position + 1;
         self.send_changes(coordinator);
-    }
-
-    /// `read` are the keys whose values the present call uses, in ascending order.
-    fn plan_turns(&self, coordinator: &mut Coordinator, keys: Vec<Named>, read: &[Named]) {
-        let undeclared_keys =
-            coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
-        let keys = keys.into_iter().map(|key| (Slot::of(&key.1), key)).collect();
-        let begin = |lane| Turn { lane, slots: Vec::new(), keys: KeyList::default() };
-        let turns = by_lane(&self.cluster.owners, keys, begin, |turn, slot, key| {
-            if !undeclared_keys.held.contains(slot) && turn.slots.last() != Some(&slot) {
-                turn.slots.push(slot);
-            }
-            let need = match read.binary_search(&key) {
-                Ok(_) => Need::Value,
-                Err(_) if read.is_empty() => Need::Entry,
-                Err(_) => Need::ReadAhead,
-            };
-            turn.keys.push(&self.store.key(key.0, &key.1), need, true);
-        });
-        undeclared_keys.turns.extend(turns);
     }
 
     fn plan_all_slots(&self, coordinator: &mut Coordinator) {
@@ -220,7 +180,7 @@ impl LaneState {
                 self.store.pin(*slot);
             }
             export_entries(self, &mut keys);
-            self.arrive(index, keys, (self.store.listening(), 0));
+            arrive(&mut self.tasks.coordinators, index, keys, (self.store.listening(), 0));
             return Some(true);
         }
         let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
@@ -231,39 +191,6 @@ impl LaneState {
             self.exchange.outbox.post(lane, LaneMessage::Lock(request));
         }
         Some(false)
-    }
-
-    /// Takes a lane's grant if it was asked for on behalf of a script. False: it was for another
-    /// reason.
-    pub(super) fn on_turn_grant(&mut self, index: u32, grant: &mut Grant) -> bool {
-        let Coordinator { undeclared_keys, scratch, .. } =
-            self.tasks.coordinators.under_way.get(index);
-        let Some(undeclared_keys) = undeclared_keys.as_mut().filter(|it| it.asked.is_some()) else {
-            return false;
-        };
-        undeclared_keys.cold_bytes += grant.cold_bytes;
-        if grant.is_refused {
-            scratch.as_mut().expect("its script waits").refuse_call(TOO_MUCH_COLD_DATA);
-        }
-        self.arrive(index, std::mem::take(&mut grant.keys), (grant.listens, grant.cold_values));
-        true
-    }
-
-    fn arrive(&mut self, index: u32, keys: KeyList, (listens, cold_values): (Detail, u64)) {
-        let coordinator = self.tasks.coordinators.under_way.get(index);
-        let undeclared_keys =
-            coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
-        let Turn { lane, slots, .. } = undeclared_keys.asked.take().expect("it was asked");
-        undeclared_keys.hold(&slots);
-        for (key, _) in keys.iter() {
-            undeclared_keys.on_scratch.add((key.database, key.bytes.into()));
-        }
-        let group = group_of_lane(&mut coordinator.groups, lane);
-        debug_assert!(group.keys.is_empty(), "its earlier entries are on the scratch store");
-        group.slots.extend(slots);
-        group.keys = keys;
-        group.cold_values += cold_values;
-        coordinator.listens |= listens;
     }
 
     /// Runs a command on whole databases that the script has called; all slots are locked. True if
@@ -315,23 +242,6 @@ impl LaneState {
         false
     }
 
-    /// Takes the lanes' answer to a script's call. False: no script has called.
-    pub(super) fn on_call_answer(
-        &mut self,
-        index: u32,
-        reply: &ReplyBuffer,
-        stretch: Stretch,
-    ) -> bool {
-        let coordinator = self.tasks.coordinators.under_way.get(index);
-        let undeclared_keys = coordinator.undeclared_keys.as_mut();
-        let called = undeclared_keys
-            .is_some_and(|undeclared_keys| std::mem::take(&mut undeclared_keys.on_lanes));
-        if called {
-            coordinator.scratch.as_mut().expect("its script waits").answer_call(reply, stretch);
-        }
-        called
-    }
-
     /// Answers a script that has moved to the scratch store, like any other offloaded request.
     pub fn answer_origin(&mut self, mut offload: Box<Offload>, coordinator: Coordinator) {
         offload.return_from_scratch(coordinator.commands, &coordinator.replies);
@@ -342,6 +252,117 @@ impl LaneState {
     pub(super) fn writer_of(&self, coordinator: &Coordinator) -> Option<(LaneId, ConnectionId)> {
         coordinator.commands.writer(coordinator.client_lane(self.lane))
     }
+}
+
+impl LaneTasks {
+    /// Whether the script of this command may touch keys that it does not name.
+    pub fn allows_undeclared_keys(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
+        spec.runs_script()
+            && args.get(1).is_some_and(|source| self.scripts.allows_undeclared_keys(source))
+    }
+
+    /// Takes the lanes' answer to a script's call. False: no script has called.
+    pub(super) fn on_call_answer(
+        &mut self,
+        index: u32,
+        reply: &ReplyBuffer,
+        stretch: Stretch,
+    ) -> bool {
+        let coordinator = self.coordinators.under_way.get(index);
+        let undeclared_keys = coordinator.undeclared_keys.as_mut();
+        let called = undeclared_keys
+            .is_some_and(|undeclared_keys| std::mem::take(&mut undeclared_keys.on_lanes));
+        if called {
+            coordinator.scratch.as_mut().expect("its script waits").answer_call(reply, stretch);
+        }
+        called
+    }
+
+    /// True if a script of any of these commands may touch keys that it does not name.
+    pub fn any_allows_undeclared_keys(&self, commands: &Parcel) -> bool {
+        commands
+            .requests
+            .iter()
+            .any(|request| request_allows_undeclared_keys(&self.scripts, commands, request))
+    }
+
+    /// Takes a lane's grant if it was asked for on behalf of a script. False: it was for another
+    /// reason.
+    pub(super) fn on_turn_grant(&mut self, index: u32, grant: &mut Grant) -> bool {
+        let Coordinator { undeclared_keys, scratch, .. } = self.coordinators.under_way.get(index);
+        let Some(undeclared_keys) = undeclared_keys.as_mut().filter(|it| it.asked.is_some()) else {
+            return false;
+        };
+        undeclared_keys.cold_bytes += grant.cold_bytes;
+        if grant.is_refused {
+            scratch.as_mut().expect("its script waits").refuse_call(TOO_MUCH_COLD_DATA);
+        }
+        arrive(
+            &mut self.coordinators,
+            index,
+            std::mem::take(&mut grant.keys),
+            (grant.listens, grant.cold_values),
+        );
+        true
+    }
+}
+
+fn arrive(
+    coordinators: &mut Coordinators,
+    index: u32,
+    keys: KeyList,
+    (listens, cold_values): (Detail, u64),
+) {
+    let coordinator = coordinators.under_way.get(index);
+    let undeclared_keys =
+        coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
+    let Turn { lane, slots, .. } = undeclared_keys.asked.take().expect("it was asked");
+    undeclared_keys.hold(&slots);
+    for (key, _) in keys.iter() {
+        undeclared_keys.on_scratch.add((key.database, key.bytes.into()));
+    }
+    let group = group_of_lane(&mut coordinator.groups, lane);
+    debug_assert!(group.keys.is_empty(), "its earlier entries are on the scratch store");
+    group.slots.extend(slots);
+    group.keys = keys;
+    group.cold_values += cold_values;
+    coordinator.listens |= listens;
+}
+
+/// `read` are the keys whose values the present call uses, in ascending order.
+fn plan_turns(
+    owners: &Owners,
+    store: &Store,
+    coordinator: &mut Coordinator,
+    keys: Vec<Named>,
+    read: &[Named],
+) {
+    let undeclared_keys =
+        coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
+    let keys = keys.into_iter().map(|key| (Slot::of(&key.1), key)).collect();
+    let begin = |lane| Turn { lane, slots: Vec::new(), keys: KeyList::default() };
+    let turns = by_lane(owners, keys, begin, |turn, slot, key| {
+        if !undeclared_keys.held.contains(slot) && turn.slots.last() != Some(&slot) {
+            turn.slots.push(slot);
+        }
+        let need = match read.binary_search(&key) {
+            Ok(_) => Need::Value,
+            Err(_) if read.is_empty() => Need::Entry,
+            Err(_) => Need::ReadAhead,
+        };
+        turn.keys.push(&store.key(key.0, &key.1), need, true);
+    });
+    undeclared_keys.turns.extend(turns);
+}
+
+fn request_allows_undeclared_keys(
+    scripts: &LaneScripts,
+    commands: &Parcel,
+    request: &Request,
+) -> bool {
+    request.spec.runs_script()
+        && request.arguments() > 0
+        && scripts.allows_undeclared_keys(commands.argument(request, 0))
 }
 
 /// The keys whose values a call uses, in ascending order.

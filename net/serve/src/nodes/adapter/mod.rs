@@ -21,7 +21,7 @@ use ringlane_command::{CommandError, Flags, Reply};
 
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneClients, LaneState};
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Request, ReturnTo};
 use crate::nodes::held::TAKEN_BACK;
@@ -42,7 +42,7 @@ impl LaneState {
             Output::RunRequest { from, mut parcel } => {
                 parcel.has_waited = true;
                 if from == self.lane {
-                    self.note_blocked_at(parcel.requests[0].return_to, from);
+                    self.clients.note_blocked_at(parcel.requests[0].return_to, from);
                 }
                 self.run_parcel(from, parcel);
             }
@@ -53,12 +53,12 @@ impl LaneState {
             Output::RestartScan { gather } => self.restart_scan(gather),
             Output::Post { to, message } => {
                 if let LaneMessage::Requests(parcel) = &message {
-                    self.note_blocked_at(parcel.requests[0].return_to, to);
+                    self.clients.note_blocked_at(parcel.requests[0].return_to, to);
                 }
                 self.exchange.outbox.post(to, message);
             }
             Output::Hold(work) => self.on_not_home(work, TAKEN_BACK),
-            Output::BlockedNowhere(place) => self.note_blocked_at(place, LaneId::NOBODY),
+            Output::BlockedNowhere(place) => self.clients.note_blocked_at(place, LaneId::NOBODY),
             Output::Fail(work, failure) => self.fail_work(work, failure),
             Output::TimeOut(work) => {
                 let Work::Request(parcel) = work else { return };
@@ -95,11 +95,13 @@ impl LaneState {
         let error = if is_job { Failure::Incomplete.error() } else { failure.error() };
         refuse_work(self, work, &error);
     }
+}
 
+impl LaneClients {
     /// Records the lane at which a request waits from now on, if it is its client's blocking command.
     fn note_blocked_at(&mut self, return_to: ReturnTo, lane: LaneId) {
         if let ReturnTo::Place { connection, sequence } = return_to
-            && let Some(connection) = self.clients.connections.get(connection)
+            && let Some(connection) = self.connections.get(connection)
             && let Some((place, at)) = &mut connection.blocked
             && *place == sequence
         {

@@ -103,9 +103,9 @@ impl LaneState {
             }
             Received::RequestAbandoned(id) => {
                 self.watchers.blocked.note_departed(from, Departed::Request(id));
-                self.on_abandoned(from, |work| work.return_to().map(id_of) == Some(id));
+                self.cluster.on_abandoned(from, |work| work.return_to().map(id_of) == Some(id));
             }
-            Received::TransactionAbandoned(number) => self.on_abandoned(
+            Received::TransactionAbandoned(number) => self.cluster.on_abandoned(
                 from,
                 |work| matches!(work, Work::RemoteTransaction(it) if it.coordinator == number),
             ),

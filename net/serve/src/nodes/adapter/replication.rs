@@ -14,7 +14,7 @@ use crate::caching::write_waits::WriteWait;
 use crate::clients::parked::{Reason, Wait};
 use crate::io::clock;
 use crate::io::reply_buffer::Stretch;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneState};
 use crate::message::exec_options::Outcome;
 use crate::message::lane_message::RemoteTransaction;
 use crate::message::parcel::{Parcel, Request, RequiredAcks};
@@ -112,15 +112,6 @@ impl LaneState {
 
 /// Replies that wait for acknowledgements.
 impl LaneState {
-    /// Returns the error for a request whose consistency level cannot be met. The request has not run.
-    #[cold]
-    pub fn cannot_acknowledge(&self, request: &Request) -> Option<CommandError> {
-        let RequiredAcks { shard, .. } = request.required_acks()?;
-        let replicas = self.cluster.nodes.as_ref().and_then(|nodes| nodes.replicas());
-        (!replicas.is_some_and(|replicas| replicas.has_enough_in_sync(shard)))
-            .then_some(NO_REPLICAS)
-    }
-
     /// Runs a request whose reply waits for replicas or an origin, and therefore travels in a parcel of its own.
     #[cold]
     pub fn run_with_acks(&mut self, from: LaneId, request: &Request, args: Args<'_>) {
@@ -128,7 +119,7 @@ impl LaneState {
         // Only an invalidation gets here without the replicas that it asks for.
         alone.required_acks.take_if(|_| {
             request.spec.flags.contains(Flags::INVALIDATES)
-                && self.cannot_acknowledge(request).is_some()
+                && self.cluster.cannot_acknowledge(request).is_some()
         });
         let clock = self.store.clock();
         let mut replies = std::mem::take(&mut alone.replies);
@@ -187,6 +178,17 @@ impl LaneState {
         } else {
             self.apply_output(finished.fail(from));
         }
+    }
+}
+
+impl LaneCluster {
+    /// Returns the error for a request whose consistency level cannot be met. The request has not run.
+    #[cold]
+    pub fn cannot_acknowledge(&self, request: &Request) -> Option<CommandError> {
+        let RequiredAcks { shard, .. } = request.required_acks()?;
+        let replicas = self.nodes.as_ref().and_then(|nodes| nodes.replicas());
+        (!replicas.is_some_and(|replicas| replicas.has_enough_in_sync(shard)))
+            .then_some(NO_REPLICAS)
     }
 }
 

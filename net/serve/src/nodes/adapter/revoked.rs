@@ -26,7 +26,7 @@ pub fn review_sent(state: &mut LaneState) -> bool {
         state.cluster.nodes.as_mut().and_then(|it| it.sent_review.take_next())
     {
         review(state, peer, id);
-        if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
+        if clock::ticks().wrapping_sub(begun) > state.config.slice_ticks() {
             return true;
         }
     }
@@ -36,7 +36,8 @@ pub fn review_sent(state: &mut LaneState) -> bool {
 fn review(state: &mut LaneState, peer: LaneId, id: RequestId) -> Option<()> {
     let sent = state.cluster.nodes.as_ref()?.transport.peers().get(peer)?.in_flight.requests();
     let (parcel, &request) = sent.get(id)?;
-    let forbidden = waiting::judge(state, state.lane, parcel, &request)?;
+    let forbidden =
+        waiting::judge(&state.store, &state.config, &state.shared, state.lane, parcel, &request)?;
     let (spec, nodes) = (request.spec, state.cluster.nodes.as_mut()?);
     if spec.runs_script() {
         // The peer knows the user of a script.

@@ -6,7 +6,7 @@ use ringlane_base::{LaneId, Shard, ShardSet, Slot};
 use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::interface::Published;
 use ringlane_command::{Args, CommandError, Flags};
-use ringlane_settings::Catalog;
+use ringlane_settings::{Catalog, Settings};
 use ringlane_store::Store;
 
 use crate::access::check;
@@ -20,6 +20,7 @@ use crate::message::exec_options::Slices;
 use crate::message::gather::{Kind, Recipient, Spread};
 use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction, Returned, Settle};
 use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::message::shared::Shared;
 use crate::message::waits::Unblock;
 use crate::nodes::everywhere::{self, Withdrawn};
 use crate::nodes::outputs::Output;
@@ -95,7 +96,7 @@ impl LaneState {
     fn adopt_table(&mut self, new: Arc<Published>, replicates: bool) {
         let has_new_catalog = self.storage.caching.catalog().adopt(new.table.classes());
         if has_new_catalog {
-            share_catalog(self);
+            share_catalog(&self.config.settings, &self.shared);
         }
         // The users of a table reach the settings before it is published.
         self.refresh_settings();
@@ -146,7 +147,7 @@ impl LaneState {
         if let Some(cluster_state) = &self.shared.cluster_state {
             cluster_state.adopt(lane, version);
         }
-        barrier::on_table_adopted(self);
+        barrier::on_table_adopted(&self.cluster, &self.shared, self.lane);
     }
 
     pub(super) fn update_owners(&mut self) {
@@ -160,7 +161,7 @@ impl LaneState {
         let (old, lane) = (Arc::clone(&self.cluster.owners), self.lane);
         if Shard::all().any(|it| old.lane_of_shard(it) == lane && new.lane_of_shard(it) != lane) {
             // This lane no longer sees the changes of a shard, so tracking clients have to drop their caches.
-            self.invalidate_all(None);
+            self.watchers.invalidate_all(None);
         }
         self.touch_watches(|slot| old.lane_of(slot) != new.lane_of(slot));
         self.watchers.tracking.on_new_owners(&old, &new, &mut self.exchange.outbox);
@@ -198,12 +199,6 @@ impl LaneState {
         }
         nodes.held.return_to_sender(from, &shards, &nodes.table, &mut self.exchange.outbox);
         self.exchange.outbox.post(from, LaneMessage::Settled(wanted.version));
-    }
-
-    pub fn on_settled(&mut self, from: LaneId, version: u64) {
-        if let Some(nodes) = &mut self.cluster.nodes {
-            nodes.table.end_handovers(from, version);
-        }
     }
 }
 
@@ -259,7 +254,7 @@ impl LaneState {
         let Spread { to, spec, options, .. } = *spread;
         let words = spread.args.clone();
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        let gather = self.begin_gather(to, spec, options.version, parts.len());
+        let gather = self.exchange.begin_gather(to, spec, options.version, parts.len());
         if let Kind::Replies { whole, .. } = &mut self.exchange.gathers.get(gather).kind {
             *whole = Some(spread);
         }
@@ -287,17 +282,7 @@ impl LaneState {
                 .accepts(request, from.index() >= self.shared.lanes());
         }
         Router::new(&nodes.table, &self.cluster.owners).may_run(from, request, words)
-            || self.scans_alone(from, request)
-    }
-
-    /// Whether the cluster allows this lane to run a transaction from the lane `from`.
-    pub fn is_remote_transaction_at_home(
-        &self,
-        from: LaneId,
-        transaction: &RemoteTransaction,
-    ) -> bool {
-        let Some(nodes) = &self.cluster.nodes else { return true };
-        Router::new(&nodes.table, &self.cluster.owners).may_run_transaction(from, transaction)
+            || self.exchange.scans_alone(self.lane, from, request)
     }
 
     /// Takes work that this lane may not run. It is held if the lane may own its keys soon, and returned otherwise.
@@ -334,7 +319,7 @@ impl LaneState {
             return;
         };
         if is_own && let Some(return_to) = work.return_to() {
-            self.note_blocked_at(return_to, LaneId::NOBODY);
+            self.clients.note_blocked_at(return_to, LaneId::NOBODY);
         }
         if let Some(nodes) = &mut self.cluster.nodes {
             nodes.held.hold(from, work, nodes.now);
@@ -405,10 +390,28 @@ impl LaneState {
             self.exchange.outbox.post(lane, LaneMessage::Abandoned(Box::new(abandoned.clone())));
         }
     }
+}
+
+impl LaneCluster {
+    pub fn on_settled(&mut self, from: LaneId, version: u64) {
+        if let Some(nodes) = &mut self.nodes {
+            nodes.table.end_handovers(from, version);
+        }
+    }
+
+    /// Whether the cluster allows this lane to run a transaction from the lane `from`.
+    pub fn is_remote_transaction_at_home(
+        &self,
+        from: LaneId,
+        transaction: &RemoteTransaction,
+    ) -> bool {
+        let Some(nodes) = &self.nodes else { return true };
+        Router::new(&nodes.table, &self.owners).may_run_transaction(from, transaction)
+    }
 
     /// Records that the client of some work from another lane has left.
     pub fn on_abandoned(&mut self, from: LaneId, is_its: impl Fn(&Work) -> bool) {
-        if let Some(nodes) = &mut self.cluster.nodes {
+        if let Some(nodes) = &mut self.nodes {
             nodes.held.mark_abandoned(from, is_its);
         }
     }
@@ -510,9 +513,9 @@ fn adopt_write_policy(table: &Table, store: &mut Store) {
 
 /// Copies the cluster's catalog to the settings. Every lane does so, because it needs the region's name before it takes a
 /// write. It copies the newest one, so that a slow lane undoes nothing.
-fn share_catalog(state: &LaneState) {
-    let _ = state.config.settings.update_catalog(|current| {
-        let newest = state.shared.cluster_state.as_ref().and_then(|it| it.newer_than(0));
+fn share_catalog(settings: &Settings, shared: &Shared) {
+    let _ = settings.update_catalog(|current| {
+        let newest = shared.cluster_state.as_ref().and_then(|it| it.newer_than(0));
         let catalog = newest.and_then(|it| Catalog::decode(it.table.classes().1).ok());
         Ok(catalog.unwrap_or_else(|| current.clone()))
     });

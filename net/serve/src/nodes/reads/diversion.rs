@@ -8,15 +8,18 @@ use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_command::{Args, CommandError, Merge, Run};
 
+use crate::clients::connection::Connections;
 use crate::io::ring::ConnectionId;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneExchange, LaneState, LaneTasks};
 use crate::message::exec_options::Slices;
 use crate::message::gather::{Gather, Kind, Recipient};
 use crate::message::lane_message::LaneMessage;
 use crate::message::merge::UNREADABLE_KEY;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::scan::Scan;
+use crate::metrics::stats::LaneStats;
 use crate::nodes::outputs::{Failure, Output};
+use crate::nodes::reads::ReplicaReads;
 use crate::nodes::reads::outage::{Conditions, Stage, may_be_stale};
 use crate::nodes::work::Work;
 
@@ -70,12 +73,19 @@ pub fn divert(state: &mut LaneState, work: Work, failure: Failure) -> Result<Opt
     if !is_possible {
         return Err(work);
     }
-    let Some(client) = accepting_client(state, &work) else { return refuse_part(state, work) };
+    let Some(client) = accepting_client(
+        &mut state.clients.connections,
+        &mut state.exchange,
+        &mut state.tasks,
+        &work,
+    ) else {
+        return refuse_part(&mut state.metrics.stats, state.lane, work);
+    };
     let is_request = matches!(&work, Work::Request(it) if !it.requests[0].spec.runs_script());
     let is_guarded = !is_request || work.is_scan();
-    let output = match send(state, work) {
+    let output = match send(&mut state.exchange, &state.cluster.replica_reads, state.lane, work) {
         Ok(output) => output,
-        Err(work) => return refuse_part(state, work),
+        Err(work) => return refuse_part(&mut state.metrics.stats, state.lane, work),
     };
     state.cluster.replica_reads.counts.diverted += 1;
     state.cluster.replica_reads.note_stale_read();
@@ -86,39 +96,54 @@ pub fn divert(state: &mut LaneState, work: Work, failure: Failure) -> Result<Opt
 }
 
 /// Begins a SCAN over this node's replicas, all of which are complete.
-pub fn begin_scan(state: &mut LaneState, to: Recipient, mut scan: Scan) {
-    scan.use_replicas(Arc::clone(&state.cluster.replica_reads.stale_holders));
+pub fn begin_scan(
+    exchange: &mut LaneExchange,
+    replica_reads: &ReplicaReads,
+    to: Recipient,
+    mut scan: Scan,
+) {
+    scan.use_replicas(Arc::clone(&replica_reads.stale_holders));
     let (version, kind) = (scan.options.version, Kind::Scan(Box::new(scan)));
-    let gather = state.exchange.gathers.insert(Gather { to, version, remaining: 1, kind });
-    state.exchange.own_scans.push_back(gather);
+    let gather = exchange.gathers.insert(Gather { to, version, remaining: 1, kind });
+    exchange.own_scans.push_back(gather);
 }
 
 /// Refuses a part of an MGET in a way that fails all of it, and returns any other work.
-fn refuse_part(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work> {
+fn refuse_part(stats: &mut LaneStats, lane: LaneId, work: Work) -> Result<Option<Output>, Work> {
     match work {
         Work::Request(mut parcel) if parcel.requests[0].spec.merge == Merge::Ordered => {
             let Request { return_to, version, .. } = parcel.requests[0];
-            state.metrics.stats.note_error(UNREADABLE_KEY.as_bytes());
+            stats.note_error(UNREADABLE_KEY.as_bytes());
             parcel.refuse(return_to, version, &CommandError::Fixed(UNREADABLE_KEY));
             parcel.clear_requests();
-            Ok(Some(Output::Deliver { to: state.lane, parcel }))
+            Ok(Some(Output::Deliver { to: lane, parcel }))
         }
         Work::Request(_) | Work::RemoteTransaction(_) | Work::Spread(_) => Err(work),
     }
 }
 
 /// The client of some work, if it accepts stale reads.
-fn accepting_client(state: &mut LaneState, work: &Work) -> Option<ConnectionId> {
+fn accepting_client(
+    connections: &mut Connections,
+    exchange: &mut LaneExchange,
+    tasks: &mut LaneTasks,
+    work: &Work,
+) -> Option<ConnectionId> {
     let id = if let Some(ReturnTo::Slice { bulk, .. }) = work.return_to() {
-        state.tasks.bulk_commands.client_of(bulk)
+        tasks.bulk_commands.client_of(bulk)
     } else {
-        work.client(&mut state.exchange.gathers, |it| state.tasks.coordinators.client_of(it))
+        work.client(&mut exchange.gathers, |it| tasks.coordinators.client_of(it))
     }?;
-    state.clients.connections.get(id)?.session.reader.has_accepted_stale().then_some(id)
+    connections.get(id)?.session.reader.has_accepted_stale().then_some(id)
 }
 
-fn send(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work> {
-    let (reads, from) = (&state.cluster.replica_reads, state.lane);
+fn send(
+    exchange: &mut LaneExchange,
+    replica_reads: &ReplicaReads,
+    lane: LaneId,
+    work: Work,
+) -> Result<Option<Output>, Work> {
+    let (reads, from) = (replica_reads, lane);
     let holder = work.route().and_then(|(slot, _)| reads.complete_holder(slot));
     let has_all = || reads.complete_shards() == SHARD_COUNT;
     let is_scan = work.is_scan();
@@ -127,8 +152,7 @@ fn send(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work> {
             if let ReturnTo::Part { gather, .. } = parcel.requests[0].return_to
                 && only_reads(&parcel)
                 && has_all()
-                && let Some(Gather { kind: Kind::Scan(scan), .. }) =
-                    state.exchange.gathers.find(gather)
+                && let Some(Gather { kind: Kind::Scan(scan), .. }) = exchange.gathers.find(gather)
             {
                 scan.use_replicas(Arc::clone(&reads.stale_holders));
                 return Ok(Some(Output::RestartScan { gather }));
@@ -159,7 +183,7 @@ fn send(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work> {
                 && spread.options.level == Level::Async
                 && has_all() =>
         {
-            begin_scan(state, spread.to, Scan::counting(spread.options, from));
+            begin_scan(exchange, replica_reads, spread.to, Scan::counting(spread.options, from));
             Ok(None)
         }
         (work, _) => Err(work),

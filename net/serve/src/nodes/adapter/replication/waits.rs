@@ -8,11 +8,12 @@ use ringlane_cluster_core::{Standing, Topology};
 use ringlane_command::Reply;
 use ringlane_resp::Version;
 
+use crate::clients::connection::Connections;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
 use crate::io::written::Written;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneCluster, LaneExchange, LaneState};
 use crate::message::gather::{Gather, Kind, Recipient};
 use crate::message::lane_message::{Await, LaneMessage};
 use crate::message::parcel::ReturnTo;
@@ -44,9 +45,11 @@ impl LaneState {
         let Some(nodes) = &self.cluster.nodes else { return };
         let goal = Goal { replicas: replicas_of_a_shard(nodes, replicas), journals };
         let until = (timeout_ms > 0).then(|| nodes.now.plus(timeout_ms));
-        let Some(plan) = plan(self, id, goal) else { return };
+        let Some(plan) = plan(&mut self.clients.connections, &self.cluster, id, goal) else {
+            return;
+        };
         if let Plan::Answer(count) = plan {
-            return self.reply(id, |reply| write_count(reply, goal, count));
+            return self.clients.reply(id, |reply| write_count(reply, goal, count));
         }
         self.begin_blocking(id, self.lane);
         let sequence =
@@ -95,13 +98,6 @@ impl LaneState {
         true
     }
 
-    /// Ends this lane's part of a WAIT by a client of the lane `from`.
-    pub fn on_enough(&mut self, from: LaneId, gather: u32) {
-        if let Some(nodes) = &mut self.cluster.nodes {
-            nodes.replica_waits.cut_short(from, gather);
-        }
-    }
-
     /// Takes one lane's answer to an `Await` of this lane.
     pub fn on_awaited(&mut self, gather: u32, count: u32) {
         let next = self.cluster.nodes.as_mut().and_then(|nodes| {
@@ -115,9 +111,18 @@ impl LaneState {
             Some(Next::Ends { wait, least, cap }) => conclude(self, wait, least, cap),
             Some(Next::Stalls { wait, lanes }) => {
                 cut_short(self, gather, lanes);
-                stall(self, wait);
+                stall(&mut self.cluster, wait);
             }
             None => {}
+        }
+    }
+}
+
+impl LaneCluster {
+    /// Ends this lane's part of a WAIT by a client of the lane `from`.
+    pub fn on_enough(&mut self, from: LaneId, gather: u32) {
+        if let Some(nodes) = &mut self.nodes {
+            nodes.replica_waits.cut_short(from, gather);
         }
     }
 }
@@ -189,18 +194,23 @@ fn is_on_all_replicas(nodes: &Nodes, replicas: u32) -> bool {
 }
 
 /// Returns None if the client has left.
-fn plan(state: &mut LaneState, id: ConnectionId, goal: Goal) -> Option<Plan> {
-    let table = &state.cluster.nodes.as_ref()?.table;
+fn plan(
+    connections: &mut Connections,
+    cluster: &LaneCluster,
+    id: ConnectionId,
+    goal: Goal,
+) -> Option<Plan> {
+    let table = &cluster.nodes.as_ref()?.table;
     let in_sync = table.in_sync_replicas_min();
-    let written = &mut state.clients.connections.get(id)?.session.written;
+    let written = &mut connections.get(id)?.session.written;
     if written.report_loss() {
-        if !state.cluster.is_spread {
+        if !cluster.is_spread {
             // No write is tracked, so none would end the report.
             *written = Written::default();
         }
         return Some(Plan::Answer(0));
     }
-    if !state.cluster.is_spread {
+    if !cluster.is_spread {
         return Some(Plan::Ask { lanes: vec![(STREAM_LANE, vec![STREAM_ROW])], cap: u32::MAX });
     }
     // Every in-sync replica has the writes that are known to be replicated, so their primaries need not be reachable.
@@ -210,18 +220,18 @@ fn plan(state: &mut LaneState, id: ConnectionId, goal: Goal) -> Option<Plan> {
         Plan::Answer(goal.count(in_sync, true))
     } else {
         let cap = if shards == written.all() { u32::MAX } else { in_sync };
-        Plan::Ask { lanes: by_primary(state, shards), cap }
+        Plan::Ask { lanes: by_primary(cluster, shards), cap }
     })
 }
 
 /// A primary that is handing over owns its shard no longer, but can still count its replicas.
-fn by_primary(state: &LaneState, shards: ShardSet) -> Vec<(LaneId, Vec<Shard>)> {
+fn by_primary(cluster: &LaneCluster, shards: ShardSet) -> Vec<(LaneId, Vec<Shard>)> {
     let in_table = |shard| {
-        let nodes = state.cluster.nodes.as_ref()?;
+        let nodes = cluster.nodes.as_ref()?;
         Some(nodes.number_of(nodes.topology()?.primary(shard)?))
     };
     replica_waits::by_primary(shards, |shard| {
-        let owner = state.cluster.owners.lane_of_shard(shard);
+        let owner = cluster.owners.lane_of_shard(shard);
         if owner == LaneId::NOBODY { in_table(shard).unwrap_or(owner) } else { owner }
     })
 }
@@ -232,11 +242,15 @@ fn follow(state: &mut LaneState, wait: ClientWait, plan: Plan) {
         Plan::Ask { lanes, cap } => (lanes, cap),
     };
     if lanes.iter().any(|(lane, _)| *lane == LaneId::NOBODY) {
-        return if wait.goal.is_met_by(0) { answer(state, wait, 0) } else { stall(state, wait) };
+        return if wait.goal.is_met_by(0) {
+            answer(state, wait, 0)
+        } else {
+            stall(&mut state.cluster, wait)
+        };
     }
     // This lane may answer at once and so end the question, which the others must have got by then.
     lanes.sort_by_key(|(lane, _)| *lane == state.lane);
-    let gather = begin_gather(state, lanes.len());
+    let gather = begin_gather(&mut state.exchange, lanes.len());
     let Some(nodes) = &mut state.cluster.nodes else { return };
     nodes.client_waits.note_asked(gather, wait, lanes.iter().map(|it| it.0).collect(), cap);
     let timeout_ms = wait.until.map(|until| until.since(nodes.now));
@@ -252,9 +266,9 @@ fn follow(state: &mut LaneState, wait: ClientWait, plan: Plan) {
 }
 
 /// The gather keeps its number until all lanes have answered or are lost, so that no late answer counts for another.
-fn begin_gather(state: &mut LaneState, remaining: usize) -> u32 {
+fn begin_gather(exchange: &mut LaneExchange, remaining: usize) -> u32 {
     let kind = Kind::Told(ReplyBuffer::default());
-    state.exchange.gathers.insert(Gather {
+    exchange.gathers.insert(Gather {
         to: Recipient::Nobody,
         version: Version::Resp2,
         remaining,
@@ -292,10 +306,10 @@ fn cut_short(state: &mut LaneState, gather: u32, lanes: Vec<LaneId>) {
     }
 }
 
-fn stall(state: &mut LaneState, wait: ClientWait) {
-    if let Some(nodes) = &mut state.cluster.nodes {
+fn stall(cluster: &mut LaneCluster, wait: ClientWait) {
+    if let Some(nodes) = &mut cluster.nodes {
         let version = nodes.table.version();
-        nodes.client_waits.stall(wait, Arc::clone(&state.cluster.owners), version, nodes.now);
+        nodes.client_waits.stall(wait, Arc::clone(&cluster.owners), version, nodes.now);
     }
 }
 
@@ -324,7 +338,9 @@ fn conclude(state: &mut LaneState, wait: ClientWait, least: u32, cap: u32) {
 }
 
 fn ask_again(state: &mut LaneState, wait: ClientWait) {
-    if let Some(plan) = plan(state, wait.connection, wait.goal) {
+    if let Some(plan) =
+        plan(&mut state.clients.connections, &state.cluster, wait.connection, wait.goal)
+    {
         follow(state, wait, plan);
     }
 }
@@ -384,9 +400,9 @@ fn ask_for_confirmations(state: &mut LaneState, shards: ShardSet) {
     };
     let shards = shards.iter().filter(|shard| copies > 1 && is_complete(shard)).collect();
     let goal = Goal { replicas: copies as u32 - 1, journals: None };
-    for (lane, shards) in by_primary(state, shards) {
+    for (lane, shards) in by_primary(&state.cluster, shards) {
         if lane != LaneId::NOBODY {
-            let gather = begin_gather(state, 1);
+            let gather = begin_gather(&mut state.exchange, 1);
             let Some(nodes) = &mut state.cluster.nodes else { return };
             nodes.client_waits.confirmations.note_asked(gather, shards.iter().copied().collect());
             ask(state, (lane, shards), gather, goal, Some(ANSWER_MS));
