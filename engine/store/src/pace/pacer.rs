@@ -216,7 +216,8 @@ impl Pacer {
 
     /// The store keeps to its own limit again.
     pub fn stop(&mut self, store: &mut Store) {
-        if store.shared_limit().take().is_some() {
+        if store.shared_limit().is_some() {
+            store.entries.set_shared_limit(None);
             *self = Self::default();
         }
     }

@@ -332,3 +332,12 @@ fn imports_under_way_evict_nothing_up_to_a_limit() {
     let admitted = (0..1000).take_while(|_| import(&mut node) == 0).count();
     assert!((POOL / 256..POOL / 64).contains(&(admitted * 4000)), "{admitted}");
 }
+
+#[test]
+fn a_store_keeps_to_its_own_limit_once_its_pacer_has_stopped() {
+    let mut node = Node::new(1, Policy::Adaptive);
+    let (store, pacer) = &mut node.lanes[0];
+    assert!(store.shared_limit().is_some());
+    pacer.stop(store);
+    assert_eq!(store.shared_limit(), None);
+}
