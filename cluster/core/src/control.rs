@@ -440,10 +440,10 @@ impl Control {
             DocumentChange::Users(change) => send(self, ControlMessage::SetUsers(change)),
             DocumentChange::Catalog(change) => send(self, ControlMessage::SetClasses(change)),
             DocumentChange::Settings(update) if self.table.speaks(4) => {
-                send(self, ControlMessage::UpdateSettings(update))
+                send(self, ControlMessage::UpdateSettings(update));
             }
             DocumentChange::Settings(update) => {
-                update.values.each().for_each(|it| send(self, ControlMessage::Set(it)))
+                update.values.each().for_each(|it| send(self, ControlMessage::Set(it)));
             }
         }
     }
@@ -486,6 +486,14 @@ impl Control {
             Some(to) => out.push(ControlOutput::Send { to, message }),
             None => {} // It will be said again.
         }
+    }
+
+    /// The proposal of a change that a node has sent to the Raft leader.
+    fn document_entry(&mut self, change: DocumentChange, now: Millis) -> Option<ControlOutput> {
+        self.leadership
+            .as_mut()?
+            .change_document(change, &self.table, now)
+            .map(ControlOutput::Propose)
     }
 
     fn handle_message(
@@ -532,20 +540,14 @@ impl Control {
                     out.push(ControlOutput::Propose(Entry::Settings(SettingsChange::Set(setting))));
                 }
             }
-            (ControlMessage::SetClasses(change), Some(leadership)) => {
-                let entry =
-                    leadership.change_document(DocumentChange::Catalog(change), &self.table, now);
-                out.extend(entry.map(ControlOutput::Propose));
+            (ControlMessage::SetClasses(change), Some(_)) => {
+                out.extend(self.document_entry(DocumentChange::Catalog(change), now));
             }
-            (ControlMessage::SetUsers(change), Some(leadership)) => {
-                let entry =
-                    leadership.change_document(DocumentChange::Users(change), &self.table, now);
-                out.extend(entry.map(ControlOutput::Propose));
+            (ControlMessage::SetUsers(change), Some(_)) => {
+                out.extend(self.document_entry(DocumentChange::Users(change), now));
             }
-            (ControlMessage::UpdateSettings(change), Some(leadership)) => {
-                let entry =
-                    leadership.change_document(DocumentChange::Settings(change), &self.table, now);
-                out.extend(entry.map(ControlOutput::Propose));
+            (ControlMessage::UpdateSettings(change), Some(_)) => {
+                out.extend(self.document_entry(DocumentChange::Settings(change), now));
             }
             (ControlMessage::Inventory(start, inventory), Some(leadership)) => {
                 let fits = |facts: &NodeFacts| {

@@ -307,7 +307,7 @@ impl Entries {
         if empty || segment.is_sparse() {
             self.shrink(slot, segment_id);
         }
-        if empty && self.slots[slot].len() == 0 {
+        if empty && self.slots[slot].is_empty() {
             self.occupied[slot / 64] &= !(1 << (slot % 64));
         }
     }

@@ -62,6 +62,7 @@ impl Stamp {
     }
 
     /// Returns a greater stamp that is no older than the wall clock.
+    #[must_use]
     pub fn next(self, wall: Millis, epoch: u8, region: u8) -> Self {
         let count = ((self.0 >> COUNTER_SHIFT) + 1).min(STAMP_MAX >> COUNTER_SHIFT);
         let origin = u64::from(epoch & 15) << EPOCH_SHIFT | u64::from(region & 15);

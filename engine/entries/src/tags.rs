@@ -552,7 +552,7 @@ impl Tags {
 
     /// The number of tags that have live records.
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.by_name.len()
     }
 

@@ -259,7 +259,7 @@ fn an_expiry_set_again_and_again_leaves_a_bounded_wheel() {
         store.work(Budget { units: 500 });
     }
     work_all(&mut store);
-    assert!(store.wheels().len() < 10_000, "{} items for 100 keys", store.wheels().len());
+    assert!(store.wheels().items() < 10_000, "{} items for 100 keys", store.wheels().items());
     store.begin_turn(Now::both(NOW.plus(20_000_000)));
     work_all(&mut store);
     assert_eq!(store.len(Database(0)), 0);

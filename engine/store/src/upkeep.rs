@@ -185,7 +185,7 @@ impl Store {
     /// Frees what was flushed or invalidated.
     pub(crate) fn drain(&mut self, budget: usize) -> usize {
         let mut used = self.entries.free_garbage(budget, &mut |entry| {
-            count_references(&mut self.cold, &mut self.compression, entry, -1)
+            count_references(&mut self.cold, &mut self.compression, entry, -1);
         });
         while used < budget && self.database_table().dead() > 0 {
             used += self.sweep_segment();

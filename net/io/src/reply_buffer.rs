@@ -46,7 +46,6 @@ impl Mark {
     /// The position so many bytes later; no large value stands between.
     #[must_use]
     #[inline]
-    #[must_use]
     pub fn after(self, bytes: usize) -> Self {
         Self { bytes: self.bytes + bytes, ..self }
     }
@@ -60,7 +59,6 @@ impl Mark {
     /// The position behind so many large values that stand here or earlier.
     #[must_use]
     #[inline]
-    #[must_use]
     pub fn after_blobs(self, blobs: usize) -> Self {
         Self { blobs: self.blobs + blobs, ..self }
     }

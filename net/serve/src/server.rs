@@ -258,13 +258,7 @@ pub fn start_unloaded(
     let offloads = OffloadHelpers::start(&shared, start.databases).map_err(StartError::Thread)?;
     let backer = Backer::start(start.lanes).map_err(StartError::Thread)?;
     trainer::start(&shared).map_err(StartError::Thread)?;
-    // Before the first key can come.
-    controller::share(&shared.memory, settings.live().maxmemory);
-    let maxmemory = {
-        let settings = Arc::clone(settings);
-        move || settings.live().maxmemory
-    };
-    controller::start(Arc::clone(&shared), maxmemory).map_err(StartError::Thread)?;
+    start_memory_controller(&shared, settings)?;
     let (begun, begins) = flume::bounded(start.lanes);
     for (lane, thread) in threads.iter().enumerate() {
         let listeners = plain.listeners_of(lane).chain(&unix).cloned().collect();
@@ -591,4 +585,16 @@ pub(crate) fn mailboxes(lanes: usize) -> Vec<Vec<Option<Peer>>> {
         .zip(receivers)
         .map(|(senders, inbox)| senders.into_iter().zip(inbox).map(pair).collect())
         .collect()
+}
+
+/// Divides `maxmemory` among the lanes, which must happen before the first key can come, and starts its controller.
+fn start_memory_controller(
+    shared: &Arc<Shared>,
+    settings: &Arc<Settings>,
+) -> Result<(), StartError> {
+    controller::share(&shared.memory, settings.live().maxmemory);
+    let settings = Arc::clone(settings);
+    controller::start(Arc::clone(shared), move || settings.live().maxmemory)
+        .map_err(StartError::Thread)?;
+    Ok(())
 }

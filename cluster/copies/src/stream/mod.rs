@@ -445,7 +445,7 @@ impl Stream {
                     hub.receive(message, context, &mut self.outbox);
                 }
                 (Body::ToLane(message), _) if is_current => {
-                    self.handle_lane_message(message, context)
+                    self.handle_lane_message(message, context);
                 }
                 (Body::ToHub(_) | Body::ToLane(_), _) => {}
             }

@@ -379,9 +379,8 @@ pub fn end_lease(store: &mut impl Host, key: &Key<'_>, token: Stamp, how: LeaseE
         LeaseEnd::Absent(ms) => {
             let is_quiet = store.region_mode(key.bytes) != RegionMode::Sum;
             store.quietly_if(is_quiet, |store| store.remove(key, Removal::Invalidated));
-            store.with_caching(|caching, entries| {
-                caching.note_absent_tags(entries, key, Absences::Some)
-            });
+            let (caching, entries) = store.parts();
+            caching.note_absent_tags(entries, key, Absences::Some);
             (State::Absent, ms.max(1))
         }
         LeaseEnd::Failed(reason) => {

@@ -132,7 +132,8 @@ fn compact_record(
         }
         Parsed::Record(_) | Parsed::Incomplete | Parsed::Damaged => {
             if !store.cold().extents.get(current.extent).has_failed {
-                store.with_cold(|cold, entries| cold.note_checksum_failure(entries));
+                let (cold, entries) = store.parts();
+                cold.note_checksum_failure(entries);
             }
             return Some(Stage::search());
         }
@@ -206,7 +207,8 @@ fn rewrite_value(store: &mut impl Host, current: &mut Compaction, found: Found, 
     // A value that a ticket holds has been verified, and must stay whatever the disk returns now.
     let held = cold.fetches.get(old).cloned();
     if held.is_none() && checksum(cold.seed(record, old), bytes) != old.checksum {
-        store.with_cold(|cold, entries| cold.note_checksum_failure(entries));
+        let (cold, entries) = store.parts();
+        cold.note_checksum_failure(entries);
         return store.lose_cold(found);
     }
     let bytes = held.as_deref().unwrap_or(bytes);

@@ -161,9 +161,7 @@ pub fn spill_or_evict(store: &mut impl Host, victim: Found, is_urgent: bool) -> 
         refusal @ (Spill::Lagging | Spill::NoRoom) => {
             // A short delay of the disk should cost one long value rather than many small keys.
             let is_replaced = refusal == Spill::Lagging && !is_spillable;
-            let substitute = is_replaced
-                .then(|| store.with_cold(|cold, entries| cold.spillable_victim(entries)))
-                .flatten();
+            let substitute = is_replaced.then(|| store.with_cold(Cold::spillable_victim)).flatten();
             store.cold_mut().substitution.credit_bytes =
                 substitute.map_or(0, |it| store.weight(it));
             if store.cold().spill_room() == SpillRoom::Full

@@ -178,10 +178,8 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
         ttl if options.absolute => Some(Due::at(Millis(ttl))),
         ttl => Some(Due::after(ttl, now)),
     };
-    if let Some(annotations) = options.annotations {
-        if annotations.sliding_ms.is_some() && expiry.is_none() {
-            return Err(CommandError::Fixed("ERR syntax error: SLIDING needs a TTL"));
-        }
+    if options.annotations.is_some_and(|it| it.sliding_ms.is_some()) && expiry.is_none() {
+        return Err(CommandError::Fixed("ERR syntax error: SLIDING needs a TTL"));
     }
     // Elements are taken to be short: a command that is offloaded for nothing has lost little.
     let payload = &context.args[3];

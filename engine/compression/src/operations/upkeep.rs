@@ -144,7 +144,8 @@ fn exchange_and_catch_up(store: &mut impl Host) -> bool {
     let exchanged =
         store.compression().is_exchange_due(now).then(|| store.compression_mut().exchange(now));
     if exchanged.as_ref().is_some_and(|it| it.has_new_dictionary) {
-        store.with_compression(|compression, entries| compression.begin_compression_walk(entries));
+        let (compression, entries) = store.parts();
+        compression.begin_compression_walk(entries);
     }
     while store
         .compression()
@@ -154,7 +155,8 @@ fn exchange_and_catch_up(store: &mut impl Host) -> bool {
     {
         compress_deferred(store);
     }
-    store.with_compression(|compression, entries| compression.update_backlog(entries));
+    let (compression, entries) = store.parts();
+    compression.update_backlog(entries);
     exchanged.is_some_and(|it| it.needs_trainer)
 }
 
@@ -172,9 +174,8 @@ pub fn work_on_compression(store: &mut impl Host, budget: Budget) {
             let next = compress_segment(store, slot, position, until);
             store.compression_mut().walk.advance(slot, next.map(|it| (slot, it)));
             if store.compression().walk.is_finished() {
-                store.with_compression(|compression, entries| {
-                    compression.end_compression_walk(entries)
-                });
+                let (compression, entries) = store.parts();
+                compression.end_compression_walk(entries);
             }
         } else if deferred.is_empty() {
             break;
@@ -182,7 +183,8 @@ pub fn work_on_compression(store: &mut impl Host, budget: Budget) {
             compress_deferred(store);
         }
     }
-    store.with_compression(|compression, entries| compression.update_backlog(entries));
+    let (compression, entries) = store.parts();
+    compression.update_backlog(entries);
 }
 
 /// Whether a load or a full sync should pause, because what it has brought will soon take less memory.
@@ -205,7 +207,7 @@ fn compress_deferred(store: &mut impl Host) {
     let Some(Deferred { key, .. }) = store.compression_mut().pop_deferred() else { return };
     match store.find(&key.as_key()) {
         Some(found) if store.is_pinned(found.slot()) => {
-            store.compression_mut().walk.add(found.slot())
+            store.compression_mut().walk.add(found.slot());
         }
         Some(found) => compress_entry(store, found, true),
         None => {}
@@ -242,9 +244,8 @@ fn compress_entry(store: &mut impl Host, found: Found, is_new: bool) {
     if entry.stored().text_len() > Some(COMPRESSED_BLOCK_BYTES) {
         // A long value that has replaced a queued one has a place of its own in the queue, unless it is patched.
         if !is_new {
-            store.with_compression(|compression, entries| {
-                compression.queue_found(entries, found, class)
-            });
+            let (compression, entries) = store.parts();
+            compression.queue_found(entries, found, class);
         }
         return;
     }

@@ -318,7 +318,7 @@ impl Effects {
 
     /// Removes and returns the effects from this byte offset on.
     #[inline]
-    pub fn split_off(&mut self, bytes: usize) -> Self {
+    pub(crate) fn split_off(&mut self, bytes: usize) -> Self {
         Self(self.0.split_off(bytes))
     }
 

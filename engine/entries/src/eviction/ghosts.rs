@@ -155,6 +155,12 @@ fn buckets_for(entries: usize) -> usize {
     places.div_ceil(BUCKET_PLACES).max(BUCKETS_MIN)
 }
 
+impl Default for Ghosts {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

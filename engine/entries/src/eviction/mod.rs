@@ -358,3 +358,9 @@ fn lfu_used(clock: u8, rng: &mut fastrand::Rng) -> u8 {
     }
     clock + 1
 }
+
+impl Default for Eviction {
+    fn default() -> Self {
+        Self::new()
+    }
+}

@@ -207,7 +207,7 @@ impl Entries {
         let mut best: Option<(u64, Found, (Due, Item))> = None;
         let mut kept = 0;
         // Stale items are dropped from the wheel on the way, so the loop ends.
-        while best.is_none() && self.wheels.len() > 0 && kept < SAMPLES {
+        while best.is_none() && self.wheels.items() > 0 && kept < SAMPLES {
             let mut items = [Item::none(); SAMPLES];
             let clock = self.wheels.choose(first, self.now, &mut self.rng);
             let wheel = self.wheels.of_mut(clock);

@@ -98,7 +98,7 @@ impl Entries {
     /// shortened repeatedly. Also schedules the keys of promoted shards.
     pub(crate) fn rebuild_wheels(&mut self, budget: usize) -> usize {
         let expiring = self.databases.expiring_entries() + self.databases.fielded_entries();
-        if self.upkeep.rewheel.is_none() && self.wheels.len() > expiring * 2 + STALE_ITEMS_MIN {
+        if self.upkeep.rewheel.is_none() && self.wheels.items() > expiring * 2 + STALE_ITEMS_MIN {
             self.wheels.clear();
             self.upkeep.rewheel = Some(Default::default());
         }

@@ -114,7 +114,7 @@ fn tick_of(at: Millis) -> u64 {
 }
 
 impl Wheel {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             tick: 0,
             levels: std::array::from_fn(|_| std::array::from_fn(|_| Vec::new())),
@@ -129,7 +129,7 @@ impl Wheel {
     }
 
     /// How many items there are, those of no use included.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.items
     }
 

@@ -12,7 +12,7 @@ pub struct Wheels {
 }
 
 impl Wheels {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { wall: Wheel::new(), steady: Wheel::new() }
     }
 
@@ -53,7 +53,7 @@ impl Wheels {
 
     /// How many items there are, those of no use included.
     #[inline]
-    pub fn len(&self) -> usize {
+    pub fn items(&self) -> usize {
         self.wall.len() + self.steady.len()
     }
 
@@ -87,7 +87,7 @@ impl Wheels {
         } else if soonest {
             self.left_ms(Clock::Wall, now) <= self.left_ms(Clock::Steady, now)
         } else {
-            rng.usize(..self.len()) < self.wall.len()
+            rng.usize(..self.items()) < self.wall.len()
         };
         if wall { Clock::Wall } else { Clock::Steady }
     }

@@ -73,7 +73,7 @@ impl Entries {
 
     /// Gives the empty slots and all free pages back to the system.
     pub fn release_unused(&mut self) {
-        self.upkeep.tidy.release_slots(&mut self.slots, |slot| slot.len() == 0);
+        self.upkeep.tidy.release_slots(&mut self.slots, SlotTable::is_empty);
         self.slab.release(0, usize::MAX);
     }
 

@@ -80,7 +80,7 @@ impl Entries {
         for slot in index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD {
             self.set_occupied(slot, false);
             let table = &mut self.slots[slot];
-            if table.len() > 0 {
+            if !table.is_empty() {
                 self.wide_bytes -= table.wide_bytes();
                 taken.push(std::mem::replace(table, SlotTable::new(&memory)));
             }
@@ -116,7 +116,7 @@ impl Entries {
             self.databases.moved(&counts, owns);
             self.eviction.moved(&queues, owns);
             for slot in index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD {
-                let there = self.slots[slot].len() > 0;
+                let there = !self.slots[slot].is_empty();
                 self.set_occupied(slot, owns && there);
                 if owns && there && !self.is_passive() {
                     self.upkeep.schedule_slot(slot);

@@ -188,6 +188,7 @@ impl Header {
     }
 
     #[inline]
+    #[must_use]
     pub fn with_physical(self, physical: u8) -> Self {
         Self(self.0 & !(0xFF << DATABASE_SHIFT) | u64::from(physical) << DATABASE_SHIFT)
     }

@@ -164,6 +164,11 @@ impl SlotTable {
         }
     }
 
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// Entries outside of the hardened directory.
     #[cfg(feature = "testing")]
     pub fn plain_len(&self) -> usize {

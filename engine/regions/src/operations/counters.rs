@@ -224,7 +224,8 @@ fn change_counter(
     counter.note_change(dot);
     counter.prune(store.regions().forgotten(Shard::of(key.slot)));
     keep_counter(store, key, counter);
-    store.with_regions(|regions, entries| regions.announce(entries, Subject::Counter, key, dot));
+    let (regions, entries) = store.parts();
+    regions.announce(entries, Subject::Counter, key, dot);
 }
 
 #[inline(never)]

@@ -64,17 +64,15 @@ pub fn begin_reset(
     // A fill that is under way may have missed an invalidation too.
     store.void_leases_and_hot_copies(Some(shard));
     let id = store.entries_mut().next_stamp(slot);
-    store.with_regions(|regions, entries| {
-        regions.take_step(entries, shard, Step::Reset { id, horizon })
-    });
+    let (regions, entries) = store.parts();
+    regions.take_step(entries, shard, Step::Reset { id, horizon });
     // The listing says nothing about the tombstones that an earlier reset stands for.
     if let Some(reset) = store.regions_mut().reset_mut(shard, id).filter(|_| is_first) {
         reset.comparison = comparison.into_reset(horizon);
     }
     for dot in forgotten.iter().filter(|_| holds(Rule::InheritForgotten)) {
-        store.with_regions(|regions, entries| {
-            regions.take_step(entries, shard, Step::Forgotten(dot))
-        });
+        let (regions, entries) = store.parts();
+        regions.take_step(entries, shard, Step::Forgotten(dot));
     }
     store.regions_mut().stats.resets += 1;
 }
@@ -97,9 +95,8 @@ pub fn work_on_resets(store: &mut impl Host, budget: usize) -> usize {
         let mut comparison = std::mem::replace(&mut reset.comparison, Comparison::new(shard));
         // An eviction may begin another reset.
         if comparison.evict(store, &mut allowance) == Sent::All {
-            store.with_regions(|regions, entries| {
-                regions.take_step(entries, shard, Step::ResetEnded { id })
-            });
+            let (regions, entries) = store.parts();
+            regions.take_step(entries, shard, Step::ResetEnded { id });
         } else if let Some(reset) = store.regions_mut().reset_mut(shard, id) {
             reset.comparison = comparison;
         }
@@ -123,28 +120,23 @@ pub fn publish_flush(store: &mut impl Host, database: Option<Database>) {
             continue;
         };
         let dot = store.with_regions(|regions, entries| regions.next_dot(entries, slot));
-        store.with_regions(|regions, entries| {
-            regions.take_step(entries, shard, Step::Flushed { database, stamp: dot.stamp })
-        });
+        let (regions, entries) = store.parts();
+        regions.take_step(entries, shard, Step::Flushed { database, stamp: dot.stamp });
         if store.regions().summarizes() {
             keep_summary(store, shard, &Page::of_flush(database, dot));
             // A marker is never a recent write by itself, so this one only carries the dot.
-            store.with_regions(|regions, entries| {
-                regions.announce(
-                    entries,
-                    Subject::Marker,
-                    &Key { slot, ..entries.key(Database(0), b"") },
-                    dot,
-                )
-            });
+            let (regions, entries) = store.parts();
+            regions.announce(
+                entries,
+                Subject::Marker,
+                &Key { slot, ..entries.key(Database(0), b"") },
+                dot,
+            );
         } else {
             store.regions_mut().recent.restart(shard, dot.stamp);
-            store.with_regions(|regions, entries| {
-                regions.take_step(entries, shard, Step::Seen(dot))
-            });
-            store.with_regions(|regions, entries| {
-                regions.forget_up_to(entries, shard, &regions.seen(shard).clone())
-            });
+            let (regions, entries) = store.parts();
+            regions.take_step(entries, shard, Step::Seen(dot));
+            regions.forget_up_to(entries, shard, &regions.seen(shard).clone());
         }
     }
 }

@@ -104,16 +104,8 @@ fn send<H: Host, R>(
 ) -> R {
     let encodings = std::mem::take(&mut store.regions_mut().encodings);
     let (wanted, sent) = Default::default();
-    let mut writer = Writer {
-        store: store,
-        allowance,
-        out,
-        encodings,
-        is_listing: false,
-        oversized: 0,
-        wanted,
-        sent,
-    };
+    let mut writer =
+        Writer { store, allowance, out, encodings, is_listing: false, oversized: 0, wanted, sent };
     let result = write(&mut writer);
     let Writer { encodings, oversized, wanted, sent, .. } = writer;
     if !wanted.is_empty() || !sent.is_empty() {

@@ -128,9 +128,8 @@ pub fn raise_seen(store: &mut impl Host, shard: Shard, dot: Dot) {
         if shard != first_shard()
             || !store.with_regions(|regions, entries| regions.defer_seen(entries, dot))
         {
-            store.with_regions(|regions, entries| {
-                regions.take_step(entries, shard, Step::Seen(dot))
-            });
+            let (regions, entries) = store.parts();
+            regions.take_step(entries, shard, Step::Seen(dot));
         }
     }
 }

@@ -135,7 +135,8 @@ pub(crate) fn sweep_step(store: &mut impl Host) -> usize {
         .and_then(|it| sweep.due.iter_from(it).find(|due| *due >= it));
     // What is forgotten already is freed first, so room is checked only at the end of a round.
     if let (None, Some(room)) = (later, store.regions().full_room(store)) {
-        store.with_regions(|regions, entries| regions.plan_trimming(entries, room));
+        let (regions, entries) = store.parts();
+        regions.plan_trimming(entries, room);
         return SAMPLING_UNITS;
     }
     let sweep = &mut store.regions_mut().sweep;

@@ -68,7 +68,8 @@ pub fn publish(
     }
     let dot = store.with_regions(|regions, entries| regions.next_dot(entries, key.slot));
     keep_record(store, shard, &State { subject, key: (*key).into(), dot, content });
-    store.with_regions(|regions, entries| regions.announce(entries, subject, key, dot));
+    let (regions, entries) = store.parts();
+    regions.announce(entries, subject, key, dot);
     Some(dot)
 }
 
@@ -141,8 +142,8 @@ pub fn publish_written(
         _ if !written.is_there() => publish_in(store, mode, key, Change::Deleted),
         // Making room for the write may have published a later dot.
         Some(dot) if !store.regions().seen(Shard::of(key.slot)).covers(dot) => {
-            store
-                .with_regions(|regions, entries| regions.announce(entries, Subject::Key, key, dot));
+            let (regions, entries) = store.parts();
+            regions.announce(entries, Subject::Key, key, dot);
         }
         Some(_) | None => publish_in(store, mode, key, change),
     }
@@ -252,7 +253,8 @@ fn publish_copy(store: &mut impl Host, key: &Key<'_>) {
     trailer.set_dot(dot);
     store.rewrite(key, found, expiry, &trailer);
     store.entries_mut().record_metadata(key, found);
-    store.with_regions(|regions, entries| regions.announce(entries, Subject::Key, key, dot));
+    let (regions, entries) = store.parts();
+    regions.announce(entries, Subject::Key, key, dot);
 }
 
 /// Notes that an entry is about to be removed. A command's deletion gets a newer tombstone afterwards.

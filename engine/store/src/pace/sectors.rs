@@ -366,7 +366,7 @@ impl Store {
             Some((next, _)) => self.entries.set_clock(found, next),
             // Drawing it has taken it out of the wheel.
             None if method == Method::Wheel && !self.has_cold_file() => {
-                self.entries.schedule_found(found)
+                self.entries.schedule_found(found);
             }
             None => {}
         }

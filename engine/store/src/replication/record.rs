@@ -95,7 +95,7 @@ impl Store {
             && !matches!(effect, Effect::Remove { cause: Removal::Expired, .. })
         {
             effect.keys().for_each(|key| {
-                self.caching.void_lease(&self.entries, &self.key(key.database, key.bytes))
+                self.caching.void_lease(&self.entries, &self.key(key.database, key.bytes));
             });
         }
     }

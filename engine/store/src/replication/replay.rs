@@ -173,13 +173,13 @@ impl Store {
                 self.caching.invalidate_older_in(&mut self.entries, tag, below, shard);
             }
             Effect::Invalidate { shard, tag } => {
-                _ = self.caching.invalidate_in(&mut self.entries, tag, checked(shard)?)
+                _ = self.caching.invalidate_in(&mut self.entries, tag, checked(shard)?);
             }
             Effect::Progress { shard, step } => {
-                self.regions.replay_step(&mut self.entries, checked(shard)?, step)
+                self.regions.replay_step(&mut self.entries, checked(shard)?, step);
             }
             Effect::Summary { shard, page } => {
-                regions::replay_summary(self, checked(shard)?, page)?
+                regions::replay_summary(self, checked(shard)?, page)?;
             }
             Effect::Record { key, subject, dot, content } => {
                 let state = State { subject, key, dot, content: Content::of_record(content) };

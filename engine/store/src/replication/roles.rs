@@ -60,7 +60,7 @@ impl Store {
             self.note_role(Some(shard), role == Role::Own);
             self.spills.note_role_change();
             for slot in shard.slots().map(|it| self.entries.slot_index(it)) {
-                if self.entries.is_own(slot) && self.slots()[slot].len() > 0 {
+                if self.entries.is_own(slot) && !self.slots()[slot].is_empty() {
                     self.cold.reconsider(slot..slot + 1);
                 }
             }

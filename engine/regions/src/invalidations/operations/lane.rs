@@ -62,9 +62,8 @@ impl RoundJob {
                     if holds(Rule::RaiseClocks) {
                         store.entries_mut().raise_clock(newest);
                         if round.has_items() {
-                            store.with_regions(|regions, entries| {
-                                regions.raise_clock_floors(entries, newest)
-                            });
+                            let (regions, entries) = store.parts();
+                            regions.raise_clock_floors(entries, newest);
                         }
                     }
                     self.has_gap =
@@ -100,7 +99,10 @@ impl RoundJob {
                     items.iter().any(|it| it.target.is_substitute());
                 return self.finish(store);
             }
-            Stage::Keys(walk) => return scan_for(store, items, walk, &store.pinned().to_vec()),
+            Stage::Keys(walk) => {
+                let pinned = store.pinned().to_vec();
+                return scan_for(store, items, walk, &pinned);
+            }
         }
         JobProgress::More
     }

@@ -185,7 +185,8 @@ impl Lane {
         let store = &self.store;
         let (mut keys, mut queued, mut live_bytes) = (0, 0, 0);
         let counts = store.cold_counts(0..SLOT_COUNT);
-        for (slot, table) in store.slots().iter().enumerate().filter(|(_, table)| table.len() > 0) {
+        for (slot, table) in store.slots().iter().enumerate().filter(|(_, table)| !table.is_empty())
+        {
             let before = keys;
             for handle in table.segments().into_iter().flat_map(|it| &it.table) {
                 let entry = Entry::of(store.entries.slab(), handle);
