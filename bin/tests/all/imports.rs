@@ -347,7 +347,7 @@ fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
 const STATE_MODULES: [&str; 19] = [
     "io",
     "metrics",
-    "message",
+    "shared",
     "cold",
     "access",
     "documents",

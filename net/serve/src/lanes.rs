@@ -13,31 +13,31 @@ use ringlane_cluster_core::interface::{self, Cipher, Link, Published, Report};
 use ringlane_cluster_core::referral::Referral;
 use ringlane_cluster_core::usage::{NodeMemory, Usage};
 use ringlane_command::table;
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::shortcut::Courier;
+use ringlane_io::socket::Socket;
+use ringlane_memory::Account;
+use ringlane_memory::controller::resident_bytes;
+use ringlane_metrics::process::CpuTime;
+use ringlane_metrics::report::LaneReport;
+use ringlane_persistence::{ImportLink, ImportStatus};
 use ringlane_resp::write_command;
+use ringlane_session::proxy::SpeaksFor;
 use ringlane_settings::{LiveSettings, Settings};
 use ringlane_tls::Handshakes;
 
 use crate::admin::cluster;
-use crate::io::address::SpeaksFor;
-use crate::io::clock;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::session::PortKind;
-use crate::io::shortcut::Courier;
-use crate::io::socket::Socket;
-use crate::memory::controller::resident_bytes;
-use crate::message::account::Account;
-use crate::message::alerts::{AlertState, OriginsSample};
-use crate::message::cluster_state::{LaneUsage, SharedClusterState};
-use crate::message::disk::{ImportLink, ImportStatus};
-use crate::message::http_numbers::HttpNumbers;
-use crate::message::inbox::{Asked, Call, Caller, MESSAGES_MAX, Message};
-use crate::message::origins::{OriginAnswer, OriginJob, OriginState, failing};
-use crate::message::region_sessions::RegionSession;
-use crate::message::region_status::SharedRegionStatus;
-use crate::message::shared::{Running, Shared};
-use crate::metrics::process::CpuTime;
-use crate::metrics::report::LaneReport;
 use crate::metrics::table::Facts;
+use crate::shared::alerts::{AlertState, OriginsSample};
+use crate::shared::cluster_state::{LaneUsage, SharedClusterState};
+use crate::shared::http_numbers::HttpNumbers;
+use crate::shared::inbox::{Asked, Call, Caller, MESSAGES_MAX, Message};
+use crate::shared::origins::{OriginAnswer, OriginJob, OriginState, failing};
+use crate::shared::region_sessions::RegionSession;
+use crate::shared::region_status::SharedRegionStatus;
+use crate::shared::state::{Running, Shared};
 
 /// The lanes of a server.
 #[derive(Clone)]
@@ -368,7 +368,7 @@ impl interface::Lanes for Lanes {
     }
 
     fn journal_problem(&self) -> Option<String> {
-        self.0.disk.status().problems.get(&crate::message::disk::Problem::Journal).cloned()
+        self.0.disk.status().problems.get(&ringlane_persistence::Problem::Journal).cloned()
     }
 
     fn resigns(&self) -> bool {

@@ -1,10 +1,10 @@
 //! This crate is the server: its sockets, lanes and routing. A lane is one thread and owns its state. Lanes share
-//! nothing but their mailboxes and `message::shared`.
+//! nothing but their mailboxes and `shared`.
 //!
 //! | Module | Owns |
 //! |---|---|
 //! | `clients/` | the connections of a lane |
-//! | `message/` | the state that lanes share with each other and with other threads |
+//! | `shared/` | the state that lanes share with each other and with other threads |
 //! | `execute/` | one command from bytes to reply |
 //! | `multi/` | commands over several slots or lanes: MULTI, MSET, scripts over keys of several lanes |
 //! | `offload/` | work that must not hold a lane: heavy commands, long scripts, disk jobs |
@@ -32,11 +32,9 @@ mod disk;
 mod documents;
 mod execute;
 mod held_output;
-mod io;
 mod lane;
 mod lanes;
 mod memory;
-mod message;
 pub mod metrics;
 mod multi;
 mod nodes;
@@ -45,6 +43,7 @@ mod ports;
 mod pubsub;
 mod regions;
 mod server;
+mod shared;
 mod tracking;
 mod wait;
 
@@ -55,12 +54,6 @@ pub use lane::turn::in_memory;
 #[cfg(fuzzing)]
 pub use lane::turn::stepped;
 pub use lanes::{Lanes, Pending, PendingReports, Refused};
-pub use message::alerts::{AlertState, OriginAlert, OriginsSample, Phase};
-pub use message::http_numbers::HttpNumbers;
-pub use message::inbox::Caller;
-pub use message::origins::{OriginAction, OriginAnswer, OriginJob, OriginState};
-pub use message::region_sessions::RegionSession;
-pub use message::region_status::SharedRegionStatus;
 #[cfg(fuzzing)]
 pub use nodes::wire::read_frame;
 pub use ringlane_command::REDIS_VERSION;
@@ -76,10 +69,9 @@ pub use ringlane_session::reply::limit_replies;
 pub use server::{
     LOCKED_BYTES_PER_LANE, Server, StartError, Stopper, start, start_unloaded, start_with_hash_seed,
 };
-
-// These aliases keep the former paths of modules that are now in other crates.
-#[allow(unused_imports)] // Alias.
-use ringlane_hooks::rule;
-
-#[allow(unused_imports)] // Alias.
-use ringlane_hooks::threshold;
+pub use shared::alerts::{AlertState, OriginAlert, OriginsSample, Phase};
+pub use shared::http_numbers::HttpNumbers;
+pub use shared::inbox::Caller;
+pub use shared::origins::{OriginAction, OriginAnswer, OriginJob, OriginState};
+pub use shared::region_sessions::RegionSession;
+pub use shared::region_status::SharedRegionStatus;

@@ -6,17 +6,16 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use ringlane_base::LaneId;
+use ringlane_io::listeners::{Listener, PortKind};
+use ringlane_io::socket::Socket;
 use ringlane_settings::StartSettings;
 use ringlane_tls::{Accepted, Cipher, Listening, Service};
 use tracing::{debug, info};
 
-use crate::io::listeners::Listener;
-use crate::io::session::PortKind;
-use crate::io::socket::Socket;
 use crate::lanes::Lanes;
-use crate::message::inbox::{Message, TlsClient};
-use crate::message::shared::Shared;
 use crate::server::{PORTS, StartError};
+use crate::shared::inbox::{Message, TlsClient};
+use crate::shared::state::Shared;
 
 /// How often the system is asked for lane ports when other processes take them first.
 const LANE_PORTS_TRIES_MAX: usize = 32;

@@ -4,16 +4,16 @@
 use ringlane_access::{Denial, LogContext, User};
 use ringlane_base::Database;
 use ringlane_command::{CommandError, CommandSpec, Flags};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::{Slices, user_for};
+use ringlane_message::parcel::{Parcel, ReturnTo};
+use ringlane_session::proxy::SpeaksFor;
+use ringlane_session::{Claim, Session};
 use ringlane_store::Classes;
 
 use crate::access::credentials::LoginError;
 use crate::access::{login, waiting};
-use crate::io::address::SpeaksFor;
-use crate::io::ring::ConnectionId;
-use crate::io::session::{Claim, Session};
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{Slices, user_for};
-use crate::message::parcel::{Parcel, ReturnTo};
 
 /// The commands with which a proxy surrounds the one that its client has asked for.
 const AUXILIARY: [&str; 10] = [

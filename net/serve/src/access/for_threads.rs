@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringlane_access::{Denial, LogContext, LogEvent, User};
+use ringlane_io::address::Address;
 use ringlane_settings::LiveSettings;
 
 use crate::access::credentials::{Credentials, LoginError};
-use crate::io::address::Address;
 use crate::lanes::Lanes;
 
 impl Lanes {

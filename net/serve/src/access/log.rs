@@ -1,9 +1,9 @@
 //! This file records the denials of a lane in the node's ACL LOG.
 
-use crate::message::shared::Shared;
-
 use ringlane_access::LogEvent;
 use ringlane_settings::LiveSettings;
+
+use crate::shared::state::Shared;
 
 #[cold]
 pub fn record(live: &LiveSettings, shared: &Shared, event: LogEvent) {

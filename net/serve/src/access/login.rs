@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use ringlane_access::{Denial, LogContext, LogEvent, User, Users};
 use ringlane_command::CommandError;
+use ringlane_io::ring::ConnectionId;
+use ringlane_session::proxy::SpeaksFor;
+use ringlane_session::{Claim, Session};
 use ringlane_settings::LiveSettings;
 
 use crate::access::credentials::{Credentials, LoginError};
 use crate::access::log;
 use crate::clients::description;
-use crate::io::address::SpeaksFor;
-use crate::io::ring::ConnectionId;
-use crate::io::session::{Claim, Session};
 use crate::lane::state::LaneState;
 
 /// What CLIENT LIST calls proxy connections.

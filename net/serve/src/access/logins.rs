@@ -1,8 +1,7 @@
 //! `Logins` tells whether a session has seen the lane's current users, and which connections `review` still has to visit.
 
 use ringlane_base::LaneId;
-
-use crate::io::ring::ConnectionId;
+use ringlane_io::ring::ConnectionId;
 
 /// The lowest bits of an epoch are its lane, so a session that has moved is never taken for current.
 const EPOCH_STEP: u64 = 1 << u16::BITS;

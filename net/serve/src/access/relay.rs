@@ -4,15 +4,15 @@ use std::hash::{BuildHasher, RandomState};
 
 use ringlane_access::{User, UserId};
 use ringlane_command::CommandError;
+use ringlane_io::ring::ConnectionId;
+use ringlane_session::proxy::{Sender, SpeaksFor};
+use ringlane_session::relayed_session::{frame_of, write_sender};
+use ringlane_session::{RelayingReplica, Session};
 use ringlane_settings::Settings;
 
 use crate::access::login;
-use crate::io::address::{Sender, SpeaksFor};
-use crate::io::relayed_session::{frame_of, write_sender};
-use crate::io::ring::ConnectionId;
-use crate::io::session::{RelayingReplica, Session};
 use crate::lane::state::LaneState;
-use crate::message::cluster_state::SharedClusterState;
+use crate::shared::cluster_state::SharedClusterState;
 
 const NO_READ_ONLY_RELAY: CommandError = CommandError::Fixed(
     "ERR Until all nodes are upgraded, the role port of a replica cannot relay commands to the primary",

@@ -3,15 +3,15 @@
 
 use ringlane_access::{LogContext, User};
 use ringlane_command::table;
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::notes::Kind;
+use ringlane_message::waits::Unblock;
+use ringlane_pubsub::Subscriptions;
 
 use crate::access::{check, login};
 use crate::clients::connection::{Connection, Phase};
-use crate::io::clock;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::notes::Kind;
-use crate::message::waits::Unblock;
-use crate::pubsub::subscriptions::Subscriptions;
 
 /// Subscriptions that are checked between two looks at the clock.
 const SUBSCRIPTIONS_A_STEP: usize = 16;

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use ringlane_access::{Denial, LogContext, LogEvent, User};
 use ringlane_base::LaneId;
 use ringlane_command::{Access, CommandError};
+use ringlane_message::exec_options::{Slices, USER_GONE};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_store::Store;
 
 use crate::access::check::by_user;
 use crate::access::{log, login};
 use crate::lane::state::{LaneConfig, LaneState};
-use crate::message::exec_options::{Slices, USER_GONE};
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::shared::Shared;
+use crate::shared::state::Shared;
 
 /// Why a request may no longer run.
 pub enum Forbidden {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use ringlane_access::{LogEntry, SelectorDescription, User};
 use ringlane_command::{Args, CommandError, Reply, introspect, parse, table};
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
+use ringlane_session::reply::{RespReply, quoted};
 
 use crate::admin::acl_changes;
 use crate::execute::served::{Served, Subcommand, done, ok, session};
-use crate::io::clock;
-use crate::io::reply::{RespReply, quoted};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[

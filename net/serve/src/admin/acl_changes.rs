@@ -1,13 +1,13 @@
 //! This module implements the subcommands of ACL that change users or use the ACL file.
 
 use ringlane_command::{Args, CommandError, table};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::returns::Finished;
 
 use crate::documents::barrier::{self, deadline};
 use crate::documents::users::{self, Change};
 use crate::execute::served::{Served, Step};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::returns::Finished;
 use crate::offload::disk_jobs::DiskJob;
 
 /// The limit for the arguments of one change, in which each argument counts for one byte more than its length.

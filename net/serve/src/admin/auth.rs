@@ -6,7 +6,10 @@ use ringlane_cluster_copies::Level;
 use ringlane_cluster_core::zones::Zone;
 use ringlane_command::spec::REDACTED;
 use ringlane_command::{Args, CommandError, Reply, parse};
+use ringlane_io::ring::ConnectionId;
 use ringlane_resp::Version;
+use ringlane_session::ReplyMode;
+use ringlane_session::reply::{RespReply, quoted};
 
 use super::client::{NAME_REFUSED, is_printable_name};
 use super::cluster;
@@ -16,9 +19,6 @@ use crate::access::{check, login};
 use crate::admin::reads::default_reader;
 use crate::clients::role_port;
 use crate::execute::served::{Served, Step, done, ok, session};
-use crate::io::reply::{RespReply, quoted};
-use crate::io::ring::ConnectionId;
-use crate::io::session::ReplyMode;
 use crate::lane::state::LaneState;
 
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, \

@@ -2,6 +2,10 @@
 
 use ringlane_command::caching::{NOT_UPGRADED, no_such_class};
 use ringlane_command::{Args, CommandError, Reply};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answers, Question, reports};
+use ringlane_metrics::report::{self, CLASS_FIELDS};
+use ringlane_session::reply::RespReply;
 use ringlane_settings::{OriginKind, OriginSettings};
 use ringlane_store::{Class, CompressedSizes, WriteMode};
 
@@ -10,13 +14,9 @@ use crate::documents::barrier;
 use crate::documents::catalog::Change;
 use crate::execute::rights::reads_all_keys;
 use crate::execute::served::{Served, Step, Subcommand, done};
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answers, Question, reports};
-use crate::message::origins::OriginState;
-use crate::metrics::report::{self, CLASS_FIELDS};
 use crate::offload::disk_jobs::DiskJob;
+use crate::shared::origins::OriginState;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
     ("del", |state, id, args| commit(state, id, "class|del", Change::Delete(args[2].to_vec()))),

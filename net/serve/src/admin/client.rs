@@ -5,19 +5,19 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use ringlane_base::{Millis, number};
 use ringlane_command::{Args, CommandError, Reply, parse};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_message::waits::Unblock;
+use ringlane_session::ReplyMode;
+use ringlane_session::client_filter::{Asking, Filter, Kind};
+use ringlane_session::reply::{RespReply, quoted};
 use ringlane_settings::LiveSettings;
 
 use crate::admin::{consistency, reads};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::description::{flags, line, write_line};
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok, ok, session, sum};
-use crate::io::reply::{RespReply, quoted};
-use crate::io::ring::ConnectionId;
-use crate::io::session::ReplyMode;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answer, Answers, Question};
-use crate::message::client_filter::{Asking, Filter, Kind};
-use crate::message::waits::Unblock;
 use crate::tracking::commands as tracking;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[

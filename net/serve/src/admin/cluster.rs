@@ -16,21 +16,21 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::fresh::Reads;
 use ringlane_cluster_core::zones::Zone;
 use ringlane_command::{Args, CommandError, Reply, parse};
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_session::reply::{RespReply, quoted};
 use ringlane_settings::{Advertise, LiveSettings};
 
 use crate::admin::cluster_view::View;
 use crate::admin::slot_stats::slot_stats;
 use crate::execute::rights::carried_user;
 use crate::execute::served::{Served, Step, Subcommand, done, ok, session, sum};
-use crate::io::clock;
-use crate::io::reply::{RespReply, quoted};
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answer, Answers, Question};
-use crate::message::directory::Naming;
 use crate::nodes::reads::ReplicaReads;
 use crate::nodes::reads::outage::Stage;
+use crate::shared::directory::Naming;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
     ("countkeysinslot", count_keys_in_slot),

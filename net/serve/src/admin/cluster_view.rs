@@ -9,15 +9,16 @@ use bytes::Bytes;
 use ringlane_base::{LaneId, SLOT_COUNT, Slot};
 use ringlane_cluster_core::zones::Zone;
 use ringlane_command::Reply;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_resp::Version;
+use ringlane_session::Session;
+use ringlane_session::reply::RespReply;
 use ringlane_settings::Advertise;
 
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::session::{PortKind, Session};
-use crate::message::directory::{Naming, Primaries, Primary, Unit};
-use crate::message::redirect;
-use crate::message::shared::Shared;
+use crate::shared::directory::{Naming, Primaries, Primary, Unit};
+use crate::shared::redirect;
+use crate::shared::state::Shared;
 
 pub struct View {
     primaries: Arc<Primaries>,

@@ -4,6 +4,13 @@ use std::sync::Arc;
 
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandError, Reply};
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::Question;
+use ringlane_message::gather::{Gather, Kind};
+use ringlane_message::lane_message::{Await, LaneMessage};
+use ringlane_message::returns::Finished;
 use ringlane_settings::{Id, SetError, Settings, row_named};
 
 use crate::admin::acl_changes::offload;
@@ -11,17 +18,10 @@ use crate::admin::class;
 use crate::documents::barrier::deadline;
 use crate::documents::{catalog, settings, users};
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
-use crate::io::clock;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneCluster, LaneState};
-use crate::message::ask::Question;
-use crate::message::cluster_state::SharedClusterState;
-use crate::message::gather::{Gather, Kind};
-use crate::message::lane_message::{Await, LaneMessage};
-use crate::message::returns::Finished;
-use crate::message::shared::Shared;
 use crate::offload::disk_jobs::DiskJob;
+use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::state::Shared;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
     ("get", get),
@@ -180,10 +180,10 @@ fn share_keyspace_events(state: &mut LaneState, id: ConnectionId, value: &[u8]) 
         kind: Kind::Told(reply),
     });
     for lane in lanes {
-        state.exchange.outbox.post(lane, LaneMessage::KeyspaceEvents(value.into()));
+        state.exchange.mailer.post(lane, LaneMessage::KeyspaceEvents(value.into()));
         // This waits for no replica, so its response only confirms that the value has arrived.
         let wanted = Await { gather, ..Await::default() };
-        state.exchange.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
+        state.exchange.mailer.post(lane, LaneMessage::Await(Box::new(wanted)));
     }
     Step::Done
 }

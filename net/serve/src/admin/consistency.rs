@@ -5,13 +5,13 @@ use ringlane_base::{Millis, number};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::disk::Piece;
 use ringlane_command::{Args, CommandError, Flags, Keys, Reply, Run, parse};
+use ringlane_io::ring::ConnectionId;
 
 use crate::access::misspelt;
 use crate::disk::adapter::position;
 use crate::disk::waits::{Awaited, WaitingCommand};
 use crate::execute::call::Call;
 use crate::execute::served::{Served, Step, done, ok, session};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneCluster, LaneState};
 
 const NO_LEVEL: CommandError = CommandError::Fixed("ERR level must be async, quorum or strong");

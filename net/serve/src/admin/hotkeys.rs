@@ -5,17 +5,17 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use ringlane_base::{Now, SLOT_COUNT, Slot, number};
 use ringlane_command::{Args, CommandError, CommandSpec, Reply, Run};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_metrics::hotkeys::{Cost, Counted, HotKeys, Session, Wanted, heaviest};
+use ringlane_metrics::process::CpuTime;
+use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 
 use crate::admin::cluster::is_found;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok, ok, session};
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneMetrics, LaneState};
-use crate::message::ask::{Answer, Answers, Question};
-use crate::message::shared::Shared;
-use crate::metrics::hotkeys::{Cost, Counted, HotKeys, Session, Wanted, heaviest};
-use crate::metrics::process::CpuTime;
+use crate::shared::state::Shared;
 
 pub const SUBCOMMANDS: &[Subcommand] =
     &[("get", get), ("reset", reset), ("start", start), ("stop", stop)];

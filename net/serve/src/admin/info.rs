@@ -6,18 +6,18 @@
 use std::fmt::Write;
 
 use ringlane_command::{Args, Reply};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answers, Question, reports};
+use ringlane_metrics::report;
+use ringlane_metrics::value::Value;
+use ringlane_session::reply::RespReply;
 
 use super::role_port::RoleReport;
 use super::{cluster, symfony};
 use crate::execute::served::{Served, Step, session};
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answers, Question, reports};
-use crate::metrics::report;
 use crate::metrics::rows::SECTIONS;
 use crate::metrics::table::{Each, Facts, Line, Section, Shown, Unit};
-use crate::metrics::value::Value;
 
 /// `INFO [section …]`; unknown sections are left out, as in Redis.
 #[allow(clippy::unnecessary_wraps, reason = "the form of commands")]

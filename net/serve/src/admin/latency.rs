@@ -5,15 +5,15 @@ use std::collections::HashSet;
 use std::iter;
 
 use ringlane_command::{Args, CommandError, Reply, table};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Question, reports};
+use ringlane_metrics::latency_events::{Event, LatencyEvents, Sample};
+use ringlane_metrics::names::command_name;
+use ringlane_metrics::report::{self, LaneReport, Latencies};
+use ringlane_session::reply::{RespReply, quoted};
 
 use crate::execute::served::{Served, Step, Subcommand};
-use crate::io::reply::{RespReply, quoted};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answer, Answers, Question, reports};
-use crate::metrics::latency_events::{Event, LatencyEvents, Sample};
-use crate::metrics::names::command_name;
-use crate::metrics::report::{self, LaneReport, Latencies};
 use crate::metrics::stats::{LaneStats, TURN_US_MAX};
 
 pub const SUBCOMMANDS: &[Subcommand] = &[

@@ -4,16 +4,16 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_command::{Args, Reply};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answers, Question, reports};
+use ringlane_metrics::consumers::Consumer;
+use ringlane_metrics::process;
+use ringlane_metrics::report::LaneReport;
+use ringlane_session::reply::RespReply;
 
 use crate::execute::served::{Served, Step, Subcommand, ok};
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::memory::figures::{Figures, ratio};
-use crate::message::ask::{Answers, Question, reports};
-use crate::metrics::consumers::Consumer;
-use crate::metrics::process;
-use crate::metrics::report::LaneReport;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
     ("doctor", |_, _, _| Ok(Step::Ask(REPORT, finish_doctor))),
@@ -190,8 +190,9 @@ fn finish_malloc_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut 
 
 #[cfg(test)]
 mod tests {
+    use ringlane_metrics::process::Resident;
+
     use super::*;
-    use crate::metrics::process::Resident;
 
     #[test]
     fn the_doctor_reports_memory_problems() {

@@ -30,12 +30,12 @@ mod symfony;
 pub mod transaction;
 
 use ringlane_command::{Args, CommandSpec, ServeCommand};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Question};
+use ringlane_message::notes::Kind;
 
 use crate::execute::served::{Served, Subcommand, ok, session};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answer, Question};
-use crate::message::notes::Kind;
 use crate::metrics::collect;
 use crate::metrics::collect::reset;
 use crate::pubsub::commands as pubsub;

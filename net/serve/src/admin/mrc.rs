@@ -2,15 +2,15 @@
 //! lane's background work for it.
 
 use ringlane_command::Reply;
+use ringlane_io::clock;
+use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_metrics::sampling::LaneCurve;
+use ringlane_session::reply::RespReply;
 use ringlane_store::{Curve, MEMORY_FACTORS, PRESENT, Store};
 
 use crate::execute::served::{Served, Step};
-use crate::io::clock;
-use crate::io::reply::RespReply;
 use crate::lane::state::{LaneBudget, LaneState};
-use crate::message::ask::{Answer, Answers, Question};
-use crate::message::shared::Shared;
-use crate::metrics::sampling::LaneCurve;
+use crate::shared::state::Shared;
 
 /// References to sampled keys that one slice takes up, some 200 ns each.
 pub const REFERENCES_A_SLICE: usize = 256;

@@ -1,13 +1,13 @@
 //! This module implements SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF and SYNC, which the disk thread carries out.
 
 use ringlane_command::{Args, CommandError, CommandSpec, Reply, parse};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::returns::Ticket;
+use ringlane_persistence::Snapshot;
 
 use crate::clients::parked::Reason;
 use crate::execute::served::{Served, Step, done};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::disk::Snapshot;
-use crate::message::returns::Ticket;
 
 /// The most clients that may wait for the reply to SYNC or receive it. Each takes a file of the size of the data.
 const DOWNLOADS_MAX: usize = 4;

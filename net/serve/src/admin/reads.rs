@@ -4,10 +4,10 @@
 use ringlane_base::number;
 use ringlane_cluster_copies::fresh::{Reader, Reads, Token};
 use ringlane_command::{Args, CommandError, Reply, parse};
+use ringlane_io::ring::ConnectionId;
 use ringlane_settings::{LiveSettings, READS_LAG_MS_MAX};
 
 use crate::execute::served::{Served, done, ok, session};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 
 const NO_KIND: CommandError =

@@ -2,15 +2,15 @@
 //! in its settings file.
 
 use ringlane_command::Args;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::returns::Finished;
 use ringlane_settings::{RegionLink, RewriteError, Settings};
 
 use crate::admin::acl_changes::offload;
 use crate::admin::class::{self, refusal};
 use crate::documents::catalog::Change;
 use crate::execute::served::{Served, Subcommand};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::returns::Finished;
 use crate::offload::disk_jobs::DiskJob;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[("add", add), ("remove", remove)];

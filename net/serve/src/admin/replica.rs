@@ -1,14 +1,14 @@
 //! This module implements the commands for moving in from a running Redis. The program runs the import as a client.
 
 use ringlane_command::{Args, CommandError, CommandSpec, Reply, parse};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::Question;
+use ringlane_persistence::{ImportLink, ImportStatus};
 
 use crate::disk::waits::{Awaited, WaitingCommand};
 use crate::execute::refusals::REPLICAS;
 use crate::execute::served::{Served, Step, done, finish_ok, ok, session};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::ask::Question;
-use crate::message::disk::{ImportLink, ImportStatus};
 
 const INVALID_HOST: CommandError = CommandError::Fixed("ERR Invalid master host");
 

@@ -8,16 +8,16 @@ use std::fmt::{Display, Write};
 use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_cluster_core::{Member, NodeId, Topology};
 use ringlane_command::{CommandError, Reply};
+use ringlane_io::ring::ConnectionId;
+use ringlane_metrics::report::{Changes, LaneReport};
+use ringlane_session::PortRole;
+use ringlane_session::reply::RespReply;
 
 use crate::clients::connection::Connections;
 use crate::execute::served::session;
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortRole;
 use crate::lane::state::{LaneCluster, LaneState};
-use crate::message::directory::{Directory, ReplicaNode};
-use crate::metrics::report::{Changes, LaneReport};
 use crate::nodes::role::title::Title;
+use crate::shared::directory::{Directory, ReplicaNode};
 
 /// What one client is told.
 pub struct RoleReport {

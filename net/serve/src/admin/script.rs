@@ -2,13 +2,13 @@
 //! commands ask every lane.
 
 use ringlane_command::{Args, CommandError, Reply as _};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Kills, Question, RunningFunction};
+use ringlane_session::reply::RespReply;
 
 use crate::execute::rights::reads_all_keys;
 use crate::execute::served::{Served, Step, Subcommand};
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneConfig, LaneState, LaneTasks};
-use crate::message::ask::{Answer, Answers, Kills, Question, RunningFunction};
 use crate::metrics::stats::LaneStats;
 
 pub const SCRIPT_SUBCOMMANDS: &[Subcommand] = &[("kill", kill_scripts)];

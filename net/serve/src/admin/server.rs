@@ -3,20 +3,20 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ringlane_command::{Args, CommandError, Reply, parse};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answers, Question, reports};
+use ringlane_metrics::report::Changes;
+use ringlane_persistence::Problem;
 use ringlane_resp::Version;
+use ringlane_session::reply::{RespReply, quoted};
 
 use super::role_port::RoleReport;
 use crate::clients::parked::Reason;
 use crate::execute::served::{Served, Step, Subcommand, done};
-use crate::io::reply::{RespReply, quoted};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answers, Question, reports};
-use crate::message::cluster_state::SharedClusterState;
-use crate::message::directory::ReplicaNode;
-use crate::message::disk::Problem;
-use crate::message::shared::{Running, Shared};
-use crate::metrics::report::Changes;
+use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::directory::ReplicaNode;
+use crate::shared::state::{Running, Shared};
 
 /// `PING [message]`.
 pub fn ping(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {

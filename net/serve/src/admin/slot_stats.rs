@@ -3,14 +3,14 @@
 
 use ringlane_base::{SLOT_COUNT, Slot};
 use ringlane_command::{Args, CommandError, Reply, parse};
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_session::reply::RespReply;
 
 use crate::execute::served::{Served, Step};
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answer, Answers, Question};
 
 /// How long a lane counts keys at a time. A slot's keys are walked while a flush is still freeing them.
 const SLICE_US: u64 = 100;

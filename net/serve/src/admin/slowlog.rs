@@ -3,13 +3,13 @@
 use ringlane_base::number;
 use ringlane_command::spec::REDACTED;
 use ringlane_command::{Args, CommandError, Reply};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_metrics::slowlog::merged;
+use ringlane_session::reply::RespReply;
 
 use crate::execute::served::{Served, Step, Subcommand, finish_ok, sum};
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answer, Answers, Question};
-use crate::metrics::slowlog::merged;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
     ("get", get),

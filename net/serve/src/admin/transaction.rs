@@ -3,11 +3,12 @@
 
 use ringlane_base::Slot;
 use ringlane_command::{Args, CommandError};
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
+use ringlane_session::WATCHED_KEYS_MAX;
 
 use crate::execute::refusals::{CROSS_SLOT, OF_ONE_SLOT};
 use crate::execute::served::{Served, Step, ok};
-use crate::io::ring::ConnectionId;
-use crate::io::session::{PortKind, WATCHED_KEYS_MAX};
 use crate::lane::state::LaneState;
 use crate::multi::queue::Transaction;
 use crate::multi::recheck::recheck;
@@ -20,7 +21,7 @@ pub fn multi(state: &mut LaneState, id: ConnectionId) -> Served {
     if connection.transaction.is_some() {
         return Err(CommandError::Fixed("ERR MULTI calls can not be nested"));
     }
-    let (session, commands) = (&connection.session, state.exchange.outbox.fresh());
+    let (session, commands) = (&connection.session, state.exchange.mailer.fresh());
     let mut transaction = Transaction::new(session.database, session.version, commands);
     transaction.checked_for = session.restricted_user().cloned();
     connection.transaction = Some(Box::new(transaction));

@@ -3,9 +3,9 @@
 
 use ringlane_base::Millis;
 use ringlane_cluster_copies::{Kept, PendingAck};
+use ringlane_persistence::Position;
 
-use crate::message::disk::Position;
-use crate::message::origins::{OriginAction, OriginJob};
+use crate::shared::origins::{OriginAction, OriginJob};
 
 /// A call that has been held for this long is given up, and begins again.
 const HELD_MS_MAX: u64 = 5000;

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 use ringlane_base::Millis;
+use ringlane_hooks::threshold::Threshold;
 use ringlane_store::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy, Key};
-
-use crate::threshold::Threshold;
 
 /// One in this many forwarded reads is sampled, on average.
 const READS_A_SAMPLE: Threshold = Threshold::new(64, 1);

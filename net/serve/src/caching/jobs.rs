@@ -11,6 +11,8 @@ use ringlane_base::{Database, LaneId, Millis, Owners, Shard, ShardSet, Slot, glo
 use ringlane_cluster_copies::PendingAck;
 use ringlane_command::CommandError;
 use ringlane_command::caching::Job;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::slots::SlotSet;
 use ringlane_store::regions::{
     Announcement, JobProgress, PATTERN_BYTES_MAX, Pattern, RoundJob, Target,
 };
@@ -18,8 +20,6 @@ use ringlane_store::{Invalidated, OwnedKey, PatternWalk, Store};
 
 use crate::caching::refused_job::RefusedWalk;
 use crate::caching::refused_writes::RefusedWrites;
-use crate::message::parcel::Parcel;
-use crate::message::slots::SlotSet;
 
 /// The keys or leases that one step compares with a pattern.
 const KEYS_A_STEP: usize = 128;
@@ -321,11 +321,11 @@ impl Jobs {
 mod tests {
     use ringlane_base::{HashSeed, SLOT_COUNT};
     use ringlane_command::{Args, table};
+    use ringlane_message::exec_options::ExecOptions;
+    use ringlane_message::parcel::{Request, ReturnTo};
     use ringlane_store::{Expiry, NewValue, Options};
 
     use super::*;
-    use crate::message::exec_options::ExecOptions;
-    use crate::message::parcel::{Request, ReturnTo};
 
     #[test]
     fn a_pattern_reaches_a_key_that_an_outstanding_release_creates() {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use ringlane_base::{Database, Shard};
 use ringlane_command::caching::{RefusedJob, Selection};
+use ringlane_message::slots::SlotSet;
 use ringlane_store::Store;
 use ringlane_store::regions::JobProgress;
 
 use crate::caching::refused_writes::{Place, RefusedWrites};
-use crate::message::refused_reply::Part;
-use crate::message::slots::SlotSet;
+use crate::shared::refused_reply::Part;
 
 #[derive(Default)]
 pub struct RefusedWalk {

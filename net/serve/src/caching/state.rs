@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use ringlane_base::Millis;
+use ringlane_persistence::Position;
 use ringlane_store::regions::{RoundId, RoundReply};
 use ringlane_store::{OwnedKey, Store};
 
@@ -14,8 +15,7 @@ use crate::caching::jobs::Jobs;
 use crate::caching::refused_writes::RefusedWrites;
 use crate::caching::shares::Shares;
 use crate::caching::write_waits::WriteWaits;
-use crate::message::disk::Position;
-use crate::message::origins::{OriginAnswer, OriginJob};
+use crate::shared::origins::{OriginAnswer, OriginJob};
 
 /// Something that needs the slot of its key to be free.
 pub(super) enum Task {

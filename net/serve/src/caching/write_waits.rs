@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_copies::PendingAck;
+use ringlane_message::parcel::Parcel;
 use ringlane_store::Stamp;
-
-use crate::message::parcel::Parcel;
 
 /// The writes of one key get a call each until the oldest has waited for this part of its timeout.
 const TURNS_PART: u64 = 4;

@@ -5,6 +5,14 @@ use std::os::fd::{AsRawFd, RawFd};
 
 use ringlane_cluster_copies::Level;
 use ringlane_command::{CommandSpec, Flags, Run};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::{ConnectionId, GENERATION_MASK, RECEIVE_BUFFER_BYTES};
+use ringlane_io::socket::{Socket, Tls};
+use ringlane_pubsub::Subscriptions;
+use ringlane_session::{DataUse, Session};
+use ringlane_tracking::Tracking;
 
 use crate::caching::policy::LateReads;
 use crate::clients::input::{INPUT_PAUSE_BYTES, Input};
@@ -13,15 +21,7 @@ use crate::clients::parked::{Reason, Reasons};
 use crate::clients::replies::{PendingSend, Replies, SendState};
 use crate::clients::upstream::Upstream;
 use crate::cold::replies::Window;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::{ConnectionId, GENERATION_MASK, RECEIVE_BUFFER_BYTES};
-use crate::io::session::{DataUse, Session};
-use crate::io::socket::{Socket, Tls};
 use crate::multi::queue::Transaction;
-use crate::pubsub::subscriptions::Subscriptions;
-use crate::rule::{self, Rule};
-use crate::threshold::Threshold;
-use crate::tracking::client::Tracking;
 use crate::wait::held_leases::HeldLeases;
 
 /// Replies a connection may wait for from other lanes; then its input waits.
@@ -650,10 +650,10 @@ impl Footprint {
 #[cfg(test)]
 mod tests {
     use ringlane_base::LaneId;
+    use ringlane_io::address::Address;
+    use ringlane_io::listeners::PortKind;
 
     use super::*;
-    use crate::io::address::Address;
-    use crate::io::session::PortKind;
 
     type Set = fn(&mut Connection, bool);
 

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 
 use ringlane_base::{LaneId, Millis};
+use ringlane_io::address::Address;
+use ringlane_message::notes::Kind as Space;
+use ringlane_metrics::names::command_name;
 use ringlane_resp::Version;
 
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::parked::Reason;
-use crate::io::address::Address;
-use crate::message::notes::Kind as Space;
-use crate::metrics::names::command_name;
 
 /// Writes `name=value` pairs, separated by spaces.
 struct Fields<'a>(&'a mut String);
@@ -150,10 +150,11 @@ pub fn flags(connection: &Connection) -> String {
 #[cfg(test)]
 mod tests {
     use ringlane_command::table;
+    use ringlane_io::listeners::PortKind;
+    use ringlane_session::Session;
 
     use super::*;
     use crate::clients::connection::Connections;
-    use crate::io::session::{PortKind, Session};
 
     fn a_session(id: u64, peer: &str, connected_ms: u64) -> Session {
         let local = "127.0.0.1:6379".parse().expect("an address");

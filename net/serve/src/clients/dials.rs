@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::Member;
-
-use crate::io::socket::Socket;
+use ringlane_io::socket::Socket;
 
 /// Requests that one lane may have outstanding.
 const DIALS_MAX: usize = 16;

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
+use ringlane_hooks::threshold::Threshold;
 use ringlane_resp::Parser;
 
 use crate::clients::connection::KEEP_BYTES_MAX;
-use crate::threshold::Threshold;
 
 /// Unparsed input beyond which more goes into the backlog, or is not read.
 pub const INPUT_PAUSE_BYTES: Threshold = Threshold::new(64 << 10, 200);

@@ -21,11 +21,11 @@
 use std::collections::VecDeque;
 
 use ringlane_base::Millis;
+use ringlane_io::ring::ConnectionId;
 
 use crate::clients::connection::{Connection, Connections};
-use crate::io::ring::ConnectionId;
-use crate::message::starting::Missing;
 use crate::nodes::reads::FreshnessWait;
+use crate::shared::starting::Missing;
 
 /// Why a connection is parked. Several reasons can hold at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
-use crate::io::session::DataUse;
+use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
+use ringlane_session::DataUse;
 
 /// The place of a reply that could not be written at once.
 #[derive(Clone, Copy, Debug)]

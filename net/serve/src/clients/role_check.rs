@@ -7,6 +7,8 @@ use indexmap::IndexSet;
 use ringlane_base::Millis;
 use ringlane_cluster_core::Member;
 use ringlane_command::{Flags, Run, ServeCommand};
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
 use ringlane_settings::LiveSettings;
 
 use crate::clients::connection::Connection;
@@ -14,12 +16,10 @@ use crate::clients::parked::{PrimaryWait, Wait};
 use crate::clients::role_port;
 use crate::execute::call::Call;
 use crate::execute::scope::Scope;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
-use crate::message::starting::Missing;
 use crate::nodes::role::Role;
 use crate::nodes::role::title::Title;
 use crate::nodes::state::Nodes;
+use crate::shared::starting::Missing;
 
 /// The errors that only a cluster gives, while it has no primary or a replica has no data.
 const OUTAGE_ERRORS: [&[u8]; 3] = [b"-CLUSTERDOWN ", b"-TRYAGAIN ", b"-UNKNOWN "];
@@ -264,10 +264,10 @@ fn is_redirected(connection: &Connection) -> bool {
 #[cfg(test)]
 mod tests {
     use ringlane_access::UserId;
+    use ringlane_io::address::Address;
+    use ringlane_session::{Claim, Session};
 
     use super::*;
-    use crate::io::address::Address;
-    use crate::io::session::{Claim, Session};
 
     #[test]
     fn a_relayed_client_waits_for_its_users_until_it_is_overdue() {

@@ -4,8 +4,8 @@
 use ringlane_cluster_copies::fresh::{Reader, Reads};
 use ringlane_command::{CommandError, CommandSpec, Run, ServeCommand};
 use ringlane_script::run::READ_ONLY_REPLICA;
+use ringlane_session::{DataUse, PortRole, Session};
 
-use crate::io::session::{DataUse, PortRole, Session};
 use crate::nodes::role::title::Title;
 
 const NO_WAIT: CommandError =
@@ -80,10 +80,10 @@ pub fn refusal(session: &Session, spec: &CommandSpec) -> Option<CommandError> {
 mod tests {
     use ringlane_base::LaneId;
     use ringlane_cluster_core::{Member, NodeId, Start};
+    use ringlane_io::address::Address;
+    use ringlane_io::listeners::PortKind;
 
     use super::*;
-    use crate::io::address::Address;
-    use crate::io::session::PortKind;
 
     #[test]
     fn a_connection_outlives_a_lost_lease_but_no_change_of_role() {

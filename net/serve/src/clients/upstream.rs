@@ -6,11 +6,11 @@ use std::net::Shutdown;
 use std::os::fd::AsRawFd;
 
 use ringlane_cluster_core::Member;
+use ringlane_io::ring::{Brings, ConnectionId, Ring};
+use ringlane_io::socket::Socket;
 
 use crate::clients::input::Input;
 use crate::clients::replies::SendState;
-use crate::io::ring::{Brings, ConnectionId, Ring};
-use crate::io::socket::Socket;
 
 /// A send buffer that has grown beyond this is not kept for reuse.
 const KEEP_BYTES_MAX: usize = 8 << 10;

@@ -5,16 +5,16 @@ use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
 use ringlane_disk::cold::ColdFile;
+use ringlane_io::clock;
+use ringlane_message::waits::Unblock;
 use ringlane_store::Store;
 
 use crate::clients::parked::Reason;
 use crate::cold::fetches::Fetcher;
 use crate::execute::cold::{lacks_interpreter, run_queue};
-use crate::io::clock;
 use crate::lane::state::{LaneState, LaneStorage, LaneTasks};
-use crate::message::shared::Shared;
-use crate::message::waits::Unblock;
 use crate::multi::coordinator::grants::send_grant;
+use crate::shared::state::Shared;
 
 fn file(shared: &Shared, lane: LaneId) -> Option<&ColdFile> {
     shared.lines[lane.index()].cold_file.get()

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringlane_base::LaneId;
 use ringlane_command::HandlerLimits;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::slots::{LockRequest, LookUp};
+use ringlane_message::waits::{Number, QueueId};
 use ringlane_store::{OwnedKey, Store, TicketId};
 
 use crate::cold::grant_holds::{ColdGrant, GrantHolds};
 use crate::cold::hold::{Hold, cold_bytes, is_on_disk};
-use crate::cold::queues::{QueueId, Queues};
-use crate::message::parcel::Parcel;
-use crate::message::slots::{LockRequest, LookUp};
-use crate::message::waits::Number;
+use crate::cold::queues::Queues;
 
 /// What resumes when its values have arrived.
 pub enum Fetcher {

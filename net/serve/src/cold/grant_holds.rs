@@ -3,11 +3,11 @@
 
 use ringlane_base::{KeyHash, Slot};
 use ringlane_command::HandlerLimits;
+use ringlane_message::slots::keys::{KeyList, Need};
+use ringlane_message::slots::{LockRequest, Release};
 use ringlane_store::{Exported, Key, Store};
 
 use crate::cold::hold::{Hold, cold_bytes};
-use crate::message::slots::keys::{KeyList, Need};
-use crate::message::slots::{LockRequest, Release};
 
 /// The cold values of one grant.
 #[derive(Default)]

@@ -2,9 +2,8 @@
 
 use ringlane_base::Database;
 use ringlane_command::cold::Reading;
+use ringlane_hooks::threshold::Threshold;
 use ringlane_store::{FetchFor, FetchTicket, Key, Store, TicketId};
-
-use crate::threshold::Threshold;
 
 /// How far a transaction, a script or SORT fetches ahead, in commands or keys and in bytes.
 pub const READ_AHEAD_MAX: Threshold = Threshold::new(64, 3);

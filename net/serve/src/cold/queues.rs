@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, VecDeque};
 use ringlane_base::LaneId;
 use ringlane_command::HandlerLimits;
 use ringlane_command::cold::Availability;
-pub use ringlane_message::waits::QueueId;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::waits::QueueId;
 use ringlane_store::{Store, TicketId};
 
 use crate::cold::hold::Hold;
-use crate::message::parcel::Parcel;
 
 /// A request that is alone in its parcel.
 pub struct Queued {

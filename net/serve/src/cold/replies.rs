@@ -2,9 +2,8 @@
 //! the store if that is plain, but owns any other, and a few bytes of requests can ask for many times `maxmemory`.
 
 use ringlane_command::HandlerLimits;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_store::{COMPRESSED_VALUE_BYTES_MAX, Store};
-
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 
 /// One command may hold one part in this many of `maxmemory` in cold values, or these minimums for a node and a lane.
 const COMMAND_PART: u64 = 4;

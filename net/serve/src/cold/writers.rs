@@ -4,9 +4,8 @@
 
 use ringlane_base::Millis;
 use ringlane_command::{Args, CommandSpec, Flags};
+use ringlane_session::Session;
 use ringlane_store::{COMPRESSED_BLOCK_BYTES, Store};
-
-use crate::io::session::Session;
 
 /// After this time without any room, writes run and are refused.
 pub const WRITE_DELAY_MS_MAX: u64 = 5000;

@@ -5,18 +5,18 @@ use std::sync::atomic::Ordering;
 use flume::TryRecvError;
 use ringlane_base::Shard;
 use ringlane_command::{Reply, table};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_persistence::{DiskLine, Position, Stage};
 use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
 use ringlane_store::{Store, TaskStatus};
 
 use crate::clients::parked::Reason;
 use crate::disk::waits::Awaited;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState, LaneStorage, LaneTasks};
-use crate::message::disk::{DiskLine, Position, Stage};
-use crate::message::shared::Shared;
 use crate::metrics::stats::LaneStats;
 use crate::nodes::replication::Parts;
+use crate::shared::state::Shared;
 
 fn line(state: &LaneState) -> &DiskLine {
     &state.shared.disk.lines[state.lane.index()]

@@ -9,8 +9,8 @@ use ringlane_persistence::{Node, SharedDisk};
 use ringlane_script::{LaneScripts, Registry};
 
 use crate::lane::state::SCRIPT_CLOCKS;
-use crate::message::inbox::Message;
-use crate::message::shared::{Running, Shared};
+use crate::shared::inbox::Message;
+use crate::shared::state::{Running, Shared};
 
 impl Node for Shared {
     fn disk(&self) -> &SharedDisk {

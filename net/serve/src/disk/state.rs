@@ -6,10 +6,10 @@ use ringlane_base::Millis;
 use ringlane_cluster_copies::stream::TapOrders;
 use ringlane_command::CommandError;
 use ringlane_disk::Task;
+use ringlane_persistence::{Orders, Position, Promise, SharedDisk, Stage};
+use ringlane_session::DataUse;
 
 use crate::disk::waits::DiskWaits;
-use crate::io::session::DataUse;
-use crate::message::disk::{Orders, Position, Promise, SharedDisk, Stage};
 
 /// Writes are refused instead of delayed once the backlog of the disk thread has been full for this long.
 const BACKLOG_WAIT_MS_MAX: u64 = 10_000;

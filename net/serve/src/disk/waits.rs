@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use ringlane_base::Millis;
+use ringlane_io::ring::ConnectionId;
+use ringlane_persistence::Position;
 
 use crate::held_output::HeldOutput;
-use crate::io::ring::ConnectionId;
-use crate::message::disk::Position;
 
 /// A connection whose output is ready to be sent, with the result of its `Replies::take_required_acks`.
 pub type HeldSend = (ConnectionId, Option<bool>);

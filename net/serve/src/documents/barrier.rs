@@ -3,20 +3,20 @@
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::documents::Document;
 use ringlane_command::{Reply, table};
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_message::ask::Question;
+use ringlane_message::exec_options::ExecOptions;
+use ringlane_message::gather::{Gather, Kind, Recipient, Spread};
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::returns::Finished;
 use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
 
 use crate::access::review;
 use crate::documents::waits::Wait;
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::state::{LaneCluster, LaneState};
-use crate::message::ask::Question;
-use crate::message::exec_options::ExecOptions;
-use crate::message::gather::{Gather, Kind, Recipient, Spread};
-use crate::message::lane_message::LaneMessage;
-use crate::message::returns::Finished;
-use crate::message::shared::Shared;
+use crate::shared::state::Shared;
 
 /// The time until which a wait for the Raft log may last if it begins now.
 pub fn deadline(cluster: &LaneCluster) -> Millis {
@@ -113,7 +113,7 @@ fn ask_lanes(state: &mut LaneState, gather: u32, question: fn() -> Question) {
     state.exchange.gathers.get(gather).remaining += state.shared.lanes();
     for lane in state.shared.lanes_except(state.lane) {
         let (part, question) = (lane.0.into(), Box::new(question()));
-        state.exchange.outbox.post(lane, LaneMessage::Ask { gather, part, question });
+        state.exchange.mailer.post(lane, LaneMessage::Ask { gather, part, question });
     }
     state.exchange.own_questions.push_back((gather, Box::new(question())));
 }
@@ -126,7 +126,7 @@ fn await_nodes(state: &mut LaneState, gather: u32, document: Document, version: 
     let peers = nodes.map(|nodes| nodes.one_lane_each()).unwrap_or_default();
     state.exchange.gathers.get(gather).remaining += peers.len() + 1;
     for peer in peers {
-        state.exchange.outbox.post(peer, LaneMessage::AwaitDocument { gather, document, version });
+        state.exchange.mailer.post(peer, LaneMessage::AwaitDocument { gather, document, version });
     }
     on_await(state, state.lane, gather, document, version);
 }
@@ -154,7 +154,7 @@ fn answer(state: &mut LaneState, Wait { from, gather, .. }: Wait) {
     if from == state.lane {
         state.on_awaited(gather, 0);
     } else {
-        state.exchange.outbox.post(from, LaneMessage::Awaited { gather, replicas: 0 });
+        state.exchange.mailer.post(from, LaneMessage::Awaited { gather, replicas: 0 });
     }
 }
 

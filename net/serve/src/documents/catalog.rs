@@ -4,12 +4,12 @@
 use ringlane_base::Millis;
 use ringlane_cluster_core::classes::{CLASSES_BYTES_MAX, ClassesChange};
 use ringlane_cluster_core::documents::{Document, DocumentChange};
+use ringlane_message::returns::Finished;
 use ringlane_settings::{Catalog, RegionLink};
 use ringlane_store::Class;
 
 use crate::documents::proposal::{Edit, Next, Outcome, Proposal};
-use crate::message::documents::Installed;
-use crate::message::returns::Finished;
+use crate::shared::documents::Installed;
 
 const NOT_CONFIRMED: &str =
     "UNKNOWN The Raft leader has not confirmed the change. It is safe to repeat the command.";

@@ -8,11 +8,11 @@ use std::time::Duration;
 use ringlane_base::Millis;
 use ringlane_cluster_core::documents::{Document, DocumentChange};
 use ringlane_cluster_core::interface::Report;
+use ringlane_io::clock;
+use ringlane_message::returns::Finished;
 
-use crate::io::clock;
-use crate::message::cluster_state::SharedClusterState;
-use crate::message::documents::Installed;
-use crate::message::returns::Finished;
+use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::documents::Installed;
 
 /// A proposal is taken for lost if no new version has followed within this time.
 const REPEAT: Duration = Duration::from_millis(250);

@@ -3,10 +3,10 @@
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::documents::{Document, DocumentChange};
+use ringlane_message::returns::Finished;
 
 use crate::documents::proposal::{Edit, Next, Outcome, Proposal};
-use crate::message::documents::Installed;
-use crate::message::returns::Finished;
+use crate::shared::documents::Installed;
 
 /// Commits the values that this node has accepted. After the deadline, `SharedClusterState::take_reports` repeats them.
 pub fn proposal(deadline: Millis) -> Proposal {

@@ -10,12 +10,12 @@ use ringlane_base::Millis;
 use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::documents::{Document, DocumentChange};
 use ringlane_cluster_core::users::{ClusterUsers, USERS_BYTES_MAX, UsersChange};
+use ringlane_message::returns::Finished;
 use ringlane_settings::{LiveSettings, RECEIPTS, Secret, Settings, with_declared};
 
 use crate::documents::proposal::{Edit, Next, Outcome, Proposal};
-use crate::message::documents::Installed;
-use crate::message::returns::Finished;
-use crate::message::shared::Shared;
+use crate::shared::documents::Installed;
+use crate::shared::state::Shared;
 
 /// The number of changes whose IDs the log keeps.
 const RECEIPTS_MAX: usize = 64;

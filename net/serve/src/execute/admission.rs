@@ -9,6 +9,8 @@
 //! the client or the lane also needs a field in `checks`.
 
 use ringlane_command::{CommandError, Flags};
+use ringlane_io::listeners::PortKind;
+use ringlane_message::exec_options::{ExecOptions, user_for};
 
 use crate::access::check;
 use crate::clients::role_port;
@@ -20,9 +22,7 @@ use crate::execute::refusals::forbidden;
 use crate::execute::replica_reads::{self, Placement};
 use crate::execute::role_check::check_role;
 use crate::execute::{cold, disk_checks, stale_reads};
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{ExecOptions, user_for};
 use crate::nodes::role::Role;
 
 /// Each row is `when it applies => check;`, and the first check that fails decides. The rows become one straight line of

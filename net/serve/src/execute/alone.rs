@@ -5,15 +5,15 @@ use std::sync::Arc;
 use ringlane_base::LaneId;
 use ringlane_command::caching::Job;
 use ringlane_command::{Args, CommandError, Flags, Merge};
+use ringlane_io::clock;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_session::reply::RespReply;
 use ringlane_store::ClassUses;
 
 use crate::caching::jobs::announcement;
 use crate::execute::rights::user_of_job;
-use crate::io::clock;
-use crate::io::reply::RespReply;
 use crate::lane::state::LaneState;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::region_reply;
+use crate::shared::region_reply;
 
 /// `left_ms` is how long the request may go on waiting, if it has waited elsewhere.
 #[inline(never)]

@@ -6,12 +6,12 @@ use std::num::NonZeroU8;
 use bytes::Bytes;
 use ringlane_base::{KeyHash, Slot};
 use ringlane_command::{Args, CommandSpec, Flags, RoutedKey};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::ring::{ConnectionId, Ring};
 use ringlane_resp::{Arg, ProtocolError};
 use ringlane_store::Asked;
 
 use crate::execute::call::Target;
-use crate::io::ring::{ConnectionId, Ring};
-use crate::threshold::Threshold;
 
 /// Commands that are planned before the first of them runs.
 pub const BATCH_COMMANDS_MAX: usize = 64;

@@ -2,9 +2,8 @@
 
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandSpec, RoutedKey};
-
-use crate::io::ring::ConnectionId;
-use crate::message::exec_options::ExecOptions;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::ExecOptions;
 
 /// Where a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

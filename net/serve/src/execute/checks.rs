@@ -7,9 +7,9 @@
 //! Both paths check the rights of a session that is not unrestricted, for each command (`access::check`).
 
 use ringlane_cluster_copies::Level;
+use ringlane_session::ReplyMode;
 
 use crate::clients::connection::Connection;
-use crate::io::session::ReplyMode;
 use crate::lane::state::LaneState;
 
 /// The checks that the state of a client requires. A plain command never adds one.

@@ -7,25 +7,26 @@
 use ringlane_base::LaneId;
 use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
 use ringlane_command::{Args, CommandSpec, Flags, Merge, Run, ServeCommand};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_locks::Waiter;
+use ringlane_message::exec_options::{ExecOptions, Slices};
+use ringlane_message::gather::{Kind, Merger};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::waits::QueueId;
+use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 
 use crate::clients::connection::Connection;
 use crate::clients::parked::{Parked, Wait};
 use crate::cold::fetches::{Fetcher, Fetches};
-use crate::cold::queues::{First, QueueId, Queued};
+use crate::cold::queues::{First, Queued};
 use crate::cold::replies::{Window, parts_exceed};
 use crate::cold::writers::{Write, Writers};
 use crate::execute::call::{Admission, Call, Dispatched, Stop};
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::message::exec_options::{ExecOptions, Slices};
-use crate::message::gather::{Kind, Merger};
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::multi::locks::Waiter;
 use crate::nodes::work::{self, Work};
-use crate::rule::{self, Rule};
 
 /// Whether a command cannot run on this store now.
 #[inline(never)]
@@ -51,7 +52,7 @@ fn enqueue(
     (request, args): (&Request, Args<'_>),
     left_ms: Option<u64>,
 ) {
-    let mut parcel = state.exchange.outbox.fresh();
+    let mut parcel = state.exchange.mailer.fresh();
     parcel.push(*request, args.from(1), args.blobs());
     parcel.left_ms = left_ms;
     state.storage.fetches.enqueue(id, parcel, &mut state.store, state.config.handler_limits);

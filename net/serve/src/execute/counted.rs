@@ -1,6 +1,6 @@
 //! This module says which statistics a command adds to on the lane where it runs.
 
-use crate::message::parcel::Request;
+use ringlane_message::parcel::Request;
 
 /// What to count of a command once it has run.
 #[derive(Clone, Copy)]

@@ -1,12 +1,13 @@
 //! This module refuses or holds back commands while the server loads, follows a Redis primary, or cannot keep up its files.
 
 use ringlane_command::{CommandError, CommandSpec, Flags, Merge, Run, ServeCommand};
+use ringlane_io::listeners::PortKind;
 use ringlane_script::writes_nothing;
+use ringlane_session::DataUse;
 
 use crate::clients::connection::Connection;
 use crate::clients::parked::{Parked, Wait};
 use crate::execute::call::{Admission, Call, Stop};
-use crate::io::session::{DataUse, PortKind};
 use crate::lane::state::{LaneClients, LaneCluster, LaneState, LaneStorage};
 
 /// Clients recognise this error by its whole text.

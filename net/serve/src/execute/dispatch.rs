@@ -8,7 +8,20 @@ use ringlane_command::{
     Args, CommandError, CommandSpec, Flags, FormedKeys, HandlerLimits, Keys, Merge, RoutedKey, Run,
     ServeCommand, Waiting,
 };
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::{ConnectionId, Ring};
+use ringlane_locks::Waiter;
+use ringlane_message::exec_options::{ExecOptions, Mark, Outcome, Slices};
+use ringlane_message::gather::{Gather, Kind, Recipient, Spread};
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo, client_id};
+use ringlane_message::scan;
 use ringlane_resp::ProtocolError;
+use ringlane_session::relayed_session::restore_sender;
+use ringlane_session::reply::RespReply;
+use ringlane_session::{ReplyMode, Session};
 use ringlane_store::{ClassUses, KEY_BYTES_MAX, Store};
 
 use crate::access::{login, waiting};
@@ -34,19 +47,7 @@ use crate::execute::served::{Step, session};
 use crate::execute::stale_reads;
 use crate::execute::unfinished::Unfinished;
 use crate::execute::visit::Visit;
-use crate::io::clock;
-use crate::io::relayed_session::restore_sender;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::{ConnectionId, Ring};
-use crate::io::session::{PortKind, ReplyMode, Session};
 use crate::lane::state::{LaneClients, LaneExchange, LaneState, LaneTasks};
-use crate::message::exec_options::{ExecOptions, Mark, Outcome, Slices};
-use crate::message::gather::{Gather, Kind, Recipient, Spread};
-use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Parcel, Request, ReturnTo, client_id};
-use crate::message::scan;
-use crate::multi::locks::Waiter;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
 use crate::wait::lease_tasks::LeaseTask;
@@ -463,7 +464,7 @@ impl LaneState {
             let request = Request::new(return_to, spec, Some(routed), options).sent_by(id);
             let lane = self.cluster.owners.lane_of(key_of.slot);
             if lane == self.lane {
-                self.exchange.outbox.request(lane, request, pair, args.blobs());
+                self.exchange.mailer.request(lane, request, pair, args.blobs());
             } else {
                 self.request(lane, request, pair, args.blobs());
             }
@@ -492,7 +493,7 @@ impl LaneState {
             request.at_replica = holder.and(options.at_replica);
             let lane = holder.unwrap_or_else(|| self.cluster.owners.lane_of(key_of.slot));
             if lane == self.lane {
-                self.exchange.outbox.request(lane, request, words, &[]);
+                self.exchange.mailer.request(lane, request, words, &[]);
             } else {
                 self.request(lane, request, words, &[]);
             }
@@ -527,7 +528,7 @@ impl LaneState {
             if lane == self.lane {
                 self.run_parcel(self.lane, Parcel::of_one(request, args));
             } else {
-                self.exchange.outbox.request(lane, request, args.from(1), args.blobs());
+                self.exchange.mailer.request(lane, request, args.from(1), args.blobs());
             }
         }
     }
@@ -571,7 +572,7 @@ impl LaneState {
                     let to = LaneId(part as u16);
                     if to != self.lane {
                         let question = Box::new(question.clone());
-                        self.exchange.outbox.post(to, LaneMessage::Ask { gather, part, question });
+                        self.exchange.mailer.post(to, LaneMessage::Ask { gather, part, question });
                     }
                 }
                 let answer = self.answer_question(&question);
@@ -623,9 +624,9 @@ impl LaneState {
         if from == self.lane {
             self.on_answers(parcel);
         } else if parcel.answers.is_empty() {
-            self.exchange.outbox.recycle(parcel);
+            self.exchange.mailer.recycle(parcel);
         } else {
-            self.exchange.outbox.post_answers(from, parcel);
+            self.exchange.mailer.post_answers(from, parcel);
         }
     }
 
@@ -636,7 +637,7 @@ impl LaneState {
         if from == self.lane {
             self.expect_late(return_to);
         } else {
-            self.exchange.outbox.post(from, LaneMessage::Late(return_to));
+            self.exchange.mailer.post(from, LaneMessage::Late(return_to));
         }
     }
 
@@ -746,7 +747,7 @@ impl LaneState {
         if from == self.lane {
             self.on_answers(parcel);
         } else {
-            self.exchange.outbox.post_answers(from, parcel);
+            self.exchange.mailer.post_answers(from, parcel);
         }
     }
 
@@ -757,7 +758,7 @@ impl LaneState {
             self.on_reply(return_to, &replies, stretch);
         }
         parcel.replies = replies;
-        self.exchange.outbox.recycle(parcel);
+        self.exchange.mailer.recycle(parcel);
     }
 
     /// Delivers a reply to whatever waits for it.

@@ -1,15 +1,16 @@
 //! This module runs commands that change scripts or functions in a cluster, where all nodes have the same scripts.
 
+use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_message::exec_options::ExecOptions;
+use ringlane_message::gather::{Gather, Kind};
+use ringlane_message::lane_message::{Await, LaneMessage};
+
 use crate::execute::call::Call;
 use crate::execute::counted::Counted;
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::ExecOptions;
-use crate::message::gather::{Gather, Kind};
-use crate::message::lane_message::{Await, LaneMessage};
 
 impl LaneState {
     /// Runs a command that manages scripts. It is answered once every reachable node has received the change.
@@ -36,7 +37,7 @@ impl LaneState {
         for lane in told {
             // This waits for no replica, so its response only confirms that all earlier messages have arrived.
             let wanted = Await { gather, ..Await::default() };
-            self.exchange.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
+            self.exchange.mailer.post(lane, LaneMessage::Await(Box::new(wanted)));
         }
     }
 }

@@ -4,6 +4,12 @@
 
 use ringlane_base::LaneId;
 use ringlane_command::{Args, Flags, RoutedKey, Waiting};
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
+use ringlane_message::block::is_simple;
+use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
+use ringlane_message::mailer::Mailer;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_store::{Asked, KEYS_AHEAD, Store, Traces};
 
 use crate::caching::policy::writes_through;
@@ -11,13 +17,7 @@ use crate::execute::batch::TIMED_TOGETHER_MAX;
 use crate::execute::checks::LaneChecks;
 use crate::execute::run::{run_here, run_key};
 use crate::execute::visit::Visit;
-use crate::io::clock;
-use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use crate::lane::state::{LaneCluster, LaneConfig, LaneExchange, LaneMetrics, LaneState};
-use crate::message::block::is_simple;
-use crate::message::exec_options::{ExecOptions, Outcome, Slices};
-use crate::message::outbox::Outbox;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
 
 /// The requests of one lane in their order, with the place for their answers.
 pub(super) trait Requests<'a> {
@@ -27,7 +27,7 @@ pub(super) trait Requests<'a> {
     /// Answers the next request with the reply that `write` appends, unless that returns false.
     fn answer(
         &mut self,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         to: ReturnTo,
         write: impl FnOnce(&mut ReplyBuffer) -> bool,
     ) -> bool;
@@ -123,7 +123,7 @@ fn run_one<'a>(
 ) -> bool {
     let LaneState {
         config: LaneConfig { handler_limits, .. },
-        exchange: LaneExchange { outbox, .. },
+        exchange: LaneExchange { mailer, .. },
         cluster: LaneCluster { is_spread, .. },
         metrics: LaneMetrics { stats, .. },
         store,
@@ -133,7 +133,7 @@ fn run_one<'a>(
     let (waiting, client) = (Waiting::Later, request.client_at(from));
     let options = ExecOptions { waiting, client, ..request.options(*handler_limits) };
     store.set_traces(options.traces);
-    requests.answer(outbox, return_to, |out| {
+    requests.answer(mailer, return_to, |out| {
         let start = out.bytes.len();
         let outcome = if is_part(request) {
             // On one node, a command in parts was admitted as a whole.
@@ -225,7 +225,7 @@ impl<'a> Requests<'a> for InParcel<'a> {
     #[inline(always)]
     fn answer(
         &mut self,
-        _: &mut Outbox,
+        _: &mut Mailer,
         to: ReturnTo,
         write: impl FnOnce(&mut ReplyBuffer) -> bool,
     ) -> bool {

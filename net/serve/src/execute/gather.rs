@@ -4,19 +4,19 @@ use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
 use ringlane_command::{Args, Merge, Reply};
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers};
+use ringlane_message::gather::{Gather, Kind, Merger, Recipient, Spread};
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::merge::{greatest_integer, merge_replies};
 use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
 
 use crate::clients::parked::Reason;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneClients, LaneCluster, LaneExchange, LaneState};
-use crate::message::ask::{Answer, Answers};
-use crate::message::gather::{Gather, Kind, Merger, Recipient, Spread};
-use crate::message::lane_message::LaneMessage;
-use crate::message::merge::{greatest_integer, merge_replies};
-use crate::message::shared::Shared;
-use crate::message::{refused_reply, region_reply};
+use crate::shared::state::Shared;
+use crate::shared::{refused_reply, region_reply};
 
 impl LaneState {
     /// Takes a lane's answer to a question. If it is only a slice, the lane is asked to go on.
@@ -30,7 +30,7 @@ impl LaneState {
                 self.exchange.own_questions.push_back((gather, question));
             }
             Some(question) => {
-                self.exchange.outbox.post(to, LaneMessage::Ask { gather, part, question })
+                self.exchange.mailer.post(to, LaneMessage::Ask { gather, part, question })
             }
         }
     }
@@ -52,7 +52,7 @@ impl LaneState {
             return;
         }
         let gather = self.exchange.gathers.remove(index);
-        let mut out = self.exchange.outbox.fresh_buffer();
+        let mut out = self.exchange.mailer.fresh_buffer();
         let from = out.mark();
         match gather.kind {
             Kind::Replies { merge: Merger::RegionStatus, replies, stretches, whole: _ } => {
@@ -82,7 +82,7 @@ impl LaneState {
                 } else {
                     merge_replies(merge, gather.version, (&replies, &parts), &mut out);
                 }
-                self.exchange.outbox.recycle_buffer(replies);
+                self.exchange.mailer.recycle_buffer(replies);
             }
             Kind::Scan(scan) => scan.write(gather.version, &mut out),
             Kind::Answers { answers, finish, args } => {
@@ -95,7 +95,7 @@ impl LaneState {
             }
             Kind::Told(mut reply) => out.append_all(&mut reply),
             Kind::Then(command) => {
-                self.exchange.outbox.recycle_buffer(out);
+                self.exchange.mailer.recycle_buffer(out);
                 return self.run_on_primaries(command);
             }
             Kind::Watched(watch) => {
@@ -105,7 +105,7 @@ impl LaneState {
         }
         let stretch = Stretch { from, to: out.mark() };
         self.fill(gather.to, &out, stretch);
-        self.exchange.outbox.recycle_buffer(out);
+        self.exchange.mailer.recycle_buffer(out);
     }
 
     /// Sends a command of the server's own to all lanes that are primaries.
@@ -161,7 +161,7 @@ impl LaneExchange {
         version: Version,
         parts: usize,
     ) -> u32 {
-        let (merge, replies) = (merge.into(), self.outbox.fresh_buffer());
+        let (merge, replies) = (merge.into(), self.mailer.fresh_buffer());
         let kind = Kind::Replies { merge, replies, stretches: vec![None; parts], whole: None };
         self.gathers.insert(Gather { to, version, remaining: parts, kind })
     }

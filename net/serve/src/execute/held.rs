@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use indexmap::IndexMap;
 use ringlane_command::{CommandSpec, RoutedKey};
+use ringlane_io::ring::ConnectionId;
 
 use crate::execute::call::Target;
-use crate::io::ring::ConnectionId;
 
 /// A command that is held back: by a pause, or behind a command of its connection that the pause
 /// had held and that takes its time.

@@ -2,9 +2,8 @@
 //! lane reads together.
 
 use ringlane_base::{KeyHash, Slot};
+use ringlane_message::block::{Block, Cursor};
 use ringlane_store::{Asked, KEYS_AHEAD, Store};
-
-use crate::message::block::{Block, Cursor};
 
 /// The keys of the requests that are about to run, in their order, and how far their memory has been prefetched.
 #[derive(Default)]

@@ -2,12 +2,12 @@
 
 use ringlane_base::Slot;
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, Run, ServeCommand};
+use ringlane_hooks::rule::{self, Rule};
 
 use crate::caching::policy::overtakes_read;
 use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::cold;
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::rule::{self, Rule};
 
 /// Parks the connection if its command could overtake an earlier one that has not been answered.
 #[inline]

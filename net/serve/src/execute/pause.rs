@@ -3,6 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use ringlane_command::{Args, CommandSpec, Flags};
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::Slices;
 use ringlane_script::writes_nothing;
 use ringlane_store::Store;
 
@@ -16,11 +19,8 @@ use crate::execute::held::Held;
 use crate::execute::replica_reads;
 use crate::execute::role_check::check_role;
 use crate::execute::stale_reads;
-use crate::io::clock;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneClients, LaneState};
-use crate::message::exec_options::Slices;
-use crate::message::shared::Shared;
+use crate::shared::state::Shared;
 
 impl LaneState {
     /// Runs some of the commands whose pause is over.

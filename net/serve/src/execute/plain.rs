@@ -7,6 +7,17 @@ use ringlane_base::{LaneId, Shard};
 use ringlane_cluster_copies::Level;
 use ringlane_command::cold::{ValueUse, value_use};
 use ringlane_command::{Args, CommandSpec, Flags, Reply, RoutedKey};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::{ConnectionId, Ring};
+use ringlane_message::exec_options::{ExecOptions, Outcome};
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::Note;
+use ringlane_message::parcel::{Request, ReturnTo};
+use ringlane_message::waits::QueueId;
+use ringlane_session::DataUse;
+use ringlane_session::reply::RespReply;
 use ringlane_store::{Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key, Store, Traces};
 
 use crate::access::{check, login};
@@ -16,7 +27,6 @@ use crate::clients::connection::{Connection, Phase};
 use crate::clients::long_reads::LongReads;
 use crate::clients::role_port;
 use crate::cold::fetches::Fetches;
-use crate::cold::queues::QueueId;
 use crate::cold::writers::Write;
 use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned, TIMED_TOGETHER_MAX};
 use crate::execute::call::Target;
@@ -26,22 +36,13 @@ use crate::execute::refusals::awaits_upgrade;
 use crate::execute::replica_reads::{Placement, Router, concerns};
 use crate::execute::run::run_here;
 use crate::execute::unfinished::Unfinished;
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::ring::{ConnectionId, Ring};
-use crate::io::session::{DataUse, PortKind};
 use crate::lane::state::LaneState;
 use crate::memory::connections::ClientMemory;
 use crate::memory::connections::SMALL_BYTES;
-use crate::message::exec_options::{ExecOptions, Outcome};
-use crate::message::notes::Note;
-use crate::message::outbox::Outbox;
-use crate::message::parcel::{Request, ReturnTo};
-use crate::message::shared::Shared;
 use crate::metrics::stats::LaneStats;
 use crate::nodes::role::Role;
 use crate::nodes::state::Nodes;
-use crate::rule::{self, Rule};
+use crate::shared::state::Shared;
 use crate::wait::key_watchers::KeyWatchers;
 
 /// The cached result of the checks on the current client. It is valid until a command may have changed the client.
@@ -211,7 +212,7 @@ impl LaneState {
             store,
             connection,
             stats: &mut self.metrics.stats,
-            outbox: &mut self.exchange.outbox,
+            mailer: &mut self.exchange.mailer,
             key_watchers: &self.watchers.key_watchers,
             options,
             batch,
@@ -354,7 +355,7 @@ struct Client<'a> {
     store: &'a mut Store,
     connection: &'a mut Connection,
     stats: &'a mut LaneStats,
-    outbox: &'a mut Outbox,
+    mailer: &'a mut Mailer,
     key_watchers: &'a KeyWatchers,
     options: &'a ExecOptions,
     batch: &'a Batch,
@@ -399,7 +400,7 @@ impl<'a> Client<'a> {
                     Placement::Replica(Target::Lane(lane), age) => {
                         let options = ExecOptions { at_replica: Some(age), ..**options };
                         let command = (spec, *routed);
-                        forward(self.outbox, connection, (lane, None), command, &options, words);
+                        forward(self.mailer, connection, (lane, None), command, &options, words);
                         if is_long_read && connection.note_long_read() {
                             return behind(here);
                         }
@@ -477,13 +478,13 @@ impl<'a> Client<'a> {
             && let Some(RoutedKey { slot, hash, .. }) = routed
         {
             let key = Key { bytes: words[1], slot, hash, database: self.options.database };
-            if read_copy((self.copies, self.store, self.outbox), self.connection, lane, &key) {
+            if read_copy((self.copies, self.store, self.mailer), self.connection, lane, &key) {
                 self.stats.hot_copy_hits += 1;
                 return true;
             }
         }
         forward(
-            self.outbox,
+            self.mailer,
             self.connection,
             (lane, self.spread),
             (spec, routed),
@@ -530,10 +531,10 @@ fn lenders(state: &LaneState) -> usize {
     }
 }
 
-/// Puts a command into the outbox for a lane, and reserves a place for its reply.
+/// Puts a command into the mailer for a lane, and reserves a place for its reply.
 #[inline(never)]
 fn forward(
-    outbox: &mut Outbox,
+    mailer: &mut Mailer,
     connection: &mut Connection,
     (lane, spread): (LaneId, Option<&Nodes>),
     (spec, routed): (&'static CommandSpec, Option<RoutedKey>),
@@ -551,7 +552,7 @@ fn forward(
             connection.session.written.insert(Shard::of(slot));
         }
     }
-    outbox.forward(lane, request, words);
+    mailer.forward(lane, request, words);
 }
 
 /// See `Client::has_checks`.
@@ -602,7 +603,7 @@ fn busy_slots(connection: &Connection) -> u64 {
 /// Answers a GET for another lane's key from a hot copy, unless that could overtake an earlier command of its connection.
 #[inline]
 fn read_copy(
-    (copies, store, outbox): (&mut HotCopies, &mut Store, &mut Outbox),
+    (copies, store, mailer): (&mut HotCopies, &mut Store, &mut Mailer),
     connection: &mut Connection,
     owner: LaneId,
     key: &Key<'_>,
@@ -621,7 +622,7 @@ fn read_copy(
             connection.replies.reply_written(mark);
             return true;
         }
-        Read::Borrow => outbox.post_note(owner, Note::Borrow((*key).into())),
+        Read::Borrow => mailer.post_note(owner, Note::Borrow((*key).into())),
         Read::Copy(_) | Read::Forward => {}
     }
     false

@@ -4,6 +4,8 @@
 use bytes::Bytes;
 use ringlane_base::{KeyHash, Slot};
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, RoutedKey, Run, table};
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::{ConnectionId, Ring};
 use ringlane_resp::{Arg, Limits, Parser, Step};
 use ringlane_store::{Asked, ClassUses, Trace, follow};
 use smallvec::SmallVec;
@@ -16,8 +18,6 @@ use crate::execute::batch::{
 use crate::execute::call::Target;
 use crate::execute::openings::{Known, Openings};
 use crate::execute::unfinished::{Cut, Unfinished};
-use crate::io::ring::{ConnectionId, Ring};
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::multi::bulk_commands::{KEYS_AT_ONCE_MAX, is_long};
 

@@ -6,17 +6,17 @@ use ringlane_base::Database;
 use ringlane_cluster_copies::Level;
 use ringlane_command::caching::{Job, check_key_count, check_write_across_lanes};
 use ringlane_command::{Access, CommandError, Flags, Keys};
+use ringlane_hooks::rule::{Rule, holds};
 use ringlane_memory::LaneMemory;
+use ringlane_message::exec_options::ExecOptions;
 use ringlane_settings::LiveSettings;
 use ringlane_store::Store;
 
 use crate::caching::policy::{class_level, writes_through};
 use crate::execute::call::{Call, Target};
 use crate::lane::state::LaneState;
-use crate::message::exec_options::ExecOptions;
-use crate::message::shared::{LaneLine, Shared, full_classes};
 use crate::nodes::required_acks::NO_REPLICAS;
-use crate::rule::{Rule, holds};
+use crate::shared::state::{LaneLine, Shared, full_classes};
 
 #[inline]
 pub(super) fn apply_policies(

@@ -3,18 +3,18 @@
 //! their slot is locked, are put into a parcel and take the general path.
 
 use ringlane_base::LaneId;
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_message::block::{Block, Cursor, Next};
+use ringlane_message::exec_options::Slices;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::mailer::{self, Mailer};
+use ringlane_message::parcel::{Request, ReturnTo};
 use ringlane_store::Store;
 
 use crate::execute::forwarded::{self, Requests};
 use crate::execute::lookahead::Lookahead;
-use crate::io::clock;
-use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::state::LaneState;
-use crate::message::block::{Block, Cursor, Next};
-use crate::message::exec_options::Slices;
-use crate::message::lane_message::LaneMessage;
-use crate::message::outbox::{self, Outbox};
-use crate::message::parcel::{Request, ReturnTo};
 
 /// Answers that are delivered between two readings of the clock.
 const ANSWERS_TOGETHER_MAX: usize = 32;
@@ -48,11 +48,11 @@ impl<'a> Requests<'a> for Reading<'a> {
     #[inline(always)]
     fn answer(
         &mut self,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         to: ReturnTo,
         write: impl FnOnce(&mut ReplyBuffer) -> bool,
     ) -> bool {
-        let is_answered = outbox.records_for(self.from).add_answer(to, write);
+        let is_answered = mailer.records_for(self.from).add_answer(to, write);
         if is_answered {
             self.pass();
         }
@@ -84,7 +84,7 @@ pub fn deliver_answers(state: &mut LaneState, block: &Block, cursor: &mut Cursor
 /// Runs the requests that this lane has addressed to itself, and delivers their answers.
 pub(super) fn run_own(state: &mut LaneState) {
     let (from, mut lookahead) = (state.lane, std::mem::take(&mut state.exchange.own_lookahead));
-    while let Some(mut block) = state.exchange.outbox.take_own() {
+    while let Some(mut block) = state.exchange.mailer.take_own() {
         let (mut cursor, mut ticks) = (Cursor::default(), clock::ticks());
         lookahead.add(&block, &cursor, &state.store);
         loop {
@@ -105,7 +105,7 @@ pub(super) fn run_own(state: &mut LaneState) {
             }
         }
         lookahead.clear();
-        state.exchange.outbox.recycle_buffer(block.into_parts().0);
+        state.exchange.mailer.recycle_buffer(block.into_parts().0);
     }
     state.exchange.own_lookahead = lookahead;
 }
@@ -114,8 +114,8 @@ pub(super) fn run_own(state: &mut LaneState) {
 #[inline(never)]
 fn run_in_parcel(state: &mut LaneState, reading: &mut Reading<'_>) {
     let (from, takes_all) = (reading.from, !forwarded::is_open(state));
-    let (mut parcel, mut words) = (state.exchange.outbox.fresh(), Slices::new());
-    while !outbox::is_full(&parcel)
+    let (mut parcel, mut words) = (state.exchange.mailer.fresh(), Slices::new());
+    while !mailer::is_full(&parcel)
         && let Some(request) = reading.peek(&mut words, &state.store)
         && (takes_all || parcel.is_empty() || forwarded::needs_more(state, from, &request, &words))
     {

@@ -7,6 +7,8 @@ use ringlane_command::caching::NOT_UPGRADED;
 use ringlane_command::{
     Access, Args, CommandError, CommandSpec, Flags, FormedKeys, Keys, Merge, parse, table,
 };
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
 use ringlane_memory::LaneMemory;
 use ringlane_resp::Version;
 
@@ -14,12 +16,10 @@ use crate::access::{check, misspelt};
 use crate::clients::connection::Connection;
 use crate::execute::call::{Call, Target};
 use crate::execute::web_guard::is_web_request;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::redirect;
 use crate::nodes::reads::outage::Stage;
 use crate::nodes::state::Nodes;
+use crate::shared::redirect;
 
 const FORMED_KEYS: &str = "CROSSSLOT The BY and GET patterns may name keys in other slots: use \
     the sorted key's hash tag in each pattern. Or lift this limit with \

@@ -4,6 +4,9 @@
 use ringlane_base::{Database, LaneId, Slot};
 use ringlane_cluster_copies::fresh::{FloorAge, Reads, Route};
 use ringlane_command::{Access, CommandSpec, Group, Run, ServeCommand};
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
+use ringlane_session::Session;
 use ringlane_store::{Classes, KEY_BYTES_MAX};
 
 use crate::access::check;
@@ -14,8 +17,6 @@ use crate::clients::role_check::RoleCheck;
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::ClientChecks;
 use crate::execute::overtaking::has_several_slots;
-use crate::io::ring::ConnectionId;
-use crate::io::session::{PortKind, Session};
 use crate::lane::state::LaneState;
 use crate::nodes::reads::{FreshnessWait, ReplicaReads, runs_at_replicas};
 use crate::nodes::role::Role;
@@ -103,7 +104,7 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
         Route::AwaitFresh { source, floor, deadline } => {
             let wait = FreshnessWait { source, floor, deadline };
             state.clients.parked.park(connection, Wait::FreshReplica(wait));
-            router.reads.begin_wait(wait, &mut state.exchange.outbox);
+            router.reads.begin_wait(wait, &mut state.exchange.mailer);
         }
     }
     Placement::Waits

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use ringlane_access::{LogContext, LogEvent, User, UserId};
 use ringlane_base::LaneId;
 use ringlane_command::CommandError;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::USER_GONE;
+use ringlane_message::notes::Note;
+use ringlane_message::parcel::Request;
 use ringlane_script::Rights;
 
 use crate::access::{log, login};
 use crate::clients::connection::Connections;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneCluster, LaneConfig, LaneState};
-use crate::message::exec_options::USER_GONE;
-use crate::message::notes::Note;
-use crate::message::parcel::Request;
-use crate::message::shared::Shared;
+use crate::shared::state::Shared;
 
 const USERS_BEHIND: &str =
     "TRYAGAIN The node that owns the keys has not received the current users yet";
@@ -80,7 +80,7 @@ pub fn report_denials(state: &mut LaneState, from: LaneId, connection: Option<Co
     let Some(rights) = state.tasks.scripts.take_denied() else { return };
     match connection.filter(|_| from.index() < state.shared.lanes()) {
         Some(id) if from != state.lane => {
-            state.exchange.outbox.post_note(from, Note::Denied(id, rights))
+            state.exchange.mailer.post_note(from, Note::Denied(id, rights))
         }
         id => log_denials(state, id, &rights),
     }

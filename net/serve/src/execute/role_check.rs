@@ -2,15 +2,15 @@
 
 use ringlane_base::Slot;
 use ringlane_command::CommandError;
+use ringlane_io::clock;
 
 use crate::access::check;
 use crate::clients::parked::Reason;
 use crate::clients::role_check::{Verdict, closes_when_down};
 use crate::execute::call::{Admission, Call, Stop};
-use crate::io::clock;
 use crate::lane::state::LaneState;
-use crate::message::starting::Missing;
 use crate::nodes::outputs::Failure;
+use crate::shared::starting::Missing;
 
 const USERS_BEHIND: CommandError =
     CommandError::Fixed("CLUSTERDOWN The primary has not received the current users in time");

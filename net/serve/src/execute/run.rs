@@ -11,12 +11,11 @@ use ringlane_command::script::Scripts;
 use ringlane_command::{
     Args, CommandError, CommandSpec, Context, Keys, Lookups, Merge, RoutedKey, Run, Waiting, merge,
 };
+use ringlane_io::reply_buffer::{Mark, ReplyBuffer};
+use ringlane_message::exec_options::{ExecOptions, Outcome, USER_GONE};
 use ringlane_script::{LaneScripts, check_formed_keys};
+use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
-
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{Mark, ReplyBuffer};
-use crate::message::exec_options::{ExecOptions, Outcome, USER_GONE};
 
 /// What a lane lends to a command besides a store.
 pub struct Host<'a> {

@@ -2,13 +2,13 @@
 //! lanes whose answers form the reply. The commands themselves are in `admin`, `pubsub` and `tracking`.
 
 use ringlane_command::{Args, CommandError, Reply};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Finish, Question};
+use ringlane_session::Session;
+use ringlane_session::reply::RespReply;
 
 use crate::execute::call::Dispatched;
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
-use crate::io::session::Session;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answer, Answers, Finish, Question};
 
 /// The outcome of a command about connections or the server.
 pub enum Step {

@@ -11,6 +11,10 @@ use ringlane_command::{
     Access, Args, CommandError, CommandSpec, Flags, Keys, Merge, Run, ServeCommand, Waiting, parse,
     table,
 };
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::{ExecOptions, Slices};
+use ringlane_message::scan::Scan;
 
 use crate::access::check;
 use crate::caching::policy::class_level;
@@ -18,11 +22,7 @@ use crate::clients::parked::Reason;
 use crate::clients::role_check::closes_when_down;
 use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::scope::Scope;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
 use crate::lane::state::{LaneClients, LaneCluster, LaneState};
-use crate::message::exec_options::{ExecOptions, Slices};
-use crate::message::scan::Scan;
 use crate::nodes::reads::diversion;
 use crate::nodes::reads::outage::{Stage, may_be_stale};
 

@@ -1,12 +1,12 @@
 //! This file collects what the execution of a batch leaves for `finish_batch`, because the batch is borrowed until then.
 
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_io::ring::Ring;
 use ringlane_resp::write_command;
 
 use crate::execute::batch::{ArgumentRoom, Batch, Planned};
 use crate::execute::call::BulkCall;
-use crate::io::ring::Ring;
 use crate::metrics::stats::LaneStats;
-use crate::rule::{self, Rule};
 
 /// It is empty between two batches, and is kept only for its memory.
 #[derive(Default)]

@@ -7,21 +7,21 @@ use bytes::Bytes;
 use ringlane_base::LaneId;
 use ringlane_command::lookups::look_up;
 use ringlane_command::{Args, CommandSpec, HandlerLimits};
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::{Mark, ReplyBuffer};
+use ringlane_message::exec_options::{ExecOptions, Outcome};
+use ringlane_message::notes::Writer;
+use ringlane_message::parcel::Request;
+use ringlane_message::slots::Returned;
 use ringlane_store::{Effects, Key, Store, Traces};
+use ringlane_tracking::Trackings;
 
 use crate::execute::call::Call;
 use crate::execute::counted::Counted;
 use crate::execute::rights::{carried_user, report_denials};
 use crate::execute::run::{Host, run_here};
-use crate::io::clock;
-use crate::io::reply_buffer::{Mark, ReplyBuffer};
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{ExecOptions, Outcome};
-use crate::message::notes::Writer;
-use crate::message::parcel::Request;
-use crate::message::slots::Returned;
 use crate::offload::offloads::give_back;
-use crate::tracking::state::Trackings;
 
 /// One command, with the details that the lane's bookkeeping needs.
 #[derive(Clone, Copy)]

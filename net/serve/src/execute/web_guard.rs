@@ -2,11 +2,10 @@
 //! commands in its body to a server that the user can reach. The request line or the `Host:` header closes the
 //! connection.
 
+use ringlane_io::address::Address;
 use ringlane_store::Store;
-
 use tracing::warn;
 
-use crate::io::address::Address;
 use crate::lane::state::LaneMetrics;
 
 /// Milliseconds between two warnings of one lane.

@@ -5,6 +5,12 @@ use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
 use ringlane_command::{Flags, table};
+use ringlane_io::address::Address;
+use ringlane_io::listeners::{self, PortKind};
+use ringlane_io::ring::{ConnectionId, Ring};
+use ringlane_io::socket::Socket;
+use ringlane_metrics::names::command_name;
+use ringlane_session::Session;
 use ringlane_settings::LiveSettings;
 use tracing::{debug, warn};
 
@@ -14,13 +20,7 @@ use crate::clients::connection::{
     Connection, Connections, Phase, UNAUTHENTICATED_OUTPUT_BYTES_MAX,
 };
 use crate::clients::parked::Reason;
-use crate::io::address::Address;
-use crate::io::listeners;
-use crate::io::ring::{ConnectionId, Ring};
-use crate::io::session::{PortKind, Session};
-use crate::io::socket::Socket;
 use crate::lane::state::{LaneClients, LaneState};
-use crate::metrics::names::command_name;
 
 /// Connections that a tick looks at for idleness.
 pub const IDLE_CHECKS_A_TICK: usize = 256;

@@ -1,13 +1,13 @@
 //! Dispatches the notes from other lanes to pub/sub, MONITOR and client-side caching.
 
 use ringlane_base::LaneId;
+use ringlane_message::flow::Publication;
+use ringlane_message::notes::{Note, cost_of_redirected};
 
 use crate::caching::adapter::lend;
 use crate::execute::replica_reads::use_keys;
 use crate::execute::rights::log_denials;
 use crate::lane::state::LaneState;
-use crate::message::notes::{Note, cost_of_redirected};
-use crate::pubsub::flow::Publication;
 
 impl LaneState {
     pub fn on_notes(&mut self, from: LaneId, notes: Vec<Note>) {
@@ -21,7 +21,7 @@ impl LaneState {
                         from,
                         &changes,
                         ticket,
-                        &mut self.exchange.outbox,
+                        &mut self.exchange.mailer,
                     );
                 }
                 Note::Registered { ticket } => {
@@ -61,7 +61,7 @@ impl LaneState {
                 Note::InvalidateAll(sweep) => self.watchers.tracking.queue().push_all(sweep),
                 Note::Redirect { to, of, keys } => {
                     if !self.write_redirected(to, keys.as_deref()) {
-                        self.exchange.outbox.post_note(from, Note::RedirectBroken { of });
+                        self.exchange.mailer.post_note(from, Note::RedirectBroken { of });
                     }
                     if let Some(keys) = keys {
                         self.watchers.pubsub.flow().written(from, cost_of_redirected(&keys));

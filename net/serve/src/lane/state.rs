@@ -9,10 +9,28 @@ use std::sync::{Arc, Once};
 use ringlane_base::{LaneId, Now, Owners, SLOT_COUNT, Shard, Slot};
 use ringlane_cluster_copies::stream::Stream;
 use ringlane_command::{CommandError, HandlerLimits};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
+use ringlane_locks::Locks;
+use ringlane_memory::{Credit, Throttle, Transit};
+use ringlane_message::gather::Gathers;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::relays::Taken;
+use ringlane_metrics::consumers::Breakdown;
+use ringlane_metrics::hotkeys::HotKeys;
+use ringlane_metrics::sampling::Sampler;
+use ringlane_pubsub::PubSub;
+use ringlane_pubsub::monitor::Monitors;
 use ringlane_resp::{BLOB_BYTES_MIN, Limits};
 use ringlane_script::{Clocks, LaneScripts, Observed, ScriptLimits, TimeLimits};
+use ringlane_session::proxy::SpeaksFor;
+use ringlane_session::reply::RespReply;
 use ringlane_settings::{LiveSettings, OriginKind, OriginSettings, Settings};
 use ringlane_store::{ColdOptions, DATABASES_MAX, Options, Store, UrlPath};
+use ringlane_tracking::Trackings;
 
 use crate::access::logins::Logins;
 use crate::caching::state::Caching;
@@ -25,27 +43,10 @@ use crate::cold::writers::Writers;
 use crate::disk::state::LaneDisk;
 use crate::documents::waits::DocumentWaits;
 use crate::execute::openings::Openings;
-use crate::io::address::SpeaksFor;
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
 use crate::memory::connections::{ClientMemory, Intake};
-use crate::memory::credit::Credit;
-use crate::memory::throttle::Throttle;
-use crate::memory::transit::Transit;
-use crate::message::gather::Gathers;
-use crate::message::outbox::Outbox;
-use crate::message::parcel::Parcel;
-use crate::message::relays::Taken;
-use crate::message::shared::Shared;
-use crate::metrics::consumers::Breakdown;
-use crate::metrics::hotkeys::HotKeys;
-use crate::metrics::sampling::Sampler;
 use crate::metrics::stats::LaneStats;
 use crate::multi::bulk_commands::BulkCommands;
 use crate::multi::coordinator::coordinators::Coordinators;
-use crate::multi::locks::Locks;
 use crate::multi::slot_access::LaneSlotAccess;
 use crate::nodes::reads::ReplicaReads;
 use crate::nodes::role::Role;
@@ -53,11 +54,8 @@ use crate::nodes::state::Nodes;
 use crate::offload::backer::Backer;
 use crate::offload::disk_jobs::DiskJobs;
 use crate::offload::offloads::Offloads;
-use crate::pubsub::monitor::Monitors;
-use crate::pubsub::state::PubSub;
 use crate::regions::state::LaneRegions;
-use crate::threshold::Threshold;
-use crate::tracking::state::Trackings;
+use crate::shared::state::Shared;
 use crate::wait::key_watchers::KeyWatchers;
 use crate::wait::marks::Watches;
 
@@ -159,13 +157,13 @@ pub(crate) struct LaneClients {
 
 /// The requests and answers on their way between this lane and others.
 pub(crate) struct LaneExchange {
-    pub outbox: Outbox,
+    pub mailer: Mailer,
     pub gathers: Gathers<LaneState>,
     /// Parcels that were cut because they took their time: the lane that sent each, and the request
     /// that is next. One a lane at most.
     pub cut_parcels: Vec<(LaneId, Box<Parcel>, usize)>,
     /// Questions to all lanes that this lane asks and still has to answer itself, in slices.
-    pub own_questions: VecDeque<(u32, Box<crate::message::ask::Question>)>,
+    pub own_questions: VecDeque<(u32, Box<ringlane_message::ask::Question>)>,
     /// SCANs whose next slice is this lane's, by the numbers of their answers.
     pub own_scans: VecDeque<u32>,
     /// Reused for the keys that this lane owns of a command with several.
@@ -367,7 +365,7 @@ impl LaneState {
                 unpaused: crate::execute::held::Unpaused::default(),
             },
             exchange: LaneExchange {
-                outbox: Outbox::new(lane, lanes),
+                mailer: Mailer::new(lane, lanes),
                 gathers: Gathers::default(),
                 own_questions: VecDeque::new(),
                 own_scans: VecDeque::new(),
@@ -605,7 +603,7 @@ impl LaneState {
         {
             connection.phase = Phase::Closing;
             self.clients.closing.push(id);
-            self.unblock_connection(id, crate::message::waits::Unblock::Gone);
+            self.unblock_connection(id, ringlane_message::waits::Unblock::Gone);
             self.stop_pushes(id);
         }
     }

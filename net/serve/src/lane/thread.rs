@@ -11,21 +11,21 @@ use std::time::Duration;
 
 use glommio::{GlommioError, Latency, LocalExecutorBuilder, Placement, Shares};
 use ringlane_base::LaneId;
+use ringlane_io::clock;
+use ringlane_io::listeners::Listeners;
+use ringlane_io::ring::{Ring, Way};
+use ringlane_message::mailer::Peer;
 use ringlane_settings::Settings;
 use tracing::warn;
 
-use crate::io::clock;
-use crate::io::listeners::Listeners;
-use crate::io::ring::{Ring, Way};
 use crate::lane::core_share;
 use crate::lane::state::LaneState;
 use crate::lane::turn::Lane;
-use crate::message::outbox::Peer;
-use crate::message::shared::Shared;
 use crate::offload::backer::Backer;
 use crate::offload::disk_jobs::{DiskJobs, DiskThread};
 use crate::offload::helpers::OffloadHelpers;
 use crate::offload::offloads::Offloads;
+use crate::shared::state::Shared;
 
 /// Shares of the request path against background work, when both want the core.
 const REQUEST_SHARES: usize = 1000;

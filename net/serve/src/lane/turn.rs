@@ -36,17 +36,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use activities::{BETWEEN_TURNS, EACH_TICK};
-use blocks::Inbound;
-use links::LinkSends;
-use push_barrier::PushBarrier;
-use relay::Relays;
-use rest::Rest;
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock::{self, WorkClock};
+use ringlane_io::listeners::{Listener, Listeners, PortKind};
+use ringlane_io::ring::{Completion, ConnectionId, Ring, Token};
+use ringlane_io::shortcut::Courier;
+use ringlane_io::socket::Socket;
+use ringlane_message::lane_message::{Envelope, LaneMessage, Migrant};
+use ringlane_message::mailer::Peer;
+use ringlane_session::{PortRole, Session};
 use ringlane_store::Budget;
-use sends::Tried;
-use sources::Arrival;
-use spare_memory::SpareMemory;
-use tls::TlsWork;
 
 use crate::access::login;
 use crate::admin::config;
@@ -59,25 +58,26 @@ use crate::disk::waits::HeldSend;
 use crate::documents::barrier;
 use crate::execute::batch::Batch;
 use crate::execute::unfinished::Unfinished;
-use crate::io::clock::{self, WorkClock};
-use crate::io::listeners::{Listener, Listeners};
-use crate::io::ring::{Completion, ConnectionId, Ring, Token};
-use crate::io::session::{PortKind, PortRole, Session};
-use crate::io::shortcut::Courier;
-use crate::io::socket::Socket;
 use crate::lane::state::LaneState;
 use crate::memory::budget;
 use crate::memory::connections::SMALL_BYTES;
-use crate::message::cluster_state::SharedClusterState;
-use crate::message::inbox::Message;
-use crate::message::lane_message::{Envelope, LaneMessage, Migrant};
-use crate::message::outbox::Peer;
-use crate::message::shared::{Rung, Running};
 use crate::metrics::stats::TURN_US_MAX;
 use crate::nodes::work::Work;
-use crate::threshold::Threshold;
+use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::inbox::Message;
+use crate::shared::state::{Rung, Running};
 use crate::wait::leases;
 use crate::wait::queues::Departed;
+use activities::{BETWEEN_TURNS, EACH_TICK};
+use blocks::Inbound;
+use links::LinkSends;
+use push_barrier::PushBarrier;
+use relay::Relays;
+use rest::Rest;
+use sends::Tried;
+use sources::Arrival;
+use spare_memory::SpareMemory;
+use tls::TlsWork;
 
 /// See `Lane::budget_us`.
 const TURN_BUDGET_US: u64 = 100;
@@ -396,7 +396,7 @@ impl Lane {
     fn enforce_memory_limit(&mut self) {
         self.store_is_due |= self.state.apply_budget();
         budget::throttle(&mut self.state);
-        self.state.budget.transit.end_turn(self.state.exchange.outbox.requests_made());
+        self.state.budget.transit.end_turn(self.state.exchange.mailer.requests_made());
         self.state.budget.ask_for_pages(&mut self.state.metrics.stats, &mut self.state.store);
     }
 
@@ -499,7 +499,7 @@ impl Lane {
             line.main_connections.fetch_add(1, Ordering::Relaxed);
             if to != self.state.lane {
                 let migrant = Box::new(Migrant { socket, session });
-                self.state.exchange.outbox.post(to, LaneMessage::Adopt(migrant));
+                self.state.exchange.mailer.post(to, LaneMessage::Adopt(migrant));
                 return;
             }
         }
@@ -664,7 +664,7 @@ impl Lane {
             }
             LaneMessage::Ask { gather, part, question } => {
                 let answer = Box::new(self.state.answer_question(&question));
-                self.state.exchange.outbox.post(from, LaneMessage::Answer { gather, part, answer });
+                self.state.exchange.mailer.post(from, LaneMessage::Answer { gather, part, answer });
             }
             LaneMessage::Answer { gather, part, answer } => {
                 self.state.on_answer(gather, part, *answer);
@@ -867,7 +867,7 @@ impl Lane {
         self.state.metrics.stats.handed_over += 1;
         self.state
             .exchange
-            .outbox
+            .mailer
             .post(to, LaneMessage::Adopt(Box::new(Migrant { socket, session })));
     }
 
@@ -952,7 +952,7 @@ impl Lane {
             }
         }
         if self.state.clients.connections.is_empty()
-            && self.state.exchange.outbox.is_empty()
+            && self.state.exchange.mailer.is_empty()
             && self.ring.channels().is_flushed()
         {
             let line = &self.state.shared.lines[self.state.lane.index()];

@@ -4,12 +4,12 @@
 use std::sync::atomic::Ordering;
 
 use ringlane_base::SLOT_COUNT;
+use ringlane_metrics::consumers::{Breakdown, Consumer};
+use ringlane_metrics::report::LaneReport;
 
-use crate::message::origins::OriginQueue;
-use crate::message::shared::Shared;
-use crate::metrics::consumers::{Breakdown, Consumer};
-use crate::metrics::report::LaneReport;
 use crate::offload::helpers::HELPERS_MAX;
+use crate::shared::origins::OriginQueue;
+use crate::shared::state::Shared;
 
 /// The allocation of a long value is rounded up by at most this part of it.
 const ROUNDING_PART: usize = 5;

@@ -10,7 +10,8 @@ use ringlane_base::{Database, LaneId, Shard, Share, Slot};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_command::{Args, CommandSpec, Flags};
-use ringlane_memory::LaneMemory;
+use ringlane_memory::controller::{self, CLIENTS_PART_ABOVE, Parts, split_budget};
+use ringlane_memory::{LaneMemory, Reason, Standing, UNSAMPLED_BYTES_MAX};
 use ringlane_resp::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES};
 use ringlane_settings::LiveSettings;
 use ringlane_store::{Budget, Limits};
@@ -18,11 +19,7 @@ use ringlane_store::{Budget, Limits};
 use crate::lane::state::{
     LaneBudget, LaneClients, LaneCluster, LaneConfig, LaneExchange, LaneState,
 };
-use crate::memory::controller::{self, CLIENTS_PART_ABOVE, Parts, split_budget};
-use crate::memory::throttle::Reason;
-use crate::memory::transit::UNSAMPLED_BYTES_MAX;
-use crate::message::account::Standing;
-use crate::message::shared::Shared;
+use crate::shared::state::Shared;
 
 /// A store with its own budget claims memory in advance for a value that takes one part in this many of the budget.
 /// Shorter values fit into the headroom that each memory check leaves.
@@ -38,7 +35,7 @@ const NO_LIMIT: usize = usize::MAX / 8;
 pub fn tick(state: &mut LaneState) {
     let LaneState {
         config: LaneConfig { live, .. },
-        exchange: LaneExchange { outbox, .. },
+        exchange: LaneExchange { mailer, .. },
         cluster: LaneCluster { nodes, .. },
         budget: LaneBudget { transit, .. },
         store,
@@ -47,7 +44,7 @@ pub fn tick(state: &mut LaneState) {
     } = state;
     let bytes_of =
         |it: Share| live.maxmemory.map_or(usize::MAX, |limit| it.of(limit) / shared.lanes());
-    outbox.trim_pools();
+    mailer.trim_pools();
     let memory = store.memory();
     let key_bytes = memory.slab_live - memory.tables + memory.blobs;
     let mean_key_bytes = key_bytes.checked_div(store.total_len()).unwrap_or(0);
@@ -58,7 +55,7 @@ pub fn tick(state: &mut LaneState) {
         transit.note_sample(shape.and_then(|it| it.text_len).unwrap_or(0));
     }
     // A reply exists twice for a moment: in its block, and in the buffer of its client.
-    transit.tick(outbox.requests_made(), bytes_of(Share::Replies) / 2, mean_key_bytes);
+    transit.tick(mailer.requests_made(), bytes_of(Share::Replies) / 2, mean_key_bytes);
     if let Some(nodes) = nodes {
         nodes.all_links_mut().trim(bytes_of(Share::Links));
     }
@@ -110,7 +107,7 @@ impl LaneState {
             clients.owned
                 + self.clients.intake.forwarded()
                 + self.cluster.regions.queued_bytes()
-                + self.exchange.outbox.pooled_bytes()
+                + self.exchange.mailer.pooled_bytes()
         };
         let buffers = buffers.saturating_sub(if is_shared { 0 } else { moving });
         let memory = self.store.memory();

@@ -3,10 +3,10 @@
 //! `intake` bounds commands that are still arriving, and `client-output-buffer-limit` bounds the output of one
 //! connection.
 
+use ringlane_io::ring::ConnectionId;
 use tracing::warn;
 
 use crate::clients::connection::{Connection, Phase};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneClients, LaneState};
 use crate::memory::connections::SMALL_BYTES;
 

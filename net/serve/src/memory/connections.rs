@@ -1,8 +1,9 @@
 //! This module accounts for the memory of a lane's connections in two totals, each with a limit: buffers
 //! (`ClientMemory`), and commands that are still arriving (`Intake`).
 
+use ringlane_io::ring::ConnectionId;
+
 use crate::clients::connection::{Connection, Footprint};
-use crate::io::ring::ConnectionId;
 
 /// Output up to this size is not counted before it is sent, nor a footprint up to this size again
 /// when it has left.

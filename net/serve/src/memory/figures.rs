@@ -1,14 +1,14 @@
 //! This module computes the memory figures of the process from the lanes' reports, the allocator's statistics and the
 //! kernel's.
 
+use ringlane_memory::controller;
+use ringlane_metrics::consumers::{Breakdown, Consumer};
+use ringlane_metrics::process::{self, AllocatorUsage, Resident};
+use ringlane_metrics::report::LaneReport;
 use ringlane_settings::LiveSettings;
 
 use crate::memory::breakdown::{self, Totals};
-use crate::memory::controller;
-use crate::message::shared::Shared;
-use crate::metrics::consumers::{Breakdown, Consumer};
-use crate::metrics::process::{self, AllocatorUsage, Resident};
-use crate::metrics::report::LaneReport;
+use crate::shared::state::Shared;
 
 /// The memory of the process as commands show it, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

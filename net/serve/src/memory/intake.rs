@@ -3,12 +3,12 @@
 //! connection at a time is read from, so that thousands of partial values cannot exhaust the memory. Every connection
 //! gets its turn, however large its value. Commands are refused here only when the node's account is exhausted.
 
+use ringlane_io::ring::{Brings, ConnectionId, RECEIVE_BUFFER_BYTES, Ring};
 use ringlane_resp::BLOB_BYTES_MIN;
 use ringlane_store::Store;
 
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::parked::{Reason, Wait};
-use crate::io::ring::{Brings, ConnectionId, RECEIVE_BUFFER_BYTES, Ring};
 use crate::lane::state::{LaneClients, LaneState};
 use crate::memory::connections::{Guest, SMALL_BYTES};
 

@@ -14,16 +14,3 @@ pub mod connections;
 pub mod figures;
 pub mod intake;
 pub mod trainer;
-
-// These aliases keep the former paths of modules that are now in other crates.
-#[allow(unused_imports)] // Alias.
-pub use ringlane_memory::controller;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_memory as credit;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_memory as throttle;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_memory as transit;

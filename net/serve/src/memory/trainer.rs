@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringlane_base::LaneId;
 
-use crate::message::shared::Shared;
+use crate::shared::state::Shared;
 
 /// Starts the thread, which sleeps until `wake` and ends with the server.
 ///

@@ -4,15 +4,15 @@ use ringlane_base::{Database, LaneId};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_command::{CommandCounts, CommandStats, Durations, ErrorCodes};
+use ringlane_metrics::consumers::{Breakdown, Consumer};
+use ringlane_metrics::rates::Totals;
+use ringlane_metrics::report::{Changes, ClassNumbers, DatabaseCounts, LaneReport, ticks_to_us};
 use ringlane_script::LaneScripts;
 use ringlane_store::{ClassCounts, Store};
 
 use crate::caching::state::Caching;
 use crate::clients::connection::Connection;
 use crate::lane::state::{LaneCluster, LaneConfig, LaneState};
-use crate::metrics::consumers::{Breakdown, Consumer};
-use crate::metrics::rates::Totals;
-use crate::metrics::report::{Changes, ClassNumbers, DatabaseCounts, LaneReport, ticks_to_us};
 use crate::metrics::stats::LaneStats;
 use crate::metrics::table;
 use crate::nodes::role::title::primary_silent_ms;
@@ -77,7 +77,7 @@ fn breakdown_of(state: &LaneState) -> Breakdown {
     let mut bytes = breakdown_of_store(state);
     bytes[Consumer::Clients] = state.clients.client_memory.sum().owned
         + state.clients.connections.len() * size_of::<Connection>();
-    bytes[Consumer::Messages] = state.exchange.outbox.pooled_bytes()
+    bytes[Consumer::Messages] = state.exchange.mailer.pooled_bytes()
         + state.clients.intake.forwarded()
         + state.watchers.pubsub.bytes_under_way();
     bytes += &state.budget.ring_bytes;
@@ -143,7 +143,7 @@ pub fn reset(state: &mut LaneState) {
     state.metrics.stats.events = events;
     state.tasks.scripts.errors = ErrorCodes::default();
     state.tasks.scripts.forget_called();
-    state.exchange.outbox.reset_counts();
+    state.exchange.mailer.reset_counts();
     state.shared.lines[state.lane.index()].inbox.reset();
     if state.lane == LaneId(0) {
         state.shared.denials.reset_counts();

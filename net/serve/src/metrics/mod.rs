@@ -12,31 +12,3 @@ pub(crate) mod stats;
 pub mod table;
 
 pub use ringlane_metrics::{report, value};
-
-// These aliases keep the former paths of modules that are now in other crates.
-#[allow(unused_imports)] // Alias.
-pub use ringlane_metrics::hotkeys;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_metrics::latency_events;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_metrics::names;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_metrics::process;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_metrics::rates;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_metrics::sampling;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_metrics::slot_costs;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_metrics::slowlog;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_metrics::consumers;

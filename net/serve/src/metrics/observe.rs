@@ -7,16 +7,16 @@ use std::time::Duration;
 use ringlane_base::LaneId;
 use ringlane_command::slow::SlowCommand;
 use ringlane_command::{CommandSpec, Flags};
+use ringlane_io::address::Address;
+use ringlane_io::reply_buffer::{Mark, ReplyBuffer};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::parcel::{Request, ReturnTo};
+use ringlane_metrics::latency_events::Event;
 use ringlane_settings::LiveSettings;
 use ringlane_store::Store;
 
-use crate::io::address::Address;
-use crate::io::reply_buffer::{Mark, ReplyBuffer};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneConfig, LaneState};
-use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Request, ReturnTo};
-use crate::metrics::latency_events::Event;
 use crate::metrics::stats::LaneStats;
 
 impl LaneState {
@@ -133,7 +133,7 @@ impl LaneState {
     fn tell_slow(&mut self, from: LaneId, request: &Request, commands: Vec<SlowCommand>) {
         match request.return_to {
             ReturnTo::Place { connection, .. } if from != self.lane => {
-                self.exchange.outbox.post(from, LaneMessage::Slow { connection, commands });
+                self.exchange.mailer.post(from, LaneMessage::Slow { connection, commands });
             }
             ReturnTo::Place { connection, .. } => self.log_slow(Some(connection), commands),
             ReturnTo::Part { .. } | ReturnTo::Slice { .. } => self.log_slow(None, commands),

@@ -2,8 +2,8 @@
 //! `ringlane ping --ready` read it there, so that all three agree.
 
 use ringlane_base::SHARD_COUNT;
+use ringlane_io::clock;
 
-use crate::io::clock;
 use crate::metrics::table::Facts;
 
 const READY: &str = "ready";

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use ringlane_command::{Access, CommandSpec, CommandStats, ErrorCodes, table};
 use ringlane_metrics::latency_events::{Event, LatencyEvents};
 use ringlane_metrics::rates::Rates;
-pub use ringlane_metrics::report::Activity;
-use ringlane_metrics::report::SliceCounts;
+use ringlane_metrics::report::{Activity, SliceCounts};
 use ringlane_metrics::slot_costs::SlotSampler;
 use ringlane_metrics::slowlog::SlowLog;
 

@@ -15,16 +15,16 @@ use ringlane_metrics::latency_events::{Event, LatencyEvents, Series};
 use ringlane_metrics::names::command_name;
 use ringlane_metrics::report::{self, Changes, DatabaseCounts, LaneReport, Latencies, SliceCounts};
 use ringlane_metrics::value::Value;
+use ringlane_persistence::ImportStatus;
 use ringlane_settings::{LiveSettings, Settings};
 
 use crate::lane::state::LaneState;
 use crate::memory::figures::Figures;
-use crate::message::alerts::AlertState;
-use crate::message::directory::{Counts, ReplicaNode};
-use crate::message::disk::ImportStatus;
-use crate::message::origins::OriginQueue;
-use crate::message::shared::Shared;
 use crate::metrics::rows::SECTIONS;
+use crate::shared::alerts::AlertState;
+use crate::shared::directory::{Counts, ReplicaNode};
+use crate::shared::origins::OriginQueue;
+use crate::shared::state::Shared;
 
 /// How a metric changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

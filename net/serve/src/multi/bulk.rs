@@ -11,6 +11,18 @@ use ringlane_cluster_copies::stream::Ticket;
 use ringlane_command::caching::{check_write_across_lanes, may_refuse};
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{Access, Args, CommandError, Flags, Merge, RoutedKey};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_locks::{Next, SlotAcquire, WIDE_SLOTS_MIN, slots_by_lane};
+use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
+use ringlane_message::merge::Merged;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::slots::keys::KeyList;
+use ringlane_message::slots::{Answer, Holder, LockRequest, Release, SlotSet};
+use ringlane_session::reply::RespReply;
 use ringlane_store::KEY_BYTES_MAX;
 
 use crate::access::check;
@@ -20,26 +32,12 @@ use crate::execute::batch::OwnedCommand;
 use crate::execute::call::BulkCall;
 use crate::execute::call::Target;
 use crate::execute::refusals::CROSS_SLOT;
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::lane_message::{LaneMessage, RemoteTransaction};
-use crate::message::merge::Merged;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::shared::full_classes;
-use crate::message::slots::keys::KeyList;
-use crate::message::slots::{Answer, Holder, LockRequest, Release, SlotSet};
 use crate::multi::bulk_check::BulkCheck;
 use crate::multi::bulk_commands::{BulkCommand, SLICE_BYTES_MAX, Stage, Survey, step_of};
 use crate::multi::bulk_replies::has_piece;
 use crate::multi::coordinator::coordinators::Coordinator;
-use crate::multi::locks::WIDE_SLOTS_MIN;
-use crate::multi::order::slots_by_lane;
-use crate::multi::slot_acquire::{Next, SlotAcquire};
-use crate::rule::{self, Rule};
-use crate::threshold::Threshold;
+use crate::shared::state::full_classes;
 
 /// Keys of the first slice; later ones are as many as take about `SLICE_US`.
 const SLICE_KEYS_FIRST: Threshold = Threshold::new(64, 2);
@@ -243,7 +241,7 @@ impl LaneState {
         if lane == self.lane {
             self.on_lock_request(lane, Box::new(request), 0);
         } else {
-            self.exchange.outbox.post(lane, LaneMessage::Lock(Box::new(request)));
+            self.exchange.mailer.post(lane, LaneMessage::Lock(Box::new(request)));
         }
     }
 
@@ -472,6 +470,6 @@ fn pack(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>, mut parts
     } else if state.cluster.is_spread {
         state.send_remote_transaction(lane, transaction);
     } else {
-        state.exchange.outbox.post(lane, LaneMessage::RemoteTransaction(transaction));
+        state.exchange.mailer.post(lane, LaneMessage::RemoteTransaction(transaction));
     }
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use ringlane_access::{Denial, User};
 use ringlane_base::Database;
 use ringlane_command::CommandSpec;
+use ringlane_io::clock;
 use smallvec::SmallVec;
 
 use crate::execute::batch::OwnedCommand;
-use crate::io::clock;
 
 /// Arguments that are checked between two looks at the clock. The number is even, so that pairs stay together.
 const WORDS_A_STEP: usize = 16;

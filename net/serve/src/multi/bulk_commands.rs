@@ -6,21 +6,21 @@ use bytes::Bytes;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
 use ringlane_command::{CommandError, CommandSpec, Keys, Merge};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
+use ringlane_locks::SlotAcquire;
+use ringlane_message::exec_options::ExecOptions;
+use ringlane_message::merge::Merged;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::slots::SlotSet;
+use ringlane_message::under_way::UnderWay;
 use ringlane_resp::Arg;
 use smallvec::SmallVec;
 
 use crate::execute::batch::OwnedCommand;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
-use crate::message::exec_options::ExecOptions;
-use crate::message::merge::Merged;
-use crate::message::parcel::Parcel;
-use crate::message::slots::SlotSet;
-use crate::message::under_way::UnderWay;
 use crate::multi::bulk_check::BulkCheck;
-use crate::multi::slot_acquire::SlotAcquire;
-use crate::threshold::Threshold;
 
 /// A command of more keys than this runs in slices.
 pub const KEYS_AT_ONCE_MAX: Threshold = Threshold::new(256, 4);

@@ -1,13 +1,14 @@
 //! This file sends the long reply of a bulk command in pieces, as fast as the client reads them. The command pauses
 //! after each piece.
 
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
+
 use crate::clients::connection::{Connections, Phase};
 use crate::clients::replies::SendState;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::multi::bulk_commands::BulkCommands;
-use crate::threshold::Threshold;
 
 /// The length of a piece.
 const PIECE_BYTES_MIN: Threshold = Threshold::new(256 << 10, 20);

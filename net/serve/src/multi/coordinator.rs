@@ -18,6 +18,20 @@ mod undeclared_keys;
 
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::{Args, CommandError, Flags, Merge, Reply};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_locks::Next;
+use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
+use ringlane_message::gather::Recipient;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::parcel::{Named, Request, ReturnTo};
+use ringlane_message::scan;
+use ringlane_message::slots::{Ask, Holder, LockRequest, Release};
+use ringlane_message::waits::{Attempted, Number, Waits};
+use ringlane_session::WatchedKey;
+use ringlane_session::reply::RespReply;
 
 use self::groups::Group;
 use self::scratch::Segment;
@@ -27,23 +41,9 @@ use crate::cold::grant_holds::ColdGrant;
 use crate::execute::call::{Call, Dispatched, Target};
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::session::WatchedKey;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{ExecOptions, Outcome, Slices};
-use crate::message::gather::Recipient;
-use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Named, Request, ReturnTo};
-use crate::message::scan;
-use crate::message::slots::{Ask, Holder, LockRequest, Release};
-use crate::message::waits::{Attempted, Number, Waits};
 use crate::multi::coordinator::coordinators::Coordinator;
-use crate::multi::slot_acquire::Next;
 use crate::multi::transaction::discarded;
-use crate::rule::{self, Rule};
-use crate::threshold::Threshold;
 
 /// A command with more keys, including the watched ones, locks whole slots.
 const CLAIMED_KEYS_MAX: Threshold = Threshold::new(255, 12);
@@ -62,7 +62,7 @@ impl LaneState {
         let sequence = connection.replies.reserve_place();
         let return_to = ReturnTo::Place { connection: id, sequence };
         let request = Request::new(return_to, call.spec, None, options);
-        let mut commands = self.exchange.outbox.fresh();
+        let mut commands = self.exchange.mailer.fresh();
         commands.push(request.named(&call.args[0]), call.args.from(1), call.args.blobs());
         let mut coordinator = Coordinator::new(id, sequence, commands);
         if !lane_alone
@@ -369,9 +369,9 @@ impl LaneState {
         {
             // The lane of the keys knows which clients have read them.
             let tells = (has_pairs || !release.effects.is_empty()) && self.shared.tracking.any();
-            self.exchange.outbox.post(lane, LaneMessage::Release(Box::new(release)));
+            self.exchange.mailer.post(lane, LaneMessage::Release(Box::new(release)));
             if tells {
-                self.exchange.outbox.post_relay(lane, &self.shared.relays);
+                self.exchange.mailer.post_relay(lane, &self.shared.relays);
             }
         }
     }
@@ -458,7 +458,7 @@ fn ask_lanes(state: &mut LaneState, index: u32, ask: Ask) {
         if lane == state.lane {
             own = Some(request);
         } else {
-            state.exchange.outbox.post(lane, LaneMessage::Lock(request));
+            state.exchange.mailer.post(lane, LaneMessage::Lock(request));
         }
     }
     // This comes last, because `on_grant` may follow at once.
@@ -486,7 +486,7 @@ fn fetch_entries(state: &mut LaneState, index: u32, group: usize) -> bool {
     if lane == state.lane {
         state.on_lock_request(lane, request, 0);
     } else {
-        state.exchange.outbox.post(lane, LaneMessage::Lock(request));
+        state.exchange.mailer.post(lane, LaneMessage::Lock(request));
     }
     false
 }

@@ -13,19 +13,3 @@ pub mod recheck;
 pub mod scan;
 pub mod slot_access;
 pub mod transaction;
-
-// These aliases keep the former paths of modules that are now in other crates.
-#[allow(unused_imports)] // Alias.
-pub use ringlane_locks as locks;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_locks as claims;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_locks as contention;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_locks as order;
-
-#[allow(unused_imports)] // Alias.
-pub use ringlane_locks as slot_acquire;

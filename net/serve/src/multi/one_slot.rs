@@ -4,14 +4,14 @@
 
 use ringlane_command::caching::check_write;
 use ringlane_command::{Args, CommandError, Merge, RoutedKey};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_message::exec_options::Slices;
+use ringlane_message::merge::Merged;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 
-use crate::io::reply::RespReply;
-use crate::message::exec_options::Slices;
-use crate::message::merge::Merged;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::multi::bulk_commands::{BulkCommand, SLICE_BYTES_MAX, Stage};
-use crate::threshold::Threshold;
 
 /// The keys of a part, unless it is the last, and the bytes of arguments after which it takes no further key.
 const PART_KEYS: Threshold = Threshold::new(16, 3);

@@ -7,13 +7,13 @@ use ringlane_access::User;
 use ringlane_base::{Database, LaneId, Slot, number};
 use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandSpec, Flags, Merge, Run, parse};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_message::exec_options::Slices;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::scan;
 use ringlane_resp::Version;
 
 use crate::execute::call::{Call, Target};
-use crate::message::exec_options::Slices;
-use crate::message::parcel::Parcel;
-use crate::message::scan;
-use crate::threshold::Threshold;
 
 /// A transaction of more keys runs under locks and in slices, on whichever lanes it is: so many
 /// short commands take one lane some 100 µs.

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use ringlane_command::{Args, CommandError, Flags, table};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::{Slices, user_for};
+use ringlane_message::parcel::Request;
 
 use crate::access::check;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{Slices, user_for};
-use crate::message::parcel::Request;
 use crate::multi::queue::Transaction;
 
 /// A transaction with more arguments is discarded instead, because its check would not fit into a turn.

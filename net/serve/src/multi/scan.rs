@@ -4,13 +4,13 @@
 
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandSpec, Merge};
+use ringlane_message::exec_options::ExecOptions;
+use ringlane_message::gather::{Gather, Kind, Recipient};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::scan::Scan;
 use ringlane_store::cursor_at;
 
 use crate::lane::state::{LaneExchange, LaneState};
-use crate::message::exec_options::ExecOptions;
-use crate::message::gather::{Gather, Kind, Recipient};
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::scan::Scan;
 
 impl LaneState {
     /// Begins a SCAN at the lane that its cursor has come to. `alone`: it keeps to this lane.

@@ -6,11 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ringlane_base::{LaneId, Owners, Slot};
+use ringlane_locks::{Held, Holding};
 use ringlane_script::SlotAccess;
 
-use crate::message::permit::Holding;
-use crate::message::shared::Shared;
-use crate::multi::locks::Held;
+use crate::shared::state::Shared;
 
 /// One lane, for the scripts that run on it.
 pub struct LaneSlotAccess {

@@ -8,6 +8,18 @@ use bytes::Bytes;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, ServeCommand};
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
+use ringlane_locks::Waiter;
+use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
+use ringlane_message::gather::{Gather, Kind, Recipient};
+use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
+use ringlane_message::parcel::{Parcel, Request, RequiredAcks, ReturnTo};
+use ringlane_message::waits::{UNCONFIRMED, WatchId, WatchRequest};
+use ringlane_session::WatchedKey;
+use ringlane_session::reply::RespReply;
 
 use crate::access::{check, login, waiting};
 use crate::clients::connection::Connections;
@@ -15,20 +27,9 @@ use crate::clients::parked::Reason;
 use crate::execute::call::{Call, Target};
 use crate::execute::cold::lacks_values;
 use crate::execute::refusals::OF_ONE_SLOT;
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
-use crate::io::session::{PortKind, WatchedKey};
 use crate::lane::state::LaneState;
 use crate::memory::connections::SMALL_BYTES;
-use crate::message::exec_options::{ExecOptions, Outcome, Slices};
-use crate::message::gather::{Gather, Kind, Recipient};
-use crate::message::lane_message::{LaneMessage, RemoteTransaction};
-use crate::message::parcel::{Parcel, Request, RequiredAcks, ReturnTo};
-use crate::message::waits::{UNCONFIRMED, WatchId, WatchRequest};
 use crate::multi::coordinator::coordinators::{Coordinator, Heavy};
-use crate::multi::locks::Waiter;
 use crate::multi::one_slot::{check_classes, exceeds_reply_limit};
 use crate::multi::queue::{Lanes, Transaction};
 use crate::nodes::wire;
@@ -193,7 +194,7 @@ impl LaneState {
         if lane == self.lane {
             self.on_remote_transaction(lane, remote_transaction);
         } else {
-            self.exchange.outbox.post(lane, LaneMessage::RemoteTransaction(remote_transaction));
+            self.exchange.mailer.post(lane, LaneMessage::RemoteTransaction(remote_transaction));
         }
     }
 
@@ -277,7 +278,7 @@ impl LaneState {
             match state.run_some_in_place(id, &commands) {
                 // The slots of the rest are held before any watcher is notified of the changes so far.
                 Some(next) => state.leave_the_rest(id, commands, next, watched),
-                None => state.exchange.outbox.recycle(commands),
+                None => state.exchange.mailer.recycle(commands),
             }
         });
     }
@@ -505,7 +506,7 @@ impl LaneState {
         if from == self.lane {
             self.remote_transaction_done(*remote_transaction);
         } else {
-            self.exchange.outbox.post(from, LaneMessage::RemoteTransactionDone(remote_transaction));
+            self.exchange.mailer.post(from, LaneMessage::RemoteTransactionDone(remote_transaction));
         }
     }
 
@@ -585,7 +586,7 @@ impl LaneState {
             out.append_all(&mut coordinator.replies);
         }
         self.fill_place(id, sequence, &out, out.whole());
-        self.exchange.outbox.recycle(coordinator.commands);
+        self.exchange.mailer.recycle(coordinator.commands);
         self.lift_barrier(id);
     }
 
@@ -681,7 +682,7 @@ impl LaneState {
             if lane == self.lane {
                 self.on_watch_request(lane, request);
             } else {
-                self.exchange.outbox.post(lane, LaneMessage::Watch(request));
+                self.exchange.mailer.post(lane, LaneMessage::Watch(request));
             }
         }
     }
@@ -698,7 +699,7 @@ impl LaneState {
         if from == self.lane {
             self.on_watched(request.gather);
         } else {
-            self.exchange.outbox.post(from, LaneMessage::Watched { gather: request.gather });
+            self.exchange.mailer.post(from, LaneMessage::Watched { gather: request.gather });
         }
     }
 
@@ -736,7 +737,7 @@ impl LaneState {
         if lane == self.lane {
             self.unwatch(watch);
         } else if lane != LaneId::NOBODY {
-            self.exchange.outbox.post(lane, LaneMessage::Unwatch(watch));
+            self.exchange.mailer.post(lane, LaneMessage::Unwatch(watch));
         }
     }
 }

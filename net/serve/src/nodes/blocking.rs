@@ -2,9 +2,8 @@
 //! long as its timeout allows, and then waits at the new primary for the rest of it.
 
 use ringlane_command::Flags;
-
-use crate::message::exec_options::Slices;
-use crate::message::parcel::Parcel;
+use ringlane_message::exec_options::Slices;
+use ringlane_message::parcel::Parcel;
 
 /// The timeout of a blocking command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,11 +13,11 @@ use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::capacity::LANES_MAX;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::carried::{Address, Carried, Content, Flow, UNSENT_BYTES_MAX, weight_of};
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::mailer::Mailer;
 
-use crate::io::ring::ConnectionId;
-use crate::message::carried::{Address, Carried, Content, Flow, UNSENT_BYTES_MAX, weight_of};
-use crate::message::lane_message::LaneMessage;
-use crate::message::outbox::Outbox;
 use crate::nodes::demand::RETRY_MS;
 use crate::nodes::link::{Frames, Link, Links, write_frame};
 
@@ -88,10 +88,10 @@ impl Carrier {
     }
 
     /// Takes a message of a channel of this node. It is posted to its carrier, unless that is this one.
-    pub fn send(&mut self, carried: Carried, links: &mut Links, outbox: &mut Outbox) {
+    pub fn send(&mut self, carried: Carried, links: &mut Links, mailer: &mut Mailer) {
         let Address { carrier, far_carrier, .. } = carried.address;
         if carrier != self.delivery.lane {
-            return outbox.post(carrier, LaneMessage::Carried(Box::new(carried)));
+            return mailer.post(carrier, LaneMessage::Carried(Box::new(carried)));
         }
         if matches!(carried.content, Content::Invite | Content::Open { .. })
             && !self.links.contains_key(&far_carrier)
@@ -112,18 +112,18 @@ impl Carrier {
         &mut self,
         from: Member,
         link: &mut Link,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) -> Result<(), Malformed> {
         let Some(shared) = self.links.get_mut(&from) else { return Err(Malformed::Meaningless) };
         let mut frames = link.take_input();
-        let result = shared.read(from, &mut frames, link, &mut self.delivery, outbox);
+        let result = shared.read(from, &mut frames, link, &mut self.delivery, mailer);
         link.put_back(frames);
         link.set_paused(shared.flow.is_congested());
         result
     }
 
     /// Publishes how much of a link's output the kernel has taken, and lets the waiting channels go on if there is room.
-    pub fn note_progress(&mut self, to: Member, link: &Link, outbox: &mut Outbox) {
+    pub fn note_progress(&mut self, to: Member, link: &Link, mailer: &mut Mailer) {
         let Some(shared) = self.links.get_mut(&to).filter(|it| it.id == Some(link.id())) else {
             return;
         };
@@ -134,7 +134,7 @@ impl Carrier {
         }
         if link.waiting() < UNSENT_BYTES_MAX.get() {
             for address in shared.waiting.drain(..) {
-                self.delivery.pass(Carried { address, content: Content::Room, flow: None }, outbox);
+                self.delivery.pass(Carried { address, content: Content::Room, flow: None }, mailer);
             }
         }
     }
@@ -162,16 +162,16 @@ impl Carrier {
     }
 
     /// Forgets a shared link, and resets its channels. Returns whether it had any.
-    pub fn on_lost(&mut self, to: Member, outbox: &mut Outbox) -> bool {
+    pub fn on_lost(&mut self, to: Member, mailer: &mut Mailer) -> bool {
         let channels = self.links.remove(&to).map(|it| it.channels).unwrap_or_default();
         for address in channels.values().copied() {
-            self.delivery.pass(Carried { address, content: Content::Reset, flow: None }, outbox);
+            self.delivery.pass(Carried { address, content: Content::Reset, flow: None }, mailer);
         }
         !channels.is_empty()
     }
 
     /// Asks again for the links that are missing, unless their nodes have restarted or were removed.
-    pub fn tick(&mut self, is_gone: impl Fn(Member) -> bool, outbox: &mut Outbox, now: Millis) {
+    pub fn tick(&mut self, is_gone: impl Fn(Member) -> bool, mailer: &mut Mailer, now: Millis) {
         let mut gone = Vec::new();
         for (to, shared) in self.links.iter_mut().filter(|(_, it)| it.id.is_none()) {
             if is_gone(*to) || shared.unsent.is_empty() {
@@ -182,7 +182,7 @@ impl Carrier {
             }
         }
         for to in gone {
-            self.on_lost(to, outbox);
+            self.on_lost(to, mailer);
         }
     }
 
@@ -260,7 +260,7 @@ impl SharedLink {
         frames: &mut Frames,
         link: &mut Link,
         delivery: &mut Delivery,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) -> Result<(), Malformed> {
         let mut turn_bytes = 0;
         while turn_bytes < TURN_BYTES_MAX
@@ -280,7 +280,7 @@ impl SharedLink {
                         self.flow.note_received(weight_of(bytes));
                     }
                     let flow = Some(Arc::clone(&self.flow));
-                    delivery.pass(Carried { address, content, flow }, outbox);
+                    delivery.pass(Carried { address, content, flow }, mailer);
                 }
             }
         }
@@ -289,11 +289,11 @@ impl SharedLink {
 }
 
 impl Delivery {
-    fn pass(&mut self, carried: Carried, outbox: &mut Outbox) {
+    fn pass(&mut self, carried: Carried, mailer: &mut Mailer) {
         if carried.address.near == self.lane {
             self.events.push_back(Event::Arrived(carried));
         } else {
-            outbox.post(carried.address.near, LaneMessage::Carried(Box::new(carried)));
+            mailer.post(carried.address.near, LaneMessage::Carried(Box::new(carried)));
         }
     }
 
@@ -352,7 +352,7 @@ mod tests {
     struct Bench {
         carrier: Carrier,
         links: Links,
-        outbox: Outbox,
+        mailer: Mailer,
     }
 
     fn address(generation: u32) -> Address {
@@ -362,8 +362,8 @@ mod tests {
 
     impl Bench {
         fn new() -> Self {
-            let outbox = Outbox::new(LaneId(0), 2);
-            Self { carrier: Carrier::new(LaneId(0), 2), links: Links::default(), outbox }
+            let mailer = Mailer::new(LaneId(0), 2);
+            Self { carrier: Carrier::new(LaneId(0), 2), links: Links::default(), mailer }
         }
 
         fn open(&mut self) -> ConnectionId {
@@ -375,14 +375,14 @@ mod tests {
 
         fn send(&mut self, generation: u32, content: Content) {
             let carried = Carried { address: address(generation), content, flow: None };
-            self.carrier.send(carried, &mut self.links, &mut self.outbox);
+            self.carrier.send(carried, &mut self.links, &mut self.mailer);
         }
 
         fn receive(&mut self, id: ConnectionId, frame: &[u8]) -> Result<(), Malformed> {
             let (link, mut bytes) = (self.links.get(id).expect("it is open"), Vec::new());
             write_frame(&mut bytes, |out| out.extend_from_slice(frame));
             link.take_in(&bytes, Millis(0));
-            self.carrier.read(member(1), link, &mut self.outbox)
+            self.carrier.read(member(1), link, &mut self.mailer)
         }
 
         fn written(&mut self, id: ConnectionId) -> Vec<u8> {
@@ -394,11 +394,11 @@ mod tests {
                 LaneMessage::Carried(carried) => carried.content,
                 _ => panic!("a carrier posts nothing else"),
             };
-            self.outbox.take_messages(LaneId(1)).into_iter().map(content).collect()
+            self.mailer.take_messages(LaneId(1)).into_iter().map(content).collect()
         }
 
         fn asks_at(&mut self, now_ms: u64) -> bool {
-            self.carrier.tick(|_| false, &mut self.outbox, Millis(now_ms));
+            self.carrier.tick(|_| false, &mut self.mailer, Millis(now_ms));
             matches!(self.carrier.next_event(), Some(Event::Connect(_)))
         }
     }
@@ -438,7 +438,7 @@ mod tests {
                 Ok(())
             );
         }
-        assert!(bench.carrier.on_lost(member(1), &mut bench.outbox));
+        assert!(bench.carrier.on_lost(member(1), &mut bench.mailer));
         assert_eq!(bench.delivered(), [Content::Bytes(vec![7]), Content::Reset]);
     }
 
@@ -479,7 +479,7 @@ mod tests {
     fn a_channel_to_a_node_that_is_gone_is_refused() {
         let mut bench = Bench::new();
         bench.send(1, OPENING);
-        bench.carrier.tick(|_| true, &mut bench.outbox, Millis(0));
+        bench.carrier.tick(|_| true, &mut bench.mailer, Millis(0));
         assert_eq!(bench.delivered(), [Content::Reset]);
         assert!(bench.carrier.links.is_empty());
     }

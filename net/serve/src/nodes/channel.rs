@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::message::carried::{Address, Carried, Content, Flow, UNSENT_BYTES_MAX, weight_of};
+use ringlane_message::carried::{Address, Carried, Content, Flow, UNSENT_BYTES_MAX, weight_of};
 
 /// Whether a channel may pass bytes to its carrier although many wait there.
 #[derive(Clone, Copy, PartialEq, Eq)]

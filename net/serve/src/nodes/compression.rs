@@ -8,8 +8,8 @@ use ringlane_cluster_core::batch::BATCH_FORMAT_VERSION;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{NodeId, Topology};
 use ringlane_codec::{COMPRESSIBLE_BYTES_MIN, Compressor, Decompressor, Totals};
+use ringlane_io::ring::ConnectionId;
 
-use crate::io::ring::ConnectionId;
 use crate::nodes::link::{Link, Links, write_frame};
 
 /// The first byte of a frame that has a part of a compressed batch. A plain batch has its own version there.

@@ -15,8 +15,7 @@ use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_command::Flags;
-
-use crate::message::lane_message::LaneMessage;
+use ringlane_message::lane_message::LaneMessage;
 
 /// A link that has not been needed for this long is closed.
 const IDLE_MS_MAX: u64 = 60_000;

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use ringlane_base::{LaneId, Owners, Shard};
 use ringlane_cluster_core::{Epoch, Topology};
+use ringlane_message::gather::{Gathers, Kind, Recipient};
+use ringlane_message::parcel::ReturnTo;
 
-use crate::message::gather::{Gathers, Kind, Recipient};
-use crate::message::parcel::ReturnTo;
 use crate::nodes::table::Table;
 use crate::nodes::work::Work;
 
@@ -92,12 +92,12 @@ impl Digest {
 #[cfg(test)]
 mod tests {
     use ringlane_command::Merge;
+    use ringlane_io::reply_buffer::ReplyBuffer;
+    use ringlane_message::exec_options::ExecOptions;
+    use ringlane_message::gather::{Gather, Spread};
     use ringlane_resp::Version;
 
     use super::*;
-    use crate::io::reply_buffer::ReplyBuffer;
-    use crate::message::exec_options::ExecOptions;
-    use crate::message::gather::{Gather, Spread};
     use crate::nodes::fixtures::{Cluster, HERE, PEER, client, parcel};
 
     #[test]

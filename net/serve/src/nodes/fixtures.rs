@@ -9,12 +9,12 @@ use ringlane_cluster_core::topology::{Address, Entry};
 use ringlane_cluster_core::{
     Member, NodeFacts, NodeId, RowChange, Standing, Start, Step, Topology,
 };
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::ExecOptions;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 
-use crate::io::ring::ConnectionId;
-use crate::message::exec_options::ExecOptions;
-use crate::message::lane_message::LaneMessage;
-use crate::message::outbox::Outbox;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::nodes::outputs::Output;
 use crate::nodes::peers::Peers;
 use crate::nodes::table::Table;
@@ -79,7 +79,7 @@ pub fn describe(outputs: impl IntoIterator<Item = Output>) -> Vec<String> {
 pub struct Cluster {
     pub table: Table,
     pub peers: Peers,
-    pub outbox: Outbox,
+    pub mailer: Mailer,
     topology: Topology,
 }
 
@@ -92,8 +92,8 @@ impl Cluster {
                 NodeFacts { start, lanes: 1, weight: 1, standing: Standing::Serves, address };
             assert!(topology.apply(&Entry::Node { node, facts }).is_empty());
         }
-        let (table, peers, outbox) = (Table::new(HERE), Peers::new(1), Outbox::new(HERE, 1));
-        let mut cluster = Self { table, peers, outbox, topology };
+        let (table, peers, mailer) = (Table::new(HERE), Peers::new(1), Mailer::new(HERE, 1));
+        let mut cluster = Self { table, peers, mailer, topology };
         for shard in Shard::all() {
             cluster.change(shard, Step::Begin(member(shard.index() as u64 % 2)));
         }
@@ -135,6 +135,6 @@ impl Cluster {
             table: self.topology.clone(),
             cluster_id: Vec::new(),
         };
-        self.table.adopt(Arc::new(published), &mut self.peers, &mut self.outbox, Millis(0));
+        self.table.adopt(Arc::new(published), &mut self.peers, &mut self.mailer, Millis(0));
     }
 }

@@ -9,11 +9,11 @@ use std::collections::VecDeque;
 use ringlane_base::{LaneId, Millis, Shard, ShardSet};
 use ringlane_cluster_core::Epoch;
 use ringlane_command::Flags;
+use ringlane_message::lane_message::{LaneMessage, Returned};
+use ringlane_message::mailer::Mailer;
+use ringlane_message::parcel::ReturnTo;
+use ringlane_message::waits::Unblock;
 
-use crate::message::lane_message::{LaneMessage, Returned};
-use crate::message::outbox::Outbox;
-use crate::message::parcel::ReturnTo;
-use crate::message::waits::Unblock;
 use crate::nodes::blocking::{self, Timeout};
 use crate::nodes::everywhere;
 use crate::nodes::outputs::{Failure, Output};
@@ -81,14 +81,14 @@ impl HeldWork {
         from: LaneId,
         work: Work,
         router: Router<'_>,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) -> Option<Work> {
         self.misrouted += 1;
         self.is_due = true;
         if from == router.table().lane() || router.route_received(from, &work) != from {
             return Some(work);
         }
-        outbox.post(from, returning(work, router.table(), false));
+        mailer.post(from, returning(work, router.table(), false));
         None
     }
 
@@ -220,7 +220,7 @@ impl HeldWork {
         from: LaneId,
         shards: &ShardSet,
         table: &Table,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) {
         let is_wanted = |held: &Held| {
             held.from == from
@@ -230,7 +230,7 @@ impl HeldWork {
             let (taken, left) = std::mem::take(queue).into_iter().partition(is_wanted);
             *queue = left;
             for held in taken {
-                outbox.post(from, returning(held.work, table, false));
+                mailer.post(from, returning(held.work, table, false));
             }
         }
     }
@@ -365,9 +365,10 @@ fn running(from: LaneId, work: Work) -> Output {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::exec_options::ExecOptions;
+    use ringlane_message::gather::{Recipient, Spread};
+
     use super::*;
-    use crate::message::exec_options::ExecOptions;
-    use crate::message::gather::{Recipient, Spread};
     use crate::nodes::fixtures::{Cluster, HERE, PEER, describe, member, parcel, shard_of};
 
     const START: Millis = Millis(1000);

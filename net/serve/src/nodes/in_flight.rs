@@ -7,14 +7,14 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, Millis};
 use ringlane_cluster_core::documents::Document;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::lane_message::{Abandoned, LaneMessage, RemoteTransaction};
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::{Message, Note};
+use ringlane_message::parcel::{Parcel, ReturnTo};
+use ringlane_message::waits::{LeaseNote, Unblock, WatchId, WatchRequest};
 
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
-use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction};
-use crate::message::notes::{Message, Note};
-use crate::message::outbox::Outbox;
-use crate::message::parcel::{Parcel, ReturnTo};
-use crate::message::waits::{LeaseNote, Unblock, WatchId, WatchRequest};
 use crate::nodes::blocking;
 use crate::nodes::link::write_frame;
 use crate::nodes::notes::PeerNote;
@@ -124,14 +124,14 @@ impl InFlight {
         }
     }
 
-    /// Appends the frames of a message to `out`, and records the responses that it asks for. `outbox` takes back empty
+    /// Appends the frames of a message to `out`, and records the responses that it asks for. `mailer` takes back empty
     /// parcels.
     pub fn send(
         &mut self,
         message: LaneMessage,
         now: Millis,
         out: &mut Vec<u8>,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) {
         match message {
             LaneMessage::Requests(parcel) => {
@@ -146,7 +146,7 @@ impl InFlight {
             }
             LaneMessage::Answers(parcel) => {
                 write_frame(out, |out| wire::write_answers(&parcel, out));
-                outbox.recycle(parcel);
+                mailer.recycle(parcel);
             }
             LaneMessage::RemoteTransaction(transaction) => {
                 let RemoteTransaction { coordinator, watch, commands, .. } = &*transaction;
@@ -254,15 +254,15 @@ impl InFlight {
         })
     }
 
-    /// Takes the peer's replies, and addresses those that are owed. `outbox` takes back empty parcels.
-    pub fn receive_answers(&mut self, mut parcel: Box<Parcel>, outbox: &mut Outbox) -> Received {
+    /// Takes the peer's replies, and addresses those that are owed. `mailer` takes back empty parcels.
+    pub fn receive_answers(&mut self, mut parcel: Box<Parcel>, mailer: &mut Mailer) -> Received {
         parcel.answers.retain_mut(|(address, _)| {
             // The client of a request that is not owed has its reply already, for example after a lost link.
             let Some((return_to, completed)) = self.requests.complete(id_of(*address)) else {
                 return false;
             };
             if let Some(completed) = completed {
-                outbox.recycle(completed);
+                mailer.recycle(completed);
             }
             *address = return_to;
             true
@@ -434,14 +434,15 @@ fn without_peer(id: WatchId) -> WatchId {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::lane_message::Await;
+
     use super::*;
-    use crate::message::lane_message::Await;
     use crate::nodes::fixtures::{HERE, PEER, client, describe, parcel};
 
     fn after_sending(messages: impl IntoIterator<Item = LaneMessage>) -> InFlight {
         let mut in_flight = InFlight::default();
         for message in messages {
-            in_flight.send(message, Millis(0), &mut Vec::new(), &mut Outbox::new(HERE, 2));
+            in_flight.send(message, Millis(0), &mut Vec::new(), &mut Mailer::new(HERE, 2));
         }
         in_flight
     }
@@ -458,7 +459,7 @@ mod tests {
         for (gather, part) in [(1, 1), (2, 0), (1, 0), (1, 0)] {
             answers.answers.push((ReturnTo::Part { gather, part }, answers.replies.whole()));
         }
-        let received = in_flight.receive_answers(answers, &mut Outbox::new(HERE, 2));
+        let received = in_flight.receive_answers(answers, &mut Mailer::new(HERE, 2));
         let Received::Message(LaneMessage::Answers(parcel)) = received else { panic!("replies") };
         let places: Vec<ReturnTo> = parcel.answers.iter().map(|(place, _)| *place).collect();
         assert_eq!(places, [ReturnTo::Place { connection: client(7), sequence: 0 }]);

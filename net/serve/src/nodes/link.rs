@@ -10,14 +10,14 @@ use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_codec::{Assembler, Backlog};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::ring::{ConnectionId, GENERATION_MASK, LINKS_FROM};
+use ringlane_io::socket::Socket;
+use ringlane_message::carried::Carried;
+use ringlane_persistence::Position;
 
 use crate::held_output::HeldOutput;
-use crate::io::ring::{ConnectionId, GENERATION_MASK, LINKS_FROM};
-use crate::io::socket::Socket;
-use crate::message::carried::Carried;
-use crate::message::disk::Position;
 use crate::nodes::channel::Channel;
-use crate::threshold::Threshold;
 
 /// The longest frame, which has room for a transaction with the longest value.
 const FRAME_BYTES_MAX: usize = 1 << 30;
@@ -814,9 +814,9 @@ mod tests {
     use std::sync::Arc;
 
     use ringlane_cluster_core::interface::Cipher;
+    use ringlane_message::carried::{Address, Content, Flow};
 
     use super::*;
-    use crate::message::carried::{Address, Content, Flow};
     use crate::nodes::fixtures::member;
     use crate::nodes::peers::Peer;
 

@@ -4,9 +4,8 @@
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, choices, write_bytes};
-
-use crate::io::ring::ConnectionId;
-use crate::message::notes::{Changed, Invalid, Note};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::notes::{Changed, Invalid, Note};
 
 /// See the variants of `Note` and `Invalid`.
 #[derive(Clone, Debug, PartialEq, Eq)]

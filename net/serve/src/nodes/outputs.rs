@@ -4,12 +4,12 @@ use ringlane_base::LaneId;
 use ringlane_cluster_core::Member;
 use ringlane_command::CommandError;
 use ringlane_command::slow::SlowCommand;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::gather::Spread;
+use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
+use ringlane_message::parcel::{Parcel, ReturnTo};
+use ringlane_message::waits::UNBLOCKED;
 
-use crate::io::ring::ConnectionId;
-use crate::message::gather::Spread;
-use crate::message::lane_message::{LaneMessage, RemoteTransaction};
-use crate::message::parcel::{Parcel, ReturnTo};
-use crate::message::waits::UNBLOCKED;
 use crate::nodes::work::Work;
 
 /// One thing that the lane has to do.

@@ -7,9 +7,9 @@ use std::ops::Bound;
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::{Member, Start};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::carried::Address;
 
-use crate::io::ring::ConnectionId;
-use crate::message::carried::Address;
 use crate::nodes::demand::Demand;
 use crate::nodes::in_flight::InFlight;
 

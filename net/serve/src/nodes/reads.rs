@@ -13,16 +13,16 @@ use ringlane_cluster_copies::fresh::{Board, FloorAge, Moment, Reader, Reads, Rou
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::{Member, Standing, Topology};
 use ringlane_command::{CommandSpec, Flags, Keys, RoutedKey, Run};
+use ringlane_io::clock;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::Note;
+use ringlane_message::parcel::Request;
 use ringlane_store::OwnedKey;
 
-use crate::io::clock;
-use crate::message::notes::Note;
-use crate::message::outbox::Outbox;
-use crate::message::parcel::Request;
-use crate::message::shared::Shared;
 use crate::nodes::peers::Peers;
 use crate::nodes::reads::outage::Outage;
 use crate::nodes::table::Table;
+use crate::shared::state::Shared;
 
 /// One read in this many counts as a use at the primary, which would otherwise evict the keys that are read most.
 const READS_A_USE: u8 = 16;
@@ -280,20 +280,20 @@ impl ReplicaReads {
     pub fn begin_wait(
         &mut self,
         FreshnessWait { source, floor, .. }: FreshnessWait,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) {
         self.counts.waits += 1;
         self.board.set_waiting(self.lane, true);
         let asker = self.asker(source.lane);
         if self.board.want(asker, floor) && asker != self.lane {
-            outbox.post_note(asker, Note::Wake);
+            mailer.post_note(asker, Note::Wake);
         }
     }
 
     /// Wakes the other lanes whose reads wait, because a replica of this lane has become fresher.
-    pub fn wake_lanes(&self, outbox: &mut Outbox) {
+    pub fn wake_lanes(&self, mailer: &mut Mailer) {
         for lane in self.board.waiting_lanes().filter(|lane| *lane != self.lane) {
-            outbox.post_note(lane, Note::Wake);
+            mailer.post_note(lane, Note::Wake);
         }
     }
 
@@ -306,7 +306,7 @@ impl ReplicaReads {
 
     /// Sends the uses that are due. Those of unreachable primaries are dropped.
     #[inline]
-    pub fn send_uses(&mut self, primary_of: impl Fn(Shard) -> Option<LaneId>, outbox: &mut Outbox) {
+    pub fn send_uses(&mut self, primary_of: impl Fn(Shard) -> Option<LaneId>, mailer: &mut Mailer) {
         if self.uses.is_empty()
             || (self.uses.len() < USES_MAX && self.now < self.uses_sent_at.plus(USES_MS_MAX))
         {
@@ -321,7 +321,7 @@ impl ReplicaReads {
             }
         }
         for (lane, keys) in by_lane {
-            outbox.post_note(lane, Note::Used(keys));
+            mailer.post_note(lane, Note::Used(keys));
         }
     }
 

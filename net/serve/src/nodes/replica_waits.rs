@@ -15,8 +15,8 @@ use ringlane_base::{LaneId, Millis, Shard, ShardSet};
 use ringlane_cluster_copies::stream::Number;
 use ringlane_cluster_copies::{PendingAck, Replicas};
 use ringlane_cluster_core::Epoch;
+use ringlane_message::lane_message::{Await, LaneMessage};
 
-use crate::message::lane_message::{Await, LaneMessage};
 use crate::nodes::outputs::Output;
 
 /// How often and at which interval WAITAOF asks for a sync, because a request may overtake a long write. After that,

@@ -11,11 +11,11 @@ use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Pacer, Role, Store};
 
-use crate::message::cluster_state::SharedClusterState;
-use crate::message::shared::Shared;
-use crate::message::stream_queues::Queued;
 use crate::nodes::table::Table;
 use crate::nodes::transport::Transport;
+use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::state::Shared;
+use crate::shared::stream_queues::Queued;
 
 /// The bytes of changes that each lane keeps for lagging replicas if there is no `maxmemory`.
 const LOG_BYTES: usize = 64 << 20;

@@ -6,11 +6,11 @@ use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_copies::{ACK_MS_MAX, Kept, PendingAck};
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_command::CommandError;
+use ringlane_message::lane_message::RemoteTransaction;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::waits::UNCONFIRMED;
 use ringlane_resp::Version;
 
-use crate::message::lane_message::RemoteTransaction;
-use crate::message::parcel::Parcel;
-use crate::message::waits::UNCONFIRMED;
 use crate::nodes::outputs::Output;
 use crate::nodes::table::Table;
 use crate::nodes::work::{self, Work};
@@ -150,8 +150,9 @@ impl Finished {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::parcel::ReturnTo;
+
     use super::*;
-    use crate::message::parcel::ReturnTo;
     use crate::nodes::fixtures::PEER;
 
     /// Holds one empty reply whose status stays the same. Returns the reply if it is released after so many

@@ -7,9 +7,9 @@ use ringlane_base::{LaneId, Owners, Shard, Slot};
 use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::Epoch;
 use ringlane_command::RoutedKey;
+use ringlane_message::lane_message::RemoteTransaction;
+use ringlane_message::parcel::{Parcel, Request};
 
-use crate::message::lane_message::RemoteTransaction;
-use crate::message::parcel::{Parcel, Request};
 use crate::nodes::everywhere;
 use crate::nodes::table::Table;
 use crate::nodes::work::{self, Work};

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use ringlane_base::LaneId;
 use ringlane_cluster_core::NodeId;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::mailer::Mailer;
 
-use crate::message::lane_message::LaneMessage;
-use crate::message::outbox::Outbox;
 use crate::nodes::peers::Peers;
 
 /// Tracks the nodes that may have missed a change.
@@ -24,13 +24,13 @@ impl ScriptSync {
         &mut self,
         changes: &[Bytes],
         peers: &mut Peers,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) -> Vec<LaneId> {
         let lanes = peers.one_lane_each();
         self.note_sent(&lanes, peers);
         for lane in &lanes {
             for change in changes {
-                outbox.post(*lane, LaneMessage::News(change.clone()));
+                mailer.post(*lane, LaneMessage::News(change.clone()));
             }
         }
         lanes
@@ -78,12 +78,12 @@ mod tests {
 
     #[test]
     fn only_a_node_that_may_have_missed_a_change_is_sent_everything() {
-        let Cluster { mut peers, mut outbox, .. } = Cluster::new();
+        let Cluster { mut peers, mut mailer, .. } = Cluster::new();
         let unlinked = peers.add(member(2), Millis(0)).expect("a number is free");
         peers.get_mut(unlinked).expect("it was added").demand.on_broken(Millis(0));
         let (mut sync, second_lane) = (ScriptSync::default(), LaneId(1));
         let changes = [Bytes::from_static(b"change")];
-        assert_eq!(sync.broadcast(&changes, &mut peers, &mut outbox), [PEER]);
+        assert_eq!(sync.broadcast(&changes, &mut peers, &mut mailer), [PEER]);
         assert!(!sync.on_link_opened(second_lane, PEER, &mut peers));
         sync.on_peer_lost(PEER, &mut peers);
         assert!(sync.on_link_opened(second_lane, PEER, &mut peers));

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use ringlane_base::Millis;
 use ringlane_command::Flags;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::mailer::PARCEL_REQUESTS_MAX;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 
-use crate::io::ring::ConnectionId;
-use crate::message::outbox::PARCEL_REQUESTS_MAX;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::nodes::work::copy_alone;
 
 /// A request by the number of its parcel and its position there.

@@ -9,11 +9,10 @@ use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::settings::Copies;
 use ringlane_cluster_core::{Epoch, Member, NodeId, Topology};
 use ringlane_codec::Totals;
+use ringlane_io::ring::ConnectionId;
 use ringlane_store::{Store, Supply};
 
 use crate::held_output::HeldOutput;
-use crate::io::ring::ConnectionId;
-use crate::message::shared::Shared;
 use crate::nodes::everywhere;
 use crate::nodes::held::{HELD_MS_MAX, HeldWork};
 use crate::nodes::link::{Due, Links};
@@ -28,6 +27,7 @@ use crate::nodes::table::Table;
 use crate::nodes::transport::{Traffic, Transport};
 use crate::nodes::usage::UsageReporter;
 use crate::nodes::users::NewerUsers;
+use crate::shared::state::Shared;
 
 /// A lane's state in a cluster. Each part keeps its own fields private, and `adapter` connects the parts.
 pub struct Nodes {

@@ -13,10 +13,10 @@ use ringlane_cluster_core::capacity::links::carriers;
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::{Epoch, Member, Standing, Topology};
+use ringlane_message::lane_message::{Await, LaneMessage, Settle};
+use ringlane_message::mailer::Mailer;
+use ringlane_session::written::AtRisk;
 
-use crate::io::written::AtRisk;
-use crate::message::lane_message::{Await, LaneMessage, Settle};
-use crate::message::outbox::Outbox;
 use crate::nodes::peers::{Path, Peer, Peers};
 use crate::nodes::replica_waits::at_risk;
 
@@ -72,13 +72,13 @@ impl Table {
         &mut self,
         adopted: Arc<Published>,
         peers: &mut Peers,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         now: Millis,
     ) -> bool {
         let version = adopted.version;
         let me = Member { node: adopted.me.node, start: adopted.me.start, lane: self.lane };
         let is_new_identity = self.me.replace(me) != Some(me);
-        let handed_over = self.begin_handovers(&adopted, peers, outbox);
+        let handed_over = self.begin_handovers(&adopted, peers, mailer);
         for (shard, row) in adopted.table.rows() {
             self.epochs[shard.index()] = row.epoch;
         }
@@ -105,9 +105,9 @@ impl Table {
         peers.set_paths(|peer| path_between([me, peer], lanes, &adopted.table));
         self.published = Some(adopted);
         self.is_stale = true;
-        outbox.make_room(peers.end());
+        mailer.make_room(peers.end());
         for (lane, shards) in handed_over {
-            outbox.post(lane, LaneMessage::Settle(Box::new(Settle { version, shards })));
+            mailer.post(lane, LaneMessage::Settle(Box::new(Settle { version, shards })));
         }
         is_new_identity
     }
@@ -118,7 +118,7 @@ impl Table {
         &mut self,
         adopted: &Published,
         peers: &Peers,
-        outbox: &Outbox,
+        mailer: &Mailer,
     ) -> BTreeMap<LaneId, Vec<Shard>> {
         let mut handed_over: BTreeMap<LaneId, Vec<Shard>> = BTreeMap::new();
         let Some(old) = &self.published else { return handed_over };
@@ -129,7 +129,7 @@ impl Table {
             let Some(member) = old.primary.filter(|_| old.epoch != row.epoch) else { continue };
             let former_primary = self.number_of(member, peers);
             let has_nothing = peers.get(former_primary).is_some_and(Peer::has_nothing)
-                && !outbox.has_messages(former_primary);
+                && !mailer.has_messages(former_primary);
             if former_primary != self.lane && former_primary != LaneId::NOBODY && !has_nothing {
                 self.handovers.push(Handover { shard, former_primary, version: adopted.version });
                 handed_over.entry(former_primary).or_default().push(shard);
@@ -327,7 +327,7 @@ mod tests {
         let shard = shard_of(&cluster.key_at(PEER));
         cluster.move_shard(shard, member(0));
         let version = cluster.table.version();
-        let sent = cluster.outbox.take_messages(PEER).pop_front();
+        let sent = cluster.mailer.take_messages(PEER).pop_front();
         let expected = Settle { version, shards: vec![shard] };
         assert!(matches!(sent, Some(LaneMessage::Settle(it)) if *it == expected));
         cluster.table.end_handovers(PEER, version - 1);

@@ -1,4 +1,4 @@
-//! This file moves messages between the outbox and the links to peers. It combines each peer's `Demand`, which says
+//! This file moves messages between the mailer and the links to peers. It combines each peer's `Demand`, which says
 //! whether a link is usable, with its `InFlight`, which translates the messages. It makes no system calls.
 
 mod channels;
@@ -10,11 +10,11 @@ use ringlane_cluster_copies::Level;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::{self, Carries, Report};
 use ringlane_cluster_core::wire::Malformed;
+use ringlane_io::ring::ConnectionId;
+use ringlane_io::socket::Socket;
+use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
+use ringlane_message::mailer::Mailer;
 
-use crate::io::ring::ConnectionId;
-use crate::io::socket::Socket;
-use crate::message::lane_message::{LaneMessage, RemoteTransaction};
-use crate::message::outbox::Outbox;
 use crate::nodes::carrier::{self, Carrier};
 use crate::nodes::compression::{LinkCompression, is_compressed_between};
 use crate::nodes::demand::{Need, Pair};
@@ -83,34 +83,34 @@ impl Transport {
         self.holds_replies = holds_replies;
     }
 
-    /// Takes a peer's messages from the outbox. They are written to its link, wait for the link to open, or come back
+    /// Takes a peer's messages from the mailer. They are written to its link, wait for the link to open, or come back
     /// as outputs if the peer is unreachable.
-    pub fn flush(&mut self, to: LaneId, outbox: &mut Outbox, now: Millis) -> Vec<Output> {
+    pub fn flush(&mut self, to: LaneId, mailer: &mut Mailer, now: Millis) -> Vec<Output> {
         match self.peers.attend(to).map(|peer| &mut peer.demand) {
             Some(demand) if demand.must_wait() => {
-                demand.defer(outbox.take_messages(to), now);
-                self.open_link(to, outbox, now).into_iter().collect()
+                demand.defer(mailer.take_messages(to), now);
+                self.open_link(to, mailer, now).into_iter().collect()
             }
             Some(demand) if demand.link(Carries::Requests).is_some() => {
-                let messages = outbox.take_messages(to);
-                self.write(to, messages, outbox, now)
+                let messages = mailer.take_messages(to);
+                self.write(to, messages, mailer, now)
             }
             // Work for a peer can finish after the peer has gone.
-            Some(_) | None => self.take_back_unsent(to, outbox),
+            Some(_) | None => self.take_back_unsent(to, mailer),
         }
     }
 
     /// Writes the messages that have waited for a peer's request link.
-    pub fn write_unsent(&mut self, to: LaneId, outbox: &mut Outbox, now: Millis) -> Vec<Output> {
+    pub fn write_unsent(&mut self, to: LaneId, mailer: &mut Mailer, now: Millis) -> Vec<Output> {
         let unsent = self.take_unsent(to);
-        self.write(to, unsent, outbox, now)
+        self.write(to, unsent, mailer, now)
     }
 
     fn write(
         &mut self,
         to: LaneId,
         messages: VecDeque<LaneMessage>,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         now: Millis,
     ) -> Vec<Output> {
         let mut outputs = Vec::new();
@@ -135,16 +135,16 @@ impl Transport {
                         LaneMessage::Answers(_) | LaneMessage::RemoteTransactionDone(_)
                     );
                 let out = if is_held { link.held_output() } else { link.output() };
-                peer.in_flight.send(message, now, out, outbox);
+                peer.in_flight.send(message, now, out, mailer);
             }
         }
         outputs
     }
 
     /// Takes back the messages that have not left for an unreachable peer. Requests are held for the next owner.
-    pub fn take_back_unsent(&mut self, to: LaneId, outbox: &mut Outbox) -> Vec<Output> {
+    pub fn take_back_unsent(&mut self, to: LaneId, mailer: &mut Mailer) -> Vec<Output> {
         let mut outputs = Vec::new();
-        for message in self.take_unsent(to).into_iter().chain(outbox.take_messages(to)) {
+        for message in self.take_unsent(to).into_iter().chain(mailer.take_messages(to)) {
             match message {
                 LaneMessage::Requests(parcel) => {
                     let each = parcel.requests.iter().map(|it| work::copy_alone(&parcel, *it));
@@ -160,7 +160,7 @@ impl Transport {
                 LaneMessage::AwaitDocument { gather, .. } => {
                     outputs.push(Output::Awaited { gather, replicas: 0 });
                 }
-                LaneMessage::Answers(parcel) => outbox.recycle(parcel),
+                LaneMessage::Answers(parcel) => mailer.recycle(parcel),
                 // The others concern the peer's own work, or its links.
                 _ => {}
             }
@@ -172,7 +172,7 @@ impl Transport {
         self.peers.get_mut(to).map(|peer| peer.demand.take_unsent()).unwrap_or_default()
     }
 
-    /// Writes a message to a peer's request link, ahead of what waits in the outbox.
+    /// Writes a message to a peer's request link, ahead of what waits in the mailer.
     pub fn send_now(&mut self, to: LaneId, message: &PeerMessage) {
         if let Some(link) = self.link_to(to, Carries::Requests) {
             let is_probe = matches!(message, PeerMessage::Ping | PeerMessage::Pong);
@@ -219,10 +219,10 @@ impl Transport {
         from: LaneId,
         frame: &[u8],
         seed: HashSeed,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         now: Millis,
     ) -> Result<Option<Received>, Malformed> {
-        let frame = wire::read_with(frame, seed, || outbox.fresh())?;
+        let frame = wire::read_with(frame, seed, || mailer.fresh())?;
         let is_probe = matches!(frame, Frame::Message(PeerMessage::Ping | PeerMessage::Pong));
         let in_flight = self.peers.get_mut(from).map(|peer| {
             if !is_probe {
@@ -241,7 +241,7 @@ impl Transport {
                 let transaction = Box::new(RemoteTransaction::new(number, watch, commands));
                 Some(Received::Message(LaneMessage::RemoteTransaction(transaction)))
             }
-            Frame::Answers(parcel) => in_flight.map(|it| it.receive_answers(parcel, outbox)),
+            Frame::Answers(parcel) => in_flight.map(|it| it.receive_answers(parcel, mailer)),
             Frame::RemoteTransactionDone { number, ended, replies, answers } => in_flight
                 .and_then(|it| it.receive_transaction_done(number, ended, replies, answers)),
             Frame::Message(PeerMessage::News(news)) => Some(Received::ScriptNews(news.0)),
@@ -296,21 +296,21 @@ impl Transport {
 }
 
 /// Opening, closing and losing links. `is_needed` always means that the lane depends on the request link for a reason
-/// that is not known here: a handover, a watched key, or a message in the outbox.
+/// that is not known here: a handover, a watched key, or a message in the mailer.
 impl Transport {
     /// Takes a new connection. Returns its id, and that of the link that it replaces, which has to be closed before
     /// `begin_link`.
     pub fn add_link(
         &mut self,
         link: interface::Link,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         now: Millis,
     ) -> Option<(ConnectionId, Option<ConnectionId>)> {
         let peer = self.peers.add(link.peer, now)?;
-        outbox.make_room(self.peers.end());
+        mailer.make_room(self.peers.end());
         let replaced = self.link_to(peer, link.carries).map(|link| link.id());
         if link.carries == Carries::Requests && replaced.is_none() {
-            self.close_channel(peer, outbox);
+            self.close_channel(peer, mailer);
         }
         let socket = Socket::of_node(link.socket, link.cipher);
         Some((self.links.insert((peer, link.carries), socket, now), replaced))
@@ -335,16 +335,16 @@ impl Transport {
         &mut self,
         number: LaneId,
         carries: Carries,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) -> Option<Member> {
         let peer = self.peers.attend(number)?;
         peer.demand.on_closed(carries);
         let member = peer.member;
         if carries == Carries::Requests {
-            self.close_channel(number, outbox);
+            self.close_channel(number, mailer);
         }
         // A shared link without channels is closed without notice.
-        let was_used = carries != Carries::Channels || self.carrier.on_lost(member, outbox);
+        let was_used = carries != Carries::Channels || self.carrier.on_lost(member, mailer);
         self.traffic.links_lost += u64::from(was_used);
         Some(member)
     }
@@ -357,8 +357,8 @@ impl Transport {
     }
 
     /// Records that a peer's request link is needed, and asks for it unless that was just done.
-    pub fn open_link(&mut self, to: LaneId, outbox: &mut Outbox, now: Millis) -> Option<Output> {
-        if self.peers.attend(to)?.demand.open(now) { self.connect(to, outbox) } else { None }
+    pub fn open_link(&mut self, to: LaneId, mailer: &mut Mailer, now: Millis) -> Option<Output> {
+        if self.peers.attend(to)?.demand.open(now) { self.connect(to, mailer) } else { None }
     }
 
     /// Finds the links that are missing, overdue or idle. Returns None before the first table.
@@ -366,7 +366,7 @@ impl Transport {
         &mut self,
         table: &Table,
         shares_shard: impl Fn(Member) -> bool,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         now: Millis,
     ) -> Option<Tick> {
         let (me, topology) = (table.me()?, table.topology()?);
@@ -389,7 +389,7 @@ impl Transport {
             has_duties || !peer.demand.is_settled() || is_owed(number, peer, table)
         });
         for number in unlinked {
-            if let Some(Output::Connect(to)) = self.connect(number, outbox) {
+            if let Some(Output::Connect(to)) = self.connect(number, mailer) {
                 tick.reports.push(Report::Connect {
                     lane: me.lane,
                     to,
@@ -397,7 +397,7 @@ impl Transport {
                 });
             }
         }
-        self.carrier.tick(|member| topology.is_gone(member), outbox, now);
+        self.carrier.tick(|member| topology.is_gone(member), mailer, now);
         Some(tick)
     }
 
@@ -488,27 +488,27 @@ impl Transport {
         &mut self,
         (from, agrees): (LaneId, bool),
         is_needed: bool,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         now: Millis,
     ) -> Vec<Output> {
         if !self.peers.get_mut(from).is_some_and(|peer| peer.demand.take_closing()) {
             return Vec::new();
         }
         if !agrees {
-            return self.write_unsent(from, outbox, now);
+            return self.write_unsent(from, mailer, now);
         }
         self.retire_link(from, now);
         if self.request_link(from).is_some() {
-            return self.write_unsent(from, outbox, now);
+            return self.write_unsent(from, mailer, now);
         }
         // The peer has said all, and keeps its end of a channel until it is reset.
         if self.channel_link(from).is_some() {
-            self.close_channel(from, outbox);
+            self.close_channel(from, mailer);
         }
         if self.can_close(from, is_needed) {
             return Vec::new();
         }
-        self.open_link(from, outbox, now).into_iter().collect()
+        self.open_link(from, mailer, now).into_iter().collect()
     }
 
     fn can_close(&mut self, peer: LaneId, is_needed: bool) -> bool {
@@ -564,13 +564,13 @@ mod tests {
     const NOW: Millis = Millis(0);
 
     /// Returns a transport whose one peer has no link yet.
-    fn dormant() -> (Transport, Outbox) {
+    fn dormant() -> (Transport, Mailer) {
         let mut transport = Transport::new(HERE, 1);
         assert_eq!(transport.peers.add(member(1), NOW), Some(PEER));
-        (transport, Outbox::new(HERE, 2))
+        (transport, Mailer::new(HERE, 2))
     }
 
-    fn open(transport: &mut Transport, outbox: &mut Outbox) {
+    fn open(transport: &mut Transport, mailer: &mut Mailer) {
         let socket = UnixStream::pair().expect("two sockets").0.into();
         let link = interface::Link {
             lane: HERE,
@@ -579,42 +579,42 @@ mod tests {
             socket,
             cipher: None,
         };
-        let (id, _) = transport.add_link(link, outbox, NOW).expect("the peer has a number");
+        let (id, _) = transport.add_link(link, mailer, NOW).expect("the peer has a number");
         transport.begin_link(id, NOW);
-        transport.write_unsent(PEER, outbox, NOW);
+        transport.write_unsent(PEER, mailer, NOW);
     }
 
-    fn send(transport: &mut Transport, outbox: &mut Outbox, line: &str) -> Vec<String> {
-        outbox.post(PEER, LaneMessage::Requests(parcel(&[(1, line)])));
-        describe(transport.flush(PEER, outbox, NOW))
+    fn send(transport: &mut Transport, mailer: &mut Mailer, line: &str) -> Vec<String> {
+        mailer.post(PEER, LaneMessage::Requests(parcel(&[(1, line)])));
+        describe(transport.flush(PEER, mailer, NOW))
     }
 
     #[test]
     fn a_request_waits_for_its_link_to_open() {
-        let (mut transport, mut outbox) = dormant();
-        assert_eq!(send(&mut transport, &mut outbox, "INCR k"), ["connect to node 1"]);
+        let (mut transport, mut mailer) = dormant();
+        assert_eq!(send(&mut transport, &mut mailer, "INCR k"), ["connect to node 1"]);
         assert_eq!(transport.traffic.sent, 0);
-        open(&mut transport, &mut outbox);
+        open(&mut transport, &mut mailer);
         assert!(transport.traffic.sent == 1 && transport.links.has_output());
     }
 
     #[test]
     fn a_write_that_never_left_is_held_when_its_peer_is_lost() {
-        let (mut transport, mut outbox) = dormant();
-        send(&mut transport, &mut outbox, "INCR k");
+        let (mut transport, mut mailer) = dormant();
+        send(&mut transport, &mut mailer, "INCR k");
         assert!(transport.lose_peer(PEER, NOW).is_some_and(|outputs| outputs.is_empty()));
-        assert_eq!(describe(transport.take_back_unsent(PEER, &mut outbox)), ["hold incr"]);
-        assert_eq!(send(&mut transport, &mut outbox, "DECR k"), ["hold decr"]);
+        assert_eq!(describe(transport.take_back_unsent(PEER, &mut mailer)), ["hold incr"]);
+        assert_eq!(send(&mut transport, &mut mailer, "DECR k"), ["hold decr"]);
     }
 
     #[test]
     fn a_request_that_meets_the_closing_of_its_link_is_sent_after_the_response() {
         for (agrees, expected, sent) in [(true, &["connect to node 1"][..], 0), (false, &[], 1)] {
-            let (mut transport, mut outbox) = dormant();
-            open(&mut transport, &mut outbox);
+            let (mut transport, mut mailer) = dormant();
+            open(&mut transport, &mut mailer);
             transport.offer_to_close(PEER, false, NOW);
-            assert!(send(&mut transport, &mut outbox, "INCR k").is_empty());
-            let outputs = transport.on_close_response((PEER, agrees), false, &mut outbox, NOW);
+            assert!(send(&mut transport, &mut mailer, "INCR k").is_empty());
+            let outputs = transport.on_close_response((PEER, agrees), false, &mut mailer, NOW);
             assert_eq!(describe(outputs), expected);
             assert_eq!(transport.traffic.sent, sent);
         }
@@ -622,9 +622,9 @@ mod tests {
 
     #[test]
     fn a_link_on_which_a_reply_is_owed_stays_open() {
-        let (mut transport, mut outbox) = dormant();
-        open(&mut transport, &mut outbox);
-        send(&mut transport, &mut outbox, "BLPOP k 0");
+        let (mut transport, mut mailer) = dormant();
+        open(&mut transport, &mut mailer);
+        send(&mut transport, &mut mailer, "BLPOP k 0");
         transport.on_close_offer(PEER, false, NOW);
         assert!(transport.link_to(PEER, Carries::Requests).is_some());
     }

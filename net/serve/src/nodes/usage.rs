@@ -6,8 +6,8 @@ use ringlane_cluster_core::capacity::load::Work;
 use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Role, Store};
 
-use crate::message::cluster_state::LaneUsage;
 use crate::nodes::peers::Peers;
+use crate::shared::cluster_state::LaneUsage;
 
 /// How often a lane reports its usage.
 const INTERVAL_MS: u64 = 200;

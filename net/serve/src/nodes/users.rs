@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use ringlane_base::{LaneId, Millis};
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::parcel::Parcel;
 
-use crate::message::lane_message::LaneMessage;
-use crate::message::outbox::Outbox;
-use crate::message::parcel::Parcel;
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::work::{self, Work};
 
@@ -79,20 +79,20 @@ pub fn carries_user(commands: &Parcel) -> bool {
 
 /// Takes the work that carries a user out of the messages for a peer, and fails it. The peer would run it with rules
 /// of its own.
-pub fn withhold(peer: LaneId, outbox: &mut Outbox) -> Vec<Output> {
+pub fn withhold(peer: LaneId, mailer: &mut Mailer) -> Vec<Output> {
     let mut withheld = Vec::new();
-    for mut message in outbox.take_messages(peer) {
+    for mut message in mailer.take_messages(peer) {
         if let LaneMessage::Requests(parcel) = &mut message {
             let restricted = parcel.requests.iter().filter(|it| it.user().is_some());
             withheld.extend(restricted.map(|it| Work::Request(work::copy_alone(parcel, *it))));
             parcel.requests.retain(|it| it.user().is_none());
         }
         match message {
-            LaneMessage::Requests(parcel) if parcel.requests.is_empty() => outbox.recycle(parcel),
+            LaneMessage::Requests(parcel) if parcel.requests.is_empty() => mailer.recycle(parcel),
             LaneMessage::RemoteTransaction(it) if carries_user(&it.commands) => {
                 withheld.push(Work::RemoteTransaction(it));
             }
-            other => outbox.post(peer, other),
+            other => mailer.post(peer, other),
         }
     }
     withheld.into_iter().map(|work| Output::Fail(work, Failure::UsersNotShared)).collect()
@@ -132,15 +132,15 @@ mod tests {
 
     #[test]
     fn only_requests_with_a_user_are_withheld() {
-        let mut outbox = Outbox::new(LaneId(0), 2);
+        let mut mailer = Mailer::new(LaneId(0), 2);
         let mut requests = parcel(&[(1, "SCAN 0"), (2, "GET key")]);
         requests.requests[0].set_user(Some(UserId::of(b"app")));
-        outbox.post(PEER, LaneMessage::Requests(requests));
-        let failed = withhold(PEER, &mut outbox);
+        mailer.post(PEER, LaneMessage::Requests(requests));
+        let failed = withhold(PEER, &mut mailer);
         assert!(
             matches!(&failed[..], [Output::Fail(work, Failure::UsersNotShared)] if work.is_scan())
         );
-        let sent = outbox.take_messages(PEER).pop_front();
+        let sent = mailer.take_messages(PEER).pop_front();
         assert!(
             matches!(sent, Some(LaneMessage::Requests(it)) if it.requests.len() == 1 && !carries_user(&it))
         );

@@ -9,19 +9,19 @@ use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::documents::Document;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, choices, fields, write_bytes};
 use ringlane_command::{CommandError, CommandSpec, Keys, RoutedKey, Run, renames, table};
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::{ExecOptions, Mark, user_for};
+use ringlane_message::lane_message::{Await, RemoteTransaction, Returned, Settle};
+use ringlane_message::mailer::PARCEL_REQUESTS_MAX;
+use ringlane_message::notes::Kind;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::waits::{LeaseNews, LeaseOrder, Unblock, WatchId};
+use ringlane_metrics::names::{self, SentName};
 use ringlane_resp::Version;
 use ringlane_store::Traces;
 use smallvec::SmallVec;
 
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
-use crate::message::exec_options::{ExecOptions, Mark, user_for};
-use crate::message::lane_message::{Await, RemoteTransaction, Returned, Settle};
-use crate::message::notes::Kind;
-use crate::message::outbox::PARCEL_REQUESTS_MAX;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::waits::{LeaseNews, LeaseOrder, Unblock, WatchId};
-use crate::metrics::names::{self, SentName};
 use crate::nodes::notes::PeerNote;
 use crate::nodes::sent::RequestId;
 
@@ -29,7 +29,7 @@ use crate::nodes::sent::RequestId;
 const WORD_BYTES_MAX: usize = 512 << 20;
 /// The most commands in one transaction, which equals the highest `transaction-commands-max`.
 const COMMANDS_MAX: usize = 1 << 30;
-const WATCHED_KEYS_MAX: usize = crate::io::session::WATCHED_KEYS_MAX;
+const WATCHED_KEYS_MAX: usize = ringlane_session::WATCHED_KEYS_MAX;
 
 /// A message between lanes of different nodes. Requests, replies and transactions are not among these, because they are
 /// encoded directly from their parcels.
@@ -608,7 +608,7 @@ pub fn read(frame: &[u8], seed: HashSeed) -> Result<Frame, Malformed> {
 /// Decodes a frame of a link or a relay, and checks that encoding it again preserves its meaning.
 #[cfg(any(test, fuzzing))]
 pub fn read_frame(frame: &[u8]) {
-    crate::io::relayed_session::check_round_trip(frame);
+    ringlane_session::relayed_session::check_round_trip(frame);
     let seed = HashSeed(1);
     let mut again = Vec::new();
     match read(frame, seed) {
@@ -638,9 +638,9 @@ mod tests {
     use ringlane_cluster_core::Epoch;
     use ringlane_cluster_core::wire::{bytes_of, read_whole};
     use ringlane_command::HandlerLimits;
+    use ringlane_message::exec_options::Slices;
 
     use super::*;
-    use crate::message::exec_options::Slices;
 
     const SEED: HashSeed = HashSeed(3);
 

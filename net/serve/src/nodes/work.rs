@@ -4,13 +4,13 @@ use ringlane_base::{Millis, Shard, Slot};
 use ringlane_cluster_core::Epoch;
 use ringlane_command::keys::keyspace::{ScanRequest, scan_cursor};
 use ringlane_command::{Args, Merge};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::Slices;
+use ringlane_message::gather::{Gathers, Recipient, Spread};
+use ringlane_message::lane_message::{Abandoned, RemoteTransaction};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_store::{cursor_end, cursor_slot};
 
-use crate::io::ring::ConnectionId;
-use crate::message::exec_options::Slices;
-use crate::message::gather::{Gathers, Recipient, Spread};
-use crate::message::lane_message::{Abandoned, RemoteTransaction};
-use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::nodes::blocking::{self, Timeout};
 
 /// Something that is routed, held or returned as a whole.

@@ -6,27 +6,27 @@
 use ringlane_base::{LaneId, Now};
 use ringlane_command::cold::{Availability, TOO_MUCH_COLD_DATA};
 use ringlane_command::{Args, CommandError, Flags, FormedKeys, Lookups, Run};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::Stretch;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
+use ringlane_message::lane_message::RemoteTransaction;
+use ringlane_message::parcel::{Named, Request};
+use ringlane_message::returns::{Done, Whose};
+use ringlane_message::slots::Release;
 use ringlane_script::{Needs, PausedScript};
+use ringlane_session::reply::RespReply;
 
 use crate::clients::parked::Reason;
 use crate::cold::fetches::Fetcher;
 use crate::cold::hold::{cold_bytes, is_on_disk};
 use crate::execute::visit::Visit;
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::Stretch;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::message::exec_options::{ExecOptions, Outcome, Slices};
-use crate::message::lane_message::RemoteTransaction;
-use crate::message::parcel::{Named, Request};
-use crate::message::returns::{Done, Whose};
-use crate::message::slots::Release;
 use crate::multi::one_slot::exceeds_reply_limit;
 use crate::offload::helpers::{Order, Surroundings};
 use crate::offload::offloads::{Offload, Ordered, Origin};
 use crate::offload::scripts::ScriptOffload;
-use crate::rule::{self, Rule};
 
 const CHANGED: CommandError =
     CommandError::Fixed("ERR the script was replaced while its transaction began");

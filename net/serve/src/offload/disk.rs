@@ -2,15 +2,15 @@
 //! done.
 
 use ringlane_command::{CommandError, CommandSpec};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::gather::Recipient;
+use ringlane_message::returns::{Ticket, Written};
+use ringlane_session::reply::RespReply;
 
 use crate::clients::parked::Reason;
 use crate::documents::barrier;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::gather::Recipient;
-use crate::message::returns::{Ticket, Written};
 use crate::offload::disk_jobs::DiskJob;
 
 impl LaneState {

@@ -5,13 +5,13 @@ use std::io;
 use std::sync::Arc;
 
 use ringlane_base::LaneId;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::returns::{Ticket, Written};
 use ringlane_settings::Settings;
 
 use crate::documents::proposal::{Outcome, Proposal};
-use crate::io::ring::ConnectionId;
-use crate::message::inbox::Message;
-use crate::message::returns::{Ticket, Written};
-use crate::message::shared::Shared;
+use crate::shared::inbox::Message;
+use crate::shared::state::Shared;
 
 /// The most jobs on settings, of all lanes together, that may wait for their thread.
 const WAITING_MAX: usize = 64;

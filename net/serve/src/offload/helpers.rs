@@ -6,6 +6,13 @@ use std::time::Duration;
 
 use ringlane_base::{LaneId, Now, SLOT_COUNT};
 use ringlane_command::{Args, CommandError, HandlerLimits, Lookups};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::{PIECE_BYTES, ReplyBuffer};
+use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
+use ringlane_message::parcel::{Named, Parcel, Request};
+use ringlane_message::returns::{Done, Whose};
+use ringlane_metrics::process::allocator;
 use ringlane_script::{Tape, call_offloaded};
 use ringlane_store::{
     Budget, Detail, Exported, Listener, NoticeClasses, Options, PackLimits, Reads, Store,
@@ -13,15 +20,8 @@ use ringlane_store::{
 };
 
 use crate::execute::run::{run_here, run_looking_up};
-use crate::io::clock;
-use crate::io::reply_buffer::{PIECE_BYTES, ReplyBuffer};
-use crate::message::exec_options::{ExecOptions, Outcome, Slices};
-use crate::message::inbox::Message;
-use crate::message::parcel::{Named, Parcel, Request};
-use crate::message::returns::{Done, Whose};
-use crate::message::shared::Shared;
-use crate::metrics::process::allocator;
-use crate::threshold::Threshold;
+use crate::shared::inbox::Message;
+use crate::shared::state::Shared;
 use crate::wait::attempt::{Attempt, run_waiting};
 
 /// Helpers of a server: one a lane, but no more than this. One very long command leaves the others

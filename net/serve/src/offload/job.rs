@@ -5,10 +5,9 @@ use std::sync::Arc;
 use ringlane_access::User;
 use ringlane_base::{Database, LaneId};
 use ringlane_command::CommandError;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_message::parcel::ReturnTo;
 use ringlane_resp::Version;
-
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::message::parcel::ReturnTo;
 
 /// One walk under way: KEYS over this lane's store.
 pub struct Job {

@@ -3,12 +3,12 @@
 use ringlane_base::LaneId;
 use ringlane_command::Args;
 use ringlane_command::keys::keyspace::KeySearch;
+use ringlane_io::reply_buffer::{PIECE_BYTES, ReplyBuffer, Stretch};
+use ringlane_message::parcel::{Parcel, Request};
+use ringlane_session::reply::RespReply;
 
 use crate::execute::rights::user_of_job;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{PIECE_BYTES, ReplyBuffer, Stretch};
 use crate::lane::state::LaneState;
-use crate::message::parcel::{Parcel, Request};
 use crate::offload::job::Job;
 
 /// Entries that a slice of a job looks at, some 100 ns each.
@@ -37,7 +37,7 @@ impl LaneState {
         let user = match &job.user {
             Ok(user) => user.as_deref(),
             Err(error) => {
-                let mut parcel = self.exchange.outbox.fresh();
+                let mut parcel = self.exchange.mailer.fresh();
                 parcel.refuse(job.return_to, job.version, error);
                 return self.deliver(job.from, parcel);
             }

@@ -5,21 +5,21 @@ use std::collections::VecDeque;
 
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::{Flags, Lookups};
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::RunningFunction;
+use ringlane_message::lane_message::RemoteTransaction;
+use ringlane_message::parcel::{Named, Parcel, Request, ReturnTo};
+use ringlane_message::returns::Whose;
+use ringlane_message::slots::keys::Need;
+use ringlane_message::slots::{Returned, SlotSet};
+use ringlane_message::under_way::UnderWay;
 use ringlane_script::PausedScript;
 use ringlane_store::Store;
 
 use crate::cold::grant_holds::export;
 use crate::cold::hold::Hold;
 use crate::execute::held::Held;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
-use crate::message::ask::RunningFunction;
-use crate::message::lane_message::RemoteTransaction;
-use crate::message::parcel::{Named, Parcel, Request, ReturnTo};
-use crate::message::returns::Whose;
-use crate::message::slots::keys::Need;
-use crate::message::slots::{Returned, SlotSet};
-use crate::message::under_way::UnderWay;
 use crate::offload::helpers::{OffloadHelpers, Order, Surroundings};
 use crate::offload::scripts::ScriptOffload;
 

@@ -2,18 +2,18 @@
 //! killed. It locks no slots; `commands` or `coordinator`, whichever runs the script, holds them meanwhile.
 
 use ringlane_command::{Args, CommandError, HandlerLimits, Reply, slow};
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_message::ask::RunningFunction;
+use ringlane_message::exec_options::{ExecOptions, Outcome};
+use ringlane_message::parcel::{Named, Parcel, Request};
+use ringlane_message::returns::Whose;
 use ringlane_resp::Version;
 use ringlane_resp::reply::Value;
 use ringlane_script::{LaneScripts, PausedScript, Tape};
+use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::message::ask::RunningFunction;
-use crate::message::exec_options::{ExecOptions, Outcome};
-use crate::message::parcel::{Named, Parcel, Request};
-use crate::message::returns::Whose;
 use crate::offload::offloads::Ordered;
 
 /// A script that is paused.

@@ -51,9 +51,9 @@ fn exceeds(connection: &Connection, hard_bytes: u64) -> bool {
 
 /// Sends a message that was published on this node to one lane of each other node. In the layout `single` all
 /// subscribers are on the primary.
-pub(super) fn post_to_other_nodes(nodes: Option<&Nodes>, message: &Message, outbox: &mut Mailer) {
+pub(super) fn post_to_other_nodes(nodes: Option<&Nodes>, message: &Message, mailer: &mut Mailer) {
     for lane in nodes.filter(|it| !it.is_single()).into_iter().flat_map(Nodes::one_lane_each) {
-        outbox.post_note(lane, Note::Announce(message.clone()));
+        mailer.post_note(lane, Note::Announce(message.clone()));
     }
 }
 
@@ -71,7 +71,7 @@ impl LaneState {
             hard_bytes: self.config.live.output_limits.pubsub.hard_bytes,
             over_limit: SmallVec::new(),
         };
-        let result = step(&mut self.watchers.pubsub, &mut self.exchange.outbox, &mut sink);
+        let result = step(&mut self.watchers.pubsub, &mut self.exchange.mailer, &mut sink);
         for id in sink.over_limit {
             if self.output_limit_reached(id) {
                 self.close(id);
@@ -84,7 +84,7 @@ impl LaneState {
     pub(super) fn register(&mut self, id: ConnectionId, update: Update) {
         let connection = self.clients.connections.get(id).expect("its command is running");
         let immediate =
-            self.watchers.pubsub.register(id, update, &mut self.exchange.outbox, |confirmation| {
+            self.watchers.pubsub.register(id, update, &mut self.exchange.mailer, |confirmation| {
                 connection.parked.add(Reason::Command);
                 let sequence = connection.replies.reserve_place_of_message();
                 if !confirmation.ended.is_empty() && !connection.replies.is_in_group() {
@@ -117,14 +117,14 @@ impl LaneState {
     /// Ends all subscriptions of a connection that is being reset or closed.
     pub fn stop_listening(&mut self, id: ConnectionId) {
         if let Some(all) = self.clients.connections.get(id).and_then(|it| it.listening.take()) {
-            self.watchers.pubsub.disconnect(id, *all, &mut self.exchange.outbox);
+            self.watchers.pubsub.disconnect(id, *all, &mut self.exchange.mailer);
         }
     }
 
     /// Publishes a message that flow control has admitted, and answers its publisher.
     pub fn publish_admitted(&mut self, publication: &Publication) {
         let local =
-            self.with_pubsub(|pubsub, outbox, sink| pubsub.publish(publication, outbox, sink));
+            self.with_pubsub(|pubsub, mailer, sink| pubsub.publish(publication, mailer, sink));
         if let Some(receivers) = local {
             self.answer_publisher(publication.return_to, receivers);
         }
@@ -146,7 +146,7 @@ impl LaneState {
 
     /// Publishes a message from this lane without answering a publisher.
     pub fn announce(&mut self, message: &Message) {
-        if !self.with_pubsub(|pubsub, outbox, sink| pubsub.announce(message, outbox, sink)) {
+        if !self.with_pubsub(|pubsub, mailer, sink| pubsub.announce(message, mailer, sink)) {
             self.metrics.stats.notices_dropped += 1;
         }
     }
@@ -155,7 +155,7 @@ impl LaneState {
     pub fn publish_of_other_node(&mut self, message: Message) {
         match self.watchers.pubsub.sequencer_of(&message) {
             sequencer if sequencer == self.lane => self.announce(&message),
-            sequencer => self.exchange.outbox.post_note(sequencer, Note::Announce(message)),
+            sequencer => self.exchange.mailer.post_note(sequencer, Note::Announce(message)),
         }
     }
 
@@ -181,13 +181,13 @@ impl LaneState {
         for published in self.tasks.scripts.take_published() {
             let kind = if published.sharded { Kind::Shard } else { Kind::Channel };
             let message = Message { kind, channel: published.channel, payload: published.payload };
-            post_to_other_nodes(self.cluster.nodes.as_deref(), &message, &mut self.exchange.outbox);
+            post_to_other_nodes(self.cluster.nodes.as_deref(), &message, &mut self.exchange.mailer);
             let sequencer = self.watchers.pubsub.sequencer_of(&message);
             if sequencer == self.lane {
                 self.announce(&message);
             } else {
-                self.exchange.outbox.post_note(sequencer, Note::Announce(message));
-                self.exchange.outbox.post_relay(sequencer, &self.shared.relays);
+                self.exchange.mailer.post_note(sequencer, Note::Announce(message));
+                self.exchange.mailer.post_relay(sequencer, &self.shared.relays);
             }
         }
     }
@@ -216,7 +216,7 @@ impl LaneState {
             }
         }
         while self.watchers.pubsub.flow().has_unacknowledged()
-            && let Some(cost) = self.watchers.pubsub.flow().acknowledge(&mut self.exchange.outbox)
+            && let Some(cost) = self.watchers.pubsub.flow().acknowledge(&mut self.exchange.mailer)
         {
             self.on_delivered(self.lane, cost);
         }
@@ -267,7 +267,7 @@ impl LaneState {
         self.metrics.stats.monitor_lines_dropped += self.watchers.monitors.forward(
             line,
             self.watchers.pubsub.flow(),
-            &mut self.exchange.outbox,
+            &mut self.exchange.mailer,
         );
         if self.watchers.monitors.includes_this_lane() {
             self.write_monitor_line(line);

@@ -8,13 +8,13 @@ use ringlane_message::ask::{Answer, Answers, Question};
 use ringlane_message::flow::Publication;
 use ringlane_message::notes::{Kind, Message, Note};
 use ringlane_message::parcel::ReturnTo;
+use ringlane_pubsub::PubSub;
 use ringlane_session::reply::RespReply;
 
 use crate::clients::connection::Connections;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::lane::state::LaneState;
 use crate::pubsub::adapter::post_to_other_nodes;
-use crate::pubsub::state::PubSub;
 
 /// The longest channel name. Each name is matched against every pattern.
 const CHANNEL_BYTES_MAX: usize = 64 << 10;
@@ -95,7 +95,7 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
     };
     let message = Message { kind, channel: Bytes::copy_from_slice(channel), payload };
     state.publish_notices(); // Earlier notifications and messages from scripts must arrive first.
-    post_to_other_nodes(state.cluster.nodes.as_deref(), &message, &mut state.exchange.outbox);
+    post_to_other_nodes(state.cluster.nodes.as_deref(), &message, &mut state.exchange.mailer);
     let sequencer = state.watchers.pubsub.sequencer_of(&message);
     let connection = state.clients.connections.get(id).expect("its command is running");
     connection.has_published |= state.cluster.is_spread;
@@ -103,7 +103,7 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
     if sequencer == state.lane
         && connection.listening.is_none()
         && let Some(receivers) =
-            state.with_pubsub(|pubsub, outbox, sink| pubsub.try_publish(&message, outbox, sink))
+            state.with_pubsub(|pubsub, mailer, sink| pubsub.try_publish(&message, mailer, sink))
     {
         return done(state, id, |reply| reply.integer(i64::from(receivers)));
     }
@@ -116,7 +116,7 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
             state.publish_admitted(&publication);
         }
     } else {
-        state.exchange.outbox.post_note(sequencer, Note::Publish { message, return_to });
+        state.exchange.mailer.post_note(sequencer, Note::Publish { message, return_to });
     }
     Ok(Step::Done)
 }

@@ -3,15 +3,15 @@
 
 use ringlane_base::{Shard, Slot};
 use ringlane_command::Reply;
+use ringlane_io::clock;
 use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 
-use crate::io::clock;
-use crate::io::reply::RespReply;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneState, LaneTasks};
-use crate::message::cluster_state::SharedClusterState;
-use crate::message::region_status::LaneStatus;
-use crate::message::shared::Running;
+use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::region_status::LaneStatus;
+use crate::shared::state::Running;
 
 #[inline]
 pub fn is_due(state: &LaneState) -> bool {
@@ -142,7 +142,7 @@ fn step(state: &mut LaneState, released: &[Slot]) {
 /// Passes requests to the thread, and replies to the lanes of their connections.
 fn send(state: &mut LaneState) {
     while let Some((ticket, payload)) = state.cluster.regions.next_reply() {
-        let mut parcel = state.exchange.outbox.fresh();
+        let mut parcel = state.exchange.mailer.fresh();
         // A bulk string is the same in both versions.
         RespReply::new(&mut parcel.replies, Version::Resp2).blob(&payload);
         parcel.answers.push((ticket.return_to, parcel.replies.whole()));

@@ -7,8 +7,8 @@ use ringlane_base::{LaneId, SHARD_COUNT, Shard, Slot};
 use ringlane_cluster_regions::{PULLS_MAX, SessionId};
 use ringlane_resp::write_command;
 
-use crate::message::region_sessions::{AnswerQueue, REQUESTS_MAX, SessionHandle};
-use crate::message::shared::Shared;
+use crate::shared::region_sessions::{AnswerQueue, REQUESTS_MAX, SessionHandle};
+use crate::shared::state::Shared;
 
 const _: () = assert!(PULLS_MAX <= REQUESTS_MAX);
 

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use ringlane_base::{Charge, LaneId, Now, Owners, Shard, ShardSet};
 use ringlane_cluster_regions::{Identity, Output, Regions, SessionId};
 use ringlane_codec::Totals;
+use ringlane_message::parcel::ReturnTo;
 use ringlane_store::Store;
 
-use crate::message::parcel::ReturnTo;
-use crate::message::region_sessions::ANSWERS_MAX;
-use crate::message::shared::Shared;
 use crate::regions::outage::OutageEstimate;
 use crate::regions::sessions::Sessions;
 use crate::regions::slice::SliceSize;
+use crate::shared::region_sessions::ANSWERS_MAX;
+use crate::shared::state::Shared;
 
 /// A lane sleeps only until the next alarm if a step is due within this time. Later steps can wait for a tick.
 const ALARM_WITHIN_MS: u64 = 10;

@@ -56,7 +56,7 @@ impl LaneState {
                 id,
                 &added,
                 &self.cluster.owners,
-                &mut self.exchange.outbox,
+                &mut self.exchange.mailer,
             );
         }
         self.announce_prefixes(&added, true);
@@ -66,7 +66,7 @@ impl LaneState {
     pub fn stop_tracking(&mut self, id: ConnectionId) {
         let Some(connection) = self.clients.connections.get(id) else { return };
         let Some(client) = connection.tracking.take() else { return };
-        let is_shared = self.watchers.tracking.unshare(id, &client, &mut self.exchange.outbox);
+        let is_shared = self.watchers.tracking.unshare(id, &client, &mut self.exchange.mailer);
         if connection.phase == Phase::Closing {
             for peer in self
                 .cluster
@@ -75,9 +75,9 @@ impl LaneState {
                 .filter(|_| is_shared)
                 .flat_map(|nodes| nodes.linked_peers())
             {
-                self.exchange.outbox.post_note(peer, Note::TrackerGone(id));
+                self.exchange.mailer.post_note(peer, Note::TrackerGone(id));
             }
-            self.watchers.tracking.disconnect(id, &mut self.exchange.outbox);
+            self.watchers.tracking.disconnect(id, &mut self.exchange.mailer);
         }
         self.watchers.tracking.stop(id, &client, &self.shared.tracking);
         self.announce_prefixes(client.prefixes(), false);
@@ -91,7 +91,7 @@ impl LaneState {
     ) {
         let changes: Vec<_> = prefixes.into_iter().map(|it| (it.clone(), is_added)).collect();
         let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
-        self.watchers.tracking.announce_prefixes(&changes, watch, &mut self.exchange.outbox);
+        self.watchers.tracking.announce_prefixes(&changes, watch, &mut self.exchange.mailer);
     }
 
     /// Remembers the keys of this lane that a command of a tracking client has read.
@@ -159,7 +159,7 @@ impl LaneState {
     fn send_due_invalidations(&mut self) {
         self.watchers.tracking.send(
             self.watchers.pubsub.flow(),
-            &mut self.exchange.outbox,
+            &mut self.exchange.mailer,
             &self.shared.tracking,
             &self.shared.relays,
         );
@@ -170,7 +170,7 @@ impl LaneState {
                 Output::Written(from, cost) => self.watchers.pubsub.flow().written(from, cost),
                 Output::Relayed(relay) => {
                     self.exchange.relayed.add(relay);
-                    self.exchange.outbox.note_tells();
+                    self.exchange.mailer.note_tells();
                 }
             }
         }
@@ -193,7 +193,7 @@ impl LaneState {
             }
             None => {} // RESP2 has no pushes, so its clients need a redirect.
             Some(redirect) if redirect.lane != self.lane => {
-                redirect.forward(id, keys, self.watchers.pubsub.flow(), &mut self.exchange.outbox);
+                redirect.forward(id, keys, self.watchers.pubsub.flow(), &mut self.exchange.mailer);
             }
             Some(redirect) => {
                 let is_written = self.write_redirected(redirect.connection, keys.as_deref());

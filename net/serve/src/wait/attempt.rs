@@ -2,12 +2,11 @@
 
 use ringlane_command::caching::check_write;
 use ringlane_command::{Args, CommandError, Context, Run, Wait, Waiting};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_message::exec_options::{ExecOptions, Outcome};
+use ringlane_message::parcel::Request;
+use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
-
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::message::exec_options::{ExecOptions, Outcome};
-use crate::message::parcel::Request;
 
 /// Which of its attempts a waiting command makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,14 @@
 
 use ringlane_base::{Database, LaneId, Millis, Slot};
 use ringlane_command::{Args, CommandError, Flags, HandlerLimits, Wait};
+use ringlane_io::reply_buffer::Stretch;
+use ringlane_io::ring::ConnectionId;
+use ringlane_locks::Locks;
+use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::waits::{Number, UNBLOCKED, Unblock, Waits};
+use ringlane_session::reply::RespReply;
 use ringlane_store::{OwnedKey, Store};
 
 use crate::access::waiting;
@@ -13,16 +21,8 @@ use crate::clients::parked::Reason;
 use crate::cold::fetches::Fetches;
 use crate::execute::counted::Counted;
 use crate::execute::visit::Visit;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::Stretch;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneState, LaneWatchers};
-use crate::message::exec_options::{ExecOptions, Outcome, Slices};
-use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::waits::{Number, UNBLOCKED, Unblock, Waits};
 use crate::multi::coordinator::coordinators::Coordinator;
-use crate::multi::locks::Locks;
 use crate::offload::offloads::Offload;
 use crate::wait::attempt::{Attempt, run_waiting};
 use crate::wait::key_watchers::Watcher;
@@ -154,7 +154,7 @@ impl LaneState {
                     self.watchers.blocked.lease_tasks.send(
                         (self.lane, from),
                         note,
-                        &mut self.exchange.outbox,
+                        &mut self.exchange.mailer,
                     );
                 }
                 let to = parcel.replies.mark();
@@ -209,7 +209,7 @@ impl LaneState {
             self.watchers.blocked.lease_tasks.send(
                 (self.lane, *from),
                 note,
-                &mut self.exchange.outbox,
+                &mut self.exchange.mailer,
             );
         }
         for key in &waiter.keys {
@@ -288,7 +288,7 @@ impl LaneState {
         if lane == self.lane {
             self.retry_coordinated(number);
         } else {
-            self.exchange.outbox.post(lane, LaneMessage::Ready(number));
+            self.exchange.mailer.post(lane, LaneMessage::Ready(number));
         }
     }
 
@@ -378,7 +378,7 @@ impl LaneState {
             if lane == self.lane {
                 self.forget_waiter(number);
             } else {
-                self.exchange.outbox.post(lane, LaneMessage::Forget(number));
+                self.exchange.mailer.post(lane, LaneMessage::Forget(number));
             }
         }
     }
@@ -468,7 +468,7 @@ impl LaneState {
                 self.attempt(from, parcel, Attempt::Last);
             }
             Unblock::Error => self.answer_error(from, parcel, &UNBLOCKED),
-            Unblock::Gone => self.exchange.outbox.recycle(parcel),
+            Unblock::Gone => self.exchange.mailer.recycle(parcel),
         }
     }
 
@@ -589,7 +589,7 @@ impl LaneState {
         } else if lane == self.lane {
             self.on_unblock(lane, id, sequence, how);
         } else {
-            self.exchange.outbox.post(lane, LaneMessage::Unblock { connection: id, sequence, how });
+            self.exchange.mailer.post(lane, LaneMessage::Unblock { connection: id, sequence, how });
         }
         true
     }

@@ -10,8 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlane_base::{KeyHash, LaneId, Millis};
-
-use crate::message::waits::{LeaseId, Number};
+use ringlane_message::waits::{LeaseId, Number};
 
 /// A GET that waits at this lane under this number.
 pub(super) type WaitingGet = (LaneId, Number);

@@ -1,8 +1,8 @@
 //! This module notifies every watcher of the changes to its keys.
 
 use ringlane_base::LaneId;
+use ringlane_io::ring::ConnectionId;
 
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::wait::key_watchers::{KeyChanged, Watcher};
 

@@ -5,14 +5,14 @@ use std::ops::RangeInclusive;
 
 use ringlane_base::{ClientId, LaneId};
 use ringlane_command::Flags;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::waits::{LeaseId, LeaseNews, LeaseNote, Number};
 use ringlane_store::{ClassUses, Stamp, Store};
 
 use crate::caching::policy::{is_plain_read, may_take_lease};
-use crate::io::ring::ConnectionId;
-use crate::message::lane_message::LaneMessage;
-use crate::message::outbox::Outbox;
-use crate::message::parcel::Parcel;
-use crate::message::waits::{LeaseId, LeaseNews, LeaseNote, Number};
 
 pub enum LeaseTask {
     /// A note of the lane to itself.
@@ -46,12 +46,12 @@ impl LeaseTasks {
         &mut self,
         (me, to): (LaneId, LaneId),
         note: LeaseNote,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) {
         if to == me {
             self.push(LeaseTask::Note(note));
         } else {
-            outbox.post(to, LaneMessage::Lease(Box::new(note)));
+            mailer.post(to, LaneMessage::Lease(Box::new(note)));
         }
     }
 }

@@ -3,15 +3,15 @@
 //! (`held_leases`), or of the leases when the connection closes.
 
 use ringlane_base::{ClientId, LaneId};
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::parcel::{ReturnTo, client_tag};
+use ringlane_message::waits::{LeaseNews, LeaseNote, LeaseOrder, Number, Unblock};
 use ringlane_store::{LEASE_MS_MAX, Stamp, Store};
 
 use crate::caching::policy::may_take_lease;
 use crate::clients::connection::Phase;
-use crate::io::clock;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneState, LaneWatchers};
-use crate::message::parcel::{ReturnTo, client_tag};
-use crate::message::waits::{LeaseNews, LeaseNote, LeaseOrder, Number, Unblock};
 use crate::wait::held_leases::WaitingGet;
 use crate::wait::lease_tasks::LeaseTask;
 use crate::wait::queues::{Runner, Times};
@@ -133,7 +133,7 @@ fn order(state: &mut LaneState, to: LaneId, order: LeaseOrder) {
     state.watchers.blocked.lease_tasks.send(
         (state.lane, to),
         LeaseNote::Order(order),
-        &mut state.exchange.outbox,
+        &mut state.exchange.mailer,
     );
 }
 

@@ -4,11 +4,10 @@ use std::collections::HashMap;
 
 use hashbrown::HashTable;
 use ringlane_base::LaneId;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::waits::WatchId;
 use ringlane_store::{Key, OwnedKey};
 use smallvec::SmallVec;
-
-use crate::io::ring::ConnectionId;
-use crate::message::waits::WatchId;
 
 /// Keys of this lane that one client watches.
 #[derive(Default)]

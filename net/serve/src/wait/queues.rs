@@ -4,12 +4,12 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_command::Wait;
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::parcel::{Parcel, ReturnTo};
+use ringlane_message::waits::Number;
 use ringlane_store::{OwnedKey, Stamp};
 
-use crate::io::clock;
-use crate::io::ring::ConnectionId;
-use crate::message::parcel::{Parcel, ReturnTo};
-use crate::message::waits::Number;
 use crate::nodes::sent::RequestId;
 use crate::nodes::wire::id_of;
 use crate::wait::lease_tasks::LeaseTasks;

@@ -2,9 +2,9 @@
 //! permitted. `access::review` does that for blocking commands, at the lanes of their connections.
 
 use ringlane_command::Flags;
+use ringlane_io::clock;
 
 use crate::access::waiting;
-use crate::io::clock;
 use crate::lane::state::LaneState;
 use crate::wait::queues::Runner;
 

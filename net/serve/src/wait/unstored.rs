@@ -4,17 +4,17 @@
 use bytes::Bytes;
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandError, Reply};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_message::exec_options::{Outcome, Slices};
+use ringlane_message::parcel::Parcel;
+use ringlane_session::reply::RespReply;
 use ringlane_store::{BLOB_BYTES_MIN, OwnedKey, Stamp};
 
 use crate::access::waiting;
 use crate::caching::policy::is_plain_read;
 use crate::execute::counted::Counted;
 use crate::execute::visit::Visit;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{Outcome, Slices};
-use crate::message::parcel::Parcel;
 use crate::wait::queues::Runner;
 
 /// A value, the absence of one, or the origin's failure.

@@ -2,12 +2,12 @@
 //! first. The order pauses at a command that another lane runs until that command has tried. The key's slot is reserved
 //! meanwhile, so that no later request takes the element. The commands themselves are in `blocked`.
 
+use ringlane_hooks::threshold::Threshold;
+use ringlane_locks::Locks;
+use ringlane_message::waits::Attempted;
 use ringlane_store::OwnedKey;
 
 use crate::lane::state::{LaneState, LaneWatchers};
-use crate::message::waits::Attempted;
-use crate::multi::locks::Locks;
-use crate::threshold::Threshold;
 use crate::wait::key_watchers::KeyChanged;
 use crate::wait::queues::WakeOrder;
 

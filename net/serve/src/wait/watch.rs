@@ -2,11 +2,11 @@
 //! key has been touched since. The client's session records which lanes have marks, and EXEC acts on the result.
 
 use ringlane_base::{Database, LaneId};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::waits::WatchId;
 
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneClients, LaneState};
-use crate::message::lane_message::LaneMessage;
-use crate::message::waits::WatchId;
 use crate::wait::key_watchers::{KeyChanged, Watcher};
 use crate::wait::marks::Marked;
 
@@ -79,7 +79,7 @@ impl LaneState {
                     if lane == self.lane {
                         self.clients.watch_touched(connection, watch);
                     } else {
-                        self.exchange.outbox.post(lane, LaneMessage::Touched { connection, watch });
+                        self.exchange.mailer.post(lane, LaneMessage::Touched { connection, watch });
                     }
                 }
             }

@@ -3,6 +3,7 @@
 use ringlane_base::LaneId;
 use ringlane_command::CommandError;
 use ringlane_command::caching::origin_error;
+use ringlane_message::parcel::Parcel;
 use ringlane_resp::Version;
 use ringlane_store::{Stamp, Store};
 
@@ -12,8 +13,7 @@ use crate::caching::deliveries::Then;
 use crate::caching::history::History;
 use crate::caching::state::Caching;
 use crate::lane::state::LaneState;
-use crate::message::origins::{OriginAnswer, OriginJob};
-use crate::message::parcel::Parcel;
+use crate::shared::origins::{OriginAnswer, OriginJob};
 
 const NOT_DELIVERED: CommandError = CommandError::Fixed(
     "UNKNOWN The origin has not confirmed the write in time. It may still take it.",

@@ -3,10 +3,10 @@
 use ringlane_base::wire::bytes_of;
 use ringlane_cluster_copies::Level;
 use ringlane_command::table;
+use ringlane_message::exec_options::ExecOptions;
+use ringlane_message::gather::{Recipient, Spread};
 
 use crate::lane::state::LaneState;
-use crate::message::exec_options::ExecOptions;
-use crate::message::gather::{Recipient, Spread};
 
 pub(super) fn send_round(state: &mut LaneState) {
     let Some((id, round)) = state.store.next_round() else { return };

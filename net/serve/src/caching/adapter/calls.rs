@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringlane_base::wire::read_whole;
 use ringlane_base::{Database, Shard};
 use ringlane_cluster_copies::Kept;
+use ringlane_hooks::rule::{Rule, holds};
 use ringlane_store::{Key, Store, Undelivered};
 
 use crate::caching::adapter::origins::job;
@@ -14,9 +15,8 @@ use crate::caching::deliveries::{DELAY_MS, Then};
 use crate::caching::held_calls::Replication;
 use crate::caching::state::Caching;
 use crate::lane::state::LaneState;
-use crate::message::origins::{OriginAction, OriginJob};
-use crate::message::shared::Shared;
-use crate::rule::{Rule, holds};
+use crate::shared::origins::{OriginAction, OriginJob};
+use crate::shared::state::Shared;
 
 /// A write whose slot is locked, or that the replicas have not confirmed, is looked at again after this time.
 const POSTPONED_MS: u64 = 20;

@@ -10,7 +10,7 @@ use ringlane_store::{Class, ClassSet, ClassUses, WriteMode};
 
 use crate::documents::catalog::replacement;
 use crate::lane::state::LaneState;
-use crate::message::shared::Shared;
+use crate::shared::state::Shared;
 
 /// Without `outbox-max`, outboxes may take this part of `maxmemory`, or this many bytes if there is none.
 const OUTBOX_PART: u64 = Share::Outboxes.part() as u64;

@@ -6,15 +6,15 @@ use ringlane_base::{LaneId, Shard};
 use ringlane_cluster_copies::{Kept, Level};
 use ringlane_cluster_core::Epoch;
 use ringlane_command::Reply;
+use ringlane_hooks::rule::{Rule, holds};
+use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 use ringlane_store::regions::JobProgress;
 
 use crate::caching::jobs::Running;
-use crate::io::reply::RespReply;
 use crate::lane::state::{LaneCluster, LaneState};
 use crate::nodes::outputs::Failure;
 use crate::nodes::work::Work;
-use crate::rule::{Rule, holds};
 
 enum Status {
     More,

@@ -10,7 +10,7 @@ use ringlane_store::{
 use crate::caching::adapter::origins::job;
 use crate::caching::adapter::serves;
 use crate::lane::state::LaneState;
-use crate::message::origins::{OriginAction, OriginAnswer, OriginJob};
+use crate::shared::origins::{OriginAction, OriginAnswer, OriginJob};
 use crate::wait::unstored::{Loaded, answer_reads};
 
 /// The longest TTL that an origin can give a value, which is ten years.

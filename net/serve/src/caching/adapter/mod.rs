@@ -12,11 +12,11 @@ mod refused;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::{LaneId, Shard, Slot};
+use ringlane_io::clock;
+use ringlane_message::notes::Note;
 use ringlane_store::OwnedKey;
 
-use crate::io::clock;
 use crate::lane::state::LaneState;
-use crate::message::notes::Note;
 
 /// The time of each of the three kinds of work in a turn.
 pub const CACHING_SLICE_US: u64 = 75;
@@ -121,7 +121,7 @@ fn serves(state: &LaneState, slot: Slot) -> bool {
 pub fn lend(state: &mut LaneState, to: LaneId, key: &OwnedKey) {
     if serves(state, key.slot) && !state.tasks.locks.is_closed(key.slot) {
         if let Some(copy) = state.store.lend(&key.as_key()) {
-            state.exchange.outbox.post_note(to, Note::Lent(copy));
+            state.exchange.mailer.post_note(to, Note::Lent(copy));
         }
         state.notify_key_changes(); // The key may have been found to have expired.
     }

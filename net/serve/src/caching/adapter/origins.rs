@@ -11,8 +11,8 @@ use crate::caching::adapter::{answers, classes, loads, refused};
 use crate::caching::deliveries::{DELAY_MS, Write};
 use crate::caching::state::{Caching, Task};
 use crate::lane::state::LaneState;
-use crate::message::origins::{OriginAction, OriginJob};
-use crate::message::shared::{Running, Shared};
+use crate::shared::origins::{OriginAction, OriginJob};
+use crate::shared::state::{Running, Shared};
 
 /// Histories grow only while the writes to their origin take less than this part of their limit.
 const HISTORY_PART: usize = 4;

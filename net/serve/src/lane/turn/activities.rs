@@ -10,8 +10,15 @@
 //! | `between turns` | when requests have had their turn, for as long as it is due |
 
 use ringlane_cluster_copies::{SLICE_BYTES, TURN_MS_MAX};
+use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
+use ringlane_message::scan::SLICE_KEYS;
+use ringlane_metrics::consumers::Consumer;
+use ringlane_metrics::report::Activity;
+use ringlane_pubsub::DELIVERIES_A_SLICE;
+use ringlane_pubsub::monitor::CALLED_BYTES_MAX;
 use ringlane_script::vm::GARBAGE_KIBIBYTES;
 use ringlane_store::{Budget, COLD_JOBS_MAX, NOTICES_MAX};
+use ringlane_tracking::{INVALIDATIONS_A_SLICE, KEYS_A_SLICE};
 
 use super::inbox::MESSAGES_A_SLICE;
 use super::{CLOSED_A_TURN, LISTENERS_A_TURN_MAX, Lane, TURN_BUDGET_US, UPKEEP_UNITS};
@@ -28,10 +35,6 @@ use crate::lane::state::SLICE_US;
 use crate::memory::budget::{self, EVICTION_UNITS};
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
 use crate::memory::trainer;
-use crate::message::outbox::MAILBOX_BLOCKS_MAX;
-use crate::message::scan::SLICE_KEYS;
-use crate::metrics::consumers::Consumer;
-use crate::metrics::stats::Activity;
 use crate::multi::bulk::SLICE_KEYS_MAX;
 use crate::multi::bulk_replies;
 use crate::multi::coordinator::grants::{GRANTED_KEYS_MAX, send_grants};
@@ -39,12 +42,8 @@ use crate::nodes::adapter::revoked::review_sent;
 use crate::nodes::adapter::{leaving, repeat_unconfirmed_reads};
 use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
-use crate::pubsub::deliver::DELIVERIES_A_SLICE;
-use crate::pubsub::monitor::CALLED_BYTES_MAX;
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
-use crate::tracking::queue::INVALIDATIONS_A_SLICE;
-use crate::tracking::table::KEYS_A_SLICE;
 use crate::wait::blocked::ENDED_A_SLICE;
 use crate::wait::leases::{self, LEASES_SLICE_US};
 use crate::wait::revoked;

@@ -4,17 +4,17 @@
 use std::collections::VecDeque;
 
 use ringlane_base::LaneId;
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
+use ringlane_message::block::{Block, Cursor, Next};
+use ringlane_message::lane_message::{Envelope, LaneMessage};
+use ringlane_message::mailbox;
+use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
 use ringlane_store::prefetch;
 
 use super::Lane;
 use crate::execute::lookahead::Lookahead;
 use crate::execute::records::{self, Reading};
-use crate::io::clock;
-use crate::message::block::{Block, Cursor, Next};
-use crate::message::lane_message::{Envelope, LaneMessage};
-use crate::message::mailbox;
-use crate::message::outbox::MAILBOX_BLOCKS_MAX;
-use crate::threshold::Threshold;
 
 /// No further block is prepared once the blocks before it have this many requests. They take longer than a batch may.
 const REQUESTS_AHEAD_MAX: Threshold = Threshold::new(2048, 8);
@@ -129,7 +129,7 @@ impl Lane {
             if self.read_block(&mut arrived[at], &mut lookahead, (begun, &mut ticks)) {
                 let Arrived { from, block, .. } = arrived.remove(at).expect("it was just read");
                 self.inbound.counts[from.index()] -= 1;
-                self.state.exchange.outbox.recycle_buffer(block.into_parts().0);
+                self.state.exchange.mailer.recycle_buffer(block.into_parts().0);
             } else {
                 at += 1;
             }
@@ -174,14 +174,14 @@ impl Lane {
 
     /// Posts this turn's blocks. It wakes the sleeping lanes that have got one, or that may be waiting for space.
     pub(super) fn send_blocks(&mut self) {
-        if self.state.exchange.outbox.take_tells() {
+        if self.state.exchange.mailer.take_tells() {
             self.publish_watermarks();
         }
         let Self { peers, inbound: Inbound { senders, recipients, .. }, state, ring, .. } = self;
-        if state.exchange.outbox.local_recipients().is_empty() && senders.is_empty() {
+        if state.exchange.mailer.local_recipients().is_empty() && senders.is_empty() {
             return;
         }
-        state.exchange.outbox.deliver(peers, |to| recipients.push(to));
+        state.exchange.mailer.deliver(peers, |to| recipients.push(to));
         mailbox::fence_before_waking();
         let was_full = |from: &LaneId| {
             peers[from.index()].as_mut().is_some_and(|peer| peer.receiver.take_was_full())
@@ -196,10 +196,10 @@ impl Lane {
         }
     }
 
-    /// Whether something waits in the outbox that its mailbox or link would take.
+    /// Whether something waits in the mailer that its mailbox or link would take.
     #[inline]
     pub(super) fn can_send(&self) -> bool {
-        self.state.exchange.outbox.can_deliver(&self.peers)
+        self.state.exchange.mailer.can_deliver(&self.peers)
     }
 }
 

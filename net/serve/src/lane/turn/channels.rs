@@ -3,11 +3,11 @@
 
 use ringlane_cluster_core::interface::{Carries, Report};
 use ringlane_cluster_core::wire::Malformed;
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::carried::Carried;
 
 use super::Lane;
-use crate::io::clock;
-use crate::io::ring::ConnectionId;
-use crate::message::carried::Carried;
 use crate::nodes::carrier::Event;
 use crate::nodes::link::Link;
 use crate::nodes::outputs::{ChannelLoss, ChannelNews};
@@ -17,7 +17,7 @@ impl Lane {
     pub(super) fn on_carried(&mut self, carried: Carried) {
         if carried.address.near != self.state.lane {
             if let Some(nodes) = &mut self.state.cluster.nodes {
-                nodes.transport_mut().carry(carried, &mut self.state.exchange.outbox);
+                nodes.transport_mut().carry(carried, &mut self.state.exchange.mailer);
             }
         } else if let Some(id) = self.on_channel_message(carried)
             && !self.state.storage.disk.is_overfull()
@@ -30,7 +30,7 @@ impl Lane {
     /// Passes on the frames of a shared link.
     pub(super) fn read_shared_link(&mut self, id: ConnectionId) -> Result<(), Malformed> {
         let Some(nodes) = &mut self.state.cluster.nodes else { return Ok(()) };
-        let result = nodes.transport_mut().read_shared_link(id, &mut self.state.exchange.outbox);
+        let result = nodes.transport_mut().read_shared_link(id, &mut self.state.exchange.mailer);
         let next = self.link(id).and_then(Link::resume_receiving);
         self.advance_link(id, next);
         self.take_carrier_events();
@@ -60,7 +60,7 @@ impl Lane {
         let displaced = self.state.cluster.nodes.as_mut()?.transport_mut().displaced_by(&carried);
         displaced.into_iter().flatten().for_each(|id| self.lose_link(id));
         let transport = self.state.cluster.nodes.as_mut()?.transport_mut();
-        match transport.on_carried(carried, &mut self.state.exchange.outbox, clock::since_boot())? {
+        match transport.on_carried(carried, &mut self.state.exchange.mailer, clock::since_boot())? {
             ChannelNews::Input(id) => return Some(id),
             ChannelNews::Opened(id) => self.state.begin_link(id),
             ChannelNews::Invited(by) => self.state.on_invited(by),
@@ -71,7 +71,7 @@ impl Lane {
     /// Closes a channel. Everything that was in flight on it is answered or sent again.
     pub(super) fn lose_channel(&mut self, id: ConnectionId) {
         let Some(nodes) = &mut self.state.cluster.nodes else { return };
-        match nodes.transport_mut().lose_channel(id, &mut self.state.exchange.outbox) {
+        match nodes.transport_mut().lose_channel(id, &mut self.state.exchange.mailer) {
             Some(ChannelLoss::Peer(peer)) => self.state.lose_peer(peer),
             Some(ChannelLoss::DirectLink(id)) => self.lose_link(id),
             None => {}

@@ -1,12 +1,13 @@
 //! This file holds output back until the journal has the changes that it reports.
 
+use ringlane_io::ring::ConnectionId;
+use ringlane_persistence::Position;
+use ringlane_session::DataUse;
+
 use super::Lane;
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
 use crate::disk::adapter;
-use crate::io::ring::ConnectionId;
-use crate::io::session::DataUse;
-use crate::message::disk::Position;
 
 impl Lane {
     /// Sends the output that a connection has just loaded, unless the journal or the replicas have to confirm it first.

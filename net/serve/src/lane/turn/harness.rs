@@ -12,22 +12,22 @@ use ringlane_cluster_core::topology::{Address, Entry};
 use ringlane_cluster_core::{
     Member, NodeFacts, NodeId, RowChange, Standing, Start, Step, Topology, Version,
 };
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
+use ringlane_io::listeners::{Listeners, PortKind};
+use ringlane_io::ring::{Depth, Ring, Way};
+use ringlane_message::mailbox;
+use ringlane_message::mailer::{MAILBOX_BLOCKS_MAX, Peer};
+use ringlane_session::Session;
 use ringlane_settings::{Machine, Settings, Sources};
 
 use super::Lane;
 use crate::access::login;
-use crate::io::clock;
-use crate::io::listeners::Listeners;
-use crate::io::ring::{Depth, Ring, Way};
-use crate::io::session::{PortKind, Session};
 use crate::lane::state::LaneState;
-use crate::message::cluster_state::SharedClusterState;
-use crate::message::mailbox;
-use crate::message::outbox::{MAILBOX_BLOCKS_MAX, Peer};
-use crate::message::shared::Shared;
 use crate::offload::helpers::OffloadHelpers;
 use crate::offload::offloads::Offloads;
-use crate::threshold::Threshold;
+use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::state::Shared;
 
 const MAILBOX_BLOCKS: Threshold = Threshold::new(MAILBOX_BLOCKS_MAX, 4);
 

@@ -12,22 +12,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::{HashSeed, LaneId};
+use ringlane_io::address::Address;
+use ringlane_io::clock::{self, WorkClock};
+use ringlane_io::listeners::Listeners;
 use ringlane_settings::Settings;
 
 use super::Lane;
-use crate::io::address::Address;
-use crate::io::clock::{self, WorkClock};
-use crate::io::listeners::Listeners;
-pub use crate::io::ring::Outside;
-use crate::io::ring::Ring;
-use crate::io::session::PortKind;
-use crate::io::socket::Socket;
+use ringlane_io::listeners::PortKind;
+pub use ringlane_io::ring::Outside;
+use ringlane_io::ring::Ring;
+use ringlane_io::socket::Socket;
+use ringlane_memory::controller;
+use ringlane_message::mailer::Peer;
+
 use crate::lane::state::LaneState;
-use crate::memory::controller;
-use crate::message::outbox::Peer;
-use crate::message::shared::Shared;
 use crate::metrics::stats::TURN_US_MAX;
 use crate::server::mailboxes;
+use crate::shared::state::Shared;
 
 /// A lane that has not started. Unlike a lane, it can be sent to another thread.
 pub struct LanePlan {
@@ -126,7 +127,7 @@ impl InMemoryLane {
     pub fn counts(&self) -> Counts {
         let state = &self.lane.state;
         Counts {
-            parcels: state.exchange.outbox.parcels_sent(),
+            parcels: state.exchange.mailer.parcels_sent(),
             hot_copy_hits: state.metrics.stats.hot_copy_hits,
         }
     }

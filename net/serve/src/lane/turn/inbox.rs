@@ -6,21 +6,22 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 
 use ringlane_command::CommandError;
+use ringlane_io::clock;
+use ringlane_io::listeners::{self, PortKind};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
+use ringlane_io::socket::Socket;
+use ringlane_session::Session;
+use ringlane_session::reply::RespReply;
 
 use super::Lane;
 use crate::access::login;
 use crate::clients::connection::Phase;
 use crate::clients::parked::Reason;
 use crate::clients::replies::SendState;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
-use crate::io::session::{PortKind, Session};
-use crate::io::socket::Socket;
-use crate::io::{clock, listeners};
 use crate::lane::state::LaneState;
-use crate::message::inbox::{Call, Message};
 use crate::metrics::collect;
+use crate::shared::inbox::{Call, Message};
 
 /// Messages that are taken before the lane does other things. Each request in a message counts as one more.
 pub(super) const MESSAGES_A_SLICE: usize = 64;

@@ -8,11 +8,11 @@ use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::interface::{self, Carries};
 use ringlane_cluster_core::wire::Malformed;
+use ringlane_io::clock;
+use ringlane_io::ring::{Brings, Completion, ConnectionId};
+use ringlane_message::lane_message::Envelope;
 
 use super::Lane;
-use crate::io::clock;
-use crate::io::ring::{Brings, Completion, ConnectionId};
-use crate::message::lane_message::Envelope;
 use crate::nodes::link::{Due, Frames, Link, Links, Next};
 
 /// How many frames are read from one link before the others have their turn.
@@ -234,7 +234,7 @@ impl Lane {
         if let Some(nodes) =
             self.state.cluster.nodes.as_mut().filter(|it| it.all_links().has_channels())
         {
-            nodes.transport_mut().drive_channels(has_requests, &mut self.state.exchange.outbox);
+            nodes.transport_mut().drive_channels(has_requests, &mut self.state.exchange.mailer);
             // This turn's blocks have left already, and the carriers should not wait for the next.
             self.send_blocks();
         }

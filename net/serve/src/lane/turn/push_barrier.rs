@@ -13,17 +13,17 @@
 
 use std::collections::VecDeque;
 
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::backlog::End;
+use ringlane_message::mailbox::Watermark;
+use ringlane_message::mailer::Peer;
+use ringlane_message::relays::{Era, Relays};
 use smallvec::SmallVec;
 
 use super::Lane;
 use super::blocks::Inbound;
 use super::sources::Arrival;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::backlog::End;
-use crate::message::mailbox::Watermark;
-use crate::message::outbox::Peer;
-use crate::message::relays::{Era, Relays};
 
 /// The watermark of each other lane.
 type Watermarks = SmallVec<[Watermark; 16]>;
@@ -167,7 +167,7 @@ impl Lane {
     /// of this turn leaves the lane.
     #[cold]
     pub(super) fn publish_watermarks(&mut self) {
-        self.state.exchange.outbox.publish_watermarks(&mut self.peers);
+        self.state.exchange.mailer.publish_watermarks(&mut self.peers);
         self.state.shared.relays.end(&mut self.state.exchange.relayed);
     }
 }
@@ -176,10 +176,11 @@ impl Lane {
 mod tests {
     use std::collections::{BTreeSet, VecDeque};
 
+    use ringlane_message::backlog::Backlog;
+    use ringlane_message::mailbox::{Receiver, Sender, channel};
+    use ringlane_message::relays::{Relay, Taken};
+
     use super::*;
-    use crate::message::backlog::Backlog;
-    use crate::message::mailbox::{Receiver, Sender, channel};
-    use crate::message::relays::{Relay, Taken};
 
     const SEEDS: u64 = 400;
     const STEPS: usize = 3000;

@@ -12,19 +12,20 @@ use std::sync::atomic::Ordering;
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::Member;
+use ringlane_io::address::Address;
+use ringlane_io::clock;
+use ringlane_io::listeners::{self, PortKind};
+use ringlane_io::ring::channels::{Opening, Room};
+use ringlane_io::ring::{Completion, ConnectionId};
+use ringlane_io::socket::Socket;
+use ringlane_session::{Session, relayed_session};
 
 use super::Lane;
 use crate::access;
 use crate::clients::connection::{Connection, OUTPUT_PAUSE_BYTES_THRIFTY, Phase};
 use crate::clients::parked::Reason;
 use crate::clients::upstream::Upstream;
-use crate::io::address::Address;
-use crate::io::ring::channels::{Opening, Room};
-use crate::io::ring::{Completion, ConnectionId};
-use crate::io::session::{PortKind, Session};
-use crate::io::socket::Socket;
-use crate::io::{clock, listeners, relayed_session};
-use crate::message::inbox::Message;
+use crate::shared::inbox::Message;
 
 /// The primary is not read while a client has this much pending output.
 const OUTPUT_PAUSE_BYTES: usize = 256 << 10;

@@ -10,14 +10,14 @@ use std::sync::atomic::Ordering;
 
 use ringlane_base::Millis;
 use ringlane_cluster_copies::CALM_TURN_MS_MAX;
+use ringlane_io::clock;
+use ringlane_io::ring::TICK_MS;
 use ringlane_store::ClassUses;
 
 use super::Lane;
-use crate::io::clock;
-use crate::io::ring::TICK_MS;
 use crate::lane::clients::{BUFFERS_KEPT_MS, IDLE_CHECKS_A_TICK, idle_deadline_ms};
-use crate::message::shared::Running;
 use crate::nodes::role::Role;
+use crate::shared::state::Running;
 
 /// A lane rests after this time without traffic. By then, its connections may give their buffers back.
 const QUIET_MS: u64 = BUFFERS_KEPT_MS + TICK_MS;

@@ -5,15 +5,15 @@ use std::collections::HashSet;
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::interface::Report;
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
+use ringlane_session::PortRole;
 
 use super::Lane;
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::parked::{PrimaryWait, Reason, Wait};
 use crate::clients::role_check::Verdict;
 use crate::clients::role_port;
-use crate::io::clock;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortRole;
 use crate::nodes::held::ABANDONED_MS_MIN;
 use crate::nodes::role::Role;
 use crate::nodes::role::title::Title;

@@ -1,10 +1,11 @@
 //! This module passes a connection's output to the kernel. A send is first tried at the next entry into the ring, and
 //! waits for space in the socket if bytes are left.
 
+use ringlane_io::ring::ConnectionId;
+
 use super::{Lane, shortcuts};
 use crate::clients::connection::{Connection, Phase, SEND_BYTES_MAX, SEND_PIECES_MAX};
 use crate::clients::replies::SendState;
-use crate::io::ring::ConnectionId;
 
 /// Sends that the kernel tries at the next entry into the ring.
 #[derive(Default)]

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use ringlane_base::LaneId;
+use ringlane_io::shortcut::{Courier, Request};
 
 use super::Lane;
 use crate::clients::connection::{Connection, Phase};
-use crate::io::shortcut::{Courier, Request};
 
 impl Lane {
     /// Makes a request the input of its connection, or refuses it.

@@ -19,11 +19,12 @@ mod world;
 use std::ops::Range;
 use std::panic::catch_unwind;
 
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_hooks::threshold;
+use ringlane_io::clock;
+
 use self::contention::Scenario;
 use self::world::{COLD_SEED, Summary, World};
-use crate::io::clock;
-use crate::rule::{self, Rule};
-use crate::threshold;
 
 const SEEDS: u64 = 1000;
 /// The seeds are divided among so many tests, which run in parallel.

@@ -1,16 +1,16 @@
 //! This module chooses the connections whose input is parsed next, and plans, executes and finishes a batch of their
 //! commands.
 
+use ringlane_io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
+use ringlane_memory::Standing;
 use ringlane_store::thread_taken;
 
 use super::Lane;
 use crate::clients::connection::{Connection, Lists};
 use crate::clients::parked::{Reason, Wait};
 use crate::execute::batch::{InputBytes, Source};
-use crate::io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
 use crate::lane::state::{LaneBudget, LaneState};
 use crate::memory::intake::discard_long_commands;
-use crate::message::account::Standing;
 use crate::wait::lease_tasks::LeaseTask;
 
 /// Bytes that have arrived and wait for their batch.
@@ -82,7 +82,7 @@ impl Lane {
 
     #[inline]
     fn transit_room(&self) -> usize {
-        self.state.budget.transit.room(self.state.exchange.outbox.requests_made())
+        self.state.budget.transit.room(self.state.exchange.mailer.requests_made())
     }
 
     /// Whether bytes of a connection are in the ring's buffers.
@@ -100,7 +100,7 @@ impl Lane {
         let mut batch = std::mem::take(&mut self.batch);
         batch.limit(self.transit_room());
         while !batch.is_full()
-            && batch.sources.len() < usize::from(crate::io::ring::RECEIVE_BUFFERS)
+            && batch.sources.len() < usize::from(ringlane_io::ring::RECEIVE_BUFFERS)
         {
             let Some(source) = self.next_source() else { break };
             batch.sources.push(source);

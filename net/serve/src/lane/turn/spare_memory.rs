@@ -5,9 +5,9 @@
 use std::mem::MaybeUninit;
 
 use ringlane_base::Millis;
+use ringlane_metrics::process::allocator;
 
 use super::Lane;
-use crate::metrics::process::allocator;
 
 /// A lane has little traffic if it takes fewer turns than this in a period.
 const PERIOD_MS: u64 = 2000;
@@ -19,7 +19,7 @@ const STACK_KEPT_BYTES: usize = 8 << 10;
 /// What a quiet lane does, each in a slice of its own. The allocator comes last, because the others free memory.
 const STEPS: [fn(&mut Lane); 6] = [
     |lane| lane.ring.return_buffers(),
-    |lane| lane.state.exchange.outbox.empty_pools(),
+    |lane| lane.state.exchange.mailer.empty_pools(),
     |lane| lane.state.store.return_buffers(),
     |lane| lane.state.tasks.coordinators.return_memory(),
     |lane| lane.state.tasks.scripts.return_memory(),

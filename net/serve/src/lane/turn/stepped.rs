@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 
 use ringlane_base::{Owners, Shard, Slot};
 use ringlane_cluster_core::{Step, Topology};
+use ringlane_message::returns::Written;
+use ringlane_persistence::Snapshot;
 use ringlane_resp::{ReplyEnd, Value, Version};
 
 use super::harness::{
@@ -27,10 +29,8 @@ use super::harness::{
 };
 use super::*;
 use crate::access::login;
-use crate::message::disk::Snapshot;
-use crate::message::inbox::Message;
-use crate::message::returns::Written;
-use crate::message::shared::Shared;
+use crate::shared::inbox::Message;
+use crate::shared::state::Shared;
 
 pub use inputs::{change, random};
 #[cfg(fuzzing)]

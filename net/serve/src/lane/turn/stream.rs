@@ -1,10 +1,11 @@
 //! This file connects the stream of the layout `single` to the lane's turn. It reads the stream's messages, reports when
 //! the lane is idle, and holds back output until the replicas have confirmed it.
 
+use ringlane_io::ring::ConnectionId;
+
 use super::Lane;
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneState};
 use crate::nodes::replication::Parts;
 
@@ -72,7 +73,7 @@ impl Lane {
             && !state.storage.caching.has_jobs()
             && state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.awaiting_ack() == 0)
             && state.exchange.cut_parcels.is_empty()
-            && state.exchange.outbox.is_empty()
+            && state.exchange.mailer.is_empty()
             && !self.has_messages()
     }
 

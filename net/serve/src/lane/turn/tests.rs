@@ -6,6 +6,14 @@ use std::sync::Arc;
 
 use ringlane_base::{HashSeed, LaneId, Now};
 use ringlane_command::{Args, CommandError};
+use ringlane_io::reply_buffer::Stretch;
+use ringlane_io::ring::{RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS};
+use ringlane_memory::{Grant, Standing, controller};
+use ringlane_message::exec_options::ExecOptions;
+use ringlane_message::mailbox;
+use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::slots::Release;
 use ringlane_message::testing::{block_of, messages_of};
 use ringlane_settings::{Machine, Settings, Sources};
 
@@ -13,19 +21,10 @@ use super::*;
 use crate::clients::connection::{OUTPUT_PAUSE_BYTES_THRIFTY, SEND_BYTES_MAX};
 use crate::execute::batch::BATCH_COMMANDS_MAX;
 use crate::execute::call::{Call, Target};
-use crate::io::reply_buffer::Stretch;
-use crate::io::ring::{RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS};
 use crate::lane::clients::STALL_MS_MAX;
 use crate::lanes::{Lanes, Pending};
-use crate::memory::controller;
-use crate::message::account::{Grant, Standing};
-use crate::message::exec_options::ExecOptions;
-use crate::message::inbox::{Caller, MESSAGES_MAX};
-use crate::message::mailbox;
-use crate::message::outbox::MAILBOX_BLOCKS_MAX;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::shared::Shared;
-use crate::message::slots::Release;
+use crate::shared::inbox::{Caller, MESSAGES_MAX};
+use crate::shared::state::Shared;
 
 /// Turns in which everything that is under way comes to its end.
 const TURNS_MAX: usize = 20_000;

@@ -8,6 +8,9 @@
 use std::collections::VecDeque;
 
 use ringlane_command::CommandError;
+use ringlane_io::ring::ConnectionId;
+use ringlane_io::socket::Socket;
+use ringlane_session::PortRole;
 use tracing::debug;
 
 use super::Lane;
@@ -15,10 +18,7 @@ use super::sends::awaits_send;
 use super::sources::Arrival;
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortRole;
-use crate::io::socket::Socket;
-use crate::message::inbox::TlsClient;
+use crate::shared::inbox::TlsClient;
 
 /// A batch decrypts no further input after this many bytes.
 const BATCH_DECRYPTED_BYTES_MAX: usize = 128 << 10;

@@ -1,9 +1,10 @@
 //! These rows are the INFO section `alerts`.
 
-use crate::message::alerts::Phase;
+use ringlane_metrics::value::Value;
+
 use crate::metrics::table::Source::Alert;
 use crate::metrics::table::{Metric, metrics};
-use crate::metrics::value::Value;
+use crate::shared::alerts::Phase;
 
 pub const ALERTS: &[Metric] = metrics! {
     "state" Text Count Alert(|it| it.phase.name().into()),

@@ -1,8 +1,8 @@
 //! These are the rows of the metrics about tags, leases, hot copies, classes and origins.
 
-use crate::message::origins::{OriginState, failing};
 use crate::metrics::table::Source::{Class, ClassCompression, Greatest, Origin, Process, Sum};
 use crate::metrics::table::{Metric, metrics};
+use crate::shared::origins::{OriginState, failing};
 
 pub const CACHING: &[Metric] = metrics! {
     "tags" Gauge Count Sum(|lane| lane.store.tag_count() as u64), "Tags in use. A tag counts once for each lane that has it.";

@@ -1,12 +1,12 @@
 //! These rows form the INFO section `cold`.
 
 use ringlane_disk::cold::ColdFile;
+use ringlane_metrics::report;
+use ringlane_metrics::value::Value;
 use ringlane_store::ColdHealth;
 
-use crate::metrics::report;
 use crate::metrics::table::Source::{Process, Sum};
 use crate::metrics::table::{Facts, Metric, metrics};
-use crate::metrics::value::Value;
 
 pub const COLD: &[Metric] = metrics! {
     "cold_status" Text Count Process(|it| status(it).into()),

@@ -1,8 +1,9 @@
 //! These rows form the INFO section `compression`.
 
+use ringlane_metrics::value::Value;
+
 use crate::metrics::table::Source::{Greatest, Process, Sum};
 use crate::metrics::table::{Facts, Metric, metrics};
-use crate::metrics::value::Value;
 
 pub const COMPRESSION: &[Metric] = metrics! {
     "compressed_keys" Gauge Count Sum(|lane| lane.store.compression_stats().keys),

@@ -1,17 +1,17 @@
 //! These rows describe lanes, databases, bounded queues and background work: the INFO sections `lanes`, `keyspace`,
 //! `queues` and `work`.
 
-use ringlane_base::LaneId;
-
 use std::sync::atomic::Ordering::Relaxed;
+
+use ringlane_base::LaneId;
+use ringlane_metrics::value::Value;
 
 use crate::clients::parked::Reason;
 use crate::lane::state::LaneState;
-use crate::message::shared::{LaneLine, Shared};
 use crate::metrics::collect;
 use crate::metrics::table::Source::{Activity, Database, Greatest, Lane, Process, Sum};
 use crate::metrics::table::{Facts, Metric, metrics};
-use crate::metrics::value::Value;
+use crate::shared::state::{LaneLine, Shared};
 
 fn line(shared: &Shared, lane: LaneId) -> &LaneLine {
     &shared.lines[lane.index()]
@@ -33,11 +33,11 @@ pub const LANES: &[Metric] = metrics! {
     "operations" Counter Count Sum(collect::operations), "Commands executed on the lane.";
     "ops_per_sec" Gauge Count Sum(|lane| lane.metrics.stats.rates.per_second().operations),
         "Recent rate of commands per second on the lane." => ;
-    "requests_sent" Counter Count Sum(|lane| lane.exchange.outbox.requests_sent()),
+    "requests_sent" Counter Count Sum(|lane| lane.exchange.mailer.requests_sent()),
         "Commands that the lane has forwarded to the lanes that own their keys.";
     "requests_received" Counter Count Sum(|lane| lane.metrics.stats.requests_received),
         "Commands that other lanes have forwarded to this lane.";
-    "parcels_sent" Counter Count Sum(|lane| lane.exchange.outbox.parcels_sent()),
+    "parcels_sent" Counter Count Sum(|lane| lane.exchange.mailer.parcels_sent()),
         "Blocks sent to other lanes. A block holds the commands, replies and other messages of a turn for one lane.";
     "parcels_received" Counter Count Sum(|lane| lane.metrics.stats.parcels_received), "Blocks received from other lanes.";
     "moved" Counter Count Sum(|lane| lane.metrics.stats.moved), "MOVED replies sent by the lane.";
@@ -85,9 +85,9 @@ pub const QUEUES: &[Metric] = metrics! {
         "Messages from other threads, such as HTTP commands and new connections, that are waiting for a lane.";
     "inbox_refused" Counter Count Sum(|lane| line(&lane.shared, lane.lane).inbox.refused()),
         "Messages from other threads that were refused because a lane's inbox was full.";
-    "letters_waiting" Gauge Count Sum(|lane| lane.exchange.outbox.waiting() as u64),
+    "letters_waiting" Gauge Count Sum(|lane| lane.exchange.mailer.waiting() as u64),
         "Blocks between lanes that are waiting for space in the receiver's mailbox.";
-    "mailboxes_full" Counter Count Sum(|lane| lane.exchange.outbox.mailboxes_full()),
+    "mailboxes_full" Counter Count Sum(|lane| lane.exchange.mailer.mailboxes_full()),
         "Number of times that a lane found another lane's mailbox full.";
     "arriving_bytes" Gauge Bytes Sum(|lane| lane.clients.intake.bytes() as u64),
         "Memory held by commands that are partly received or waiting to be executed.";

@@ -1,11 +1,12 @@
 //! These rows are the INFO section `memory`.
 
+use ringlane_metrics::consumers::Consumer;
+use ringlane_metrics::process;
+use ringlane_metrics::value::Value;
+
 use crate::memory::figures::ratio;
-use crate::metrics::consumers::Consumer;
-use crate::metrics::process;
 use crate::metrics::table::Source::{Always, Process, Sum};
 use crate::metrics::table::{Facts, Metric, metrics};
-use crate::metrics::value::Value;
 
 fn allocator(facts: &Facts<'_>) -> process::AllocatorUsage {
     facts.figures().allocator

@@ -2,10 +2,11 @@
 
 use std::sync::MutexGuard;
 
-use crate::message::disk::{Problem, Promise, Status};
+use ringlane_metrics::value::Value;
+use ringlane_persistence::{Problem, Promise, Status};
+
 use crate::metrics::table::Source::{Always, Process, Sum};
 use crate::metrics::table::{Facts, Metric, metrics};
-use crate::metrics::value::Value;
 
 pub const PERSISTENCE: &[Metric] = metrics! {
     "loading" Gauge Count Process(|it| flag(it.shared.disk.is_loading() && it.shared.cannot_forward())),

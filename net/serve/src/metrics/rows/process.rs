@@ -1,16 +1,16 @@
 //! These rows describe the process: the INFO sections `server`, `replication`, `cpu` and `cluster`.
 
 use ringlane_command::REDIS_VERSION;
+use ringlane_io::clock;
+use ringlane_metrics::process::{self, CpuTime};
+use ringlane_metrics::report::Changes;
+use ringlane_metrics::value::Value;
+use ringlane_persistence::ImportLink;
 
-use crate::io::clock;
-use crate::message::directory::ReplicaNode;
-use crate::message::disk::ImportLink;
-use crate::metrics::process::{self, CpuTime};
 use crate::metrics::readiness;
-use crate::metrics::report::Changes;
 use crate::metrics::table::Source::{Always, Cluster, Import, Process, ReplicaNodes};
 use crate::metrics::table::{Facts, Metric, metrics};
-use crate::metrics::value::Value;
+use crate::shared::directory::ReplicaNode;
 
 pub const SERVER: &[Metric] = metrics! {
     "redis_version" Text Count Process(|_| REDIS_VERSION.into()),

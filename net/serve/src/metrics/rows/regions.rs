@@ -1,11 +1,11 @@
 //! These are the rows of the metrics about other regions. They cover the shards whose primary is this node.
 
 use ringlane_cluster_regions::{LinkState, LinkStatus};
+use ringlane_metrics::value::Value;
 
-use crate::message::region_status::LaneStatus;
 use crate::metrics::table::Source::{Process, RegionLink, Sum};
 use crate::metrics::table::{Facts, Metric, metrics};
-use crate::metrics::value::Value;
+use crate::shared::region_status::LaneStatus;
 
 pub const REGION: &[Metric] = metrics! {
     "region" Text Count Process(|it| it.live.regions.name().unwrap_or_default().to_owned().into()), "The name of this region, if it has one.";

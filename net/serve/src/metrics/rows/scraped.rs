@@ -1,11 +1,11 @@
 //! These rows appear only at `/metrics`. INFO shows the same facts in another format, or a separate command does.
 
 use ringlane_base::SLOT_COUNT;
+use ringlane_metrics::report::Changes;
+use ringlane_metrics::value::Value;
 
-use crate::metrics::report::Changes;
 use crate::metrics::table::Source::{Always, Event, Histogram, Process, ReplicaNode, Summary};
 use crate::metrics::table::{Facts, Metric, metrics};
-use crate::metrics::value::Value;
 
 /// The number of slots that have a primary. It is 0 on a node that has not found its cluster yet.
 fn slots_with_primary(facts: &Facts<'_>) -> usize {

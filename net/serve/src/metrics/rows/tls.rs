@@ -2,11 +2,11 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ringlane_metrics::value::Value;
 use ringlane_tls::HandshakeCounts;
 
 use crate::metrics::table::Source::{Sum, Tls};
 use crate::metrics::table::{Facts, Metric, metrics};
-use crate::metrics::value::Value;
 
 pub const TLS: &[Metric] = metrics! {
     "tls_port" Gauge Count Tls(|it| it.settings.tls().map(|_| u64::from(it.shared.tls_port).into())),

@@ -4,15 +4,15 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringlane_access::Reason;
-
 use ringlane_command::CommandCounts;
+use ringlane_metrics::report;
+use ringlane_metrics::value::Value;
 
+use crate::metrics::collect;
 use crate::metrics::table::Source::{
     Always, Command, Error, Greatest, Kibibytes, Percentiles, Process, Sum,
 };
 use crate::metrics::table::{Metric, metrics};
-use crate::metrics::value::Value;
-use crate::metrics::{collect, report};
 
 pub const CLIENTS: &[Metric] = metrics! {
     "connected_clients" Gauge Count Sum(|lane| lane.clients.connections.len() as u64), "Open client connections."

@@ -3,17 +3,17 @@
 //! with pairs arrives, because the lane's other work would push them out of the caches until then.
 
 use ringlane_base::{KeyHash, LaneId, Slot};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_message::slots::keys::{KeyList, Need};
+use ringlane_message::slots::{Answer, Grant, LockRequest};
 use ringlane_store::{Asked, Store, Traces};
 
 use crate::cold::fetches::Fetcher;
 use crate::cold::grant_holds::{ColdGrant, GrantHolds, export};
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::message::slots::keys::{KeyList, Need};
-use crate::message::slots::{Answer, Grant, LockRequest};
 use crate::multi::coordinator::coordinators::Coordinators;
 use crate::multi::coordinator::pairs;
-use crate::rule::{self, Rule};
-use crate::threshold::Threshold;
 
 /// The keys at which the waiting grants are made at once.
 pub const GRANTED_KEYS_MAX: Threshold = Threshold::new(32, 3);

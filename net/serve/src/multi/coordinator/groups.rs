@@ -2,12 +2,11 @@
 
 use ringlane_base::{Database, KeyHash, LaneId, Owners, Slot};
 use ringlane_command::Args;
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_message::slots::Release;
+use ringlane_message::slots::keys::{KeyList, Need};
+use ringlane_session::WatchedKey;
 use ringlane_store::{Effects, Key, Store};
-
-use crate::io::session::WatchedKey;
-use crate::message::slots::Release;
-use crate::message::slots::keys::{KeyList, Need};
-use crate::rule::{self, Rule};
 
 /// The most that is reserved for a pair whose length is not known yet.
 const RESERVED_PAIR_BYTES_MAX: usize = 1024;

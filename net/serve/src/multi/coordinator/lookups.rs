@@ -10,17 +10,17 @@
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::lookups::look_up;
 use ringlane_command::{CommandError, FormedKeys, Lookups};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::parcel::Named;
+use ringlane_message::slots::{Asked, LookUp, Release, SlotSet};
 use ringlane_script::PausedScript;
 use ringlane_settings::LiveSettings;
 
 use crate::cold::hold::{cold_bytes, is_on_disk};
-use crate::io::clock;
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::Named;
-use crate::message::slots::{Asked, LookUp, Release, SlotSet};
 use crate::multi::coordinator::coordinators::{Coordinator, LookingUp, Scratch};
-use crate::threshold::Threshold;
 
 /// Times that a command locks some slots and finds that it needs others, before it locks all.
 const ROUNDS_MAX: Threshold = Threshold::new(4, 2);
@@ -173,7 +173,7 @@ impl LaneState {
         } else if from == self.lane {
             self.on_looked_up(from, message);
         } else {
-            self.exchange.outbox.post(from, LaneMessage::LookedUp(message));
+            self.exchange.mailer.post(from, LaneMessage::LookedUp(message));
         }
     }
 
@@ -247,6 +247,6 @@ fn ask(state: &mut LaneState, lane: LaneId, message: Box<LookUp>) {
     if lane == state.lane {
         state.storage.fetches.look_up(lane, message, &mut state.store);
     } else {
-        state.exchange.outbox.post(lane, LaneMessage::LookUp(message));
+        state.exchange.mailer.post(lane, LaneMessage::LookUp(message));
     }
 }

@@ -2,10 +2,9 @@
 //! releases, and each lane writes its own. Whatever could refuse the command is checked before the first lane is asked.
 
 use ringlane_command::{Args, CommandSpec};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_message::slots::keys::KeyList;
 use ringlane_store::{Expiry, KEY_BYTES_MAX, NoticeClasses, Store, Traces};
-
-use crate::message::slots::keys::KeyList;
-use crate::rule::{self, Rule};
 
 /// Whether the lanes may write the pairs of this command themselves. Otherwise its handler runs on the scratch store,
 /// where it refuses a key that is too long, and emits notifications in the order of the keys and before the reply.

@@ -4,10 +4,10 @@
 use std::ops::Range;
 
 use ringlane_base::{Database, LaneId, Slot};
+use ringlane_message::exec_options::Mark;
+use ringlane_message::notes::Note;
 
 use crate::lane::state::LaneState;
-use crate::message::exec_options::Mark;
-use crate::message::notes::Note;
 use crate::multi::coordinator::coordinators::Coordinator;
 
 impl LaneState {
@@ -49,7 +49,7 @@ impl LaneState {
         if lane == self.lane {
             self.remember_read(client_lane, mark, database, key);
         } else {
-            self.exchange.outbox.post_note(
+            self.exchange.mailer.post_note(
                 lane,
                 Note::Remember { client_lane, mark, keys: vec![(database, key.to_vec())] },
             );

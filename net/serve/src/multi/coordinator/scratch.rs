@@ -9,7 +9,15 @@ use bytes::Bytes;
 use ringlane_base::{Database, SLOT_COUNT};
 use ringlane_command::cold::TOO_MUCH_COLD_DATA;
 use ringlane_command::{Args, Lookups, Run};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::Stretch;
+use ringlane_message::exec_options::{Mark, Outcome, Slices};
+use ringlane_message::parcel::{Named, Request};
+use ringlane_message::returns::{Done, Whose};
+use ringlane_message::slots::keys::{KeyList, Need};
 use ringlane_script::{READS_MAX, StoreKind};
+use ringlane_session::reply::RespReply;
 use ringlane_store::{
     Asked, Budget, ClassUses, Detail, Listener, NoticeClasses, Options, Reads, Removal, Store,
 };
@@ -20,19 +28,11 @@ use super::lookups::CheckedClient;
 use crate::execute::rights::{carried_user, report_denials};
 use crate::execute::run::{Host, run_here, run_looking_up};
 use crate::execute::visit::Visit;
-use crate::io::clock;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::Stretch;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{Mark, Outcome, Slices};
-use crate::message::parcel::{Named, Request};
-use crate::message::returns::{Done, Whose};
-use crate::message::slots::keys::{KeyList, Need};
 use crate::multi::coordinator::coordinators::{Coordinator, Scratch};
 use crate::offload::helpers::Surroundings;
 use crate::offload::offloads::{Ordered, give_back};
 use crate::offload::scripts::ScriptOffload;
-use crate::threshold::Threshold;
 use crate::wait::attempt::{Attempt, run_waiting};
 
 /// Commands that name keys by patterns may go through so many times as many elements here as

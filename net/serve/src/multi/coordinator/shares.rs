@@ -6,23 +6,23 @@
 use ringlane_base::{LaneId, Owners, Slot};
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{CommandSpec, Merge, Run};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_locks::slots_by_lane;
+use ringlane_message::exec_options::Slices;
+use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
+use ringlane_message::merge::Merged;
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::slots::SlotSet;
 use ringlane_store::KEY_BYTES_MAX;
 
 use super::Progress;
-use crate::io::clock;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::lane::state::LaneState;
-use crate::message::exec_options::Slices;
-use crate::message::lane_message::{LaneMessage, RemoteTransaction};
-use crate::message::merge::Merged;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::slots::SlotSet;
 use crate::multi::coordinator::coordinators::{
     Coordinator, Coordinators, Heavy, Partial, Piece, Share,
 };
 use crate::multi::coordinator::groups::Group;
-use crate::multi::order::slots_by_lane;
-use crate::threshold::Threshold;
 
 /// Keys whose slots are found in one slice.
 const SURVEY_KEYS: Threshold = Threshold::new(2048, 3);
@@ -176,7 +176,7 @@ impl LaneState {
                 self.on_remote_transaction(lane, Box::new(remote_transaction));
             } else {
                 self.exchange
-                    .outbox
+                    .mailer
                     .post(lane, LaneMessage::RemoteTransaction(Box::new(remote_transaction)));
             }
         }
@@ -214,7 +214,7 @@ impl LaneState {
             };
             let shares = &mut heavy.shares;
             let share = shares.iter().position(|it| it.lane == lane).unwrap_or_else(|| {
-                shares.push(Share { lane, commands: self.exchange.outbox.fresh() });
+                shares.push(Share { lane, commands: self.exchange.mailer.fresh() });
                 shares.len() - 1
             });
             let to = &mut shares[share].commands;
@@ -283,7 +283,7 @@ impl LaneState {
             }
         }
         for share in shares {
-            self.exchange.outbox.recycle(share.commands);
+            self.exchange.mailer.recycle(share.commands);
         }
     }
 

@@ -4,23 +4,21 @@
 
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::FormedKeys;
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_io::clock;
+use ringlane_locks::{Acquired, Arrival, Holding, Locks, Next, SlotAcquire, Waiter};
+use ringlane_message::exec_options::Slices;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::slots::{Answer, Ask, Grant, Holder, LockRequest, Release};
 use ringlane_settings::LiveSettings;
 use ringlane_store::{ClassUses, Store};
 use smallvec::SmallVec;
 
 use crate::execute::cold::run_queue;
-use crate::io::clock;
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::message::exec_options::Slices;
-use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::Parcel;
-use crate::message::permit::Holding;
-use crate::message::slots::{Answer, Ask, Grant, Holder, LockRequest, Release};
 use crate::multi::coordinator::{grants, pairs};
-use crate::multi::locks::{Acquired, Arrival, Locks, Waiter};
-use crate::multi::slot_acquire::{Next, SlotAcquire};
 use crate::regions::adapter as regions;
-use crate::rule::{self, Rule};
 use crate::wait::marks::Watches;
 
 /// The slots of the keys that one command has claimed.
@@ -86,7 +84,7 @@ impl LaneState {
         if to == self.lane {
             self.on_grant(grant);
         } else {
-            self.exchange.outbox.post(to, LaneMessage::Grant(Box::new(grant)));
+            self.exchange.mailer.post(to, LaneMessage::Grant(Box::new(grant)));
         }
     }
 
@@ -165,7 +163,7 @@ impl LaneState {
             // other.
             self.tasks.coordinators.permitted = Some(holder);
         } else {
-            self.exchange.outbox.post(lane, LaneMessage::Permit(holder));
+            self.exchange.mailer.post(lane, LaneMessage::Permit(holder));
         }
     }
 

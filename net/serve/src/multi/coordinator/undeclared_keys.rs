@@ -6,6 +6,17 @@
 use ringlane_base::{LaneId, Owners, Slot};
 use ringlane_command::cold::{TOO_MUCH_COLD_DATA, ValueUse, meets_stub, value_use};
 use ringlane_command::{Args, CommandSpec, Merge};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
+use ringlane_locks::{SlotAcquire, by_lane};
+use ringlane_message::exec_options::{ExecOptions, Slices, user_for};
+use ringlane_message::gather::Recipient;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::parcel::{Named, Parcel, Request, ReturnTo};
+use ringlane_message::scan;
+use ringlane_message::slots::keys::{KeyList, Need};
+use ringlane_message::slots::{Ask, Grant, Holder, LockRequest, Release};
 use ringlane_script::{HeavyCall, LaneScripts, Needs};
 use ringlane_store::{Detail, Listener, Store};
 
@@ -13,23 +24,11 @@ use crate::cold::grant_holds::ColdGrant;
 use crate::execute::counted::Counted;
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::message::exec_options::{ExecOptions, Slices, user_for};
-use crate::message::gather::Recipient;
-use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Named, Parcel, Request, ReturnTo};
-use crate::message::scan;
-use crate::message::slots::keys::{KeyList, Need};
-use crate::message::slots::{Ask, Grant, Holder, LockRequest, Release};
 use crate::multi::coordinator::coordinators::{Coordinator, Coordinators, Scratch, Turn};
 use crate::multi::coordinator::grants::export_entries;
 use crate::multi::coordinator::groups::{Group, group_of_lane};
-use crate::multi::order::by_lane;
-use crate::multi::slot_acquire::SlotAcquire;
 use crate::offload::offloads::Offload;
-use crate::threshold::Threshold;
 
 /// Beyond this many keys, the scratch store returns all of them before it takes more. This many can be returned within
 /// one turn.
@@ -188,7 +187,7 @@ impl LaneState {
         if lane == self.lane {
             self.on_lock_request(lane, request, 0);
         } else {
-            self.exchange.outbox.post(lane, LaneMessage::Lock(request));
+            self.exchange.mailer.post(lane, LaneMessage::Lock(request));
         }
         Some(false)
     }

@@ -3,8 +3,8 @@
 
 use crate::lane::state::LaneState;
 use crate::lanes::Lanes;
-use crate::message::cluster_state::SharedClusterState;
 use crate::nodes::state::Nodes;
+use crate::shared::cluster_state::SharedClusterState;
 
 impl Lanes {
     /// Whether these are the lanes of a cluster node.

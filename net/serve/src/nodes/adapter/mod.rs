@@ -18,12 +18,12 @@ mod routing;
 use ringlane_base::LaneId;
 use ringlane_cluster_core::interface::{Carries, Report};
 use ringlane_command::{CommandError, Flags, Reply};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::parcel::{Request, ReturnTo};
+use ringlane_session::reply::RespReply;
 
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::state::{LaneClients, LaneState};
-use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Request, ReturnTo};
 use crate::nodes::held::TAKEN_BACK;
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::reads::diversion;
@@ -55,7 +55,7 @@ impl LaneState {
                 if let LaneMessage::Requests(parcel) = &message {
                     self.clients.note_blocked_at(parcel.requests[0].return_to, to);
                 }
-                self.exchange.outbox.post(to, message);
+                self.exchange.mailer.post(to, message);
             }
             Output::Hold(work) => self.on_not_home(work, TAKEN_BACK),
             Output::BlockedNowhere(place) => self.clients.note_blocked_at(place, LaneId::NOBODY),

@@ -6,13 +6,13 @@ use ringlane_base::LaneId;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::{self, Carries};
 use ringlane_cluster_core::wire::Malformed;
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::lane_message::LaneMessage;
 use ringlane_store::ClassUses;
 use smallvec::SmallVec;
 
-use crate::io::clock;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::lane_message::LaneMessage;
 use crate::nodes::in_flight::{Received, is_of_peer};
 use crate::nodes::outputs::Failure;
 use crate::nodes::users;
@@ -23,7 +23,7 @@ use crate::wait::queues::Departed;
 
 /// Messages to and from peers.
 impl LaneState {
-    /// Passes all messages for peers from the outbox to their links.
+    /// Passes all messages for peers from the mailer to their links.
     pub fn flush_to_peers(&mut self) {
         self.tell_scripts();
         let Some(nodes) = &mut self.cluster.nodes else { return };
@@ -31,7 +31,7 @@ impl LaneState {
             .transport
             .set_holds_replies(self.storage.disk.holds_replies() || self.storage.disk.is_broken());
         let waiting: SmallVec<[LaneId; 16]> =
-            SmallVec::from_slice(self.exchange.outbox.remote_recipients());
+            SmallVec::from_slice(self.exchange.mailer.remote_recipients());
         for peer in waiting {
             let Some(nodes) = &mut self.cluster.nodes else { return };
             let version = self.config.live.users.version();
@@ -44,11 +44,11 @@ impl LaneState {
             let has_own_users =
                 version == 0 && self.config.live.users.iter().any(|user| !user.is_unrestricted());
             let withheld = if has_own_users {
-                users::withhold(peer, &mut self.exchange.outbox)
+                users::withhold(peer, &mut self.exchange.mailer)
             } else {
                 Vec::new()
             };
-            let outputs = nodes.transport.flush(peer, &mut self.exchange.outbox, nodes.now);
+            let outputs = nodes.transport.flush(peer, &mut self.exchange.mailer, nodes.now);
             self.apply_outputs(withheld.into_iter().chain(outputs));
         }
     }
@@ -61,7 +61,7 @@ impl LaneState {
         let changes = self.tasks.scripts.take_news();
         let Some(nodes) = &mut self.cluster.nodes else { return Vec::new() };
         let peers = nodes.transport.peers_mut();
-        nodes.script_sync.broadcast(&changes, peers, &mut self.exchange.outbox)
+        nodes.script_sync.broadcast(&changes, peers, &mut self.exchange.mailer)
     }
 
     /// Takes a frame from a peer's request link. The caller handles a returned message as if a lane of this node had
@@ -77,7 +77,7 @@ impl LaneState {
         let Some(nodes) = &mut self.cluster.nodes else { return Ok(None) };
         let (seed, now) = (self.shared.hash_seed, nodes.now);
         let Some(received) =
-            nodes.transport.receive(from, frame, seed, &mut self.exchange.outbox, now)?
+            nodes.transport.receive(from, frame, seed, &mut self.exchange.mailer, now)?
         else {
             return Ok(None);
         };
@@ -115,10 +115,10 @@ impl LaneState {
                 nodes.transport.on_close_offer(from, is_needed, now);
             }
             Received::CloseResponse { agrees } => {
-                let (is_needed, outbox) = (self.needs_link(from), &mut self.exchange.outbox);
+                let (is_needed, mailer) = (self.needs_link(from), &mut self.exchange.mailer);
                 let Some(nodes) = &mut self.cluster.nodes else { return Ok(None) };
                 let outputs =
-                    nodes.transport.on_close_response((from, agrees), is_needed, outbox, now);
+                    nodes.transport.on_close_response((from, agrees), is_needed, mailer, now);
                 self.apply_outputs(outputs);
             }
             Received::MalformedTransaction(transaction) => {
@@ -139,7 +139,7 @@ impl LaneState {
     ) -> Option<(ConnectionId, Option<ConnectionId>)> {
         self.cluster.nodes.as_mut()?.transport.add_link(
             link,
-            &mut self.exchange.outbox,
+            &mut self.exchange.mailer,
             clock::since_boot(),
         )
     }
@@ -160,14 +160,14 @@ impl LaneState {
                 && let Some(cluster_state) = &self.shared.cluster_state
                 && let Some(value) = cluster_state.keyspace_events()
             {
-                self.exchange.outbox.post(peer, LaneMessage::KeyspaceEvents(value));
+                self.exchange.mailer.post(peer, LaneMessage::KeyspaceEvents(value));
             }
             return;
         }
-        let outputs = nodes.transport.write_unsent(peer, &mut self.exchange.outbox, nodes.now);
+        let outputs = nodes.transport.write_unsent(peer, &mut self.exchange.mailer, nodes.now);
         if nodes.script_sync.on_link_opened(self.lane, peer, nodes.transport.peers_mut()) {
             for news in self.shared.scripts.all_news() {
-                self.exchange.outbox.post(peer, LaneMessage::News(news));
+                self.exchange.mailer.post(peer, LaneMessage::News(news));
             }
         }
         self.apply_outputs(outputs);
@@ -177,7 +177,7 @@ impl LaneState {
     pub fn on_invited(&mut self, by: Member) {
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(peer) = nodes.transport.peers().number(by) else { return };
-        let output = nodes.transport.open_link(peer, &mut self.exchange.outbox, nodes.now);
+        let output = nodes.transport.open_link(peer, &mut self.exchange.mailer, nodes.now);
         self.apply_outputs(output);
     }
 
@@ -194,7 +194,7 @@ impl LaneState {
         nodes.held.mark_due();
         let shares_shard = |member| nodes.replication.shares_shard_with(member);
         let Some(tick) =
-            nodes.transport.tick(&nodes.table, shares_shard, &mut self.exchange.outbox, now)
+            nodes.transport.tick(&nodes.table, shares_shard, &mut self.exchange.mailer, now)
         else {
             return;
         };
@@ -217,9 +217,9 @@ impl LaneState {
         }
     }
 
-    /// Whether a message in the outbox, a handover, a watch, a lease or a cached key depends on the request link to a peer.
+    /// Whether a message in the mailer, a handover, a watch, a lease or a cached key depends on the request link to a peer.
     fn needs_link(&self, peer: LaneId) -> bool {
-        self.exchange.outbox.has_messages(peer)
+        self.exchange.mailer.has_messages(peer)
             || self.cluster.nodes.as_ref().is_some_and(|nodes| nodes.table.awaits_handover(peer))
             || self.watchers.tracking.needs_link(peer)
             || self.store.has_lease_of(&clients_of(peer))
@@ -228,7 +228,7 @@ impl LaneState {
 
     pub fn link_lost(&mut self, peer: LaneId, carries: Carries) {
         let Some(nodes) = &mut self.cluster.nodes else { return };
-        let Some(member) = nodes.transport.on_link_lost(peer, carries, &mut self.exchange.outbox)
+        let Some(member) = nodes.transport.on_link_lost(peer, carries, &mut self.exchange.mailer)
         else {
             return;
         };
@@ -257,7 +257,7 @@ impl LaneState {
         self.apply_outputs(owed);
         // Applying those outputs may have posted more messages for the peer.
         let Some(nodes) = &mut self.cluster.nodes else { return };
-        let unsent = nodes.transport.take_back_unsent(peer, &mut self.exchange.outbox);
+        let unsent = nodes.transport.take_back_unsent(peer, &mut self.exchange.mailer);
         self.apply_outputs(unsent);
         // The peer's own commands, leases and watches end too.
         self.watchers

@@ -8,16 +8,16 @@ use ringlane_base::{LaneId, Shard, Slot};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_command::{Args, CommandError, Flags};
+use ringlane_io::clock;
+use ringlane_io::reply_buffer::Stretch;
+use ringlane_message::exec_options::Outcome;
+use ringlane_message::lane_message::RemoteTransaction;
+use ringlane_message::parcel::{Parcel, Request, RequiredAcks};
 
 use crate::caching::policy::writes_through;
 use crate::caching::write_waits::WriteWait;
 use crate::clients::parked::{Reason, Wait};
-use crate::io::clock;
-use crate::io::reply_buffer::Stretch;
 use crate::lane::state::{LaneCluster, LaneState};
-use crate::message::exec_options::Outcome;
-use crate::message::lane_message::RemoteTransaction;
-use crate::message::parcel::{Parcel, Request, RequiredAcks};
 use crate::nodes::compression::COMPRESSED_VERSION;
 use crate::nodes::replication::Parts;
 use crate::nodes::required_acks::{Finished, NO_REPLICAS};
@@ -196,14 +196,14 @@ impl LaneCluster {
 fn end_reads_turn(state: &mut LaneState) {
     let Some(nodes) = state.cluster.nodes.as_deref_mut() else { return };
     if nodes.replication.replicas_mut().is_some_and(Replicas::take_freshened) {
-        state.cluster.replica_reads.wake_lanes(&mut state.exchange.outbox);
+        state.cluster.replica_reads.wake_lanes(&mut state.exchange.mailer);
     }
     let (table, peers) = (&nodes.table, nodes.transport.peers());
     let primary_of = |shard| Some(table.number_of(table.topology()?.primary(shard)?, peers));
     for key in state.store.take_renewals() {
         state.cluster.replica_reads.note_renewal(key);
     }
-    state.cluster.replica_reads.send_uses(primary_of, &mut state.exchange.outbox);
+    state.cluster.replica_reads.send_uses(primary_of, &mut state.exchange.mailer);
     if state.clients.parked.count(Reason::FreshReplica) == 0 {
         return;
     }

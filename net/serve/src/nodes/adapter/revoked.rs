@@ -3,12 +3,12 @@
 
 use ringlane_base::LaneId;
 use ringlane_command::{Access, Flags};
+use ringlane_io::clock;
+use ringlane_message::waits::Unblock;
 
 use super::refuse_work;
 use crate::access::waiting;
-use crate::io::clock;
 use crate::lane::state::LaneState;
-use crate::message::waits::Unblock;
 use crate::nodes::sent::RequestId;
 use crate::nodes::wire::PeerMessage;
 use crate::nodes::work::Work;
@@ -17,7 +17,7 @@ use crate::nodes::work::Work;
 pub fn review_sent(state: &mut LaneState) -> bool {
     let (begun, epoch) = (clock::ticks(), state.clients.logins.epoch());
     if state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.sent_review.needs_pass(epoch)) {
-        // The outbox may hold requests that the former users have permitted.
+        // The mailer may hold requests that the former users have permitted.
         state.flush_to_peers();
         let Some(nodes) = &mut state.cluster.nodes else { return false };
         nodes.sent_review.begin_pass(epoch, nodes.transport.peers());

@@ -6,22 +6,20 @@ use ringlane_base::{LaneId, Shard, ShardSet, Slot};
 use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::interface::Published;
 use ringlane_command::{Args, CommandError, Flags};
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::Slices;
+use ringlane_message::gather::{Kind, Recipient, Spread};
+use ringlane_message::lane_message::{Abandoned, LaneMessage, RemoteTransaction, Returned, Settle};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::waits::Unblock;
 use ringlane_settings::{Catalog, Settings};
 use ringlane_store::Store;
 
 use crate::access::check;
 use crate::clients::connection::Phase;
 use crate::documents::barrier;
-use crate::io::clock;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
-use crate::message::directory;
-use crate::message::exec_options::Slices;
-use crate::message::gather::{Kind, Recipient, Spread};
-use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction, Returned, Settle};
-use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::shared::Shared;
-use crate::message::waits::Unblock;
 use crate::nodes::everywhere::{self, Withdrawn};
 use crate::nodes::outputs::Output;
 use crate::nodes::replication::Parts;
@@ -29,6 +27,8 @@ use crate::nodes::routing::Router;
 use crate::nodes::table::Table;
 use crate::nodes::work::{self, Work};
 use crate::nodes::{held, replication};
+use crate::shared::directory;
+use crate::shared::state::Shared;
 use crate::wait::queues::Departed;
 
 const REPLICA_LOST: CommandError =
@@ -113,7 +113,7 @@ impl LaneState {
         let has_single = nodes.table.is_single() || new.table.is_single();
         let (version, peers) = (new.version, nodes.transport.peers_mut());
         let is_new_identity =
-            nodes.table.adopt(Arc::clone(&new), peers, &mut self.exchange.outbox, nodes.now);
+            nodes.table.adopt(Arc::clone(&new), peers, &mut self.exchange.mailer, nodes.now);
         let has_new_layout = has_single && (is_new_identity || old_layout != Some(new_layout));
         adopt_write_policy(&nodes.table, &mut self.store);
         // They also replace those that a journal has left.
@@ -164,7 +164,7 @@ impl LaneState {
             self.watchers.invalidate_all(None);
         }
         self.touch_watches(|slot| old.lane_of(slot) != new.lane_of(slot));
-        self.watchers.tracking.on_new_owners(&old, &new, &mut self.exchange.outbox);
+        self.watchers.tracking.on_new_owners(&old, &new, &mut self.exchange.mailer);
         self.set_owners(Arc::new(new));
         turn_away_fetching(self);
     }
@@ -194,11 +194,11 @@ impl LaneState {
         let Some(nodes) = &mut self.cluster.nodes else { return };
         for (_, parcel) in blocked.into_iter().chain(fetching) {
             self.exchange
-                .outbox
+                .mailer
                 .post(from, held::returning(Work::Request(parcel), &nodes.table, false));
         }
-        nodes.held.return_to_sender(from, &shards, &nodes.table, &mut self.exchange.outbox);
-        self.exchange.outbox.post(from, LaneMessage::Settled(wanted.version));
+        nodes.held.return_to_sender(from, &shards, &nodes.table, &mut self.exchange.mailer);
+        self.exchange.mailer.post(from, LaneMessage::Settled(wanted.version));
     }
 }
 
@@ -219,7 +219,7 @@ impl LaneState {
         if let Some(nodes) = self.cluster.nodes.as_ref().filter(|_| self.cluster.is_spread) {
             Router::new(&nodes.table, &self.cluster.owners).stamp_request(&mut request, args);
         }
-        self.exchange.outbox.request(to, request, args, blobs);
+        self.exchange.mailer.request(to, request, args, blobs);
     }
 
     #[cold]
@@ -237,7 +237,7 @@ impl LaneState {
         if let Some(nodes) = &self.cluster.nodes {
             Router::new(&nodes.table, &self.cluster.owners).stamp(&mut transaction.commands);
         }
-        self.exchange.outbox.post(to, LaneMessage::RemoteTransaction(transaction));
+        self.exchange.mailer.post(to, LaneMessage::RemoteTransaction(transaction));
     }
 
     /// Has each owner run its part of a command on all shards. The command is held while a shard has no owner.
@@ -266,7 +266,7 @@ impl LaneState {
             if lane == self.lane {
                 self.run_parcel(lane, Parcel::of_one(request, args));
             } else {
-                self.exchange.outbox.request(lane, request, args.from(1), &[]);
+                self.exchange.mailer.request(lane, request, args.from(1), &[]);
             }
         }
     }
@@ -293,13 +293,13 @@ impl LaneState {
             && !self.cluster.is_spread
         {
             let (Request { return_to, version, .. }, mut refusal) =
-                (parcel.requests[0], self.exchange.outbox.fresh());
+                (parcel.requests[0], self.exchange.mailer.fresh());
             refusal.refuse(return_to, version, &REPLICA_LOST);
             return self.apply_output(Output::Deliver { to: from, parcel: refusal });
         }
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let router = Router::new(&nodes.table, &self.cluster.owners);
-        if let Some(work) = nodes.held.turn_away(from, work, router, &mut self.exchange.outbox) {
+        if let Some(work) = nodes.held.turn_away(from, work, router, &mut self.exchange.mailer) {
             self.hold(from, work);
         }
     }
@@ -387,7 +387,7 @@ impl LaneState {
         let owing = peers.filter(|(_, peer)| peer.is_owed());
         let here = self.shared.lanes_except(self.lane);
         for lane in here.chain(owing.map(|(number, _)| number)) {
-            self.exchange.outbox.post(lane, LaneMessage::Abandoned(Box::new(abandoned.clone())));
+            self.exchange.mailer.post(lane, LaneMessage::Abandoned(Box::new(abandoned.clone())));
         }
     }
 }

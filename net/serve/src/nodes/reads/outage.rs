@@ -7,8 +7,7 @@
 use indexmap::IndexSet;
 use ringlane_base::Millis;
 use ringlane_command::{Access, Args, CommandSpec, Flags, FormedKeys, Merge, Run};
-
-use crate::io::ring::ConnectionId;
+use ringlane_io::ring::ConnectionId;
 
 /// How often a lane finds out which of its replicas are complete.
 const SURVEY_MS: u64 = 100;

@@ -3,8 +3,7 @@
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::losses::Loss;
 use ringlane_cluster_core::{Epoch, Topology};
-
-use crate::io::written::AtRisk;
+use ringlane_session::written::AtRisk;
 
 /// Any number of tables may lie between the two.
 pub fn between(old: &Published, new: &Published) -> AtRisk {

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ringlane_base::{LaneId, Millis, Owners};
+use ringlane_io::ring::ConnectionId;
 
 use super::Goal;
 use super::confirmations::Confirmations;
-use crate::io::ring::ConnectionId;
 
 /// How long the primaries have to report their counts after a WAIT has ended. An idle primary notices the timeout only
 /// at its next tick, and its answer has to travel.

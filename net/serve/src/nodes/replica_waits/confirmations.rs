@@ -8,8 +8,7 @@
 use std::ops::Range;
 
 use ringlane_base::{Millis, ShardSet};
-
-use crate::io::written::Written;
+use ringlane_session::written::Written;
 
 /// The pause between a sweep and its questions. It makes them rare, and keeps young writes out of them.
 const PAUSE_MS: u64 = 3000;

@@ -8,11 +8,11 @@
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::wire::Malformed;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::carried::{Address, Carried, Content, UNSENT_BYTES_MAX, weight_of};
+use ringlane_message::mailer::Mailer;
 
 use super::Transport;
-use crate::io::ring::ConnectionId;
-use crate::message::carried::{Address, Carried, Content, UNSENT_BYTES_MAX, weight_of};
-use crate::message::outbox::Outbox;
 use crate::nodes::carrier::Event;
 use crate::nodes::channel::Channel;
 use crate::nodes::link::{Link, Links};
@@ -22,23 +22,23 @@ use crate::nodes::peers::{Path, PeerChannel};
 /// Bytes.
 impl Transport {
     /// Takes a message of a channel of this node to its shared link.
-    pub fn carry(&mut self, carried: Carried, outbox: &mut Outbox) {
-        self.carrier.send(carried, &mut self.links, outbox);
+    pub fn carry(&mut self, carried: Carried, mailer: &mut Mailer) {
+        self.carrier.send(carried, &mut self.links, mailer);
     }
 
     /// Passes a turn's output of the channels to their carriers. `may_cork` lets output wait for that of later turns.
-    pub fn drive_channels(&mut self, may_cork: bool, outbox: &mut Outbox) {
+    pub fn drive_channels(&mut self, may_cork: bool, mailer: &mut Mailer) {
         for at in 0.. {
             let Some(link) = self.links.busy_link(at) else { break };
             if link.carries() == Carries::Channels {
                 if let Some(peer) = self.peers.get(link.peer()) {
-                    self.carrier.note_progress(peer.member, link, outbox);
+                    self.carrier.note_progress(peer.member, link, mailer);
                 }
             } else if link.is_channel()
                 && !(may_cork && link.cork())
                 && let Some(carried) = link.next_for_carrier()
             {
-                self.carry(carried, outbox);
+                self.carry(carried, mailer);
             }
         }
     }
@@ -47,11 +47,11 @@ impl Transport {
     pub fn read_shared_link(
         &mut self,
         id: ConnectionId,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) -> Result<(), Malformed> {
         let Some(link) = self.links.get(id) else { return Ok(()) };
         let peer = self.peers.get(link.peer()).ok_or(Malformed::Meaningless)?;
-        self.carrier.read(peer.member, link, outbox)
+        self.carrier.read(peer.member, link, mailer)
     }
 
     #[inline]
@@ -68,7 +68,7 @@ impl Transport {
     pub fn on_carried(
         &mut self,
         Carried { address, content, flow }: Carried,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         now: Millis,
     ) -> Option<ChannelNews> {
         let number = self.peers.number(address.peer());
@@ -83,7 +83,7 @@ impl Transport {
                     link.take_carried(bytes, now);
                 }
                 if ends_congestion {
-                    self.signal(address, Content::Resume, outbox);
+                    self.signal(address, Content::Resume, mailer);
                 }
                 news
             }
@@ -102,13 +102,13 @@ impl Transport {
             Content::Invite => Some(ChannelNews::Invited(address.peer())),
             Content::Open { takes_over } => {
                 let peer = self.peers.add(address.peer(), now);
-                outbox.make_room(self.peers.end());
+                mailer.make_room(self.peers.end());
                 // The direct link may have been lost, or may still be on its way from the control plane.
                 let peer = peer.filter(|it| {
                     takes_over == self.request_link(*it).is_some() && !self.has_backlog(*it)
                 });
                 let answer = if peer.is_some() { Content::Accept } else { Content::Reset };
-                self.signal(address, answer, outbox);
+                self.signal(address, answer, mailer);
                 self.add_channel(peer?, Channel::new(address, flow?), address, now)
             }
             Content::Accept if known.is_some_and(|it| it.link.is_none()) => {
@@ -120,22 +120,22 @@ impl Transport {
             }
             // The peer has been forgotten meanwhile.
             Content::Accept if known.is_none() => {
-                self.signal(address, Content::Reset, outbox);
+                self.signal(address, Content::Reset, mailer);
                 None
             }
             Content::Accept | Content::Wait | Content::Resume => None,
         }
     }
 
-    fn signal(&mut self, address: Address, content: Content, outbox: &mut Outbox) {
-        self.carry(Carried { address, content, flow: None }, outbox);
+    fn signal(&mut self, address: Address, content: Content, mailer: &mut Mailer) {
+        self.carry(Carried { address, content, flow: None }, mailer);
     }
 }
 
 /// Opening and closing.
 impl Transport {
     /// Asks for a peer's request link: its carrier for a channel, or else the control plane through the returned output.
-    pub(super) fn connect(&mut self, to: LaneId, outbox: &mut Outbox) -> Option<Output> {
+    pub(super) fn connect(&mut self, to: LaneId, mailer: &mut Mailer) -> Option<Output> {
         if self.has_backlog(to) {
             return None;
         }
@@ -149,13 +149,13 @@ impl Transport {
         let (near, far) = (self.lane, peer.member.lane);
         let mut address = Address { carrier, far_carrier, near, far, generation: 0 };
         if !opens {
-            self.signal(address, Content::Invite, outbox);
+            self.signal(address, Content::Invite, mailer);
         } else if peer.channel.is_none() {
             self.generation = self.generation.wrapping_add(1);
             address.generation = self.generation;
             peer.channel = Some(PeerChannel { address, link: None });
             let takes_over = peer.demand.link(Carries::Requests).is_some();
-            self.signal(address, Content::Open { takes_over }, outbox);
+            self.signal(address, Content::Open { takes_over }, mailer);
         }
         None
     }
@@ -211,10 +211,10 @@ impl Transport {
     }
 
     /// Closes a channel that has failed or ended. Returns None if nothing is lost with it.
-    pub fn lose_channel(&mut self, id: ConnectionId, outbox: &mut Outbox) -> Option<ChannelLoss> {
+    pub fn lose_channel(&mut self, id: ConnectionId, mailer: &mut Mailer) -> Option<ChannelLoss> {
         let peer = self.links.get(id)?.peer();
         let in_use = self.request_link(peer);
-        self.close_channel(peer, outbox);
+        self.close_channel(peer, mailer);
         if in_use? != id {
             return in_use.map(ChannelLoss::DirectLink);
         }
@@ -223,11 +223,11 @@ impl Transport {
     }
 
     /// Resets the channel to a peer, if one is open or opening.
-    pub(super) fn close_channel(&mut self, peer: LaneId, outbox: &mut Outbox) {
+    pub(super) fn close_channel(&mut self, peer: LaneId, mailer: &mut Mailer) {
         let Some(channel) = self.peers.get_mut(peer).and_then(|it| it.channel.take()) else {
             return;
         };
-        self.signal(channel.address, Content::Reset, outbox);
+        self.signal(channel.address, Content::Reset, mailer);
         if let Some(id) = channel.link {
             self.links.remove(id);
         }

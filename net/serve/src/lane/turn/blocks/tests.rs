@@ -2,14 +2,14 @@
 
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::table;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::ExecOptions;
+use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
+use ringlane_message::parcel::{Request, ReturnTo};
 
-use crate::io::ring::ConnectionId;
 use crate::lane::turn::Lane;
 use crate::lane::turn::harness::{Node, Setup};
-use crate::message::exec_options::ExecOptions;
-use crate::message::lane_message::LaneMessage;
-use crate::message::outbox::MAILBOX_BLOCKS_MAX;
-use crate::message::parcel::{Request, ReturnTo};
 
 /// No lane has this connection, so answers to it are dropped.
 const NOBODY: ReturnTo =
@@ -30,11 +30,11 @@ fn a_lane_may_sleep_at_a_full_mailbox_and_is_woken_when_there_is_room() {
     let Node { shared, mut lanes } = node(2);
     let [sender, receiver] = &mut lanes[..] else { unreachable!("there are two") };
     for _ in 0..MAILBOX_BLOCKS_MAX + 5 {
-        sender.state.exchange.outbox.post(LaneId(1), LaneMessage::Late(NOBODY));
+        sender.state.exchange.mailer.post(LaneId(1), LaneMessage::Late(NOBODY));
         turn(sender);
     }
     // The last five messages share a block.
-    assert_eq!(sender.state.exchange.outbox.waiting(), 1);
+    assert_eq!(sender.state.exchange.mailer.waiting(), 1);
     assert!(!sender.can_send());
     shared.lines[0].doze.prepare_sleep();
 
@@ -43,7 +43,7 @@ fn a_lane_may_sleep_at_a_full_mailbox_and_is_woken_when_there_is_room() {
     assert!(!shared.lines[0].doze.sender_should_wake(), "the receiver has not woken it");
     assert!(sender.can_send());
     turn(sender);
-    assert!(sender.state.exchange.outbox.is_empty());
+    assert!(sender.state.exchange.mailer.is_empty());
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn the_cut_parcels_of_all_lanes_go_on_in_turn() {
     let request = Request::new(NOBODY, table::find(b"incr").unwrap(), None, ExecOptions::default());
     for lane in &mut node.lanes[1..] {
         for _ in 0..100 {
-            lane.state.exchange.outbox.request(LaneId(0), request, &[key.as_bytes()], &[]);
+            lane.state.exchange.mailer.request(LaneId(0), request, &[key.as_bytes()], &[]);
         }
         turn(lane);
     }

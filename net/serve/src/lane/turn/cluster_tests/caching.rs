@@ -10,10 +10,11 @@ mod promises;
 mod world;
 mod writes;
 
+use ringlane_hooks::rule::Rule;
+
 use self::promises::{LOST_WRITE, OLDER_THAN_ORIGIN, STALE_READ, TWO_HOLDERS};
 use self::world::World;
 use crate::lane::turn::simulation::Seeded;
-use crate::rule::Rule;
 
 const SEEDS: u64 = 8;
 /// One of so many seeds must notice that a rule is left out.

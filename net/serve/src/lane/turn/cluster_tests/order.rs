@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::settings::SettingsChange;
+use ringlane_io::clock;
 
 use super::*;
-use crate::io::clock;
 
 /// Each shows another interleaving.
 const SEEDS: u64 = 40;

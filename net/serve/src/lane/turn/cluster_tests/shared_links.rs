@@ -4,13 +4,13 @@ mod seeds;
 mod world;
 
 use ringlane_cluster_core::interface::Carries;
+use ringlane_hooks::threshold;
+use ringlane_message::carried::{UNPROCESSED_BYTES_MAX, UNSENT_BYTES_MAX};
 
 use self::world::World;
 use crate::lane::turn::harness::member;
-use crate::message::carried::{UNPROCESSED_BYTES_MAX, UNSENT_BYTES_MAX};
 use crate::nodes::carrier::UNUSED_MS_MAX;
 use crate::nodes::link::{Link, UNREAD_BYTES_MAX};
-use crate::threshold;
 
 /// Two nodes with the usual limits. Lane `i` of the first has a link to lane `i % 3` of the second.
 fn two_nodes() -> World {

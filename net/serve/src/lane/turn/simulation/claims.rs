@@ -1,12 +1,13 @@
 //! These tests run the seeds of `contention`, and leave out each rule of claims in turn.
 
+use ringlane_hooks::rule::Rule;
+use ringlane_hooks::threshold;
+
 use super::contention::Scenario;
 use super::history::NO_ORDER;
 use super::workload::FIRST_READING_SEED;
 use super::world::{COLD_SEED, PASSED, World};
 use super::{SEEDS, Seeded, run_server, seeds_of};
-use crate::rule::Rule;
-use crate::threshold;
 
 const REPLICA_DIFFERS: &str = "the replica differs";
 

@@ -6,14 +6,14 @@ use ringlane_cluster_core::Step;
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_command::{Args, table};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_message::exec_options::ExecOptions;
 use ringlane_resp::Value;
 
 use super::model::{Call, Request};
 use crate::execute::run::run_here;
-use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::turn::Lane;
 use crate::lane::turn::harness::{Node, Nodes, member, rests_now};
-use crate::message::exec_options::ExecOptions;
 
 /// Begins the full sync of the second node.
 pub fn attach(nodes: &mut Nodes) {

@@ -15,20 +15,21 @@ use ringlane_store::TestDisk;
 use socket2::SockRef;
 
 pub use self::scenarios::PASSED;
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::TICK_MS;
+
 use super::client::Client;
 use super::contention::Scenario;
 use super::history::{self, Event};
 use super::model::{Call, Model, Request, SUBSCRIBERS, Word, key_positions};
 use super::replica;
 use super::workload::{CHANNELS, Workload, words};
-use crate::io::clock;
-use crate::io::ring::TICK_MS;
-use crate::io::session::PortKind;
 use crate::lane::turn::harness::{
     Node, Nodes, Setup, add_cold_file, connect, left_behind, rests_now,
 };
-use crate::message::shared::Shared;
 use crate::offload::helpers::{OffloadHelpers, OffloadWorker, Order};
+use crate::shared::state::Shared;
 
 /// In the seeds with this bit, every string is cold, and the disk completes its jobs late and in any order.
 pub const COLD_SEED: u64 = 1 << 33;

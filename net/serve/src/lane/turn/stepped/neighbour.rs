@@ -17,13 +17,13 @@ use ringlane_base::{HashSeed, Shard};
 use ringlane_cluster_core::interface::{Carries, Link};
 use ringlane_cluster_core::topology::Entry;
 use ringlane_cluster_core::{NodeFacts, RowChange, Standing, Step};
+use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::Stretch;
+use ringlane_message::lane_message::RemoteTransaction;
+use ringlane_message::parcel::{Parcel, ReturnTo};
 
 use super::super::harness::{Node, Nodes, Setup, connect, identity, member, rests_now};
 use super::{LINES_MAX, ROUNDS_MAX, Shown, step};
-use crate::io::reply_buffer::Stretch;
-use crate::io::session::PortKind;
-use crate::message::lane_message::RemoteTransaction;
-use crate::message::parcel::{Parcel, ReturnTo};
 use crate::nodes::link::write_frame;
 use crate::nodes::wire::{self, Frame};
 

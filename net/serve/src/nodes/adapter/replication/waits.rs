@@ -6,17 +6,17 @@ use ringlane_base::{LaneId, Shard, ShardSet};
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::{Standing, Topology};
 use ringlane_command::Reply;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::gather::{Gather, Kind, Recipient};
+use ringlane_message::lane_message::{Await, LaneMessage};
+use ringlane_message::parcel::ReturnTo;
 use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
+use ringlane_session::written::Written;
 
 use crate::clients::connection::Connections;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
-use crate::io::written::Written;
 use crate::lane::state::{LaneCluster, LaneExchange, LaneState};
-use crate::message::gather::{Gather, Kind, Recipient};
-use crate::message::lane_message::{Await, LaneMessage};
-use crate::message::parcel::ReturnTo;
 use crate::nodes::replica_waits::clients::{ClientWait, Next};
 use crate::nodes::replica_waits::confirmations::{ANSWER_MS, Due};
 use crate::nodes::replica_waits::{self, Goal, ShardMark};
@@ -289,7 +289,7 @@ fn ask(
     if lane == state.lane {
         state.on_await(lane, wanted);
     } else {
-        state.exchange.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
+        state.exchange.mailer.post(lane, LaneMessage::Await(Box::new(wanted)));
     }
 }
 
@@ -301,7 +301,7 @@ fn cut_short(state: &mut LaneState, gather: u32, lanes: Vec<LaneId>) {
             nodes.replica_waits.cut_short(lane, gather);
         } else if lane.index() < state.shared.lanes() || nodes.transport.peers().get(lane).is_some()
         {
-            state.exchange.outbox.post(lane, LaneMessage::Enough { gather });
+            state.exchange.mailer.post(lane, LaneMessage::Enough { gather });
         }
     }
 }

@@ -9,15 +9,15 @@ use ringlane_cluster_core::interface::{Carries, Published, Report};
 use ringlane_cluster_core::replication::GroupId;
 use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
 use ringlane_cluster_core::{Entry, Epoch, Member, Row, RowChange, Step};
+use ringlane_io::clock;
+use ringlane_io::ring::ConnectionId;
 use ringlane_store::{Class, Classes};
 
-use crate::io::clock;
-use crate::io::ring::ConnectionId;
 use crate::lane::turn::Lane;
 use crate::lane::turn::harness::{Node, Nodes, Setup, identity, member};
-use crate::message::origins::OriginQueue;
-use crate::message::shared::Shared;
 use crate::offload::disk_jobs::{DiskJobs, SteppedProposer};
+use crate::shared::origins::OriginQueue;
+use crate::shared::state::Shared;
 
 pub const NODES: usize = 3;
 pub const HASH_TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];

@@ -1,13 +1,13 @@
 //! These tests reach the limits of locks, invalidations and origins under simulated clocks.
 
 use ringlane_cluster_core::interface::Carries;
+use ringlane_hooks::threshold;
 
 use super::cluster::{Cluster, NODES, TICK_MS, node_of};
 use crate::lane::turn::cluster_tests::Client;
 use crate::lane::turn::harness::member;
 use crate::lane::turn::simulation::Seeded;
-use crate::message::origins::{JOBS_MAX, OriginAction};
-use crate::threshold;
+use crate::shared::origins::{JOBS_MAX, OriginAction};
 
 /// Returns a cluster in which only the shard of `{a}` has a replica, the primary of that shard, and a client of it.
 pub fn begin() -> (Seeded, Cluster, usize, Client) {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use fastrand::Rng;
+use ringlane_hooks::rule::{Rule, holds};
 use ringlane_store::Stamp;
 
 use crate::lane::turn::harness::Nodes;
-use crate::message::origins::{OriginAction, OriginAnswer, OriginJob};
-use crate::rule::{Rule, holds};
+use crate::shared::origins::{OriginAction, OriginAnswer, OriginJob};
 
 #[derive(Clone)]
 struct Write {

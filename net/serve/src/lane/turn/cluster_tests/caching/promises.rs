@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use ringlane_base::Millis;
+use ringlane_io::clock;
 use ringlane_resp::Value;
 
 use super::cluster::HASH_TAGS;
 use super::origin::Origin;
-use crate::io::clock;
 
 pub const STALE_READ: &str = "a read is stale";
 pub const TWO_HOLDERS: &str = "a lock has two holders";

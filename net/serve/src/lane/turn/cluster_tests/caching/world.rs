@@ -7,12 +7,12 @@ use fastrand::Rng;
 use ringlane_base::LaneId;
 use ringlane_cluster_core::Step;
 use ringlane_cluster_core::interface::Carries;
+use ringlane_io::listeners::PortKind;
 use ringlane_resp::Value;
 
 use super::cluster::{Cluster, NODES, node_of, shards};
 use super::origin::Origin;
 use super::promises::{Command, LOST_WRITE, Promises, items, read_delivered, rows, users};
-use crate::io::session::PortKind;
 use crate::lane::turn::cluster_tests::Client;
 use crate::lane::turn::harness::member;
 

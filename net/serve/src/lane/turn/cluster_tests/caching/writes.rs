@@ -1,14 +1,14 @@
 //! These tests play the origin call by call, while shards are handed over and simulated clocks reach their limits.
 
 use ringlane_cluster_core::interface::Carries;
+use ringlane_hooks::threshold;
+use ringlane_io::clock;
 
 use super::cluster::{Cluster, NODES, node_of};
 use super::limits::{begin, pass};
 use crate::caching::state::Caching;
-use crate::io::clock;
 use crate::lane::turn::simulation::Seeded;
-use crate::message::origins::{OriginAction, OriginAnswer, OriginJob};
-use crate::threshold;
+use crate::shared::origins::{OriginAction, OriginAnswer, OriginJob};
 
 fn take_calls(cluster: &Cluster, node: usize) -> Vec<OriginJob> {
     cluster.nodes.nodes[node].shared.origins[0].jobs().drain().collect()

@@ -9,9 +9,9 @@ use ringlane_base::{Shard, Slot};
 use ringlane_cluster_core::interface::{Carries, Cipher, Link, Report};
 use ringlane_cluster_core::settings::SettingsChange;
 use ringlane_cluster_core::{Entry, Member};
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
 
-use crate::io::clock;
-use crate::io::session::PortKind;
 use crate::lane::turn::Lane;
 use crate::lane::turn::harness::{Node, Nodes, Setup, connect, member};
 use crate::lane::turn::simulation::Seeded;

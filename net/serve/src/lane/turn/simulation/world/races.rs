@@ -2,16 +2,16 @@
 //! `contention`. It fails if the replies fit no order, or if the replica ends with other values than the primary.
 
 use ringlane_base::Slot;
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_io::clock;
+use ringlane_message::slots::Release;
 
 use super::{World, command};
-use crate::io::clock;
 use crate::lane::turn::simulation::client::Client;
 use crate::lane::turn::simulation::model::{Call, Model, Request};
 use crate::lane::turn::simulation::workload::words;
 use crate::lane::turn::simulation::{history, replica};
-use crate::message::slots::Release;
 use crate::multi::coordinator::grants::send_grants;
-use crate::rule::{self, Rule};
 
 /// So many turns take a lane through all that has reached it.
 const TURNS: usize = 8;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringlane_base::Database;
+use ringlane_locks::CLAIMANTS_MAX;
 use ringlane_resp::Value;
 use ringlane_store::{Limits, Policy};
 
@@ -11,7 +12,6 @@ use crate::lane::state::LaneState;
 use crate::lane::turn::simulation::contention::Scenario;
 use crate::lane::turn::simulation::history::Event;
 use crate::lane::turn::simulation::model::{Call, Request, Word};
-use crate::multi::claims::CLAIMANTS_MAX;
 
 pub const PASSED: &str = "too many commands have passed those that wait for a slot";
 /// The events of a round after which nothing more is evicted, and the checks of the cache in a round. `history` takes

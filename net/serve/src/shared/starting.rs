@@ -4,10 +4,10 @@
 
 use ringlane_cluster_copies::disk::Found;
 use ringlane_command::{CommandSpec, Run, ServeCommand};
+use ringlane_io::clock;
+use ringlane_session::Session;
 
-use crate::io::clock;
-use crate::io::session::Session;
-use crate::message::shared::Shared;
+use crate::shared::state::Shared;
 
 /// Logins wait for the cluster's users until this time after the start. Later ones fail at once, because a liveness
 /// probe must get an answer from a node that cannot rejoin.

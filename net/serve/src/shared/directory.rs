@@ -17,8 +17,7 @@ use ringlane_cluster_core::census::{Census, Holdings, ShardCounts};
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::zones::{self, Zone};
 use ringlane_cluster_core::{Member, NodeFacts, NodeId, Standing, Start, Topology};
-
-use crate::io::clock;
+use ringlane_io::clock;
 
 /// What clients take for a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,11 +9,10 @@
 use ringlane_base::wire::{Malformed, Reader, Wire, bytes_of};
 use ringlane_command::merge::MISFIT;
 use ringlane_command::{CommandError, Reply};
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_resp::Value;
+use ringlane_session::reply::RespReply;
 use ringlane_store::Refused;
-
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 
 const FORMAT_VERSION: u8 = 1;
 

@@ -13,16 +13,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlane_base::Database;
 use ringlane_cluster_core::interface::Link;
+use ringlane_io::address::Address;
+use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::shortcut::Request;
+use ringlane_io::socket::Socket;
+use ringlane_message::returns::{Done, Written};
+use ringlane_metrics::report::LaneReport;
 use ringlane_resp::Version;
+use ringlane_session::proxy::SpeaksFor;
 
-use crate::io::address::{Address, SpeaksFor};
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::session::PortKind;
-use crate::io::shortcut::Request;
-use crate::io::socket::Socket;
-use crate::message::origins::{OriginAnswer, OriginJob};
-use crate::message::returns::{Done, Written};
-use crate::metrics::report::LaneReport;
+use crate::shared::origins::{OriginAnswer, OriginJob};
 
 /// Messages that wait for one lane; further ones are refused.
 pub const MESSAGES_MAX: usize = 1024;

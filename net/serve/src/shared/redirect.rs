@@ -3,9 +3,9 @@
 
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_core::Topology;
+use ringlane_session::Session;
 
-use crate::io::session::Session;
-use crate::message::shared::Shared;
+use crate::shared::state::Shared;
 
 /// Returns the address of a slot's primary, if it has one.
 pub fn in_cluster(topology: &Topology, slot: Slot, session: &Session) -> Option<String> {

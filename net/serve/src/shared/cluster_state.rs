@@ -11,11 +11,11 @@ use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::capacity::load::Work;
 use ringlane_cluster_core::documents::DocumentChange;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
+use ringlane_io::clock;
 
-use crate::io::clock;
-use crate::message::directory::Directory;
-use crate::message::documents::SharedDocuments;
-use crate::message::stream_queues::StreamQueues;
+use crate::shared::directory::Directory;
+use crate::shared::documents::SharedDocuments;
+use crate::shared::stream_queues::StreamQueues;
 
 /// A lane that has had no turn for so long is taken for stuck.
 const TURN_MS_MAX: u64 = 1000;

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlane_access::{AclLog, LogEvent, Reason};
-
-use crate::io::clock;
+use ringlane_io::clock;
 
 #[derive(Default)]
 pub struct Denials {

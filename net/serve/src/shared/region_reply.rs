@@ -6,12 +6,12 @@ use ringlane_base::wire::{Wire, read_whole};
 use ringlane_cluster_regions::{LinkState, LinkStatus};
 use ringlane_command::merge::MISFIT;
 use ringlane_command::{CommandError, Reply};
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_resp::Value;
+use ringlane_session::reply::RespReply;
 use ringlane_settings::{RegionLink, Regions};
 
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::message::region_status::{LaneStatus, SharedRegionStatus};
+use crate::shared::region_status::{LaneStatus, SharedRegionStatus};
 
 /// Format version 2 needs protocol 4, and has two more fields.
 pub fn write_part(status: &LaneStatus, speaks_4: bool, reply: &mut RespReply<'_>) {

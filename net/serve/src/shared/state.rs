@@ -8,26 +8,26 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use ringlane_base::{HashSeed, LaneId, Now, Owners, Slot};
 use ringlane_disk::cold::ColdFile;
+use ringlane_io::ring::Waker;
+use ringlane_locks::Permit;
 use ringlane_memory::NodeMemory;
+use ringlane_message::mailbox::Doze;
+use ringlane_message::relays::Relays;
+use ringlane_metrics::hotkeys::Session;
+use ringlane_metrics::slot_costs::SlotCosts;
+use ringlane_persistence::SharedDisk;
 use ringlane_pubsub::monitor::MonitorCounts;
 use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, Store};
 use ringlane_tracking::TrackingCounts;
 
-use crate::io::ring::Waker;
-use crate::message::alerts::SharedAlerts;
-use crate::message::cluster_state::SharedClusterState;
-use crate::message::denials::Denials;
-use crate::message::disk::SharedDisk;
-use crate::message::http_numbers::HttpNumbers;
-use crate::message::inbox::{Inbox, Message};
-use crate::message::mailbox::Doze;
-use crate::message::origins::OriginQueue;
-use crate::message::permit::Permit;
-use crate::message::region_sessions::NewSessions;
-use crate::message::region_status::SharedRegionStatus;
-use crate::message::relays::Relays;
-use crate::metrics::hotkeys::Session;
-use crate::metrics::slot_costs::SlotCosts;
+use crate::shared::alerts::SharedAlerts;
+use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::denials::Denials;
+use crate::shared::http_numbers::HttpNumbers;
+use crate::shared::inbox::{Inbox, Message};
+use crate::shared::origins::OriginQueue;
+use crate::shared::region_sessions::NewSessions;
+use crate::shared::region_status::SharedRegionStatus;
 
 /// One lane's line. On cache lines of its own.
 #[repr(align(128))]
