@@ -183,7 +183,7 @@ pub(crate) enum Order {
     /// Gives up the Raft leadership. The reply is sent once another node has it.
     StepDown(oneshot::Sender<()>),
     /// Asks whether all other nodes with primaries are running.
-    HeirsAnswer(oneshot::Sender<bool>),
+    SuccessorsAnswer(oneshot::Sender<bool>),
     /// Asks whether this node has a vote that another node could take.
     HasSpareVote(oneshot::Sender<bool>),
     /// Counts the shards whose only remaining replica is on this node.
@@ -233,7 +233,7 @@ impl Leadership {
     pub fn successors_answer(&self) -> bool {
         let (answer, answered) = oneshot::channel();
         // A thread that has ended knows of no other nodes.
-        self.0.blocking_send(Order::HeirsAnswer(answer)).is_err()
+        self.0.blocking_send(Order::SuccessorsAnswer(answer)).is_err()
             || answered.blocking_recv().unwrap_or(true)
     }
 }

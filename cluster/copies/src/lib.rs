@@ -209,7 +209,7 @@ impl Replicas {
         }
         self.note(store);
         while self.shadow.moves() {
-            for (shard, output) in self.shadow.go_on(store, &mut self.records) {
+            for (shard, output) in self.shadow.move_slice(store, &mut self.records) {
                 self.do_one(shard, output, (store, now), &mut Outputs::default());
             }
         }
@@ -342,14 +342,14 @@ impl Replicas {
             self.send_slices(store, now, outputs);
         }
         if self.shadow.is_needed() {
-            for (shard, output) in self.shadow.go_on(store, &mut self.records) {
+            for (shard, output) in self.shadow.move_slice(store, &mut self.records) {
                 self.do_one(shard, output, (store, now), outputs);
             }
             self.act(store, now, outputs);
             outputs.more |= self.shadow.moves();
         }
         self.advance_rounds(store, now, outputs);
-        for (to, shard) in self.links.go_on(store.now().steady, outputs) {
+        for (to, shard) in self.links.send_next_parts(store.now().steady, outputs) {
             self.lane.step(LaneInput::Gone { to, shard }, now, &mut self.out);
         }
         let ack_of = |shard| self.lane.replica(shard)?.ack();

@@ -220,7 +220,11 @@ impl Links {
     }
 
     /// Sends the next parts of long messages. Returns those whose last part was sent.
-    pub fn go_on(&mut self, steady: Millis, outputs: &mut Outputs) -> Vec<(Member, Shard)> {
+    pub fn send_next_parts(
+        &mut self,
+        steady: Millis,
+        outputs: &mut Outputs,
+    ) -> Vec<(Member, Shard)> {
         let mut gone = Vec::new();
         for (to, link) in self.peers.iter_mut().filter(|(_, link)| !link.long.is_empty()) {
             while link.room() > 0

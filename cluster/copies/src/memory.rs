@@ -265,7 +265,7 @@ impl MemoryLinks {
             }
         }
         if std::mem::take(&mut self.has_new_supply) {
-            evictor.pacer().note_news();
+            evictor.pacer().request_settling();
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use ringlane_base::Shard;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::replication::{Read, SyncNumber};
-use ringlane_store::{Copied, Role, Store, SyncId, begin_group_in};
+use ringlane_store::{Role, Store, SyncId, SyncProgress, begin_group_in};
 
 use crate::group::Group;
 use crate::memory::MemoryLinks;
@@ -130,20 +130,20 @@ impl OutgoingSyncs {
         let (copied, mut bytes) = store.next_sync_part(id, self.slice_bytes);
         let payload = Group::take(&mut bytes, now);
         let read = match copied {
-            Copied::Some => Read::Slice { payload, next: Some(1) },
-            Copied::All => Read::Slice { payload, next: None },
+            SyncProgress::Some => Read::Slice { payload, next: Some(1) },
+            SyncProgress::All => Read::Slice { payload, next: None },
             // The first slice is sent in any case. Empty slots have been skipped, so the receiver must get the writes
             // to them from now on.
-            Copied::Waits if begun.is_none() => Read::Slice { payload, next: Some(1) },
+            SyncProgress::Waits if begun.is_none() => Read::Slice { payload, next: Some(1) },
             // The turn that ends the fetch continues, which is sooner than the primary would ask again.
-            Copied::Waits if store.is_sync_fetching(id) => {
+            SyncProgress::Waits if store.is_sync_fetching(id) => {
                 self.wanted.push_back(wanted);
                 return None;
             }
-            Copied::Waits => Read::Waits,
-            Copied::Lost => Read::Lost,
+            SyncProgress::Waits => Read::Waits,
+            SyncProgress::Lost => Read::Lost,
         };
-        if matches!(copied, Copied::All | Copied::Lost) {
+        if matches!(copied, SyncProgress::All | SyncProgress::Lost) {
             store.end_sync(id);
             self.begun.retain(|begun| begun.1 != id);
         }

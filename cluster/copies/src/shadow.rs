@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ringlane_base::Shard;
 use ringlane_cluster_core::replication::{Output, Payload};
-use ringlane_store::{Budget, Copied, Detail, Listener, Misfit, Role, Store, SyncId};
+use ringlane_store::{Budget, Detail, Listener, Misfit, Role, Store, SyncId, SyncProgress};
 
 use crate::disk::Records;
 use crate::group::Group;
@@ -96,7 +96,7 @@ impl ShadowReplicas {
     }
 
     /// Moves the next slice or, after the last one, returns some of the queued outputs.
-    pub(crate) fn go_on(
+    pub(crate) fn move_slice(
         &mut self,
         main: &mut Store,
         records: &mut Records,
@@ -115,7 +115,7 @@ impl ShadowReplicas {
             records.group(Some(shard), &group, main.now().steady);
             let fits = main.follow(shard, &group, main.now().steady);
             debug_assert_eq!(fits, Ok(()), "the store has just written it");
-            if copied == Copied::All {
+            if copied == SyncProgress::All {
                 store.end_sync(sync);
                 moving.sync = None;
                 self.discard(shard);

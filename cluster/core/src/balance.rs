@@ -197,7 +197,7 @@ impl Planner {
 
 /// Begins all shards of a new cluster on the node that supplies its keys, each on the lane into which it was loaded. The
 /// lanes keep their keys only under protocol 3.
-pub(crate) fn begin_on_supplier(node: NodeId, table: &Topology) -> Vec<RowChange> {
+pub(crate) fn begin_on_donor(node: NodeId, table: &Topology) -> Vec<RowChange> {
     let Some(facts) = table.node(node).filter(|_| table.speaks(3)) else { return Vec::new() };
     let begin = |(shard, row): (Shard, &Row)| {
         let member = Member { node, start: facts.start, lane: lane_in_runs(shard, facts.lanes) };

@@ -137,7 +137,7 @@ pub struct Control {
     /// The layout that this node gives a new cluster.
     first_layout: Layout,
     /// The shards of a new cluster begin on this node, because it has their keys.
-    is_supplier: bool,
+    is_donor: bool,
     /// The classes that this node gives a cluster that has never had any.
     first_classes: Option<ClassesChange>,
     /// The same for the users.
@@ -165,7 +165,7 @@ impl Control {
             sent: BTreeMap::new(),
             founders: 0,
             first_layout: Layout::default(),
-            is_supplier: false,
+            is_donor: false,
             first_classes: None,
             first_users: None,
             sent_documents: Throttle::default(),
@@ -187,8 +187,8 @@ impl Control {
     }
 
     /// Sets whether all shards begin on this node, if it is the Raft leader before any shard has begun.
-    pub fn set_supplier(&mut self, is_supplier: bool) {
-        self.is_supplier = is_supplier;
+    pub fn set_donor(&mut self, is_donor: bool) {
+        self.is_donor = is_donor;
     }
 
     /// Sets the classes that are proposed while the log has never held any. If this node is the Raft leader of a new
@@ -669,7 +669,7 @@ impl Control {
             || (self.awaits_tls_ports && self.misses_tls_facts());
         let Some(leadership) = &mut self.leadership else { return };
         leadership.note_own_journal(self.is_loading || self.inventories.has_journal());
-        leadership.set_supplier(self.is_supplier.then_some(self.me));
+        leadership.set_donor(self.is_donor.then_some(self.me));
         leadership.await_configuration(is_incomplete, &self.table);
         leadership.bootstrap_as(self.first_layout, (&self.table, self.read), now);
         out.extend(leadership.layout_step(&self.table, now).map(ControlOutput::Propose));

@@ -14,19 +14,19 @@ pub struct Identity {
 
 fields! { Identity { node, start } }
 
-/// The ids below this one belong to suppliers.
-const SUPPLIER_IDS_END: u64 = 1 << 32;
+/// The ids below this one belong to donors.
+const DONOR_IDS_END: u64 = 1 << 32;
 
 impl NodeId {
-    /// The id of a new node, from a random number. A *supplier* brings the keys of a standalone server into a new cluster.
+    /// The id of a new node, from a random number. A *donor* brings the keys of a standalone server into a new cluster.
     /// Its id is smaller than all others, which makes it the founder and tells the other nodes what it is.
-    pub fn new(drawn: u64, is_supplier: bool) -> Self {
-        Self(if is_supplier { drawn % SUPPLIER_IDS_END } else { drawn.max(SUPPLIER_IDS_END) })
+    pub fn new(drawn: u64, is_donor: bool) -> Self {
+        Self(if is_donor { drawn % DONOR_IDS_END } else { drawn.max(DONOR_IDS_END) })
     }
 
     /// It has a meaning only until the node is in a cluster.
-    pub fn is_supplier(self) -> bool {
-        self.0 < SUPPLIER_IDS_END
+    pub fn is_donor(self) -> bool {
+        self.0 < DONOR_IDS_END
     }
 }
 

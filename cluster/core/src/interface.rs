@@ -178,7 +178,7 @@ pub trait Lanes: Send + Sync {
 /// The keys and files of the standalone server that this node was. Only the control plane's thread makes these calls.
 pub trait StandaloneKeys: Debug + Send + Sync {
     /// Whether this node loads the keys in order to bootstrap a cluster with them. It is false after a restart.
-    fn is_supplier(&self) -> bool;
+    fn is_donor(&self) -> bool;
 
     /// The encoded classes of the files and of the configuration, if there are any.
     fn classes(&self) -> Option<Arc<[u8]>>;

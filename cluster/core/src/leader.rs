@@ -48,7 +48,7 @@ pub struct Leader {
     /// The same, because it does not have its classes, its users or the TLS ports of its nodes.
     awaits_configuration: bool,
     /// The node on which the shards of a new cluster begin, because it has their keys.
-    supplier: Option<NodeId>,
+    donor: Option<NodeId>,
     proposed_documents: Throttle,
     usages: Usages,
     meter: Meter,
@@ -219,8 +219,8 @@ impl Leader {
         self.awaits_configuration = is_incomplete && !table.has_begun();
     }
 
-    pub fn set_supplier(&mut self, supplier: Option<NodeId>) {
-        self.supplier = supplier;
+    pub fn set_donor(&mut self, donor: Option<NodeId>) {
+        self.donor = donor;
     }
 
     /// An entry with this change, unless it cannot apply or another one has just been proposed.
@@ -339,9 +339,9 @@ impl Leader {
         let mut changes = self.reports.plan(table, grants);
         changes.extend(std::mem::take(&mut self.asked).into_values());
         let may_move = !self.changes_layout(table) && !self.awaits_configuration;
-        let moves = match self.supplier.filter(|_| !table.has_begun()) {
+        let moves = match self.donor.filter(|_| !table.has_begun()) {
             _ if !may_move => Vec::new(),
-            Some(supplier) => balance::begin_on_supplier(supplier, table),
+            Some(donor) => balance::begin_on_donor(donor, table),
             None => self.planner.plan(table, grants, &circumstances.obstacles),
         };
         let all_known = table.nodes().all(|(node, facts)| {

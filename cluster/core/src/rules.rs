@@ -154,7 +154,7 @@ ringlane_base::planted_rules! {
         HeldSlotsWait,
         /// A command over several lanes draws one number for all of them, while it holds all its locks.
         NumberUnderLocks,
-        /// Pieces enter the stream in the order of their numbers.
+        /// Items enter the stream in the order of their numbers.
         OrderOfNumbers,
         /// A number enters the stream only with all its parts.
         AllParts,

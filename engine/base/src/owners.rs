@@ -17,7 +17,7 @@ const _: () = assert!(size_of::<Owners>() == 2048);
 
 impl Owners {
     /// Each shard is of the lane that this gives to it.
-    pub fn deal(lane_of: impl Fn(Shard) -> LaneId) -> Self {
+    pub fn from_fn(lane_of: impl Fn(Shard) -> LaneId) -> Self {
         let mut lanes = [LaneId(0); SHARD_COUNT];
         for (lane, shard) in lanes.iter_mut().zip(Shard::all()) {
             *lane = lane_of(shard);
@@ -27,7 +27,7 @@ impl Owners {
 
     /// Every lane has one run of shards, all as long as they can be alike: lists of slots stay short.
     pub fn in_runs(lanes: u16) -> Self {
-        Self::deal(|shard| lane_in_runs(shard, lanes))
+        Self::from_fn(|shard| lane_in_runs(shard, lanes))
     }
 
     /// Gives almost every shard another lane than its neighbour. Tests use it to show that no other code makes
@@ -37,7 +37,7 @@ impl Owners {
         // and `foo` and `bar` of two, each of the same as in runs: tests name them to reach several lanes.
         const STRIDE: usize = 505;
         const FIRST: usize = 512;
-        Self::deal(|shard| {
+        Self::from_fn(|shard| {
             let place = (shard.index() * STRIDE + FIRST) % SHARD_COUNT;
             lane_in_runs(Shard::new(place as u16).expect("below the count"), lanes)
         })

@@ -11,12 +11,12 @@ use ringlane_entries::classes::ClassIndex;
 use ringlane_entries::{Key, OwnedKey};
 
 /// The most copies that a lane lends or holds, and the bytes of their keys and values.
-pub const COPIES_MAX: usize = 1024;
-pub const COPIES_BYTES_MAX: usize = 4 << 20;
+pub const HOT_COPIES_MAX: usize = 1024;
+pub const HOT_COPIES_BYTES_MAX: usize = 4 << 20;
 /// The longest value, and the longest key, that is copied.
-pub const COPY_BYTES_MAX: usize = 64 << 10;
+pub const HOT_COPY_BYTES_MAX: usize = 64 << 10;
 /// A copy ends after this time, so that the owner sees that its key is in use.
-pub const COPY_MS: u64 = 1000;
+pub const HOT_COPY_MS: u64 = 1000;
 
 #[derive(Debug)]
 pub struct HotCopy {
@@ -68,7 +68,7 @@ impl HotCopies {
     /// Adds a copy in place of the key's previous one, unless there are too many.
     pub fn add(&mut self, copy: HotCopy) -> Option<Arc<HotCopy>> {
         self.revoke(&copy.key.as_key());
-        if self.copies.len() >= COPIES_MAX || self.bytes + copy.bytes() > COPIES_BYTES_MAX {
+        if self.copies.len() >= HOT_COPIES_MAX || self.bytes + copy.bytes() > HOT_COPIES_BYTES_MAX {
             return None;
         }
         let OwnedKey { slot, hash, database, .. } = copy.key;

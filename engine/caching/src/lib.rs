@@ -20,7 +20,9 @@ mod outbox;
 mod state;
 
 pub use host::Host;
-pub use hot_copies::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy};
+pub use hot_copies::{
+    HOT_COPIES_BYTES_MAX, HOT_COPIES_MAX, HOT_COPY_BYTES_MAX, HOT_COPY_MS, HotCopy,
+};
 pub use leases::{Holder, LEASES_MAX};
 pub use operations::hot_copies::lend;
 pub use operations::invalidation::PatternWalk;

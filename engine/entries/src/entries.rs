@@ -60,8 +60,8 @@ pub struct Entries {
     pub(crate) spare_block: Vec<u8>,
     /// A bit for each pinned slot, whose entries must stay because they are in use elsewhere.
     pub(crate) pinned: Vec<u64>,
-    /// `set_excerpt`.
-    pub(crate) excerpt: bool,
+    /// `set_scratch`.
+    pub(crate) is_scratch: bool,
     /// `set_every_slot`.
     pub(crate) every_slot: bool,
 
@@ -127,7 +127,7 @@ impl Entries {
             pack_limits: PackLimits::default(),
             spare_block: Vec::new(),
             pinned: vec![0; options.slots.len().div_ceil(64)],
-            excerpt: false,
+            is_scratch: false,
             every_slot: options.slots.len() == SLOT_COUNT,
 
             import_mode: false,
@@ -363,12 +363,12 @@ impl Entries {
     }
 
     /// Sets whether the store holds only the keys that a command named, so that any other key may exist elsewhere.
-    pub fn set_excerpt(&mut self, excerpt: bool) {
-        self.excerpt = excerpt;
+    pub fn set_scratch(&mut self, is_scratch: bool) {
+        self.is_scratch = is_scratch;
     }
 
-    pub fn is_excerpt(&self) -> bool {
-        self.excerpt
+    pub fn is_scratch(&self) -> bool {
+        self.is_scratch
     }
 
     /// Sets whether this is the only store that has slots. By default that is true if it has room for all slots.
@@ -378,7 +378,7 @@ impl Entries {
 
     /// Whether a key that is not found here does not exist, whatever its slot.
     pub fn has_every_slot(&self) -> bool {
-        self.every_slot && !self.excerpt
+        self.every_slot && !self.is_scratch
     }
 
     /// While this is on, no key or hash field expires and nothing is evicted. Afterwards, `work` removes what is due.

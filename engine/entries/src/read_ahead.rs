@@ -69,7 +69,7 @@ impl ReadAhead {
 
     /// Adds a key, and fetches its value if that is cold.
     pub fn push(&mut self, store: &mut impl Fetcher, key: OwnedKey) {
-        let (ticket, asked_at) = (store.open_ticket(FetchFor::Copy), store.now().steady);
+        let (ticket, asked_at) = (store.open_ticket(FetchFor::Background), store.now().steady);
         if let Some(found) = store.find(&key.as_key()) {
             store.fetch_found(&ticket, found);
         }

@@ -11,7 +11,7 @@ pub enum FetchFor {
     /// The values may be promoted when the ticket is released.
     Client,
     /// The read leaves no trace, and outlasts a short stall of the disk.
-    Copy,
+    Background,
 }
 
 /// Keeps cold values readable until it is passed to `Store::release_ticket`.

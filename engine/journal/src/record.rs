@@ -17,7 +17,7 @@ choices! {
         /// All keys of the shard, or of all shards, are gone.
         4 Empty { shard: Option<Shard> }
         /// A change of the function libraries, in the format in which nodes exchange it.
-        5 Library { news: &'a [u8] }
+        5 Library { update: &'a [u8] }
         /// All classes of a standalone server.
         6 Classes { encoded: &'a [u8] }
         /// The cluster that the records belong to. If it differs from the last one, all `Replica` records are void.

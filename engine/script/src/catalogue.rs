@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use crate::library::Library;
-use crate::news::{News, Stamp};
+use crate::update::{ScriptUpdate, Stamp};
 
 /// Deleted libraries that are remembered, so that a server that was away does not bring them back.
 const DELETED_MAX: usize = 10_000;
@@ -93,12 +93,12 @@ impl LibraryCatalogue {
     }
 
     /// Returns the whole catalogue as updates, for a node that may have none of it.
-    pub fn news(&self) -> impl Iterator<Item = News<'_>> {
+    pub fn updates(&self) -> impl Iterator<Item = ScriptUpdate<'_>> {
         let flushed = self.flushed > Stamp::default();
-        let flushed = flushed.then_some(News::LibrariesFlushed { at: self.flushed });
+        let flushed = flushed.then_some(ScriptUpdate::LibrariesFlushed { at: self.flushed });
         let changes = self.changes.iter().map(|(name, Change { at, library })| match library {
-            Some(library) => News::Library { at: *at, text: &library.text },
-            None => News::LibraryDeleted { at: *at, name },
+            Some(library) => ScriptUpdate::Library { at: *at, text: &library.text },
+            None => ScriptUpdate::LibraryDeleted { at: *at, name },
         });
         flushed.into_iter().chain(changes)
     }
@@ -171,9 +171,9 @@ mod tests {
             catalogue.record(&number.to_le_bytes(), at, None);
         }
         assert_eq!((catalogue.deleted, catalogue.changes.len()), (DELETED_MAX, DELETED_MAX));
-        assert_eq!(catalogue.news().count(), DELETED_MAX);
+        assert_eq!(catalogue.updates().count(), DELETED_MAX);
         assert!(!catalogue.changes.contains_key(&4u64.to_le_bytes()[..]));
         catalogue.flush(catalogue.next(0, 1));
-        assert_eq!((catalogue.deleted, catalogue.news().count()), (0, 1));
+        assert_eq!((catalogue.deleted, catalogue.updates().count()), (0, 1));
     }
 }

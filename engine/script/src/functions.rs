@@ -12,8 +12,8 @@ use crate::flags::{self, FLAG_NAMES, ScriptFlags};
 use crate::host::LaneScripts;
 use crate::library::{self, FunctionEntry, Library};
 use crate::named::functions_name_all_keys;
-use crate::news::Stamp;
 use crate::registry::Draft;
+use crate::update::Stamp;
 use crate::vm::{Function, LibraryState, Registered, Style, Vm};
 
 /// What a lane has of the libraries.
@@ -171,8 +171,8 @@ impl LaneScripts {
         &mut self,
         change: impl FnOnce(&mut Draft) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let news = self.registry.change_libraries((self.clocks.wall_us)(), change)?;
-        self.tell(news);
+        let update = self.registry.change_libraries((self.clocks.wall_us)(), change)?;
+        self.tell(update);
         Ok(())
     }
 

@@ -20,7 +20,6 @@ use ringlane_store::{Key, Reads, Store};
 use crate::flags::{self, ScriptFlags};
 use crate::isolation::Isolation;
 use crate::named::names_all_keys;
-use crate::news::News;
 use crate::registry::{Kept, Registry, Script, sha1_hex};
 use crate::rights::Rights;
 use crate::run::{
@@ -29,6 +28,7 @@ use crate::run::{
 };
 use crate::tape::Tape;
 use crate::undeclared_keys::{AllFree, Needs, OnScratch, Permission, SlotAccess};
+use crate::update::ScriptUpdate;
 use crate::vm::{Failure, Function, Outcome, Style, Vm};
 use crate::watch::{Clocks, TimeLimits, Watch};
 
@@ -166,7 +166,7 @@ pub struct LaneScripts {
     has_garbage: bool,
     published: Vec<Published>,
     /// What other servers of the cluster are to be told; None: there are none.
-    news: Option<Vec<Bytes>>,
+    updates: Option<Vec<Bytes>>,
     /// See `set_repeats`.
     pub(crate) repeats: bool,
     /// What the script that ended last has read.
@@ -213,7 +213,7 @@ impl LaneScripts {
             paused_count: 0,
             has_garbage: false,
             published: Vec::new(),
-            news: None,
+            updates: None,
             repeats: false,
             reads: HashSet::new(),
             listeners: None,
@@ -254,7 +254,7 @@ impl LaneScripts {
 
     /// From now on what is learnt here is kept for other servers.
     pub fn set_tells(&mut self) {
-        self.news.get_or_insert_default();
+        self.updates.get_or_insert_default();
     }
 
     /// Clients of a cluster send a change of libraries to each of its parts: whether the next command may be such a
@@ -265,33 +265,33 @@ impl LaneScripts {
 
     /// Whether other servers are to be told something.
     #[inline]
-    pub fn has_news(&self) -> bool {
-        self.news.as_ref().is_some_and(|news| !news.is_empty())
+    pub fn has_updates(&self) -> bool {
+        self.updates.as_ref().is_some_and(|update| !update.is_empty())
     }
 
     /// Returns the updates for other nodes, in the encoding that `hear` reads.
-    pub fn take_news(&mut self) -> Vec<Bytes> {
-        self.news.as_mut().map(std::mem::take).unwrap_or_default()
+    pub fn take_updates(&mut self) -> Vec<Bytes> {
+        self.updates.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     pub(crate) fn tell(&mut self, told: impl IntoIterator<Item = Bytes>) {
-        if let Some(news) = &mut self.news {
-            news.extend(told);
+        if let Some(update) = &mut self.updates {
+            update.extend(told);
         }
     }
 
     /// Takes what another server has told. False: it means nothing to this version.
-    pub fn hear(&mut self, news: &[u8]) -> bool {
-        match News::read(news) {
-            Some(News::Script { text, loaded }) => {
+    pub fn hear(&mut self, update: &[u8]) -> bool {
+        match ScriptUpdate::read(update) {
+            Some(ScriptUpdate::Script { text, loaded }) => {
                 self.registry.keep(sha1_hex(text), text, loaded);
             }
-            Some(News::ScriptsFlushed) => self.registry.flush_scripts(),
-            Some(News::Library { at, text }) => return self.receive_library(at, text),
-            Some(News::LibraryDeleted { at, name }) => {
+            Some(ScriptUpdate::ScriptsFlushed) => self.registry.flush_scripts(),
+            Some(ScriptUpdate::Library { at, text }) => return self.receive_library(at, text),
+            Some(ScriptUpdate::LibraryDeleted { at, name }) => {
                 self.registry.receive_library(name, at, None);
             }
-            Some(News::LibrariesFlushed { at }) => self.registry.receive_flush(at),
+            Some(ScriptUpdate::LibrariesFlushed { at }) => self.registry.receive_flush(at),
             None => return false,
         }
         true
@@ -663,8 +663,8 @@ impl LaneScripts {
 
     fn keep_script(&mut self, sha1: [u8; 40], text: &[u8], loaded: bool) -> Arc<Script> {
         let Kept { script, is_news } = self.registry.keep(sha1, text, loaded);
-        if is_news && self.news.is_some() {
-            self.tell([News::Script { text, loaded }.to_bytes()]);
+        if is_news && self.updates.is_some() {
+            self.tell([ScriptUpdate::Script { text, loaded }.to_bytes()]);
         }
         script
     }
@@ -898,7 +898,7 @@ impl LaneScripts {
             }
         }
         self.registry.flush_scripts();
-        self.tell([News::ScriptsFlushed.to_bytes()]);
+        self.tell([ScriptUpdate::ScriptsFlushed.to_bytes()]);
         context.reply.simple("OK");
         Ok(())
     }

@@ -6,7 +6,7 @@
 //! | `host.rs` | a lane's compiled scripts; EVAL, SCRIPT |
 //! | `functions.rs`, `library.rs` | FCALL, FUNCTION; the format of FUNCTION DUMP |
 //! | `registry.rs` | the scripts and libraries that all lanes share |
-//! | `catalogue.rs`, `news.rs` | conflict resolution for libraries; the updates that nodes exchange |
+//! | `catalogue.rs`, `update.rs` | conflict resolution for libraries; the updates that nodes exchange |
 //! | `named.rs` | the static check that a script declares all its keys |
 //! | `undeclared_keys.rs` | what a script with undeclared keys needs before a command can run |
 //! | `run.rs` | the rules for the commands that a script calls |
@@ -35,11 +35,11 @@ mod isolation;
 mod library;
 mod listing;
 mod named;
-mod news;
 mod no_writes;
 mod number;
 mod pattern;
 mod rights;
+mod update;
 
 pub use host::{LaneScripts, PAUSED_MAX, PausedScript, ScriptLimits, limit_paused};
 pub use isolation::IDLE_USERS_MAX;

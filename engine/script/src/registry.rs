@@ -1,6 +1,6 @@
 //! Holds what all lanes share: the sources of scripts by SHA-1, and the function libraries. It is rarely written,
 //! and a lane reads it only for what it has not compiled yet. The nodes of a cluster send each other its changes
-//! (`news.rs`).
+//! (`update.rs`).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use sha1::{Digest, Sha1};
 
 use crate::catalogue::LibraryCatalogue;
 use crate::library::Library;
-use crate::news::{News, Stamp};
+use crate::update::{ScriptUpdate, Stamp};
 
 /// How many scripts that came by EVAL are kept, as in Redis 7.4; one more, and the one that was not
 /// used for longest goes. Those of SCRIPT LOAD stay.
@@ -244,28 +244,28 @@ impl Registry {
             let place = among.binary_search_by(|one| one.name[..].cmp(name));
             place.ok().map(|place| Arc::clone(&among[place]))
         };
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         let known_times = &mut all.catalogue;
         if flushes {
             let at = known_times.next(time_us, self.server);
             known_times.flush(at);
-            news.push(News::LibrariesFlushed { at }.to_bytes());
+            updates.push(ScriptUpdate::LibrariesFlushed { at }.to_bytes());
         }
         for library in before.iter().filter(|it| !flushes && find(&libraries, &it.name).is_none()) {
             let at = known_times.next(time_us, self.server);
             known_times.record(&library.name, at, None);
-            news.push(News::LibraryDeleted { at, name: &library.name }.to_bytes());
+            updates.push(ScriptUpdate::LibraryDeleted { at, name: &library.name }.to_bytes());
         }
         for library in &libraries {
             let known = find(&before, &library.name).filter(|_| !flushes);
             if !known.is_some_and(|known| Arc::ptr_eq(&known, library)) {
                 let at = known_times.next(time_us, self.server);
                 known_times.record(&library.name, at, Some(Arc::clone(library)));
-                news.push(News::Library { at, text: &library.text }.to_bytes());
+                updates.push(ScriptUpdate::Library { at, text: &library.text }.to_bytes());
             }
         }
         self.set_out(&mut all);
-        Ok(news)
+        Ok(updates)
     }
 
     /// Another server has changed a library, or deleted it.
@@ -299,8 +299,8 @@ impl Registry {
     }
 
     /// The libraries and their deletions, as updates.
-    pub fn library_news(&self) -> Vec<Bytes> {
-        self.read().catalogue.news().map(News::to_bytes).collect()
+    pub fn library_updates(&self) -> Vec<Bytes> {
+        self.read().catalogue.updates().map(ScriptUpdate::to_bytes).collect()
     }
 
     /// Forgets all libraries as if they had never been loaded, so that no other server deletes its own.
@@ -311,12 +311,12 @@ impl Registry {
     }
 
     /// Everything that is known here, for a server that may know nothing.
-    pub fn all_news(&self) -> Vec<Bytes> {
+    pub fn all_updates(&self) -> Vec<Bytes> {
         let books = self.read();
-        let scripts = books.scripts.values().map(|script| News::Script {
+        let scripts = books.scripts.values().map(|script| ScriptUpdate::Script {
             text: &script.text,
             loaded: script.loaded.load(Ordering::Relaxed),
         });
-        books.catalogue.news().chain(scripts).map(News::to_bytes).collect()
+        books.catalogue.updates().chain(scripts).map(ScriptUpdate::to_bytes).collect()
     }
 }

@@ -117,7 +117,7 @@ impl Store {
         write: impl FnOnce(&mut Self, Payload<'_>) -> R,
     ) -> R {
         if let OwnedValue::Compressed(value) = value
-            && (self.is_excerpt()
+            && (self.is_scratch()
                 || (value.as_stored().codec.is_long() && self.has_had_long_values()))
             && let Some(stored) = self.compression.hold_dictionary(value)
         {

@@ -66,7 +66,7 @@ impl Store {
     /// Whether some value of this store needs a ticket, because it is cold, or long and compressed.
     #[inline]
     pub fn has_values_to_fetch(&self) -> bool {
-        self.has_cold_values() || (self.compression.has_long_values() && !self.is_excerpt())
+        self.has_cold_values() || (self.compression.has_long_values() && !self.is_scratch())
     }
 
     /// Whether the accessors work on this key now. A value that no ticket holds stays readable only until the next

@@ -39,8 +39,8 @@ impl Store {
     }
 
     #[inline]
-    pub fn set_excerpt(&mut self, excerpt: bool) {
-        self.entries.set_excerpt(excerpt);
+    pub fn set_scratch(&mut self, is_scratch: bool) {
+        self.entries.set_scratch(is_scratch);
     }
 
     #[inline]

@@ -80,7 +80,7 @@ mod tests {
     fn a_hidden_key_survives_being_checked_out() {
         let (mut store, text, _) = importing();
         let mut scratch = store.another();
-        scratch.set_excerpt(true);
+        scratch.set_scratch(true);
         store.pin(text.slot);
         scratch.import(&text, &store.check_out(&text).unwrap()).unwrap();
         assert_eq!(scratch.get(&text), None);

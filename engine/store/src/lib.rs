@@ -49,8 +49,10 @@ pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
 pub use ringlane_caching::PatternWalk;
-pub use ringlane_caching::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy};
 pub use ringlane_caching::{ClassCounts, Event};
+pub use ringlane_caching::{
+    HOT_COPIES_BYTES_MAX, HOT_COPIES_MAX, HOT_COPY_BYTES_MAX, HOT_COPY_MS, HotCopy,
+};
 pub use ringlane_caching::{Holder, LEASES_MAX};
 pub use ringlane_caching::{LeaseEnd, LeaseTerms, Lookup};
 pub use ringlane_caching::{Refused, Undelivered, outbox_name};
@@ -97,7 +99,7 @@ pub use test_disk::{DiskFaults, TestDisk};
 
 pub use pace::pacer::{HolderId, Lag, Pacer};
 pub use pace::{Demand, LAP, Laps, Ledger, Outlook, SpillState, Supply};
-pub use replication::full_sync::{Copied, SyncId};
+pub use replication::full_sync::{SyncId, SyncProgress};
 pub use replication::plain_strings::PlainStrings;
 pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;

@@ -72,7 +72,7 @@ impl Store {
     /// Begins to mark the keys of one shard, or of all. A new primary does so because its predecessor may not have finished.
     pub fn begin_marking(&mut self, shard: Option<Shard>) {
         self.regions.begin_orphan_search(shard);
-        if !self.has_had_classes() || self.is_excerpt() {
+        if !self.has_had_classes() || self.is_scratch() {
             return;
         }
         if let Some(shard) = shard {
@@ -135,7 +135,7 @@ impl Store {
 
     /// Notes that a checked-out key has come back. `was_invalidated` says what happened to its placeholder meanwhile.
     pub(crate) fn note_given_back(&mut self, key: &Key<'_>, was_invalidated: bool) {
-        if self.is_excerpt() || !(was_invalidated || self.classes().uses(ClassUses::ANY)) {
+        if self.is_scratch() || !(was_invalidated || self.classes().uses(ClassUses::ANY)) {
             return;
         }
         let Some(found) = self.find(key) else { return };

@@ -99,7 +99,7 @@ impl Store {
     /// Pins the slot, because its values are in use elsewhere and their changes are still to come. Until `unpin`, none
     /// of its entries is evicted, and an expired one is removed only when it is accessed.
     pub fn pin(&mut self, slot: Slot) {
-        self.revoke_copies_in(slot);
+        self.revoke_hot_copies_in(slot);
         self.entries.set_pinned(self.slot_index(slot), true);
     }
 

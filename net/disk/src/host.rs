@@ -30,7 +30,7 @@ pub trait Host: Sync {
     fn run(&self, lane: LaneId, task: Task) -> Result<(), Stopped>;
 
     /// Applies a `Record::Library`.
-    fn load_library_news(&self, news: &[u8]) -> Result<(), String>;
+    fn load_library_update(&self, update: &[u8]) -> Result<(), String>;
 
     /// Loads a function library from its source.
     fn load_library(&self, source: &[u8]) -> Result<(), String>;

@@ -47,7 +47,7 @@ mod tests {
         };
         let runs = slots_by_lane(&Owners::in_runs(2), slots());
         assert_eq!(numbers(runs), [(0, vec![0, 1, 17, 33]), (1, vec![16000, 16001])]);
-        let stripes = Owners::deal(|shard| LaneId(shard.number() % 2));
+        let stripes = Owners::from_fn(|shard| LaneId(shard.number() % 2));
         let stripes = slots_by_lane(&stripes, slots());
         assert_eq!(numbers(stripes), [(0, vec![0, 1, 33, 16000, 16001]), (1, vec![17])]);
     }

@@ -212,9 +212,9 @@ mod tests {
     const WANTED_SLOTS: usize = 3 * SLOTS_PER_SHARD;
     const SEEDS: u64 = 400;
 
-    /// How the slots are dealt out to lanes.
+    /// How the slots are assigned to lanes.
     #[derive(Clone, Copy, Debug)]
-    enum Dealt {
+    enum Assignment {
         Runs,
         /// Each shard goes to the next lane.
         Stripes,
@@ -280,12 +280,12 @@ mod tests {
     }
 
     impl World {
-        fn new(lanes: usize, dealt: Dealt, seed: u64) -> Self {
+        fn new(lanes: usize, assignment: Assignment, seed: u64) -> Self {
             let message = || (0..lanes).map(|_| VecDeque::new()).collect();
-            let owners = Owners::deal(|shard| {
-                LaneId(match dealt {
-                    Dealt::Runs => (shard.index() * SLOTS_PER_SHARD / SLOTS).min(lanes - 1),
-                    Dealt::Stripes => shard.index() % lanes,
+            let owners = Owners::from_fn(|shard| {
+                LaneId(match assignment {
+                    Assignment::Runs => (shard.index() * SLOTS_PER_SHARD / SLOTS).min(lanes - 1),
+                    Assignment::Stripes => shard.index() % lanes,
                 } as u16)
             });
             let slots = |lane| owners.slots_of(LaneId(lane)).take(SLOTS).collect();
@@ -347,7 +347,7 @@ mod tests {
 
         fn add(&mut self, command: Command) {
             self.commands.push(command);
-            self.go_on(self.commands.len() - 1);
+            self.advance_coordinator(self.commands.len() - 1);
         }
 
         /// Begins a script that will turn to slots that it does not name, in any order. Either it
@@ -371,7 +371,7 @@ mod tests {
                     assert_eq!(self.holders.insert(*slot, number), None);
                 }
                 self.locks[coordinator_lane].keep(&begins.1);
-                self.let_go_on(coordinator_lane);
+                self.resume_slot_waiters(coordinator_lane);
                 let slot_acquire = SlotAcquire::all_taken(1);
                 self.add(Command {
                     turns,
@@ -386,7 +386,7 @@ mod tests {
             }
         }
 
-        fn go_on(&mut self, number: usize) {
+        fn advance_coordinator(&mut self, number: usize) {
             let command = &mut self.commands[number];
             let coordinator_lane = command.coordinator_lane;
             match command.slot_acquire.next() {
@@ -395,7 +395,7 @@ mod tests {
                         (LaneId(coordinator_lane as u16), Holder::Coordinator(number as u32));
                     if self.permit.take_or_wait(holding) {
                         command.slot_acquire.permit();
-                        self.go_on(number);
+                        self.advance_coordinator(number);
                     }
                 }
                 Next::Ask(group, ask) => {
@@ -460,7 +460,7 @@ mod tests {
                 Ask::Wait | Ask::Look => {
                     let acquired = self.locks[lane].acquire(LaneId(0), request, next);
                     self.tell(lane, acquired);
-                    self.let_go_on(lane); // Some slots may have been given up.
+                    self.resume_slot_waiters(lane); // Some slots may have been given up.
                 }
             }
         }
@@ -490,7 +490,7 @@ mod tests {
                 Envelope::Permit(number) => {
                     self.waited += 1;
                     self.commands[number].slot_acquire.permit();
-                    self.go_on(number);
+                    self.advance_coordinator(number);
                 }
                 Envelope::Answer(number, answer) => {
                     let back = self.commands[number].slot_acquire.answered(answer);
@@ -499,7 +499,7 @@ mod tests {
                     if let Next::Ask(_, Ask::Look) = slot_acquire.next() {
                         assert!(slot_acquire.taken().is_empty(), "it holds slots while it waits");
                     }
-                    self.go_on(number);
+                    self.advance_coordinator(number);
                 }
                 Envelope::Release(slots) => {
                     for slot in slots {
@@ -507,12 +507,12 @@ mod tests {
                         self.locks[to].release(slot);
                     }
                     self.locks[to].note_given_back();
-                    self.let_go_on(to);
+                    self.resume_slot_waiters(to);
                 }
             }
         }
 
-        fn let_go_on(&mut self, lane: usize) {
+        fn resume_slot_waiters(&mut self, lane: usize) {
             loop {
                 if let Some((_, waiter)) = self.locks[lane].next_freed() {
                     let Waiter::Lock { request, next, .. } = waiter else {
@@ -585,8 +585,8 @@ mod tests {
         let (mut rounds, mut waited, mut gave_way) = (0, 0, 0);
         for seed in 0..SEEDS {
             let lanes = 1 + (seed % 4) as usize;
-            let dealt = if seed % 8 < 4 { Dealt::Runs } else { Dealt::Stripes };
-            let mut world = World::new(lanes, dealt, seed);
+            let assignment = if seed % 8 < 4 { Assignment::Runs } else { Assignment::Stripes };
+            let mut world = World::new(lanes, assignment, seed);
             for _ in 0..30 {
                 let coordinator_lane = world.random.usize(..lanes);
                 let first = world.random.usize(..lanes);
@@ -627,10 +627,10 @@ mod tests {
     /// to wait for each other.
     #[test]
     fn slots_in_the_order_of_their_numbers_are_no_order_once_they_are_in_stripes() {
-        let stuck = |dealt: Dealt, by_number: bool| {
+        let stuck = |assignment: Assignment, by_number: bool| {
             let ends_not = |seed: &u64| {
                 let lanes = 2 + (seed % 3) as usize;
-                let mut world = World::new(lanes, dealt, *seed);
+                let mut world = World::new(lanes, assignment, *seed);
                 for command in 0..60 {
                     let (coordinator_lane, slots) =
                         (world.random.usize(..lanes), world.some_slots());
@@ -648,17 +648,17 @@ mod tests {
             };
             (0..SEEDS).filter(ends_not).count()
         };
-        for (dealt, by_number) in
-            [(Dealt::Runs, true), (Dealt::Runs, false), (Dealt::Stripes, false)]
+        for (assignment, by_number) in
+            [(Assignment::Runs, true), (Assignment::Runs, false), (Assignment::Stripes, false)]
         {
-            assert_eq!(stuck(dealt, by_number), 0, "{dealt:?}, {by_number}");
+            assert_eq!(stuck(assignment, by_number), 0, "{assignment:?}, {by_number}");
         }
-        assert!(stuck(Dealt::Stripes, true) > 0, "the simulation would not find it");
+        assert!(stuck(Assignment::Stripes, true) > 0, "the simulation would not find it");
     }
 
     #[test]
     fn lanes_are_free_while_a_command_of_very_many_slots_waits_for_another() {
-        let mut world = World::new(3, Dealt::Runs, 0);
+        let mut world = World::new(3, Assignment::Runs, 0);
         world.begin(1, &[2], 7..8);
         world.deliver_all();
         world.begin(0, &[0, 1, 2], 0..SLOTS);

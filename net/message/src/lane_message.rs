@@ -166,7 +166,7 @@ pub enum LaneMessage {
         replicas: u32,
     },
     /// Changes to scripts and functions, for a lane of another node.
-    News(Bytes),
+    ScriptUpdate(Bytes),
     /// A client has set `notify-keyspace-events` to this value in the layout `single`.
     KeyspaceEvents(Box<[u8]>),
     /// It is answered with `Awaited` once the node enforces this version of a document.

@@ -43,7 +43,7 @@ pub struct Done {
 
 /// The result of a disk job, or the text of an error.
 pub struct Written {
-    pub ticket: Ticket,
+    pub ticket: ReplyPlace,
     pub result: Result<Finished, String>,
 }
 
@@ -71,7 +71,7 @@ pub enum Finished {
 
 /// The place of the reply that waits for such a job.
 #[derive(Clone, Copy)]
-pub struct Ticket {
+pub struct ReplyPlace {
     pub connection: ConnectionId,
     pub sequence: u32,
     pub spec: &'static CommandSpec,

@@ -6,7 +6,7 @@ pub mod keys;
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, SLOT_COUNT, Slot};
-use ringlane_cluster_copies::stream::Ticket;
+use ringlane_cluster_copies::stream::StreamTicket;
 use ringlane_io::ring::ConnectionId;
 use ringlane_store::{Detail, Effects, Exported, Stamp, Traces};
 
@@ -199,7 +199,7 @@ pub struct Release {
     /// Set for a blocked command that has made an attempt.
     pub attempted: Option<Attempted>,
     /// In the layout `single`, the place in the stream of all changes to the freed slots or keys.
-    pub ticket: Option<Ticket>,
+    pub ticket: Option<StreamTicket>,
 }
 
 /// A key that a command asks another lane about.

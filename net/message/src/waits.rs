@@ -40,7 +40,7 @@ pub struct LeaseId {
 
 /// What the lane of a key tells the lane of a plain GET, ahead of the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseNews {
+pub enum LeaseEvent {
     /// The GET's connection holds the lease.
     Held { lease: LeaseId, left_ms: u64 },
     /// The GET waits for the lease, which may be that of its own connection.
@@ -63,7 +63,7 @@ pub enum LeaseOrder {
 /// A message about the leases of plain GET.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseNote {
-    News(ReturnTo, LeaseNews),
+    ScriptUpdate(ReturnTo, LeaseEvent),
     Order(LeaseOrder),
 }
 

@@ -6,7 +6,7 @@ use ringlane_base::wire::{Malformed, Reader, Wire, choices, fields, write_list};
 use crate::exec_options::Mark;
 use crate::lane_message::{Await, Returned, Settle};
 use crate::notes::Kind;
-use crate::waits::{LeaseId, LeaseNews, LeaseOrder, Unblock, WatchId};
+use crate::waits::{LeaseEvent, LeaseId, LeaseOrder, Unblock, WatchId};
 
 fields! {
     WatchId { client, round }
@@ -18,7 +18,7 @@ fields! {
 choices! {
     Unblock { 0 Timeout 1 Error 2 Gone }
     Kind { 0 Channel 1 Pattern 2 Shard }
-    LeaseNews { 0 Held { lease, left_ms } 1 Awaited { lease, number, is_own } 2 Queued }
+    LeaseEvent { 0 Held { lease, left_ms } 1 Awaited { lease, number, is_own } 2 Queued }
     LeaseOrder { 0 StopWaiting(number) 1 Release { client } 2 Disown { client, token } }
 }
 

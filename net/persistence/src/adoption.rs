@@ -48,7 +48,7 @@ struct Rewrite {
 
 impl fmt::Debug for Adoption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Adoption").field("is_supplier", &self.is_supplier()).finish_non_exhaustive()
+        f.debug_struct("Adoption").field("is_supplier", &self.is_donor()).finish_non_exhaustive()
     }
 }
 
@@ -151,7 +151,7 @@ impl Adoption {
 }
 
 impl StandaloneKeys for Adoption {
-    fn is_supplier(&self) -> bool {
+    fn is_donor(&self) -> bool {
         self.source.is_some()
     }
 

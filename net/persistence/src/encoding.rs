@@ -1,11 +1,11 @@
-//! This file turns pieces, classes and function libraries into records.
+//! This file turns items, classes and function libraries into records.
 
 use std::collections::HashSet;
 
 use bytes::Bytes;
 use ringlane_base::wire::Wire;
 use ringlane_base::{Charge, Shard};
-use ringlane_cluster_copies::disk::Piece;
+use ringlane_cluster_copies::disk::Item;
 use ringlane_disk::Host;
 use ringlane_journal::Record;
 use ringlane_store::Classes;
@@ -15,19 +15,19 @@ use crate::host::Server;
 /// A larger buffer is not kept for the next frame.
 const BUFFER_BYTES_MAX: usize = 2 << 20;
 
-/// The record of a piece that has one. A slice has one only if it belongs to this copy.
-pub fn record_of<'a>(piece: &'a Piece, copy: Option<u64>, server: &Server) -> Option<Record<'a>> {
-    match piece {
-        Piece::Changes { lane, changes } if !changes.is_empty() => {
+/// The record of an item that has one. A slice has one only if it belongs to this copy.
+pub fn record_of<'a>(item: &'a Item, copy: Option<u64>, server: &Server) -> Option<Record<'a>> {
+    match item {
+        Item::Changes { lane, changes } if !changes.is_empty() => {
             Some(Record::Changes { lane: Some(*lane), ahead_ms: 0, effects: changes.effects() })
         }
-        Piece::Slice(slice) if Some(slice.copy) == copy && !slice.changes.is_empty() => {
+        Item::Slice(slice) if Some(slice.copy) == copy && !slice.changes.is_empty() => {
             Some(Record::Slice {
                 lane: (!server.is_cluster()).then_some(slice.lane),
                 effects: slice.changes.effects(),
             })
         }
-        Piece::Changes { .. } | Piece::Slice(_) | Piece::Records { .. } => None,
+        Item::Changes { .. } | Item::Slice(_) | Item::Records { .. } => None,
     }
 }
 
@@ -49,13 +49,13 @@ impl Unwritten {
         Self { definitions: Definitions::default(), bytes: Vec::new(), charge }
     }
 
-    /// Adds these pieces, with the slices of this copy.
-    pub fn push(&mut self, pieces: &[Piece], copy: Option<u64>, server: &Server) {
+    /// Adds these items, with the slices of this copy.
+    pub fn push(&mut self, items: &[Item], copy: Option<u64>, server: &Server) {
         self.definitions.write_changes(server, &mut self.bytes);
-        for piece in pieces {
-            if let Piece::Records { bytes, .. } = piece {
+        for item in items {
+            if let Item::Records { bytes, .. } = item {
                 self.bytes.extend_from_slice(bytes);
-            } else if let Some(record) = record_of(piece, copy, server) {
+            } else if let Some(record) = record_of(item, copy, server) {
                 record.write(&mut self.bytes);
             }
         }
@@ -104,10 +104,10 @@ impl Definitions {
         if self.classes.replace(classes.clone()).as_ref() != Some(&classes) {
             Record::Classes { encoded: &classes.encode() }.write(out);
         }
-        let all = server.node.scripts().library_news();
+        let all = server.node.scripts().library_updates();
         all.iter()
-            .filter(|news| !self.libraries.contains(*news))
-            .for_each(|news| Record::Library { news }.write(out));
+            .filter(|update| !self.libraries.contains(*update))
+            .for_each(|update| Record::Library { update }.write(out));
         self.libraries = all.into_iter().collect();
     }
 }

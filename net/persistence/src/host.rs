@@ -217,10 +217,10 @@ impl Host for Server {
         Err(Stopped)
     }
 
-    fn load_library_news(&self, news: &[u8]) -> Result<(), String> {
+    fn load_library_update(&self, update: &[u8]) -> Result<(), String> {
         self.node
             .interpreter()
-            .hear(news)
+            .hear(update)
             .then_some(())
             .ok_or_else(|| "a function library is malformed".to_owned())
     }

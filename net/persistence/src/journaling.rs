@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::Millis;
-use ringlane_cluster_copies::disk::Piece;
+use ringlane_cluster_copies::disk::Item;
 use ringlane_cluster_copies::stream::Number;
 use ringlane_cluster_core::durable::Durability;
 use ringlane_disk::Host;
@@ -93,8 +93,8 @@ impl Journaling {
             chain.filter(|_| lacks_keys && (writer.counts() || writer.is_stalled()))
         {
             let mut write = |bytes| {
-                let piece = Piece::Records { bytes, stream: Number::default() };
-                writer.append(&[piece], None, server);
+                let item = Item::Records { bytes, stream: Number::default() };
+                writer.append(&[item], None, server);
             };
             if left_out::remove(&chain, server, &mut write).is_none() {
                 writer.give_up_current();
@@ -174,13 +174,13 @@ impl Journaling {
 
     pub fn append(
         &mut self,
-        pieces: &[Piece],
+        items: &[Item],
         copy: Option<u64>,
         position: Position,
         server: &Server,
     ) {
         if let Some(writer) = &mut self.writer {
-            writer.append(pieces, copy, server);
+            writer.append(items, copy, server);
             // While a start would load older files, a write that only the rewrite has is not safe.
             if writer.counts()
                 || (!self.is_binding && !writer.is_stalled() && writer.is_rewriting())

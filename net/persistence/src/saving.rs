@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringlane_base::wire::{Reader, Wire};
 use ringlane_base::{LaneId, Millis, ShardSet};
-use ringlane_cluster_copies::disk::Piece;
+use ringlane_cluster_copies::disk::Item;
 use ringlane_command::dump::file::Flavour;
 use ringlane_disk::Host;
 use ringlane_disk::snapshot::{self, Options, Spool};
@@ -95,7 +95,7 @@ impl Saving {
     pub fn schedule(&self, live: &LiveSettings, server: &Server) {
         let (disk, now) = (server.disk(), server.now().steady);
         // Until the lanes have heard of the last save, their counts include its changes.
-        if live.save_points.is_empty() || now < self.retry_at || !disk.is_obeyed() {
+        if live.save_points.is_empty() || now < self.retry_at || !disk.is_applied() {
             return;
         }
         let unsaved: u64 = disk.lines.iter().map(|line| line.unsaved.load(Ordering::Relaxed)).sum();
@@ -141,13 +141,12 @@ impl Saving {
         }
     }
 
-    /// Adds a piece to the first pass. Returns false if the node has dropped all its keys for a full sync.
-    pub fn push(&mut self, piece: &Piece, copy: Option<u64>, server: &Server) -> bool {
+    /// Adds an item to the first pass. Returns false if the node has dropped all its keys for a full sync.
+    pub fn push(&mut self, item: &Item, copy: Option<u64>, server: &Server) -> bool {
         let Some((_, Pass::First { spool, .. })) = &mut self.current else { return true };
-        let mut result =
-            record_of(piece, copy, server).map_or(Ok(()), |record| spool.push(&record));
+        let mut result = record_of(item, copy, server).map_or(Ok(()), |record| spool.push(&record));
         let mut records =
-            Reader::new(if let Piece::Records { bytes, .. } = piece { bytes } else { &[] });
+            Reader::new(if let Item::Records { bytes, .. } = item { bytes } else { &[] });
         let mut is_intact = true;
         while result.is_ok() && !records.is_empty() {
             let record = Record::read(&mut records).expect("a lane has encoded them");

@@ -7,13 +7,13 @@ use std::thread::Thread;
 
 use bytes::Bytes;
 use ringlane_base::{LaneId, Millis, Share};
-use ringlane_cluster_copies::disk::{Feed, Found};
-use ringlane_cluster_copies::stream::{Number, TapOrders};
+use ringlane_cluster_copies::disk::{DiskQueue, Found};
+use ringlane_cluster_copies::stream::{DiskOrders, Number};
 use ringlane_codec::Totals;
 use ringlane_disk::Task;
 use ringlane_disk::snapshot::Control;
 use ringlane_io::socket::Socket;
-use ringlane_message::returns::Ticket;
+use ringlane_message::returns::ReplyPlace;
 use ringlane_settings::LiveSettings;
 
 /// The most tasks of loading that wait for one lane.
@@ -27,17 +27,17 @@ const BACKLOG_BYTES: (usize, usize) = (512 << 10, 32 << 20);
 const LINK_BACKLOG_PARTS: [usize; 2] = [Share::DiskQueue.part(), 256];
 const LINK_BACKLOG_BYTES: (usize, usize) = (1 << 20, 32 << 20);
 
-/// A place in a node's changes: a number of the feed and, in the layout `single`, one of the stream.
+/// A place in a node's changes: a number of the disk queue and, in the layout `single`, one of the stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    pub feed: Number,
+    pub disk_queue: Number,
     pub stream: Number,
 }
 
 impl Position {
     #[inline]
     pub fn covers(self, other: Self) -> bool {
-        self.feed >= other.feed && self.stream >= other.stream
+        self.disk_queue >= other.disk_queue && self.stream >= other.stream
     }
 }
 
@@ -48,12 +48,12 @@ pub struct Progress([AtomicU64; 2]);
 impl Progress {
     #[inline]
     pub fn get(&self) -> Position {
-        let [feed, stream] = self.0.each_ref().map(|it| Number(it.load(Ordering::SeqCst)));
-        Position { feed, stream }
+        let [disk_queue, stream] = self.0.each_ref().map(|it| Number(it.load(Ordering::SeqCst)));
+        Position { disk_queue, stream }
     }
 
     pub fn raise(&self, to: Position) {
-        self.0[0].fetch_max(to.feed.0, Ordering::SeqCst);
+        self.0[0].fetch_max(to.disk_queue.0, Ordering::SeqCst);
         self.0[1].fetch_max(to.stream.0, Ordering::SeqCst);
     }
 }
@@ -88,7 +88,7 @@ pub struct Orders {
     pub stage: Stage,
     /// Redis's append-only file is being replayed, during which nothing may expire.
     pub is_replaying_log: bool,
-    pub tap: TapOrders,
+    pub capture: DiskOrders,
     pub promise: Promise,
     /// A save has failed under `stop-writes-on-bgsave-error`.
     pub refuses_writes: bool,
@@ -102,7 +102,7 @@ pub struct Orders {
 pub struct DiskLine {
     pub tasks: (flume::Sender<Task>, flume::Receiver<Task>),
     /// The version of the orders with which the lane has ended a turn.
-    pub obeyed: AtomicU64,
+    pub applied_orders: AtomicU64,
     /// The lane wants to be woken at the next progress, which clears this.
     pub waits: AtomicBool,
     /// In `Stage::Ending`, no command is in progress on the lane.
@@ -115,7 +115,7 @@ pub struct DiskLine {
 /// Who gets a snapshot.
 pub enum Snapshot {
     /// The RDB file. A client may wait for it.
-    File(Option<(LaneId, Ticket)>),
+    File(Option<(LaneId, ReplyPlace)>),
     /// A client that has sent SYNC. It gets its reply in parts.
     Download(LaneId, flume::Sender<Bytes>),
 }
@@ -204,7 +204,7 @@ pub struct Status {
 
 impl Status {
     /// Asks for a save. Returns false if one is in progress.
-    pub fn ask_for_save(&mut self, waiter: Option<(LaneId, Ticket)>, now: Millis) -> bool {
+    pub fn ask_for_save(&mut self, waiter: Option<(LaneId, ReplyPlace)>, now: Millis) -> bool {
         let is_free = self.saves.since.is_none();
         if is_free {
             self.saves.since = Some(now);
@@ -216,7 +216,7 @@ impl Status {
 
 #[derive(Default)]
 pub struct SharedDisk {
-    pub feed: Arc<Feed>,
+    pub disk_queue: Arc<DiskQueue>,
     pub lines: Vec<DiskLine>,
     pub written: Progress,
     pub synced: Progress,
@@ -245,8 +245,15 @@ pub struct SharedDisk {
 impl SharedDisk {
     pub fn new(lanes: usize) -> Self {
         let line = |_| {
-            let (obeyed, waits, is_idle, changes, unsaved) = Default::default();
-            DiskLine { tasks: flume::bounded(TASKS_MAX), obeyed, waits, is_idle, changes, unsaved }
+            let (applied_orders, waits, is_idle, changes, unsaved) = Default::default();
+            DiskLine {
+                tasks: flume::bounded(TASKS_MAX),
+                applied_orders,
+                waits,
+                is_idle,
+                changes,
+                unsaved,
+            }
         };
         Self { lines: (0..lanes).map(line).collect(), ..Self::default() }
     }
@@ -257,21 +264,21 @@ impl SharedDisk {
 
     /// The memory of the journal, saves and loads.
     pub fn memory_bytes(&self) -> usize {
-        self.feed.bytes()
+        self.disk_queue.bytes()
             + self.frame_bytes.load(Ordering::Relaxed)
             + self.spool.scratch_bytes.load(Ordering::Relaxed)
     }
 
-    /// The bytes of the feed beyond which the writes of clients wait.
+    /// The bytes of the disk queue beyond which the writes of clients wait.
     #[inline]
     pub fn backlog_bytes_max(&self, is_copying: bool) -> usize {
-        self.feed.memory_part(BACKLOG_PARTS[usize::from(is_copying)], BACKLOG_BYTES)
+        self.disk_queue.memory_part(BACKLOG_PARTS[usize::from(is_copying)], BACKLOG_BYTES)
     }
 
-    /// The bytes of the feed beyond which the messages of other nodes wait.
+    /// The bytes of the disk queue beyond which the messages of other nodes wait.
     #[inline]
     pub fn link_backlog_bytes_max(&self, is_copying: bool) -> usize {
-        self.feed.memory_part(LINK_BACKLOG_PARTS[usize::from(is_copying)], LINK_BACKLOG_BYTES)
+        self.disk_queue.memory_part(LINK_BACKLOG_PARTS[usize::from(is_copying)], LINK_BACKLOG_BYTES)
     }
 
     /// Changes with the orders, and when an import begins or ends.
@@ -286,9 +293,9 @@ impl SharedDisk {
     }
 
     /// Whether all lanes have ended a turn under the present orders.
-    pub(crate) fn is_obeyed(&self) -> bool {
+    pub(crate) fn is_applied(&self) -> bool {
         let version = self.version();
-        self.lines.iter().all(|line| line.obeyed.load(Ordering::SeqCst) == version)
+        self.lines.iter().all(|line| line.applied_orders.load(Ordering::SeqCst) == version)
     }
 
     /// The state of the import, also if the setting `replicaof` has only just asked for it.

@@ -1,4 +1,4 @@
-//! The disk thread takes the lanes' pieces in their order, and passes them to the journal and to a snapshot. It has the
+//! The disk thread takes the lanes' items in their order, and passes them to the journal and to a snapshot. It has the
 //! lanes make one copy of all keys at a time, for either of the two.
 
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ringlane_base::ShardSet;
-use ringlane_cluster_copies::disk::{CopyEnd, Piece};
-use ringlane_cluster_copies::stream::{CopyOrder, TapOrders};
+use ringlane_cluster_copies::disk::{CopyEnd, Item};
+use ringlane_cluster_copies::stream::{CopyOrder, DiskOrders};
 use ringlane_disk::Host;
 use ringlane_disk::load::LogReplay;
 use ringlane_settings::{LiveSettings, Settings};
@@ -20,13 +20,13 @@ use crate::saving::Saving;
 use crate::shared::{Orders, Position, Problem, Promise, Stage};
 use crate::start::{self, Start};
 
-/// A frame of this size, or of half the backlog, takes no further piece.
+/// A frame of this size, or of half the backlog, takes no further item.
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
 /// The longest sleep while the clock can make something due.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The same while the lanes rest, nothing is under way, and the last piece is so old that its sync has been due.
+/// The same while the lanes rest, nothing is under way, and the last item is so old that its sync has been due.
 const REST_TICK: Duration = Duration::from_millis(500);
 const QUIET: Duration = Duration::from_secs(2);
 
@@ -88,9 +88,9 @@ struct Persistence {
     saving: Saving,
     copy: Option<Copy>,
     last_copy: u64,
-    /// How far the feed has been taken.
+    /// How far the disk queue has been taken.
     position: Position,
-    pieces: Vec<Piece>,
+    items: Vec<Item>,
     /// Once the server is leaving, whether it saves first.
     saves_at_end: Option<bool>,
 }
@@ -111,12 +111,12 @@ impl Persistence {
             copy: None,
             last_copy: 0,
             position: Position::default(),
-            pieces: Vec::new(),
+            items: Vec::new(),
             saves_at_end: None,
         };
         this.work_until(|it| !it.journaling.is_beginning());
         this.stage = Stage::Serving;
-        this.work_until(|it| it.server.disk().is_obeyed());
+        this.work_until(|it| it.server.disk().is_applied());
         drop(serving);
         this.work_until(|it| it.server.disk().is_leaving.load(Ordering::SeqCst));
         this.end()
@@ -141,7 +141,7 @@ impl Persistence {
         });
         self.saving.cancel(&self.server);
         self.stage = Stage::Ending;
-        self.work_until(|_| disk.is_obeyed());
+        self.work_until(|_| disk.is_applied());
         if !is_cluster && saves {
             let (since, is_idle) =
                 (Instant::now(), || disk.lines.iter().all(|it| it.is_idle.load(Ordering::SeqCst)));
@@ -159,8 +159,8 @@ impl Persistence {
             tracing::warn!("{reason}");
             outcome = Ok(());
         }
-        let (since, last) = (Instant::now(), disk.feed.counter().last());
-        self.work_until(|it| it.position.feed >= last || since.elapsed() > IDLE_WAIT_MAX);
+        let (since, last) = (Instant::now(), disk.disk_queue.counter().last());
+        self.work_until(|it| it.position.disk_queue >= last || since.elapsed() > IDLE_WAIT_MAX);
         let closed = self.journaling.close(&self.server);
         self.journaling.failure().map_or(closed.and(outcome), |reason| Err(reason.to_owned()))
     }
@@ -168,8 +168,8 @@ impl Persistence {
     fn work_until(&mut self, is_done: impl Fn(&Self) -> bool) {
         let mut taken_at = Instant::now();
         loop {
-            let (has_more, live) = (self.take_pieces(), self.server.settings.live());
-            self.server.disk().feed.set_memory(live.maxmemory);
+            let (has_more, live) = (self.take_items(), self.server.settings.live());
+            self.server.disk().disk_queue.set_memory(live.maxmemory);
             self.tend(&live);
             let orders = self.give_orders(&live);
             if is_done(self) {
@@ -195,38 +195,38 @@ impl Persistence {
     }
 
     /// Writes one frame. Returns false if there was nothing to take.
-    fn take_pieces(&mut self) -> bool {
-        let mut pieces = std::mem::take(&mut self.pieces);
+    fn take_items(&mut self) -> bool {
+        let mut items = std::mem::take(&mut self.items);
         let disk = self.server.disk();
         let frame_bytes = FRAME_BYTES_MAX.min(disk.backlog_bytes_max(self.copy.is_some()) / 2);
-        self.position.feed = disk.feed.take(frame_bytes, &mut pieces);
-        let has_pieces = !pieces.is_empty();
+        self.position.disk_queue = disk.disk_queue.take(frame_bytes, &mut items);
+        let has_items = !items.is_empty();
         let order = self.copy.as_ref().map(|copy| copy.order);
         let copy_for = |journal| order.filter(|it| it.is_for_journal == journal).map(|it| it.id);
-        for piece in &pieces {
-            if !self.saving.push(piece, copy_for(false), &self.server) {
+        for item in &items {
+            if !self.saving.push(item, copy_for(false), &self.server) {
                 self.copy.take_if(|copy| !copy.order.is_for_journal);
             }
-            match piece {
-                Piece::Records { stream, .. } => {
+            match item {
+                Item::Records { stream, .. } => {
                     self.position.stream = self.position.stream.max(*stream);
                 }
-                Piece::Slice(slice) => {
+                Item::Slice(slice) => {
                     slice.end.into_iter().for_each(|end| self.on_lane_copied(slice.copy, end));
                 }
-                Piece::Changes { .. } => {}
+                Item::Changes { .. } => {}
             }
         }
-        self.journaling.append(&pieces, copy_for(true), self.position, &self.server);
+        self.journaling.append(&items, copy_for(true), self.position, &self.server);
         let node = &self.server.node;
-        node.disk().feed.release(&mut pieces);
-        self.pieces = pieces;
+        node.disk().disk_queue.release(&mut items);
+        self.items = items;
         // Under `always`, the sync that follows wakes them.
-        if has_pieces && (order.is_some() || node.disk().status().orders.promise != Promise::Synced)
+        if has_items && (order.is_some() || node.disk().status().orders.promise != Promise::Synced)
         {
             node.wake_disk_waiters();
         }
-        has_pieces
+        has_items
     }
 
     fn on_lane_copied(&mut self, id: u64, end: CopyEnd) {
@@ -257,10 +257,10 @@ impl Persistence {
     fn tend(&mut self, live: &LiveSettings) {
         let Self { server, journaling, saving, .. } = self;
         let (disk, is_leaving) = (server.disk(), self.saves_at_end.is_some());
-        let (given, is_obeyed) = (disk.status().orders.tap, disk.is_obeyed());
-        // Pieces of an earlier recording must not reach a new file, which would lack the changes after them.
-        let is_settled =
-            is_obeyed && (given.records || self.position.feed == disk.feed.counter().last());
+        let (given, is_applied) = (disk.status().orders.capture, disk.is_applied());
+        // Items of an earlier recording must not reach a new file, which would lack the changes after them.
+        let is_settled = is_applied
+            && (given.records || self.position.disk_queue == disk.disk_queue.counter().last());
         let may_begin = is_settled && self.copy.is_none() && self.stage == Stage::Serving;
         if !is_leaving && self.stage == Stage::Serving {
             saving.schedule(live, server);
@@ -274,7 +274,7 @@ impl Persistence {
         self.copy
             .take_if(|it| !if it.order.is_for_journal { rewrites } else { saving.needs_copy() });
         let is_recorded =
-            is_obeyed && given.records && given.durability == journaling.promise(live).1;
+            is_applied && given.records && given.durability == journaling.promise(live).1;
         if self.copy.is_none() && is_recorded && (rewrites || saving.needs_copy()) {
             self.last_copy += 1;
             let order = CopyOrder { id: self.last_copy, is_for_journal: !saving.needs_copy() };
@@ -294,7 +294,7 @@ impl Persistence {
         let orders = Orders {
             stage: self.stage,
             is_replaying_log: false,
-            tap: TapOrders { records, durability, copy },
+            capture: DiskOrders { records, durability, copy },
             promise,
             refuses_writes: saves
                 && live.stops_writes_on_save_error

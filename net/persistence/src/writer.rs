@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::{Millis, Share};
-use ringlane_cluster_copies::disk::Piece;
+use ringlane_cluster_copies::disk::Item;
 use ringlane_codec::Compressor;
 use ringlane_disk::Host;
 use ringlane_disk::journal::{Chain, Journal, RewriteEnd, SyncJob, Target, lacks_space};
@@ -50,7 +50,7 @@ pub struct Writer {
     failure: Option<io::Error>,
     rewrite_result: Option<io::Result<()>>,
     compressor: Compressor,
-    /// How far the feed has been written.
+    /// How far the disk queue has been written.
     written: Position,
     /// Frames were appended after the last sync began.
     is_dirty: bool,
@@ -160,13 +160,13 @@ impl Writer {
         }
     }
 
-    /// Writes these pieces as one frame. Only the rewrite gets the slices of this copy.
-    pub fn append(&mut self, pieces: &[Piece], copy: Option<u64>, server: &Server) {
+    /// Writes these items as one frame. Only the rewrite gets the slices of this copy.
+    pub fn append(&mut self, items: &[Item], copy: Option<u64>, server: &Server) {
         if let Some(unwritten) = &mut self.current {
-            unwritten.push(pieces, None, server);
+            unwritten.push(items, None, server);
         }
         if let Some((unwritten, _)) = &mut self.rewrite {
-            unwritten.push(pieces, copy, server);
+            unwritten.push(items, copy, server);
             if let Err(error) = self.write(Target::Rewrite, server) {
                 self.abandon_rewrite(error, server);
             }
@@ -174,13 +174,13 @@ impl Writer {
         if self.stall.is_none_or(|it| server.now().steady >= it.retry_at) {
             self.flush(server);
         }
-        let bytes_max = server.disk().feed.memory_part(STALLED_PART, STALLED_BYTES);
+        let bytes_max = server.disk().disk_queue.memory_part(STALLED_PART, STALLED_BYTES);
         if self.current.as_ref().is_some_and(|it| it.bytes().len() > bytes_max) {
             self.give_up_current();
         }
     }
 
-    /// Releases the replies that wait for the feed to be written up to this position.
+    /// Releases the replies that wait for the disk queue to be written up to this position.
     pub fn note_written(&mut self, position: Position, server: &Server) {
         self.written = position;
         server.disk().written.raise(position);
@@ -240,7 +240,7 @@ impl Writer {
         };
         let Some(unwritten) = unwritten.filter(|it| !it.bytes().is_empty()) else { return Ok(()) };
         let (disk, records) = (server.disk(), unwritten.bytes());
-        if disk.feed.bytes() <= LAG_BYTES.min(disk.backlog_bytes_max(false))
+        if disk.disk_queue.bytes() <= LAG_BYTES.min(disk.backlog_bytes_max(false))
             && server.settings.live().rdb_compression
             && let Some(content) = compress_records(records, &mut self.compressor)
         {

@@ -305,12 +305,12 @@ impl Parser {
                 None => return Ok(Step::Incomplete { consumed: 0 }),
             }
         }
-        self.go_on(input, limits, progress, Found { args, args_before, blobs })
+        self.parse_rest(input, limits, progress, Found { args, args_before, blobs })
     }
 
     /// The way of everything but small arguments that are all there.
     #[cold]
-    fn go_on(
+    fn parse_rest(
         &mut self,
         input: &[u8],
         limits: &Limits,
@@ -329,7 +329,7 @@ impl Parser {
         step
     }
 
-    /// As `go_on`; on an error `found` may hold a part of the command.
+    /// As `parse_rest`; on an error `found` may hold a part of the command.
     fn advance(
         &mut self,
         input: &[u8],

@@ -50,7 +50,7 @@ pub const LOCKED_BYTES_PER_LANE: u64 = 512 << 10;
 /// Numbers that a port can have, 0 included.
 pub(crate) const PORTS: usize = 1 << 16;
 
-/// Has slots dealt out to lanes in stripes. Set by tests alone, to find code that takes the slots
+/// Has slots assigned to lanes in stripes. Set by tests alone, to find code that takes the slots
 /// of a lane for adjacent.
 const STRIPES_VARIABLE: &str = "RINGLANE_TEST_STRIPES";
 

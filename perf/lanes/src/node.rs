@@ -10,7 +10,7 @@ use ringlane_settings::{Machine, Settings, Sources};
 
 use crate::{
     clients::Step,
-    schedule::{Board, Schedule, Tally},
+    schedule::{FreshnessTable, Schedule, Tally},
 };
 
 /// The memory of the imagined machine, from which the default of `maxmemory` follows.
@@ -33,20 +33,21 @@ impl Node<'_> {
         for (lane, plan) in plan_lanes(&self.load_settings()?).into_iter().enumerate() {
             plans[lane % threads].push(plan);
         }
-        let (board, started) = (Board::new(self.lanes, threads), Barrier::new(threads));
+        let (freshness, started) =
+            (FreshnessTable::new(self.lanes, threads), Barrier::new(threads));
         let drive = |thread: usize, plans: Vec<LanePlan>| -> Result<Vec<Vec<Tally>>> {
             let start =
                 |plan: LanePlan| plan.start(CONNECTIONS_PER_LANE).context("starting a lane");
             let lanes = pin(&self.cores[thread..=thread])
                 .and_then(|()| plans.into_iter().map(start).collect::<Result<Vec<_>>>());
             started.wait();
-            let mut schedule = Schedule::new(&board, thread, lanes?);
+            let mut schedule = Schedule::new(&freshness, thread, lanes?);
             steps.iter().map_while(|step| schedule.run(*step).transpose()).collect()
         };
         let by_thread: Vec<Vec<Vec<Tally>>> = std::thread::scope(|scope| {
-            let (board, drive) = (&board, &drive);
+            let (freshness, drive) = (&freshness, &drive);
             let spawn = |(thread, plans)| {
-                scope.spawn(move || drive(thread, plans).inspect_err(|_| board.fail()))
+                scope.spawn(move || drive(thread, plans).inspect_err(|_| freshness.fail()))
             };
             let handles: Vec<_> = plans.into_iter().enumerate().map(spawn).collect();
             let ends = handles.into_iter().map(|it| it.join().expect("a lane does not panic"));

@@ -50,7 +50,7 @@ pub struct Tally {
 struct Padded<T>(T);
 
 /// What the threads share.
-pub struct Board {
+pub struct FreshnessTable {
     /// For each lane, the time at which another has woken it, or 0.
     woken_ns: Vec<Padded<AtomicU64>>,
     /// For each thread, the earliest clock of its lanes that are awake.
@@ -60,7 +60,7 @@ pub struct Board {
     has_failed: AtomicBool,
 }
 
-impl Board {
+impl FreshnessTable {
     pub fn new(lanes: usize, threads: usize) -> Self {
         Self {
             woken_ns: (0..lanes).map(|_| Padded::default()).collect(),
@@ -89,7 +89,7 @@ enum Next {
 
 /// Everything about a lane that is outside the server.
 struct Surroundings<'a> {
-    board: &'a Board,
+    freshness: &'a FreshnessTable,
     clients: Clients<'a>,
     clock_ns: u64,
     tally: Tally,
@@ -113,7 +113,7 @@ impl Outside for Surroundings<'_> {
     }
 
     fn wake(&mut self, lane: LaneId) {
-        self.board.woken_ns[lane.index()].0.store(self.clock_ns.max(1), Ordering::Release);
+        self.freshness.woken_ns[lane.index()].0.store(self.clock_ns.max(1), Ordering::Release);
     }
 }
 
@@ -127,7 +127,7 @@ struct Core<'a> {
 impl Core<'_> {
     /// Takes the lane's wake-up, if it has one, and returns its time.
     fn take_wake_up(&mut self) -> Option<u64> {
-        let woken_ns = &self.outside.board.woken_ns[self.lane.id().index()].0;
+        let woken_ns = &self.outside.freshness.woken_ns[self.lane.id().index()].0;
         (woken_ns.load(Ordering::Relaxed) > 0).then(|| {
             self.outside.tally.wake_ups += 1;
             woken_ns.swap(0, Ordering::Acquire)
@@ -174,7 +174,7 @@ impl Core<'_> {
 
 /// The lanes of one thread.
 pub struct Schedule<'a> {
-    board: &'a Board,
+    freshness: &'a FreshnessTable,
     thread: usize,
     cores: Vec<Core<'a>>,
     /// The clock of the lane that was chosen last.
@@ -183,14 +183,15 @@ pub struct Schedule<'a> {
 }
 
 impl<'a> Schedule<'a> {
-    pub fn new(board: &'a Board, thread: usize, lanes: Vec<InMemoryLane>) -> Self {
+    pub fn new(freshness: &'a FreshnessTable, thread: usize, lanes: Vec<InMemoryLane>) -> Self {
         let core = |lane: InMemoryLane| {
             let (clients, tally) = (Clients::new(lane.id().index()), Tally::default());
-            let outside = Surroundings { board, clients, clock_ns: 0, tally, wrong_reply: None };
+            let outside =
+                Surroundings { freshness, clients, clock_ns: 0, tally, wrong_reply: None };
             Core { lane, outside, next: Next::EnterKernel }
         };
         Self {
-            board,
+            freshness,
             thread,
             cores: lanes.into_iter().map(core).collect(),
             now_ns: 0,
@@ -201,14 +202,14 @@ impl<'a> Schedule<'a> {
     /// Runs the lanes until the clients of all threads are done with a step. Returns None if another thread has failed.
     pub fn run(&mut self, step: Step<'a>) -> Result<Option<Vec<Tally>>> {
         self.begin(step);
-        let all_done = self.steps_begun * self.board.earliest_ns.len();
+        let all_done = self.steps_begun * self.freshness.earliest_ns.len();
         let (begun, mut is_done, mut spins) = (Instant::now(), false, 0);
         let mut progress = (begun, 0);
         // A fill is not measured, and ends sooner if the threads do not wait for each other.
         let lead_ns_max =
             if matches!(step.length, Length::Fill(_)) { u64::MAX } else { LEAD_NS_MAX };
-        while self.board.steps_done.0.load(Ordering::Acquire) < all_done {
-            if self.board.has_failed.load(Ordering::Relaxed) {
+        while self.freshness.steps_done.0.load(Ordering::Acquire) < all_done {
+            if self.freshness.has_failed.load(Ordering::Relaxed) {
                 return Ok(None);
             }
             if let Some(core) = self.choose(lead_ns_max) {
@@ -237,7 +238,7 @@ impl<'a> Schedule<'a> {
             signals::check()?;
             is_done = self.cores.iter().all(|core| core.outside.clients.are_done());
             if is_done {
-                self.board.steps_done.0.fetch_add(1, Ordering::Release);
+                self.freshness.steps_done.0.fetch_add(1, Ordering::Release);
             }
         }
         Ok(Some(self.cores.iter().map(|core| core.outside.tally).collect()))
@@ -246,7 +247,7 @@ impl<'a> Schedule<'a> {
     fn begin(&mut self, step: Step<'a>) {
         self.steps_begun += 1;
         for core in &mut self.cores {
-            let (lane, lanes) = (core.lane.id().0.into(), self.board.woken_ns.len() as u64);
+            let (lane, lanes) = (core.lane.id().0.into(), self.freshness.woken_ns.len() as u64);
             core.outside.clients.begin(step, lane, lanes);
             core.outside.tally = Tally::default();
             if core.next == Next::WakeUp {
@@ -264,14 +265,14 @@ impl<'a> Schedule<'a> {
         }
         let awake = self.cores.iter().enumerate().filter(|(_, core)| core.next != Next::WakeUp);
         let first = awake.map(|(index, core)| (core.outside.clock_ns, index)).min();
-        let own = &self.board.earliest_ns[self.thread].0;
+        let own = &self.freshness.earliest_ns[self.thread].0;
         let own_ns = first.map_or(u64::MAX, |(clock_ns, _)| clock_ns);
         if own.load(Ordering::Relaxed) != own_ns {
             own.store(own_ns, Ordering::Relaxed);
         }
         let (clock_ns, index) = first?;
         let earliest_ns =
-            self.board.earliest_ns.iter().map(|it| it.0.load(Ordering::Relaxed)).min()?;
+            self.freshness.earliest_ns.iter().map(|it| it.0.load(Ordering::Relaxed)).min()?;
         (clock_ns - earliest_ns <= lead_ns_max).then(|| {
             self.now_ns = clock_ns;
             index

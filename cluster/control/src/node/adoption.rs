@@ -1,4 +1,4 @@
-//! Bootstraps a cluster with the keys of a standalone server. The *supplier* has loaded them, founds the cluster, and is
+//! Bootstraps a cluster with the keys of a standalone server. The *donor* has loaded them, founds the cluster, and is
 //! the first primary of all shards. Ordinary replication does the rest. `docs/decisions/cluster-recovery.md` has the
 //! reasons.
 //!
@@ -37,9 +37,9 @@ enum Stage {
 /// Why this node must not bootstrap a cluster now.
 pub enum Obstacle {
     Loading,
-    /// The supplier has this node port.
-    OtherSupplier(String),
-    /// The node ports of the suppliers.
+    /// The donor has this node port.
+    OtherDonor(String),
+    /// The node ports of the donors.
     SeveralSuppliers(Vec<String>),
 }
 
@@ -49,7 +49,7 @@ impl fmt::Display for Obstacle {
             Self::Loading => f.write_str(
                 "this node is loading the keys that the cluster will adopt: INFO persistence shows the progress",
             ),
-            Self::OtherSupplier(address) => write!(
+            Self::OtherDonor(address) => write!(
                 f,
                 "{address} has the keys that the cluster will adopt, so only that node can bootstrap it"
             ),
@@ -66,8 +66,8 @@ impl fmt::Display for Obstacle {
 impl Adoption {
     /// Begins an adoption, or continues one that a restart has interrupted.
     pub fn at_start(keys: Option<Arc<dyn StandaloneKeys>>, marks: &Marks) -> Option<Self> {
-        let keys = keys.filter(|it| it.is_supplier() || marks.has(Mark::Adopting))?;
-        let stage = if keys.is_supplier() { Stage::Waiting } else { Stage::Copying };
+        let keys = keys.filter(|it| it.is_donor() || marks.has(Mark::Adopting))?;
+        let stage = if keys.is_donor() { Stage::Waiting } else { Stage::Copying };
         Some(Self { keys, stage })
     }
 
@@ -98,21 +98,21 @@ impl Node {
 
     pub fn bootstrap_obstacle(&self) -> Option<Obstacle> {
         let (me, mut suppliers) = (self.me(), self.joining.suppliers());
-        if me.is_supplier() {
+        if me.is_donor() {
             suppliers.entry(me).or_insert("this node");
         }
         let mut addresses: Vec<String> = suppliers.into_values().map(str::to_owned).collect();
         if addresses.len() > 1 {
             addresses.sort();
             Some(Obstacle::SeveralSuppliers(addresses))
-        } else if me.is_supplier() {
+        } else if me.is_donor() {
             self.lanes.is_loading().then_some(Obstacle::Loading)
         } else {
-            addresses.pop().map(Obstacle::OtherSupplier)
+            addresses.pop().map(Obstacle::OtherDonor)
         }
     }
 
-    /// Notes that a supplier is about to create its cluster.
+    /// Notes that a donor is about to create its cluster.
     pub fn mark_founding(&mut self) -> Result<(), DiskError> {
         if let Some(adoption) = self.adoption.as_mut().filter(|it| it.is_waiting()) {
             self.marks.set(&self.directory, Mark::Founding, true)?;
@@ -121,7 +121,7 @@ impl Node {
         Ok(())
     }
 
-    /// Discards a supplier's keys, because a cluster exists. Returns whether the node can join that now.
+    /// Discards a donor's keys, because a cluster exists. Returns whether the node can join that now.
     pub fn give_up_adoption(&mut self) -> bool {
         let Some(adoption) = &self.adoption else { return true };
         if self.lanes.is_loading() {
@@ -153,7 +153,7 @@ impl Node {
     }
 
     pub fn advance_adoption(&mut self) {
-        self.control.set_supplier(self.is_founding());
+        self.control.set_donor(self.is_founding());
         let warning = match self.adoption.as_ref().map(|it| &it.stage) {
             _ if self.record.cluster.is_none() => self
                 .bootstrap_obstacle()
@@ -214,7 +214,7 @@ impl Node {
         }
         // Only the start that has bootstrapped the cluster knows how many nodes have promised to join.
         let nodes =
-            if keys.is_supplier() { self.joining.founders() } else { self.joining.address_count() };
+            if keys.is_donor() { self.joining.founders() } else { self.joining.address_count() };
         if !is_replicated(table, nodes) || self.joining.address_count() == 0 {
             return Ok(());
         }
@@ -266,8 +266,8 @@ mod tests {
     #[test]
     fn the_files_are_needed_until_the_expected_nodes_are_in_sync() {
         let mut table = Topology::with_shards(2);
-        let supplier = start(&mut table, 1, 1);
-        apply(&mut table, Step::Begin(supplier));
+        let donor = start(&mut table, 1, 1);
+        apply(&mut table, Step::Begin(donor));
         assert!(is_replicated(&table, 0), "`cluster found` expects no other node");
         for node in 2..=3 {
             let member = start(&mut table, node, 1);
@@ -284,8 +284,8 @@ mod tests {
     fn a_shard_that_begins_again_has_lost_the_adopted_keys() {
         let mut table = Topology::with_shards(2);
         for number in 1..=2 {
-            let supplier = start(&mut table, 1, number);
-            apply(&mut table, Step::Begin(supplier));
+            let donor = start(&mut table, 1, number);
+            apply(&mut table, Step::Begin(donor));
             assert_eq!(has_begun_again(&table), number == 2);
         }
     }

@@ -20,13 +20,13 @@ use super::{Node, facts};
 use crate::clock;
 use crate::disk::{DiskError, GenerationFiles, LogFile, NodeRecord, Writer};
 use crate::raft::{
-    LogId, Machine, Membership, Network, News, Raft, Saved, Silence, Store, StoredMembership, Vote,
-    config, readers,
+    Applied, LogId, Machine, Membership, Network, Raft, Saved, Silence, Store, StoredMembership,
+    Vote, config, readers,
 };
 use crate::transport::{self, Refusal, name};
 
 /// The limit on entries that are committed but not yet applied.
-const NEWS_MAX: usize = 1024;
+const APPLIED_MAX: usize = 1024;
 
 /// The maximum number of entries that are applied before the shard table is published.
 const READ_MAX: usize = 256;
@@ -44,7 +44,7 @@ pub struct Generation {
     pub raft: Raft,
     pub metrics: watch::Receiver<RaftMetrics<u64, ()>>,
     pub silence: Silence,
-    news: mpsc::Receiver<News>,
+    updates: mpsc::Receiver<Applied>,
     store: Store,
     writer: Writer,
     /// When a majority last confirmed this node as the leader.
@@ -77,12 +77,12 @@ impl Generation {
 
 /// The next committed entries, as many as are applied before the lanes are told. Never returns while Raft is not
 /// running.
-pub async fn next_news(generation: &mut Option<Generation>) -> Vec<News> {
-    let mut news = Vec::new();
+pub async fn next_applied(generation: &mut Option<Generation>) -> Vec<Applied> {
+    let mut updates = Vec::new();
     if let Some(generation) = generation
-        && generation.news.recv_many(&mut news, READ_MAX).await > 0
+        && generation.updates.recv_many(&mut updates, READ_MAX).await > 0
     {
-        return news;
+        return updates;
     }
     // If Raft has stopped, the next tick notices it.
     pending().await
@@ -171,7 +171,7 @@ impl Node {
         let failed = |error| DiskError::Io(self.directory.path().to_owned(), error);
         self.directory.keep_only(GenerationFiles(cluster)).map_err(failed)?;
         let writer = Writer::start(Arc::clone(&self.shared.warnings)).map_err(failed)?;
-        let (tell, news) = mpsc::channel(NEWS_MAX);
+        let (tell, updates) = mpsc::channel(APPLIED_MAX);
         let machine = Machine::open(&self.directory, &table, writer.clone(), tell)?;
         let store = Store::open(&self.directory, &log, writer.clone(), machine.saved_up_to())?;
         let is_new = store.is_empty();
@@ -190,7 +190,7 @@ impl Node {
             metrics: raft.metrics(),
             raft,
             silence,
-            news,
+            updates,
             store,
             writer,
             confirmed_at: None,
@@ -210,7 +210,7 @@ impl Node {
         self.shared.now().raft = None;
         if let Some(mut generation) = self.generation.take() {
             generation.silence.set(true);
-            generation.news.close();
+            generation.updates.close();
             generation.writer.end();
             let _ = timeout(END_MAX, generation.raft.shutdown()).await;
         }

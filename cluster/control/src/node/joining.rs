@@ -87,9 +87,9 @@ impl Joining {
         self.addresses.len()
     }
 
-    /// The suppliers that wait for a bootstrap, with the addresses of their node ports.
+    /// The donors that wait for a bootstrap, with the addresses of their node ports.
     pub fn suppliers(&self) -> BTreeMap<NodeId, &str> {
-        self.bootstrap.alone(clock::now()).filter(|(node, _)| node.is_supplier()).collect()
+        self.bootstrap.alone(clock::now()).filter(|(node, _)| node.is_donor()).collect()
     }
 
     pub fn leader(&self) -> Option<NodeId> {

@@ -82,13 +82,13 @@ impl Node {
     pub async fn look_at_log(&mut self) -> Result<BTreeSet<NodeId>, String> {
         let (now, me) = (clock::now(), self.me());
         let Some(generation) = &mut self.generation else { return Ok(BTreeSet::new()) };
-        let news = generation.metrics.has_changed();
+        let has_changed = generation.metrics.has_changed();
         let metrics = generation.metrics.borrow_and_update().clone();
         if let Err(error) = &metrics.running_state {
             return Err(format!("Raft has stopped, so this node cannot serve: {error}"));
         }
         // Metrics that have not changed since the last check are stale.
-        let is_new = news.map_err(|_| "Raft has stopped because of a panic".to_owned())?;
+        let is_new = has_changed.map_err(|_| "Raft has stopped because of a panic".to_owned())?;
         let members = metrics.membership_config.membership();
         let part = match metrics.state {
             ServerState::Leader => Part::Leader,

@@ -245,8 +245,8 @@ impl Node {
                         self.steps_down = self.generation.is_some().then(|| StepDown::new(done, timeout));
                         Ok(())
                     }
-                    Some(Order::HeirsAnswer(answer)) => {
-                        self.ask_heirs(answer);
+                    Some(Order::SuccessorsAnswer(answer)) => {
+                        self.ask_successors(answer);
                         Ok(())
                     }
                     Some(Order::HasSpareVote(answer)) => {
@@ -263,7 +263,7 @@ impl Node {
                     }
                     Some(Order::End) | None => break Ok(()),
                 },
-                news = generation::next_news(&mut self.generation) => self.read_log(news).await,
+                updates = generation::next_applied(&mut self.generation) => self.read_log(updates).await,
                 Some(event) = events.recv() => self.hear(event).await,
             };
             if events.is_empty() {
@@ -398,14 +398,13 @@ impl Node {
 }
 
 /// Gives this start its identity, and saves that before any other node can learn it.
-fn count_start(directory: &Directory, is_supplier: bool) -> Result<NodeRecord, StartError> {
+fn count_start(directory: &Directory, is_donor: bool) -> Result<NodeRecord, StartError> {
     // A node without a cluster has cast no vote, so it can take another id.
-    let fits =
-        |it: &NodeRecord| it.cluster.is_some() || it.identity.node.is_supplier() == is_supplier;
+    let fits = |it: &NodeRecord| it.cluster.is_some() || it.identity.node.is_donor() == is_donor;
     let found = directory.node()?.filter(fits);
     let mut drawn = [0; 8];
     transport::fill_randomly(&mut drawn).map_err(StartError::System)?;
-    let drawn = NodeId::new(u64::from_le_bytes(drawn), is_supplier);
+    let drawn = NodeId::new(u64::from_le_bytes(drawn), is_donor);
     let identity = Identity::at_start(found.map(|record| record.identity), drawn.0);
     let nothing = NodeRecord {
         identity,

@@ -9,14 +9,14 @@ use ringlane_cluster_core::{Entry, NodeId, Standing};
 use super::Node;
 use super::events::{LayoutFacts, log_entry};
 use crate::clock;
-use crate::raft::{News, index_of};
+use crate::raft::{Applied, index_of};
 use crate::transport::node_address;
 
 impl Node {
-    pub async fn read_log(&mut self, all_news: Vec<News>) -> Result<(), String> {
-        for news in all_news {
-            match news {
-                News::Entry(id, entry) => {
+    pub async fn read_log(&mut self, updates: Vec<Applied>) -> Result<(), String> {
+        for update in updates {
+            match update {
+                Applied::Entry(id, entry) => {
                     let (read, index) = (self.control.read(), index_of(&id));
                     assert_eq!(index, LogIndex(read.0 + 1), "no Raft log entry is skipped");
                     let Some(entry) = entry else {
@@ -24,13 +24,13 @@ impl Node {
                         continue;
                     };
                     // Without a lease the node may be replaying old entries, which should not be logged.
-                    let is_news = self.control.may_write(clock::now());
-                    if is_news {
+                    let is_recent = self.control.may_write(clock::now());
+                    if is_recent {
                         log_entry(&entry, self.control.table());
                     }
                     let before = LayoutFacts::of(self.control.table());
                     self.step(ControlInput::Committed(index, &entry)).await;
-                    if is_news {
+                    if is_recent {
                         before.log_changes(self.control.table());
                     }
                     match entry {
@@ -44,7 +44,7 @@ impl Node {
                         | Entry::Shifts(_) => {}
                     }
                 }
-                News::Table(id, table) => {
+                Applied::Table(id, table) => {
                     self.step(ControlInput::Snapshot(index_of(&id), &table)).await;
                     self.learn_nodes(None)?;
                     self.learn_settings();

@@ -156,19 +156,20 @@ impl Node {
     }
 
     /// Answers whether all other nodes with primaries are running, and those that will copy adopted keys have joined.
-    pub fn ask_heirs(&self, answer: oneshot::Sender<bool>) {
+    pub fn ask_successors(&self, answer: oneshot::Sender<bool>) {
         if self.awaits_founders() {
             // The caller may have stopped waiting.
             let _ = answer.send(false);
             return;
         }
         let primaries = self.control.table().rows().filter_map(|(_, row)| row.primary);
-        let heirs: BTreeMap<NodeId, Start> = primaries
+        let successors: BTreeMap<NodeId, Start> = primaries
             .map(|it| (it.node, it.start))
             .filter(|(node, _)| *node != self.me())
             .collect();
-        let heirs = heirs.into_iter().map(|(node, start)| Identity { node, start }).collect();
-        let all_answer = all_answer(self.links.clone(), heirs);
+        let successors =
+            successors.into_iter().map(|(node, start)| Identity { node, start }).collect();
+        let all_answer = all_answer(self.links.clone(), successors);
         tokio::spawn(async move { answer.send(all_answer.await) });
     }
 

@@ -18,7 +18,7 @@ use crate::disk::{Directory, DiskError, Writer};
 
 /// A change of the state machine, which the control plane receives in order.
 #[derive(Debug)]
-pub enum News {
+pub enum Applied {
     /// `None` stands for an entry that is internal to Raft.
     Entry(LogId, Option<Entry>),
     /// A snapshot of the shard table up to this entry.
@@ -31,7 +31,7 @@ pub struct Machine {
     table: Topology,
     applied: Option<LogId>,
     members: StoredMembership,
-    news: mpsc::Sender<News>,
+    updates: mpsc::Sender<Applied>,
 }
 
 impl Machine {
@@ -40,34 +40,34 @@ impl Machine {
         directory: &Arc<Directory>,
         name: &str,
         writer: Writer,
-        news: mpsc::Sender<News>,
+        updates: mpsc::Sender<Applied>,
     ) -> Result<Self, DiskError> {
         let archive = Archive::open(directory, name, writer)?;
         let Some(Saved { last, members, table }) = archive.saved() else {
             let (table, members) = (Topology::default(), StoredMembership::default());
-            return Ok(Self { archive, table, applied: None, members, news });
+            return Ok(Self { archive, table, applied: None, members, updates });
         };
         // The channel is new and empty.
-        let _ = news.try_send(News::Table(last, Box::new(table.clone())));
-        Ok(Self { archive, table, applied: Some(last), members, news })
+        let _ = updates.try_send(Applied::Table(last, Box::new(table.clone())));
+        Ok(Self { archive, table, applied: Some(last), members, updates })
     }
 
     pub fn saved_up_to(&self) -> SavedUpTo {
         self.archive.saved_up_to()
     }
 
-    fn apply_one(&mut self, entry: LogEntry) -> (News, Vec<(Option<Shard>, Refusal)>) {
+    fn apply_one(&mut self, entry: LogEntry) -> (Applied, Vec<(Option<Shard>, Refusal)>) {
         let log_id = entry.log_id;
         self.applied = Some(log_id);
         match entry.payload {
-            EntryPayload::Blank => (News::Entry(log_id, None), Vec::new()),
+            EntryPayload::Blank => (Applied::Entry(log_id, None), Vec::new()),
             EntryPayload::Normal(entry) => {
                 let refused = self.table.apply(&entry);
-                (News::Entry(log_id, Some(entry)), refused)
+                (Applied::Entry(log_id, Some(entry)), refused)
             }
             EntryPayload::Membership(members) => {
                 self.members = StoredMembership::new(Some(log_id), members);
-                (News::Entry(log_id, None), Vec::new())
+                (Applied::Entry(log_id, None), Vec::new())
             }
         }
     }
@@ -101,8 +101,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
     {
         let mut results = Vec::new();
         for entry in entries {
-            let (news, refused) = self.apply_one(entry);
-            self.news.send(news).await.map_err(|_| control_plane_stopped())?;
+            let (update, refused) = self.apply_one(entry);
+            self.updates.send(update).await.map_err(|_| control_plane_stopped())?;
             results.push(refused);
         }
         Ok(results)
@@ -130,8 +130,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.archive.save(saved.clone()).await.map_err(failed)?;
         (self.applied, self.members) = (Some(saved.last), saved.members);
         self.table = saved.table;
-        let news = News::Table(saved.last, Box::new(self.table.clone()));
-        self.news.send(news).await.map_err(|_| control_plane_stopped())
+        let update = Applied::Table(saved.last, Box::new(self.table.clone()));
+        self.updates.send(update).await.map_err(|_| control_plane_stopped())
     }
 
     async fn get_current_snapshot(

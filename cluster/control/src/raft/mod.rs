@@ -26,7 +26,7 @@ use openraft::{Config, SnapshotPolicy};
 use ringlane_cluster_core::lease::LogIndex;
 use ringlane_cluster_core::{Entry, Refusal, Shard, Topology};
 
-pub use machine::{Machine, News};
+pub use machine::{Applied, Machine};
 pub use network::{Network, Silence};
 pub use saved::Saved;
 pub use store::Store;

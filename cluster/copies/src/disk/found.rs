@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_base::wire::read_whole;
 use ringlane_base::{LaneId, Owners, Shard, ShardSet};
-use ringlane_cluster_core::durable::{ReplicaState, found_for, supplied_by};
+use ringlane_cluster_core::durable::{ReplicaState, donated_by, found_for};
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::{Member, Version};
 use ringlane_store::{Role, Store};
@@ -18,7 +18,7 @@ pub struct Found {
     cluster: Vec<u8>,
     states: BTreeMap<(Version, Shard), Option<ReplicaState>>,
     /// The keys are those of a standalone server, and the shards of a new cluster begin with them.
-    is_supplied: AtomicBool,
+    is_donated: AtomicBool,
     /// The load has left keys out.
     is_partial: bool,
 }
@@ -50,23 +50,23 @@ impl Found {
 
     /// Stands for the keys of a standalone server, with which this node is going to bootstrap a cluster.
     pub fn supplied() -> Self {
-        Self { is_supplied: true.into(), ..Self::default() }
+        Self { is_donated: true.into(), ..Self::default() }
     }
 
     /// Has the lanes drop the supplied keys. It must be called before the node joins an existing cluster.
     pub fn withdraw_supply(&self) {
-        self.is_supplied.store(false, Ordering::SeqCst);
+        self.is_donated.store(false, Ordering::SeqCst);
     }
 
     /// Whether the keys are those of a standalone server, with which this node is going to bootstrap a cluster.
-    pub fn is_supplied(&self) -> bool {
-        self.is_supplied.load(Ordering::SeqCst)
+    pub fn is_donated(&self) -> bool {
+        self.is_donated.load(Ordering::SeqCst)
     }
 
     /// Whether replication can begin with this table. A node that restarts first replays tables that may be outdated.
     pub fn can_begin(&self, table: &Published) -> bool {
         !table.cluster_id.is_empty()
-            && (table.table.has_begun() || !self.is_supplied())
+            && (table.table.has_begun() || !self.is_donated())
             && table.table.node(table.me.node).is_some_and(|facts| facts.start >= table.me.start)
     }
 
@@ -83,8 +83,8 @@ impl Found {
         log_bytes_max: usize,
         store: &mut Store,
     ) -> Replicas {
-        let mut found = if self.is_supplied() {
-            supplied_by(table.me, &table.table)
+        let mut found = if self.is_donated() {
+            donated_by(table.me, &table.table)
         } else if !self.is_foreign(table) && table.table.speaks(3) {
             found_for(&table.table, &self.states)
         } else {

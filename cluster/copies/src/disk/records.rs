@@ -1,4 +1,4 @@
-//! Collects the journal records of one lane's replicas. Each piece ends with the states that its changes have led to.
+//! Collects the journal records of one lane's replicas. Each item ends with the states that its changes have led to.
 
 use ringlane_base::wire::{Wire, bytes_of};
 use ringlane_base::{Millis, Shard, ShardSet};
@@ -89,7 +89,7 @@ impl Replicas {
         }
     }
 
-    /// Ends a piece, and returns it with the shards that it concerns. With the cluster's id it repeats all states.
+    /// Ends an item, and returns it with the shards that it concerns. With the cluster's id it repeats all states.
     pub(crate) fn take_records(
         &mut self,
         cluster: Option<&[u8]>,

@@ -2,7 +2,7 @@
 
 use ringlane_base::Millis;
 
-use super::board::Moment;
+use super::freshness::Moment;
 
 const STEP_MS: u64 = 100;
 /// Replicas ask their primaries every 100 ms, so they are often not fresh enough for a younger floor.

@@ -7,7 +7,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `board.rs` | the node's moments, and how fresh the replicas of each lane are |
+//! | `freshness.rs` | the node's moments, and how fresh the replicas of each lane are |
 //! | `rounds.rs` | one lane's questions to its primaries, and its answers to its replicas |
 //! | `reader.rs` | one connection's floor, and the order of its reads and writes |
 //! | `age.rs` | that floor for a replica on another node |
@@ -15,11 +15,11 @@
 //! The reasons are in `docs/decisions/replica-reads.md`.
 
 mod age;
-mod board;
+mod freshness;
 mod reader;
 mod rounds;
 
 pub use age::FloorAge;
-pub use board::{Board, Moment, Source};
+pub use freshness::{FreshnessTable, Moment, Source};
 pub use reader::{FRESH_WAIT_MS_MAX, Reader, Reads, Route, Token};
 pub(crate) use rounds::{Question, Rounds};

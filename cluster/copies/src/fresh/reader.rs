@@ -7,7 +7,7 @@ use ringlane_base::Millis;
 use ringlane_cluster_core::rules::{Rule, holds};
 
 use super::age::FloorAge;
-use super::board::{Board, Moment, Source};
+use super::freshness::{FreshnessTable, Moment, Source};
 
 /// How long a read waits for its replica before it goes to the primary.
 pub const FRESH_WAIT_MS_MAX: u64 = 100;
@@ -64,8 +64,8 @@ pub struct Token {
 
 impl Token {
     /// `is_owed` means that earlier commands are unanswered. The token then stands for the moment of its use.
-    pub fn new(process: u64, is_owed: bool, board: &Board) -> Self {
-        Self { process, moment: if is_owed { Moment(u64::MAX) } else { board.now() } }
+    pub fn new(process: u64, is_owed: bool, freshness: &FreshnessTable) -> Self {
+        Self { process, moment: if is_owed { Moment(u64::MAX) } else { freshness.now() } }
     }
 
     pub fn parse(text: &[u8]) -> Option<Self> {
@@ -169,10 +169,10 @@ impl Reader {
     }
 
     /// Makes later reads see everything that the token stands for.
-    pub fn read_after(&mut self, token: Token, process: u64, board: &Board) {
+    pub fn read_after(&mut self, token: Token, process: u64, freshness: &FreshnessTable) {
         self.promises.token = true;
         let is_ours = token.process == process || !holds(Rule::ForeignTokenIsNow);
-        let moment = if is_ours { token.moment.min(board.now()) } else { board.now() };
+        let moment = if is_ours { token.moment.min(freshness.now()) } else { freshness.now() };
         (self.floor, self.floor_time) = (self.floor.max(moment), None);
     }
 
@@ -192,7 +192,7 @@ impl Reader {
         &mut self,
         sources: impl Iterator<Item = Option<Source>>,
         is_owed: bool,
-        board: &Board,
+        freshness: &FreshnessTable,
         now: Millis,
     ) -> Route {
         self.note_owed(is_owed);
@@ -204,7 +204,7 @@ impl Reader {
         if is_behind_write || self.reads == Reads::Primary {
             return Route::Primary;
         }
-        self.raise_floor(board);
+        self.raise_floor(freshness);
         let since = self.waits_since.take().unwrap_or(now);
         let oldest = Millis(since.0.saturating_sub(self.lag_ms_max.into()));
         let floor = if holds(Rule::FloorAtMaxLag) {
@@ -214,7 +214,7 @@ impl Reader {
         };
         let (mut keys, mut last) = (0, None);
         for source in sources.inspect(|_| keys += 1).flatten() {
-            if !board.is_fresh(source, floor) {
+            if !freshness.is_fresh(source, floor) {
                 return self.wait(source, floor, (since, now));
             }
             last = Some(source);
@@ -239,12 +239,12 @@ impl Reader {
     }
 
     #[inline]
-    fn raise_floor(&mut self, board: &Board) {
+    fn raise_floor(&mut self, freshness: &FreshnessTable) {
         if take(&mut self.has_used_primary) {
-            (self.floor, self.floor_time) = (board.now(), None);
+            (self.floor, self.floor_time) = (freshness.now(), None);
         }
         if let Some(source) = self.last_source.take() {
-            self.floor = self.floor.max(board.changed_at(source));
+            self.floor = self.floor.max(freshness.changed_at(source));
         }
     }
 

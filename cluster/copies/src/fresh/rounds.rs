@@ -13,7 +13,7 @@ use ringlane_cluster_core::replication::Replica;
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_store::Store;
 
-use super::board::{Board, Moment, Source};
+use super::freshness::{FreshnessTable, Moment, Source};
 use crate::{Group, Outputs, Replicas};
 
 /// How often a primary is asked while replicas are read, and for how long after the last read.
@@ -28,7 +28,7 @@ pub struct Question {
 }
 
 pub struct Rounds {
-    board: Arc<Board>,
+    freshness: Arc<FreshnessTable>,
     lane: LaneId,
     has_lease: bool,
     /// The newest question of each replica that has not been answered.
@@ -52,10 +52,10 @@ struct Asked {
 
 impl Rounds {
     pub fn new(lane: LaneId) -> Self {
-        let (board, questions, asked, asks_until, awaited) = Default::default();
+        let (freshness, questions, asked, asks_until, awaited) = Default::default();
         let (has_lease, has_published, wants_survey) = Default::default();
         Self {
-            board,
+            freshness,
             lane,
             has_lease,
             questions,
@@ -94,8 +94,11 @@ impl Rounds {
             return;
         };
         asked.is_open &= moment < asked.moment.0;
-        let moment =
-            if holds(Rule::FreshAsOfQuestion) { Moment(moment) } else { self.board.advance(now) };
+        let moment = if holds(Rule::FreshAsOfQuestion) {
+            Moment(moment)
+        } else {
+            self.freshness.advance(now)
+        };
         for group in groups.0 {
             let answers = self.awaited.entry(group.shard).or_insert([(moment, group); 2]);
             answers[1] = (moment, group);
@@ -104,26 +107,26 @@ impl Rounds {
 
     /// Shows that this lane's store has everything that the row's primary had at this moment.
     pub fn publish(&mut self, row: Shard, moment: Moment) {
-        self.board.publish(Source { lane: self.lane, row }, moment);
+        self.freshness.publish(Source { lane: self.lane, row }, moment);
         self.has_published = true;
     }
 
     /// Stops the reads of a row whose data is being replaced or is wrong.
     pub fn withdraw(&mut self, row: Shard) {
-        self.board.withdraw(Source { lane: self.lane, row });
+        self.freshness.withdraw(Source { lane: self.lane, row });
         self.awaited.remove(&row);
     }
 
     #[inline]
     pub fn note_change(&self, row: Shard) {
-        self.board.note_change(Source { lane: self.lane, row });
+        self.freshness.note_change(Source { lane: self.lane, row });
     }
 }
 
 impl Replicas {
-    /// Shows on this board from now on how fresh the replicas are.
-    pub fn use_board(&mut self, board: Arc<Board>) {
-        self.rounds.board = board;
+    /// Shows in this table from now on how fresh the replicas are.
+    pub fn use_freshness_table(&mut self, freshness: Arc<FreshnessTable>) {
+        self.rounds.freshness = freshness;
         self.rounds.restart();
     }
 
@@ -132,7 +135,7 @@ impl Replicas {
         self.rounds.has_lease = has_lease;
     }
 
-    /// Has the board show, from the end of this turn, which rows this lane has completely. That needs no primary.
+    /// Has the freshness table show, from the end of this turn, which rows this lane has completely. That needs no primary.
     pub fn survey(&mut self) {
         self.rounds.wants_survey = true;
     }
@@ -169,20 +172,20 @@ impl Replicas {
     }
 
     fn ask_primaries(&mut self, store: &Store, now: Millis, outputs: &mut Outputs) {
-        let Rounds { board, lane, asked, asks_until, wants_survey, .. } = &mut self.rounds;
-        let (wanted, is_read) = board.take_demand(*lane);
+        let Rounds { freshness, lane, asked, asks_until, wants_survey, .. } = &mut self.rounds;
+        let (wanted, is_read) = freshness.take_demand(*lane);
         if is_read {
             *asks_until = now.plus(KEEP_ASKING_MS);
             // The role port needs to know this if the primary does not answer.
             *wants_survey |= self.for_stream.is_some()
-                && !board.is_complete(Source { lane: *lane, row: STREAM_ROW });
+                && !freshness.is_complete(Source { lane: *lane, row: STREAM_ROW });
         }
         if now >= *asks_until {
             return;
         }
         for (primary, asked) in asked {
             if now >= asked.at.plus(ASK_MS) || (asked.moment < wanted && !asked.is_open) {
-                *asked = Asked { moment: board.advance(now), at: now, is_open: true };
+                *asked = Asked { moment: freshness.advance(now), at: now, is_open: true };
                 let question = ReplicationMessage::AskLast(asked.moment.0);
                 self.links.post(*primary, &question, store.now().steady, outputs);
             }

@@ -1,4 +1,4 @@
-//! Defines one lane's part of a piece of the stream, and merges the parts of several lanes.
+//! Defines one lane's part of an item of the stream, and merges the parts of several lanes.
 
 use std::ops::Range;
 

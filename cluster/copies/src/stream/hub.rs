@@ -1,4 +1,4 @@
-//! Connects the replica of the only row to all lanes of its node. On the primary it turns their ordered pieces into
+//! Connects the replica of the only row to all lanes of its node. On the primary it turns their ordered items into
 //! groups. On another node it distributes each group to the lanes that hold its keys.
 
 use std::ops::Range;
@@ -8,18 +8,18 @@ use ringlane_cluster_core::lane::LaneInput;
 use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_cluster_core::replication::{FRAME_BYTES, Output, Read};
 use ringlane_cluster_core::{Seal, Topology};
-use ringlane_store::{Copied, GROUP_HEAD_BYTES, Scope, visit_effects};
+use ringlane_store::{GROUP_HEAD_BYTES, Scope, SyncProgress, visit_effects};
 
 use super::changes::Changes;
 use super::context::Context;
 use super::eviction::{AllLanes, Supplies};
-use super::message::{Confirmation, Outbox, Piece, ToHub, ToLane};
+use super::message::{Confirmation, Item, Outbox, ToHub, ToLane};
 use super::roles::Roles;
 use crate::group::Group;
 use crate::outgoing::SyncJob;
 use crate::pending_ack::{ACK_MS_MAX, Kept, PendingAck};
 
-/// A group of this size takes no further piece, so that a replica applies it within a turn.
+/// A group of this size takes no further item, so that a replica applies it within a turn.
 const GROUP_BYTES: usize = FRAME_BYTES / 4;
 
 pub(super) struct Hub {
@@ -68,31 +68,31 @@ impl Hub {
     }
 
     /// Takes all parts of the next number.
-    pub fn take_ordered(&mut self, pieces: Vec<Piece>, context: &mut Context<'_>, lanes: u16) {
+    pub fn take_ordered(&mut self, items: Vec<Item>, context: &mut Context<'_>, lanes: u16) {
         let mut parts = Vec::new();
-        for piece in pieces {
-            match piece {
-                Piece::Changes(changes) => parts.push(changes),
-                Piece::Slice { job, lane, changes, copied } => {
-                    let next = LaneId(lane.0 + u16::from(copied == Copied::All));
+        for item in items {
+            match item {
+                Item::Changes(changes) => parts.push(changes),
+                Item::Slice { job, lane, changes, copied } => {
+                    let next = LaneId(lane.0 + u16::from(copied == SyncProgress::All));
                     let next = Some(next).filter(|next| next.0 < lanes);
                     self.give_slice(
                         job,
-                        (copied != Copied::Lost).then_some(changes),
+                        (copied != SyncProgress::Lost).then_some(changes),
                         next,
                         context,
                     );
                 }
-                Piece::Supply { holder, lane, supply } => {
+                Item::Supply { holder, lane, supply } => {
                     self.supplies.note(holder, lane, supply);
                     context.replicas.note_eviction();
                 }
-                Piece::ForDisk(_) => unreachable!("the tap takes these"),
-                Piece::Question(question) => {
+                Item::ForDisk(_) => unreachable!("the tap takes these"),
+                Item::Question(question) => {
                     self.end_group(context);
                     context.replicas.answer(question, context.store, context.outputs);
                 }
-                Piece::Confirm(wanted) => {
+                Item::Confirm(wanted) => {
                     self.end_group(context);
                     let ack =
                         context.replicas.pending_ack(STREAM_ROW, wanted.by_majority, context.store);
@@ -113,7 +113,7 @@ impl Hub {
         }
     }
 
-    /// Carries out what the replica has asked of the store. `is_ordered` means that no piece is on its way.
+    /// Carries out what the replica has asked of the store. `is_ordered` means that no item is on its way.
     pub fn act(&mut self, is_ordered: bool, context: &mut Context<'_>, outbox: &mut Outbox) {
         while let Some(output) = context.next_output() {
             match output {

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use ringlane_base::LaneId;
 use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_cluster_core::{Member, Version};
-use ringlane_store::{Copied, Demand, HolderId, Lag, Supply};
+use ringlane_store::{Demand, HolderId, Lag, Supply, SyncProgress};
 
 use super::changes::Changes;
-use super::order::Ticket;
-use crate::disk::{self, Feed};
+use super::order::StreamTicket;
+use crate::disk::{self, DiskQueue};
 use crate::fresh::{Moment, Question};
 use crate::group::Group;
 use crate::outgoing::SyncJob;
@@ -28,23 +28,23 @@ pub struct StreamMessage {
 
 #[derive(Debug)]
 pub(super) enum Body {
-    Piece(Ticket, Piece),
+    Item(StreamTicket, Item),
     ToHub(ToHub),
     ToLane(ToLane),
-    /// A request for the next slice of a copy for the disk, with its number in the feed.
-    DiskSlice(Ticket),
+    /// A request for the next slice of a copy for the disk, with its number in the disk queue.
+    DiskSlice(StreamTicket),
 }
 
 /// Something that needs a place in the order of the stream.
 #[derive(Debug)]
-pub(super) enum Piece {
+pub(super) enum Item {
     Changes(Changes),
-    /// The next part of a full sync. `Copied::All` refers to the shards of one lane.
+    /// The next part of a full sync. `SyncProgress::All` refers to the shards of one lane.
     Slice {
         job: SyncJob,
         lane: LaneId,
         changes: Changes,
-        copied: Copied,
+        copied: SyncProgress,
     },
     /// What a lane can evict for a replica. It must not overtake the evictions that it reports as done.
     Supply {
@@ -120,7 +120,7 @@ impl StreamMessage {
     /// The approximate memory that the message keeps in use.
     pub fn bytes(&self) -> usize {
         match &self.body {
-            Body::Piece(_, piece) => piece.bytes(),
+            Body::Item(_, item) => item.bytes(),
             Body::ToLane(ToLane::Apply { positions, .. }) => {
                 size_of::<Self>() + positions.iter().map(Range::len).sum::<usize>()
             }
@@ -129,7 +129,7 @@ impl StreamMessage {
     }
 }
 
-impl Piece {
+impl Item {
     pub fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -147,22 +147,24 @@ pub(super) struct Outbox {
     pub term: Term,
     pub local: VecDeque<StreamMessage>,
     pub remote: Vec<(LaneId, StreamMessage)>,
-    /// On a standalone server, pieces go here instead of to the first lane.
-    pub feed: Option<Arc<Feed>>,
+    /// On a standalone server, items go here instead of to the first lane.
+    pub disk_queue: Option<Arc<DiskQueue>>,
 }
 
 impl Outbox {
-    pub fn send_piece(&mut self, ticket: Ticket, piece: Piece) {
-        match (&self.feed, piece) {
-            (Some(feed), Piece::Changes(changes)) => {
-                feed.push(ticket, disk::Piece::Changes { lane: self.lane, changes });
+    pub fn send_item(&mut self, ticket: StreamTicket, item: Item) {
+        match (&self.disk_queue, item) {
+            (Some(disk_queue), Item::Changes(changes)) => {
+                disk_queue.push(ticket, disk::Item::Changes { lane: self.lane, changes });
             }
-            (Some(feed), Piece::ForDisk(slice)) => feed.push(ticket, disk::Piece::Slice(slice)),
-            (_, piece) => self.send(STREAM_LANE, Body::Piece(ticket, piece)),
+            (Some(disk_queue), Item::ForDisk(slice)) => {
+                disk_queue.push(ticket, disk::Item::Slice(slice));
+            }
+            (_, item) => self.send(STREAM_LANE, Body::Item(ticket, item)),
         }
     }
 
-    pub fn ask_for_slice(&mut self, lane: LaneId, ticket: Ticket) {
+    pub fn ask_for_slice(&mut self, lane: LaneId, ticket: StreamTicket) {
         self.send(lane, Body::DiskSlice(ticket));
     }
 

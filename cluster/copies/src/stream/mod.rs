@@ -2,23 +2,24 @@
 //! `Replicas` through it. In `spread` it only passes those calls on.
 //!
 //! ```text
-//! primary  each lane's store ─▶ Recorder ── numbered pieces ──▶ Sequencer ─▶ Hub ─▶ Replicas ─▶ links
+//! primary  each lane's store ─▶ Recorder ── numbered items ──▶ Sequencer ─▶ Hub ─▶ Replicas ─▶ links
 //! replica  links ─▶ Replicas ─▶ Hub ── the effects on its shards ──▶ each lane's store
 //! ```
 //!
 //! | file | owns |
 //! |---|---|
-//! | `order.rs`, `changes.rs` | the numbers of pieces, their order, and how their parts are merged |
+//! | `order.rs`, `changes.rs` | the numbers of items, their order, and how their parts are merged |
 //! | `recorder.rs` | one lane's changes, of which those to locked slots wait |
 //! | `hub.rs`, `context.rs` | the work of the first lane, which has the replica of the only row |
 //! | `message.rs` | the messages between that lane and all lanes |
 //! | `roles.rs` | promotion and demotion of all lanes together |
 //! | `slices.rs` | one lane's part of a full sync |
-//! | `tap.rs` | the changes and copies that go to the disk, in any layout and on a standalone server |
+//! | `capture.rs` | the changes and copies that go to the disk, in any layout and on a standalone server |
 //! | `eviction.rs` | eviction on behalf of a full replica |
 //!
 //! The reasons are in `docs/decisions/single-layout.md`.
 
+mod capture;
 mod changes;
 mod context;
 mod eviction;
@@ -28,14 +29,13 @@ mod order;
 mod recorder;
 mod roles;
 mod slices;
-mod tap;
 
+pub use capture::{CopyOrder, DiskOrders};
 pub use changes::Changes;
 pub use context::Context;
 pub use message::StreamMessage;
 pub(crate) use order::Sequencer;
-pub use order::{Counter, Number, Ticket};
-pub use tap::{CopyOrder, TapOrders};
+pub use order::{Counter, Number, StreamTicket};
 
 use std::sync::Arc;
 
@@ -47,19 +47,19 @@ use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Listener, Store};
 
 use crate::Replicas;
+use capture::Capture;
 use eviction::SupplyReports;
 use hub::Hub;
-use message::{Body, Confirmation, Outbox, Piece, RoleStep, Term, ToHub, ToLane};
+use message::{Body, Confirmation, Item, Outbox, RoleStep, Term, ToHub, ToLane};
 use recorder::Recorder;
 use slices::SliceReader;
-use tap::Tap;
 
 /// One lane's part in the stream of its node.
 pub struct Stream {
     counter: Arc<Counter>,
     outbox: Outbox,
     /// Only the first lane's is used. It outlives a layout, because every number that was drawn has to pass it.
-    sequencer: Sequencer<Piece>,
+    sequencer: Sequencer<Item>,
     sequencer_bytes: usize,
     /// `None` unless the layout is `single`, or a standalone server records for its disk.
     recorder: Option<Box<Recorder>>,
@@ -72,7 +72,7 @@ pub struct Stream {
     slices: SliceReader,
     supply_reports: SupplyReports,
     confirmed: Vec<(u64, bool)>,
-    tap: Tap,
+    capture: Capture,
 }
 
 /// What commands tell the stream. All of it does nothing without a recorder.
@@ -89,7 +89,7 @@ impl Stream {
     /// Draws the number of a command that has run and still holds all its locks. Exactly `parts` calls of `release`
     /// must follow with it, on any lanes.
     #[inline]
-    pub fn draw(&mut self, parts: usize, store: &mut Store) -> Option<Ticket> {
+    pub fn draw(&mut self, parts: usize, store: &mut Store) -> Option<StreamTicket> {
         (self.is_recording() && parts > 0 && holds(Rule::NumberUnderLocks)).then(|| {
             self.number_finished(store);
             self.counter.draw(parts)
@@ -99,7 +99,7 @@ impl Stream {
     /// Hands over the changes to these slots, before any other command uses them. A command that has changed only this
     /// lane, and replies from it, needs no ticket.
     #[inline]
-    pub fn release(&mut self, slots: &[Slot], ticket: Option<Ticket>, store: &mut Store) {
+    pub fn release(&mut self, slots: &[Slot], ticket: Option<StreamTicket>, store: &mut Store) {
         self.release_part(slots, slots, ticket, store);
     }
 
@@ -110,21 +110,21 @@ impl Stream {
         &mut self,
         slots: &[Slot],
         freed: &[Slot],
-        ticket: Option<Ticket>,
+        ticket: Option<StreamTicket>,
         store: &mut Store,
     ) {
-        self.tap.note_released(freed);
+        self.capture.note_released(freed);
         match (&mut self.recorder, ticket) {
             (None, None) => return,
             (Some(recorder), None) => recorder.finish(slots, store),
             (recorder, Some(ticket)) => {
                 let changes = recorder.as_mut().map(|it| it.release(slots, store));
-                self.outbox.send_piece(ticket, Piece::Changes(changes.unwrap_or_default()));
+                self.outbox.send_item(ticket, Item::Changes(changes.unwrap_or_default()));
             }
         }
         // A contended slot is free only at this moment.
         self.read_slices(store);
-        if self.tap.is_blocked() {
+        if self.capture.is_blocked() {
             self.copy_in_stream(store);
         }
     }
@@ -133,11 +133,7 @@ impl Stream {
     /// `take_confirmed` with this id, unless the layout or the node's identity changes first.
     pub fn confirm(&mut self, id: u64, by_majority: bool, store: &mut Store) {
         self.number_finished(store);
-        self.send_numbered(Piece::Confirm(Confirmation {
-            lane: self.outbox.lane,
-            id,
-            by_majority,
-        }));
+        self.send_numbered(Item::Confirm(Confirmation { lane: self.outbox.lane, id, by_majority }));
     }
 
     /// Returns the id of a `confirm`, and whether it has succeeded.
@@ -159,7 +155,7 @@ impl Stream {
     /// Whether the layout is `single`.
     #[inline]
     pub fn is_on(&self) -> bool {
-        self.recorder.is_some() && self.outbox.feed.is_none()
+        self.recorder.is_some() && self.outbox.disk_queue.is_none()
     }
 
     /// Whether this node is the primary and may begin commands. The lane checks the lease itself.
@@ -171,20 +167,20 @@ impl Stream {
     fn number_finished(&mut self, store: &mut Store) {
         let finished = self.recorder.as_mut().map(|recorder| recorder.take_finished(store));
         if let Some(changes) = finished.filter(|changes| !changes.is_empty()) {
-            self.send_numbered(Piece::Changes(changes));
+            self.send_numbered(Item::Changes(changes));
         }
     }
 
-    fn send_numbered(&mut self, piece: Piece) {
-        self.outbox.send_piece(self.counter.draw(1), piece);
+    fn send_numbered(&mut self, item: Item) {
+        self.outbox.send_item(self.counter.draw(1), item);
     }
 
     fn read_slices(&mut self, store: &mut Store) {
         while self.slices.is_wanted() {
             self.number_finished(store);
             let Some(recorder) = &self.recorder else { return };
-            let Some(piece) = self.slices.read(self.outbox.lane, recorder, store) else { return };
-            self.send_numbered(piece);
+            let Some(item) = self.slices.read(self.outbox.lane, recorder, store) else { return };
+            self.send_numbered(item);
         }
     }
 }
@@ -195,7 +191,7 @@ impl Stream {
         let (term, local, remote) = Default::default();
         Self {
             counter,
-            outbox: Outbox { lane, lanes, term, local, remote, feed: None },
+            outbox: Outbox { lane, lanes, term, local, remote, disk_queue: None },
             sequencer: Sequencer::default(),
             sequencer_bytes: 0,
             recorder: None,
@@ -206,7 +202,7 @@ impl Stream {
             slices: SliceReader::default(),
             supply_reports: SupplyReports::default(),
             confirmed: Vec::new(),
-            tap: Tap::default(),
+            capture: Capture::default(),
         }
     }
 
@@ -268,7 +264,7 @@ impl Stream {
         me: Member,
         Context { store, replicas, .. }: &mut Context<'_>,
     ) {
-        let owners = Owners::deal(|shard| table.layout().lane_of(me, self.outbox.lanes, shard));
+        let owners = Owners::from_fn(|shard| table.layout().lane_of(me, self.outbox.lanes, shard));
         store.begin_whole(|shard| owners.lane_of_shard(shard) == me.lane);
         if replicas.found.is_empty()
             && !table.inherits(STREAM_ROW, Member { lane: STREAM_LANE, ..me })
@@ -320,7 +316,7 @@ impl Stream {
         while let Some((holder, supply)) =
             self.supply_reports.next_due(context.pacer, context.store, context.now)
         {
-            self.send_numbered(Piece::Supply { holder, lane: self.outbox.lane, supply });
+            self.send_numbered(Item::Supply { holder, lane: self.outbox.lane, supply });
         }
         self.advance(context);
         if let Some(hub) = &mut self.hub {
@@ -368,7 +364,7 @@ impl Stream {
         })
     }
 
-    /// The size of the pieces that wait for an earlier number.
+    /// The size of the items that wait for an earlier number.
     pub fn waiting_bytes(&self) -> usize {
         self.sequencer_bytes
     }
@@ -379,7 +375,7 @@ impl Stream {
             && let Some(question) = context.replicas.rounds.next_question()
         {
             if holds(Rule::AnswerInOrder) {
-                self.send_numbered(Piece::Question(question));
+                self.send_numbered(Item::Question(question));
             } else {
                 context.replicas.answer(question, context.store, context.outputs);
             }
@@ -390,20 +386,20 @@ impl Stream {
     fn advance(&mut self, context: &mut Context<'_>) {
         loop {
             self.handle_local(context);
-            while let Some(mut pieces) = self.sequencer.pop() {
-                self.sequencer_bytes -= pieces.iter().map(Piece::bytes).sum::<usize>();
-                match (pieces.pop_if(|it| matches!(it, Piece::ForDisk(_))), &mut self.hub) {
-                    (Some(Piece::ForDisk(slice)), Some(hub)) => {
+            while let Some(mut items) = self.sequencer.pop() {
+                self.sequencer_bytes -= items.iter().map(Item::bytes).sum::<usize>();
+                match (items.pop_if(|it| matches!(it, Item::ForDisk(_))), &mut self.hub) {
+                    (Some(Item::ForDisk(slice)), Some(hub)) => {
                         hub.end_group(context);
-                        self.tap.pass_slice(
+                        self.capture.pass_slice(
                             slice,
                             self.outbox.term,
                             context.replicas,
                             context.store,
                         );
                     }
-                    (Some(Piece::ForDisk(slice)), None) => self.tap.lose_slice(slice),
-                    (_, Some(hub)) => hub.take_ordered(pieces, context, self.outbox.lanes),
+                    (Some(Item::ForDisk(slice)), None) => self.capture.lose_slice(slice),
+                    (_, Some(hub)) => hub.take_ordered(items, context, self.outbox.lanes),
                     (_, None) => {}
                 }
             }
@@ -432,14 +428,14 @@ impl Stream {
                 (Body::DiskSlice(ticket), _) => {
                     self.answer_with_slice(ticket, is_current, context.store);
                 }
-                (Body::Piece(ticket, Piece::ForDisk(slice)), _) if !is_current => {
-                    self.tap.lose_slice(slice);
-                    self.outbox.send_piece(ticket, Piece::Changes(Changes::default()));
+                (Body::Item(ticket, Item::ForDisk(slice)), _) if !is_current => {
+                    self.capture.lose_slice(slice);
+                    self.outbox.send_item(ticket, Item::Changes(Changes::default()));
                 }
-                (Body::Piece(ticket, piece), _) => {
-                    let piece = if is_current { piece } else { Piece::Changes(Changes::default()) };
-                    self.sequencer_bytes += piece.bytes();
-                    self.sequencer.push(ticket, piece);
+                (Body::Item(ticket, item), _) => {
+                    let item = if is_current { item } else { Item::Changes(Changes::default()) };
+                    self.sequencer_bytes += item.bytes();
+                    self.sequencer.push(ticket, item);
                 }
                 (Body::ToHub(message), Some(hub)) if is_current => {
                     hub.receive(message, context, &mut self.outbox);
@@ -472,7 +468,7 @@ impl Stream {
             ToLane::Fresh(moment) => replicas.rounds.publish(STREAM_ROW, moment),
             ToLane::Role { round, step } => {
                 self.change_role(round, step, store);
-                pacer.note_news();
+                pacer.request_settling();
                 outputs.more = true;
             }
             ToLane::ReadSlice(job) => {

@@ -1,7 +1,7 @@
 //! Puts the changes of a node's lanes into one order. It knows neither replicas nor files.
 //!
-//! Lanes number their pieces from one counter. A command that has changed several lanes draws one number, and each of
-//! those lanes contributes a part with it. Pieces leave in the order of their numbers, and only with all their parts,
+//! Lanes number their items from one counter. A command that has changed several lanes draws one number, and each of
+//! those lanes contributes a part with it. Items leave in the order of their numbers, and only with all their parts,
 //! so every prefix of the output is a state that clients could have seen.
 
 use std::collections::VecDeque;
@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringlane_cluster_core::rules::{Rule, holds};
 
-/// A place in the order. The first piece has number 1.
+/// A place in the order. The first item has number 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Number(pub u64);
 
 /// A number, and how many parts will arrive with it. All of them must, even if they are empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ticket {
+pub struct StreamTicket {
     number: Number,
     parts: usize,
 }
 
-impl Ticket {
+impl StreamTicket {
     pub fn number(self) -> Number {
         self.number
     }
@@ -32,9 +32,9 @@ impl Ticket {
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    pub fn draw(&self, parts: usize) -> Ticket {
+    pub fn draw(&self, parts: usize) -> StreamTicket {
         debug_assert!(parts > 0, "a number without parts would never arrive");
-        Ticket { number: Number(self.0.fetch_add(1, Ordering::AcqRel) + 1), parts }
+        StreamTicket { number: Number(self.0.fetch_add(1, Ordering::AcqRel) + 1), parts }
     }
 
     /// The last number that has been drawn.
@@ -64,7 +64,7 @@ impl<T> Default for Sequencer<T> {
 }
 
 impl<T> Sequencer<T> {
-    pub fn push(&mut self, ticket: Ticket, part: T) {
+    pub fn push(&mut self, ticket: StreamTicket, part: T) {
         let index = (ticket.number.0 - self.done.0 - 1) as usize;
         if index >= self.waiting.len() {
             self.waiting.resize_with(index + 1, || Waiting { parts: Vec::new(), missing: None });
@@ -101,8 +101,10 @@ mod tests {
     fn parts_leave_complete_and_in_order_however_they_arrive() {
         for seed in 0..200 {
             let (mut rng, counter) = (fastrand::Rng::with_seed(seed), Counter::default());
-            let tickets: Vec<Ticket> = (0..20).map(|_| counter.draw(rng.usize(1..4))).collect();
-            let expected: Vec<Vec<Ticket>> = tickets.iter().map(|it| vec![*it; it.parts]).collect();
+            let tickets: Vec<StreamTicket> =
+                (0..20).map(|_| counter.draw(rng.usize(1..4))).collect();
+            let expected: Vec<Vec<StreamTicket>> =
+                tickets.iter().map(|it| vec![*it; it.parts]).collect();
             let mut arrivals = expected.concat();
             rng.shuffle(&mut arrivals);
             let (mut sequencer, mut output) = (Sequencer::default(), Vec::new());

@@ -1,10 +1,10 @@
 //! Reads one lane's part of the full syncs of its node, shard by shard.
 
 use ringlane_base::{LaneId, Shard};
-use ringlane_store::{Copied, GROUP_HEAD_BYTES, Role, Store, SyncId};
+use ringlane_store::{GROUP_HEAD_BYTES, Role, Store, SyncId, SyncProgress};
 
 use super::changes::Changes;
-use super::message::Piece;
+use super::message::Item;
 use super::recorder::Recorder;
 use crate::outgoing::{SLICE_BYTES, SyncJob};
 
@@ -55,11 +55,11 @@ impl SliceReader {
     }
 
     /// Reads a slice that is wanted, unless its keys are locked. All finished changes must have been numbered.
-    pub fn read(&mut self, lane: LaneId, recorder: &Recorder, store: &mut Store) -> Option<Piece> {
+    pub fn read(&mut self, lane: LaneId, recorder: &Recorder, store: &mut Store) -> Option<Item> {
         self.syncs.iter_mut().filter(|sync| sync.is_wanted).find_map(|sync| {
             let (changes, copied) = sync.walk.read(self.slice_bytes, Some(recorder), store);
-            sync.is_wanted = copied == Copied::Waits && changes.is_empty();
-            (!sync.is_wanted).then_some(Piece::Slice { job: sync.job, lane, changes, copied })
+            sync.is_wanted = copied == SyncProgress::Waits && changes.is_empty();
+            (!sync.is_wanted).then_some(Item::Slice { job: sync.job, lane, changes, copied })
         })
     }
 }
@@ -80,27 +80,27 @@ impl ShardWalk {
         bytes: usize,
         recorder: Option<&Recorder>,
         store: &mut Store,
-    ) -> (Changes, Copied) {
+    ) -> (Changes, SyncProgress) {
         let mut changes = Changes::default();
         for _ in 0..SHARDS_A_SLICE_MAX {
-            let Some(&shard) = self.shards.last() else { return (changes, Copied::All) };
+            let Some(&shard) = self.shards.last() else { return (changes, SyncProgress::All) };
             if self.begun.is_none() && store.role(shard) == Role::Absent {
                 self.shards.pop();
                 continue;
             }
             if recorder.is_some_and(|it| it.holds_changes_of(shard)) {
-                return (changes, Copied::Waits);
+                return (changes, SyncProgress::Waits);
             }
             let id = *self.begun.get_or_insert_with(|| store.begin_sync(shard));
             let (copied, group) = store.next_sync_part(id, bytes.saturating_sub(changes.len()));
             changes.push(&group[GROUP_HEAD_BYTES..]);
-            if copied != Copied::All {
+            if copied != SyncProgress::All {
                 return (changes, copied);
             }
             store.end_sync(id);
             self.begun = None;
             self.shards.pop();
         }
-        (changes, Copied::Some)
+        (changes, SyncProgress::Some)
     }
 }

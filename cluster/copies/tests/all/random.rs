@@ -136,7 +136,7 @@ impl Run {
         let Some(at) = self.world.primary(shard_of(name)) else { return false };
         let node = &mut self.world.nodes[at];
         node.disk.faults.delay_steps_max = self.random.u32(..4);
-        let ticket = node.fetch(&[name], FetchFor::Copy);
+        let ticket = node.fetch(&[name], FetchFor::Background);
         let store = &mut node.lane.store;
         let key = store.key(DATABASE, name.as_bytes());
         let is_cold = if store.is_cold(&key) {

@@ -92,9 +92,9 @@ impl ReplicaState {
     }
 }
 
-/// The states of the replicas that a supplier has loaded from a standalone server's files, once the shards of a new
+/// The states of the replicas that a donor has loaded from a standalone server's files, once the shards of a new
 /// cluster have begun on it.
-pub fn supplied_by(holder: Identity, table: &Topology) -> Vec<(Shard, ReplicaState)> {
+pub fn donated_by(holder: Identity, table: &Topology) -> Vec<(Shard, ReplicaState)> {
     let state = |row: &Row| ReplicaState {
         holder,
         born: row.born,

@@ -76,10 +76,14 @@ impl Clients {
 
     fn pass_token(&mut self, to: usize, world: &mut World) {
         let Client { node, seen, .. } = self.all[world.rng.usize(..self.all.len())];
-        let token = Token::new(node as u64, false, &world.boards[node]);
+        let token = Token::new(node as u64, false, &world.freshness_tables[node]);
         let client = &mut self.all[to];
         if client.running.is_empty() && client.waiting.is_none() {
-            client.reader.read_after(token, client.node as u64, &world.boards[client.node]);
+            client.reader.read_after(
+                token,
+                client.node as u64,
+                &world.freshness_tables[client.node],
+            );
             raise(&mut client.told, seen);
             raise(&mut client.seen, seen);
         }
@@ -95,17 +99,18 @@ impl Clients {
         let new = Command { number: self.commands, key, is_write, sent_at: world.now };
         let command = client.waiting.take().unwrap_or(new);
         let (node, is_owed) = (client.node, !client.running.is_empty());
-        let (board, asker) = (&world.boards[node], world.member(node, command.key).lane);
+        let (freshness, asker) =
+            (&world.freshness_tables[node], world.member(node, command.key).lane);
         let route = if command.is_write {
             client.reader.route_write(is_owed)
         } else {
             let source =
                 (world.primary(command.key) != Some(node)).then(|| world.source(node, command.key));
-            board.note_read(asker);
-            client.reader.route_read(once(source), is_owed, board, world.clock(node))
+            freshness.note_read(asker);
+            client.reader.route_read(once(source), is_owed, freshness, world.clock(node))
         };
         if let Route::AwaitFresh { floor, .. } = route {
-            board.want(asker, floor);
+            freshness.want(asker, floor);
         }
         match route {
             Route::Primary | Route::Replica => {
@@ -123,7 +128,7 @@ impl Clients {
         let Some(place) = client.running.iter().position(|it| it.1 == route) else { return Ok(()) };
         let key = client.running[place].0.key;
         let is_local = route == Route::Replica
-            && world.boards[client.node].is_readable(world.source(client.node, key));
+            && world.freshness_tables[client.node].is_readable(world.source(client.node, key));
         let Some(node) = is_local.then_some(client.node).or(world.primary(key)) else {
             return Ok(());
         };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use ringlane_base::{LaneId, Millis, Shard, Slot};
-use ringlane_cluster_copies::fresh::{Board, Source};
+use ringlane_cluster_copies::fresh::{FreshnessTable, Source};
 use ringlane_cluster_copies::stream::{Context, Stream};
 use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
@@ -37,7 +37,7 @@ struct World {
     ahead_ms: [u64; NODES],
     table: Topology,
     nodes: Vec<Node>,
-    boards: Vec<Arc<Board>>,
+    freshness_tables: Vec<Arc<FreshnessTable>>,
     /// The batches in flight, by receiver and sender.
     links: BTreeMap<(Member, Member), VecDeque<Vec<u8>>>,
     /// The node to which messages are slow at present, if this is one.
@@ -54,17 +54,28 @@ impl World {
         let new_node = |node| {
             let lanes = rng.u16(1..=2);
             let mut node = Node::join(&mut table, node, lanes, 1 << 20);
-            let board = Arc::new(Board::new(lanes.into()));
+            let freshness = Arc::new(FreshnessTable::new(lanes.into()));
             for lane in &mut node.lanes {
-                lane.replicas.use_board(Arc::clone(&board));
+                lane.replicas.use_freshness_table(Arc::clone(&freshness));
                 lane.replicas.set_lease(true);
             }
-            (node, board)
+            (node, freshness)
         };
-        let (nodes, boards) = (0..NODES as u64).map(NodeId).map(new_node).unzip();
+        let (nodes, freshness_tables) = (0..NODES as u64).map(NodeId).map(new_node).unzip();
         let ahead_ms = [(); NODES].map(|()| rng.u64(..100_000));
         let (now, links, slow, requests, has_failed_over) = Default::default();
-        Self { rng, now, ahead_ms, table, nodes, boards, links, slow, requests, has_failed_over }
+        Self {
+            rng,
+            now,
+            ahead_ms,
+            table,
+            nodes,
+            freshness_tables,
+            links,
+            slow,
+            requests,
+            has_failed_over,
+        }
     }
 
     fn run(mut self) -> Result<usize, String> {

@@ -43,13 +43,13 @@ pub fn run(seed: u64) -> Result<usize, String> {
 }
 
 fn is_complete(world: &World, key: usize) -> bool {
-    world.boards[READER].is_complete(world.source(READER, key))
+    world.freshness_tables[READER].is_complete(world.source(READER, key))
 }
 
 #[derive(Default)]
 struct Check {
     misses: usize,
-    /// For each key, `Board::losses` when its replica was last found complete.
+    /// For each key, `FreshnessTable::losses` when its replica was last found complete.
     complete_at: [Option<u64>; KEYS.len()],
 }
 
@@ -76,7 +76,7 @@ impl Check {
     }
 
     fn read(&mut self, world: &mut World, key: usize) -> Result<(), String> {
-        let losses = world.boards[READER].losses();
+        let losses = world.freshness_tables[READER].losses();
         if is_complete(world, key) {
             self.complete_at[key] = Some(losses);
         }

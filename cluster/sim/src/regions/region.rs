@@ -3,7 +3,9 @@
 use fastrand::Rng;
 use ringlane_base::{Database, HashSeed, Millis, Now, SLOTS_PER_SHARD, Shard, ShardSet, Slot};
 use ringlane_cluster_regions::{Identity, LinkStatus, Regions, SessionId};
-use ringlane_store::{Budget, Class, Classes, Copied, Detail, Key, Listener, Options, Role, Store};
+use ringlane_store::{
+    Budget, Class, Classes, Detail, Key, Listener, Options, Role, Store, SyncProgress,
+};
 
 use super::judge::Knowledge;
 
@@ -18,11 +20,11 @@ const CLASSES: [(&str, &[&str]); 4] = [
 ];
 
 /// A connection, and the position of a request on it.
-pub type Ticket = (SessionId, u64);
+pub type RequestId = (SessionId, u64);
 
 pub struct Lane {
     pub store: Store,
-    pub protocol: Regions<Ticket>,
+    pub protocol: Regions<RequestId>,
     /// The store has upkeep left.
     has_upkeep: bool,
 }
@@ -216,8 +218,8 @@ impl Lane {
         loop {
             let (copied, part) = self.store.next_sync_part(id, 256);
             parts.push((at, part));
-            if copied != Copied::Some {
-                assert_eq!(copied, Copied::All, "no slot is pinned");
+            if copied != SyncProgress::Some {
+                assert_eq!(copied, SyncProgress::All, "no slot is pinned");
                 self.store.end_sync(id);
                 return parts;
             }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use ringlane_base::Slot;
-use ringlane_cluster_copies::stream::Ticket;
+use ringlane_cluster_copies::stream::StreamTicket;
 
 use super::node::{Lane, Node};
 
@@ -35,7 +35,7 @@ pub struct Clients {
     /// The last write of each client, with its stage while it runs.
     last: [Option<(usize, Option<Stage>)>; CLIENTS],
     locked: BTreeSet<u8>,
-    releases: Vec<(u8, Option<Ticket>)>,
+    releases: Vec<(u8, Option<StreamTicket>)>,
 }
 
 impl Clients {

@@ -56,7 +56,7 @@ impl Caching {
         }
         entries.move_expiry(key, found, expiry);
         let effect = Effect::Slide { key: (*key).into(), expiry };
-        if entries.is_excerpt() {
+        if entries.is_scratch() {
             entries.log_mut().record_for_owner(&effect);
         } else {
             entries.record(&effect);
@@ -91,7 +91,7 @@ impl Caching {
     /// Notes that a command would have deleted a key that does not exist.
     #[inline]
     pub fn note_absent(&mut self, entries: &mut Entries, key: &Key<'_>) {
-        if entries.is_excerpt() {
+        if entries.is_scratch() {
             entries.log_mut().record_for_owner(&Effect::Absent { key: (*key).into() });
         } else if !self.leases.is_empty()
             && !entries.context().is_replaying
@@ -126,7 +126,7 @@ impl Caching {
         self.void_leases_and_hot_copies(entries, None);
         if entries.has_had_classes()
             && !entries.context().is_replaying
-            && !entries.is_excerpt()
+            && !entries.is_scratch()
             && database.is_none_or(|it| it == Database(0))
         {
             self.events.push_back(Event::Flushed);
@@ -150,7 +150,7 @@ impl Caching {
 
     pub fn void_leases_and_hot_copies(&mut self, entries: &Entries, shard: Option<Shard>) {
         self.leases.void_all(shard, entries.clock());
-        self.revoke_copies();
+        self.revoke_hot_copies();
     }
 
     #[inline]

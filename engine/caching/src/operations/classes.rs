@@ -14,7 +14,7 @@ impl Caching {
             old.position(it.name().as_bytes()).map(|at| self.counts[at]).unwrap_or_default()
         });
         self.counts = counts.collect();
-        self.revoke_copies();
+        self.revoke_hot_copies();
     }
 
     /// The counters of a class, and its keys in the shards of which the store is the primary.

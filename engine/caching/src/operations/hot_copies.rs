@@ -9,7 +9,7 @@ use ringlane_entries::rule::{Rule, holds};
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::{Entries, Key, Value};
 
-use crate::hot_copies::{COPY_BYTES_MAX, COPY_MS, HotCopy};
+use crate::hot_copies::{HOT_COPY_BYTES_MAX, HOT_COPY_MS, HotCopy};
 use crate::operations::changes::is_stale;
 use crate::{Caching, Host};
 
@@ -19,7 +19,7 @@ const MARGIN_MS: u64 = 20;
 impl Caching {
     /// Counts a hit on a copy that another lane has lent to this one.
     #[inline]
-    pub fn count_copy_hit(&mut self, entries: &mut Entries, copy: &HotCopy) {
+    pub fn count_hot_copy_hit(&mut self, entries: &mut Entries, copy: &HotCopy) {
         entries.stats_mut().reads.hits += 1;
         if let Some(counts) = copy.class.and_then(|class| self.counts.get_mut(class)) {
             counts.hits += 1;
@@ -33,17 +33,17 @@ impl Caching {
 
     /// Revokes the copies of a slot that is being locked.
     #[inline]
-    pub fn revoke_copies_in(&mut self, slot: Slot) {
+    pub fn revoke_hot_copies_in(&mut self, slot: Slot) {
         if holds(Rule::RevokeAtLock) {
             self.hot_copies.revoke_in(slot);
         }
     }
 
-    pub fn revoke_copies(&mut self) {
+    pub fn revoke_hot_copies(&mut self) {
         self.hot_copies.revoke_if(|_| true);
     }
 
-    pub fn forget_ended_copies(&mut self, entries: &Entries) {
+    pub fn forget_ended_hot_copies(&mut self, entries: &Entries) {
         self.hot_copies.revoke_if(|copy| !copy.is_valid(entries.now().steady));
     }
 }
@@ -65,7 +65,7 @@ pub fn lend(store: &mut impl Host, key: &Key<'_>) -> Option<Arc<HotCopy>> {
     if entry.extras().sliding_ms().is_some() || is_stale(store, entry, margin_ms) {
         return None;
     }
-    if entry.stored().text_len()? > COPY_BYTES_MAX {
+    if entry.stored().text_len()? > HOT_COPY_BYTES_MAX {
         return None;
     }
     let value = match store.value_of(entry, &mut PlainBuffer::default())? {
@@ -74,9 +74,9 @@ pub fn lend(store: &mut impl Host, key: &Key<'_>) -> Option<Arc<HotCopy>> {
         Value::Blob(blob) => blob.clone(),
         Value::Collection(_) => return None,
     };
-    let end = now
-        .steady
-        .plus(entry.expiry().map_or(COPY_MS, |at| COPY_MS.min(at.left_ms(now) - margin_ms)));
+    let end = now.steady.plus(
+        entry.expiry().map_or(HOT_COPY_MS, |at| HOT_COPY_MS.min(at.left_ms(now) - margin_ms)),
+    );
     let has_tags = entry.extras().records().len() > 0;
     store.caching_mut().hot_copies.add(HotCopy {
         key: (*key).into(),

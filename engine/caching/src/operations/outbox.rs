@@ -53,7 +53,7 @@ fn queue(store: &mut impl Host, key: &Key<'_>, value: Option<NewValue<'_>>) {
     let (origin, prefix_bytes) =
         (class.origin.as_deref().unwrap_or_default(), class.prefix().len() as u16);
     let write = bytes_of(&Undelivered { stamp, prefix_bytes, origin, value });
-    if store.is_excerpt() {
+    if store.is_scratch() {
         store
             .entries_mut()
             .log_mut()

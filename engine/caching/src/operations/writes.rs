@@ -177,7 +177,7 @@ pub fn class_that_keeps_layout(
     let is_special = entries.keeps_updated()
         | entries.context().traces.updated
         | entries.context().is_replaying
-        | entries.is_excerpt()
+        | entries.is_scratch()
         | entries.context().is_quiet;
     (!is_special
         && class.regions != RegionMode::Local

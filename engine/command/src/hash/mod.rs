@@ -202,7 +202,7 @@ pub fn hlen(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     // Only the primary removes expired fields, and a replica may be without one for long.
     let is_replica =
-        !context.store.is_primary_of(Shard::of(key.slot)) || context.store.is_excerpt();
+        !context.store.is_primary_of(Shard::of(key.slot)) || context.store.is_scratch();
     let now = context.store.expiry_now();
     let length = match context.store.view::<Hash>(&key)? {
         Some(hash) if is_replica && hash.next_expiry().is_due(now) => {

@@ -181,7 +181,7 @@ fn check_reach(
 ) -> Result<(), CommandError> {
     let forms_keys = pattern.contains(&b'*');
     let same_slot = || pattern_slot(pattern) == Some(context.key(1).slot);
-    let reachable = context.store.has_every_slot() || (!context.store.is_excerpt() && same_slot());
+    let reachable = context.store.has_every_slot() || (!context.store.is_scratch() && same_slot());
     if forms_keys && !reachable { Err(refusal) } else { Ok(()) }
 }
 

@@ -358,7 +358,7 @@ impl Region {
         let store = &mut self.lane.store;
         let keys: Vec<_> =
             names.iter().map(|(database, name)| store.key(*database, name)).collect();
-        scratch.store.set_excerpt(true);
+        scratch.store.set_scratch(true);
         scratch.store.set_write_policy(store.write_policy().clone());
         scratch.store.begin_turn(store.now());
         scratch.store.listen(Listener::Replicas, store.listening());

@@ -8,8 +8,8 @@ use ringlane_base::{Database, HashSeed, Millis, Now, SLOT_COUNT, Shard, Slot};
 use ringlane_command::HandlerLimits;
 use ringlane_store::types::Hash;
 use ringlane_store::{
-    Budget, Copied, Detail, Limits, Listener, Misfit, Options, PackLimits, Policy, Role, Stats,
-    Store, SyncId, Traces,
+    Budget, Detail, Limits, Listener, Misfit, Options, PackLimits, Policy, Role, Stats, Store,
+    SyncId, SyncProgress, Traces,
 };
 
 use crate::support::contents::{contents, contents_ahead};
@@ -204,14 +204,14 @@ impl World {
                 let now = self.first.store.now();
                 assert_eq!(self.copier.follow(now, shard, &group), Ok(()), "{}", self.case);
                 match copied {
-                    Copied::Some | Copied::Waits => {}
-                    Copied::All => {
+                    SyncProgress::Some | SyncProgress::Waits => {}
+                    SyncProgress::All => {
                         self.first.store.end_sync(id);
                         self.copies.insert(shard, Stage::Whole);
                         self.copied += 1;
                         self.changed.extend(self.names.iter().cloned());
                     }
-                    Copied::Lost => panic!("{}: there are few keys", self.case),
+                    SyncProgress::Lost => panic!("{}: there are few keys", self.case),
                 }
             }
         }

@@ -99,10 +99,10 @@ fn keys_that_a_pattern_forms_must_be_within_reach() {
         ],
     );
     // The entries of one command: even a key of the same slot is not among them.
-    let mut excerpt = Lane::default();
-    excerpt.store.set_excerpt(true);
+    let mut scratch = Lane::default();
+    scratch.store.set_scratch(true);
     lines(
-        &mut excerpt,
+        &mut scratch,
         &[
             ("RPUSH {t}l b a", ":2"),
             ("SORT {t}l BY {t}w_* STORE x", by),

@@ -21,7 +21,7 @@ impl Compression {
     /// Whether an entry's value is decompressed by tickets. A scratch store has no lane that would do that.
     #[inline]
     pub fn is_decompressed_in_slices(&self, entries: &Entries, entry: Entry<'_>) -> bool {
-        self.has_long_values() && entry.stored().long_codec().is_some() && !entries.is_excerpt()
+        self.has_long_values() && entry.stored().long_codec().is_some() && !entries.is_scratch()
     }
 
     /// Whether a reader that may use one of this many parts of the memory can have further values decompressed.

@@ -61,7 +61,7 @@ impl Entries {
             let is_crowded = self.is_crowded();
             let Self { slots, first_slot, slab, hashing, upkeep, .. } = self;
             let parts = &mut Parts { slots, first_slot: *first_slot, slab, hashing };
-            if !self.excerpt && !self.is_loading {
+            if !self.is_scratch && !self.is_loading {
                 upkeep.tidy.begin_if_due(parts, self.now.steady, is_crowded);
             }
             used += upkeep.tidy.work(parts, budget - used);

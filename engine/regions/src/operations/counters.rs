@@ -89,7 +89,7 @@ fn counter_at(entries: &Entries, found: Found) -> Option<OwnedKey> {
     if !entries.classes().uses(ClassUses::SUMS)
         || !entries.has_regions()
         || entries.context().is_replaying
-        || entries.is_excerpt()
+        || entries.is_scratch()
     {
         return None;
     }

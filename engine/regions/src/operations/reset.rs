@@ -107,7 +107,7 @@ pub fn work_on_resets(store: &mut impl Host, budget: usize) -> usize {
 /// Publishes a flush as a write with a summary in each shard.
 #[inline(never)]
 pub fn publish_flush(store: &mut impl Host, database: Option<Database>) {
-    if store.context().is_replaying || store.is_excerpt() || store.is_loading() {
+    if store.context().is_replaying || store.is_scratch() || store.is_loading() {
         return;
     }
     if !store.has_regions() {

@@ -91,7 +91,7 @@ pub fn plan_publication(
         RegionMode::Local | RegionMode::Copy | RegionMode::Sum => exists,
     };
     let change = if is_change { Change::Changed } else { Change::Created };
-    let dot = (mode == RegionMode::Copy && !store.is_excerpt())
+    let dot = (mode == RegionMode::Copy && !store.is_scratch())
         .then(|| store.with_regions(|regions, entries| regions.next_dot(entries, key.slot)));
     Publication { mode, change, dot }
 }
@@ -196,7 +196,7 @@ pub fn publish_deletion(store: &mut impl Host, key: &Key<'_>) {
 #[inline(never)]
 pub fn publish_reported(store: &mut impl Host, key: &Key<'_>, change: Change) {
     let mode = store.region_mode(key.bytes);
-    if store.is_excerpt() {
+    if store.is_scratch() {
         store
             .entries_mut()
             .log_mut()
@@ -212,7 +212,7 @@ pub fn publish_in(store: &mut impl Host, mode: RegionMode, key: &Key<'_>, change
         RegionMode::Local => {}
         // A fill often sets its expiry or tags with a second command. If fills travelled, regions would empty each other.
         RegionMode::Invalidate if matches!(change, Change::Created | Change::Annotated) => {}
-        _ if store.is_excerpt() => report(store, key, change),
+        _ if store.is_scratch() => report(store, key, change),
         RegionMode::Invalidate => {
             publish(store, Subject::Invalidation, key, Content::Tombstone);
         }
@@ -281,7 +281,7 @@ pub fn retire_dot(store: &mut impl Host, found: Found) {
     let (Some(dot), Some(database)) = (entry.dot(), store.database_of(entry)) else {
         return;
     };
-    if store.is_excerpt() || !holds(Rule::EvictionLeavesTombstone) {
+    if store.is_scratch() || !holds(Rule::EvictionLeavesTombstone) {
         return;
     }
     if store.regions().forgotten(shard).covers(dot) {

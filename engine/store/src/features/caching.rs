@@ -127,21 +127,21 @@ impl Store {
     }
 
     #[inline]
-    pub fn count_copy_hit(&mut self, copy: &HotCopy) {
-        self.caching.count_copy_hit(&mut self.entries, copy);
+    pub fn count_hot_copy_hit(&mut self, copy: &HotCopy) {
+        self.caching.count_hot_copy_hit(&mut self.entries, copy);
     }
 
     #[inline]
-    pub fn revoke_copies_in(&mut self, slot: Slot) {
-        self.caching.revoke_copies_in(slot);
+    pub fn revoke_hot_copies_in(&mut self, slot: Slot) {
+        self.caching.revoke_hot_copies_in(slot);
     }
 
-    pub fn revoke_copies(&mut self) {
-        self.caching.revoke_copies();
+    pub fn revoke_hot_copies(&mut self) {
+        self.caching.revoke_hot_copies();
     }
 
-    pub fn forget_ended_copies(&mut self) {
-        self.caching.forget_ended_copies(&self.entries);
+    pub fn forget_ended_hot_copies(&mut self) {
+        self.caching.forget_ended_hot_copies(&self.entries);
     }
 
     pub fn invalidate(&mut self, tag: &[u8]) -> Invalidated {

@@ -20,7 +20,7 @@ impl Store {
     pub fn check_out(&mut self, key: &Key<'_>) -> Option<Exported> {
         let found = self.with_hidden_keys(|store| store.find_live(key))?;
         debug_assert!(
-            self.is_pinned(found.slot()) || self.is_excerpt(),
+            self.is_pinned(found.slot()) || self.is_scratch(),
             "a checked-out slot is pinned"
         );
         let exported = self.exported(key, found)?;
@@ -251,7 +251,7 @@ mod tests {
         let mut store = store();
         fill(&mut store);
         let mut scratch = self::store();
-        scratch.set_excerpt(true);
+        scratch.set_scratch(true);
         for name in [&b"set"[..], b"hash", b"list"] {
             store.pin(store_key(name).slot);
         }

@@ -90,7 +90,7 @@ pub struct Pacer {
     step_bytes: usize,
     settled_at: Millis,
     is_compressing: bool,
-    has_news: bool,
+    needs_settling: bool,
     /// The bytes of the lane's keys at the last look at the ceilings.
     looked_bytes: usize,
     over_since: Option<Millis>,
@@ -118,8 +118,8 @@ fn bytes_at(store: &Store, shards: Option<&ShardSet>, spilling: SpillState) -> u
 impl Pacer {
     /// Whether the lane's account has to be settled, with so many bytes in its buffers.
     #[inline]
-    pub fn has_news(&self, store: &Store, buffers: usize) -> bool {
-        self.has_news
+    pub fn needs_settling(&self, store: &Store, buffers: usize) -> bool {
+        self.needs_settling
             || (kept_bytes(store) + buffers).abs_diff(self.settled_bytes) >= self.step_bytes
             || store.used_bytes().abs_diff(self.settled_total) >= self.step_bytes
             || (store.has_cold_file()
@@ -130,12 +130,12 @@ impl Pacer {
     /// Whether it has to be settled whatever the lane's memory is.
     #[inline]
     pub fn must_update_account(&self) -> bool {
-        self.has_news
+        self.needs_settling
     }
 
     /// Has the account settled at the next opportunity.
-    pub fn note_news(&mut self) {
-        self.has_news = true;
+    pub fn request_settling(&mut self) {
+        self.needs_settling = true;
     }
 
     /// Enters the memory of lane `lane` in the ledger of a node whose lanes may take `pool` bytes together, and takes
@@ -201,7 +201,7 @@ impl Pacer {
         self.settled_total = total;
         self.settled_at = store.now().steady;
         self.step_bytes = (pool / STEP_PART).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        self.has_news = false;
+        self.needs_settling = false;
         self.admit_imports(store);
         self.imports.is_recent = false;
         if !sharing.is_short {
@@ -237,7 +237,7 @@ impl Pacer {
         for holder in self.holders.iter_mut().filter(|holder| holder.id == HolderId::OWN_NODE) {
             holder.ceiling += bytes;
         }
-        self.has_news = true;
+        self.needs_settling = true;
     }
 
     /// Notes that an import is about to run. It has waited for the cold file, so no key should be evicted for it.
@@ -291,7 +291,7 @@ impl Pacer {
         });
         let holder = &mut self.holders[at];
         let has_new_state = holder.demand.spilling != demand.spilling;
-        self.has_news |= has_new_state;
+        self.needs_settling |= has_new_state;
         let is_renewed =
             holder.shards != shards || has_new_state || (demand.room > 0 && lag == Lag::None);
         holder.ceiling = if is_renewed { ceiling } else { ceiling.min(holder.ceiling) };
@@ -380,7 +380,7 @@ impl Pacer {
             }
             holder.over = bytes.saturating_sub(holder.ceiling);
             // Its own node gives it more room at once, if there is any.
-            self.has_news |=
+            self.needs_settling |=
                 holder.id == HolderId::OWN_NODE && holder.over > 0 && holder.demand.room > 0;
         }
         self.sum_up(now);
@@ -427,7 +427,7 @@ impl Pacer {
         if !store.sectors.is_due() {
             for holder in &mut self.holders {
                 let done = std::mem::replace(&mut holder.done, holder.begun);
-                self.has_news |= holder.id == HolderId::OWN_NODE && done != holder.begun;
+                self.needs_settling |= holder.id == HolderId::OWN_NODE && done != holder.begun;
             }
         }
         self.look(store);

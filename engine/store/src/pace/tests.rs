@@ -94,7 +94,7 @@ impl Node {
         let is_set =
             store.set(&store.key(Database(0), key.as_bytes()), NewValue::Text(&self.value), expiry);
         pacer.look(store);
-        if pacer.has_news(store, 0) {
+        if pacer.needs_settling(store, 0) {
             self.turn();
         }
         while self.lanes[lane].1.must_wait() {
@@ -224,7 +224,7 @@ fn a_flush_makes_room_at_every_lane_before_its_memory_is_freed() {
     assert!(stored < 1000, "{stored}");
     let (store, pacer) = &mut node.lanes[0];
     store.flush(None);
-    assert!(pacer.has_news(store, 0));
+    assert!(pacer.needs_settling(store, 0));
     for (lane, (store, pacer)) in node.lanes.iter_mut().enumerate() {
         pacer.settle(store, (&mut node.ledger, lane, POOL), 0, std::iter::empty());
         let bytes_max = Some(pacer.store_bytes_max());

@@ -36,7 +36,7 @@ pub struct SyncId(u64);
 
 /// The progress of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Copied {
+pub enum SyncProgress {
     /// There is more.
     Some,
     /// This part is empty, because all remaining slots are pinned or the next value is being fetched.

@@ -78,7 +78,7 @@ impl Store {
     /// Records an effect of a command that ran on a scratch store, and does what only the owner of its keys can do.
     pub(crate) fn take_over_effect(&mut self, effect: &Effect<'_>) {
         let is_for_owner = matches!(effect, Effect::Absent { .. } | Effect::Queue { .. });
-        if self.is_excerpt() && (is_for_owner || matches!(effect, Effect::Slide { .. })) {
+        if self.is_scratch() && (is_for_owner || matches!(effect, Effect::Slide { .. })) {
             return self.entries.log_mut().record_for_owner(effect);
         }
         if !is_for_owner {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use ringlane_base::{Database, HashSeed, Millis, Now, SLOTS_PER_SHARD, Shard, Slot};
 
 use crate::{
-    Annotations, Budget, Class, Classes, Copied, Detail, Expiry, Holder, HotCopy, Intent, Key,
-    LeaseTerms, Listener, Lookup, NewValue, Options, Removal, Role, Stamp, Store, Value,
+    Annotations, Budget, Class, Classes, Detail, Expiry, Holder, HotCopy, Intent, Key, LeaseTerms,
+    Listener, Lookup, NewValue, Options, Removal, Role, Stamp, Store, SyncProgress, Value,
 };
 use ringlane_entries::rule::Rule;
 use ringlane_entries::rule::leave_out;
@@ -235,8 +235,8 @@ impl World {
 
     fn replace_replica(&mut self) {
         self.replica = node(Role::Replica, self.random.u64(1..4));
-        let (sync, mut progress) = (self.primary.begin_sync(shard()), Copied::Some);
-        while progress != Copied::All {
+        let (sync, mut progress) = (self.primary.begin_sync(shard()), SyncProgress::Some);
+        while progress != SyncProgress::All {
             let group;
             (progress, group) = self.primary.next_sync_part(sync, 50);
             self.replica.follow(shard(), &group, Millis(1)).unwrap();

@@ -7,8 +7,9 @@ use ringlane_base::{Database, Due, HashSeed, Millis, Now, Shard, Slot};
 use ringlane_entries::read_ahead::READS_AHEAD_MAX;
 
 use crate::{
-    Budget, ColdOptions, Copied, Detail, Expiry, FetchFor, GROUP_HEAD_BYTES, Key, Listener,
-    NewValue, Options, Removal, SnapshotWalk, Spill, Store, SyncId, TaskStatus, TestDisk, Value,
+    Budget, ColdOptions, Detail, Expiry, FetchFor, GROUP_HEAD_BYTES, Key, Listener, NewValue,
+    Options, Removal, SnapshotWalk, Spill, Store, SyncId, SyncProgress, TaskStatus, TestDisk,
+    Value,
 };
 
 const STEPS_MAX: usize = 20_000;
@@ -80,7 +81,7 @@ impl Pair {
         Self { source, target: store(), disk, sync, rng: Rng::with_seed(seed) }
     }
 
-    fn send_part(&mut self) -> Copied {
+    fn send_part(&mut self) -> SyncProgress {
         self.source.read_encoded_effects(false, |it| _ = self.target.replay_encoded(it, 0));
         let (copied, group) = self.source.next_sync_part(self.sync, 4000);
         self.target.replay_encoded(&group[GROUP_HEAD_BYTES..], 0).unwrap();
@@ -88,13 +89,13 @@ impl Pair {
     }
 
     /// Completes the sync, and compares the stores. `between` is called after each part but the last.
-    fn finish(&mut self, mut between: impl FnMut(&mut Self, Copied)) {
+    fn finish(&mut self, mut between: impl FnMut(&mut Self, SyncProgress)) {
         let has_ended = (0..STEPS_MAX).any(|_| {
             let copied = self.send_part();
-            if copied != Copied::All {
+            if copied != SyncProgress::All {
                 between(self, copied);
             }
-            copied == Copied::All
+            copied == SyncProgress::All
         });
         assert!(has_ended);
         self.source.end_sync(self.sync);
@@ -178,7 +179,7 @@ fn a_full_sync_is_exact_while_keys_change_spill_and_get_lost() {
 fn a_full_sync_reads_ahead_across_slots_and_promotes_nothing() {
     let (mut pair, mut waits) = (Pair::new(0, &names(200, 50), 1000), 0);
     pair.finish(|pair, copied| {
-        if copied == Copied::Waits {
+        if copied == SyncProgress::Waits {
             assert!(pair.source.is_sync_fetching(pair.sync));
             waits += 1;
             pair.disk.step(&mut pair.source);

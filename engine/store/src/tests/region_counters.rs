@@ -125,7 +125,7 @@ fn heal(stores: &mut [Store]) -> Option<i64> {
 
 fn on_scratch(store: &mut Store, detail: Detail, run: impl FnOnce(&mut Store)) {
     let (mut scratch, key) = (store.another(), key(store));
-    scratch.set_excerpt(true);
+    scratch.set_scratch(true);
     store.pin(key.slot);
     if let Some(value) = store.check_out(&key) {
         scratch.import(&key, &value).unwrap();

@@ -227,7 +227,7 @@ pub struct StreamLog {
 static NOTHING: StreamLog = StreamLog::new();
 
 impl StreamLog {
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             blocks: BTreeMap::new(),
             length: 0,

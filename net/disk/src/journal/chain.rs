@@ -12,7 +12,7 @@ use super::directory::{Directory, Kind, exists};
 use super::disk::{Disk, Input, parent};
 
 /// How much of an unsynced tail is in memory at a time while it is written again.
-const COPY_BYTES_MAX: usize = 128 << 10;
+const HOT_COPY_BYTES_MAX: usize = 128 << 10;
 
 /// Why a journal cannot be read.
 #[derive(Debug)]
@@ -213,8 +213,8 @@ impl Chain {
         let synced = summary.sealed_at.filter(|_| *is_complete).unwrap_or(0).max(summary.synced);
         input.seek(SeekFrom::Start(synced))?;
         let mut part = Vec::new();
-        for offset in (synced..summary.end).step_by(COPY_BYTES_MAX) {
-            part.resize((summary.end - offset).min(COPY_BYTES_MAX as u64) as usize, 0);
+        for offset in (synced..summary.end).step_by(HOT_COPY_BYTES_MAX) {
+            part.resize((summary.end - offset).min(HOT_COPY_BYTES_MAX as u64) as usize, 0);
             input.read_exact(&mut part)?;
             output.write_all(&mut [IoSlice::new(&part)], offset)?;
         }

@@ -113,8 +113,8 @@ impl Loader<'_> {
                     self.emptied.get_or_insert_with(|| (ShardSet::default(), place.clone()));
                 shards.extend(shard.map_or(ShardSet::ALL, only).iter());
             }
-            Record::Library { news } => {
-                self.host.load_library_news(news).map_err(|it| place.library_error(&it))?;
+            Record::Library { update } => {
+                self.host.load_library_update(update).map_err(|it| place.library_error(&it))?;
             }
             Record::Classes { encoded } => {
                 let classes = Classes::decode(encoded).map_err(invalid)?;

@@ -15,9 +15,9 @@ use ringlane_command::dump::file::{Flavour, Item, Reader, Restorer};
 use ringlane_journal::Record;
 use ringlane_store::types::{End, List};
 use ringlane_store::{
-    Annotations, Budget, Class, Classes, CollectionType, Copied, DATABASES_MAX, Detail, Effect,
-    Event, Expiry, GROUP_HEAD_BYTES, Intent, KeyState, Listener, Name, NewValue, Removal, Store,
-    TaskStatus, TypeName, Value,
+    Annotations, Budget, Class, Classes, CollectionType, DATABASES_MAX, Detail, Effect, Event,
+    Expiry, GROUP_HEAD_BYTES, Intent, KeyState, Listener, Name, NewValue, Removal, Store,
+    SyncProgress, TaskStatus, TypeName, Value,
 };
 use ringlane_testing::{Client, Origin, Peer};
 
@@ -58,7 +58,7 @@ impl Host for Lanes {
     fn owners(&self) -> &Owners {
         unreachable!("only loading needs the owners")
     }
-    fn load_library_news(&self, _: &[u8]) -> Result<(), String> {
+    fn load_library_update(&self, _: &[u8]) -> Result<(), String> {
         Ok(())
     }
     fn load_library(&self, _: &[u8]) -> Result<(), String> {
@@ -262,8 +262,8 @@ fn copy(store: &mut Store, spool: &mut Spool, mut change: impl FnMut(&mut Store)
     store.listen(Listener::Replicas, Detail::Changes);
     for hash_tag in HASH_TAGS {
         let sync = store.begin_sync(Shard::of(Slot::of(hash_tag.as_bytes())));
-        let mut copied = Copied::Some;
-        while copied == Copied::Some {
+        let mut copied = SyncProgress::Some;
+        while copied == SyncProgress::Some {
             change(store);
             store.read_encoded_effects(false, |effects| {
                 spool.push(&Record::Changes { lane: None, ahead_ms: 0, effects }).unwrap();

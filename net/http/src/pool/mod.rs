@@ -101,7 +101,8 @@ impl Pool {
         };
         let answers = self.exchange(&mut connection, preparation.as_deref(), batch).await?;
         if answers.count() < batch.commands() {
-            return Box::pin(self.go_on(preparation.as_deref(), batch, answers)).await;
+            return Box::pin(self.finish_on_new_connection(preparation.as_deref(), batch, answers))
+                .await;
         }
         if batch.leaves_no_trace() {
             self.idle.keep(kind, connection, live);
@@ -127,7 +128,7 @@ impl Pool {
 
     /// Runs the rest of a batch on a new connection, as far as that is safe. In the layout `single`, connections close
     /// when the primary changes.
-    async fn go_on(
+    async fn finish_on_new_connection(
         &self,
         preparation: Option<&Batch>,
         batch: &Batch,

@@ -279,7 +279,7 @@ impl Epoll {
     fn begin(&mut self, id: ConnectionId, sending: Sending) {
         if let Some(socket) = self.socket(id) {
             socket.sending = Some(sending);
-            self.go_on_sending(id);
+            self.continue_sending(id);
         }
     }
 
@@ -295,9 +295,9 @@ impl Epoll {
     }
 
     /// Sends what a socket takes of that which waits for room, and has epoll tell of more.
-    fn go_on_sending(&mut self, id: ConnectionId) {
+    fn continue_sending(&mut self, id: ConnectionId) {
         let Some(socket) = self.socket(id) else { return };
-        if let Some(result) = socket.go_on_sending() {
+        if let Some(result) = socket.continue_sending() {
             socket.sending = None;
             return self.complete(Token::Send(id), result);
         }
@@ -391,7 +391,7 @@ impl Epoll {
         if events & (ROOM | ENDED) != 0 {
             socket.is_full = false;
             if socket.sending.is_some() {
-                self.go_on_sending(id);
+                self.continue_sending(id);
             } else {
                 self.watch_writable(id, false);
             }
@@ -507,7 +507,7 @@ impl Socket {
     }
 
     /// Sends what waits for room, if there is some. The result once that is over.
-    fn go_on_sending(&mut self) -> Option<i32> {
+    fn continue_sending(&mut self) -> Option<i32> {
         if self.is_full {
             return None;
         }

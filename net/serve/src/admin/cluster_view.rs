@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn a_primary_may_have_several_runs() {
         let mut shared = shared();
-        shared.owners = Arc::new(Owners::deal(|shard| LaneId(shard.number() / 2 % 2 * 2)));
+        shared.owners = Arc::new(Owners::from_fn(|shard| LaneId(shard.number() / 2 % 2 * 2)));
         let local = "[::1]:1".parse().expect("an address");
         let view = View::new(
             &shared,

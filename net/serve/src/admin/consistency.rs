@@ -3,7 +3,7 @@
 
 use ringlane_base::{Millis, number};
 use ringlane_cluster_copies::Level;
-use ringlane_cluster_copies::disk::Piece;
+use ringlane_cluster_copies::disk::Item;
 use ringlane_command::{Args, CommandError, Flags, Keys, Reply, Run, parse};
 use ringlane_io::ring::ConnectionId;
 
@@ -140,10 +140,10 @@ pub fn wait_aof(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
 }
 
 fn wait_for_journal(state: &mut LaneState, id: ConnectionId, deadline: Option<Millis>) {
-    state.cluster.stream.feed_standalone(&mut state.store);
-    // Before the journal has begun, the writes are only in the copy that it begins with, which follows this piece.
+    state.cluster.stream.capture_standalone(&mut state.store);
+    // Before the journal has begun, the writes are only in the copy that it begins with, which follows this item.
     if !state.shared.disk.status().has_journal {
-        state.shared.disk.feed.append(Piece::empty());
+        state.shared.disk.disk_queue.append(Item::empty());
     }
     let position = position(state);
     state.shared.disk.wanted.raise(position);

@@ -2,7 +2,7 @@
 
 use ringlane_command::{Args, CommandError, CommandSpec, Reply, parse};
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::returns::Ticket;
+use ringlane_message::returns::ReplyPlace;
 use ringlane_persistence::Snapshot;
 
 use crate::clients::parked::Reason;
@@ -17,7 +17,7 @@ const SAVING: CommandError = CommandError::Fixed("ERR Background save already in
 /// `SAVE`. Only its own client waits.
 pub fn save(state: &mut LaneState, id: ConnectionId, spec: &'static CommandSpec) -> Served {
     let connection = state.clients.connections.get(id).expect("its command is running");
-    let ticket = Ticket { connection: id, sequence: connection.replies.next_place(), spec };
+    let ticket = ReplyPlace { connection: id, sequence: connection.replies.next_place(), spec };
     if !state
         .shared
         .disk

@@ -59,7 +59,7 @@ pub fn reads(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
 pub fn token(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     let is_owed =
         state.clients.connections.get(id).is_some_and(|it| it.replies.places_waiting() > 0);
-    let token = Token::new(process(state), is_owed, state.cluster.replica_reads.board());
+    let token = Token::new(process(state), is_owed, state.cluster.replica_reads.freshness());
     done(state, id, |reply| reply.bulk(token.to_string().as_bytes()))
 }
 
@@ -67,7 +67,11 @@ pub fn token(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
 pub fn after(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let (token, process) = (Token::parse(&args[2]).ok_or(NO_TOKEN)?, process(state));
     if let Some(connection) = state.clients.connections.get(id) {
-        connection.session.reader.read_after(token, process, state.cluster.replica_reads.board());
+        connection.session.reader.read_after(
+            token,
+            process,
+            state.cluster.replica_reads.freshness(),
+        );
     }
     ok(state, id)
 }

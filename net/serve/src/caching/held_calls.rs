@@ -91,7 +91,7 @@ impl HeldCalls {
     /// `passed` covers all changes so far. The journal has those up to `safe`, or None if nothing has to wait for it.
     /// Returns whether it has just reached a call.
     pub fn on_journal(&mut self, passed: Position, safe: Option<Position>) -> bool {
-        let mut has_news = false;
+        let mut has_updates = false;
         for call in &mut self.calls {
             let position = match call.journal {
                 Journal::Done => continue,
@@ -100,9 +100,9 @@ impl HeldCalls {
             };
             let is_safe = safe.is_none_or(|safe| safe.covers(position));
             call.journal = if is_safe { Journal::Done } else { Journal::At(position) };
-            has_news |= is_safe;
+            has_updates |= is_safe;
         }
-        has_news
+        has_updates
     }
 
     pub fn awaits_journal(&self) -> bool {

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use ringlane_base::Millis;
 use ringlane_hooks::threshold::Threshold;
-use ringlane_store::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy, Key};
+use ringlane_store::{
+    HOT_COPIES_BYTES_MAX, HOT_COPIES_MAX, HOT_COPY_BYTES_MAX, HOT_COPY_MS, HotCopy, Key,
+};
 
 /// One in this many forwarded reads is sampled, on average.
 const READS_A_SAMPLE: Threshold = Threshold::new(64, 1);
 
-/// A key is borrowed at this sample within `COPY_MS`.
+/// A key is borrowed at this sample within `HOT_COPY_MS`.
 const SAMPLES_MIN: Threshold = Threshold::new(4, 1);
 
 /// The most keys whose samples are counted in that time.
@@ -66,7 +68,7 @@ impl HotCopies {
         self.random += 1;
         self.reads_to_skip =
             fastrand::Rng::with_seed(self.random).usize(..2 * READS_A_SAMPLE.get() - 1);
-        if key.bytes.len() <= COPY_BYTES_MAX && sample(&mut self.samples, hash) {
+        if key.bytes.len() <= HOT_COPY_BYTES_MAX && sample(&mut self.samples, hash) {
             Read::Borrow
         } else {
             Read::Forward
@@ -79,7 +81,7 @@ impl HotCopies {
         if let Ok(old) = self.copies.find_entry(hash, |it| it.copy.key == copy.key) {
             self.bytes -= old.remove().0.copy.bytes();
         }
-        if self.copies.len() < COPIES_MAX && self.bytes + copy.bytes() <= COPIES_BYTES_MAX {
+        if self.copies.len() < HOT_COPIES_MAX && self.bytes + copy.bytes() <= HOT_COPIES_BYTES_MAX {
             self.bytes += copy.bytes();
             self.copies.insert_unique(hash, Borrowed { copy, hits: 0 }, |it| it.copy.key.hash.0);
         }
@@ -90,7 +92,7 @@ impl HotCopies {
         if now < self.period_end {
             return false;
         }
-        (self.period_end, self.samples) = (now.plus(COPY_MS), HashTable::new());
+        (self.period_end, self.samples) = (now.plus(HOT_COPY_MS), HashTable::new());
         self.copies.retain(|it| it.copy.is_valid(now));
         self.bytes = self.copies.iter().map(|it| it.copy.bytes()).sum();
         true

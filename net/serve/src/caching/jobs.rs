@@ -229,7 +229,7 @@ pub fn announcement(
 pub struct Jobs {
     running: VecDeque<Running>,
     /// A job has been added or may go on.
-    has_news: bool,
+    has_updates: bool,
     added: u64,
 }
 
@@ -242,7 +242,7 @@ impl Jobs {
         user: Option<Arc<User>>,
         owners: Arc<Owners>,
     ) {
-        self.has_news = true;
+        self.has_updates = true;
         self.added += 1;
         self.running.push_back(Running {
             from,
@@ -281,8 +281,8 @@ impl Jobs {
     #[inline]
     pub fn on_release(&mut self, slots: &[Slot], store: &mut Store) -> bool {
         self.running.iter_mut().for_each(|job| job.on_release(slots, store));
-        self.has_news = !self.is_empty();
-        self.has_news
+        self.has_updates = !self.is_empty();
+        self.has_updates
     }
 
     #[inline]
@@ -291,13 +291,13 @@ impl Jobs {
     }
 
     #[inline]
-    pub fn has_news(&self) -> bool {
-        self.has_news
+    pub fn has_updates(&self) -> bool {
+        self.has_updates
     }
 
     /// Returns the number of jobs, each of which is to be taken and, unless it has ended, put back.
     pub(super) fn begin_round(&mut self) -> usize {
-        self.has_news = false;
+        self.has_updates = false;
         // The first job may have used up the last slice.
         self.running.rotate_left(self.running.len().min(1));
         self.running.len()

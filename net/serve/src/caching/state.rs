@@ -46,7 +46,7 @@ pub struct Caching {
 impl Caching {
     #[inline]
     pub fn is_due(&self) -> bool {
-        self.is_due || self.jobs.has_news()
+        self.is_due || self.jobs.has_updates()
     }
 
     #[inline]

@@ -59,15 +59,17 @@ fn read_orders(state: &mut LaneState) {
     if before.saved != orders.saved {
         disk.changes.at_save = disk.changes.at_snapshot;
     }
-    if before.tap.copy != orders.tap.copy && orders.tap.copy.is_some_and(|it| !it.is_for_journal) {
+    if before.capture.copy != orders.capture.copy
+        && orders.capture.copy.is_some_and(|it| !it.is_for_journal)
+    {
         disk.changes.at_snapshot = counted;
     }
     let locked = Shard::all()
         .flat_map(Shard::slots)
         .take_while(|_| locks.any())
         .filter(|slot| locks.holds(*slot));
-    stream.obey_disk(
-        orders.tap,
+    stream.apply_disk_orders(
+        orders.capture,
         (owners, locked),
         nodes.as_mut().and_then(|it| it.replicas_mut()),
         store,
@@ -134,12 +136,12 @@ pub fn pass_changes(state: &mut LaneState) {
     if state.storage.disk.orders.stage != Stage::Serving {
         run_task(state);
     }
-    if state.storage.disk.orders.tap.records {
+    if state.storage.disk.orders.capture.records {
         pass_records(state);
     }
     let version = state.storage.disk.versions.unwrap_or_default().0;
-    if line(state).obeyed.swap(version, Ordering::SeqCst) != version
-        || state.shared.disk.feed.bytes() > 0
+    if line(state).applied_orders.swap(version, Ordering::SeqCst) != version
+        || state.shared.disk.disk_queue.bytes() > 0
     {
         state.shared.disk.wake_thread();
     }
@@ -158,21 +160,21 @@ fn pass_records(state: &mut LaneState) {
     } = state;
     stream.check_locks(|slot| locks.holds(slot));
     if let Some(nodes) = nodes {
-        nodes.feed_disk(shared.disk.synced.get().feed, Parts { stream, store, pacer });
+        nodes.pass_to_disk(shared.disk.synced.get().disk_queue, Parts { stream, store, pacer });
         if nodes.replicas().is_some_and(|it| stream.has_checkpoints() && it.wants_sync()) {
             shared
                 .disk
                 .wanted
-                .raise(Position { feed: stream.last_records(), ..Position::default() });
+                .raise(Position { disk_queue: stream.last_records(), ..Position::default() });
             shared.disk.wake_thread();
         }
     } else {
-        stream.feed_standalone(store);
+        stream.capture_standalone(store);
     }
-    // The disk thread reads classes and libraries itself. This piece makes the reply wait for that.
+    // The disk thread reads classes and libraries itself. This item makes the reply wait for that.
     let definitions = (settings.version(), shared.scripts.libraries_version());
     if std::mem::replace(&mut disk.definitions, definitions) != definitions {
-        shared.disk.feed.append(ringlane_cluster_copies::disk::Piece::empty());
+        shared.disk.disk_queue.append(ringlane_cluster_copies::disk::Item::empty());
     }
     state.apply_replication();
 }
@@ -211,7 +213,7 @@ pub fn copy_slice(cluster: &mut LaneCluster, store: &mut Store, shared: &Shared)
 #[inline]
 pub fn position(state: &LaneState) -> Position {
     Position {
-        feed: state.shared.disk.feed.counter().last(),
+        disk_queue: state.shared.disk.disk_queue.counter().last(),
         stream: state.cluster.stream.last_drawn(),
     }
 }
@@ -228,9 +230,9 @@ pub fn end_turn(state: &mut LaneState) {
     disk.is_waiting = !disk.waits.is_empty()
         || disk.is_congested()
         || disk.orders.stage != Stage::Serving
-        || disk.orders.tap.copy.is_some()
-        || (disk.orders.tap.records && state.cluster.stream.has_checkpoints());
-    disk.is_active = disk.is_waiting || disk.orders.tap.records;
+        || disk.orders.capture.copy.is_some()
+        || (disk.orders.capture.records && state.cluster.stream.has_checkpoints());
+    disk.is_active = disk.is_waiting || disk.orders.capture.records;
     if !disk.is_waiting {
         line(state).waits.store(false, Ordering::Relaxed);
     }

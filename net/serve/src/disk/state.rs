@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ringlane_base::Millis;
-use ringlane_cluster_copies::stream::TapOrders;
+use ringlane_cluster_copies::stream::DiskOrders;
 use ringlane_command::CommandError;
 use ringlane_disk::Task;
 use ringlane_persistence::{Orders, Position, Promise, SharedDisk, Stage};
@@ -28,7 +28,7 @@ pub struct LaneDisk {
     pub(super) orders: Orders,
     /// The versions of the orders and of the settings that the lane has read.
     pub(super) versions: Option<(u64, u64)>,
-    /// The versions of the settings and the libraries for which the journal has got a piece.
+    /// The versions of the settings and the libraries for which the journal has got an item.
     pub(super) definitions: (u64, u64),
     /// The lane has work for the disk in each turn.
     pub(super) is_active: bool,
@@ -65,8 +65,8 @@ impl LaneDisk {
     /// Reads how far the disk thread is behind.
     pub(super) fn read_backlog(&mut self, disk: &SharedDisk, now: Millis) {
         let is_late = (1..=now.0).contains(&disk.late_from_ms.load(Ordering::Relaxed));
-        let TapOrders { records, copy, .. } = self.orders.tap;
-        let bytes = if records { disk.feed.bytes() } else { 0 };
+        let DiskOrders { records, copy, .. } = self.orders.capture;
+        let bytes = if records { disk.disk_queue.bytes() } else { 0 };
         let is_full = bytes > disk.backlog_bytes_max(copy.is_some());
         self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
         // A server that follows a primary has no client to refuse, and would have to begin again.

@@ -610,7 +610,7 @@ fn read_copy(
 ) -> bool {
     match copies.read(key, store.now().steady) {
         Read::Copy(copy) if busy_slots(connection) & bit_of(key.slot) == 0 => {
-            store.count_copy_hit(copy);
+            store.count_hot_copy_hit(copy);
             let out = connection.replies.reply_target();
             let mark = out.mark();
             let mut reply = RespReply::new(out, connection.session.version);

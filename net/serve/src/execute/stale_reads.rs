@@ -115,7 +115,7 @@ fn close_spoiled(state: &mut LaneState) {
         cluster: LaneCluster { replica_reads, .. },
         ..
     } = state;
-    let losses = replica_reads.board().losses();
+    let losses = replica_reads.freshness().losses();
     let is_owed =
         |id: &ConnectionId| connections.get(*id).is_some_and(|it| it.replies.places_waiting() > 0);
     for id in replica_reads.outage_mut().take_spoiled(losses, is_owed) {

@@ -330,12 +330,11 @@ impl LaneState {
         let locks = Locks::default();
         let slot_access = Rc::new(LaneSlotAccess::new(lane, locks.held(), Arc::clone(&shared)));
         scripts.set_slot_access(slot_access.clone());
-        let feed = Arc::clone(&shared.disk.feed);
+        let disk_queue = Arc::clone(&shared.disk.disk_queue);
         let stream = match &shared.cluster_state {
-            Some(it) => {
-                Stream::new(lane, lanes as u16, it.stream_queues().counter()).with_feed(feed)
-            }
-            None => Stream::standalone(lane, lanes as u16, feed),
+            Some(it) => Stream::new(lane, lanes as u16, it.stream_queues().counter())
+                .with_disk_queue(disk_queue),
+            None => Stream::standalone(lane, lanes as u16, disk_queue),
         };
         Self {
             config: LaneConfig {
@@ -444,7 +443,7 @@ impl LaneState {
     /// Replaces the slot owners. Call this only between two turns.
     pub fn set_owners(&mut self, owners: Arc<Owners>) {
         self.tasks.slot_access.set_owners(Arc::clone(&owners));
-        self.store.revoke_copies();
+        self.store.revoke_hot_copies();
         self.cluster.owners = owners;
     }
 

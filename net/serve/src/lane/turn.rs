@@ -677,7 +677,9 @@ impl Lane {
                 barrier::on_await(&mut self.state, from, gather, document, version);
             }
             LaneMessage::Carried(carried) => self.on_carried(*carried),
-            LaneMessage::News(_) => unreachable!("the lanes of a node know the same scripts"),
+            LaneMessage::ScriptUpdate(_) => {
+                unreachable!("the lanes of a node know the same scripts")
+            }
         }
     }
 

@@ -143,7 +143,7 @@ impl LaneState {
                 // What can be evicted depends on the policy.
                 self.store.set_limits(Limits { bytes_max: None, entries_max: None, policy });
                 self.budget.limits_set = None;
-                self.budget.pacer.note_news();
+                self.budget.pacer.request_settling();
             }
             wants_upkeep = self.update_account(buffers + received, budget.is_some());
             if moving > 0 {
@@ -195,7 +195,7 @@ impl LaneState {
             ..
         } = self;
         let is_current = shared.ledger_version.load(Ordering::Acquire) == *ledger_version;
-        if is_current && !pacer.has_news(store, buffers) {
+        if is_current && !pacer.needs_settling(store, buffers) {
             pacer.look(store);
             return false;
         }
@@ -271,7 +271,7 @@ impl LaneState {
             } else {
                 0
             };
-            self.budget.pacer.note_news();
+            self.budget.pacer.request_settling();
             self.apply_budget_while(bytes, received);
         } else if bytes > limit / CLAIM_PART {
             controller::claim(&self.shared.memory, self.lane, from, bytes);

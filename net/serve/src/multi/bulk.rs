@@ -7,7 +7,7 @@
 
 use ringlane_access::LogContext;
 use ringlane_base::{LaneId, Slot};
-use ringlane_cluster_copies::stream::Ticket;
+use ringlane_cluster_copies::stream::StreamTicket;
 use ringlane_command::caching::{check_write_across_lanes, may_refuse};
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{Access, Args, CommandError, Flags, Merge, RoutedKey};
@@ -363,7 +363,7 @@ impl LaneState {
         index: u32,
         mut bulk: Box<BulkCommand>,
         (group, from): (usize, usize),
-        ticket: Option<Ticket>,
+        ticket: Option<StreamTicket>,
     ) {
         let (lane, slots) = &bulk.groups[group];
         let to = (from + RELEASE_SLOTS.get()).min(slots.len());

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringlane_base::{LaneId, Slot};
-use ringlane_cluster_copies::stream::Ticket;
+use ringlane_cluster_copies::stream::StreamTicket;
 use ringlane_command::{CommandError, CommandSpec, Keys, Merge};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::listeners::PortKind;
@@ -47,7 +47,7 @@ pub(super) enum Stage {
     /// The command runs, key by key.
     Running,
     /// The slots are being freed: the position of the lane, and of the next slot. Each release carries the ticket.
-    Releasing(usize, usize, Option<Ticket>),
+    Releasing(usize, usize, Option<StreamTicket>),
 }
 
 /// What is known about the keys so far.

@@ -37,11 +37,11 @@ impl Nodes {
 
     /// Whether a peer owes nothing, and no link to it is missing.
     fn is_calm_with(&self, peer: &Peer) -> bool {
-        let demand = &peer.demand;
+        let connectivity = &peer.connectivity;
         !peer.is_owed()
-            && !demand.is_closing()
-            && !demand.is_missing_for(0, self.now)
-            && (demand.link(Carries::Shards).is_some()
+            && !connectivity.is_closing()
+            && !connectivity.is_missing_for(0, self.now)
+            && (connectivity.link(Carries::Shards).is_some()
                 || !self.replication.shares_shard_with(peer.member))
     }
 }

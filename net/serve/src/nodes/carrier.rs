@@ -18,7 +18,7 @@ use ringlane_message::carried::{Address, Carried, Content, Flow, UNSENT_BYTES_MA
 use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::mailer::Mailer;
 
-use crate::nodes::demand::RETRY_MS;
+use crate::nodes::connectivity::RETRY_MS;
 use crate::nodes::link::{Frames, Link, Links, write_frame};
 
 /// A turn passes on no further frame of a link after this many bytes.

@@ -100,7 +100,7 @@ impl Cluster {
         cluster.publish();
         cluster.table.set_lease(true);
         let peer = cluster.peers.get_mut(PEER).expect("the table names it");
-        peer.demand.on_opened(Carries::Requests, 0, Millis(0));
+        peer.connectivity.on_opened(Carries::Requests, 0, Millis(0));
         cluster
     }
 

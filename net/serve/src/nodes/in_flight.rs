@@ -37,7 +37,7 @@ pub enum Received {
     /// The version of the users that the following requests need.
     UsersVersion(u64),
     /// Changes to scripts and functions.
-    ScriptNews(Vec<u8>),
+    ScriptUpdate(Vec<u8>),
     /// The client of this request has left.
     RequestAbandoned(RequestId),
     /// The client of the transaction with this number has left.
@@ -206,7 +206,9 @@ impl InFlight {
             }
             LaneMessage::Late(return_to) => PeerMessage::Late(id_of(return_to)),
             LaneMessage::Lease(note) => match *note {
-                LeaseNote::News(return_to, news) => PeerMessage::LeaseNews(id_of(return_to), news),
+                LeaseNote::ScriptUpdate(return_to, event) => {
+                    PeerMessage::LeaseEvent(id_of(return_to), event)
+                }
                 LeaseNote::Order(order) => PeerMessage::LeaseOrder(order),
             },
             LaneMessage::Unblock { connection, sequence, how } => {
@@ -224,7 +226,7 @@ impl InFlight {
                 PeerMessage::Watch { gather, connection, id, keys }
             }
             LaneMessage::KeyspaceEvents(value) => PeerMessage::KeyspaceEvents(Word(value.into())),
-            LaneMessage::News(news) => PeerMessage::News(Word(news.into())),
+            LaneMessage::ScriptUpdate(event) => PeerMessage::ScriptUpdate(Word(event.into())),
             LaneMessage::Await(wanted) => {
                 self.waits.insert(wanted.gather);
                 PeerMessage::Await(*wanted)
@@ -297,9 +299,9 @@ impl InFlight {
     pub fn receive(&mut self, from: LaneId, message: PeerMessage) -> Option<Received> {
         Some(Received::Message(match message {
             PeerMessage::Late(id) => LaneMessage::Late(self.requests.return_to(id)?),
-            PeerMessage::LeaseNews(id, news) => {
-                LaneMessage::Lease(Box::new(LeaseNote::News(self.requests.return_to(id)?, news)))
-            }
+            PeerMessage::LeaseEvent(id, event) => LaneMessage::Lease(Box::new(
+                LeaseNote::ScriptUpdate(self.requests.return_to(id)?, event),
+            )),
             PeerMessage::LeaseOrder(order) => LaneMessage::Lease(Box::new(LeaseNote::Order(order))),
             PeerMessage::NotHome { id, returned, left_ms } => {
                 let mut parcel = self.requests.take_back(id)?;
@@ -354,7 +356,10 @@ impl InFlight {
                 return None;
             }
             // `Transport` handles these.
-            PeerMessage::Ping | PeerMessage::Pong | PeerMessage::News(_) | PeerMessage::Leaving => {
+            PeerMessage::Ping
+            | PeerMessage::Pong
+            | PeerMessage::ScriptUpdate(_)
+            | PeerMessage::Leaving => {
                 return None;
             }
         }))

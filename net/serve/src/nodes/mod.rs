@@ -26,7 +26,7 @@
 //! | `everywhere.rs` | commands on all shards |
 //! | `transport.rs` | sends and receives messages over the links to peers |
 //! | `peers.rs` | the numbers of the peers |
-//! | `demand.rs` | decides when the links to one peer open and close |
+//! | `connectivity.rs` | decides when the links to one peer open and close |
 //! | `in_flight.rs` | the responses that one peer owes, and what happens if it is lost |
 //! | `sent.rs` | the unanswered requests among those |
 //! | `link.rs` | the buffers and the life cycle of each connection |
@@ -51,7 +51,7 @@ mod calm;
 pub mod carrier;
 mod channel;
 mod compression;
-mod demand;
+mod connectivity;
 mod everywhere;
 #[cfg(test)]
 mod fixtures;

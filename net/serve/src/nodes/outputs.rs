@@ -47,7 +47,7 @@ pub enum Output {
 }
 
 /// What a carrier's message means for the lane.
-pub enum ChannelNews {
+pub enum ChannelEvent {
     /// This channel has received bytes, or has ended.
     Input(ConnectionId),
     /// This channel is to be used from now on.

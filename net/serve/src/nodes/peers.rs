@@ -10,7 +10,7 @@ use ringlane_cluster_core::{Member, Start};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::carried::Address;
 
-use crate::nodes::demand::Demand;
+use crate::nodes::connectivity::Connectivity;
 use crate::nodes::in_flight::InFlight;
 
 /// The number of a lane that is gone is not reused for this long, because replies may still be addressed to it.
@@ -39,7 +39,7 @@ pub struct PeerChannel {
 /// One lane of another node.
 pub struct Peer {
     pub member: Member,
-    pub demand: Demand,
+    pub connectivity: Connectivity,
     pub in_flight: InFlight,
     /// Changes to scripts have been sent to it, and may be lost if its request link is.
     pub got_scripts: bool,
@@ -53,17 +53,19 @@ pub struct Peer {
 impl Peer {
     /// Whether this lane waits for a response from the peer, or for a link to it.
     pub fn is_owed(&self) -> bool {
-        !self.in_flight.is_empty() || self.demand.has_unsent()
+        !self.in_flight.is_empty() || self.connectivity.has_unsent()
     }
 
     /// Whether no request of this lane can be at the peer or on its way there.
     pub fn has_nothing(&self) -> bool {
-        self.demand.link(Carries::Requests).is_none() && !self.is_owed()
+        self.connectivity.link(Carries::Requests).is_none() && !self.is_owed()
     }
 
     /// Whether its request link is direct, although it should be a channel.
     pub fn has_outdated_link(&self) -> bool {
-        self.path.is_some() && self.demand.link(Carries::Requests).is_some() && !self.has_channel()
+        self.path.is_some()
+            && self.connectivity.link(Carries::Requests).is_some()
+            && !self.has_channel()
     }
 
     fn has_channel(&self) -> bool {
@@ -124,7 +126,7 @@ impl Peers {
         }
         self.places[place] = Some(Peer {
             member,
-            demand: Demand::default(),
+            connectivity: Connectivity::default(),
             in_flight: InFlight::default(),
             got_scripts: false,
             path: None,
@@ -141,7 +143,7 @@ impl Peers {
         for (number, place) in self.places.iter_mut().enumerate() {
             if let Some(peer) = place
                 && !stays(LaneId(self.first + number as u16), peer.member)
-                && peer.demand.is_unused()
+                && peer.connectivity.is_unused()
                 && !peer.has_channel()
             {
                 self.by_member.remove(&peer.member);
@@ -202,7 +204,7 @@ impl Peers {
 
     /// Returns the place in `Links` of an open link to a member.
     pub fn link_to(&self, member: Member, carries: Carries) -> Option<u32> {
-        self.get(self.number(member)?)?.demand.link(carries)
+        self.get(self.number(member)?)?.connectivity.link(carries)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (LaneId, &Peer)> {
@@ -225,7 +227,8 @@ impl Peers {
 
     /// Returns the first reachable lane of each other node.
     pub fn one_lane_each(&self) -> Vec<LaneId> {
-        let is_reachable = |number| self.get(number).is_some_and(|it| it.demand.is_reachable());
+        let is_reachable =
+            |number| self.get(number).is_some_and(|it| it.connectivity.is_reachable());
         let (mut lanes, mut rest) = (Vec::new(), self.by_member.range::<Member, _>(..));
         while let Some((member, number)) = rest.find(|(_, number)| is_reachable(**number)) {
             lanes.push(*number);

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlane_base::{Database, LaneId, Millis, Owners, SHARD_COUNT, Shard, Slot};
-use ringlane_cluster_copies::fresh::{Board, FloorAge, Moment, Reader, Reads, Route, Source};
+use ringlane_cluster_copies::fresh::{
+    FloorAge, FreshnessTable, Moment, Reader, Reads, Route, Source,
+};
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::{Member, Standing, Topology};
 use ringlane_command::{CommandSpec, Flags, Keys, RoutedKey, Run};
@@ -32,7 +34,7 @@ const USES_MS_MAX: u64 = 50;
 
 pub struct ReplicaReads {
     lane: LaneId,
-    board: Arc<Board>,
+    freshness: Arc<FreshnessTable>,
     /// The lane that has this node's in-sync replica of each shard, unless this node is the primary.
     holders: Vec<Option<LaneId>>,
     /// The peer that has an in-sync replica of each shard in this node's zone, unless the primary is in this zone.
@@ -72,7 +74,7 @@ pub struct ReadCounts {
 
 impl ReplicaReads {
     pub fn new(lane: LaneId, shared: &Shared) -> Self {
-        let board = shared
+        let freshness = shared
             .cluster_state
             .as_ref()
             .map_or_else(Arc::default, |it| Arc::clone(it.freshness()));
@@ -81,10 +83,10 @@ impl ReplicaReads {
         let in_zone = holders.clone();
         Self {
             lane,
-            board,
+            freshness,
             holders,
             in_zone,
-            stale_holders: Arc::new(Owners::deal(|_| LaneId::NOBODY)),
+            stale_holders: Arc::new(Owners::from_fn(|_| LaneId::NOBODY)),
             outage: Outage::default(),
             lanes: shared.lanes() as u16,
             is_single,
@@ -115,7 +117,7 @@ impl ReplicaReads {
             })
         };
         self.holders = Shard::all().map(holder).collect();
-        self.stale_holders = Arc::new(Owners::deal(|shard| {
+        self.stale_holders = Arc::new(Owners::from_fn(|shard| {
             if table.is_single() {
                 return table.layout().lane_of(me, lanes, shard);
             }
@@ -144,8 +146,8 @@ impl ReplicaReads {
         self.now = now;
     }
 
-    pub fn board(&self) -> &Arc<Board> {
-        &self.board
+    pub fn freshness(&self) -> &Arc<FreshnessTable> {
+        &self.freshness
     }
 
     pub fn counts(&self) -> ReadCounts {
@@ -178,12 +180,12 @@ impl ReplicaReads {
     /// The lane that has all keys of a slot, however old they may be.
     pub fn complete_holder(&self, slot: Slot) -> Option<LaneId> {
         let lane = self.stale_holders.lane_of(slot);
-        self.board.is_complete(self.source(lane, slot)).then_some(lane)
+        self.freshness.is_complete(self.source(lane, slot)).then_some(lane)
     }
 
     /// Counts the shards that this node has completely. In `single`, it has all or none.
     pub fn complete_shards(&self) -> usize {
-        let is_complete = |lane, row| self.board.is_complete(Source { lane, row });
+        let is_complete = |lane, row| self.freshness.is_complete(Source { lane, row });
         if !self.is_single {
             let holder = |shard| self.stale_holders.lane_of_shard(shard);
             return Shard::all().filter(|shard| is_complete(holder(*shard), *shard)).count();
@@ -223,14 +225,14 @@ impl ReplicaReads {
         };
         let source = self.source(self.lane, key.slot);
         if !is_from_peer {
-            return self.board.is_readable(source);
+            return self.freshness.is_readable(source);
         }
-        self.board.note_read(self.lane);
+        self.freshness.note_read(self.lane);
         let is_accepted = !self.is_single
             && self.holder(key.slot) == Some(self.lane)
             && runs_at_replicas(spec)
             && !(spec.may_replicate() || spec.runs_script())
-            && self.board.is_fresh(source, age.floor(clock::since_boot()));
+            && self.freshness.is_fresh(source, age.floor(clock::since_boot()));
         self.counts.for_peers += u64::from(is_accepted);
         is_accepted
     }
@@ -250,10 +252,10 @@ impl ReplicaReads {
                 return None;
             };
             is_any_here = true;
-            self.board.note_read(self.asker(lane));
+            self.freshness.note_read(self.asker(lane));
             Some(self.source(lane, slot))
         });
-        let route = reader.route_read(sources, is_owed, &self.board, self.now);
+        let route = reader.route_read(sources, is_owed, &self.freshness, self.now);
         if !is_any_in_zone || (is_any_here && route != Route::Replica) {
             return (route, FloorAge::default());
         }
@@ -283,23 +285,23 @@ impl ReplicaReads {
         mailer: &mut Mailer,
     ) {
         self.counts.waits += 1;
-        self.board.set_waiting(self.lane, true);
+        self.freshness.set_waiting(self.lane, true);
         let asker = self.asker(source.lane);
-        if self.board.want(asker, floor) && asker != self.lane {
+        if self.freshness.want(asker, floor) && asker != self.lane {
             mailer.post_note(asker, Note::Wake);
         }
     }
 
     /// Wakes the other lanes whose reads wait, because a replica of this lane has become fresher.
     pub fn wake_lanes(&self, mailer: &mut Mailer) {
-        for lane in self.board.waiting_lanes().filter(|lane| *lane != self.lane) {
+        for lane in self.freshness.waiting_lanes().filter(|lane| *lane != self.lane) {
             mailer.post_note(lane, Note::Wake);
         }
     }
 
     /// Returns whether a wait is over, and counts it if it has timed out.
     pub fn try_end_wait(&mut self, wait: FreshnessWait) -> bool {
-        let is_fresh = self.board.is_fresh(wait.source, wait.floor);
+        let is_fresh = self.freshness.is_fresh(wait.source, wait.floor);
         self.counts.timeouts += u64::from(!is_fresh && self.now >= wait.deadline);
         is_fresh || self.now >= wait.deadline
     }

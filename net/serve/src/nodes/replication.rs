@@ -126,9 +126,9 @@ impl Replication {
         self.step(parts, now, Stream::turn);
     }
 
-    /// See `Stream::feed_replicas`.
-    pub fn feed_disk(&mut self, synced: Number, parts: Parts<'_>, now: Millis) {
-        self.step(parts, now, |stream, context| stream.feed_replicas(synced, context));
+    /// See `Stream::capture_replicas`.
+    pub fn pass_to_disk(&mut self, synced: Number, parts: Parts<'_>, now: Millis) {
+        self.step(parts, now, |stream, context| stream.capture_replicas(synced, context));
         self.outputs.more |= self.is_due;
     }
 

@@ -30,7 +30,7 @@ impl ScriptSync {
         self.note_sent(&lanes, peers);
         for lane in &lanes {
             for change in changes {
-                mailer.post(*lane, LaneMessage::News(change.clone()));
+                mailer.post(*lane, LaneMessage::ScriptUpdate(change.clone()));
             }
         }
         lanes
@@ -80,7 +80,7 @@ mod tests {
     fn only_a_node_that_may_have_missed_a_change_is_sent_everything() {
         let Cluster { mut peers, mut mailer, .. } = Cluster::new();
         let unlinked = peers.add(member(2), Millis(0)).expect("a number is free");
-        peers.get_mut(unlinked).expect("it was added").demand.on_broken(Millis(0));
+        peers.get_mut(unlinked).expect("it was added").connectivity.on_broken(Millis(0));
         let (mut sync, second_lane) = (ScriptSync::default(), LaneId(1));
         let changes = [Bytes::from_static(b"change")];
         assert_eq!(sync.broadcast(&changes, &mut peers, &mut mailer), [PEER]);

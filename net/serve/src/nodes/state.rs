@@ -89,7 +89,7 @@ impl Nodes {
 
     /// Returns the owners before the first table, when no lane owns a shard.
     pub fn no_owners() -> Arc<Owners> {
-        Arc::new(Owners::deal(|_| LaneId::NOBODY))
+        Arc::new(Owners::from_fn(|_| LaneId::NOBODY))
     }
 
     pub fn topology(&self) -> Option<&Topology> {
@@ -114,7 +114,7 @@ impl Nodes {
     /// Stops or resumes reading a peer's request link.
     pub(super) fn set_paused(&mut self, peer: LaneId, is_paused: bool) {
         let place =
-            self.transport.peers().get(peer).and_then(|it| it.demand.link(Carries::Requests));
+            self.transport.peers().get(peer).and_then(|it| it.connectivity.link(Carries::Requests));
         if let Some(link) = place.and_then(|place| self.transport.links_mut().at(place)) {
             link.set_paused(is_paused);
         }
@@ -183,9 +183,9 @@ impl Nodes {
         }
     }
 
-    /// Passes the changes of the lane's replicas to the disk, which has synced its feed up to this number.
-    pub fn feed_disk(&mut self, synced: Number, parts: Parts<'_>) {
-        self.replication.feed_disk(synced, parts, self.now);
+    /// Passes the changes of the lane's replicas to the disk, which has synced its disk queue up to this number.
+    pub fn pass_to_disk(&mut self, synced: Number, parts: Parts<'_>) {
+        self.replication.pass_to_disk(synced, parts, self.now);
     }
 
     pub fn note_eviction(&mut self) {

@@ -177,10 +177,10 @@ impl Table {
         let topology = self.topology()?;
         if topology.is_single() {
             let (me, lanes) = (self.me?, peers.local_lanes());
-            return Some(Owners::deal(|shard| topology.layout().lane_of(me, lanes, shard)));
+            return Some(Owners::from_fn(|shard| topology.layout().lane_of(me, lanes, shard)));
         }
         if self.is_down {
-            return Some(Owners::deal(|_| LaneId::NOBODY));
+            return Some(Owners::from_fn(|_| LaneId::NOBODY));
         }
         let mut in_handover = ShardSet::default();
         in_handover.extend(self.handovers.iter().map(|it| it.shard));
@@ -192,7 +192,7 @@ impl Table {
             if is_held { LaneId::NOBODY } else { number }
         });
         let owners: Vec<LaneId> = owners.collect();
-        Some(Owners::deal(|shard| owners.get(shard.index()).copied().unwrap_or(LaneId::NOBODY)))
+        Some(Owners::from_fn(|shard| owners.get(shard.index()).copied().unwrap_or(LaneId::NOBODY)))
     }
 
     /// Returns this lane's number for a member, or `LaneId::NOBODY` if the member is unreachable.
@@ -201,8 +201,9 @@ impl Table {
         if is_here {
             return member.lane;
         }
-        let is_reachable =
-            |number: &LaneId| peers.get(*number).is_none_or(|peer| peer.demand.is_reachable());
+        let is_reachable = |number: &LaneId| {
+            peers.get(*number).is_none_or(|peer| peer.connectivity.is_reachable())
+        };
         peers.number(member).filter(is_reachable).unwrap_or(LaneId::NOBODY)
     }
 

@@ -1,4 +1,4 @@
-//! This file moves messages between the mailer and the links to peers. It combines each peer's `Demand`, which says
+//! This file moves messages between the mailer and the links to peers. It combines each peer's `Connectivity`, which says
 //! whether a link is usable, with its `InFlight`, which translates the messages. It makes no system calls.
 
 mod channels;
@@ -17,7 +17,7 @@ use ringlane_message::mailer::Mailer;
 
 use crate::nodes::carrier::{self, Carrier};
 use crate::nodes::compression::{LinkCompression, is_compressed_between};
-use crate::nodes::demand::{Need, Pair};
+use crate::nodes::connectivity::{Need, Pair};
 use crate::nodes::in_flight::{self, InFlight, Received};
 use crate::nodes::link::{Due, Link, Links};
 use crate::nodes::notes::shorten;
@@ -86,12 +86,12 @@ impl Transport {
     /// Takes a peer's messages from the mailer. They are written to its link, wait for the link to open, or come back
     /// as outputs if the peer is unreachable.
     pub fn flush(&mut self, to: LaneId, mailer: &mut Mailer, now: Millis) -> Vec<Output> {
-        match self.peers.attend(to).map(|peer| &mut peer.demand) {
-            Some(demand) if demand.must_wait() => {
-                demand.defer(mailer.take_messages(to), now);
+        match self.peers.attend(to).map(|peer| &mut peer.connectivity) {
+            Some(connectivity) if connectivity.must_wait() => {
+                connectivity.defer(mailer.take_messages(to), now);
                 self.open_link(to, mailer, now).into_iter().collect()
             }
-            Some(demand) if demand.link(Carries::Requests).is_some() => {
+            Some(connectivity) if connectivity.link(Carries::Requests).is_some() => {
                 let messages = mailer.take_messages(to);
                 self.write(to, messages, mailer, now)
             }
@@ -116,9 +116,9 @@ impl Transport {
         let mut outputs = Vec::new();
         let Some(peer) = self.peers.attend(to) else { return outputs };
         for mut message in messages {
-            let place = peer.demand.link(Carries::Requests);
+            let place = peer.connectivity.link(Carries::Requests);
             let Some(link) = place.and_then(|place| self.links.at(place)) else { break };
-            peer.demand.on_used(now);
+            peer.connectivity.on_used(now);
             if let LaneMessage::Notes(notes) = &mut message
                 && link.is_full()
             {
@@ -169,7 +169,7 @@ impl Transport {
     }
 
     fn take_unsent(&mut self, to: LaneId) -> VecDeque<LaneMessage> {
-        self.peers.get_mut(to).map(|peer| peer.demand.take_unsent()).unwrap_or_default()
+        self.peers.get_mut(to).map(|peer| peer.connectivity.take_unsent()).unwrap_or_default()
     }
 
     /// Writes a message to a peer's request link, ahead of what waits in the mailer.
@@ -205,7 +205,7 @@ impl Transport {
 
     /// See `LinkCompression::receive`.
     pub fn decompress(&mut self, from: LaneId, part: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
-        let place = self.peers.get(from).and_then(|peer| peer.demand.link(Carries::Shards));
+        let place = self.peers.get(from).and_then(|peer| peer.connectivity.link(Carries::Shards));
         let link = place.and_then(|place| self.links.at(place));
         link.map_or(Ok(None), |link| self.compression.receive(link, part))
     }
@@ -226,7 +226,7 @@ impl Transport {
         let is_probe = matches!(frame, Frame::Message(PeerMessage::Ping | PeerMessage::Pong));
         let in_flight = self.peers.get_mut(from).map(|peer| {
             if !is_probe {
-                peer.demand.on_used(now);
+                peer.connectivity.on_used(now);
             }
             &mut peer.in_flight
         });
@@ -244,7 +244,9 @@ impl Transport {
             Frame::Answers(parcel) => in_flight.map(|it| it.receive_answers(parcel, mailer)),
             Frame::RemoteTransactionDone { number, ended, replies, answers } => in_flight
                 .and_then(|it| it.receive_transaction_done(number, ended, replies, answers)),
-            Frame::Message(PeerMessage::News(news)) => Some(Received::ScriptNews(news.0)),
+            Frame::Message(PeerMessage::ScriptUpdate(update)) => {
+                Some(Received::ScriptUpdate(update.0))
+            }
             Frame::Message(PeerMessage::Ping) => {
                 self.send_now(from, &PeerMessage::Pong);
                 None
@@ -287,7 +289,7 @@ impl Transport {
     }
 
     fn link_to(&mut self, to: LaneId, carries: Carries) -> Option<&mut Link> {
-        self.links.at(self.peers.get(to)?.demand.link(carries)?)
+        self.links.at(self.peers.get(to)?.connectivity.link(carries)?)
     }
 
     fn request_link(&mut self, to: LaneId) -> Option<ConnectionId> {
@@ -324,7 +326,7 @@ impl Transport {
             self.traffic.links_made += 1;
         }
         let Some(peer) = self.peers.attend(link.peer()) else { return };
-        peer.demand.on_opened(link.carries(), Links::place_of(id), now);
+        peer.connectivity.on_opened(link.carries(), Links::place_of(id), now);
         if link.carries() == Carries::Channels {
             self.carrier.on_opened(peer.member, link);
         }
@@ -338,7 +340,7 @@ impl Transport {
         mailer: &mut Mailer,
     ) -> Option<Member> {
         let peer = self.peers.attend(number)?;
-        peer.demand.on_closed(carries);
+        peer.connectivity.on_closed(carries);
         let member = peer.member;
         if carries == Carries::Requests {
             self.close_channel(number, mailer);
@@ -352,13 +354,13 @@ impl Transport {
     /// Marks a peer as unreachable, and returns what takes the place of the responses that it owes.
     pub fn lose_peer(&mut self, peer: LaneId, now: Millis) -> Option<Vec<Output>> {
         let peer = self.peers.attend(peer)?;
-        peer.demand.on_broken(now);
+        peer.connectivity.on_broken(now);
         Some(peer.in_flight.lose(now))
     }
 
     /// Records that a peer's request link is needed, and asks for it unless that was just done.
     pub fn open_link(&mut self, to: LaneId, mailer: &mut Mailer, now: Millis) -> Option<Output> {
-        if self.peers.attend(to)?.demand.open(now) { self.connect(to, mailer) } else { None }
+        if self.peers.attend(to)?.connectivity.open(now) { self.connect(to, mailer) } else { None }
     }
 
     /// Finds the links that are missing, overdue or idle. Returns None before the first table.
@@ -377,7 +379,7 @@ impl Transport {
             let (shares_shard, is_outdated) = (shares_shard(to), peer.has_outdated_link());
             let pair =
                 Pair { me, peer: to, shares_shard, keeps_links_open, is_outdated, failure_timeout };
-            peer.demand.tick(pair, now, |need| match need {
+            peer.connectivity.tick(pair, now, |need| match need {
                 Need::Connect(Carries::Requests) | Need::TakeOver => unlinked.push(number),
                 Need::Connect(carries) => {
                     tick.reports.push(Report::Connect { lane: me.lane, to, carries });
@@ -386,7 +388,7 @@ impl Transport {
                 Need::OfferToClose => tick.idle.push(number),
             });
             let has_duties = shares_shard || keeps_links_open || is_outdated;
-            has_duties || !peer.demand.is_settled() || is_owed(number, peer, table)
+            has_duties || !peer.connectivity.is_settled() || is_owed(number, peer, table)
         });
         for number in unlinked {
             if let Some(Output::Connect(to)) = self.connect(number, mailer) {
@@ -424,7 +426,7 @@ impl Transport {
                     now,
                 ),
                 // Replication detects a failed link by itself.
-                Carries::Shards => peer?.demand.is_replication_idle(now).then_some(Due::End),
+                Carries::Shards => peer?.connectivity.is_replication_idle(now).then_some(Due::End),
                 // Only the side that opens channels can know that none is about to open.
                 Carries::Channels
                     if table.me()? < peer?.member && carrier.is_unused(peer?.member, now) =>
@@ -457,9 +459,10 @@ impl Transport {
     pub fn say_leaving(&mut self) -> bool {
         let mut is_seen = true;
         for (_, peer) in self.peers.iter_mut() {
-            let place = peer.demand.link(Carries::Requests);
+            let place = peer.connectivity.link(Carries::Requests);
             if let Some(link) = place.and_then(|place| self.links.at(place)) {
-                is_seen &= !peer.demand.has_unsent() && peer.in_flight.say_leaving(link.output());
+                is_seen &=
+                    !peer.connectivity.has_unsent() && peer.in_flight.say_leaving(link.output());
             }
         }
         is_seen
@@ -472,7 +475,7 @@ impl Transport {
             self.send_now(to, &PeerMessage::Close);
         }
         if let Some(peer) = self.peers.attend(to) {
-            peer.demand.set_closing(can_close, now);
+            peer.connectivity.set_closing(can_close, now);
         }
     }
 
@@ -491,7 +494,7 @@ impl Transport {
         mailer: &mut Mailer,
         now: Millis,
     ) -> Vec<Output> {
-        if !self.peers.get_mut(from).is_some_and(|peer| peer.demand.take_closing()) {
+        if !self.peers.get_mut(from).is_some_and(|peer| peer.connectivity.take_closing()) {
             return Vec::new();
         }
         if !agrees {
@@ -523,7 +526,7 @@ impl Transport {
             link.retire();
         }
         if let Some(peer) = self.peers.get_mut(number) {
-            peer.demand.on_closed(Carries::Requests);
+            peer.connectivity.on_closed(Carries::Requests);
             peer.got_scripts = false;
         }
         if let Some(id) = successor {
@@ -534,7 +537,7 @@ impl Transport {
 
 /// Whether this lane waits for anything from a peer.
 fn is_owed(number: LaneId, peer: &Peer, table: &Table) -> bool {
-    peer.is_owed() || peer.demand.is_closing() || table.awaits_handover(number)
+    peer.is_owed() || peer.connectivity.is_closing() || table.awaits_handover(number)
 }
 
 /// Whether a message has several requests or replies, of which none waits for replicas. A reply that does travels alone.

@@ -73,7 +73,8 @@ fn reads_of(store: &Store) -> Work {
 
 fn unreachable_members(topology: &Topology, peers: &Peers, now: Millis) -> Vec<Member> {
     let missing_ms = topology.failure_timeout().stretch(MISSING_MS_MIN);
-    let missing = peers.attended().filter(|(_, peer)| peer.demand.is_missing_for(missing_ms, now));
+    let missing =
+        peers.attended().filter(|(_, peer)| peer.connectivity.is_missing_for(missing_ms, now));
     missing.map(|(_, peer)| peer.member).filter(|member| !topology.is_gone(*member)).collect()
 }
 
@@ -92,9 +93,9 @@ mod tests {
     #[test]
     fn a_broken_link_is_reported_only_after_a_while() {
         let Cluster { table, mut peers, .. } = Cluster::new();
-        let demand = &mut peers.get_mut(PEER).expect("the table names it").demand;
-        demand.on_closed(Carries::Requests);
-        demand.on_broken(Millis(0));
+        let connectivity = &mut peers.get_mut(PEER).expect("the table names it").connectivity;
+        connectivity.on_closed(Carries::Requests);
+        connectivity.on_broken(Millis(0));
         let topology = table.topology().expect("there is a table");
         assert_eq!(unreachable_members(topology, &peers, Millis(MISSING_MS_MIN - 1)), []);
         let missing = unreachable_members(topology, &peers, Millis(MISSING_MS_MIN));

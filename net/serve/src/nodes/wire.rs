@@ -16,7 +16,7 @@ use ringlane_message::lane_message::{Await, RemoteTransaction, Returned, Settle}
 use ringlane_message::mailer::PARCEL_REQUESTS_MAX;
 use ringlane_message::notes::Kind;
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
-use ringlane_message::waits::{LeaseNews, LeaseOrder, Unblock, WatchId};
+use ringlane_message::waits::{LeaseEvent, LeaseOrder, Unblock, WatchId};
 use ringlane_metrics::names::{self, SentName};
 use ringlane_resp::Version;
 use ringlane_store::Traces;
@@ -92,7 +92,7 @@ pub enum PeerMessage {
         gather: u32,
     },
     /// A change to scripts or functions, encoded by `ringlane_script`.
-    News(Word),
+    ScriptUpdate(Word),
     /// The value of `notify-keyspace-events`.
     KeyspaceEvents(Word),
     /// It is answered with `Awaited`.
@@ -121,7 +121,7 @@ pub enum PeerMessage {
     Leaving,
     LeavingSeen,
     /// This and the next message are sent only for the clients that `write_clients` has named.
-    LeaseNews(RequestId, LeaseNews),
+    LeaseEvent(RequestId, LeaseEvent),
     LeaseOrder(LeaseOrder),
 }
 
@@ -191,7 +191,7 @@ choices! {
         12 Pong
         13 Await(wanted)
         14 Awaited { gather, replicas }
-        15 News(news)
+        15 ScriptUpdate(update)
         32 KeyspaceEvents(value)
         64 AwaitUsers { gather, version }
         16 Enough { gather }
@@ -201,7 +201,7 @@ choices! {
         20 Closed { agrees }
         21 Leaving
         22 LeavingSeen
-        80 LeaseNews(id, news)
+        80 LeaseEvent(id, update)
         81 LeaseOrder(order)
         48 Note(note)
         65 UsersVersion(version)
@@ -738,7 +738,7 @@ mod tests {
         write_requests(7, &sent, Some(9), &mut frames[0]);
         write_remote_transaction(7, Some(WatchId { client: 1, round: 2 }), &sent, &mut frames[1]);
         write_message(&PeerMessage::Watched { gather: 1 }, &mut frames[2]);
-        write_message(&PeerMessage::News(Word(b"text".to_vec())), &mut frames[3]);
+        write_message(&PeerMessage::ScriptUpdate(Word(b"text".to_vec())), &mut frames[3]);
         for frame in &mut frames {
             for (at, bit) in (0..frame.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
                 frame[at] ^= 1 << bit;
@@ -795,7 +795,7 @@ mod tests {
             (PeerMessage::Await(wanted), "0d0800000002000100ff0302000000010900000000000000"),
             (PeerMessage::Await(with_epochs), "0d00000000000000000000000201010500000000000000"),
             (PeerMessage::Awaited { gather: 1, replicas: 2 }, "0e0100000002000000"),
-            (PeerMessage::News(word("n")), "0f010000006e"),
+            (PeerMessage::ScriptUpdate(word("n")), "0f010000006e"),
             (PeerMessage::Enough { gather: 1 }, "1001000000"),
             (PeerMessage::Abandoned(id), "110201000003"),
             (PeerMessage::RemoteTransactionAbandoned { number: 1 }, "1201000000"),

@@ -65,7 +65,7 @@ impl LaneState {
         for slot in &offload.slots {
             self.tasks.locks.take(*slot);
             self.store.pin(*slot);
-            self.store.revoke_copies_in(*slot);
+            self.store.revoke_hot_copies_in(*slot);
         }
         self.hold_touched(&mut offload);
         self.notify_key_changes_of(offload.commands.writer(offload.from));
@@ -234,7 +234,7 @@ impl LaneState {
         for slot in &touched {
             self.tasks.locks.take(*slot);
             self.store.pin(*slot);
-            self.store.revoke_copies_in(*slot);
+            self.store.revoke_hot_copies_in(*slot);
         }
         offload.slots.extend(touched);
         offload.slots.sort_unstable();

@@ -5,7 +5,7 @@ use ringlane_command::{CommandError, CommandSpec};
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::gather::Recipient;
-use ringlane_message::returns::{Ticket, Written};
+use ringlane_message::returns::{ReplyPlace, Written};
 use ringlane_session::reply::RespReply;
 
 use crate::clients::parked::Reason;
@@ -28,7 +28,7 @@ impl LaneState {
             CommandError::Fixed("ERR too many commands are waiting for the disk, try again");
         let connection = self.clients.connections.get(id).expect("its command is running");
         let sequence = connection.replies.next_place();
-        let ticket = Ticket { connection: id, sequence, spec };
+        let ticket = ReplyPlace { connection: id, sequence, spec };
         if !self.tasks.disk_jobs.send(job, self.lane, ticket) {
             self.metrics.stats.disk_jobs_refused += 1;
             return Err(refusal);
@@ -42,7 +42,7 @@ impl LaneState {
     /// Answers the command whose disk job is done.
     pub fn on_disk_job_done(&mut self, written: Written) {
         let Written { ticket, result } = written;
-        let Ticket { connection, sequence, spec } = ticket;
+        let ReplyPlace { connection, sequence, spec } = ticket;
         self.tasks.disk_jobs.note_done(ticket);
         // A transaction can have several jobs, and the commands after it wait for the last.
         let to = Recipient::Place {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringlane_base::LaneId;
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::returns::{Ticket, Written};
+use ringlane_message::returns::{ReplyPlace, Written};
 use ringlane_settings::Settings;
 
 use crate::documents::proposal::{Outcome, Proposal};
@@ -48,7 +48,7 @@ impl DiskJob {
 struct Order {
     work: Work,
     lane: LaneId,
-    ticket: Ticket,
+    ticket: ReplyPlace,
 }
 
 /// A handle to the threads, which end when the last lane has gone.
@@ -137,7 +137,7 @@ impl SteppedProposer {
 pub struct DiskJobs {
     disk_thread: Option<DiskThread>,
     /// This lane's unfinished jobs in the queue for documents.
-    on_documents: Vec<Ticket>,
+    on_documents: Vec<ReplyPlace>,
 }
 
 impl DiskJobs {
@@ -157,7 +157,7 @@ impl DiskJobs {
     }
 
     /// Hands a job over. Returns false if too many wait.
-    pub(super) fn send(&mut self, job: DiskJob, lane: LaneId, ticket: Ticket) -> bool {
+    pub(super) fn send(&mut self, job: DiskJob, lane: LaneId, ticket: ReplyPlace) -> bool {
         let Some(threads) = &self.disk_thread else { return false };
         let is_on_documents = job.is_on_documents || self.has_job_of(ticket.connection);
         let queue = if is_on_documents { &threads.on_documents } else { &threads.on_settings };
@@ -166,7 +166,7 @@ impl DiskJobs {
         is_sent
     }
 
-    pub(super) fn note_done(&mut self, done: Ticket) {
+    pub(super) fn note_done(&mut self, done: ReplyPlace) {
         self.on_documents
             .retain(|it| (it.connection, it.sequence) != (done.connection, done.sequence));
     }

@@ -140,7 +140,7 @@ impl OffloadWorker {
             databases,
             slots: 0..SLOT_COUNT as u16,
         });
-        scratch.set_excerpt(true);
+        scratch.set_scratch(true);
         scratch.return_all_memory();
         Self(scratch)
     }

@@ -141,11 +141,11 @@ fn step(state: &mut LaneState, released: &[Slot]) {
 
 /// Passes requests to the thread, and replies to the lanes of their connections.
 fn send(state: &mut LaneState) {
-    while let Some((ticket, payload)) = state.cluster.regions.next_reply() {
+    while let Some((pending_pull, payload)) = state.cluster.regions.next_reply() {
         let mut parcel = state.exchange.mailer.fresh();
         // A bulk string is the same in both versions.
         RespReply::new(&mut parcel.replies, Version::Resp2).blob(&payload);
-        parcel.answers.push((ticket.return_to, parcel.replies.whole()));
-        state.deliver(ticket.from, parcel);
+        parcel.answers.push((pending_pull.return_to, parcel.replies.whole()));
+        state.deliver(pending_pull.from, parcel);
     }
 }

@@ -20,7 +20,7 @@ use crate::shared::state::Shared;
 const ALARM_WITHIN_MS: u64 = 10;
 
 /// A `REGION PULL` that waits for its reply.
-pub(super) struct Ticket {
+pub(super) struct PendingPull {
     pub from: LaneId,
     pub return_to: ReturnTo,
     /// How often the link to `from` had been lost when the request arrived.
@@ -30,7 +30,7 @@ pub(super) struct Ticket {
 pub struct LaneRegions {
     shared: Arc<Shared>,
     lane: LaneId,
-    pub(super) protocol: Regions<Ticket>,
+    pub(super) protocol: Regions<PendingPull>,
     sessions: Sessions,
     /// Counts the answers that the protocol holds.
     queued: Charge,
@@ -109,7 +109,7 @@ impl LaneRegions {
     pub fn on_pull(&mut self, from: LaneId, return_to: ReturnTo, payload: &[u8], now: Now) {
         (self.is_active, self.may_have_outputs) = (true, true);
         self.protocol.on_pull(
-            Ticket { from, return_to, losses: self.losses_of(from) },
+            PendingPull { from, return_to, losses: self.losses_of(from) },
             payload,
             now,
         );
@@ -203,7 +203,7 @@ impl LaneRegions {
     }
 
     /// Carries out the protocol's outputs up to the next reply to a `REGION PULL`, and returns that.
-    pub(super) fn next_reply(&mut self) -> Option<(Ticket, Bytes)> {
+    pub(super) fn next_reply(&mut self) -> Option<(PendingPull, Bytes)> {
         self.may_have_outputs = false;
         loop {
             match self.protocol.next_output()? {
@@ -214,10 +214,10 @@ impl LaneRegions {
                     self.sessions.pull(session, shard, &payload);
                 }
                 Output::Close { session } => self.sessions.close(session),
-                Output::Answer { ticket, payload }
-                    if ticket.losses == self.losses_of(ticket.from) =>
+                Output::Answer { ticket: pending_pull, payload }
+                    if pending_pull.losses == self.losses_of(pending_pull.from) =>
                 {
-                    return Some((ticket, payload.into()));
+                    return Some((pending_pull, payload.into()));
                 }
                 Output::Answer { .. } => {}
             }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringlane_base::{LaneId, Millis};
-use ringlane_cluster_copies::fresh::Board;
+use ringlane_cluster_copies::fresh::FreshnessTable;
 use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::capacity::load::Work;
 use ringlane_cluster_core::documents::DocumentChange;
@@ -24,7 +24,7 @@ type Bell = Arc<dyn Fn() + Send + Sync>;
 
 /// The state of one lane, for the control plane.
 #[derive(Default)]
-struct LaneNews {
+struct LaneStatus {
     /// The version of the shard table that the lane has adopted.
     adopted: AtomicU64,
     /// When it last had a turn, by the clock that counts from the start of the machine.
@@ -56,7 +56,7 @@ pub struct SharedClusterState {
     /// Of the published table, so that lanes need not lock to see that there is none.
     version: AtomicU64,
     writes_until: AtomicU64,
-    lanes: Vec<LaneNews>,
+    lanes: Vec<LaneStatus>,
     /// The value of `notify-keyspace-events`, if a client has set it for all nodes.
     keyspace_events: Mutex<Option<Box<[u8]>>>,
     reports: Mutex<Vec<Report>>,
@@ -71,7 +71,7 @@ pub struct SharedClusterState {
     is_leaving: AtomicBool,
     nodes_wanted: AtomicU16,
     stream_queues: StreamQueues,
-    freshness: Arc<Board>,
+    freshness: Arc<FreshnessTable>,
     documents: SharedDocuments,
 }
 
@@ -86,7 +86,7 @@ impl SharedClusterState {
             newest: Mutex::default(),
             version: AtomicU64::new(0),
             writes_until: AtomicU64::new(0),
-            lanes: (0..lanes).map(|_| LaneNews::default()).collect(),
+            lanes: (0..lanes).map(|_| LaneStatus::default()).collect(),
             keyspace_events: Mutex::default(),
             reports: Mutex::default(),
             reports_dropped: AtomicU64::new(0),
@@ -96,7 +96,7 @@ impl SharedClusterState {
             is_leaving: AtomicBool::new(false),
             nodes_wanted: AtomicU16::new(0),
             stream_queues: StreamQueues::new(lanes),
-            freshness: Arc::new(Board::new(lanes)),
+            freshness: Arc::new(FreshnessTable::new(lanes)),
             documents: SharedDocuments::new(lanes),
         }
     }
@@ -216,7 +216,7 @@ impl SharedClusterState {
         &self.documents
     }
 
-    pub fn freshness(&self) -> &Arc<Board> {
+    pub fn freshness(&self) -> &Arc<FreshnessTable> {
         &self.freshness
     }
 

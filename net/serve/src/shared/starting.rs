@@ -20,7 +20,7 @@ impl Shared {
     /// Whether no other node can run the commands of this server's clients while it loads. It then answers LOADING.
     pub fn cannot_forward(&self) -> bool {
         self.cluster_state.as_ref().is_none_or(|cluster_state| {
-            self.disk.found.get().is_some_and(Found::is_supplied)
+            self.disk.found.get().is_some_and(Found::is_donated)
                 || cluster_state.directory().is_some_and(|it| it.awaits_journals())
         })
     }

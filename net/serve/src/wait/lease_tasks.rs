@@ -9,7 +9,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::mailer::Mailer;
 use ringlane_message::parcel::Parcel;
-use ringlane_message::waits::{LeaseId, LeaseNews, LeaseNote, Number};
+use ringlane_message::waits::{LeaseEvent, LeaseId, LeaseNote, Number};
 use ringlane_store::{ClassUses, Stamp, Store};
 
 use crate::caching::policy::{is_plain_read, may_take_lease};
@@ -77,14 +77,14 @@ pub(super) fn lease_update(
     let key = store.key(request.database, parcel.argument(request, 0));
     let (holder, Stamp(token), end) = store.plain_lease(&key)?;
     let lease = LeaseId { token, slot: key.slot.number() };
-    let news = match waits {
-        Some(number) => LeaseNews::Awaited { lease, number, is_own: holder == client },
+    let event = match waits {
+        Some(number) => LeaseEvent::Awaited { lease, number, is_own: holder == client },
         None if holder == client => {
-            LeaseNews::Held { lease, left_ms: end.since(store.now().steady) }
+            LeaseEvent::Held { lease, left_ms: end.since(store.now().steady) }
         }
         None => return None,
     };
-    Some(LeaseNote::News(request.return_to, news))
+    Some(LeaseNote::ScriptUpdate(request.return_to, event))
 }
 
 /// The update for a waiting read that has no `lease_update`. A plain read that waits for an origin gets none, because its
@@ -96,5 +96,5 @@ pub(super) fn queued_update(store: &Store, parcel: &Parcel) -> Option<LeaseNote>
         is_plain_read(request.spec) && class.is_some_and(|(_, it)| it.origin.is_some())
     };
     (request.spec.flags.contains(Flags::AWAITS_FILL) && !loads())
-        .then_some(LeaseNote::News(request.return_to, LeaseNews::Queued))
+        .then_some(LeaseNote::ScriptUpdate(request.return_to, LeaseEvent::Queued))
 }

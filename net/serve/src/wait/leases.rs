@@ -6,7 +6,7 @@ use ringlane_base::{ClientId, LaneId};
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::parcel::{ReturnTo, client_tag};
-use ringlane_message::waits::{LeaseNews, LeaseNote, LeaseOrder, Number, Unblock};
+use ringlane_message::waits::{LeaseEvent, LeaseNote, LeaseOrder, Number, Unblock};
 use ringlane_store::{LEASE_MS_MAX, Stamp, Store};
 
 use crate::caching::policy::may_take_lease;
@@ -63,11 +63,11 @@ pub fn release(state: &mut LaneState, id: ConnectionId) {
 pub fn on_note(state: &mut LaneState, from: LaneId, note: LeaseNote) {
     let client_id = |number| ClientId { lane: from, number };
     match note {
-        LeaseNote::News(ReturnTo::Place { connection, sequence }, news) => {
-            on_update(state, from, (connection, sequence), news);
+        LeaseNote::ScriptUpdate(ReturnTo::Place { connection, sequence }, event) => {
+            on_update(state, from, (connection, sequence), event);
         }
         // A GET is never a part of another command.
-        LeaseNote::News(ReturnTo::Part { .. } | ReturnTo::Slice { .. }, _) => {}
+        LeaseNote::ScriptUpdate(ReturnTo::Part { .. } | ReturnTo::Slice { .. }, _) => {}
         LeaseNote::Order(LeaseOrder::StopWaiting(number)) => end_wait(state, from, number),
         LeaseNote::Order(LeaseOrder::Release { client }) => {
             let task =
@@ -84,29 +84,29 @@ fn on_update(
     state: &mut LaneState,
     from: LaneId,
     (id, place): (ConnectionId, u32),
-    news: LeaseNews,
+    event: LeaseEvent,
 ) {
     let client = client_tag(id);
     let Some(connection) = state.clients.connections.get(id).filter(|it| it.phase == Phase::Open)
     else {
-        return match news {
-            LeaseNews::Held { .. } => order(state, from, LeaseOrder::Release { client }),
-            LeaseNews::Awaited { .. } | LeaseNews::Queued => {}
+        return match event {
+            LeaseEvent::Held { .. } => order(state, from, LeaseOrder::Release { client }),
+            LeaseEvent::Awaited { .. } | LeaseEvent::Queued => {}
         };
     };
     let (is_proxy, bytes_in) =
         (connection.session.speaks_for.is_some(), connection.session.bytes_in);
     connection.leases.forget_answered(|place| connection.replies.is_owed(place));
-    match news {
-        LeaseNews::Held { lease, .. } if is_proxy => {
+    match event {
+        LeaseEvent::Held { lease, .. } if is_proxy => {
             order(state, from, LeaseOrder::Disown { client, token: lease.token });
         }
-        LeaseNews::Held { lease, left_ms } => {
+        LeaseEvent::Held { lease, left_ms } => {
             let until = state.store.now().steady.plus(left_ms.min(LEASE_MS_MAX));
             let stopped = connection.leases.note_held((from, until), lease, bytes_in);
             stop_waits(state, stopped);
         }
-        LeaseNews::Awaited { lease, number, is_own } => {
+        LeaseEvent::Awaited { lease, number, is_own } => {
             connection.replies.note_awaiting_lease(place);
             let (get, other) = ((place, (from, number)), (!is_own).then_some(lease));
             if connection.replies.is_owed(place)
@@ -116,7 +116,7 @@ fn on_update(
             }
             state.mark_ready(id);
         }
-        LeaseNews::Queued => {
+        LeaseEvent::Queued => {
             connection.replies.note_awaiting_lease(place);
             state.mark_ready(id);
         }

@@ -139,7 +139,7 @@ impl Double {
         let is_gone = |member: Member| published.table.is_gone(member);
         let there = |member: Member| !is_gone(member) && self.net.reaches(self.at, member);
         let others = || row.assignments.iter().filter(|assignment| assignment.member != primary);
-        let heirs = || {
+        let successors = || {
             others().filter(|assignment| {
                 assignment.in_sync && !assignment.leaves && there(assignment.member)
             })
@@ -148,11 +148,11 @@ impl Double {
             !assignment.in_sync && !assignment.leaves && there(assignment.member)
         });
         let preferred =
-            row.preferred.filter(|to| heirs().any(|assignment| assignment.member == *to));
-        let heir = heirs().next().filter(|_| mine.leaves);
+            row.preferred.filter(|to| successors().any(|assignment| assignment.member == *to));
+        let successor = successors().next().filter(|_| mine.leaves);
         // Two stay in sync, unless the other is dead for certain.
         let may_go = |member: Member| {
-            is_gone(member) || heirs().any(|assignment| assignment.member != member)
+            is_gone(member) || successors().any(|assignment| assignment.member != member)
         };
         let goes = others().find(|assignment| {
             assignment.in_sync
@@ -162,7 +162,7 @@ impl Double {
         let step = joins
             .map(|assignment| Step::InSync(assignment.member))
             .or(preferred.map(Step::Promote))
-            .or(heir.map(|assignment| Step::Promote(assignment.member)))
+            .or(successor.map(|assignment| Step::Promote(assignment.member)))
             .or(goes.map(|assignment| Step::Drop(assignment.member)))?;
         Some(Report::Ask(RowChange { shard, version: row.version, step }))
     }
@@ -215,10 +215,10 @@ impl Lanes for Double {
         let mut reports = std::mem::take(&mut self.state().wants);
         let Some(published) = self.table() else { return reports };
         let mut state = self.state();
-        let is_news = state
+        let is_new = state
             .reported
             .is_none_or(|(version, at)| version < published.version || at.elapsed() >= AGAIN);
-        if is_news {
+        if is_new {
             state.reported = Some((published.version, Instant::now()));
             drop(state);
             let rows = published.table.rows();

@@ -126,7 +126,7 @@ impl Node {
         let ahead = self.ahead;
         self.ahead.wall_ms = 0;
         self.begin_turn(now);
-        let ticket = self.fetch(names, FetchFor::Copy);
+        let ticket = self.fetch(names, FetchFor::Background);
         let store = &mut self.lane.store;
         let held = names
             .iter()

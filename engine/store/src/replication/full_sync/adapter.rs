@@ -15,7 +15,7 @@ use ringlane_entries::rule::{Rule, holds};
 use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, PlainBuffer};
 use ringlane_values::types::Changes;
 
-use super::{Copied, FullSync, Long, NAME_BYTES, NAMES_BYTES_CROWDED, SyncId};
+use super::{FullSync, Long, NAME_BYTES, NAMES_BYTES_CROWDED, SyncId, SyncProgress};
 use crate::{Effect, Listener, Name, Policy, Removal, Store, Value};
 
 impl Store {
@@ -45,7 +45,7 @@ impl Store {
 
     /// The next part of a full sync, of about `bytes` bytes, encoded as a group like those of `take_groups`. It must be
     /// sent after the groups of all earlier effects, which the caller must have taken.
-    pub fn next_sync_part(&mut self, id: SyncId, bytes: usize) -> (Copied, Vec<u8>) {
+    pub fn next_sync_part(&mut self, id: SyncId, bytes: usize) -> (SyncProgress, Vec<u8>) {
         debug_assert!(
             !self.has_unread_effects(Listener::Replicas),
             "groups are taken before the next part"
@@ -53,7 +53,7 @@ impl Store {
         let mut group = begin_group(self.now().steady);
         let Some(mut sync) = self.entries.log_mut().take_observer::<FullSync>(|sync| sync.id == id)
         else {
-            return (Copied::Lost, group);
+            return (SyncProgress::Lost, group);
         };
 
         if !std::mem::replace(&mut sync.has_clock, true)
@@ -69,15 +69,15 @@ impl Store {
         let bytes_max = group.len().saturating_add(sync.part_bytes(bytes));
         let mut how_far = sync.write_next(self, bytes_max, &mut group);
         let was_blocked = sync.needs_fetch(self);
-        if how_far != Copied::All && self.has_values_to_fetch() {
+        if how_far != SyncProgress::All && self.has_values_to_fetch() {
             sync.read_ahead(self);
         }
         // A fetch that fails at once evicts its key, and that effect must be taken before the next part.
         let has_progress = group.len() > GROUP_HEAD_BYTES
             || self.has_unread_effects(Listener::Replicas)
             || (was_blocked && !sync.needs_fetch(self));
-        if how_far == Copied::Waits && has_progress {
-            how_far = Copied::Some;
+        if how_far == SyncProgress::Waits && has_progress {
+            how_far = SyncProgress::Some;
         }
         self.entries.log_mut().add_observer(sync);
         (how_far, group)
@@ -103,7 +103,7 @@ impl FullSync {
         store: &mut Store,
         mut bytes_max: usize,
         group: &mut Vec<u8>,
-    ) -> Copied {
+    ) -> SyncProgress {
         let mut changes = Changes::default();
         while group.len() < bytes_max {
             // The scan comes first, because renames add no keys once it has ended.
@@ -115,7 +115,7 @@ impl FullSync {
                     self.walks.pop_front();
                 }
             } else if self.needs_fetch(store) {
-                return Copied::Waits;
+                return SyncProgress::Waits;
             } else if let Some(long) =
                 self.long.as_mut().filter(|it| is_free(store, Slot::of(&it.key)))
             {
@@ -133,13 +133,13 @@ impl FullSync {
                     .records
                     .and_then(|it| store.regions.write_records(self.shard, it, bytes, group));
                 if self.records.is_none() {
-                    return Copied::All;
+                    return SyncProgress::All;
                 }
             } else {
-                return Copied::Waits;
+                return SyncProgress::Waits;
             }
         }
-        Copied::Some
+        SyncProgress::Some
     }
 
     fn needs_fetch(&self, store: &Store) -> bool {

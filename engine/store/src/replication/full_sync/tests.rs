@@ -9,7 +9,7 @@ use ringlane_entries::effects::PART_BYTES;
 use ringlane_values::types::rebuild::{Progress, part};
 use ringlane_values::types::{Changes, Delivery, End, Hash, List, Stream, StreamId, Trim, TrimTo};
 
-use super::Copied;
+use super::SyncProgress;
 use crate::{
     Detail, Effect, Expiry, GROUP_HEAD_BYTES, Key, Listener, NewValue, Options, Removal, Role,
     Store, TypeName, Value, visit_effects,
@@ -91,7 +91,7 @@ fn copy(
             if is_relayed { &mut relay } else { &mut primary }.next_sync_part(id, 500);
         assert_eq!(target.replay_encoded(&group[GROUP_HEAD_BYTES..], 0), Ok(()), "seed {seed}");
         largest = largest.max(group.len());
-        if copied == Copied::All {
+        if copied == SyncProgress::All {
             assert!(contents(&primary) == contents(&target), "seed {seed}");
             return largest;
         }
@@ -270,15 +270,15 @@ fn a_shard_may_be_dropped_and_filled_again_during_its_copy() {
     source.keep_shards();
     push(&mut source, "a", 100, &mut rng);
     let id = source.begin_sync(shard());
-    assert_eq!(source.next_sync_part(id, 1).0, Copied::Some);
+    assert_eq!(source.next_sync_part(id, 1).0, SyncProgress::Some);
     source.set_role(shard(), Role::Absent);
     source.set_role(shard(), Role::Own);
     push(&mut source, "a", 50, &mut rng);
     let (copied, group) = source.next_sync_part(id, 1 << 20);
     target.replay_encoded(&group[GROUP_HEAD_BYTES..], 0).unwrap();
-    assert!(copied == Copied::All && contents(&source) == contents(&target));
+    assert!(copied == SyncProgress::All && contents(&source) == contents(&target));
     let foreign = source.begin_sync(Shard::new(0).unwrap());
-    assert_eq!(source.next_sync_part(foreign, 1).0, Copied::All);
+    assert_eq!(source.next_sync_part(foreign, 1).0, SyncProgress::All);
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn a_damaged_header_costs_no_value() {
     lane.fill_cold(4..12);
     lane.fill_cold(200..230);
     assert_eq!((lane.stats().checksum_failures, lane.stats().compactions), (1, 1));
-    assert_eq!(lane.read(FetchFor::Copy, 0..230), 230);
+    assert_eq!(lane.read(FetchFor::Background, 0..230), 230);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_full_file_system_leaves_a_smaller_file_that_grows_again() {
         (ColdHealth::OutOfSpace, MIB as u64)
     );
     assert!(lane.stats().spills > 550 && lane.stats().write_errors <= 4, "{:?}", lane.stats());
-    assert_eq!(lane.existing(0..800), lane.read(FetchFor::Copy, 0..800));
+    assert_eq!(lane.existing(0..800), lane.read(FetchFor::Background, 0..800));
     lane.disk.faults.bytes_max = None;
     lane.turn(GROWTH_PAUSE_MS);
     lane.fill(800..1200, VALUE_BYTES);
@@ -128,7 +128,7 @@ fn a_stall_ends_the_fetches_of_clients_first_and_those_of_copies_later() {
         lane.fill_cold(0..300);
         lane.disk.faults.is_stalled = true;
         let (copy, client) =
-            (lane.ticket(FetchFor::Copy, 0..10), lane.ticket(FetchFor::Client, 10..200));
+            (lane.ticket(FetchFor::Background, 0..10), lane.ticket(FetchFor::Client, 10..200));
         lane.pass(TIMEOUT_MS - 50);
         assert_eq!(lane.existing(0..300), 300);
         lane.pass(100);
@@ -158,7 +158,7 @@ fn reads_that_hang_for_ever_cost_only_their_keys_until_too_many_do() {
         assert!(lane.store.is_fetched(&ticket));
         lane.store.release_ticket(ticket);
         if number < 50 {
-            assert_eq!(lane.read(FetchFor::Copy, 199..200), 1);
+            assert_eq!(lane.read(FetchFor::Background, 199..200), 1);
         }
     }
     assert!(hanging.len() < COLD_JOBS_MAX && lane.store.cold_health() == ColdHealth::Stalled);

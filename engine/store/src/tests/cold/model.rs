@@ -85,7 +85,7 @@ impl World {
         match self.rng.u32(..1000) {
             ..400 => self.write(&key),
             400..600 => {
-                let purpose = if self.rng.bool() { FetchFor::Client } else { FetchFor::Copy };
+                let purpose = if self.rng.bool() { FetchFor::Client } else { FetchFor::Background };
                 let ticket = self.lane.store.open_ticket(purpose);
                 self.lane.store.fetch(&ticket, &key.as_key());
                 self.waiting.push((key, ticket));
@@ -194,7 +194,7 @@ impl World {
                 database: Database((number / KEYS) as u8),
                 ..self.lane.key(number % KEYS)
             };
-            let ticket = self.lane.store.open_ticket(FetchFor::Copy);
+            let ticket = self.lane.store.open_ticket(FetchFor::Background);
             self.lane.run_until(|store| store.fetch(&ticket, &key.as_key()));
             self.compare(&key);
             self.lane.store.release_ticket(ticket);

@@ -11,7 +11,7 @@ use crate::Removal;
 fn tickets_share_one_read_of_few_blocks_and_only_clients_promote() {
     let mut lane = Lane::new(MIB);
     lane.fill_cold(0..4);
-    let [first, second] = [FetchFor::Client, FetchFor::Copy].map(|it| lane.ticket(it, 2..3));
+    let [first, second] = [FetchFor::Client, FetchFor::Background].map(|it| lane.ticket(it, 2..3));
     assert!(!lane.store.is_fetched(&first) && !lane.store.has_fetched());
     lane.turn(1);
     assert_eq!(
@@ -22,7 +22,7 @@ fn tickets_share_one_read_of_few_blocks_and_only_clients_promote() {
     assert_eq!(lane.get(2), Some(value(2, VALUE_BYTES)));
     lane.store.release_ticket(second);
     assert_eq!((lane.stats().reads, lane.stats().read_bytes, lane.stats().hits), (1, 4608, 1));
-    lane.read(FetchFor::Copy, 0..4);
+    lane.read(FetchFor::Background, 0..4);
     assert_eq!((lane.cold(0..4), lane.cold(2..3), lane.store.cold.fetch_bytes()), (3, 0, 0));
 }
 
@@ -54,7 +54,7 @@ fn a_value_that_is_checked_out_and_unchanged_stays_cold() {
     let exported = lane.store.check_out(&name.as_key());
     lane.store.give_back(&name.as_key(), exported);
     lane.store.release_ticket(ticket);
-    assert_eq!((lane.cold(0..1), lane.read(FetchFor::Copy, 0..1)), (1, 1));
+    assert_eq!((lane.cold(0..1), lane.read(FetchFor::Background, 0..1)), (1, 1));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn reads_in_flight_are_bounded_by_memory_and_by_number() {
         let mut lane = Lane::new(MIB);
         lane.store.set_cold_memory(memory_bytes);
         lane.fill_cold(0..150);
-        let ticket = lane.ticket(FetchFor::Copy, 0..150);
+        let ticket = lane.ticket(FetchFor::Background, 0..150);
         assert_eq!(lane.store.has_fetch_room(), memory_bytes > MIB);
 
         lane.turn(1);

@@ -43,7 +43,7 @@ fn an_idle_buffer_is_written_and_then_nothing_is_due() {
 fn a_full_file_evicts_its_oldest_keys() {
     let mut lane = Lane::new(MIB);
     lane.fill_cold(0..600);
-    assert_eq!((lane.existing(0..350), lane.read(FetchFor::Copy, 400..600)), (0, 200));
+    assert_eq!((lane.existing(0..350), lane.read(FetchFor::Background, 400..600)), (0, 200));
     assert_eq!(lane.stats().rewritten_bytes, 0);
     assert_eq!(lane.stats().evicted_for_space as usize, 600 - lane.existing(0..600));
 }
@@ -69,7 +69,7 @@ fn a_file_with_room_rewrites_its_live_values() {
         lane.fill_cold(number..number + 1);
     }
     assert!(lane.stats().rewritten_bytes > 0);
-    assert_eq!(lane.read(FetchFor::Copy, 0..180), 180);
+    assert_eq!(lane.read(FetchFor::Background, 0..180), 180);
 }
 
 #[test]
@@ -105,11 +105,11 @@ fn compaction_keeps_protected_keys() {
     lane.store.set_classes(&crate::Classes::default().with(class).unwrap());
     lane.store.pin(lane.key(2).slot);
     lane.store.set_role(Shard::of(lane.key(3).slot), Role::Replica);
-    let ticket = lane.ticket(FetchFor::Copy, 4..5);
+    let ticket = lane.ticket(FetchFor::Background, 4..5);
     (0..600).for_each(|number| write(&mut lane, 100 * number + 50));
     assert_eq!(lane.get(4), Some(value(4, VALUE_BYTES)));
     lane.store.release_ticket(ticket);
-    assert_eq!((lane.read(FetchFor::Copy, 0..5), lane.existing(5..6)), (5, 0));
+    assert_eq!((lane.read(FetchFor::Background, 0..5), lane.existing(5..6)), (5, 0));
     lane.store.set_role(Shard::of(lane.key(3).slot), Role::Absent);
     lane.check_accounts();
 }

@@ -113,7 +113,7 @@ fn neither_an_effect_nor_a_check_out_decompresses() {
     assert!(
         matches!(store.take_effects().iter().next(), Some(Effect::Text { text: it, .. }) if it == text)
     );
-    scratch.set_excerpt(true);
+    scratch.set_scratch(true);
     store.pin(key.slot);
     scratch.import(&key, &store.check_out(&key).unwrap()).unwrap();
     assert_eq!((counts(&scratch), get(&mut scratch, "a:x")), ((1, 1, 0), Some(text)));

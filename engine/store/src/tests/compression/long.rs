@@ -38,7 +38,7 @@ fn long_values_are_compressed_and_read_in_slices() {
             assert!(units_of(&mut store, |it| _ = it.end_compression_turn()) < TURN_UNITS * 5 / 4);
         }
         let (key, before) = (key(&store, "a:x"), store.compression_bytes());
-        let tickets = [FetchFor::Client, FetchFor::Copy].map(|it| store.open_ticket(it));
+        let tickets = [FetchFor::Client, FetchFor::Background].map(|it| store.open_ticket(it));
         assert!(tickets.iter().all(|it| !store.fetch(it, &key)));
         while store.has_decompression_work() {
             assert!(!store.is_readable(&key) && !store.has_fetched());
@@ -135,7 +135,7 @@ fn a_value_that_comes_back_patched_stays_plain_and_an_unchanged_one_compressed()
         let mut store = lane_with("a:x", &value(1, 0, MIB));
         let (mut scratch, key, ticket) =
             (store.another(), key(&store, "a:x"), fetch(&mut store, "a:x"));
-        scratch.set_excerpt(true);
+        scratch.set_scratch(true);
         store.pin(key.slot);
         scratch.give_back(&key, store.check_out(&key));
         if is_patched {

@@ -14,8 +14,8 @@ use ringlane_base::{Database, Now};
 
 use crate::tests::small_store;
 use crate::{
-    Budget, Class, Classes, Copied, Dictionaries, Effect, Expiry, FetchFor, FetchTicket,
-    GROUP_HEAD_BYTES, Key, NewValue, Store, SyncId, Value,
+    Budget, Class, Classes, Dictionaries, Effect, Expiry, FetchFor, FetchTicket, GROUP_HEAD_BYTES,
+    Key, NewValue, Store, SyncId, SyncProgress, Value,
 };
 
 const SLICE: Budget = Budget { units: 400 };
@@ -100,10 +100,10 @@ fn copy_part(source: &mut Store, sync: SyncId, target: &mut Store) -> Option<usi
     while !reader.is_empty() {
         target.apply(&Effect::read(&mut reader).unwrap()).unwrap();
     }
-    if progress == Copied::All {
+    if progress == SyncProgress::All {
         source.end_sync(sync);
     }
-    (progress != Copied::All).then_some(group.len())
+    (progress != SyncProgress::All).then_some(group.len())
 }
 
 /// Ends a turn, trains what is due, and begins the next turn after this time.

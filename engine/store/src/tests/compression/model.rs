@@ -221,7 +221,7 @@ fn compressed_stores_agree_with_a_map() {
         };
         world.primary.listen(Listener::Replicas, Detail::Changes);
         world.scratch.listen(Listener::Replicas, Detail::Changes);
-        world.scratch.set_excerpt(true);
+        world.scratch.set_scratch(true);
         for step in 1..=STEPS {
             world.command();
             world.background();

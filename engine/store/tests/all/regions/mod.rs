@@ -101,7 +101,7 @@ fn get(store: &mut Store, name: &str) -> Option<String> {
 /// Runs a command on these keys in a scratch store, as a coordinator does.
 fn elsewhere(store: &mut Store, names: &[&str], command: impl FnOnce(&mut Store)) {
     let mut scratch = store.another();
-    scratch.set_excerpt(true);
+    scratch.set_scratch(true);
     for key in names.iter().map(|it| key(it)) {
         store.pin(key.slot);
         scratch.give_back(&key, store.check_out(&key));
@@ -229,8 +229,8 @@ impl Pair {
         primary.set_role(shard(), Role::Own);
         replica.set_role(shard(), Role::Replica);
         replica.empty_shard(shard());
-        let (id, mut copied) = (primary.begin_sync(shard()), ringlane_store::Copied::Some);
-        while copied != ringlane_store::Copied::All {
+        let (id, mut copied) = (primary.begin_sync(shard()), ringlane_store::SyncProgress::Some);
+        while copied != ringlane_store::SyncProgress::All {
             let part;
             (copied, part) = primary.next_sync_part(id, 100);
             replica.follow(shard(), &part, now.steady).unwrap();

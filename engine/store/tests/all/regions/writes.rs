@@ -213,7 +213,7 @@ fn the_version_from_a_scratch_store_stays_unless_the_shard_has_moved_on() {
     for has_moved_on in [false, true] {
         let (mut store, key) = (region("a"), key(COPIED));
         let mut scratch = store.another();
-        scratch.set_excerpt(true);
+        scratch.set_scratch(true);
         scratch.listen(Listener::Replicas, store.listening());
         set(&mut scratch, COPIED, "v");
         if has_moved_on {

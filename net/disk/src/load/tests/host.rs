@@ -205,8 +205,8 @@ impl Host for Threads {
         Ok(())
     }
 
-    fn load_library_news(&self, news: &[u8]) -> Result<(), String> {
-        self.load_library(news)
+    fn load_library_update(&self, update: &[u8]) -> Result<(), String> {
+        self.load_library(update)
     }
 
     fn load_library(&self, source: &[u8]) -> Result<(), String> {

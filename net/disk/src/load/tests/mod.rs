@@ -119,7 +119,7 @@ fn sample() -> Writer {
     store.set(&key, NewValue::Integer(1), Expiry::Never).unwrap();
     store.queue_for_origin(&key, Some(NewValue::Integer(1)));
     writer.rewrite();
-    writer.append(&Record::Library { news: b"library" });
+    writer.append(&Record::Library { update: b"library" });
     writer
 }
 

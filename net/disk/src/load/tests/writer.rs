@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use ringlane_base::wire::{Wire, bytes_of};
 use ringlane_base::{Database, LaneId, Now, Owners, Shard, Slot};
 use ringlane_journal::Record;
-use ringlane_store::{Class, Classes, Copied, Detail, GROUP_HEAD_BYTES, Key, Listener, Store};
+use ringlane_store::{
+    Class, Classes, Detail, GROUP_HEAD_BYTES, Key, Listener, Store, SyncProgress,
+};
 
 use super::host::{Contents, DATABASES, LOADED, Threads, WRITTEN, contents, stores};
 use crate::journal::{Chain, Journal};
@@ -78,8 +80,9 @@ impl Writer {
         self.append(&Record::Classes { encoded: &classes().encode() });
         for shard in Shard::all() {
             let lane = self.owners.lane_of_shard(shard);
-            let (id, mut copied) = (self.stores[lane.index()].begin_sync(shard), Copied::Some);
-            while copied != Copied::All {
+            let (id, mut copied) =
+                (self.stores[lane.index()].begin_sync(shard), SyncProgress::Some);
+            while copied != SyncProgress::All {
                 let group;
                 (copied, group) = self.stores[lane.index()].next_sync_part(id, slice_bytes);
                 self.append(&Record::Slice {

@@ -73,7 +73,7 @@ pub(super) fn compare_shares(state: &mut LaneState) {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .set_over_share(over_share);
-        state.budget.pacer.note_news();
+        state.budget.pacer.request_settling();
     }
     apply_limits(state);
 }

@@ -88,7 +88,7 @@ fn repeat(state: &mut LaneState, mut step: impl FnMut(&mut LaneState) -> bool) {
 
 pub fn tick(state: &mut LaneState) {
     if state.storage.caching.hot_copies.tick(state.store.now().steady) {
-        state.store.forget_ended_copies();
+        state.store.forget_ended_hot_copies();
     }
     let leads = Slot::new(0).is_some_and(|slot| is_primary(state, slot));
     state.shared.lines[state.lane.index()].leads_first_shard.store(leads, Ordering::Relaxed);

@@ -10,7 +10,7 @@ use ringlane_message::carried::Carried;
 use super::Lane;
 use crate::nodes::carrier::Event;
 use crate::nodes::link::Link;
-use crate::nodes::outputs::{ChannelLoss, ChannelNews};
+use crate::nodes::outputs::{ChannelEvent, ChannelLoss};
 
 impl Lane {
     /// Takes a message from a lane for which this one carries, or from the carrier of one of its channels.
@@ -61,9 +61,9 @@ impl Lane {
         displaced.into_iter().flatten().for_each(|id| self.lose_link(id));
         let transport = self.state.cluster.nodes.as_mut()?.transport_mut();
         match transport.on_carried(carried, &mut self.state.exchange.mailer, clock::since_boot())? {
-            ChannelNews::Input(id) => return Some(id),
-            ChannelNews::Opened(id) => self.state.begin_link(id),
-            ChannelNews::Invited(by) => self.state.on_invited(by),
+            ChannelEvent::Input(id) => return Some(id),
+            ChannelEvent::Opened(id) => self.state.begin_link(id),
+            ChannelEvent::Invited(by) => self.state.on_invited(by),
         }
         None
     }

@@ -43,7 +43,7 @@ impl Lane {
         let Some(nodes) = &mut state.cluster.nodes else { return };
         let safe = state.storage.disk.safe_position(DataUse::Writes, &state.shared.disk);
         let position =
-            Position { feed: state.cluster.stream.last_records(), ..Position::default() };
+            Position { disk_queue: state.cluster.stream.last_records(), ..Position::default() };
         state.storage.disk.waits().has_held_links =
             nodes.all_links_mut().hold_replies(position, safe);
     }

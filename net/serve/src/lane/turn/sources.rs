@@ -41,7 +41,7 @@ impl Lane {
 
     #[cold]
     fn take_up_credit(&mut self, standing: Standing) {
-        self.state.budget.pacer.note_news();
+        self.state.budget.pacer.request_settling();
         if standing == Standing::Exhausted {
             discard_long_commands(&mut self.state);
         }

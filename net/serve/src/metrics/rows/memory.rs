@@ -139,7 +139,7 @@ pub const MEMORY: &[Metric] = metrics! {
         => "redis_mem_clients_normal";
     "mem_cluster_links" Gauge Bytes Always("0"), "Always 0: nodes do not use the cluster bus of Redis."
         => "redis_mem_cluster_links_bytes";
-    "mem_aof_buffer" Gauge Bytes Process(|it| it.shared.disk.feed.bytes().into()), "Changes that wait for the disk."
+    "mem_aof_buffer" Gauge Bytes Process(|it| it.shared.disk.disk_queue.bytes().into()), "Changes that wait for the disk."
         => "redis_mem_aof_buffer_bytes";
     "mem_allocator" Text Count Process(|_| process::allocator().map_or("unknown", |it| it.name).into()),
         "The allocator and its version.";

@@ -102,7 +102,7 @@ pub const PERSISTENCE: &[Metric] = metrics! {
         "The size that the journal's compressed frames had before compression.";
     "aof_compression_output_bytes" Counter Bytes Process(|it| status(it).compression.output_bytes.into()),
         "The size of those frames as they were written.";
-    "aof_buffer_length" Gauge Bytes Process(|it| it.shared.disk.feed.bytes().into()),
+    "aof_buffer_length" Gauge Bytes Process(|it| it.shared.disk.disk_queue.bytes().into()),
         "Changes that wait to be written."
         => "redis_aof_buffer_length";
     "aof_delayed_fsync" Counter Count Process(|it| status(it).late_syncs.into()),

@@ -477,7 +477,7 @@ pub struct Heavy {
     /// Shares that are still to be answered.
     pub(super) awaited: usize,
     /// The answers that the shares bring, in order. Empty: all commands are one share.
-    pub(super) pieces: Vec<Piece>,
+    pub(super) pieces: Vec<ShareAnswer>,
     /// The answer so far of the command that is cut.
     pub(super) partial: Option<Partial>,
 }
@@ -517,7 +517,7 @@ pub(super) struct Share {
 }
 
 /// One answer of a share.
-pub(super) struct Piece {
+pub(super) struct ShareAnswer {
     pub(super) share: usize,
     pub(super) command: usize,
     /// The position of the key, if the command is cut.

@@ -73,7 +73,7 @@ impl LaneState {
                 slots: 0..SLOT_COUNT as u16,
             }))
         });
-        store.set_excerpt(true);
+        store.set_scratch(true);
         store.set_import_mode(self.store.import_mode());
         store.set_pack_limits(*self.store.pack_limits());
         store.set_write_policy(self.store.write_policy().clone());

@@ -20,7 +20,7 @@ use ringlane_store::KEY_BYTES_MAX;
 use super::Progress;
 use crate::lane::state::LaneState;
 use crate::multi::coordinator::coordinators::{
-    Coordinator, Coordinators, Heavy, Partial, Piece, Share,
+    Coordinator, Coordinators, Heavy, Partial, Share, ShareAnswer,
 };
 use crate::multi::coordinator::groups::Group;
 
@@ -222,7 +222,7 @@ impl LaneState {
             commands.copy_to(to, request, arguments);
             bytes += to.request_bytes() - size;
             let key = cut.map(|_| heavy.key);
-            heavy.pieces.push(Piece { share, command: coordinator.next, key });
+            heavy.pieces.push(ShareAnswer { share, command: coordinator.next, key });
             let more = cut.is_some_and(|step| (heavy.key + 1) * step < request.arguments());
             heavy.key = if more { heavy.key + 1 } else { 0 };
             coordinator.next += usize::from(!more);
@@ -259,7 +259,7 @@ impl LaneState {
             return;
         }
         let mut taken = vec![0; shares.len()];
-        for Piece { share, command, key } in heavy.pieces.drain(..) {
+        for ShareAnswer { share, command, key } in heavy.pieces.drain(..) {
             let Parcel { replies, answers, .. } = &*shares[share].commands;
             let (_, answer) = answers[taken[share]];
             taken[share] += 1;

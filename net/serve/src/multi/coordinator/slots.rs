@@ -70,7 +70,7 @@ impl LaneState {
         }
         self.cluster.stream.hold(slots, false, &mut self.store);
         for slot in slots {
-            self.store.revoke_copies_in(*slot);
+            self.store.revoke_hot_copies_in(*slot);
         }
         if let Holder::Coordinator(_) = holder {
             for slot in slots {

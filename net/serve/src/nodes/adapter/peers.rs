@@ -55,10 +55,10 @@ impl LaneState {
 
     /// Sends this lane's changes to scripts to the other nodes. Returns the lanes that they were sent to.
     pub fn tell_scripts(&mut self) -> Vec<LaneId> {
-        if !self.tasks.scripts.has_news() {
+        if !self.tasks.scripts.has_updates() {
             return Vec::new();
         }
-        let changes = self.tasks.scripts.take_news();
+        let changes = self.tasks.scripts.take_updates();
         let Some(nodes) = &mut self.cluster.nodes else { return Vec::new() };
         let peers = nodes.transport.peers_mut();
         nodes.script_sync.broadcast(&changes, peers, &mut self.exchange.mailer)
@@ -96,8 +96,8 @@ impl LaneState {
                 }
             }
             Received::Publish(message) => self.publish_of_other_node(message),
-            Received::ScriptNews(news) => {
-                if !self.tasks.scripts.hear(&news) {
+            Received::ScriptUpdate(update) => {
+                if !self.tasks.scripts.hear(&update) {
                     return Err(Malformed::Meaningless);
                 }
             }
@@ -149,7 +149,7 @@ impl LaneState {
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(link) = nodes.transport.links_mut().get(id) else { return };
         let (peer, carries) = (link.peer(), link.carries());
-        if nodes.transport.peers().get(peer).is_some_and(|it| !it.demand.is_reachable()) {
+        if nodes.transport.peers().get(peer).is_some_and(|it| !it.connectivity.is_reachable()) {
             nodes.table.on_peer_reached();
         }
         nodes.transport.begin_link(id, clock::since_boot());
@@ -166,8 +166,8 @@ impl LaneState {
         }
         let outputs = nodes.transport.write_unsent(peer, &mut self.exchange.mailer, nodes.now);
         if nodes.script_sync.on_link_opened(self.lane, peer, nodes.transport.peers_mut()) {
-            for news in self.shared.scripts.all_news() {
-                self.exchange.mailer.post(peer, LaneMessage::News(news));
+            for update in self.shared.scripts.all_updates() {
+                self.exchange.mailer.post(peer, LaneMessage::ScriptUpdate(update));
             }
         }
         self.apply_outputs(outputs);

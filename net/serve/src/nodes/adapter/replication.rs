@@ -214,7 +214,7 @@ fn end_reads_turn(state: &mut LaneState) {
         &mut state.clients.connections,
         is_over,
     );
-    reads.board().set_waiting(state.lane, state.clients.parked.count(Reason::FreshReplica) > 0);
+    reads.freshness().set_waiting(state.lane, state.clients.parked.count(Reason::FreshReplica) > 0);
     for id in unparked {
         state.mark_ready(id);
     }

@@ -437,7 +437,7 @@ fn replicate_by(
         return;
     };
     let (Some(me), Some(topology)) = (nodes.table.me(), nodes.table.topology()) else { return };
-    // This node has acknowledged what was dealt to the lane under the previous layout.
+    // This node has acknowledged what was distributed to the lane under the previous layout.
     while has_new_layout
         && nodes.replication.receive_local(
             (shared, *lane),
@@ -451,7 +451,7 @@ fn replicate_by(
         let found = shared.disk.found.get().map(|found| (found, &*new));
         nodes.replication.start(me, log_bytes, found, Parts { stream, store, pacer });
         if let Some(replicas) = nodes.replication.replicas_mut() {
-            replicas.use_board(Arc::clone(replica_reads.board()));
+            replicas.use_freshness_table(Arc::clone(replica_reads.freshness()));
         }
     }
     if let Some(replicas) = nodes.replication.replicas_mut() {

@@ -31,14 +31,14 @@ pub fn follow_lease(state: &mut LaneState) {
     let is_allowed = state.config.live.allows_reads_when_down && nodes.table.topology().is_some();
     let (has_lease, before) = (nodes.table.has_lease(), reads.outage.stage());
     let conditions = Conditions { has_lease, is_allowed, wait_ms: nodes.wait_ms_max() };
-    reads.outage.follow(conditions, reads.board.losses(), nodes.now);
+    reads.outage.follow(conditions, reads.freshness.losses(), nodes.now);
     let is_first_lane = state.lane == LaneId(0);
     if reads.outage.take_survey(nodes.now) {
         if let Some(replicas) = nodes.replication.replicas_mut() {
             replicas.survey();
         }
         if is_first_lane {
-            reads.board.set_stale_shards(if is_allowed { reads.complete_shards() } else { 0 });
+            reads.freshness.set_stale_shards(if is_allowed { reads.complete_shards() } else { 0 });
         }
     }
     let after = reads.outage.stage();

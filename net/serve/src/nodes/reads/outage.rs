@@ -51,7 +51,7 @@ pub struct Outage {
     survey_at: Millis,
     /// The connections with an unanswered read that takes several steps, between which no replica is checked.
     guarded: IndexSet<ConnectionId>,
-    /// `Board::losses` before those reads began.
+    /// `FreshnessTable::losses` before those reads began.
     losses: u64,
 }
 
@@ -71,7 +71,7 @@ impl Outage {
         self.lease == Lease::Held && !self.is_allowed
     }
 
-    /// Begins a turn. `losses` is `Board::losses`.
+    /// Begins a turn. `losses` is `FreshnessTable::losses`.
     pub fn follow(&mut self, conditions: Conditions, losses: u64, now: Millis) {
         let Conditions { has_lease, is_allowed, wait_ms } = conditions;
         self.lease = match self.lease {

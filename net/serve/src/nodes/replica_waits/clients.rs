@@ -161,7 +161,7 @@ mod tests {
     }
 
     fn owners() -> Arc<Owners> {
-        Arc::new(Owners::deal(|_| LaneId::NOBODY))
+        Arc::new(Owners::from_fn(|_| LaneId::NOBODY))
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::Transport;
 use crate::nodes::carrier::Event;
 use crate::nodes::channel::Channel;
 use crate::nodes::link::{Link, Links};
-use crate::nodes::outputs::{ChannelLoss, ChannelNews, Output};
+use crate::nodes::outputs::{ChannelEvent, ChannelLoss, Output};
 use crate::nodes::peers::{Path, PeerChannel};
 
 /// Bytes.
@@ -70,12 +70,12 @@ impl Transport {
         Carried { address, content, flow }: Carried,
         mailer: &mut Mailer,
         now: Millis,
-    ) -> Option<ChannelNews> {
+    ) -> Option<ChannelEvent> {
         let number = self.peers.number(address.peer());
         let known = number.and_then(|it| self.peers.get(it)?.channel);
         let known = known.filter(|it| it.address == address);
         let link = known.and_then(|it| self.links.get(it.link?));
-        let news = link.as_ref().map(|link| ChannelNews::Input(link.id()));
+        let event = link.as_ref().map(|link| ChannelEvent::Input(link.id()));
         match content {
             Content::Bytes(bytes) => {
                 let ends_congestion = flow?.note_processed(weight_of(&bytes));
@@ -85,7 +85,7 @@ impl Transport {
                 if ends_congestion {
                     self.signal(address, Content::Resume, mailer);
                 }
-                news
+                event
             }
             Content::Reset => {
                 match link.and_then(Link::channel) {
@@ -93,13 +93,13 @@ impl Transport {
                     // It was refused, and is asked for again with a later tick.
                     None => known.and(self.peers.get_mut(number?))?.channel = None,
                 }
-                news
+                event
             }
             Content::Room => {
                 link?.channel()?.grant_room();
                 None
             }
-            Content::Invite => Some(ChannelNews::Invited(address.peer())),
+            Content::Invite => Some(ChannelEvent::Invited(address.peer())),
             Content::Open { takes_over } => {
                 let peer = self.peers.add(address.peer(), now);
                 mailer.make_room(self.peers.end());
@@ -112,11 +112,11 @@ impl Transport {
                 self.add_channel(peer?, Channel::new(address, flow?), address, now)
             }
             Content::Accept if known.is_some_and(|it| it.link.is_none()) => {
-                let news = self.add_channel(number?, Channel::new(address, flow?), address, now);
-                if news.is_none() {
+                let event = self.add_channel(number?, Channel::new(address, flow?), address, now);
+                if event.is_none() {
                     self.offer_to_close(number?, false, now);
                 }
-                news
+                event
             }
             // The peer has been forgotten meanwhile.
             Content::Accept if known.is_none() => {
@@ -141,8 +141,8 @@ impl Transport {
         }
         let peer = self.peers.get_mut(to)?;
         // A direct link that has been asked for may still arrive. A channel then takes over from it.
-        let Some(path) = peer.path.filter(|_| !peer.demand.is_dialing()) else {
-            peer.demand.note_dialing();
+        let Some(path) = peer.path.filter(|_| !peer.connectivity.is_dialing()) else {
+            peer.connectivity.note_dialing();
             return Some(Output::Connect(peer.member));
         };
         let Path { carrier, far_carrier, opens } = path;
@@ -154,7 +154,7 @@ impl Transport {
             self.generation = self.generation.wrapping_add(1);
             address.generation = self.generation;
             peer.channel = Some(PeerChannel { address, link: None });
-            let takes_over = peer.demand.link(Carries::Requests).is_some();
+            let takes_over = peer.connectivity.link(Carries::Requests).is_some();
             self.signal(address, Content::Open { takes_over }, mailer);
         }
         None
@@ -185,13 +185,13 @@ impl Transport {
         channel: Channel,
         address: Address,
         now: Millis,
-    ) -> Option<ChannelNews> {
+    ) -> Option<ChannelEvent> {
         let takes_over = self.request_link(number).is_some();
         let peer = self.peers.get_mut(number)?;
         let id = self.links.insert_channel(number, channel, now);
         peer.channel = Some(PeerChannel { address, link: Some(id) });
         self.links.get(id)?.set_paused(takes_over);
-        (!takes_over).then_some(ChannelNews::Opened(id))
+        (!takes_over).then_some(ChannelEvent::Opened(id))
     }
 
     /// Returns the channel that waits to take over from a peer's direct link.
@@ -206,7 +206,7 @@ impl Transport {
             && let Some(peer) = self.peers.get_mut(link.peer())
         {
             link.set_paused(false);
-            peer.demand.on_opened(Carries::Requests, Links::place_of(id), now);
+            peer.connectivity.on_opened(Carries::Requests, Links::place_of(id), now);
         }
     }
 
@@ -218,7 +218,7 @@ impl Transport {
         if in_use? != id {
             return in_use.map(ChannelLoss::DirectLink);
         }
-        self.peers.get_mut(peer)?.demand.on_closed(Carries::Requests);
+        self.peers.get_mut(peer)?.connectivity.on_closed(Carries::Requests);
         Some(ChannelLoss::Peer(peer))
     }
 

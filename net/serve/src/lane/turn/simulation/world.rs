@@ -108,12 +108,12 @@ impl World {
         settings.push(("cold-read-timeout", "60000"));
         let setup = Setup { lanes, settings: &settings, has_helpers: true };
         let (helpers, orders) = OffloadHelpers::without_threads();
-        let deal = |shared: &mut Shared| {
+        let assign_owners = |shared: &mut Shared| {
             if random.bool() && scenario.is_none() {
                 shared.owners = Arc::new(Owners::in_stripes(lanes));
             }
         };
-        let mut node = Node::without_ticks(&setup, deal, |_, _| Some(helpers));
+        let mut node = Node::without_ticks(&setup, assign_owners, |_, _| Some(helpers));
         let cold_lanes = node.lanes.iter_mut().filter(|_| seed & COLD_SEED != 0);
         let disks: Vec<TestDisk> =
             cold_lanes.map(|lane| add_cold_file(lane, random.u64(..))).collect();

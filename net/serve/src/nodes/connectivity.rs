@@ -28,7 +28,7 @@ pub const RETRY_MS: u64 = 250;
 
 /// The state of the links to one peer.
 #[derive(Default)]
-pub struct Demand {
+pub struct Connectivity {
     /// The place of each open link in `Links`.
     links: [Option<u32>; 3],
     /// When the request link and the replication link were last asked for.
@@ -73,7 +73,7 @@ pub enum Need {
     TakeOver,
 }
 
-impl Demand {
+impl Connectivity {
     /// Finds the links that are missing, overdue or idle.
     pub fn tick(&mut self, pair: Pair, now: Millis, mut need: impl FnMut(Need)) {
         let Pair { me, peer, shares_shard, keeps_links_open, is_outdated, failure_timeout } = pair;
@@ -265,39 +265,43 @@ mod tests {
         }
     }
 
-    fn tick(demand: &mut Demand, pair: Pair, now_ms: u64) -> Vec<Need> {
+    fn tick(connectivity: &mut Connectivity, pair: Pair, now_ms: u64) -> Vec<Need> {
         let mut needs = Vec::new();
-        demand.tick(pair, Millis(now_ms), |need| needs.push(need));
+        connectivity.tick(pair, Millis(now_ms), |need| needs.push(need));
         needs
     }
 
     #[test]
     fn a_needed_link_is_asked_for_again_and_given_up_once() {
-        let (mut demand, connect) = (Demand::default(), Need::Connect(Carries::Requests));
-        assert_eq!(tick(&mut demand, pair(), 0), []);
-        assert!(demand.open(Millis(0)) && demand.must_wait() && demand.is_reachable());
-        assert_eq!(tick(&mut demand, pair(), RETRY_MS - 1), []);
-        assert_eq!(tick(&mut demand, pair(), RETRY_MS), [connect]);
-        assert_eq!(tick(&mut demand, pair(), OPENING_MS_MAX), [connect, Need::GiveUp]);
-        demand.on_broken(Millis(OPENING_MS_MAX));
-        assert!(!demand.must_wait() && !demand.is_reachable());
-        assert_eq!(tick(&mut demand, pair(), 2 * OPENING_MS_MAX), [connect]);
+        let (mut connectivity, connect) =
+            (Connectivity::default(), Need::Connect(Carries::Requests));
+        assert_eq!(tick(&mut connectivity, pair(), 0), []);
+        assert!(
+            connectivity.open(Millis(0)) && connectivity.must_wait() && connectivity.is_reachable()
+        );
+        assert_eq!(tick(&mut connectivity, pair(), RETRY_MS - 1), []);
+        assert_eq!(tick(&mut connectivity, pair(), RETRY_MS), [connect]);
+        assert_eq!(tick(&mut connectivity, pair(), OPENING_MS_MAX), [connect, Need::GiveUp]);
+        connectivity.on_broken(Millis(OPENING_MS_MAX));
+        assert!(!connectivity.must_wait() && !connectivity.is_reachable());
+        assert_eq!(tick(&mut connectivity, pair(), 2 * OPENING_MS_MAX), [connect]);
     }
 
     #[test]
     fn only_the_smaller_member_offers_to_close_an_idle_link() {
-        let mut demand = Demand::default();
-        demand.on_opened(Carries::Requests, 0, Millis(0));
+        let mut connectivity = Connectivity::default();
+        connectivity.on_opened(Carries::Requests, 0, Millis(0));
         let reversed = Pair { me: pair().peer, peer: pair().me, ..pair() };
-        assert_eq!(tick(&mut demand, pair(), IDLE_MS_MAX - 1), []);
-        assert_eq!(tick(&mut demand, reversed, IDLE_MS_MAX), []);
-        assert_eq!(tick(&mut demand, Pair { peer: member(1), ..pair() }, IDLE_MS_MAX), []);
-        assert_eq!(tick(&mut demand, pair(), IDLE_MS_MAX), [Need::OfferToClose]);
+        assert_eq!(tick(&mut connectivity, pair(), IDLE_MS_MAX - 1), []);
+        assert_eq!(tick(&mut connectivity, reversed, IDLE_MS_MAX), []);
+        assert_eq!(tick(&mut connectivity, Pair { peer: member(1), ..pair() }, IDLE_MS_MAX), []);
+        assert_eq!(tick(&mut connectivity, pair(), IDLE_MS_MAX), [Need::OfferToClose]);
     }
 
     #[test]
     fn both_links_are_opened_unasked_before_the_table_has_settings() {
-        let needs = tick(&mut Demand::default(), Pair { keeps_links_open: true, ..pair() }, 0);
+        let needs =
+            tick(&mut Connectivity::default(), Pair { keeps_links_open: true, ..pair() }, 0);
         assert_eq!(needs, [Need::Connect(Carries::Shards), Need::Connect(Carries::Requests)]);
     }
 }

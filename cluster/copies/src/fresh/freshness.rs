@@ -31,18 +31,18 @@ pub struct Source {
 
 /// The default has no lanes, and ignores changes.
 #[derive(Default)]
-pub struct Board {
+pub struct FreshnessTable {
     /// The moment of the newest question.
     clock: AtomicU64,
     /// How often a replica has stopped being complete.
     losses: AtomicU64,
     /// The shards of which the node answers stale reads whenever it has no lease.
     stale_shards: AtomicUsize,
-    lanes: Vec<LaneBoard>,
+    lanes: Vec<LaneFreshness>,
 }
 
 #[derive(Default)]
-struct LaneBoard {
+struct LaneFreshness {
     /// For each row, the moment as of which it is fresh, or 0 if it may not be read.
     fresh: Vec<AtomicU64>,
     /// For each row, the moment of its last change.
@@ -54,10 +54,10 @@ struct LaneBoard {
 }
 
 /// The side of the lanes that route reads.
-impl Board {
+impl FreshnessTable {
     pub fn new(lanes: usize) -> Self {
         let rows = || Shard::all().map(|_| AtomicU64::new(0)).collect();
-        let lane = |_| LaneBoard { fresh: rows(), changed: rows(), ..LaneBoard::default() };
+        let lane = |_| LaneFreshness { fresh: rows(), changed: rows(), ..LaneFreshness::default() };
         Self { lanes: (0..lanes).map(lane).collect(), ..Self::default() }
     }
 
@@ -136,7 +136,7 @@ impl Board {
 }
 
 /// The side of the lanes that hold replicas.
-impl Board {
+impl FreshnessTable {
     /// Returns the moment of a new question.
     pub(super) fn advance(&self, now: Millis) -> Moment {
         self.clock.fetch_max(Moment::at(now).0, SeqCst);

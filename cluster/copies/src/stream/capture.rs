@@ -1,7 +1,7 @@
-//! Passes one lane's changes, and its slices of a copy of all keys, to the node's `Feed`.
+//! Passes one lane's changes, and its slices of a copy of all keys, to the node's `DiskQueue`.
 //!
 //! A slice has to stand exactly behind the changes that its lane has made. So on a standalone server and on the primary
-//! of `single` it is a piece of the stream, and in `spread` it follows the lane's records. On a replica of `single`, the
+//! of `single` it is an item of the stream, and in `spread` it follows the lane's records. On a replica of `single`, the
 //! first lane draws its number, and asks for it behind the groups that it has distributed.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -12,14 +12,14 @@ use ringlane_cluster_core::durable::{Checkpoint, Durability};
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::lane::LaneInput;
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
-use ringlane_store::{Copied, Detail, Listener, Role, Store};
+use ringlane_store::{Detail, Listener, Role, Store, SyncProgress};
 
-use super::message::{Piece, Term};
+use super::message::{Item, Term};
 use super::recorder::Recorder;
 use super::slices::ShardWalk;
-use super::{Changes, Context, Number, Stream, Ticket};
+use super::{Changes, Context, Number, Stream, StreamTicket};
 use crate::Replicas;
-use crate::disk::{self, CopyEnd, Feed, Slice, Source};
+use crate::disk::{self, CopyEnd, DiskQueue, Slice, Source};
 
 /// The most checkpoints that wait for a sync. Later changes are covered by the next one.
 const CHECKPOINTS_MAX: usize = 64;
@@ -29,7 +29,7 @@ const CHECKPOINT_MS: u64 = 100;
 
 /// What the disk thread wants from the lanes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TapOrders {
+pub struct DiskOrders {
     pub records: bool,
     pub durability: Durability,
     /// It is ordered only after all lanes have begun to record.
@@ -44,9 +44,9 @@ pub struct CopyOrder {
 }
 
 #[derive(Default)]
-pub(super) struct Tap {
-    feed: Arc<Feed>,
-    orders: TapOrders,
+pub(super) struct Capture {
+    disk_queue: Arc<DiskQueue>,
+    orders: DiskOrders,
     copy: Option<LaneCopy>,
     /// In a cluster, the lane's table.
     table: Option<Arc<Published>>,
@@ -75,7 +75,7 @@ struct LaneCopy {
     is_blocked: bool,
 }
 
-impl Tap {
+impl Capture {
     #[inline]
     pub fn is_blocked(&self) -> bool {
         self.copy.as_ref().is_some_and(|copy| copy.is_blocked)
@@ -113,7 +113,7 @@ impl Tap {
         if !bytes.is_empty() || stream > self.passed {
             self.passed = self.passed.max(stream);
             let source = Source { lane: replicas.lane.me().lane, table, shards };
-            self.last = self.feed.append_from(&source, disk::Piece::Records { bytes, stream });
+            self.last = self.disk_queue.append_from(&source, disk::Item::Records { bytes, stream });
         }
     }
 
@@ -131,14 +131,14 @@ impl Tap {
         shards.extend(
             Shard::all().filter(|it| !table.table.is_single() && store.role(*it) != Role::Absent),
         );
-        self.feed
-            .append_from(&Source { lane: slice.lane, table, shards }, disk::Piece::Slice(slice));
+        self.disk_queue
+            .append_from(&Source { lane: slice.lane, table, shards }, disk::Item::Slice(slice));
     }
 
     /// Reports a slice that the first lane could not place, because its layout has ended.
     pub fn lose_slice(&self, mut slice: Box<Slice>) {
         (slice.changes, slice.end) = (Changes::default(), Some(CopyEnd::Lost));
-        self.feed.append(disk::Piece::Slice(slice));
+        self.disk_queue.append(disk::Item::Slice(slice));
     }
 
     fn tend_checkpoints(&mut self, synced: Number, context: &mut Context<'_>) {
@@ -165,15 +165,15 @@ impl Tap {
 
 impl Stream {
     /// Creates the stream of a standalone server, which only the disk reads.
-    pub fn standalone(lane: LaneId, lanes: u16, feed: Arc<Feed>) -> Self {
-        let mut stream = Self::new(lane, lanes, Arc::clone(feed.counter()));
-        stream.outbox.feed = Some(Arc::clone(&feed));
-        stream.with_feed(feed)
+    pub fn standalone(lane: LaneId, lanes: u16, disk_queue: Arc<DiskQueue>) -> Self {
+        let mut stream = Self::new(lane, lanes, Arc::clone(disk_queue.counter()));
+        stream.outbox.disk_queue = Some(Arc::clone(&disk_queue));
+        stream.with_disk_queue(disk_queue)
     }
 
     #[must_use]
-    pub fn with_feed(mut self, feed: Arc<Feed>) -> Self {
-        self.tap.feed = feed;
+    pub fn with_disk_queue(mut self, disk_queue: Arc<DiskQueue>) -> Self {
+        self.capture.disk_queue = disk_queue;
         self
     }
 
@@ -191,34 +191,35 @@ impl Stream {
         store: &mut Store,
     ) {
         if self.ends_with(&table.table, replicas.lane.me()) {
-            self.tap.checkpoints.clear();
+            self.capture.checkpoints.clear();
         }
         // A node learns the id of its cluster only when it joins.
-        if self.tap.table.as_ref().is_some_and(|old| old.cluster_id != table.cluster_id) {
-            self.tap.stated = None;
+        if self.capture.table.as_ref().is_some_and(|old| old.cluster_id != table.cluster_id) {
+            self.capture.stated = None;
         }
-        self.tap.table = Some(table);
+        self.capture.table = Some(table);
         self.apply_orders(replicas, store);
     }
 
     fn apply_orders(&self, replicas: &mut Replicas, store: &mut Store) {
-        replicas.set_recording(self.tap.orders.records, store);
-        replicas.lane.set_durability(self.tap.orders.durability);
+        replicas.set_recording(self.capture.orders.records, store);
+        replicas.lane.set_durability(self.capture.orders.durability);
     }
 
     /// Takes new orders. `locked` are the slots that commands hold at present.
-    pub fn obey_disk(
+    pub fn apply_disk_orders(
         &mut self,
-        orders: TapOrders,
+        orders: DiskOrders,
         (owners, locked): (&Owners, impl Iterator<Item = Slot>),
         replicas: Option<&mut Replicas>,
         store: &mut Store,
     ) {
-        let (before, lane) = (std::mem::replace(&mut self.tap.orders, orders), self.outbox.lane);
+        let (before, lane) =
+            (std::mem::replace(&mut self.capture.orders, orders), self.outbox.lane);
         if before.copy != orders.copy {
-            self.tap.end_copy(store);
+            self.capture.end_copy(store);
             let locked = locked.collect();
-            self.tap.copy = orders.copy.map(|order| LaneCopy {
+            self.capture.copy = orders.copy.map(|order| LaneCopy {
                 order,
                 locked,
                 walk: None,
@@ -227,11 +228,11 @@ impl Stream {
             });
         }
         if before != orders {
-            self.tap.stated = None;
+            self.capture.stated = None;
         }
         if let Some(replicas) = replicas {
             self.apply_orders(replicas, store);
-        } else if self.outbox.feed.is_some() {
+        } else if self.outbox.disk_queue.is_some() {
             if before.records != orders.records {
                 self.recorder =
                     orders.records.then(|| Box::new(Recorder::new(owners.slots_of(lane).count())));
@@ -240,12 +241,12 @@ impl Stream {
                     if orders.records { Detail::Changes } else { Detail::Nothing },
                 );
             }
-            if let Some(copy) = &mut self.tap.copy {
+            if let Some(copy) = &mut self.capture.copy {
                 copy.walk.get_or_insert_with(|| {
                     (None, ShardWalk::new(|it| owners.lane_of_shard(it) == lane))
                 });
             }
-        } else if let Some(copy) = self.tap.copy.take_if(|copy| !copy.order.is_for_journal) {
+        } else if let Some(copy) = self.capture.copy.take_if(|copy| !copy.order.is_for_journal) {
             let slice = Slice {
                 copy: copy.order.id,
                 lane,
@@ -253,13 +254,13 @@ impl Stream {
                 end: Some(CopyEnd::Nothing),
                 charge: None,
             };
-            self.tap.feed.append(disk::Piece::Slice(Box::new(slice)));
+            self.capture.disk_queue.append(disk::Item::Slice(Box::new(slice)));
         }
     }
 
     /// Forgets the slots that a copy waits for, as far as they are no longer locked.
     pub fn check_locks(&mut self, is_locked: impl Fn(Slot) -> bool) {
-        while let Some(copy) = &mut self.tap.copy
+        while let Some(copy) = &mut self.capture.copy
             && copy.locked.first().is_some_and(|slot| !is_locked(*slot))
         {
             copy.locked.pop_first();
@@ -267,41 +268,48 @@ impl Stream {
     }
 
     /// Ends a turn of a standalone server, before any of its replies or messages leaves.
-    pub fn feed_standalone(&mut self, store: &mut Store) {
+    pub fn capture_standalone(&mut self, store: &mut Store) {
         self.number_finished(store);
-        if self.tap.is_blocked() {
+        if self.capture.is_blocked() {
             self.copy_in_stream(store);
         }
     }
 
-    /// Ends a turn of a cluster node, after `turn`. The disk has synced the feed up to this number.
-    pub fn feed_replicas(&mut self, synced: Number, context: &mut Context<'_>) {
+    /// Ends a turn of a cluster node, after `turn`. The disk has synced the disk queue up to this number.
+    pub fn capture_replicas(&mut self, synced: Number, context: &mut Context<'_>) {
         if let Some(hub) = &mut self.hub {
             hub.end_group(context);
         }
-        self.tap.flush((self.outbox.term, self.sequencer.done()), context.replicas, context.store);
+        self.capture.flush(
+            (self.outbox.term, self.sequencer.done()),
+            context.replicas,
+            context.store,
+        );
         self.begin_cluster_copy(context);
-        if self.tap.is_blocked() {
+        if self.capture.is_blocked() {
             self.copy_slice(Some(context.replicas), context.store);
         }
         if self.hub.as_ref().is_some_and(|hub| hub.is_passive())
-            && self.tap.orders.copy.is_some()
-            && self.tap.feed.taken() >= self.tap.asked
+            && self.capture.orders.copy.is_some()
+            && self.capture.disk_queue.taken() >= self.capture.asked
         {
-            for _ in 0..self.tap.feed.room_for_slices().clamp(1, self.outbox.lanes.into()) {
-                let lane = LaneId(self.tap.next_lane);
-                self.tap.next_lane = (lane.0 + 1) % self.outbox.lanes;
-                let ticket = self.tap.feed.counter().draw(1);
-                self.tap.asked = ticket.number();
+            for _ in 0..self.capture.disk_queue.room_for_slices().clamp(1, self.outbox.lanes.into())
+            {
+                let lane = LaneId(self.capture.next_lane);
+                self.capture.next_lane = (lane.0 + 1) % self.outbox.lanes;
+                let ticket = self.capture.disk_queue.counter().draw(1);
+                self.capture.asked = ticket.number();
                 self.outbox.ask_for_slice(lane, ticket);
             }
         }
-        self.tap.tend_checkpoints(synced, context);
+        self.capture.tend_checkpoints(synced, context);
     }
 
     fn begin_cluster_copy(&mut self, Context { store, replicas, .. }: &Context<'_>) {
         let is_single = self.is_on();
-        let Some(copy) = self.tap.copy.as_mut().filter(|copy| copy.walk.is_none()) else { return };
+        let Some(copy) = self.capture.copy.as_mut().filter(|copy| copy.walk.is_none()) else {
+            return;
+        };
         let is_for_journal = copy.order.is_for_journal;
         let is_copied =
             |it| store.role(it) == Role::Own || (is_for_journal && store.role(it) == Role::Replica);
@@ -324,11 +332,11 @@ impl Stream {
     /// Whether `copy_slice` has work.
     #[inline]
     pub fn is_copy_due(&self, store: &Store) -> bool {
-        self.tap.copy.as_ref().is_some_and(|copy| {
+        self.capture.copy.as_ref().is_some_and(|copy| {
             copy.walk.is_some()
                 && !copy.is_blocked
                 && !store.is_passive()
-                && self.tap.feed.room_for_slices() > 0
+                && self.capture.disk_queue.room_for_slices() > 0
         })
     }
 
@@ -337,9 +345,9 @@ impl Stream {
         let Some(replicas) = replicas.filter(|_| !self.is_on()) else {
             return self.copy_in_stream(store);
         };
-        self.tap.flush((self.outbox.term, Number::default()), replicas, store);
+        self.capture.flush((self.outbox.term, Number::default()), replicas, store);
         if let Some(slice) = self.read_disk_slice(store) {
-            self.tap.pass_slice(slice, self.outbox.term, replicas, store);
+            self.capture.pass_slice(slice, self.outbox.term, replicas, store);
         }
     }
 
@@ -347,7 +355,7 @@ impl Stream {
         if self.recorder.is_some() && !store.is_passive() {
             self.number_finished(store);
             if let Some(slice) = self.read_disk_slice(store) {
-                self.send_numbered(Piece::ForDisk(slice));
+                self.send_numbered(Item::ForDisk(slice));
             }
         }
     }
@@ -355,52 +363,54 @@ impl Stream {
     /// Answers the first lane's request for a slice. Its number has to be used in any case.
     pub(super) fn answer_with_slice(
         &mut self,
-        ticket: Ticket,
+        ticket: StreamTicket,
         is_current: bool,
         store: &mut Store,
     ) {
         let slice = if is_current { self.read_disk_slice(store) } else { None };
-        self.tap.feed.push(ticket, slice.map_or_else(disk::Piece::empty, disk::Piece::Slice));
+        self.capture
+            .disk_queue
+            .push(ticket, slice.map_or_else(disk::Item::empty, disk::Item::Slice));
     }
 
     fn read_disk_slice(&mut self, store: &mut Store) -> Option<Box<Slice>> {
-        let copy = self.tap.copy.as_mut()?;
+        let copy = self.capture.copy.as_mut()?;
         let (term, walk) = copy.walk.as_mut()?;
         // The first lane asks for as many slices of a passive store as there is room for.
-        let Some(mut charge) = self.tap.feed.charge_slice(store.is_passive()) else {
+        let Some(mut charge) = self.capture.disk_queue.charge_slice(store.is_passive()) else {
             // From now on it waits for room, and the disk thread wakes the lane when there is some.
             copy.is_blocked = false;
             return None;
         };
         let (changes, copied) = if *term != self.outbox.term {
-            (Changes::default(), Copied::Lost)
+            (Changes::default(), SyncProgress::Lost)
         } else if copy.locked.is_empty() {
             walk.read(self.slices.slice_bytes, self.recorder.as_deref(), store)
         } else {
-            (Changes::default(), Copied::Waits)
+            (Changes::default(), SyncProgress::Waits)
         };
-        copy.is_blocked = copied == Copied::Waits;
+        copy.is_blocked = copied == SyncProgress::Waits;
         let end = match copied {
-            Copied::Waits if !copy.order.is_for_journal && store.is_too_stalled_to_save() => {
+            SyncProgress::Waits if !copy.order.is_for_journal && store.is_too_stalled_to_save() => {
                 Some(CopyEnd::Stalled)
             }
-            Copied::Some | Copied::Waits if changes.is_empty() => return None,
-            Copied::Some | Copied::Waits => None,
-            Copied::All => Some(copy.end),
-            Copied::Lost => Some(CopyEnd::Lost),
+            SyncProgress::Some | SyncProgress::Waits if changes.is_empty() => return None,
+            SyncProgress::Some | SyncProgress::Waits => None,
+            SyncProgress::All => Some(copy.end),
+            SyncProgress::Lost => Some(CopyEnd::Lost),
         };
         charge.set(changes.len());
         let (lane, charge) = (self.outbox.lane, Some(charge));
         let slice = Slice { copy: copy.order.id, lane, changes, end, charge };
         if end.is_some() {
-            self.tap.end_copy(store);
+            self.capture.end_copy(store);
         }
         Some(Box::new(slice))
     }
 
-    /// The number in the feed of the last records of this lane's replicas.
+    /// The number in the disk queue of the last records of this lane's replicas.
     pub fn last_records(&self) -> Number {
-        self.tap.last
+        self.capture.last
     }
 
     /// The last number of the stream that any lane has drawn, if the layout is `single`.
@@ -411,6 +421,6 @@ impl Stream {
 
     /// Whether replicas wait to learn that the disk has been synced.
     pub fn has_checkpoints(&self) -> bool {
-        !self.tap.checkpoints.is_empty()
+        !self.capture.checkpoints.is_empty()
     }
 }

@@ -1,4 +1,4 @@
-//! Orders the pieces that the lanes of a node have for its disk.
+//! Orders the items that the lanes of a node have for its disk.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,7 +8,7 @@ use ringlane_base::{Charge, LaneId, SHARD_COUNT, Shard, ShardSet};
 use ringlane_cluster_core::interface::Published;
 use ringlane_journal::Record;
 
-use crate::stream::{Changes, Counter, Number, Sequencer, Ticket};
+use crate::stream::{Changes, Counter, Number, Sequencer, StreamTicket};
 
 /// The slices that wait for the disk may take this part of `maxmemory`, within these bounds.
 const SLICES_PART: usize = 1024;
@@ -18,7 +18,7 @@ const SLICES_BYTES_MAX: usize = 2 << 20;
 const SLICE_BYTES_EXPECTED: usize = 64 << 10;
 
 #[derive(Debug)]
-pub enum Piece {
+pub enum Item {
     /// The changes of one lane of a standalone server.
     Changes {
         lane: LaneId,
@@ -32,7 +32,7 @@ pub enum Piece {
     Slice(Box<Slice>),
 }
 
-/// A part of a copy of all keys. It shows them as they are after the pieces before it.
+/// A part of a copy of all keys. It shows them as they are after the items before it.
 #[derive(Debug)]
 pub struct Slice {
     pub copy: u64,
@@ -58,8 +58,8 @@ pub enum CopyEnd {
     Stalled,
 }
 
-impl Piece {
-    /// A piece that only takes up its number.
+impl Item {
+    /// An item that only takes up its number.
     pub fn empty() -> Self {
         Self::Records { bytes: Vec::new(), stream: Number::default() }
     }
@@ -74,7 +74,7 @@ impl Piece {
     }
 }
 
-/// The lane of a cluster node that has made a piece, its table, and the shards that the piece concerns in `spread`.
+/// The lane of a cluster node that has made an item, its table, and the shards that the item concerns in `spread`.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
     pub lane: LaneId,
@@ -83,7 +83,7 @@ pub(crate) struct Source<'a> {
 }
 
 #[derive(Default)]
-pub struct Feed {
+pub struct DiskQueue {
     counter: Arc<Counter>,
     queue: Mutex<Queue>,
     bytes: AtomicUsize,
@@ -94,20 +94,20 @@ pub struct Feed {
 
 #[derive(Default)]
 struct Queue {
-    sequencer: Sequencer<Piece>,
+    sequencer: Sequencer<Item>,
     /// The newest table of any lane.
     table: Option<Arc<Published>>,
     /// The lane of this node to which each shard was last assigned.
     holders: Vec<Option<LaneId>>,
 }
 
-impl Feed {
+impl DiskQueue {
     #[inline]
     pub fn counter(&self) -> &Arc<Counter> {
         &self.counter
     }
 
-    /// The size of the pieces that have not been written. Lanes hold writes back while it is large.
+    /// The size of the items that have not been written. Lanes hold writes back while it is large.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
@@ -147,21 +147,21 @@ impl Feed {
         Charge::within(&self.slice_bytes, SLICE_BYTES_EXPECTED, bytes_max)
     }
 
-    /// Moves whole numbers into `pieces` until they have about this size, and returns the last number that has left.
-    pub fn take(&self, bytes_max: usize, pieces: &mut Vec<Piece>) -> Number {
+    /// Moves whole numbers into `items` until they have about this size, and returns the last number that has left.
+    pub fn take(&self, bytes_max: usize, items: &mut Vec<Item>) -> Number {
         let (mut queue, mut bytes) = (self.lock(), 0);
         while bytes < bytes_max
             && let Some(parts) = queue.sequencer.pop()
         {
-            bytes += parts.iter().map(Piece::bytes).sum::<usize>();
-            pieces.extend(parts);
+            bytes += parts.iter().map(Item::bytes).sum::<usize>();
+            items.extend(parts);
         }
         queue.sequencer.done()
     }
 
-    /// Frees pieces that `take` has returned.
-    pub fn release(&self, pieces: &mut Vec<Piece>) {
-        self.bytes.fetch_sub(pieces.drain(..).map(|piece| piece.bytes()).sum(), Ordering::Relaxed);
+    /// Frees items that `take` has returned.
+    pub fn release(&self, items: &mut Vec<Item>) {
+        self.bytes.fetch_sub(items.drain(..).map(|item| item.bytes()).sum(), Ordering::Relaxed);
     }
 
     /// Every number up to this one has been taken.
@@ -169,19 +169,19 @@ impl Feed {
         self.lock().sequencer.done()
     }
 
-    /// Adds a piece behind all that have been numbered.
-    pub fn append(&self, piece: Piece) {
-        self.push(self.counter.draw(1), piece);
+    /// Adds an item behind all that have been numbered.
+    pub fn append(&self, item: Item) {
+        self.push(self.counter.draw(1), item);
     }
 
-    pub(crate) fn push(&self, ticket: Ticket, piece: Piece) {
-        self.bytes.fetch_add(piece.bytes(), Ordering::Relaxed);
-        self.lock().sequencer.push(ticket, piece);
+    pub(crate) fn push(&self, ticket: StreamTicket, item: Item) {
+        self.bytes.fetch_add(item.bytes(), Ordering::Relaxed);
+        self.lock().sequencer.push(ticket, item);
     }
 
-    /// Appends a piece of a cluster node. Lanes adopt a table at different times, so this leaves out whatever concerns
+    /// Appends an item of a cluster node. Lanes adopt a table at different times, so this leaves out whatever concerns
     /// shards that another lane has taken over.
-    pub(crate) fn append_from(&self, source: &Source<'_>, mut piece: Piece) -> Number {
+    pub(crate) fn append_from(&self, source: &Source<'_>, mut item: Item) -> Number {
         let mut queue = self.lock();
         if queue
             .table
@@ -189,7 +189,7 @@ impl Feed {
             .is_some_and(|it| it.version < source.table.version && it.me != source.table.me)
         {
             // The node has dropped its keys for a new identity, so the replicas in its journal are void.
-            let void = Piece::Records {
+            let void = Item::Records {
                 bytes: bytes_of(&Record::Cluster { id: &[] }),
                 stream: Number::default(),
             };
@@ -200,18 +200,18 @@ impl Feed {
         let is_foreign =
             |shard: Shard| queue.holders[shard.index()].is_some_and(|it| it != source.lane);
         if is_outdated || source.shards.iter().any(is_foreign) {
-            match &mut piece {
-                Piece::Records { bytes, .. } if is_outdated => bytes.clear(),
-                Piece::Records { bytes, .. } => *bytes = without_shards(bytes, is_foreign),
-                Piece::Slice(slice) => {
+            match &mut item {
+                Item::Records { bytes, .. } if is_outdated => bytes.clear(),
+                Item::Records { bytes, .. } => *bytes = without_shards(bytes, is_foreign),
+                Item::Slice(slice) => {
                     (slice.changes, slice.end) = (Changes::default(), Some(CopyEnd::Lost));
                 }
-                Piece::Changes { .. } => unreachable!("only a standalone server makes these"),
+                Item::Changes { .. } => unreachable!("only a standalone server makes these"),
             }
         }
         let ticket = self.counter.draw(1);
-        self.bytes.fetch_add(piece.bytes(), Ordering::Relaxed);
-        queue.sequencer.push(ticket, piece);
+        self.bytes.fetch_add(item.bytes(), Ordering::Relaxed);
+        queue.sequencer.push(ticket, item);
         ticket.number()
     }
 

@@ -17,7 +17,7 @@ pub struct Stamp {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum News<'a> {
+pub enum ScriptUpdate<'a> {
     /// `loaded`: by SCRIPT LOAD, so that it stays until SCRIPT FLUSH.
     Script {
         text: &'a [u8],
@@ -38,7 +38,7 @@ pub enum News<'a> {
     },
 }
 
-impl<'a> News<'a> {
+impl<'a> ScriptUpdate<'a> {
     pub fn to_bytes(self) -> Bytes {
         let (kind, at, text) = match self {
             Self::Script { text, loaded: false } => (0, None, text),
@@ -88,18 +88,18 @@ mod tests {
     #[test]
     fn updates_round_trip_and_malformed_ones_are_refused() {
         let (at, text) = (Stamp { time_us: 7, server: 1 << 40 }, &b"text"[..]);
-        for news in [
-            News::Script { text, loaded: false },
-            News::Script { text: b"", loaded: true },
-            News::ScriptsFlushed,
-            News::Library { at, text },
-            News::LibraryDeleted { at, name: text },
-            News::LibrariesFlushed { at },
+        for update in [
+            ScriptUpdate::Script { text, loaded: false },
+            ScriptUpdate::Script { text: b"", loaded: true },
+            ScriptUpdate::ScriptsFlushed,
+            ScriptUpdate::Library { at, text },
+            ScriptUpdate::LibraryDeleted { at, name: text },
+            ScriptUpdate::LibrariesFlushed { at },
         ] {
-            assert_eq!(News::read(&news.to_bytes()), Some(news));
+            assert_eq!(ScriptUpdate::read(&update.to_bytes()), Some(update));
         }
         for bytes in [&b""[..], b"\x06", b"\x02x", b"\x03short", &[5; 18]] {
-            assert_eq!(News::read(bytes), None, "{bytes:?}");
+            assert_eq!(ScriptUpdate::read(bytes), None, "{bytes:?}");
         }
     }
 }
