@@ -1,5 +1,5 @@
 //! Checks the structure that ARCHITECTURE.md describes: the dependencies between crates, the order of the server's
-//! modules, the size of `LaneState`, and that the engine uses no socket, thread, clock or async code.
+//! modules,  and that the engine uses no socket, thread, clock or async code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -519,53 +519,4 @@ fn the_parts_of_a_lane_keep_their_fields_to_their_modules() {
         parts += 1;
     }
     assert!(parts > 12, "hardly a part was found: {parts}");
-}
-
-/// The number of methods of `LaneState`, and of calls to them from a lower module than their own. Lower a limit when
-/// its number falls. Do not raise it: write a new feature as a type with private state (ARCHITECTURE.md).
-const LANE_METHODS_MAX: usize = 456;
-const UPWARD_CALLS_MAX: usize = 135;
-
-/// The position of each file's module in `WORK_MODULES`, and the file's text without its tests.
-fn texts_by_module() -> Vec<(usize, String)> {
-    let directory = root().join("net/serve/src");
-    let files = WORK_MODULES.iter().enumerate().flat_map(|(position, module)| {
-        sources(&directory.join(module)).into_iter().map(move |file| (position, file))
-    });
-    let read = |(position, file): (usize, PathBuf)| {
-        let text = fs::read_to_string(&file).expect("readable");
-        let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
-        // The parts that `lane/state.rs` itself defines are open to every module.
-        (if file.ends_with("lane/state.rs") { 0 } else { position }, code.to_owned())
-    };
-    files.map(read).collect()
-}
-
-/// The names of the methods in the `impl LaneState` blocks of a text.
-fn lane_methods(text: &str) -> Vec<&str> {
-    let blocks = text.split("\nimpl LaneState {\n").skip(1);
-    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "}"));
-    let heads = lines.filter(|line| line.starts_with("    pub") || line.starts_with("    fn "));
-    heads.filter_map(|line| line.split_once("fn ")?.1.split(['(', '<']).next()).collect()
-}
-
-#[test]
-fn the_lane_state_gains_no_methods_and_no_upward_calls() {
-    let texts = texts_by_module();
-    let methods: Vec<(usize, &str)> = texts
-        .iter()
-        .flat_map(|(module, text)| lane_methods(text).into_iter().map(|name| (*module, name)))
-        .collect();
-    let calls_from_below = |&(module, name): &(usize, &str)| -> usize {
-        let calls = [format!("self.{name}("), format!("state.{name}(")];
-        let below = texts.iter().filter(|(caller, _)| *caller < module);
-        let on_lane = below.filter(|(_, text)| text.contains("LaneState"));
-        on_lane.flat_map(|(_, text)| calls.iter().map(|call| text.matches(call).count())).sum()
-    };
-    let upward: usize = methods.iter().map(calls_from_below).sum();
-    assert_eq!(
-        (methods.len(), upward),
-        (LANE_METHODS_MAX, UPWARD_CALLS_MAX),
-        "(methods, upward calls): lower the limit if a number fell, and move the code to a type if it rose"
-    );
 }

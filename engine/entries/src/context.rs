@@ -4,8 +4,8 @@ use ringlane_base::Now;
 
 use crate::{Detail, Entries, NoticeClasses};
 
-/// How the running command reads and writes. It is the default between commands, and `Store::with_context` is the only way
-/// to run under another one.
+/// How the running command reads and writes. It is the default between commands. `Store::with_context` runs some work
+/// under another one. The setters are for callers whose work needs more than the store, and who restore it themselves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub struct WriteContext {

@@ -256,15 +256,11 @@ fn replace(
     if store.exists(key) {
         store.make_room_to_replace(key, room)?;
     }
-    let was_admitted = store.is_admitted();
+    let mut context = store.context();
     // Restoring an absent key is a fill, which deletes nothing in other regions.
     let is_absent = store.peek_shape(key).is_none();
-    if store.quietly_if(is_absent, |store| store.remove(key, Removal::Deleted)) {
-        store.set_admitted(true);
-    }
-    let result = put(store, key, restored, room);
-    store.set_admitted(was_admitted);
-    result
+    context.is_admitted |= store.quietly_if(is_absent, |store| store.remove(key, Removal::Deleted));
+    store.with_context(context, |store| put(store, key, restored, room))
 }
 
 /// Makes the value at a key that is not there.

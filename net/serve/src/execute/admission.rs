@@ -41,16 +41,16 @@ pub(super) fn route_to_replica(
     state: &mut LaneState,
     call: &Call<'_>,
 ) -> Admission<Option<Target>> {
-    let stale = stale_reads::judge(state, call)?;
+    let target = stale_reads::judge(state, call)?;
     let session = &state.clients.connections.running(call.connection).session;
-    if stale.is_some()
+    if target.is_some()
         || !replica_reads::concerns(
             session,
             &state.cluster.role_check,
             state.cluster.nodes.is_some(),
         )
     {
-        return Ok(stale);
+        return Ok(target);
     }
     match replica_reads::place(state, call) {
         Placement::Usual => Ok(None),

@@ -718,14 +718,13 @@ impl LaneState {
                     }
                     // Eviction finds few victims while a command holds very many slots.
                     let holds = matches!(return_to, ReturnTo::Slice { holds: true, .. });
-                    let passed = store.passes_limit();
-                    store.set_passes_limit(passed || holds);
+                    let mut context = store.context();
                     // On one node, and as a transaction, a command in parts was admitted as a whole.
-                    store.set_admitted(passed || !is_spread);
-                    let ran = run_part(store, spec, args, routed, &options, host, out);
-                    store.set_admitted(false);
-                    store.set_passes_limit(passed);
-                    ran
+                    context.is_admitted = context.passes_limit || !is_spread;
+                    context.passes_limit |= holds;
+                    store.with_context(context, |store| {
+                        run_part(store, spec, args, routed, &options, host, out)
+                    })
                 });
                 self.watchers.tracking.end_part();
                 ran

@@ -4,7 +4,7 @@
 use ringlane_command::{Args, CommandSpec};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_message::slots::keys::KeyList;
-use ringlane_store::{Expiry, KEY_BYTES_MAX, NoticeClasses, Store, Traces};
+use ringlane_store::{Expiry, KEY_BYTES_MAX, NoticeClasses, Store, Traces, WriteContext};
 
 /// Whether the lanes may write the pairs of this command themselves. Otherwise its handler runs on the scratch store,
 /// where it refuses a key that is too long, and emits notifications in the order of the keys and before the reply.
@@ -16,15 +16,12 @@ pub(super) fn can_travel(spec: &CommandSpec, args: Args<'_>, store: &Store) -> b
 
 /// Writes the pairs of a list. The command has been answered, so they may exceed the memory limit.
 pub(super) fn write(store: &mut Store, keys: &KeyList, traces: Traces) {
-    let was_admitted = store.is_admitted();
     let is_admitted = rule::holds(Rule::ReleaseIsNeverRefused);
-    store.set_admitted(is_admitted);
-    store.set_traces(traces);
-    for (key, value) in keys.pairs() {
-        let is_written = store.set(&key, value, Expiry::Never).is_ok();
-        assert!(is_written || !is_admitted, "the system is out of memory for a slab cell");
-        store.queue_for_origin(&key, Some(value));
-    }
-    store.set_traces(Traces::default());
-    store.set_admitted(was_admitted);
+    store.with_context(WriteContext { traces, is_admitted, ..store.context() }, |store| {
+        for (key, value) in keys.pairs() {
+            let is_written = store.set(&key, value, Expiry::Never).is_ok();
+            assert!(is_written || !is_admitted, "the system is out of memory for a slab cell");
+            store.queue_for_origin(&key, Some(value));
+        }
+    });
 }
