@@ -30,7 +30,7 @@ impl LaneState {
                 self.exchange.own_questions.push_back((gather, question));
             }
             Some(question) => {
-                self.exchange.mailer.post(to, LaneMessage::Ask { gather, part, question })
+                self.exchange.mailer.post(to, LaneMessage::Ask { gather, part, question });
             }
         }
     }

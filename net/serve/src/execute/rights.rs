@@ -80,7 +80,7 @@ pub fn report_denials(state: &mut LaneState, from: LaneId, connection: Option<Co
     let Some(rights) = state.tasks.scripts.take_denied() else { return };
     match connection.filter(|_| from.index() < state.shared.lanes()) {
         Some(id) if from != state.lane => {
-            state.exchange.mailer.post_note(from, Note::Denied(id, rights))
+            state.exchange.mailer.post_note(from, Note::Denied(id, rights));
         }
         id => log_denials(state, id, &rights),
     }

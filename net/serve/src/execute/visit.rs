@@ -67,7 +67,7 @@ impl LaneState {
         match ran {
             Outcome::Fine => {}
             Outcome::Failed => {
-                self.metrics.stats.failed(spec.id, &out.bytes[from.bytes_before()..])
+                self.metrics.stats.failed(spec.id, &out.bytes[from.bytes_before()..]);
             }
             Outcome::Offload => {
                 leave_unanswered(&mut self.watchers.tracking, &mut self.store);

@@ -48,7 +48,7 @@ impl LaneState {
                     self.watchers.pubsub.flow().written(from, line.len());
                 }
                 Note::Prefixes(changes) => {
-                    self.watchers.on_prefixes(&mut self.store, from, &changes)
+                    self.watchers.on_prefixes(&mut self.store, from, &changes);
                 }
                 Note::Remember { client_lane, mark, keys } => {
                     for (database, key) in keys {

@@ -646,10 +646,8 @@ impl Lane {
             LaneMessage::Enough { gather } => self.state.cluster.on_enough(from, gather),
             LaneMessage::Awaited { gather, replicas } => self.state.on_awaited(gather, replicas),
             LaneMessage::Abandoned(abandoned) => {
-                self.state
-                    .watchers
-                    .blocked
-                    .note_departed(from, Departed::Connection(abandoned.connection));
+                let departed = Departed::Connection(abandoned.connection);
+                self.state.watchers.blocked.note_departed(from, departed);
                 self.state.cluster.on_abandoned(from, |work| work.is_among(&abandoned));
             }
             LaneMessage::Settle(wanted) => self.state.on_settle(from, &wanted),

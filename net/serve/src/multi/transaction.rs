@@ -757,8 +757,8 @@ fn take_watched_slots(
     session.watch_round += 1;
     session.watch_touched = false;
     watches.note_ended();
-    let watched = std::mem::take(&mut session.watched);
-    let mut slots: Vec<Slot> = watched.into_iter().map(|(_, slot, _)| slot).collect();
+    let keys = std::mem::take(&mut session.watched);
+    let mut slots: Vec<Slot> = keys.into_iter().map(|(_, slot, _)| slot).collect();
     slots.sort_unstable();
     slots.dedup();
     Some((watch, slots))

@@ -77,7 +77,12 @@ pub(super) fn due_time(store: &Store, key: &[u8]) -> Millis {
 fn note_write(state: &mut LaneState, key: &OwnedKey) {
     match state.store.undelivered(&key.as_key()) {
         Some(found) => {
-            schedule(&mut state.storage.caching, &state.store, key, write_of(&state.shared, &found))
+            schedule(
+                &mut state.storage.caching,
+                &state.store,
+                key,
+                write_of(&state.shared, &found),
+            );
         }
         // The outbox may be checked out.
         None if state.tasks.locks.holds(key.slot) => {

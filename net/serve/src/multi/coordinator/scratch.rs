@@ -171,7 +171,7 @@ impl LaneState {
                 }
                 OnScratch::Outcome(Outcome::Fine | Outcome::Failed) => scratch.position += 1,
                 OnScratch::LooksUp(lookups) => {
-                    self.tasks.begin_look_up(&self.config.live, coordinator, scratch, lookups)
+                    self.tasks.begin_look_up(&self.config.live, coordinator, scratch, lookups);
                 }
             }
         };

@@ -308,8 +308,8 @@ fn closed_slot_of(
             tasks.held_slot_of(request.spec, &slices)
         }
         Waiter::RemoteTransaction(_, remote_transaction) => {
-            let watched = remote_transaction.watch.map_or(&[][..], |watch| watches.keys_of(watch));
-            let closed = watched.iter().map(|key| key.slot).find(is_closed);
+            let keys = remote_transaction.watch.map_or(&[][..], |watch| watches.keys_of(watch));
+            let closed = keys.iter().map(|key| key.slot).find(is_closed);
             closed.or_else(|| held_slot(&tasks.locks, live, &remote_transaction.commands))
         }
         Waiter::Watch(_, request) => request.keys.iter().map(|key| Slot::of(key)).find(is_closed),

@@ -243,9 +243,9 @@ fn follow(state: &mut LaneState, wait: ClientWait, plan: Plan) {
     };
     if lanes.iter().any(|(lane, _)| *lane == LaneId::NOBODY) {
         return if wait.goal.is_met_by(0) {
-            answer(state, wait, 0)
+            answer(state, wait, 0);
         } else {
-            stall(&mut state.cluster, wait)
+            stall(&mut state.cluster, wait);
         };
     }
     // This lane may answer at once and so end the question, which the others must have got by then.
