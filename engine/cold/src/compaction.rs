@@ -57,7 +57,7 @@ impl Stage {
 pub(crate) struct Compactor {
     pub current: Option<Compaction>,
     /// Something has happened that may make an extent worth emptying.
-    has_request: bool,
+    has_changes: bool,
     /// Clients have written since enough extents were last free.
     has_writes: bool,
     has_found_nothing: bool,
@@ -68,11 +68,11 @@ pub(crate) struct Compactor {
 
 impl Compactor {
     pub fn note_change(&mut self) {
-        self.has_request = true;
+        self.has_changes = true;
     }
 
     pub fn note_writes(&mut self) {
-        (self.has_request, self.has_writes) = (true, true);
+        (self.has_changes, self.has_writes) = (true, true);
     }
 
     /// Whether waiting for compaction is unlikely to bring free space.
@@ -89,7 +89,7 @@ impl Compactor {
 
     /// The time until `begin` should be called.
     pub fn due_ms(&self, extents: &Extents) -> Option<u64> {
-        (self.has_request && self.current.is_none() && extents.is_short()).then_some(self.pause_ms)
+        (self.has_changes && self.current.is_none() && extents.is_short()).then_some(self.pause_ms)
     }
 
     /// Begins to empty an extent, if one is worth it.
@@ -97,7 +97,7 @@ impl Compactor {
         let unwritten: SmallVec<[usize; BUFFERS_MAX]> =
             writer.offsets().map(|it| extents.index_of(it)).collect();
         let choice = self.choose(extents, &unwritten, may_evict && self.has_writes);
-        (self.has_request, self.has_found_nothing) = (false, choice.is_none());
+        (self.has_changes, self.has_found_nothing) = (false, choice.is_none());
         let Some((extent, evicts)) = choice else {
             self.pause_ms = PAUSE_MS;
             return;
@@ -165,7 +165,7 @@ impl Compactor {
     pub fn end(&mut self, ended: &Compaction, extents: &mut Extents) -> bool {
         let is_empty = extents.get(ended.extent).live_bytes == 0;
         extents.release(extents.start_of(ended.extent));
-        self.has_request = is_empty;
+        self.has_changes = is_empty;
         if is_empty && ended.gained_bytes >= extents.extent_bytes() / GAIN_PART_MIN {
             self.futile = 0;
         } else {

@@ -348,11 +348,11 @@ impl Compression {
     pub(crate) fn exchange(&mut self, now: Millis) -> Exchanged {
         let Some(shared) = &self.shared else { return Exchanged::default() };
         self.seen_version = shared.version();
-        let (mut all, mut has_request) = (shared.lock(), false);
+        let (mut all, mut has_changes) = (shared.lock(), false);
         for class in self.classes.iter_mut().flatten() {
             // A wish that is older than the latest training has been fulfilled.
             let common = all.get(&class.handle);
-            has_request |= std::mem::take(&mut class.wants_training)
+            has_changes |= std::mem::take(&mut class.wants_training)
                 && class.trainings == common.trainings
                 && common.retrain(now);
             if !class.samples.is_empty() {
@@ -371,7 +371,7 @@ impl Compression {
             exchanged.has_new_dictionary |= class.adopt(&trained.dictionary, &mut self.numbers);
         }
         (self.next_exchange, self.unsent_bytes) = (all.next_due(), 0);
-        if has_request || exchanged.needs_trainer {
+        if has_changes || exchanged.needs_trainer {
             shared.announce();
         }
         exchanged

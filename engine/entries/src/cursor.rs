@@ -106,6 +106,13 @@ impl Entries {
         self.peek_entry(slot, cursor).inspect(|_| cursor.pass())
     }
 
+    /// Keeps a cursor from beginning its segment again, for a walk that may miss entries but must not be held up.
+    pub(crate) fn forgo_restart(&self, slot: usize, cursor: &mut Cursor) {
+        if let Some(segment_id) = self.slots[slot].at(cursor.position) {
+            cursor.generation = self.slots[slot].segment(segment_id).generation;
+        }
+    }
+
     /// The beginning of the segment after the cursor's, unless the slot has no more.
     pub fn next_segment(&self, slot: usize, cursor: Cursor) -> Option<Cursor> {
         let table = &self.slots[slot];

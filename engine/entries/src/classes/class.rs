@@ -318,10 +318,10 @@ pub fn expand_template(
     key: &[u8],
     append: impl Fn(&[u8], &mut Vec<u8>) -> bool,
 ) -> Option<Vec<u8>> {
-    let mut segment_ids = template.split('{');
-    let mut out = segment_ids.next()?.as_bytes().to_vec();
-    for segment_id in segment_ids {
-        let (placeholder, literal) = segment_id.split_once('}')?;
+    let mut parts = template.split('{');
+    let mut out = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (placeholder, literal) = part.split_once('}')?;
         let part = match placeholder.as_bytes() {
             b"key" => key,
             [digit @ b'1'..=b'9'] => {

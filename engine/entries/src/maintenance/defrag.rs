@@ -72,6 +72,8 @@ impl Entries {
     /// False: there is none.
     fn defrag_next(&mut self, slice: &mut Defragging) -> bool {
         let (slot, mut cursor) = self.defrag.place;
+        // A segment with huge collections may be rebuilt more often than it can be walked.
+        self.forgo_restart(slot, &mut cursor);
         let Some(found) = self.peek_entry(slot, &mut cursor) else {
             let next = self.next_place((slot, cursor));
             (self.defrag.place, self.defrag.cursor) =

@@ -95,7 +95,7 @@ pub struct Broadcast {
     awaited: Option<(Position, VersionVector)>,
     applied: VersionVector,
     /// A round has ended since the last call of `settle`.
-    has_request: bool,
+    has_changes: bool,
     /// The invalidations for which `Target::Everything` and `Target::Tagged` have been queued.
     replaced: VersionVector,
     replaced_tags: VersionVector,
@@ -119,7 +119,7 @@ impl Broadcast {
             claimed: VersionVector::default(),
             awaited: None,
             applied,
-            has_request: false,
+            has_changes: false,
             replaced: VersionVector::default(),
             replaced_tags: VersionVector::default(),
         }
@@ -188,7 +188,7 @@ impl Broadcast {
 
     /// Returns what `seen` may cover now.
     pub fn settle(&mut self, seen: &VersionVector) -> &VersionVector {
-        self.has_request = false;
+        self.has_changes = false;
         self.finish_awaited();
         if self.awaited.is_none() && matches!(self.reload, Reload::EndedAt(_)) {
             self.claimed.join(seen);
@@ -207,7 +207,7 @@ impl Broadcast {
 
     #[inline]
     pub fn is_due(&self, now: Millis) -> bool {
-        self.has_request
+        self.has_changes
             || self.is_numbered_due(now)
             || self.is_scan_due(now)
             || self.reload_cursor().is_some()
@@ -260,7 +260,7 @@ impl Broadcast {
             self.hurry();
             return;
         }
-        self.has_request = true;
+        self.has_changes = true;
         let done: Vec<_> = queue.items.drain(..queue.sent.take().unwrap_or(0)).collect();
         for (position, item) in done {
             if item.target.needs_scan() && !id.is_scan {

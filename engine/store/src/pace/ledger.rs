@@ -174,7 +174,7 @@ impl Ledger {
                 waits_for_disk: room == 0 && freeable > evictable,
             },
         };
-        if self.is_newer() {
+        if self.is_worth_sending() {
             (self.announced, self.version) = (self.outlook, self.version + 1);
         }
     }
@@ -268,7 +268,7 @@ impl Ledger {
     }
 
     /// Whether the outlook has changed so much that the lanes must be notified before their next tick.
-    fn is_newer(&self) -> bool {
+    fn is_worth_sending(&self) -> bool {
         let facts = |it: &Outlook| {
             let Demand { laps, room, refuses_writes, refuses_syncs, over_share, .. } = it.demand;
             (
