@@ -51,7 +51,7 @@ stage_simulation() {
     RINGLANE_SEEDS=$((simulation_seeds / 10)) rust_tests "${workspace[@]}" --lib -- cluster_tests::caching::no_seed || code=1
     RINGLANE_SEEDS=$((simulation_seeds * 4)) rust_tests "${workspace[@]}" --lib -- lane::turn::simulation::{the_,hot_,cold_} || code=1
     RINGLANE_SEEDS=$((simulation_seeds / 10)) rust_tests "${workspace[@]}" --lib -- contending_commands shared_links::seeds || code=1
-    RINGLANE_SEEDS=$((simulation_seeds / 25)) rust_tests "${workspace[@]}" --lib -- {cold,compression}::tests::model read_ahead:: || code=1
+    RINGLANE_SEEDS=$((simulation_seeds / 25)) rust_tests "${workspace[@]}" --lib -- tests::{cold,compression}::model read_ahead:: || code=1
     return $code
 }
 

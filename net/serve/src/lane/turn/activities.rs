@@ -126,7 +126,7 @@ activities! {
                 stale_reads::begin_turn(&mut lane.state);
             };
         "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
-        "role_check" within 1 "check per waiting connection", due Lane::is_role_review_due, slice Lane::follow_role;
+        "gate" within 1 "check per waiting connection", due Lane::is_role_review_due, slice Lane::follow_role;
         "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state.tasks, &lane.state.storage, &lane.state.store),
             slice |lane| if lane.state.store.encodes_values() { cold::resume(&mut lane.state) };
         // The requests get what this leaves of the turn, and at least one batch.
