@@ -9,49 +9,52 @@
 //! In `single` a command may run on any lanes, so its consistency level is enforced where all replies pass: just before
 //! they are sent.
 
+use std::collections::VecDeque;
+
 /// A queue of items in groups. New items are appended, and then *sealed* with the position that they wait for.
 pub struct HeldOutput<Position, Item> {
-    items: Vec<Item>,
-    /// The position of each group and its end in `items`. Neither ever falls from one group to the next.
-    groups: Vec<(Position, usize)>,
+    /// The positions never fall. Each group has its own buffer, so a release does not move the items that stay.
+    groups: VecDeque<(Position, Vec<Item>)>,
+    sealed_len: usize,
+    unsealed: Vec<Item>,
 }
 
 impl<Position, Item> Default for HeldOutput<Position, Item> {
     fn default() -> Self {
-        Self { items: Vec::new(), groups: Vec::new() }
+        Self { groups: VecDeque::new(), sealed_len: 0, unsealed: Vec::new() }
     }
 }
 
 impl<Position: Copy, Item> HeldOutput<Position, Item> {
     pub fn len(&self) -> usize {
-        self.items.len()
+        self.sealed_len + self.unsealed.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.items.is_empty()
+        self.len() == 0
     }
 
-    /// The buffer for new items. The caller may only append to it.
+    /// The buffer for new items.
     pub fn buffer(&mut self) -> &mut Vec<Item> {
-        &mut self.items
+        &mut self.unsealed
     }
 
     pub fn has_unsealed(&self) -> bool {
-        self.items.len() > self.start_of(self.groups.len())
+        !self.unsealed.is_empty()
     }
 
     /// Makes the new items wait for this position.
     pub fn seal(&mut self, position: Position) {
         if self.has_unsealed() {
-            self.groups.push((position, self.items.len()));
+            self.sealed_len += self.unsealed.len();
+            self.groups.push_back((position, std::mem::take(&mut self.unsealed)));
         }
     }
 
     /// Appends the oldest groups to `out`, up to the first whose position has not been reached.
     pub fn release(&mut self, is_reached: impl Fn(Position) -> bool, out: &mut Vec<Item>) {
-        let count = self.groups.iter().take_while(|(position, _)| is_reached(*position)).count();
-        if count > 0 {
-            self.move_groups(0, count, out);
+        while self.groups.front().is_some_and(|(position, _)| is_reached(*position)) {
+            self.move_group(0, out);
         }
     }
 
@@ -61,46 +64,27 @@ impl<Position: Copy, Item> HeldOutput<Position, Item> {
         Position: Ord,
     {
         if let Ok(group) = self.groups.binary_search_by_key(&position, |it| it.0) {
-            self.move_groups(group, group + 1, out);
+            self.move_group(group, out);
         }
     }
 
     /// Drops the sealed items that are no longer wanted.
     pub fn retain(&mut self, mut is_wanted: impl FnMut(&Item) -> bool) {
-        let (mut seen, mut kept) = (0, 0);
-        self.groups.retain_mut(|(_, end)| {
-            let start = kept;
-            for at in seen..*end {
-                if is_wanted(&self.items[at]) {
-                    self.items.swap(kept, at);
-                    kept += 1;
-                }
-            }
-            seen = std::mem::replace(end, kept);
-            kept > start
+        self.sealed_len = 0;
+        self.groups.retain_mut(|(_, items)| {
+            items.retain(&mut is_wanted);
+            self.sealed_len += items.len();
+            !items.is_empty()
         });
-        self.items.drain(kept..seen);
     }
 
-    /// Frees the memory that released items have left.
-    pub fn shrink(&mut self) {
-        self.items.shrink_to(2 * self.items.len());
-    }
-
-    fn start_of(&self, group: usize) -> usize {
-        self.groups[..group].last().map_or(0, |(_, end)| *end)
-    }
-
-    fn move_groups(&mut self, from: usize, until: usize, out: &mut Vec<Item>) {
-        let items = self.start_of(from)..self.start_of(until);
-        self.groups.drain(from..until);
-        for (_, end) in &mut self.groups[from..] {
-            *end -= items.len();
-        }
-        if out.is_empty() && items.len() == self.items.len() {
-            std::mem::swap(out, &mut self.items);
+    fn move_group(&mut self, group: usize, out: &mut Vec<Item>) {
+        let (_, mut items) = self.groups.remove(group).expect("the caller has found it");
+        self.sealed_len -= items.len();
+        if out.is_empty() {
+            *out = items;
         } else {
-            out.extend(self.items.drain(items));
+            out.append(&mut items);
         }
     }
 }

@@ -706,7 +706,6 @@ impl Links {
             if let Some(link) = &mut self.places[*place as usize].1 {
                 link.held.seal(position);
                 link.held.release(|it| safe.is_none_or(|safe| safe.covers(it)), &mut link.output);
-                link.held.shrink();
                 holds |= !link.held.is_empty();
             }
         }
