@@ -35,6 +35,9 @@
 //!
 //! The simulator (`cluster/sim`) runs all of it under injected faults. `cluster/control` runs it with real clocks,
 //! sockets and disks.
+//!
+//! A node sends and stores only what the cluster's protocol has. The Raft log raises that number once all nodes offer a
+//! newer one, and code asks for it with `Topology::speaks`.
 
 mod address;
 pub mod balance;

@@ -1,6 +1,6 @@
 //! This module tracks fetches and tickets. A fetch is one cold value that is being read or has been read, and it lasts
 //! as long as a ticket refers to it. All tickets that want a value share one fetch. A ticket may also wait for long
-//! values to be decompressed (`compression/reads.rs`).
+//! values to be decompressed (`engine/compression/src/reads.rs`).
 
 use std::collections::BTreeSet;
 

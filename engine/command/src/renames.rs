@@ -3,6 +3,9 @@
 //! rules.
 //!
 //! A command's *own* name is that of its row. Its *current* name is the one that clients must send.
+//!
+//! `table::lookup` and `table::resolve` take a command's name as clients send it, and obey `rename-command`.
+//! `table::find` takes the name of a row, which is what nodes send each other.
 
 use std::fmt;
 use std::sync::OnceLock;

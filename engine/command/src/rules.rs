@@ -2,6 +2,9 @@
 //!
 //! Where Redis's versions and Valkey accept different arguments, a client gets the rules of one of them (`forks`). An
 //! importer repeats commands that its source has already run, so it gets whatever any of them accepts.
+//!
+//! An importer's commands run under `Rules::Importer`, which accepts what any supported source accepts.
+//! `engine/command/src/propagated.rs` translates the commands that Ringlane lacks.
 
 use ringlane_base::number;
 

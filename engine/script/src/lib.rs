@@ -18,6 +18,9 @@
 //! | `tape.rs` | the flat representation of values between Lua and commands |
 //! | `codec/` | cjson, cmsgpack, struct |
 //! | `vm/` | the interpreter, and all of the crate's unsafe code |
+//!
+//! The unsafe code around Lua is in `engine/script/src/vm`. Its stack frames own nothing that a Lua error could skip
+//! dropping.
 
 pub mod codec;
 pub mod host;

@@ -1,4 +1,7 @@
 //! This module makes the values readable that are cold, or long and compressed, or both.
+//!
+//! A cold value is readable while it is in a write buffer or a *ticket* holds it. Whoever runs a handler first checks
+//! that its keys are readable (`engine/command/src/cold.rs`), unless its row has the flag `NO_VALUE`.
 
 use bytes::Bytes;
 use ringlane_base::Shard;

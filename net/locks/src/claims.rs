@@ -1,6 +1,11 @@
 //! This module records the claimed keys of this lane. Coordinated commands on different keys may share a slot, which
 //! `locks` shows as held to everything else until the last of them has left. A key is known by its hash alone, so keys
 //! with one hash, and the namesakes of a key in other databases, only wait for each other.
+//!
+//! A command that names all its keys, up to 255, *claims* them, and asks all its lanes at once. Up to four commands on
+//! different keys share a slot. Everything else sees that slot as locked until its last claim has ended. Other commands
+//! lock whole slots, lane by lane and on each lane in ascending order. The keys of a claimed or locked slot neither
+//! expire nor are evicted.
 
 use hashbrown::HashTable;
 use ringlane_base::{KeyHash, Slot};

@@ -18,6 +18,9 @@
 //! | `eviction.rs` | eviction on behalf of a full replica |
 //!
 //! The reasons are in `docs/decisions/single-layout.md`.
+//!
+//! Code that locks slots calls `Stream::hold`, and `Stream::release` when it frees them, so that the changes in between
+//! reach the replicas together. For claims, both calls are made at the release, around its writes.
 
 mod capture;
 mod changes;

@@ -1,5 +1,8 @@
 //! Decides when primaries may be handed over because of their load. It waits for enough windows in which no primary
 //! has changed, and leaves alone the shards that it has moved lately. `loads.rs` chooses the handovers.
+//!
+//! The placement of primaries counts a shifted shard at its home, so evening out their numbers and evening out the load
+//! never work against each other (`docs/decisions/hot-shards.md`).
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,7 @@
 //! This module sets up a store's cold file, hands out and takes back its jobs, and reports its status.
+//!
+//! The store takes the results of disk jobs only between commands, so a value that a command itself spills stays
+//! readable.
 
 use ringlane_entries::Entries;
 use ringlane_entries::tickets::FetchId;

@@ -1,5 +1,8 @@
 //! This module holds a lane's two timer wheels, one for each clock, and chooses the wheel for each item. A jump of one
 //! clock therefore does not affect deadlines on the other.
+//!
+//! An expiry that was given as a duration uses the monotonic clock, and one given as a timestamp uses the wall clock
+//! (`docs/decisions/expiry-clocks.md`).
 
 use ringlane_base::{Clock, Due, Now, Soonest};
 

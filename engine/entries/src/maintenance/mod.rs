@@ -8,6 +8,9 @@
 //! | `defrag.rs` | defragmentation of large collections |
 //! | `tidy.rs` | the return of memory that the store has no use for |
 //! | `state.rs` | the progress of upkeep and defragmentation between two slices |
+//!
+//! A store that has not grown for a second returns its free memory (`tidy.rs`), and a quiet lane its buffers
+//! (`lane/turn/spare_memory.rs`).
 
 pub mod defrag;
 pub mod memory;

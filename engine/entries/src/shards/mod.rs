@@ -1,6 +1,10 @@
 //! This module tracks the store's role for each shard of a cluster (16 slots), and does the accounting of all entries.
 //! The entries of shards for which the store is primary are also counted together, without those of its replicas. A
 //! store outside a cluster has no shards and owns all of its entries.
+//!
+//! In a cluster, a store is the primary of a shard, holds a replica of it, or does not have it. A replica changes only
+//! by replaying its primary's effects. Its keys neither expire nor are evicted locally, and counts, SCAN and FLUSHALL
+//! skip them, except in a stale read.
 
 mod accounts;
 mod roles;

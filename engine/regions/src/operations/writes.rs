@@ -2,6 +2,9 @@
 //! needed, lists the key as recent, and raises `seen`. All that follows the effects of the change itself.
 //!
 //! A scratch store only reports its changes, and the key's lane publishes them when the values are back.
+//!
+//! Only the lane that owns a key gives its write a dot, and a shard's `seen` never rises ahead of its data. What
+//! arrives from another region is a write of this primary.
 
 use ringlane_base::{Due, Shard};
 use ringlane_entries::classes::ClassIndex;

@@ -7,6 +7,9 @@
 //! | leave little | They are replayed on a scratch store as they are read. |
 //! | concern several keys | They are divided by key (`split`), and each part is treated in the same way. |
 //! | make a long value | The value is saved from its history (`history`, `long_value`). |
+//!
+//! A save of a running server holds only a part of a shard or of a value at a time, and passes the rest through
+//! temporary files.
 
 use std::io;
 

@@ -2,6 +2,9 @@
 //!
 //! A job takes no locks. The keys of a locked slot may be on another thread, so the job is applied to them when the slot is
 //! released, before any other command sees them. Each client has at most one job.
+//!
+//! An invalidation takes no locks. It is applied again to each slot that was locked, when that slot is released
+//! (`docs/decisions/caching.md`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

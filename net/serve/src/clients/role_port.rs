@@ -1,5 +1,7 @@
 //! This module holds the rules for connections to the role port: which commands a replica refuses, and when a
 //! connection is closed because its node is no longer what the client takes it for. `admin/role_port.rs` reports the role.
+//!
+//! A connection that a role port relays never writes.
 
 use ringlane_cluster_copies::fresh::{Reader, Reads};
 use ringlane_command::{CommandError, CommandSpec, Run, ServeCommand};

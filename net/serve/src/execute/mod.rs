@@ -3,6 +3,9 @@
 //! (`visit`) and runs (`run`). If several lanes took part, their replies are merged (`gather`). Most commands take the fast
 //! path (`plain`), which needs only `plan` and `run`; `checks` decides when they can. `alone` runs the requests whose
 //! replies may come late.
+//!
+//! Every command reaches a lane's store through `execute/visit.rs`, which counts it and notifies the watchers of its
+//! keys. The fast paths in `execute/plain.rs` and `execute/forwarded.rs` do the same for a run of single-key commands.
 
 mod admission;
 mod alone;

@@ -1,5 +1,8 @@
 //! This module decides the consistency level of a command from its connection, its row and the classes of its keys. It also
 //! makes the checks that must precede queuing or splitting a command, so that a refusal changes nothing.
+//!
+//! A command with several keys is admitted before its first write, for all lanes that it may reach. Its parts then run
+//! under `WriteContext::is_admitted`, and are not refused.
 
 use bytes::Bytes;
 use ringlane_base::Database;

@@ -1,5 +1,8 @@
 //! `LaneState` combines the parts of a lane's state that the other modules own. It makes no system calls for
 //! connections: `dirty`, `closing` and its other lists record what the turn has to ask of the kernel.
+//!
+//! Only the lane that owns a slot touches its entries. `Store` is not `Sync`, its functions are never `async`, and no
+//! borrow of a lane lives across an `.await`.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -2,6 +2,8 @@
 //! the thread's time between requests and upkeep. glommio itself needs `io_uring`, so with epoll a plain thread divides
 //! its time in the same way. Each thread creates its ring before it receives anything to serve, so a failure to create
 //! a ring leaves no part of a server behind.
+//!
+//! A panic in a lane ends the process with its reason, because a missing lane would leave its keys unreachable.
 
 use std::cell::RefCell;
 use std::io;

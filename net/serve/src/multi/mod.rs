@@ -1,6 +1,10 @@
 //! This module runs commands over several slots or lanes. A command locks slots or claims keys (`net/locks`). If its keys
 //! belong to several lanes, one lane coordinates it (`coordinator`). The module also implements transactions
 //! (`transaction`, `queue`), SCAN over all lanes (`scan`), and bulk commands, which have very many keys (`bulk`, `one_slot`).
+//!
+//! One lane coordinates a command over several lanes, usually the lane of its connection (`docs/decisions/locks.md`).
+//! The command runs there on a scratch store that holds only its keys. MSET usually needs none, because its pairs
+//! travel with the releases.
 
 pub mod bulk;
 mod bulk_check;

@@ -1,6 +1,9 @@
 //! This file tracks the responses that one peer owes. It turns this lane's messages into frames, and the peer's frames
 //! into the messages that a lane of this node would have sent. A response counts only if it is owed, so a node cannot
 //! answer twice or for another node. If the peer is lost, each client still gets exactly one reply.
+//!
+//! A write is repeated only if it is known not to have run, unless it blocks or flushes. A repeated read never sees a
+//! later write of its connection.
 
 use std::collections::{HashMap, HashSet};
 

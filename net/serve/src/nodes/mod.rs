@@ -44,6 +44,12 @@
 //! | `users.rs` | holds requests until this node's users are as new as their sender's |
 //! | `revoked.rs` | the review of unanswered requests when the users change |
 //! | `usage.rs` | reports key counts and unreachable nodes to the control plane |
+//!
+//! Two lanes of different nodes use one path for requests in both directions. A turn looks only at links with work, and
+//! a tick at the peers that need attention and a fixed number of others.
+//!
+//! In the layout `single`, a store is active or *passive* as a whole, and the owners of all shards are lanes of the
+//! same node. `is_spread` means that keys may be on other nodes, and `nodes.is_some()` only that there are replicas.
 
 pub mod adapter;
 mod blocking;

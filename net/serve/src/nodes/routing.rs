@@ -2,6 +2,10 @@
 //! another lane has sent is never forwarded again: it runs here, is returned, or waits.
 //!
 //! In the layout `single` work stays on its node and has no epoch. Work with one was sent under `spread`, and does not run.
+//!
+//! The lanes of other nodes are numbered after those of the local node, and receive the same messages. Ownership
+//! changes only between two turns. A lane returns a request for keys that it does not own to the sender, and never
+//! forwards it.
 
 use ringlane_base::{LaneId, Owners, Shard, Slot};
 use ringlane_cluster_copies::fresh::FloorAge;

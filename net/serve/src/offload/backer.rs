@@ -1,5 +1,7 @@
 //! This thread backs the lanes' arenas with memory before they need it, because the system may take a millisecond to
 //! find some. It serves the lanes in order and knows nothing about what they store.
+//!
+//! Background threads fault in a store's pages and unmap large allocations, without touching their contents.
 
 use std::sync::Arc;
 

@@ -1,5 +1,12 @@
 //! This module holds the small amount of state that the lanes share with each other and with other threads. `Shared` has
 //! all of it. The messages between lanes are in `net/message`.
+//!
+//! Requests take no lock, except that a lane locks the shortcut of an HTTP connection for each request and reply. A
+//! lane locks the node's memory ledger, when its memory has changed by a step or it makes room for a large value, and
+//! in the layout `single` the queues of the stream. It also locks the queue and the health of an origin and, in each
+//! tick while a class has a share, the sizes of the classes. With a journal or during a save, it locks the queue to the
+//! disk thread once a turn. In a region, it locks the queues of its sessions. It locks the queue of the cold files when
+//! it has jobs, and the dictionaries when it has samples or one is new.
 
 pub mod alerts;
 pub mod cluster_state;

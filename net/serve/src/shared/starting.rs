@@ -1,6 +1,9 @@
 //! This file says what a server can answer while it starts. A cluster node needs its cluster's users before it accepts a
 //! login, and a current table before it reports the map of slots. It does not need its own keys for either, nor to
 //! forward and relay commands.
+//!
+//! A lane that is loading adopts tables only for routing, and its store is passive. A map of slots is whole, or the
+//! command waits or fails.
 
 use ringlane_cluster_copies::disk::Found;
 use ringlane_command::{CommandSpec, Run, ServeCommand};

@@ -2,6 +2,10 @@
 //! the lane that owns its keys, and runs again when one of them changes. If its keys belong to several lanes, its
 //! connection's lane coordinates it, and those lanes report changes there. The module runs handlers and knows nothing
 //! about the elements that they take.
+//!
+//! A blocked command waits at the lane of its keys, behind those that came earlier. If its keys are on several lanes,
+//! it waits at its connection's lane and leaves a mark at each of the others. Requests for a key that has changed wait
+//! until the blocked commands ahead of them have been tried.
 
 use ringlane_base::{Database, LaneId, Millis, Slot};
 use ringlane_command::{Args, CommandError, Flags, HandlerLimits, Wait};

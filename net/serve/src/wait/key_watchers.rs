@@ -1,6 +1,9 @@
 //! This module records which keys of this lane are watched and which of them have changed. One reader of the store's
 //! log serves all watchers: WATCH, blocked commands and client tracking. It knows no connections and answers no
 //! clients; each watcher keeps its own table of clients.
+//!
+//! The watchers of a key (WATCH, blocked commands and tracking) are notified after the command, transaction or slice of
+//! upkeep that changed it.
 
 use std::cell::Cell;
 

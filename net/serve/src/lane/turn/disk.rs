@@ -1,4 +1,7 @@
 //! This file holds output back until the journal has the changes that it reports.
+//!
+//! A lane passes its changes to the disk thread before any reply or message of that turn leaves. A reply then waits
+//! until the journal has them (`docs/decisions/persistence.md`).
 
 use ringlane_io::ring::ConnectionId;
 use ringlane_persistence::Position;

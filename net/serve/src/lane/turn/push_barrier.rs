@@ -10,6 +10,9 @@
 //! ```
 //! No client learns of a change before the watermark is published, so a request that follows from that knowledge finds
 //! the watermark. Without such clients, lanes publish no watermarks and no input waits.
+//!
+//! A push (a message, an invalidation or a MONITOR line) never appears inside a reply. If a client sends a command
+//! after anyone could have known of a push, the reply follows that push (`docs/decisions/pushes.md`).
 
 use std::collections::VecDeque;
 

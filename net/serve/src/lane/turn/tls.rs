@@ -4,6 +4,8 @@
 //! Input is decrypted when its batch is planned. Until then it stays in the ring's buffers, where the push barrier and
 //! the memory credit hold it back like plain input. No complete record stays inside the cipher, because no completion
 //! would report it.
+//!
+//! No lane performs a handshake. TLS lies above the ring's backends, so it is the same for `io_uring` and epoll.
 
 use std::collections::VecDeque;
 
