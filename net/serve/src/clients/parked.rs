@@ -6,13 +6,15 @@
 //!
 //! | What waits | For what | Where |
 //! |---|---|---|
-//! | all requests of a lane | eviction, an overdrawn account, or replicas whose backlog is full | `Pacer::must_wait`, `Throttle` |
+//! | all requests of a lane | eviction, an overdrawn account, or replicas whose backlog is full | `engine/store/src/pace/pacer.rs`, `net/memory/src/throttle.rs` |
 //! | | another lane that is behind with the stream | `Lane::is_stream_congested` |
 //! | the input of a connection | the client to read, or fewer outstanding replies | `Connection::is_owed_enough` |
 //! | | earlier pushes | `lane/turn/push_barrier.rs` |
-//! | a request that has begun | a locked slot | `Locks` |
+//! | a request that has begun | a locked slot | `net/locks` |
 //! | | a cold or long compressed value | `cold/queues.rs` |
 //! | | a primary for its shard, in the layout `spread` | `nodes/held.rs` |
+//! | | a link to another node | `nodes/connectivity.rs` |
+//! | | the answer of another node, or the loss of that node | `nodes/in_flight.rs` |
 //! | | a change of a key, a lease or a load | `wait/blocked.rs` |
 //! | its reply | the journal, or the replicas in the layout `single` | `held_output.rs` |
 //! | | the replicas in the layout `spread` | `nodes/required_acks.rs` |
