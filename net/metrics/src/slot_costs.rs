@@ -216,6 +216,7 @@ impl SlotSampler {
     }
 
     /// The cost of so many requests of so many ticks each. A fraction of a request is rounded at random.
+    #[inline]
     fn cost(&mut self, requests: f64, ticks: f64) -> Cost {
         Cost {
             requests: (requests + self.random.f64()) as u64,
@@ -224,6 +225,7 @@ impl SlotSampler {
     }
 }
 
+#[inline]
 fn without_stall(ticks: u64, keys: usize) -> u64 {
     ticks.min((SIMPLE_US_MAX + keys as u64) * clock::ticks_per_us())
 }
