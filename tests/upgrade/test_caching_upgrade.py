@@ -1,6 +1,5 @@
 """Class options and ACL rules that a released node cannot read stay out of its cluster until it has been upgraded."""
 
-
 from acl_session import Session
 from cluster import until
 from nodes import PASSWORD, Cluster

@@ -1,6 +1,5 @@
 """Large nodes change from direct to shared links when the last node is upgraded, and no client notices."""
 
-
 from cluster import until
 from links import CONTROL_CONNECTIONS_MAX, sockets_between, writing
 from nodes import Cluster, connect

@@ -46,9 +46,7 @@ fn value(kind: u64, number: u64, bytes: usize) -> Vec<u8> {
     let (mut common, mut text) = ([0; 256], vec![0; bytes]);
     Rng::with_seed(u64::MAX - kind).fill(&mut common);
     Rng::with_seed(number).fill(&mut text);
-    for (chunk, common) in
-        text.chunks_mut(64).zip(common.chunks(64).cycle()).filter(|_| kind > 0)
-    {
+    for (chunk, common) in text.chunks_mut(64).zip(common.chunks(64).cycle()).filter(|_| kind > 0) {
         let length = chunk.len().min(56);
         chunk[..length].copy_from_slice(&common[..length]);
     }
