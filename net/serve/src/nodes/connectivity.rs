@@ -186,9 +186,9 @@ impl Connectivity {
         self.links[carries as usize]
     }
 
-    /// Whether messages can be sent to the peer. A link opens when it is needed.
-    pub fn is_reachable(&self) -> bool {
-        self.link(Carries::Requests).is_some() || !self.is_broken
+    /// Whether messages can be sent to the peer. Links open on demand once the table has settings.
+    pub fn is_reachable(&self, opens_on_demand: bool) -> bool {
+        self.link(Carries::Requests).is_some() || (opens_on_demand && !self.is_broken)
     }
 
     pub fn is_closing(&self) -> bool {
@@ -277,13 +277,15 @@ mod tests {
             (Connectivity::default(), Need::Connect(Carries::Requests));
         assert_eq!(tick(&mut connectivity, pair(), 0), []);
         assert!(
-            connectivity.open(Millis(0)) && connectivity.must_wait() && connectivity.is_reachable()
+            connectivity.open(Millis(0))
+                && connectivity.must_wait()
+                && connectivity.is_reachable(true)
         );
         assert_eq!(tick(&mut connectivity, pair(), RETRY_MS - 1), []);
         assert_eq!(tick(&mut connectivity, pair(), RETRY_MS), [connect]);
         assert_eq!(tick(&mut connectivity, pair(), OPENING_MS_MAX), [connect, Need::GiveUp]);
         connectivity.on_broken(Millis(OPENING_MS_MAX));
-        assert!(!connectivity.must_wait() && !connectivity.is_reachable());
+        assert!(!connectivity.must_wait() && !connectivity.is_reachable(true));
         assert_eq!(tick(&mut connectivity, pair(), 2 * OPENING_MS_MAX), [connect]);
     }
 

@@ -226,9 +226,10 @@ impl Peers {
     }
 
     /// Returns the first reachable lane of each other node.
-    pub fn one_lane_each(&self) -> Vec<LaneId> {
-        let is_reachable =
-            |number| self.get(number).is_some_and(|it| it.connectivity.is_reachable());
+    pub fn one_lane_each(&self, opens_on_demand: bool) -> Vec<LaneId> {
+        let is_reachable = |number| {
+            self.get(number).is_some_and(|it| it.connectivity.is_reachable(opens_on_demand))
+        };
         let (mut lanes, mut rest) = (Vec::new(), self.by_member.range::<Member, _>(..));
         while let Some((member, number)) = rest.find(|(_, number)| is_reachable(**number)) {
             lanes.push(*number);
@@ -261,7 +262,7 @@ mod tests {
             peers.add(Member { lane: LaneId(lane), ..member(node) }, Millis(0));
         }
         let firsts: Vec<LaneId> = (1..21).map(|node| LaneId(32 * node)).collect();
-        assert_eq!(peers.one_lane_each(), firsts);
+        assert_eq!(peers.one_lane_each(true), firsts);
         let (owing, mut seen) = (LaneId(100), std::collections::BTreeSet::new());
         peers.tick(|number, _| number == owing);
         for _ in 0..640 / SWEPT_A_TICK {

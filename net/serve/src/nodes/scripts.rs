@@ -23,10 +23,11 @@ impl ScriptSync {
     pub fn broadcast(
         &mut self,
         changes: &[Bytes],
+        opens_on_demand: bool,
         peers: &mut Peers,
         mailer: &mut Mailer,
     ) -> Vec<LaneId> {
-        let lanes = peers.one_lane_each();
+        let lanes = peers.one_lane_each(opens_on_demand);
         self.note_sent(&lanes, peers);
         for lane in &lanes {
             for change in changes {
@@ -80,10 +81,9 @@ mod tests {
     fn only_a_node_that_may_have_missed_a_change_is_sent_everything() {
         let Cluster { mut peers, mut mailer, .. } = Cluster::new();
         let unlinked = peers.add(member(2), Millis(0)).expect("a number is free");
-        peers.get_mut(unlinked).expect("it was added").connectivity.on_broken(Millis(0));
         let (mut sync, second_lane) = (ScriptSync::default(), LaneId(1));
         let changes = [Bytes::from_static(b"change")];
-        assert_eq!(sync.broadcast(&changes, &mut peers, &mut mailer), [PEER]);
+        assert_eq!(sync.broadcast(&changes, false, &mut peers, &mut mailer), [PEER]);
         assert!(!sync.on_link_opened(second_lane, PEER, &mut peers));
         sync.on_peer_lost(PEER, &mut peers);
         assert!(sync.on_link_opened(second_lane, PEER, &mut peers));

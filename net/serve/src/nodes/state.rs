@@ -159,7 +159,7 @@ impl Nodes {
 
     /// Returns the first reachable lane of each other node.
     pub fn one_lane_each(&self) -> Vec<LaneId> {
-        self.transport.peers().one_lane_each()
+        self.transport.peers().one_lane_each(self.speaks(3))
     }
 
     /// Returns what the primaries of this lane's replicas can evict.

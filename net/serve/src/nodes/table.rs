@@ -202,7 +202,7 @@ impl Table {
             return member.lane;
         }
         let is_reachable = |number: &LaneId| {
-            peers.get(*number).is_none_or(|peer| peer.connectivity.is_reachable())
+            peers.get(*number).is_none_or(|peer| peer.connectivity.is_reachable(self.speaks(3)))
         };
         peers.number(member).filter(is_reachable).unwrap_or(LaneId::NOBODY)
     }

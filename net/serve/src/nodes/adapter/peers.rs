@@ -61,7 +61,12 @@ impl LaneState {
         let changes = self.tasks.scripts.take_updates();
         let Some(nodes) = &mut self.cluster.nodes else { return Vec::new() };
         let peers = nodes.transport.peers_mut();
-        nodes.script_sync.broadcast(&changes, peers, &mut self.exchange.mailer)
+        nodes.script_sync.broadcast(
+            &changes,
+            nodes.table.speaks(3),
+            peers,
+            &mut self.exchange.mailer,
+        )
     }
 
     /// Takes a frame from a peer's request link. The caller handles a returned message as if a lane of this node had
@@ -149,7 +154,12 @@ impl LaneState {
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(link) = nodes.transport.links_mut().get(id) else { return };
         let (peer, carries) = (link.peer(), link.carries());
-        if nodes.transport.peers().get(peer).is_some_and(|it| !it.connectivity.is_reachable()) {
+        if nodes
+            .transport
+            .peers()
+            .get(peer)
+            .is_some_and(|it| !it.connectivity.is_reachable(nodes.table.speaks(3)))
+        {
             nodes.table.on_peer_reached();
         }
         nodes.transport.begin_link(id, clock::since_boot());
