@@ -133,7 +133,7 @@ impl Primaries {
             primaries.without_slots = without_slots(table, &found, unit, is_tls);
         }
         primaries.all = found.into_values().collect();
-        if unit == Unit::Lane && naming == Naming::Primaries {
+        if unit == Unit::Lane && naming == Naming::Primaries && table.speaks(3) {
             primaries.replicas = replicas_by_node(table, is_tls);
         }
         primaries
