@@ -1,29 +1,41 @@
-# This file runs a three-node cluster with three replicas of each shard. Set `image` to the name that the image of
-# docs/install.md has in your registry. That page also says how to make the files for these secrets.
+# This file runs a three-node cluster with three replicas of each shard. Set `image` to the name that the image has in
+# your registry. docs/kubernetes.md says how to make the files for these Secrets.
 #   kubectl create secret tls ringlane-tls --cert=tls.crt --key=tls.key
 #   kubectl create secret generic ringlane-users --from-file=users.acl
 #   kubectl create secret generic ringlane --from-literal=cluster-password="$(openssl rand -hex 24)"
 #   kubectl apply -f packaging/kubernetes/cluster.yaml
+# tests/packages/test_chart.py renders this file from the Helm chart and packaging/helm/manifests.
 apiVersion: v1
 kind: Service
 metadata:
-  name: ringlane
+  name: "ringlane"
+  labels:
+    app.kubernetes.io/instance: ringlane
+    app.kubernetes.io/name: ringlane
 spec:
-  selector: {app: ringlane}
+  selector:
+    app: ringlane
   ports:
-    - {name: redis, port: 6379}
-    - {name: https, port: 8379}
+    - name: redis
+      port: 6379
+      targetPort: 6379
+    - name: https
+      port: 8379
 ---
-# This headless service gives each node a stable DNS name.
+# This headless Service gives each node a stable DNS name.
 apiVersion: v1
 kind: Service
 metadata:
   name: ringlane-nodes
+  labels:
+    app.kubernetes.io/instance: ringlane
+    app.kubernetes.io/name: ringlane
 spec:
   clusterIP: None
   # Nodes become ready only after they have found each other, so their names must resolve before that.
   publishNotReadyAddresses: true
-  selector: {app: ringlane}
+  selector:
+    app: ringlane
   ports:
     - {name: redis, port: 6379}
     - {name: node, port: 16379}
@@ -31,100 +43,128 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: ringlane
+  name: "ringlane"
+  labels:
+    app.kubernetes.io/instance: ringlane
+    app.kubernetes.io/name: ringlane
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app: ringlane}
+    matchLabels:
+      app: ringlane
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: ringlane
+  name: "ringlane"
+  labels:
+    app.kubernetes.io/instance: ringlane
+    app.kubernetes.io/name: ringlane
 spec:
   replicas: 3
   serviceName: ringlane-nodes
-  # Start all pods at once, because the first one is not ready until it has found the others.
+  # Start all pods at once, because the first node of a cluster is not ready until it has found the others.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: {app: ringlane}
+    matchLabels:
+      app: ringlane
   template:
     metadata:
-      labels: {app: ringlane}
+      labels:
+        app: ringlane
+        app.kubernetes.io/instance: ringlane
+        app.kubernetes.io/name: ringlane
     spec:
-      # This must be longer than shutdown-timeout plus the time to finish writing to the disk.
+      # This is shutdown-timeout plus the time to finish writing to the disk.
       terminationGracePeriodSeconds: 240
+      # Beside a Service named ringlane, Kubernetes would set RINGLANE_PORT to a URL.
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:
-        runAsNonRoot: true
         fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+        fsGroupChangePolicy: OnRootMismatch
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
-        # If all your hosts have zones, DoNotSchedule guarantees that new pods keep the zones even.
-        - maxSkew: 1
+        - labelSelector:
+            matchLabels:
+              app: ringlane
+          maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {app: ringlane}
-        - maxSkew: 1
+        - labelSelector:
+            matchLabels:
+              app: ringlane
+          maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {app: ringlane}
       volumes:
         - name: tls
-          secret: {secretName: ringlane-tls}
+          secret: {secretName: "ringlane-tls"}
         - name: users
-          secret: {secretName: ringlane-users}
+          secret:
+            secretName: "ringlane-users"
+            items: [{key: users.acl, path: users.acl}]
       containers:
         - name: ringlane
-          image: ringlane
+          image: "ringlane:latest"
           env:
+            # Without this, a pod starts a lane for every CPU of its host. Kubernetes rounds the request up.
+            - name: RINGLANE_LANES
+              valueFrom:
+                resourceFieldRef:
+                  divisor: "1"
+                  resource: requests.cpu
+            # Kubernetes copies this label from the pod's host since version 1.35. Without it, the node has no zone.
+            - name: RINGLANE_AVAILABILITY_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
-            # Kubernetes copies this label from the pod's host since version 1.35. Without it, the node has no zone.
-            - name: RINGLANE_AVAILABILITY_ZONE
-              valueFrom:
-                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
-            # Further pods join through these three.
+            # The address of a pod changes when it restarts; its name does not.
+            - name: RINGLANE_ANNOUNCE_HOST
+              value: $(POD_NAME).ringlane-nodes.$(POD_NAMESPACE).svc
+            # Further pods join through these three, so scaling restarts nothing. The name of the headless Service would not do,
+            # because it may resolve to only some of the pods while they start.
             - name: RINGLANE_JOIN
               value: ringlane-0.ringlane-nodes,ringlane-1.ringlane-nodes,ringlane-2.ringlane-nodes
             # Choose `single` if your programs expect one Redis server, with transactions and scripts over any keys.
             # Choose `spread` if the data or the load must grow beyond one node.
             - name: RINGLANE_LAYOUT
               value: spread
-            # Keep this equal to the CPU request below. Without it, a pod starts a lane for every CPU of its host.
-            - name: RINGLANE_LANES
-              value: "1"
-            # The address of a pod changes when it restarts; its name does not.
-            - name: RINGLANE_ANNOUNCE_HOST
-              value: $(POD_NAME).ringlane-nodes.$(POD_NAMESPACE).svc
+            # If the first pod was a standalone server, a new cluster keeps its keys. No other pod has files to adopt.
+            - name: RINGLANE_ADOPT_KEYS
+              value: "yes"
             # A stopping node waits until other nodes have all of its data, so the next pod can be restarted safely.
             - name: RINGLANE_SHUTDOWN_TIMEOUT
               value: "120"
-            # The journal keeps the data when all nodes stop.
-            - name: RINGLANE_APPENDONLY
-              value: "yes"
-            # Clients connect only by TLS and HTTPS, and log in with a password instead of a certificate.
-            - {name: RINGLANE_PORT, value: "0"}
-            - {name: RINGLANE_TLS_PORT, value: "6379"}
-            - {name: RINGLANE_HTTP_TLS, value: "yes"}
-            - {name: RINGLANE_TLS_AUTH_CLIENTS, value: "no"}
-            - {name: RINGLANE_TLS_CERT_FILE, value: /etc/ringlane/tls/tls.crt}
-            - {name: RINGLANE_TLS_KEY_FILE, value: /etc/ringlane/tls/tls.key}
-            # A renewed certificate in the secret takes effect without a restart.
-            - {name: RINGLANE_TLS_AUTO_RELOAD_INTERVAL, value: "60"}
-            # After you change this secret, wait until the pod has the new file, and run ACL LOAD.
-            - {name: RINGLANE_ACLFILE, value: /etc/ringlane/users/users.acl}
             # The nodes authenticate each other with this password. It allows everything, so give it to no client.
             - name: RINGLANE_CLUSTER_PASSWORD
               valueFrom:
-                secretKeyRef: {name: ringlane, key: cluster-password}
+                secretKeyRef: {name: "ringlane", key: cluster-password}
+            # After you change this Secret, wait until the pod has the new file, and run ACL LOAD.
+            - name: RINGLANE_ACLFILE
+              value: /etc/ringlane/users/users.acl
+            # The journal keeps the data when all pods stop.
+            - name: RINGLANE_APPENDONLY
+              value: "yes"
+            # Clients connect only by TLS and HTTPS.
+            - {name: RINGLANE_PORT, value: "0"}
+            - {name: RINGLANE_TLS_PORT, value: "6379"}
+            - {name: RINGLANE_HTTP_TLS, value: "yes"}
+            - {name: RINGLANE_TLS_CERT_FILE, value: /etc/ringlane/tls/tls.crt}
+            - {name: RINGLANE_TLS_KEY_FILE, value: /etc/ringlane/tls/tls.key}
+            - name: RINGLANE_TLS_AUTH_CLIENTS
+              value: "no"
+            # A renewed certificate in the Secret takes effect without a restart.
+            - name: RINGLANE_TLS_AUTO_RELOAD_INTERVAL
+              value: "60"
           ports:
             - {name: redis, containerPort: 6379}
             - {name: https, containerPort: 8379}
@@ -135,25 +175,31 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Failover takes up to 5 seconds. The threshold keeps the surviving pods in the service meanwhile.
           readinessProbe:
-            exec: {command: [ringlane, ping, --ready]}
+            # With --ready, one shard without a primary would take all pods out of the Service.
+            exec: {command: [ringlane, ping, --serving]}
             periodSeconds: 5
             timeoutSeconds: 5
+            # This keeps the surviving pods in the Service during a failover.
             failureThreshold: 3
+          # maxmemory defaults to 80% of the memory limit.
           resources:
-            requests: {cpu: "1", memory: 1Gi}
-            # maxmemory defaults to 80% of this limit.
-            limits: {memory: 1Gi}
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: "1"
+              memory: 1Gi
           volumeMounts:
             - {name: node, mountPath: /data}
             - {name: tls, mountPath: /etc/ringlane/tls, readOnly: true}
             - {name: users, mountPath: /etc/ringlane/users, readOnly: true}
           securityContext:
-            readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
-            capabilities: {drop: [ALL]}
-  # This volume holds the node's cluster state and journal. docs/persistence.md explains how to size it.
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+  # This volume holds the node's identity, Raft log and journal. docs/persistence.md explains how to size it.
   volumeClaimTemplates:
     - metadata:
         name: node

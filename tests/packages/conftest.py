@@ -1,9 +1,11 @@
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 
 import pytest
 
+from chart import Helm
 from machines import PACKAGES, Network, Podman, leave_mounts
 
 
@@ -28,3 +30,11 @@ def network(request: pytest.FixtureRequest) -> Iterator[Network]:
 def image(podman: Podman) -> str:
     (file,) = PACKAGES.glob("ringlane-*-image-*.tar")
     return podman.load(file)
+
+
+@pytest.fixture(scope="session")
+def helm(tmp_path_factory: pytest.TempPathFactory) -> Helm:
+    """Helm without a cluster."""
+    if not shutil.which("helm"):
+        pytest.skip("Helm is not installed, and conda-forge's needs micromamba")
+    return Helm(tmp_path_factory.mktemp("helm"))

@@ -19,6 +19,7 @@ PACKAGES = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "
 # Only what hangs ever takes this long.
 PATIENCE_SECONDS = 60
 NEW_MOUNTS = 0x20000
+LIBC = ctypes.CDLL(None, use_errno=True)
 T = TypeVar("T")
 
 
@@ -43,7 +44,7 @@ def until(look: Callable[[], T]) -> T:
 def leave_mounts() -> None:
     """Gives this process mounts of its own. It has no control groups then: podman does not take all kinds of them, and
     needs none."""
-    assert ctypes.CDLL(None, use_errno=True).unshare(NEW_MOUNTS) == 0, os.strerror(ctypes.get_errno())
+    assert LIBC.unshare(NEW_MOUNTS) == 0, os.strerror(ctypes.get_errno())
     run("mount", "--make-rprivate", "/")
     run("mount", "-t", "tmpfs", "none", "/sys/fs/cgroup")
 
@@ -55,6 +56,7 @@ class Network:
         self.prefix = f"ringlane-{os.getpid()}"
         self.hosts = {name: f"10.79.0.{number}" for number, name in enumerate(hosts, 1)}
         self.spaces: list[str] = []
+        self.unused = iter(range(len(hosts) + 1, 255))
 
     def space(self, host: str) -> str:
         return f"{self.prefix}-{host}"
@@ -64,13 +66,7 @@ class Network:
         self.add(hub)
         run("ip", "-n", hub, "link", "add", "bridge", "up", "type", "bridge")
         for host, address in self.hosts.items():
-            space = self.space(host)
-            self.add(space)
-            port = f"to-{address.rsplit('.')[-1]}"
-            run("ip", "-n", hub, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", space)
-            run("ip", "-n", hub, "link", "set", port, "master", "bridge", "up")
-            run("ip", "-n", space, "address", "add", f"{address}/24", "dev", "eth0")
-            run("ip", "-n", space, "link", "set", "eth0", "up")
+            self.connect(host, address)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -81,6 +77,36 @@ class Network:
         run("ip", "netns", "add", space)
         self.spaces.append(space)
         run("ip", "-n", space, "link", "set", "lo", "up")
+
+    def connect(self, host: str, address: str) -> None:
+        hub, space = self.space("hub"), self.space(host)
+        self.add(space)
+        port = f"to-{address.rsplit('.')[-1]}"
+        run("ip", "-n", hub, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", space)
+        run("ip", "-n", hub, "link", "set", port, "master", "bridge", "up")
+        run("ip", "-n", space, "address", "add", f"{address}/24", "dev", "eth0")
+        run("ip", "-n", space, "link", "set", "eth0", "up")
+
+    @contextlib.contextmanager
+    def machine(self, host: str) -> Iterator[str]:
+        """A further machine, with an address that no other has had, and without a name for it."""
+        address = f"10.79.0.{next(self.unused)}"
+        self.connect(host, address)
+        try:
+            yield address
+        finally:
+            self.spaces.remove(self.space(host))
+            run("ip", "netns", "delete", self.space(host))
+
+    @contextlib.contextmanager
+    def inside(self, host: str) -> Iterator[None]:
+        """The sockets that this thread opens meanwhile belong to that machine."""
+        with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{self.space(host)}") as other:
+            assert LIBC.setns(other.fileno(), 0) == 0, os.strerror(ctypes.get_errno())
+            try:
+                yield
+            finally:
+                assert LIBC.setns(own.fileno(), 0) == 0, os.strerror(ctypes.get_errno())
 
     def redis(self, host: str, *words: str, password: str = "") -> str:
         """What redis-cli says on that machine."""

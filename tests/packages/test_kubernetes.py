@@ -13,10 +13,11 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from machines import ROOT, Network, Podman, run, until
+from chart import MANIFESTS, make_credentials
+from kubelet import environment
+from machines import ROOT, Network, Podman, until
 
-DIRECTORY = ROOT / "packaging/kubernetes"
-FILES = sorted(DIRECTORY.glob("*.yaml"))
+FILES = sorted(MANIFESTS.glob("*.yaml"))
 PODS = [f"ringlane-{number}" for number in range(3)]
 
 
@@ -31,8 +32,8 @@ def test_an_example_is_valid(file: pathlib.Path) -> None:
 
 
 def test_the_autoscaler_fits_the_cluster() -> None:
-    file = DIRECTORY / "autoscaler.yaml"
-    autoscaler, pods = documents(file)[0]["spec"], documents(DIRECTORY / "cluster.yaml")[-1]
+    file = MANIFESTS / "autoscaler.yaml"
+    autoscaler, pods = documents(file)[0]["spec"], documents(MANIFESTS / "cluster.yaml")[-1]
     assert autoscaler["scaleTargetRef"].items() <= (pods | pods["metadata"]).items()
     assert autoscaler["minReplicas"] == pods["spec"]["replicas"]
     assert autoscaler["metrics"][0]["external"]["metric"]["name"] in (ROOT / "docs/metrics.md").read_text()
@@ -43,35 +44,12 @@ def test_the_autoscaler_fits_the_cluster() -> None:
     kubernetes_validate.validate(pods, "1.31", strict=True)
 
 
-def environment(container: dict[str, Any], pod: str) -> dict[str, str]:
-    """The variables of a container, with what they refer to."""
-    found: dict[str, str] = {}
-    for variable in container["env"]:
-        value = variable.get("value", "")
-        for name, earlier in found.items():
-            value = value.replace(f"$({name})", earlier)
-        match variable.get("valueFrom"):
-            case {"secretKeyRef": _}:
-                value = "secret"
-            case {"fieldRef": {"fieldPath": field}}:
-                value = {
-                    "metadata.name": pod,
-                    "metadata.namespace": "default",
-                    "metadata.labels['topology.kubernetes.io/zone']": f"zone-of-{pod}",
-                }[field]
-        found[variable["name"]] = value
-    return found
-
-
 class Files:
     """The secrets, made as the manual says, and the volumes of the pods."""
 
     def __init__(self, directory: pathlib.Path) -> None:
         self.directory = directory
-        steps = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/security.md").read_text(), re.M | re.S)
-        (names,) = re.findall(r'NAMES=".*"', (ROOT / "docs/install.md").read_text())
-        run("env", "-C", directory, "bash", "-ec", re.sub("NAMES=.*", names, steps[0]) + steps[1])
-        self.passwords = dict(re.findall(r"user (\w+) on >(\w+)", (directory / "users.acl").read_text()))
+        self.passwords = make_credentials(directory)
         for secret, files in {
             "ringlane-tls": ["tls.crt", "tls.key"],
             "ringlane-users": ["users.acl"],
@@ -84,7 +62,10 @@ class Files:
         """The options with which podman runs a pod's container."""
         (container,) = template["containers"]
         secrets = {it["name"]: it["secret"]["secretName"] for it in template["volumes"] if "secret" in it}
-        options = [f"--env={name}={value}" for name, value in environment(container, pod).items()]
+        labels = {"topology.kubernetes.io/zone": f"zone-of-{pod}"}
+        metadata = {"name": pod, "namespace": "default", "labels": labels}
+        variables = environment(container, metadata, lambda _: {"cluster-password": "secret"})
+        options = [f"--env={name}={value}" for name, value in variables.items()]
         for mount in container["volumeMounts"]:
             source = self.directory / secrets.get(mount["name"], pod)
             source.mkdir(exist_ok=True)
@@ -102,7 +83,7 @@ class Files:
 def test_the_single_server_keeps_its_keys_in_its_volume(
     image: str, podman: Podman, network: Network, tmp_path: pathlib.Path
 ) -> None:
-    of_kind = {document["kind"]: document["spec"] for document in documents(DIRECTORY / "single.yaml")}
+    of_kind = {document["kind"]: document["spec"] for document in documents(MANIFESTS / "single.yaml")}
     template = of_kind["Deployment"]["template"]["spec"]
     (container,) = template["containers"]
     files = Files(tmp_path)
@@ -118,7 +99,7 @@ def test_the_single_server_keeps_its_keys_in_its_volume(
 def test_the_pods_of_the_cluster_find_each_other(
     image: str, podman: Podman, network: Network, tmp_path: pathlib.Path
 ) -> None:
-    of_kind = {document["kind"]: document["spec"] for document in documents(DIRECTORY / "cluster.yaml")}
+    of_kind = {document["kind"]: document["spec"] for document in documents(MANIFESTS / "cluster.yaml")}
     pods = of_kind["StatefulSet"]["template"]["spec"]
     (container,) = pods["containers"]
     files = Files(tmp_path)

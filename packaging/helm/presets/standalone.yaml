@@ -1,0 +1,3 @@
+# A standalone server that restarts with its keys.
+persistence:
+  mode: snapshots
