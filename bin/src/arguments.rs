@@ -1,5 +1,5 @@
 //! This module parses the command line. Each setting is an option, and is parsed as Redis parses it: everything up to
-//! the next option is its value. clap prints the help and parses the subcommands other than `ping`.
+//! the next option is its value. clap prints the help and parses the subcommands that take no settings.
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
@@ -10,9 +10,12 @@ use ringlane_settings::{Group, INCLUDE, Kind, ROWS, Row, nearest, row_named};
 
 use crate::backup::{Backup, arguments as backup};
 use crate::check::Check;
+use crate::cluster::apply::Apply;
 use crate::cluster::arguments as cluster;
 use crate::cluster::command::Asking;
+use crate::doctor::Doctor;
 use crate::import::{Import, arguments as import};
+use crate::locator::Locator;
 use crate::manual::Manual;
 use crate::ping::Ping;
 use crate::plan::{Planning, arguments as plan};
@@ -31,6 +34,8 @@ const BACKUP: &str = "backup";
 const CLUSTER: &str = "cluster";
 const REGION: &str = "region";
 const PING: &str = "ping";
+const DOCTOR: &str = "doctor";
+pub const APPLY: &str = "apply";
 const PLAN: &str = "plan";
 const TOP: &str = "top";
 const WARM: &str = "warm";
@@ -56,6 +61,7 @@ Examples:
   ringlane --port 0                               listen on a free port and print it
   ringlane --join cache1,cache2,cache3 --requirepass \"$PASSWORD\"   form a cluster; run this on each host
   ringlane cluster status                         show the health of the cluster
+  ringlane doctor                                 check that the server or cluster is fit for production
   ringlane top                                    show live statistics
   ringlane region status                          show the links to other regions
   ringlane ping --ready                           check that the server is ready for clients
@@ -88,9 +94,39 @@ pub enum Request {
     Plan(Box<Planning>),
     /// Write the pages of the manual.
     Write(Box<Manual>),
-    /// Check the health of the server that has these settings.
-    Ping(Box<Ping>, Given),
+    /// Talk to the server that has these settings.
+    Visit(Visit, Box<Locator>, Given),
     Serve(Given),
+}
+
+/// The subcommands that take the server's settings, and find the server by them.
+#[derive(Clone, Copy, Debug)]
+pub enum Visit {
+    Ping(Ping),
+    Doctor(Doctor),
+    Apply(Apply),
+}
+
+impl Visit {
+    /// Returns the subcommand with which `words` begin, and the number of words that name it.
+    fn named(words: &[OsString]) -> Option<(Self, usize)> {
+        match words {
+            [first, ..] if first == PING => Some((Self::Ping(Ping::default()), 1)),
+            [first, ..] if first == DOCTOR => Some((Self::Doctor(Doctor::default()), 1)),
+            [first, second, ..] if first == CLUSTER && second == APPLY => {
+                Some((Self::Apply(Apply::default()), 2))
+            }
+            _ => None,
+        }
+    }
+
+    fn flag(&mut self, word: &str) -> bool {
+        match self {
+            Self::Ping(ping) => ping.flag(word),
+            Self::Doctor(doctor) => doctor.flag(word),
+            Self::Apply(apply) => apply.flag(word),
+        }
+    }
 }
 
 /// The settings on the command line, and the other sources that it names.
@@ -115,23 +151,27 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
     if words.first().is_some_and(|word| PROGRAMS.iter().any(|program| word == program)) {
         words.remove(0);
     }
-    if words.first().is_some_and(|word| COMMANDS.iter().any(|command| word == command)) {
+    let (mut visit, name_words) = Visit::named(&words).unzip();
+    if visit.is_none()
+        && words.first().is_some_and(|word| COMMANDS.iter().any(|command| word == command))
+    {
         return with_clap(words);
     }
-    let mut ping = words.first().is_some_and(|word| word == PING).then(Ping::default);
-    let mut given = Given::default();
-    let mut rest = &words[usize::from(ping.is_some())..];
+    let (mut given, mut locator) = (Given::default(), Locator::default());
+    let (name, mut rest) = words.split_at(name_words.unwrap_or(0));
     while let Some((word, after)) = rest.split_first() {
         rest = after;
         let text = word.to_str().unwrap_or_default();
-        if let Some(ping) = &mut ping
-            && let Some(after) = ping.option(text, rest, &mut given.settings)?
+        if visit.as_mut().is_some_and(|visit| visit.flag(text)) {
+            continue;
+        }
+        if visit.is_some()
+            && let Some(after) = locator.option(text, rest, &mut given.settings)?
         {
             rest = after;
         } else if OTHERS.contains(&text) {
             let flag = if text == "-v" { OsString::from("-V") } else { word.clone() };
-            let command = ping.map(|_| OsString::from(PING));
-            return with_clap(command.into_iter().chain([flag]).collect());
+            return with_clap(name.iter().cloned().chain([flag]).collect());
         } else if text == "-" {
             given.input = true;
         } else if let Some(option) = text.strip_prefix("--") {
@@ -142,10 +182,10 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
             given.file(word)?;
         }
     }
-    Ok(match ping {
-        Some(ping) => {
-            ping.adjust(&mut given.settings);
-            Request::Ping(Box::new(ping), given)
+    Ok(match visit {
+        Some(visit) => {
+            locator.adjust(&mut given.settings);
+            Request::Visit(visit, Box::new(locator), given)
         }
         None => Request::Serve(given),
     })
@@ -248,7 +288,7 @@ fn unknown(option: &str) -> String {
     }
 }
 
-/// Parses a command line that neither starts nor pings a server.
+/// Parses a command line that has no settings.
 fn with_clap(words: Vec<OsString>) -> Result<Request, String> {
     let first = words.first().and_then(|word| word.to_str()).unwrap_or_default().to_owned();
     let matches =
@@ -285,7 +325,7 @@ fn with_clap(words: Vec<OsString>) -> Result<Request, String> {
 
 fn command() -> Command {
     let mut command = Command::new("ringlane")
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(concat!(env!("CARGO_PKG_VERSION"), " (", env!("SOURCE_COMMIT"), ")"))
         .disable_help_subcommand(true)
         .about("Ringlane is a distributed in-memory cache that works with any Redis client")
         .after_help(AFTER_HELP)
@@ -318,6 +358,7 @@ fn command() -> Command {
         .subcommand(Check::command(CHECK))
         .subcommand(plan::command(PLAN))
         .subcommand(Ping::command(PING))
+        .subcommand(Doctor::command(DOCTOR))
         .subcommand(manual_command());
     for group in Group::ALL {
         for row in ROWS.iter().filter(|row| row.group == group) {
@@ -416,9 +457,13 @@ mod tests {
         match parse(std::iter::once("ringlane".to_owned()).chain(words).map(Into::into)) {
             Ok(Request::Print(text)) => text,
             Ok(Request::Serve(given)) => written(&given),
-            Ok(Request::Ping(ping, given)) => {
-                let ready = if ping.ready { "ready? " } else { "" };
-                format!("{ready}{}{}", ping.host.unwrap_or_default(), written(&given))
+            Ok(Request::Visit(visit, locator, given)) => {
+                let visit = match visit {
+                    Visit::Ping(Ping::Answer) => String::new(),
+                    Visit::Ping(Ping::BeReady) => "ready? ".to_owned(),
+                    other => format!("{other:?} "),
+                };
+                format!("{visit}{}{}", locator.password_and_host(), written(&given))
             }
             Ok(Request::Write(manual)) => manual.directory.display().to_string(),
             Ok(Request::Import(import)) => import.from,
@@ -447,9 +492,18 @@ mod tests {
             ("ping --host cache2 --requirepass x", "cache2:requirepass=x"),
             ("ping --host=::1", "::1:"),
             ("ping --host", "! option '--host' needs a value"),
-            ("ping -h cache2 -p 7000 -a x", "cache2:port=7000,requirepass=x"),
+            ("ping -h cache2 -p 7000 -a x", "x@cache2:port=7000"),
             ("ping --tls -p 6380 --cacert ca.crt --cert=a.crt r.toml", "r.toml:"),
-            ("ping --user ada -a x", ":requirepass=x"),
+            ("ping --user ada -a x", "x@:"),
+            ("ping --serving", "Ping(Serve) :"),
+            ("ping --ready --serving", "ready? :"),
+            ("doctor r.toml --json", "Doctor(Doctor { json: true }) r.toml:"),
+            ("doctor --ready", "! unknown option '--ready'; `ringlane --help` lists the options"),
+            (
+                "cluster apply --copies 2 --dry-run",
+                "Apply(Apply { is_dry_run: true, changes_layout: false }) :copies=2",
+            ),
+            ("cluster -p 7000 apply", "! put the options after `cluster apply`"),
             ("ping --user default on nopass", ":user=default on nopass"),
             ("ping rediss://:secret@cache2", ":"),
             ("ping --redy", "! unknown option '--redy'; `ringlane --help` lists the options"),
@@ -460,6 +514,7 @@ mod tests {
             assert_eq!(parsed(line), expected, "{line}");
         }
         assert!(parsed("ping --help").contains("ringlane ping --ready /etc"));
+        assert!(parsed("cluster apply --help").contains("--change-layout"));
     }
 
     #[test]

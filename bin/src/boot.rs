@@ -9,7 +9,7 @@ use ringlane_cluster_control::Options;
 use ringlane_http::{Http, HttpListeners};
 use ringlane_origin::Origins;
 use ringlane_serve::Server;
-use ringlane_settings::Settings;
+use ringlane_settings::{Settings, Sources};
 
 use crate::background::Background;
 use crate::cluster::node::{self, Node};
@@ -27,11 +27,13 @@ use crate::{allocator, import};
 /// Serves until a signal or `SHUTDOWN` ends it. The error is one line that says what to change.
 pub fn serve(
     settings: &Arc<Settings>,
+    sources: Sources,
     logs: Destination,
     background: Option<Background>,
 ) -> Result<(), String> {
     panics_end_the_process();
     allocator::introduce();
+    ringlane_serve::set_commit(env!("SOURCE_COMMIT"));
     let start = settings.start();
     ringlane_serve::rename_commands(start.renames.as_slice())
         .map_err(|error| format!("rename-command: {error}"))?;
@@ -52,7 +54,7 @@ pub fn serve(
         }
         None => HttpListeners::none(),
     };
-    let (mut server, node) = start_server(settings)?;
+    let (mut server, node) = start_server(settings, sources)?;
     let (node, options) = node.unzip();
     let started = origins.start(settings, server.lanes());
     let announcer =
@@ -119,14 +121,17 @@ fn load(
 }
 
 /// Starts the server and, if `join` is set, the node's control plane, whose options are returned with it.
-fn start_server(settings: &Arc<Settings>) -> Result<(Server, Option<(Node, Options)>), String> {
+fn start_server(
+    settings: &Arc<Settings>,
+    sources: Sources,
+) -> Result<(Server, Option<(Node, Options)>), String> {
     let start = settings.start();
     let Some(cluster) = &start.cluster else {
         let server = ringlane_serve::start_unloaded(settings, None, start.directory)
             .map_err(|error| error.to_string())?;
         return Ok((server, None));
     };
-    let (options, knows_cluster) = node::options(settings, cluster)?;
+    let (options, knows_cluster) = node::options(settings, sources, cluster)?;
     let directory = ringlane_cluster_control::directory(&start.directory, start.port);
     let server =
         ringlane_serve::start_unloaded(settings, Some(HashSeed(options.hash_seed)), directory)
@@ -199,6 +204,7 @@ fn announce(server: &Server, http: &Http, settings: &Settings) {
     let start = settings.start();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
+        commit = env!("SOURCE_COMMIT"),
         lanes = start.lanes,
         lane_ports,
         maxmemory = settings.live().maxmemory.unwrap_or(0),

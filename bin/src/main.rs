@@ -14,10 +14,13 @@ mod boot;
 mod check;
 mod cluster;
 mod columns;
+mod doctor;
 mod ending;
 mod import;
+mod info;
 mod lane_count;
 mod limits;
+mod locator;
 mod logs;
 mod machine;
 mod manual;
@@ -40,8 +43,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use address_space::AddressSpace;
-use arguments::{Given, Request};
+use arguments::{Given, Request, Visit};
 use background::Background;
+use locator::Locator;
 use ringlane_settings::{Settings, Sources};
 
 fn main() -> ExitCode {
@@ -87,12 +91,7 @@ fn run() -> Result<(), String> {
         Request::Warm(warm) => return warm.run(),
         Request::Check(check) => return check.run(),
         Request::Write(manual) => return manual.write(),
-        Request::Ping(ping, given) => {
-            let settings =
-                Settings::load_for_client(machine::probe(Path::new("/")), &sources(given)?);
-            print!("{}", ping.run(&settings.map_err(|error| error.to_string())?)?);
-            return Ok(());
-        }
+        Request::Visit(visit, locator, given) => return run_visit(visit, &locator, given),
         Request::Serve(given) => given,
     };
     let sources = sources(given)?;
@@ -112,7 +111,21 @@ fn run() -> Result<(), String> {
     if let Some(address_space) = address_space {
         address_space.apply(&settings);
     }
-    boot::serve(&Arc::new(settings), logs, background)
+    boot::serve(&Arc::new(settings), sources, logs, background)
+}
+
+fn run_visit(visit: Visit, locator: &Locator, given: Given) -> Result<(), String> {
+    let settings = Settings::load_for_client(machine::probe(Path::new("/")), &sources(given)?);
+    let settings = settings.map_err(|error| error.to_string())?;
+    match visit {
+        Visit::Ping(ping) => print!("{}", ping.run(locator, &settings)?),
+        Visit::Doctor(doctor) => doctor.run(locator, &settings)?,
+        Visit::Apply(apply) => {
+            let settings = settings.with_acl_file().map_err(|error| error.to_string())?;
+            print!("{}", apply.run(locator, &settings)?);
+        }
+    }
+    Ok(())
 }
 
 /// Collects the sources of settings, and reads the settings file if one is named.

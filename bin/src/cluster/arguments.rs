@@ -8,9 +8,11 @@ use ringlane_client::Endpoint;
 use ringlane_cluster_control::{Layout, NODE_PORT_OFFSET};
 use ringlane_settings::{parse_bytes, variable};
 
+use super::apply::Apply;
 use super::command::{Action, Asking};
 use super::target::{NodePort, Target};
 use crate::address::{Address, DEFAULT_PORT};
+use crate::arguments::APPLY;
 use crate::remote::{self, TlsArguments};
 
 /// The environment variables that may hold the password: first that of redis-cli, then that of the server.
@@ -28,6 +30,7 @@ Examples:
   ringlane cluster status
   ringlane cluster status --wait              wait until a restarted node has caught up
   ringlane cluster drain cache2               move the data off cache2 before you remove it
+  ringlane cluster apply ringlane.toml        give the cluster the classes and users of a changed file
   ringlane cluster layout single              make one node the primary of all keys
   ringlane cluster weights cache1=2 cache2=1  give cache1 twice the share of cache2";
 
@@ -87,6 +90,7 @@ pub fn command(name: &'static str) -> Command {
         .disable_help_flag(true)
         .args(remote::options().chain(options()).map(|option| option.global(true)))
         .subcommands(SUBCOMMANDS.map(subcommand))
+        .subcommand(Apply::command(APPLY))
 }
 
 /// The options that select a server, for every command that connects to one.
@@ -190,6 +194,7 @@ pub fn read(matches: &ArgMatches) -> Result<Asking, String> {
             },
             "layout" => Action::Layout { layout: text("layout") },
             "takeover" => Action::Takeover,
+            APPLY => return Err(format!("put the options after `cluster {APPLY}`")),
             _ => unreachable!("clap accepts no other subcommand"),
         },
     })

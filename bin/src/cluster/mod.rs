@@ -6,13 +6,19 @@
 //! | `settings.rs` | the settings that the control plane reads |
 //! | `arguments.rs` | the command line of `ringlane cluster` |
 //! | `command.rs` | its subcommands, which query a node and wait for changes |
+//! | `seeds.rs` | the comparison of the settings that only a new cluster takes with what the cluster has |
+//! | `unapplied.rs` | that comparison on a running node |
+//! | `apply.rs` | `ringlane cluster apply`, which removes the differences |
 //! | `target.rs` | the node that they ask |
 //! | `report.rs` | the status as text |
 
+pub mod apply;
 pub mod arguments;
 pub mod command;
 pub mod node;
 mod origins;
-mod report;
+pub mod report;
+mod seeds;
 mod settings;
-mod target;
+pub mod target;
+mod unapplied;

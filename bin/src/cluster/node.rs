@@ -12,7 +12,7 @@ use ringlane_cluster_control::{
 };
 use ringlane_http::ClusterStatus;
 use ringlane_serve::{Adoption, Lanes, Server, Stopper};
-use ringlane_settings::{ClusterSettings, Settings, StartSettings};
+use ringlane_settings::{ClusterSettings, Settings, Sources, StartSettings};
 
 use super::origins::NodeOrigins;
 use super::settings::{NodeSettings, derived_hash_seed};
@@ -43,15 +43,20 @@ pub struct Node {
 /// The node cannot start with these settings or this directory. The message says what to change.
 pub fn options(
     settings: &Arc<Settings>,
+    sources: Sources,
     cluster: &ClusterSettings,
 ) -> Result<(Options, bool), String> {
     let start = settings.start();
+    let live = NodeSettings::new(Arc::clone(settings))?;
+    live.watch_files(sources).map_err(|error| {
+        format!("cannot start the thread that watches the settings files: {error}")
+    })?;
     let mut options = Options {
         dir: start.directory.clone(),
         listen: Vec::new(),
         source: None,
         join: cluster.join.clone(),
-        live: Arc::new(NodeSettings::new(Arc::clone(settings))?),
+        live: Arc::new(live),
         hash_seed: derived_hash_seed(&settings.live()),
         address: Address {
             host: cluster.announce_host.clone().unwrap_or_default(),

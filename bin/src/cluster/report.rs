@@ -28,7 +28,8 @@ pub fn page(status: &Status) -> String {
         page.push_str(&table(status));
     }
     let drain_notes = status.nodes.iter().filter_map(drain_note).collect();
-    for lines in [notes(status), drain_notes, hot_shards(status), warnings(status)]
+    let warnings = warnings(status).iter().map(|warning| format!("! {warning}")).collect();
+    for lines in [notes(status), drain_notes, hot_shards(status), warnings]
         .iter()
         .filter(|lines| !lines.is_empty())
     {
@@ -38,7 +39,7 @@ pub fn page(status: &Status) -> String {
 }
 
 /// Returns the warnings that follow from the status, and then those that the node reports.
-fn warnings(status: &Status) -> Vec<String> {
+pub fn warnings(status: &Status) -> Vec<String> {
     let last_replicas =
         status.irreplaceable().filter(|node| node.standing == StandingStatus::Serves);
     let last_replicas = last_replicas.map(|NodeStatus { address, alone, lives, .. }| {
@@ -57,10 +58,10 @@ fn warnings(status: &Status) -> Vec<String> {
     let only_voter = status.only_voter().map(|NodeStatus { address, .. }| {
         format!("{address} is the only voter. If it goes down, the cluster stops serving.")
     });
-    let all = last_replicas
+    last_replicas
         .chain(only_voter)
-        .chain(status.zone_risks.iter().chain(&status.warnings).cloned());
-    all.map(|warning| format!("! {warning}")).collect()
+        .chain(status.zone_risks.iter().chain(&status.warnings).cloned())
+        .collect()
 }
 
 /// Returns the cluster's id, its layout, copies, zones and capacity, the state of its origins, its plain links, and the
@@ -181,7 +182,7 @@ fn shard_count(count: usize) -> String {
 }
 
 /// Formats a size in the units of `maxmemory`.
-fn size(bytes: u64) -> String {
+pub fn size(bytes: u64) -> String {
     if bytes < 10 << 30 { format!("{}mb", bytes >> 20) } else { format!("{}gb", bytes >> 30) }
 }
 

@@ -7,14 +7,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ringlane_cluster_control::capacity::gauge::Goal;
 use ringlane_cluster_control::{
-    ClusterUsers, CommonSettings, FailureTimeout, Layout, LiveOptions, ScalingOptions, TlsPolicy,
+    CommonSettings, FailureTimeout, Layout, LiveOptions, ScalingOptions, TlsPolicy, Topology,
     USERS_BYTES_MAX, UsersChange, Zone,
 };
-use ringlane_settings::{Catalog, LiveSettings, OriginKind, OriginSettings, Secret, Settings};
-use ringlane_store::{Class, Classes};
+use ringlane_settings::{
+    Catalog, LiveSettings, OriginKind, OriginSettings, Secret, Settings, Sources,
+};
+use ringlane_store::Class;
 use ringlane_tls::node::Credentials;
 use sha2::{Digest, Sha256};
 
+use super::unapplied::Unapplied;
 use crate::machine;
 
 /// The settings that should be the same on all nodes, besides the origins.
@@ -25,8 +28,7 @@ pub struct NodeSettings {
     settings: Arc<Settings>,
     /// The passwords that were set last, kept if other machines can reach the node port, so that it always needs one.
     last: Option<Mutex<Vec<Secret>>>,
-    /// The classes that the node was started with. The cluster's replace them in `settings`.
-    classes: Classes,
+    unapplied: Arc<Unapplied>,
     encoded_catalog: Option<Arc<[u8]>>,
     users: Option<UsersChange>,
     /// See `LiveOptions::configured_protocols`.
@@ -60,7 +62,13 @@ impl NodeSettings {
             classes.all().iter().map(Class::protocol).fold(3, u16::max),
             settings.live().users.iter().map(|user| user.protocol()).fold(3, u16::max),
         ];
-        Ok(Self { settings, last, classes, encoded_catalog, users, protocols, origins, cores })
+        let unapplied = Arc::new(Unapplied::new(&settings));
+        Ok(Self { settings, last, unapplied, encoded_catalog, users, protocols, origins, cores })
+    }
+
+    /// Keeps `unapplied` true when the files among these sources of the settings change.
+    pub fn watch_files(&self, sources: Sources) -> std::io::Result<()> {
+        self.unapplied.watch(&self.settings, sources)
     }
 }
 
@@ -112,17 +120,8 @@ impl LiveOptions for NodeSettings {
         self.encoded_catalog.clone()
     }
 
-    fn differing_classes(&self, cluster: &[u8]) -> Vec<String> {
-        if self.classes.all().is_empty() {
-            return Vec::new();
-        }
-        let (own, cluster) = (&self.classes, Catalog::decode(cluster).unwrap_or_default().classes);
-        let names: BTreeSet<String> =
-            own.all().iter().chain(cluster.all()).map(|class| class.name().to_owned()).collect();
-        names
-            .into_iter()
-            .filter(|name| own.named(name.as_bytes()) != cluster.named(name.as_bytes()))
-            .collect()
+    fn unapplied(&self, table: &Topology) -> Vec<String> {
+        self.unapplied.find(table, &self.settings)
     }
 
     fn differing_regions(&self, cluster: &[u8]) -> Vec<String> {
@@ -147,10 +146,6 @@ impl LiveOptions for NodeSettings {
 
     fn configured_protocols(&self) -> [u16; 2] {
         self.protocols
-    }
-
-    fn differing_users(&self, cluster: &ClusterUsers) -> Vec<String> {
-        self.settings.differing_users(cluster.iter())
     }
 
     fn user_with_node_password(&self) -> Option<String> {
@@ -201,8 +196,8 @@ pub fn derived_hash_seed(live: &LiveSettings) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ringlane_settings::{Machine, Sources};
-    use ringlane_store::Class;
+    use ringlane_settings::Machine;
+    use ringlane_store::Classes;
 
     use super::*;
 
@@ -214,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_classes_of_the_start_are_compared_by_name() {
+    fn the_classes_of_the_start_are_offered_after_the_cluster_has_replaced_them() {
         let classes = |lines: [&str; 3]| {
             let parsed =
                 lines.map(|line| Class::parse(&line.split(' ').collect::<Vec<_>>()).unwrap());
@@ -225,14 +220,11 @@ mod tests {
         let settings = settings(&[]);
         let without = NodeSettings::new(Arc::clone(&settings)).unwrap();
         assert_eq!(without.configured_classes(), None);
-        assert!(without.differing_classes(&cluster.encode()).is_empty());
 
         settings.update_classes(|_| Ok(own.clone())).unwrap();
         let node = NodeSettings::new(Arc::clone(&settings)).unwrap();
         settings.update_classes(|_| Ok(cluster.clone())).unwrap();
         assert_eq!(node.configured_classes(), Some(own.encode().into()));
-        assert!(node.differing_classes(&own.encode()).is_empty());
-        assert_eq!(node.differing_classes(&cluster.encode()), ["b", "c", "d"]);
     }
 
     #[test]

@@ -8,9 +8,9 @@ use console::Term;
 use ringlane_client::{Connection, Error, bytes, elements, number};
 use ringlane_resp::Value;
 
-use super::info::Info;
 use super::screen::{Page, Slow, Step};
 use crate::address::Address;
+use crate::info::Info;
 use crate::remote;
 
 /// How long the server may take to accept and to answer.

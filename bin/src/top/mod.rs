@@ -5,10 +5,8 @@
 //! |---|---|
 //! | `arguments.rs` | the command line |
 //! | `command.rs` | the connection and the polling loop |
-//! | `info.rs` | parsing INFO |
 //! | `screen.rs` | the layout of the page |
 
 pub mod arguments;
 pub mod command;
-mod info;
 mod screen;

@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 
 use console::truncate_str;
 
-use super::info::Info;
+use crate::info::Info;
 
 /// The number of samples in a metric's history.
 const PAST_MAX: usize = 120;
@@ -222,7 +222,7 @@ fn compression(now: &Info) -> Vec<String> {
         ("region links", "region_link_compression_ratio"),
     ];
     let totals = totals.map(|(title, name)| (title.to_owned(), now.number(name)));
-    let classes = now.of_classes("compression_ratio").into_iter();
+    let classes = now.of_each("class_", "compression_ratio").into_iter();
     let all =
         totals.into_iter().chain(classes.map(|(name, ratio)| (format!("class {name}"), ratio)));
     let texts: Vec<String> = all

@@ -242,6 +242,7 @@ pub struct NodeStatus {
     pub node: String,
     /// The address of its main port.
     pub address: String,
+    pub tls_port: Option<u16>,
     pub zone: Option<String>,
     pub standing: StandingStatus,
     /// Whether it has a lease, or `None` if the answering node is not the Raft leader.

@@ -1,5 +1,5 @@
 //! Defines the *common settings*: those that each node has for itself, but that should be the same on all nodes. If
-//! they differ, the cache behaves differently after a failover.
+//! they differ, the cache behaves differently after a failover. Along with them, a node reports what it has not applied.
 
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, fields, write_list, write_text};
 
@@ -11,6 +11,10 @@ const TEXT_BYTES_MAX: usize = 512;
 /// One node's values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommonSettings(Vec<CommonSetting>);
+
+/// The texts of `LiveOptions::unapplied`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unapplied(Vec<Text>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CommonSetting {
@@ -48,6 +52,16 @@ impl CommonSettings {
     }
 }
 
+impl Unapplied {
+    pub fn new(texts: Vec<String>) -> Self {
+        Self(texts.into_iter().take(SETTINGS_MAX).map(Text::new).collect())
+    }
+
+    pub fn texts(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|text| text.0.as_str())
+    }
+}
+
 impl Text {
     fn new(mut text: String) -> Self {
         while text.len() > TEXT_BYTES_MAX {
@@ -70,6 +84,16 @@ impl Wire<'_> for Text {
 fields! { CommonSetting { name, value } }
 
 impl Wire<'_> for CommonSettings {
+    fn write(&self, out: &mut Vec<u8>) {
+        write_list(&self.0, out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        from.list(SETTINGS_MAX).map(Self)
+    }
+}
+
+impl Wire<'_> for Unapplied {
     fn write(&self, out: &mut Vec<u8>) {
         write_list(&self.0, out);
     }

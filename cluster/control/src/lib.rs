@@ -59,8 +59,8 @@ pub use ringlane_cluster_core::Layout;
 pub use ringlane_cluster_core::capacity;
 pub use ringlane_cluster_core::referral::{Endpoint, Referral};
 pub use ringlane_cluster_core::settings::{Copies, FailureTimeout};
-pub use ringlane_cluster_core::topology::{Address, FailoverPorts};
-pub use ringlane_cluster_core::users::{ClusterUsers, USERS_BYTES_MAX, UsersChange};
+pub use ringlane_cluster_core::topology::{Address, FailoverPorts, Topology};
+pub use ringlane_cluster_core::users::{USERS_BYTES_MAX, UsersChange};
 pub use ringlane_cluster_core::zones::Zone;
 pub use start_facts::{find_start_facts, has_cluster};
 #[doc(hidden)]

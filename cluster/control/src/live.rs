@@ -3,11 +3,11 @@
 use std::fmt::{self, Debug};
 use std::sync::Arc;
 
-use ringlane_cluster_core::Layout;
 use ringlane_cluster_core::capacity::gauge::Goal;
 use ringlane_cluster_core::settings::FailureTimeout;
-use ringlane_cluster_core::users::{ClusterUsers, UsersChange};
+use ringlane_cluster_core::users::UsersChange;
 use ringlane_cluster_core::zones::Zone;
+use ringlane_cluster_core::{Layout, Topology};
 use ringlane_tls::node::Credentials;
 
 use crate::common_settings::CommonSettings;
@@ -68,12 +68,13 @@ pub trait LiveOptions: Debug + Send + Sync {
     /// The encoded cache classes and regions that this node was started with, if there were any.
     fn configured_classes(&self) -> Option<Arc<[u8]>>;
 
-    /// The names of the classes in which the configured ones, if there are any, differ from these encoded ones.
-    fn differing_classes(&self, _: &[u8]) -> Vec<String> {
+    /// Describes each of the classes, the users, `copies` and `layout` in which this node's configuration differs from
+    /// the table. Each text completes the words "is configured with".
+    fn unapplied(&self, _: &Topology) -> Vec<String> {
         Vec::new()
     }
 
-    /// The same for the name of the region and its links, which are encoded together with the classes.
+    /// The name of the region and those of its links, as far as the configured ones differ from these encoded ones.
     fn differing_regions(&self, _: &[u8]) -> Vec<String> {
         Vec::new()
     }
@@ -84,11 +85,6 @@ pub trait LiveOptions: Debug + Send + Sync {
     /// The oldest protocols whose nodes can read the configured classes, and the configured users.
     fn configured_protocols(&self) -> [u16; 2] {
         [3, 3]
-    }
-
-    /// The names of the users in which the configured ones, if there are any, differ from these.
-    fn differing_users(&self, _: &ClusterUsers) -> Vec<String> {
-        Vec::new()
     }
 
     /// The name of a restricted user that has a password of the node port.

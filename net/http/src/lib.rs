@@ -58,3 +58,4 @@ mod watched;
 pub use cache::region_status_json;
 pub use cluster::ClusterStatus;
 pub use listen::{Http, HttpListeners, StartError};
+pub use observe::alert_summary;

@@ -186,6 +186,8 @@ pub struct Status {
     pub has_journal: bool,
     pub journal_bytes: u64,
     pub base_bytes: u64,
+    /// The free space for the journal and the snapshot. It is measured only while the settings ask for either.
+    pub free_bytes: Option<u64>,
     /// It covers the compressed frames of the journal.
     pub compression: Totals,
     pub late_syncs: u64,

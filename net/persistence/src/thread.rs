@@ -30,6 +30,9 @@ const TICK: Duration = Duration::from_millis(50);
 const REST_TICK: Duration = Duration::from_millis(500);
 const QUIET: Duration = Duration::from_secs(2);
 
+/// How often the free space of the directory is measured.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// How long the last save waits for the commands in progress.
 const IDLE_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -93,6 +96,7 @@ struct Persistence {
     items: Vec<Item>,
     /// Once the server is leaving, whether it saves first.
     saves_at_end: Option<bool>,
+    measured_at: Option<Instant>,
 }
 
 impl Persistence {
@@ -113,6 +117,7 @@ impl Persistence {
             position: Position::default(),
             items: Vec::new(),
             saves_at_end: None,
+            measured_at: None,
         };
         this.work_until(|it| !it.journaling.is_beginning());
         this.stage = Stage::Serving;
@@ -171,6 +176,7 @@ impl Persistence {
             let (has_more, live) = (self.take_items(), self.server.settings.live());
             self.server.disk().disk_queue.set_memory(live.maxmemory);
             self.tend(&live);
+            self.measure_free_space(&live);
             let orders = self.give_orders(&live);
             if is_done(self) {
                 return;
@@ -183,6 +189,19 @@ impl Persistence {
             } else {
                 std::thread::park();
             }
+        }
+    }
+
+    fn measure_free_space(&mut self, live: &LiveSettings) {
+        if !live.append_only && live.save_points.is_empty() {
+            if self.measured_at.take().is_some() {
+                self.server.disk().status().free_bytes = None;
+            }
+        } else if self.measured_at.is_none_or(|at| at.elapsed() >= MEASURE_INTERVAL) {
+            self.measured_at = Some(Instant::now());
+            // Lanes take the lock of the status, so it must not wait for the file system.
+            let free_bytes = ringlane_disk::journal::free_bytes(&self.server.paths.directory);
+            self.server.disk().status().free_bytes = free_bytes;
         }
     }
 

@@ -239,8 +239,9 @@ pub fn start_unloaded(
     let (plain, tls) = Ports::open(&start)?;
     let cold_files = open_cold_files(&start)?;
     let unix = open_unix_socket(&start)?;
-    let (way, threads) = start_threads(&start, settings.live().maxmemory)?;
+    let Threads { way, threads, uring_error } = start_threads(&start, settings.live().maxmemory)?;
     let mut shared = new_shared(&start, hash_seed, (&plain, &tls), way);
+    shared.uring_error = uring_error;
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
     let paths = choose_paths(&start, directory, &mut shared);
@@ -488,15 +489,20 @@ fn open_unix_socket(start: &StartSettings) -> Result<Option<Listener>, StartErro
     start.unix_socket.as_ref().map(open).transpose()
 }
 
+struct Threads {
+    way: Way,
+    threads: Vec<LaneThread>,
+    /// Why `io auto` could not use `io_uring`. It is empty otherwise.
+    uring_error: String,
+}
+
 /// Starts the lanes' threads, all with the same I/O backend: `io_uring`, unless the setting `io` or the kernel requires
 /// epoll.
-fn start_threads(
-    start: &StartSettings,
-    maxmemory: Option<u64>,
-) -> Result<(Way, Vec<LaneThread>), StartError> {
+fn start_threads(start: &StartSettings, maxmemory: Option<u64>) -> Result<Threads, StartError> {
     let start_by = |way| {
         let threads = thread::start(way, start.lanes, &start.cores);
-        threads.map(|threads| (way, threads)).map_err(|failure| match (failure, way) {
+        let started = threads.map(|threads| Threads { way, threads, uring_error: String::new() });
+        started.map_err(|failure| match (failure, way) {
             (Failure::Ring(source), Way::Uring(_)) => StartError::Ring(source),
             (Failure::Ring(source), Way::Epoll) => StartError::Lane(source),
             (Failure::Thread(source), _) => StartError::Thread(source),
@@ -515,7 +521,7 @@ fn start_threads(
                 info!(
                     "serving by epoll, which costs a system call for each read and each send. {reason}"
                 );
-                start_by(Way::Epoll)
+                Ok(Threads { uring_error: reason.to_string(), ..start_by(Way::Epoll)? })
             }
             other => other,
         },

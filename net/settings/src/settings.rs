@@ -187,19 +187,26 @@ impl Settings {
     /// Defaults of this machine, overridden by the sources in their order. It reads the certificates and the ACL file.
     pub fn load(machine: Machine, sources: &Sources) -> Result<Self, SourceError> {
         let mut settings = Self::load_for_client(machine, sources)?;
-        let mut values = lock(&settings.values);
+        let values = lock(&settings.values);
         if tls::is_used(&values) {
             let options = tls::checked_options(&values).map_err(SourceError::Unusable)?;
             let certificates = Certificates::load(&options)
                 .map_err(|error| SourceError::Unusable(error.to_string()))?;
             settings.certificates = Some(Arc::new(certificates));
         }
+        drop(values);
+        settings.with_acl_file()
+    }
+
+    /// Adds the users of `aclfile`, if that is set, to what `load_for_client` has read.
+    pub fn with_acl_file(self) -> Result<Self, SourceError> {
+        let mut values = lock(&self.values);
         if values.path(Id::Aclfile).is_some() {
             let declared = users::read_acl_file(&values).map_err(SourceError::Unusable)?;
             values.users = UserTable::new(&declared, &values);
         }
-        settings.publish(values);
-        Ok(settings)
+        self.publish(values);
+        Ok(self)
     }
 
     /// Like `load`, but without the files that only the server needs, which a client may not be allowed to read.
@@ -478,6 +485,11 @@ impl Settings {
     /// Whether `layout` was given at the start.
     pub fn was_layout_given(&self) -> bool {
         self.differing.has_layout
+    }
+
+    /// Whether `copies` was given at the start.
+    pub fn was_copies_given(&self) -> bool {
+        self.differing.has_copies
     }
 
     /// Makes CONFIG show the layout that the cluster has.

@@ -218,6 +218,8 @@ pub(crate) struct Differing {
     pub capped: Vec<String>,
     /// Whether `layout` was given. The cluster's layout overrides it.
     pub has_layout: bool,
+    /// The same for `copies`.
+    pub has_copies: bool,
 }
 
 /// Overrides `values` by these entries, in their order. Classes and origins are skipped.
@@ -249,6 +251,7 @@ pub(crate) fn apply(
         values.put(row, &text, machine).map_err(|invalid| refusal(row, text, origin, invalid))?;
         bind_is_given |= row.position == Id::Bind as usize && !is_presumed;
         differing.has_layout |= row.position == Id::Layout as usize;
+        differing.has_copies |= row.is(Id::Copies);
         let needs_tls = tls::is_option(row) || row.is(Id::TlsReplication);
         if row.group == Group::Inert && !differing.without_effect.contains(&name) {
             differing.without_effect.push(name);

@@ -379,7 +379,10 @@ impl Node {
                 has_users: self.marks.has(Mark::HasUsers),
             }),
             Request::Load { from, report } => self.note_load(from, *report),
-            Request::Common { from, settings } => self.answer_common_settings(from, &settings),
+            Request::Common { from, settings, unapplied } => {
+                self.note_unapplied(from, unapplied);
+                self.answer_common_settings(from, &settings)
+            }
             // The transport handles these itself.
             Request::Append(_)
             | Request::Vote(_)

@@ -107,6 +107,7 @@ impl Node {
         };
         super::zones::describe(&zones::exposures(table, &who_votes, is_there), &mut status);
         self.describe_journals(&mut status);
+        self.describe_unapplied(&mut status);
         self.describe_load(&mut status);
         self.describe_origins(&mut status);
         status.health = Some(status.judge());
@@ -266,6 +267,7 @@ fn of_node(node: NodeId, facts: &NodeFacts, control: &Control) -> NodeStatus {
     NodeStatus {
         node: name(node),
         address: main_port(facts),
+        tls_port: Some(facts.address.tls_port).filter(|port| *port > 0),
         zone: facts.address.zone.name().map(str::to_owned),
         standing: match facts.standing {
             Standing::Serves => StandingStatus::Serves,

@@ -10,7 +10,7 @@ use ringlane_cluster_core::topology::HOST_BYTES_MAX;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, fields, write_bytes, write_text};
 use ringlane_cluster_core::{Member, NodeId};
 
-use crate::common_settings::CommonSettings;
+use crate::common_settings::{CommonSettings, Unapplied};
 use crate::raft::encoding::{Ballot, Id, read_entries, write_entries};
 use crate::raft::{Saved, TypeConfig, Vote};
 
@@ -62,6 +62,7 @@ pub enum Request {
     Common {
         from: NodeId,
         settings: CommonSettings,
+        unapplied: Unapplied,
     },
 }
 
@@ -182,10 +183,11 @@ impl Wire<'_> for Request {
                 from.write(out);
                 report.write(out);
             }
-            Self::Common { from, settings } => {
+            Self::Common { from, settings, unapplied } => {
                 12u8.write(out);
                 from.write(out);
                 settings.write(out);
+                unapplied.write(out);
             }
         }
     }
@@ -214,7 +216,11 @@ impl Wire<'_> for Request {
             9 => Self::Stays,
             10 => Self::Invite { lane: Wire::read(from)?, by: Wire::read(from)? },
             11 => Self::Load { from: Wire::read(from)?, report: Wire::read(from)? },
-            12 => Self::Common { from: Wire::read(from)?, settings: Wire::read(from)? },
+            12 => Self::Common {
+                from: Wire::read(from)?,
+                settings: Wire::read(from)?,
+                unapplied: Wire::read(from)?,
+            },
             13.. => return Err(Malformed::Meaningless),
         })
     }

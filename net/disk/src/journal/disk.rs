@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::thread;
 
-use rustix::fs::{FlockOperation, flock, fstatvfs};
+use rustix::fs::{FlockOperation, StatVfs, flock, fstatvfs, statvfs};
 
 /// A removed file of this size is freed by a thread of its own, so that the next sync does not wait for that.
 const BACKGROUND_FREE_BYTES_MIN: u64 = 64 << 20;
@@ -131,10 +131,19 @@ impl Output for File {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        let facts = fstatvfs(self).ok().filter(|it| it.f_blocks > 0)?;
-        let is_root = rustix::process::geteuid().is_root();
-        Some((if is_root { facts.f_bfree } else { facts.f_bavail }).saturating_mul(facts.f_frsize))
+        free_bytes_of(&fstatvfs(self).ok()?)
     }
+}
+
+/// How much more this process may write to the file system of a directory, if that tells.
+pub fn free_bytes(directory: &Path) -> Option<u64> {
+    free_bytes_of(&statvfs(directory).ok()?)
+}
+
+fn free_bytes_of(facts: &StatVfs) -> Option<u64> {
+    let is_root = rustix::process::geteuid().is_root();
+    let blocks = if is_root { facts.f_bfree } else { facts.f_bavail };
+    (facts.f_blocks > 0).then(|| blocks.saturating_mul(facts.f_frsize))
 }
 
 /// Closes a file of this size that has no name. The last close frees its blocks.

@@ -21,7 +21,7 @@ mod writer;
 pub use active::SyncJob;
 pub use chain::{Chain, Damage, Frame};
 pub use directory::exists;
-pub use disk::lacks_space;
+pub use disk::{free_bytes, lacks_space};
 pub use repair::{keep_copy, set_aside, truncate};
 pub use writer::{Journal, RewriteEnd, Target};
 

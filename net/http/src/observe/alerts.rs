@@ -161,6 +161,11 @@ pub fn title(name: &str) -> String {
     format!("Ringlane{}", name.split('-').map(word).collect::<String>())
 }
 
+/// What is wrong while the alert of this name fires.
+pub fn summary(name: &str) -> Option<&'static str> {
+    ALERTS.iter().find(|alert| alert.name == name).map(|alert| alert.summary)
+}
+
 /// Whether any alert is turned on.
 pub fn are_on(settings: &AlertSettings) -> bool {
     ALERTS.iter().any(|alert| alert.beyond.threshold(settings) > 0.0)

@@ -10,6 +10,7 @@ mod rules;
 mod watcher;
 mod webhook;
 
+pub use alerts::summary as alert_summary;
 pub use watcher::Watcher;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -112,6 +112,8 @@ pub struct Shared {
     pub permit: Permit,
     /// The I/O backend, as INFO reports it.
     pub way: &'static str,
+    /// Why the server has fallen back to epoll, if it has.
+    pub uring_error: String,
     pub main_port: u16,
     pub lane_ports: Vec<u16>,
     /// The same ports for TLS. A port that is not open is 0.
@@ -201,6 +203,7 @@ impl Shared {
             node_directory: None,
             permit: Permit::default(),
             way: "",
+            uring_error: String::new(),
             main_port,
             tls_port: 0,
             tls_lane_ports: vec![0; lane_ports.len()],

@@ -15,6 +15,7 @@ mod scraped;
 mod tls;
 mod traffic;
 
+pub use self::process::set_commit;
 use crate::metrics::table::{Each, Section, Shown};
 
 /// In the order in which they are printed.

@@ -108,6 +108,9 @@ pub const PERSISTENCE: &[Metric] = metrics! {
     "aof_delayed_fsync" Counter Count Process(|it| status(it).late_syncs.into()),
         "Background syncs of the journal that have taken more than 2 seconds."
         => "redis_aof_delayed_fsync" Gauge;
+    "disk_free_bytes" Gauge Bytes Process(|it| Value::Signed(status(it).free_bytes.map_or(-1, |bytes| bytes as i64))),
+        "The free space for snapshots and the journal, as of the last 5 seconds. It is -1 if both are off, or the file \
+         system does not tell.";
     "persistence_problems" Gauge Count Process(|it| status(it).problems.len().into()),
         "How many of loading, the journal and saving have a problem.";
     "persistence_error" Text Count Process(|it| status(it).problems.values().next().cloned().unwrap_or_default().into()),

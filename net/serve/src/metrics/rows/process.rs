@@ -1,5 +1,7 @@
 //! These rows describe the process: the INFO sections `server`, `replication`, `cpu` and `cluster`.
 
+use std::sync::OnceLock;
+
 use ringlane_command::REDIS_VERSION;
 use ringlane_io::clock;
 use ringlane_metrics::process::{self, CpuTime};
@@ -12,11 +14,20 @@ use crate::metrics::table::Source::{Always, Cluster, Import, Process, ReplicaNod
 use crate::metrics::table::{Facts, Metric, metrics};
 use crate::shared::directory::ReplicaNode;
 
+static COMMIT: OnceLock<&'static str> = OnceLock::new();
+
+/// Names the commit of the program. The program brings it, so that a new commit does not rebuild this crate.
+pub fn set_commit(commit: &'static str) {
+    COMMIT.get_or_init(|| commit);
+}
+
 pub const SERVER: &[Metric] = metrics! {
     "redis_version" Text Count Process(|_| REDIS_VERSION.into()),
         "The Redis version whose commands this server implements."
         => "redis_instance_info" Info;
     "ringlane_version" Text Count Process(|_| env!("CARGO_PKG_VERSION").into()), "The Ringlane version.";
+    "ringlane_commit" Text Count Process(|_| COMMIT.get().copied().unwrap_or("unknown").into()),
+        "The first 8 digits of the commit that the server was built from, or `unknown`.";
     "server_name" Text Count Always("ringlane"), "Always `ringlane`.";
     "redis_mode" Text Count Process(|it| if it.is_cluster { "cluster" } else { "standalone" }.into()),
         "The mode that clients see on this port: `cluster` or `standalone`."
@@ -27,6 +38,8 @@ pub const SERVER: &[Metric] = metrics! {
     "arch_bits" Gauge Count Process(|_| u64::from(usize::BITS).into()), "Width of a memory address in bits." => ;
     "multiplexing_api" Text Count Process(|it| it.shared.way.into()),
         "The I/O backend: `io_uring` or `epoll`. See the setting `io`.";
+    "io_uring_error" Text Count Process(|it| it.shared.uring_error.clone().into()),
+        "Why `io auto` has fallen back to epoll, and what would allow io_uring; otherwise empty.";
     "monotonic_clock" Text Count Process(|_| clock::name().into()), "The clock that is used to measure durations.";
     "process_id" Gauge Count Process(|_| u64::from(std::process::id()).into()), "The process ID."
         => "redis_process_id", "redis_instance_info" Info;

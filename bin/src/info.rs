@@ -34,13 +34,13 @@ impl Info {
         lines.map(|line| line.split(',').filter_map(|pair| pair.split_once('=')).collect())
     }
 
-    /// One number of each class, by the names of the classes.
-    pub fn of_classes(&self, field: &str) -> BTreeMap<&str, f64> {
+    /// One number of each line that begins with `prefix`, such as `class_`, by the rest of the line's name.
+    pub fn of_each(&self, prefix: &str, field: &str) -> BTreeMap<&str, f64> {
         let numbers = self.fields.iter().filter_map(|(name, line)| {
-            let class = name.strip_prefix("class_")?;
+            let name = name.strip_prefix(prefix)?;
             let text =
                 line.split(',').find_map(|pair| pair.strip_prefix(field)?.strip_prefix('='))?;
-            Some((class, text.parse().ok()?))
+            Some((name, text.parse().ok()?))
         });
         numbers.collect()
     }

@@ -1,42 +1,31 @@
-//! This module parses the options that only `ringlane ping` has. They are mixed with the server's arguments, so clap
-//! only prints their help.
+//! This module parses the options of a `Locator`. They are mixed with the server's arguments, so clap only prints their
+//! help.
 
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, Command};
 
-use super::Ping;
+use super::Locator;
 use crate::address::Address;
 use crate::remote::{tls_options, uri_option, user_option};
 
 const SHORT_OPTIONS: [&str; 4] = ["-h", "-p", "-a", "-u"];
 
-const AFTER_HELP: &str = "\
-The port, password and certificates are read as the server reads them: from RINGLANE_* variables and from the file \
-that RINGLANE_CONFIG names. All server arguments are accepted, as are -h, -p and -a of redis-cli:
-  ringlane ping --ready /etc/ringlane/ringlane.toml --port 7000
-
-TLS is used if the server has no plain port, or if a TLS option is given. By default, exactly the certificate in \
-tls-cert-file is trusted, and the server's client certificate is presented.
-
-A server that refuses the password or the certificate still counts as alive. If the settings give no access, --ready \
-asks /ready at the HTTP port instead.";
-
-impl Ping {
-    pub fn command(name: &'static str) -> Command {
-        let ready = "Also check that the server is ready for clients, like /ready over HTTP. In a cluster, all shards \
-            must be served";
-        Command::new(name)
-            .about("Check whether a server responds, for use in health checks")
-            .after_help(AFTER_HELP)
-            .arg(Arg::new("ready").long("ready").action(ArgAction::SetTrue).help(ready))
-            .arg(
-                Arg::new("host")
-                    .long("host")
-                    .value_name("HOST")
-                    .help("The server's host [default: this machine]"),
-            )
+impl Locator {
+    /// Adds the options and their help to a subcommand. `example` begins its command line, and `more` ends its help.
+    pub fn complete(command: Command, example: &str, more: &str) -> Command {
+        let help = format!(
+            "The port, password and certificates are read as the server reads them: from RINGLANE_* variables and from \
+             the file that RINGLANE_CONFIG names. All server arguments are accepted, as are -h, -p and -a of redis-cli:\n  \
+             ringlane {example} /etc/ringlane/ringlane.toml --port 7000\n\n\
+             TLS is used if the server has no plain port, or if a TLS option is given. By default, exactly the \
+             certificate in tls-cert-file is trusted, and the server's client certificate is presented.\n\n{more}"
+        );
+        let host = Arg::new("host").long("host").value_name("HOST");
+        command
+            .after_help(help)
+            .arg(host.help("The server's host [default: this machine]"))
             .arg(uri_option())
             .arg(user_option().help("The ACL user to log in as, with -a or REDISCLI_AUTH"))
             .args(tls_options())
@@ -58,7 +47,6 @@ impl Ping {
             value.map(str::to_owned).ok_or_else(|| format!("option '{name}' needs a value"))
         };
         match (name, attached) {
-            ("--ready", None) => self.ready = true,
             ("--tls", None) => self.tls.tls = true,
             ("--insecure", None) => self.tls.insecure = true,
             // Without a value, this asks for help.
@@ -69,10 +57,7 @@ impl Ping {
                 self.port = port.parse().ok();
                 settings.push(("port".to_owned(), port));
             }
-            ("-a" | "--pass", _) => {
-                self.has_password = true;
-                settings.push(("requirepass".to_owned(), value()?));
-            }
+            ("-a" | "--pass", _) => self.password = Some(value()?),
             ("-u" | "--uri", _) => self.address = Some(Address::read(&value()?)?),
             ("--cacert" | "--cacertdir", _) => self.tls.cacert = Some(value()?.into()),
             ("--cert", _) => self.tls.cert = Some(value()?.into()),

@@ -1,0 +1,166 @@
+//! This module implements `ringlane cluster apply`, which gives a running cluster the seeds of a node's settings. It sends
+//! the commands that an operator would, so each change is checked as usual, and running it again continues after a failure.
+
+use std::io::{self, Write};
+
+use clap::{Arg, ArgAction, Command};
+use ringlane_client::{accepted, bytes};
+use ringlane_settings::Settings;
+
+use super::command::{Action, Asking};
+use super::seeds::{Difference, Differences, Seeds, Values, Words};
+use crate::locator::{Locator, Session};
+
+const AFTER_HELP: &str = "\
+If the settings define any class, the cluster's other classes are removed, and the same goes for users except default. \
+Whatever the settings do not mention stays as it is. The login needs the right to run INFO, CONFIG, CLASS and ACL.";
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Apply {
+    is_dry_run: bool,
+    changes_layout: bool,
+}
+
+impl Apply {
+    pub fn command(name: &'static str) -> Command {
+        let flag = |name, help| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
+        let command = Command::new(name)
+            .about("Give the cluster the classes, users, copies and layout of a node's settings")
+            .arg(flag("dry-run", "Only show the differences"))
+            .arg(flag("change-layout", "Allow a change of the layout, which is refused otherwise"));
+        Locator::complete(command, "cluster apply", AFTER_HELP)
+    }
+
+    /// Takes a flag of this subcommand. Returns false for any other word.
+    pub fn flag(&mut self, word: &str) -> bool {
+        match word {
+            "--dry-run" => self.is_dry_run = true,
+            "--change-layout" => self.changes_layout = true,
+            _ => return false,
+        }
+        true
+    }
+
+    /// Prints the differences and removes them. Returns the last line to print.
+    ///
+    /// # Errors
+    /// The cluster cannot be reached or refuses a change. The changes before that one have been made.
+    pub fn run(self, locator: &Locator, settings: &Settings) -> Result<String, String> {
+        let configured = Seeds::configured(settings);
+        if configured.is_empty() {
+            return Err(
+                "the settings have no class, user, copies or layout: name the node's settings file"
+                    .to_owned(),
+            );
+        }
+        let mut session = Session::open(locator, settings)?;
+        let mut config = session.config()?;
+        let target = session.node_port(&config).ok_or_else(|| {
+            format!(
+                "{} is a standalone server, which reads its settings when it restarts",
+                session.endpoint()
+            )
+        })?;
+        let (users, classes) = (session.users()?, session.classes()?);
+        let cluster = Seeds::new(&classes, users, config.remove("copies"), config.remove("layout"));
+        let differences = configured.differences(&cluster);
+        let lines = describe(&differences);
+        if lines.is_empty() {
+            return Ok("The cluster already has these settings.\n".to_owned());
+        }
+        // A closed standard output must not stop the changes.
+        let _ = writeln!(io::stdout(), "{}", lines.join("\n"));
+        if self.is_dry_run {
+            return Ok("Nothing was changed.\n".to_owned());
+        }
+        let Differences { classes, users, copies, layout } = differences;
+        if layout.is_some() && !self.changes_layout {
+            return Err(
+                "nothing was changed, because another layout affects which programs work: add \
+                 --change-layout if you mean it (see docs/cluster.md#layouts)"
+                    .to_owned(),
+            );
+        }
+        change_classes(&mut session, &classes)?;
+        if let Some(Values { configured, .. }) = copies {
+            session.call("CONFIG", &[b"SET", b"copies", configured.as_bytes()], accepted)?;
+        }
+        change_users(&mut session, users)?;
+        // This comes last, because it closes connections.
+        if let Some(Values { configured, .. }) = layout {
+            let action = Action::Layout { layout: Some(configured) };
+            Asking { target: Box::new(target), json: false, action }.run()?;
+        }
+        Ok("The cluster now has these settings.\n".to_owned())
+    }
+}
+
+/// Returns a line for each difference. The rules of users are left out, because they contain the hashes of passwords.
+fn describe(differences: &Differences) -> Vec<String> {
+    let line = |kind: &str, difference: &Difference| {
+        let verb = match (&difference.in_cluster, &difference.configured) {
+            (None, _) => "add",
+            (_, None) => "remove",
+            _ => "change",
+        };
+        format!("{verb} {kind} {}", difference.name.escape_ascii())
+    };
+    let text =
+        |words: &Words| String::from_utf8_lossy(&words.join(&b' ')).escape_debug().to_string();
+    let classes = differences.classes.iter().map(|class| {
+        let sides: Vec<String> =
+            class.in_cluster.iter().chain(&class.configured).map(text).collect();
+        format!("{}: {}", line("class", class), sides.join(" -> "))
+    });
+    let values = [("copies", &differences.copies), ("layout", &differences.layout)].into_iter();
+    let values = values.filter_map(|(name, values)| {
+        let Values { configured, in_cluster } = values.as_ref()?;
+        Some(format!("change {name}: {in_cluster} -> {configured}"))
+    });
+    classes.chain(differences.users.iter().map(|user| line("user", user))).chain(values).collect()
+}
+
+fn change_classes(session: &mut Session<'_>, classes: &[Difference]) -> Result<(), String> {
+    // A class cannot change its prefix, and no two classes can have the same one.
+    let prefix = |words: &Option<Words>| words.as_ref().and_then(|it| it.first().cloned());
+    for Difference { name, configured, in_cluster } in classes {
+        if in_cluster.is_some() && prefix(in_cluster) != prefix(configured) {
+            send(session, "CLASS", &[b"DEL", name], &[])?;
+        }
+    }
+    for Difference { name, configured, .. } in classes {
+        if let Some(words) = configured {
+            send(session, "CLASS", &[b"SET", name], words)?;
+        }
+    }
+    Ok(())
+}
+
+fn change_users(session: &mut Session<'_>, mut users: Vec<Difference>) -> Result<(), String> {
+    if users.is_empty() {
+        return Ok(());
+    }
+    // The user of this connection comes last, because its change may take away the right to make the others.
+    let own = session.call("ACL", &[b"WHOAMI"], bytes)?;
+    users.sort_by_key(|user| (user.name == own, user.configured.is_none()));
+    for Difference { name, configured, .. } in &users {
+        match configured {
+            Some(rules) => send(session, "ACL", &[b"SETUSER", name, b"reset"], rules)?,
+            None => send(session, "ACL", &[b"DELUSER", name], &[])?,
+        }
+    }
+    Ok(())
+}
+
+/// Sends a command whose arguments are a subcommand, a name and perhaps more, followed by `words`.
+fn send(
+    session: &mut Session<'_>,
+    command: &'static str,
+    first: &[&[u8]],
+    words: &[Vec<u8>],
+) -> Result<(), String> {
+    let arguments: Vec<&[u8]> =
+        first.iter().copied().chain(words.iter().map(Vec::as_slice)).collect();
+    let reply = session.call(command, &arguments, accepted);
+    reply.map(drop).map_err(|error| format!("cannot change {}: {error}", first[1].escape_ascii()))
+}

@@ -1,0 +1,171 @@
+//! This module compares the *seeds* with what a cluster has. These are the settings that only a new cluster takes from
+//! its nodes: the classes, the users, `copies` and `layout`. The status warns of the differences, and `ringlane cluster
+//! apply` removes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlane_settings::Settings;
+use ringlane_store::Class;
+
+const DEFAULT_USER: &[u8] = b"default";
+
+/// A warning names at most this many classes or users.
+const NAMES_MAX: usize = 6;
+
+/// What follows the name of a class or a user in CLASS SET or ACL SETUSER.
+pub type Words = Vec<Vec<u8>>;
+
+type Definitions = BTreeMap<Vec<u8>, Words>;
+
+/// A kind that the settings do not mention is empty or None, and is not compared.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Seeds {
+    classes: Definitions,
+    users: Definitions,
+    copies: Option<String>,
+    layout: Option<String>,
+}
+
+pub struct Differences {
+    pub classes: Vec<Difference>,
+    pub users: Vec<Difference>,
+    pub copies: Option<Values>,
+    pub layout: Option<Values>,
+}
+
+/// A class or a user in which the two sides differ. None means that this side lacks it.
+pub struct Difference {
+    pub name: Vec<u8>,
+    pub configured: Option<Words>,
+    pub in_cluster: Option<Words>,
+}
+
+pub struct Values {
+    pub configured: String,
+    pub in_cluster: String,
+}
+
+impl Seeds {
+    /// Reads settings that have just been loaded, before a cluster has replaced any of them.
+    pub fn configured(settings: &Settings) -> Self {
+        let live = settings.live();
+        let declares_default = settings.declares_default_user();
+        let users = live.users.iter().filter(|it| declares_default || it.name() != DEFAULT_USER);
+        let given = |name: &[u8]| settings.get(&[name]).pop().map(|(_, value)| value);
+        Self::new(
+            live.classes.all(),
+            users.map(|user| user.line()),
+            given(b"copies").filter(|_| settings.was_copies_given()),
+            given(b"layout").filter(|_| settings.was_layout_given()),
+        )
+    }
+
+    /// `users` are the lines of ACL LIST.
+    pub fn new(
+        classes: &[Class],
+        users: impl IntoIterator<Item = Vec<u8>>,
+        copies: Option<String>,
+        layout: Option<String>,
+    ) -> Self {
+        let class = |class: &Class| {
+            (class.name().into(), class.words().into_iter().skip(1).map(Vec::from).collect())
+        };
+        let user = |line: Vec<u8>| {
+            let mut words = line.split(|byte| *byte == b' ').skip(1).map(Vec::from);
+            Some((words.next()?, words.collect()))
+        };
+        let users = users.into_iter().filter_map(user).collect();
+        Self { classes: classes.iter().map(class).collect(), users, copies, layout }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub fn differences(&self, cluster: &Self) -> Differences {
+        let values = |configured: &Option<String>, in_cluster: &Option<String>| {
+            let (configured, in_cluster) = configured.clone().zip(in_cluster.clone())?;
+            (configured != in_cluster).then_some(Values { configured, in_cluster })
+        };
+        let mut users = compare(&self.users, &cluster.users);
+        // Settings that omit this user leave it as it is.
+        users.retain(|it| it.name != DEFAULT_USER || it.configured.is_some());
+        Differences {
+            classes: compare(&self.classes, &cluster.classes),
+            users,
+            copies: values(&self.copies, &cluster.copies),
+            layout: values(&self.layout, &cluster.layout),
+        }
+    }
+}
+
+impl Differences {
+    /// Returns a text for each kind that differs, which completes the words "is configured with".
+    pub fn summaries(&self) -> Vec<String> {
+        let named = [("classes", &self.classes), ("users", &self.users)].into_iter();
+        let named = named.filter(|(_, all)| !all.is_empty()).map(|(kind, all)| {
+            let names = all.iter().take(NAMES_MAX).map(|it| it.name.escape_ascii().to_string());
+            let more =
+                (all.len() > NAMES_MAX).then(|| format!("and {} more", all.len() - NAMES_MAX));
+            let names: Vec<String> = names.chain(more).collect();
+            format!("{kind} that differ from the cluster's ({})", names.join(", "))
+        });
+        let values = [("copies", &self.copies), ("layout", &self.layout)].into_iter();
+        let values = values.filter_map(|(name, values)| {
+            let Values { configured, in_cluster } = values.as_ref()?;
+            Some(format!("{name} {configured} instead of the cluster's {in_cluster}"))
+        });
+        named.chain(values).collect()
+    }
+}
+
+fn compare(configured: &Definitions, in_cluster: &Definitions) -> Vec<Difference> {
+    if configured.is_empty() {
+        return Vec::new();
+    }
+    let names: BTreeSet<&Vec<u8>> = configured.keys().chain(in_cluster.keys()).collect();
+    let differing = names.into_iter().filter(|name| configured.get(*name) != in_cluster.get(*name));
+    differing
+        .map(|name| Difference {
+            name: name.clone(),
+            configured: configured.get(name).cloned(),
+            in_cluster: in_cluster.get(name).cloned(),
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn seeds(classes: &[&str], users: &[&str], copies: Option<&str>) -> Seeds {
+        let class = |line: &&str| Class::parse(&line.split(' ').collect::<Vec<_>>()).unwrap();
+        let classes: Vec<Class> = classes.iter().map(class).collect();
+        let users = users.iter().map(|line| format!("user {line}").into_bytes());
+        Seeds::new(&classes, users, copies.map(str::to_owned), None)
+    }
+
+    #[test]
+    fn only_what_the_settings_mention_is_compared() {
+        let cluster = seeds(&["a a:", "b b: ttl 2s", "d d:"], &["default on", "app on"], Some("3"));
+        let many = ["1 on", "2 on", "3 on", "4 on", "5 on", "6 on", "7 on"];
+        for (configured, expected) in [
+            (seeds(&[], &[], None), ""),
+            (seeds(&["d d:", "a a:", "b b: ttl 2000ms"], &["app on"], Some("3")), ""),
+            (
+                seeds(&["a a:", "b b: ttl 1s", "c c:"], &[], None),
+                "classes that differ from the cluster's (b, c, d)",
+            ),
+            (
+                seeds(&[], &["default off"], Some("2")),
+                "users that differ from the cluster's (app, default); copies 2 instead of the cluster's 3",
+            ),
+            (
+                seeds(&[], &many, None),
+                "users that differ from the cluster's (1, 2, 3, 4, 5, 6, and 2 more)",
+            ),
+        ] {
+            assert_eq!(configured.differences(&cluster).summaries().join("; "), expected);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! This module implements `ringlane doctor`, which checks a running server or cluster against `docs/production.md`. It
+//! changes nothing.
+//!
+//! | file | job |
+//! |---|---|
+//! | `survey.rs` | asks the server, the status of its cluster and the other nodes |
+//! | `node.rs` | checks one node |
+//! | `cluster.rs` | checks the status, and compares the nodes |
+//! | `queues.rs` | finds job queues, and checks that they are safe |
+//! | `findings.rs` | collects the findings, and formats them |
+
+mod cluster;
+mod findings;
+mod node;
+mod queues;
+mod survey;
+
+use std::io::{self, Write};
+
+use clap::{Arg, ArgAction, Command};
+use ringlane_settings::Settings;
+
+use self::findings::Findings;
+use self::survey::Survey;
+use crate::locator::{Locator, Session};
+
+const AFTER_HELP: &str = "\
+Each finding is a warning or is serious, and comes with its remedy. The exit code is 1 if one is serious, or if the \
+server cannot be asked. Any node of a cluster leads to the others. The login needs the right to run INFO, CONFIG GET, \
+ACL LIST, CLASS LIST, SELECT, SCAN and TTL. docs/production.md lists the checks.";
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Doctor {
+    json: bool,
+}
+
+impl Doctor {
+    pub fn command(name: &'static str) -> Command {
+        let json = Arg::new("json").long("json").action(ArgAction::SetTrue);
+        let command = Command::new(name)
+            .about("Check whether a running server or cluster is fit for production")
+            .arg(json.help("Print the findings as one line of JSON"));
+        Locator::complete(command, "doctor", AFTER_HELP)
+    }
+
+    /// Takes a flag of this subcommand. Returns false for any other word.
+    pub fn flag(&mut self, word: &str) -> bool {
+        self.json |= word == "--json";
+        word == "--json"
+    }
+
+    /// Prints the findings.
+    ///
+    /// # Errors
+    /// A finding is serious, or the server cannot be asked.
+    pub fn run(self, locator: &Locator, settings: &Settings) -> Result<(), String> {
+        let mut session = Session::open(locator, settings)?;
+        let survey = Survey::take(&mut session)?;
+        let mut findings = Findings::new(survey.nodes.iter().map(|it| it.name.clone()).collect());
+        cluster::check(&survey, &mut findings);
+        for node in &survey.nodes {
+            node::check(node, &mut findings);
+        }
+        queues::check(&survey, &mut session, &mut findings);
+        // The exit code gives the verdict even if the reader has closed the pipe.
+        let _ =
+            write!(io::stdout(), "{}", if self.json { findings.json() } else { findings.text() });
+        if findings.any_is_serious() {
+            return Err("this set-up is not fit for production".to_owned());
+        }
+        Ok(())
+    }
+}
