@@ -1,4 +1,4 @@
-//! `perf/report` writes RESULTS.md from saved results.
+//! `perf/report` writes the saved results into RESULTS.md.
 
 use std::{fs, path::PathBuf};
 
@@ -7,7 +7,7 @@ use clap::Parser;
 use ringlane_perf::machine::Saved;
 
 /// Writes a page from the results that the other tools saved with --json. Each result appears with its table, machine,
-/// time and command.
+/// time and command. The text before and after the page's two markers is kept.
 #[derive(Parser)]
 #[command(name = "perf/report", version, verbatim_doc_comment)]
 struct Options {
@@ -18,6 +18,9 @@ struct Options {
     #[arg(long, short, default_value = "perf/RESULTS.md")]
     output: PathBuf,
 }
+
+const BEGIN: &str = "<!-- perf/report writes from here -->\n";
+const END: &str = "\n<!-- perf/report writes up to here -->\n";
 
 /// Titles in the order of the page.
 const TOOLS: [(&str, &str); 19] = [
@@ -49,7 +52,8 @@ fn main() -> std::process::ExitCode {
 fn run() -> Result<()> {
     let options = Options::parse();
     let saved = read(&options.saved)?;
-    fs::write(&options.output, page(&saved)?)
+    let old = fs::read_to_string(&options.output).unwrap_or_default();
+    fs::write(&options.output, splice(&old, &page(&saved)?))
         .with_context(|| options.output.display().to_string())?;
     println!("{}: {} results", options.output.display(), saved.len());
     Ok(())
@@ -84,18 +88,19 @@ fn files(path: &PathBuf) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// Replaces the text between the markers. A page without them is replaced as a whole.
+fn splice(old: &str, generated: &str) -> String {
+    let before = old.split_once(BEGIN).map_or("# Results\n\n", |(before, _)| before);
+    let after = old.split_once(END).map_or("", |(_, after)| after);
+    [before, BEGIN, generated, END, after].concat()
+}
+
 fn page(saved: &[Saved]) -> Result<String> {
     let unknown = saved.iter().find(|one| !TOOLS.iter().any(|(tool, _)| *tool == one.tool));
     if let Some(one) = unknown {
         bail!("a result of an unknown tool: {}", one.tool);
     }
-    let mut out = String::from(
-        "# Results\n\n`perf/report perf/results` generates this page. [README.md](README.md) says what each tool \
-         measures, and\n[EXPERIMENTS.md](EXPERIMENTS.md) has one-off measurements, including those of clusters and \
-         HTTP.\n\nThe machine's speed varies, so compare figures only within one run. A ratio is the median of the \
-         ratios of\nthe rounds, and a goal is the ratio that this project aims for \
-         ([why some are missed](EXPERIMENTS.md#beside-a-bare-server)).\n",
-    );
+    let mut out = String::new();
     for (tool, title) in TOOLS {
         let mut of_tool = saved.iter().filter(|one| one.tool == tool).peekable();
         if of_tool.peek().is_none() {
@@ -156,6 +161,6 @@ mod tests {
         let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
         let generated = page(&read(&[directory.join("results")]).unwrap()).unwrap();
         let published = fs::read_to_string(directory.join("RESULTS.md")).unwrap();
-        assert!(generated == published, "run `perf/report perf/results`");
+        assert!(splice(&published, &generated) == published, "run `perf/report perf/results`");
     }
 }
