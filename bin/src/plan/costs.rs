@@ -9,6 +9,7 @@ use serde_json::Value;
 
 const BUILT_IN: &str = include_str!("costs.json");
 const FORMAT_VERSION: u64 = 1;
+/// A longer file of costs is refused.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// No cost is greater, so no product of costs and rates overflows.

@@ -13,9 +13,10 @@ use super::events::{self, Event};
 use super::replies::{self, Query};
 use super::view::{Contact, View};
 
+/// A longer command is a protocol error, which closes the connection.
 const COMMAND_BYTES_MAX: usize = 4096;
 
-/// The channels and patterns of one connection, and the length of each.
+/// The channels and patterns of one connection, and the length of each. Further or longer ones are refused.
 const SUBSCRIPTIONS_MAX: usize = 64;
 const CHANNEL_BYTES_MAX: usize = 128;
 

@@ -4,7 +4,8 @@
 use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_store::Store;
 
-/// How long replicas first stay in memory. The time doubles with each suspension.
+/// How long a lane first spills no replicas after one has lost cold values again. The time doubles with each
+/// suspension.
 const SUSPENSION_MS_MIN: u64 = 60_000;
 const SUSPENSION_MS_MAX: u64 = 64 * SUSPENSION_MS_MIN;
 

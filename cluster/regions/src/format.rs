@@ -20,15 +20,17 @@ pub const PLAIN_VERSION: u8 = 1;
 pub const COMPRESSED_VERSION: u8 = 2;
 /// The version of the first request of a receiver that can also read listings.
 pub const LISTING_VERSION: u8 = 3;
+/// The longest request. A longer request or answer, also after decompression, restarts the session.
 pub const REQUEST_BYTES_MAX: usize = 128 << 10;
 /// An answer has one slice of states, of which the last may have any size.
 pub const ANSWER_BYTES_MAX: usize = STATE_BYTES_MAX + (2 << 20);
 /// The fewest and the most requests that a receiver keeps unanswered, so that the sender can answer at any time.
 pub const CREDIT_MIN: usize = 4;
 pub const CREDIT_MAX: usize = 64;
-/// The most unanswered requests of a session. Those beyond the credit carry instructions.
+/// The most unanswered requests of a session. Those beyond the credit carry instructions. One more restarts the
+/// session.
 pub const PULLS_MAX: usize = CREDIT_MAX + 8;
-/// The most scans that a session may have asked for at a time.
+/// The most scans that a session may have asked for at a time. One more restarts the session.
 pub const SCANS_MAX: usize = 128;
 /// The range of the time for which a sender stays silent.
 pub const HEARTBEAT_MS_MIN: u32 = 1000;

@@ -21,7 +21,8 @@ use crate::turn::Turn;
 /// The limits of one step. A unit takes about 100 ns.
 pub const SLICE_UNITS: usize = 2500;
 const SLICE_BYTES: usize = 128 << 10;
-/// The most bytes of answers that wait at a lane. Credit normally keeps them far below this.
+/// The most bytes of answers that wait at a lane. Credit normally keeps them far below this. An answer that does not
+/// fit restarts its session.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
 /// Above this many, the sessions give less credit.
 const QUEUED_BYTES_CROWDED: usize = 4 << 20;

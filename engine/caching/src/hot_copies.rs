@@ -10,7 +10,8 @@ use ringlane_base::{Database, Millis, SLOT_COUNT, Slot};
 use ringlane_entries::classes::ClassIndex;
 use ringlane_entries::{Key, OwnedKey};
 
-/// The most copies that a lane lends or holds, and the bytes of their keys and values.
+/// The most copies that a lane lends or holds, and the bytes of their keys and values. Beyond that, the key's own lane
+/// answers.
 pub const HOT_COPIES_MAX: usize = 1024;
 pub const HOT_COPIES_BYTES_MAX: usize = 4 << 20;
 /// The longest value, and the longest key, that is copied.

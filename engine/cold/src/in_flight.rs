@@ -10,6 +10,7 @@ use crate::writer::BUFFERS_MAX;
 /// The number of jobs that one store has in flight at most.
 pub const COLD_JOBS_MAX: usize = 128;
 const PROBES_MAX: usize = 2;
+/// The most reads of one store in flight. Further reads wait.
 pub const READS_MAX: usize = COLD_JOBS_MAX - BUFFERS_MAX - PROBES_MAX;
 
 /// The time between two checks counts for at most this part of the timeout, because the process may have been paused.

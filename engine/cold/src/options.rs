@@ -18,7 +18,8 @@ pub(crate) const BLOCK_BYTES_MAX: usize = 4096;
 
 /// Without a memory limit, the buffers are sized as for this one.
 const MEMORY_BYTES_DEFAULT: usize = 64 << 20;
-/// The parts of the memory that write buffers and fetched values take, and the bounds of each.
+/// The parts of the memory that write buffers and fetched values take, and the bounds of each. While the write buffers
+/// are full, victims are evicted instead of spilled, and under `noeviction` writes wait.
 const WRITE_PART: usize = Share::ColdWrites.part();
 const FETCH_PART: usize = Share::ColdFetches.part();
 const BUDGET_BYTES_MIN: usize = 128 << 10;

@@ -1,7 +1,8 @@
 //! This module decides which fetched values return to a full memory. Each promotion causes a spill, so values that
 //! are read only once share a budget. A value that was fetched shortly before is always worth it.
 
-/// The budget grows by this many bytes each millisecond, up to the maximum.
+/// The budget grows by this many bytes each millisecond, up to the maximum. While it is used up, only values that are
+/// read repeatedly are promoted.
 const BYTES_PER_MS: u64 = 2 << 10;
 pub const BUDGET_BYTES_MAX: u64 = 2 << 20;
 

@@ -30,7 +30,7 @@ const _: () = assert!(COLD_VALUE_BYTES_MAX < 1 << (64 - ColdValue::OFFSET_BITS))
 const STORED_BYTES_MIN: usize = 4 * ColdValue::BYTES;
 
 /// Fetches for which no client waits fail only when a stall has lasted this many read timeouts. Otherwise a short stall
-/// during a snapshot would evict every cold key.
+/// during a snapshot would evict every cold key. A save fails after half as many.
 pub const BACKGROUND_STALL_TIMEOUTS_MAX: u64 = 10;
 
 /// Nothing is written for this long after a write error.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use ringlane_entries::table::stored::COMPRESSED_BLOCK_BYTES;
 use ringlane_entries::{Key, OwnedKey};
 
-/// The memory of the queue.
+/// The most memory of the queue. A walk through the lane's keys finds the values that did not fit.
 pub const QUEUE_BYTES_MAX: usize = 512 << 10;
 
 /// Why a value is in the queue.

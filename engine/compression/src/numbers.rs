@@ -25,6 +25,7 @@ pub struct Numbers {
 
 impl Numbers {
     /// Returns a dictionary's number, which is valid at least until `release`. Returns None if all 255 are in use.
+    /// A class then keeps its dictionary, or stays without one.
     pub fn hold(&mut self, dictionary: &Arc<Dictionary>) -> Option<NonZeroU8> {
         let known = self
             .all

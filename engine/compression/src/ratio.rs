@@ -16,7 +16,7 @@ const WINDOW_BYTES: u64 = 4 << 20;
 const FALLEN: f64 = 0.8;
 /// A dictionary with a lower ratio is useless. Its ratio cannot fall, however the values change.
 const USEFUL_RATIO_MIN: f64 = 1.25;
-/// After this many incompressible values in a row, only one in `PROBE_INTERVAL` is tried.
+/// After this many incompressible values in a row, only one in `PROBE_INTERVAL` is tried, until one compresses.
 const FAILURES_MAX: u64 = 64;
 const PROBE_INTERVAL: u64 = 31;
 

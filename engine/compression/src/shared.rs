@@ -11,7 +11,7 @@ use ringlane_base::Millis;
 
 use super::training::{Sample, Trained, train};
 
-/// A class has enough samples when it has this many, or this many bytes of them.
+/// A class's dictionary is trained when it has this many samples, or this many bytes of them.
 const SAMPLES_MAX: usize = 2000;
 const CLASS_SAMPLE_BYTES_MAX: usize = 1 << 20;
 /// When the samples of all classes take this much, the class with the most is trained.
@@ -22,7 +22,8 @@ pub const FIRST_SAMPLE_BYTES: usize = 1 << 10;
 /// times as many samples as the previous one had.
 const PROVISIONAL_MS: u64 = 1000;
 const GROWTH: usize = 4;
-/// The time between two retrainings grows by `BACKOFF` while they follow each other closely.
+/// The time between two retrainings grows by `BACKOFF` while they follow each other closely. Meanwhile the class keeps
+/// its dictionary.
 const PAUSE_MS_MIN: u64 = 1000;
 const PAUSE_MS_MAX: u64 = 3_600_000;
 const BACKOFF: u64 = 4;

@@ -26,7 +26,8 @@ use crate::reads::ValueId;
 
 /// The samples that a store collects between two exchanges.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
-/// The former dictionaries of a class that stay in use for the values that they compress better.
+/// The former dictionaries of a class that stay in use for the values that they compress better. The values in memory
+/// that use an older one are recompressed or stored plain, if there is room.
 const FORMER_MAX: usize = 2;
 /// The work of a turn, beyond which values are stored plain and compressed later. It is that for a full block.
 pub const TURN_UNITS: usize = compression_units(COMPRESSED_BLOCK_BYTES);

@@ -25,7 +25,7 @@ use crate::state::{Place, State, time_limit};
 use crate::threads::{Seat, Threads};
 use crate::watched::{Socket, Watched};
 
-/// The maximum number of concurrent requests on one HTTP/2 connection.
+/// The maximum number of concurrent requests on one HTTP/2 connection. Further ones wait at the client.
 const REQUESTS_OF_ONE_MAX: u32 = 64;
 /// How long a peer of HTTP/2 may leave a ping unanswered.
 const PING_TIME: Duration = Duration::from_secs(20);

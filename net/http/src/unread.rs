@@ -19,7 +19,8 @@ use hyper::body::Incoming;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// The longest rest of a body that is discarded to keep an HTTP/1 connection open.
+/// The longest rest of a body that is discarded to keep an HTTP/1 connection open. After a longer one, the connection
+/// is closed once the response has been sent.
 const DISCARDED_BYTES_MAX: u64 = 64 << 10;
 
 /// Receives the body of a request if it is dropped before its end.

@@ -9,7 +9,8 @@ use ringlane_base::{Now, SLOT_COUNT, Slot};
 
 use crate::process::CpuTime;
 
-/// Keys that a lane counts for each that is wanted; more for less error.
+/// Keys that a lane counts for each that is wanted; more for less error. Beyond that, the lighter half is dropped, so a
+/// key's figure may be too low but never too high.
 const KEYS_PER_WANTED: usize = 20;
 
 /// Bytes that the names of a lane's counted keys take at most, for each metric.

@@ -29,6 +29,7 @@ const RETRY_MS: u64 = 5000;
 
 /// The reply to SYNC is sent in parts of this size, and the client has this long to take each.
 const PART_BYTES: u64 = 256 << 10;
+/// A slower client is disconnected.
 const PART_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The number of keys and, for a download, the file.

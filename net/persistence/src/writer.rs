@@ -32,6 +32,7 @@ const LAG_BYTES: usize = 8 << 20;
 
 /// The interval at which a stalled writer tries again. Meanwhile it keeps this part of `maxmemory`, within these bounds.
 const STALL_RETRY_MS: u64 = 250;
+/// If more changes than this arrive during a stall, only a rewrite makes the journal usable again.
 const STALLED_PART: usize = Share::StalledJournal.part();
 const STALLED_BYTES: (usize, usize) = (8 << 20, 64 << 20);
 

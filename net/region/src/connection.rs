@@ -13,7 +13,7 @@ use tokio::io::{
 
 use crate::failure::Failure;
 
-/// The limit for the reply to the login, and for the first line of any other reply.
+/// The limit for the reply to the login, and for the first line of any other reply. A longer one closes the connection.
 const HEAD_BYTES_MAX: u64 = 4096;
 
 /// How often an answer that waits for memory checks for it, and when it becomes overdue. The wait ends with its session, which

@@ -19,9 +19,9 @@ use tokio_rustls::TlsConnector;
 use crate::connection::{Stream, log_in};
 use crate::failure::Failure;
 
-/// The most connections of a link that are being opened at a time.
+/// The most connections of a link that are being opened at a time. Further ones wait, and fail if one of these fails.
 const ATTEMPTS_MAX: usize = 16;
-/// The time limit from the DNS lookup to the end of the login.
+/// The time limit from the DNS lookup to the end of the login. A slower attempt fails, and is repeated.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(4);
 /// How long the addresses and certificates are used for new connections before they are read again.
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use ringlane_serve::Lanes;
 use ringlane_settings::Settings;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// A link that keeps changing gets at most this many lines in each period.
+/// A link that keeps changing gets at most this many lines in each period. Its latest state is logged later.
 const LINES_MAX: usize = 10;
 const PERIOD_MS: u64 = 60_000;
 

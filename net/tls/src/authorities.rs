@@ -18,6 +18,7 @@ use crate::files::PemFile;
 use crate::trust::{Entry, Role};
 use crate::x509::Fields;
 
+/// A `tls-ca-cert-dir` with more entries is refused.
 pub const DIRECTORY_ENTRIES_MAX: usize = 4096;
 /// The most certificates that are added to a chain. Two CAs may have signed each other.
 const ADDED_ISSUERS_MAX: usize = 8;

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, ErrorKind, Write};
 use rustls::{Connection, ProtocolVersion};
 
 /// How much a peer may send without any plaintext in it, such as key updates and empty records. This is twice the
-/// longest message that rustls accepts.
+/// longest message that rustls accepts. A peer that sends more is disconnected.
 pub const BYTES_WITHOUT_PLAINTEXT_MAX: usize = 128 << 10;
 /// How much may be sent with TLS 1.2, which cannot change its keys. This is the bound for AES-GCM that rustls applies
 /// to full records.

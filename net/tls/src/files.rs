@@ -17,7 +17,7 @@ use crate::trust::Entry;
 use crate::x509::Fields;
 use crate::{LoadError, provider};
 
-/// A bundle of all public CAs has about 250 KB.
+/// A longer file is refused. A bundle of all public CAs has about 250 KB.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
 
 const MALFORMED: &str = "is malformed or cut off";

@@ -7,7 +7,7 @@ use std::time::Instant;
 use ringlane_base::LogLimit;
 use tracing::warn;
 
-/// How many lines of one kind are logged in a period.
+/// How many lines of one kind are logged in a period. Further ones are only counted.
 const LINES_MAX: usize = 10;
 const PERIOD_MS: u64 = 60_000;
 

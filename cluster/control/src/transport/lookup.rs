@@ -17,8 +17,8 @@ pub const LOOKUPS_MAX: usize = 16;
 /// Names whose last answer is remembered: more than the table and `--join` can hold together.
 const NAMES_MAX: usize = 2048;
 
-/// How long a caller waits for a name that has had no answer yet. The system's resolver takes five seconds for each name
-/// server that is down.
+/// How long a caller waits for a name that has had no answer yet. The system's resolver takes five seconds for each
+/// name server that is down. After that, the caller fails and tries again later.
 const FIRST_MAX: Duration = Duration::from_secs(20);
 
 /// How long a caller waits for a new answer before it takes the last one.

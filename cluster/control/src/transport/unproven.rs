@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+/// The most connections to the node port that have not authenticated. A further one closes the oldest.
 const UNPROVEN_MAX: usize = 64;
 
 /// No connection is closed for another before it is this old, so a burst of nodes that connect at once is only delayed.

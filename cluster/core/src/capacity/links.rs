@@ -6,7 +6,8 @@ use ringlane_base::LaneId;
 use crate::ids::{Member, SHARD_COUNT};
 use crate::layout::Layout;
 
-/// Two nodes with at most this many pairs of lanes have a request link for each pair.
+/// Two nodes with at most this many pairs of lanes have a request link for each pair. Otherwise they share one link for
+/// each lane of the larger node.
 pub const DIRECT_PAIRS_MAX: usize = 16;
 
 /// The connections between two control planes.

@@ -15,6 +15,7 @@ use crate::topology::Topology;
 /// How long a shard stays after its first shift. Each further shift doubles that, so that a load which keeps moving
 /// causes fewer and fewer handovers.
 pub const HOLD_MS: u64 = 10 * 60 * 1000;
+/// The longest stay is therefore about 21 hours.
 const DOUBLINGS_MAX: u8 = 7;
 
 #[derive(Clone, Debug, Default)]

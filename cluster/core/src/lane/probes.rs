@@ -13,6 +13,8 @@ use crate::ids::{Member, NodeId};
 const PING_MS: u64 = 100;
 
 /// The pause between other pings. Even at a calm lane, all links to a silent node are then pinged within two seconds.
+/// The silent failure of a single idle link takes this long for each link to that node to be noticed, or `SILENT_MS`
+/// after the next write.
 pub const PROBE_MS: u64 = 2000 - CALM_TURN_MS_MAX - TURN_MS_MAX - PING_MS;
 
 /// The pause between pings on a link whose replies show that it works.

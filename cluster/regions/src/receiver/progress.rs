@@ -4,7 +4,8 @@ use ringlane_base::{Database, Shard, ShardSet};
 
 use crate::status::LinkCounts;
 
-/// At most one in this many of a lane's shards is being compared, or is between a reset and the end of its refill.
+/// At most one in this many of a lane's shards is being compared, or is between a reset and the end of its refill. The
+/// others wait, except after a flush.
 const RESET_SHARE: usize = 32;
 
 #[derive(Default)]

@@ -18,7 +18,8 @@ use crate::ratio::stored_bytes;
 use crate::state::{TURN_UNITS, compression_units};
 use crate::{Compression, Host};
 
-/// A store is swamped if its own backlog of long writes exceeds the limit of the whole process by this much.
+/// A store is swamped if its own backlog of long writes exceeds the limit of the whole process by this much. All writes
+/// of its clients then wait, and so do the requests of other nodes.
 const SWAMPED_BYTES: usize = 2 * COMPRESSED_VALUE_BYTES_MAX;
 
 impl Compression {

@@ -12,7 +12,8 @@ use crate::Compression;
 use crate::reads::{Input, ValueId};
 use crate::state::decompression_units;
 
-/// The work of one slice of decompression. It ends with the block that reaches this.
+/// The work of one slice of decompression. It ends with the block that reaches this. Commands whose values are not
+/// decompressed by then wait for a later turn.
 const SLICE_UNITS: usize = decompression_units(COMPRESSED_BLOCK_BYTES * 3 / 2);
 /// Nothing is read ahead while tickets want this many plain bytes.
 const READ_AHEAD_BYTES_MAX: usize = 512 << 10;

@@ -16,10 +16,13 @@ use crate::summaries::HASHES_PER_BLOCK;
 use crate::vector::VersionVector;
 use crate::{Host, Regions, work_on_resets};
 
-/// Each of two rooms for tombstones has this fraction of the lane's memory, or these bytes if that has no limit.
+/// Each of two rooms for tombstones has this fraction of the lane's memory, or these bytes if that has no limit. The
+/// oldest tombstones of a full room are folded into summaries. Those from scans that have not ended may take as much
+/// again.
 const ROOM_PART: usize = 2 * Share::Tombstones.part();
 const ROOM_BYTES_MAX: usize = 256 << 20;
-/// The list of recent writes may take this fraction of the lane's memory, up to these bytes.
+/// The list of recent writes may take this fraction of the lane's memory, up to these bytes. A region that is further
+/// behind catches up by a scan.
 const RECENT_PART: usize = Share::RecentWrites.part();
 const RECENT_BYTES_MAX: usize = 8 << 20;
 

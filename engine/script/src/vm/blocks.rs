@@ -8,7 +8,8 @@ use std::ptr;
 const ALIGNMENT: usize = 16;
 /// Larger blocks are not kept.
 const SMALL_BYTES_MAX: usize = 128;
-/// Bytes of all blocks that are kept. A sanitizer has to see each block freed.
+/// The most bytes of freed blocks that are kept for reuse. Further ones are released. A sanitizer has to see each block
+/// freed.
 const STOCK_BYTES_MAX: usize =
     if cfg!(all(feature = "sanitizer", not(test))) { 0 } else { 128 << 10 };
 

@@ -8,7 +8,8 @@ use ringlane_entries::memory::classes::PAGE_BYTES;
 use super::files::{FileAccount, KEYS_PART, usable_bytes};
 use super::{Account, COLD, Demand, LAP, MAIN, PROBATION, SpillState, Supply};
 
-/// This part of the pool may arrive beyond it while a demand is on its way.
+/// This part of the pool may arrive beyond it while a demand is on its way. Full syncs to the node pause while half as
+/// much waits to be spilled.
 const GAP_PART: usize = 64;
 
 /// A demand frees this part of the pool beyond what is too much, so that demands are rare. At most so many bytes.
@@ -21,7 +22,8 @@ const COLD_AHEAD: u64 = LAP / 2048;
 /// frees may jump from nothing to everything, as after the first lap over a cache that has just filled.
 const RISK_PART: u64 = 32;
 
-/// While nothing can be evicted and a disk lags, writes wait. They are refused once they have filled this many gaps.
+/// While nothing can be evicted and a disk lags, writes wait. They are refused with OOM once they have filled this many
+/// gaps, which is an eighth of the pool.
 const LAG_GAPS_MAX: usize = 8;
 
 /// Sizes on primaries and replicas are compared from this size on, and count as differing by this factor at most.

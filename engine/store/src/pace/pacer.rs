@@ -19,13 +19,14 @@ const STEP_BYTES_MAX: usize = 1 << 20;
 /// The lane's keys are compared with the room of their holders whenever they have changed by so many bytes.
 const LOOK_BYTES: usize = 16 << 10;
 
-/// Imports that are under way when the node runs out of room may add this many steps without evicting keys.
+/// Imports that are under way when the node runs out of room may add this many steps without evicting keys. Beyond
+/// that, keys are evicted if the disk lags.
 const IMPORT_STEPS_MAX: usize = 8;
 
 /// A lane with a cold file settles this often, because the file changes while the memory does not.
 const FILE_INTERVAL_MS: u64 = 20;
 
-/// How long requests wait at a time for room that others have to make.
+/// How long requests wait at a time for room that others have to make. The lane then serves them for a turn.
 pub const WAIT_MS_MAX: u64 = 25;
 
 /// A lane that has fallen further behind than this skips the rest.

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use ringlane_store::COLD_JOBS_MAX;
 
+/// The threads of a node, and so the most reads and writes at the disk. Further ones wait.
 pub const THREADS: usize = 16;
 /// Writes start before reads, because late writes cost keys. This limit keeps the other threads free for reads.
 const WRITERS_MAX: usize = 4;

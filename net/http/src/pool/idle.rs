@@ -11,7 +11,7 @@ use crate::pool::LaneConnection;
 use crate::sender::Sender;
 
 /// The idle connections of one kind that a node keeps. It keeps more if it has recently served more requests at once,
-/// up to a part of `maxclients`.
+/// up to a part of `maxclients`. Beyond that, the oldest is closed.
 const KEPT_USUALLY: usize = 64;
 const MAXCLIENTS_PART: usize = 8;
 /// How long an idle connection is kept, unless `timeout` would make the lanes close it earlier.

@@ -34,13 +34,14 @@ use trunk::Trunk;
 pub const FIRST_BUFFER: u16 = RECEIVE_BUFFERS + LONG_RECEIVE_BUFFERS;
 /// The credit with which a channel begins, and which it keeps up while the lane has many clients for its memory.
 const WINDOW_BYTES_MIN: usize = 32 << 10;
-/// The credit that it keeps up otherwise. The kernel takes as much from a socket at once.
+/// The credit that it keeps up otherwise. The kernel takes as much from a socket at once. A sender that has used up its
+/// credit waits for a round trip.
 const WINDOW_BYTES_MAX: usize = 256 << 10;
 /// The most channels that the lane is given to adopt in one turn.
 const OPENINGS_MAX: usize = 32;
-/// The most trunks of one lane.
+/// The most trunks of one lane. A further one is closed, with its clients.
 const TRUNKS_MAX: usize = 1024;
-/// A trunk that has not answered a probe in this time takes no further channels.
+/// A trunk that has not answered a probe in this time takes no further channels, and the lane opens another.
 const PROBE_MS_MAX: u64 = 1000;
 
 /// How much memory the lane has for what its channels receive.

@@ -40,8 +40,8 @@ impl Depth {
     }
 }
 
-/// The receive buffers of all lanes keep to their share of `maxmemory`, unless that is less than the minimum for a node in
-/// bytes, or the minimum for a lane in buffers.
+/// The receive buffers of all lanes keep to their share of `maxmemory`, unless that is less than the minimum for a node
+/// in bytes, or the minimum for a lane in buffers. Input that finds no buffer waits in the kernel.
 const BUFFERS_BYTES_MIN: u64 = 8 << 20;
 const BUFFERS_MIN: u64 = 32;
 

@@ -10,7 +10,8 @@ use crate::execute::served::{Served, Step};
 use crate::lane::state::LaneState;
 use crate::offload::disk_jobs::DiskJob;
 
-/// The limit for the arguments of one change, in which each argument counts for one byte more than its length.
+/// The limit for the arguments of one change, in which each argument counts for one byte more than its length. A longer
+/// change is refused.
 const ARGUMENT_BYTES_MAX: usize = 256 << 10;
 /// A change with more bytes of arguments and existing rules is compiled off the lane.
 const ON_LANE_BYTES_MAX: usize = 2 << 10;

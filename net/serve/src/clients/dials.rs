@@ -7,7 +7,8 @@ use ringlane_base::Millis;
 use ringlane_cluster_core::Member;
 use ringlane_io::socket::Socket;
 
-/// Requests that one lane may have outstanding.
+/// The most requests that one lane may have outstanding. Further clients wait, and get CLUSTERDOWN if that takes too
+/// long. A lane that relays over a trunk needs only one.
 const DIALS_MAX: usize = 16;
 /// A request without an answer counts as lost after this time.
 const ANSWER_MS_MAX: u64 = 1500;

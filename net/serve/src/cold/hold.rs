@@ -5,7 +5,7 @@ use ringlane_command::cold::Reading;
 use ringlane_hooks::threshold::Threshold;
 use ringlane_store::{FetchFor, FetchTicket, Key, Store, TicketId};
 
-/// How far a transaction, a script or SORT fetches ahead, in commands or keys and in bytes.
+/// How far a transaction, a script or SORT fetches ahead, in commands or keys and in bytes. The rest is read later.
 pub const READ_AHEAD_MAX: Threshold = Threshold::new(64, 3);
 pub const READ_AHEAD_BYTES_MAX: Threshold = Threshold::new(1 << 20, 20);
 

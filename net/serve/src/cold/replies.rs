@@ -15,11 +15,12 @@ const COLD_REPLY_BYTES_MAX: usize = (1 << 20) + 16;
 const COMPRESSED_REPLY_BYTES_MAX: usize = COMPRESSED_VALUE_BYTES_MAX + 16;
 const SLICE_KEYS_MIN: usize = 8;
 
-/// The replies that a connection may wait for: at first, at most, and at most in bytes.
+/// The replies that a connection may wait for: at first, at most, and at most in bytes. Its further commands wait.
 const WINDOW_FIRST: u16 = 16;
 const WINDOW_MAX: usize = 512;
 const WINDOW_BYTES_MAX: usize = 2 << 20;
 /// The imports and long writes of a connection that may be on their way to other lanes, where they can no longer wait.
+/// Its further commands wait.
 const IMPORT_BYTES_MAX: usize = 128 << 10;
 
 /// See `HandlerLimits::cold_bytes_max`. Only with a cold file do the lanes divide it, because their commands then wait for

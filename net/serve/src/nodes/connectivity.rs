@@ -17,10 +17,11 @@ use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_command::Flags;
 use ringlane_message::lane_message::LaneMessage;
 
-/// A link that has not been needed for this long is closed.
+/// A link that has not been needed for this long is closed until it is needed again.
 const IDLE_MS_MAX: u64 = 60_000;
 
-/// How long messages wait for a link that is opening. After that, the peer counts as unreachable.
+/// How long messages wait for a link that is opening. After that, the peer counts as unreachable, and commands for it
+/// wait as in a failover.
 const OPENING_MS_MAX: u64 = 1000;
 
 /// How long a lane waits before it asks for a missing link again.

@@ -24,7 +24,8 @@ const FRAME_BYTES_MAX: usize = 1 << 30;
 
 const LENGTH_BYTES: usize = 4;
 
-/// While more bytes than this wait for a peer, the peer's frames are not read.
+/// While more bytes than this wait for a peer, the peer's frames are not read, and no replication message is added.
+/// Invalidations for it are replaced by a flush of its clients' caches.
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// The most bytes in one send, because the lane waits while the kernel copies them.

@@ -15,7 +15,7 @@ use crate::shared::state::Shared;
 
 /// The most jobs on settings, of all lanes together, that may wait for their thread.
 const WAITING_MAX: usize = 64;
-/// The same for jobs on documents.
+/// The same for jobs on documents, which change users, classes and links. Further ones are refused.
 const WAITING_ON_DOCUMENTS_MAX: usize = 256;
 
 type Task = Box<dyn FnOnce(&Shared, &Settings) -> Outcome + Send>;

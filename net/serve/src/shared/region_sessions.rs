@@ -10,7 +10,7 @@ use ringlane_base::{Charge, Share};
 
 /// The most new sessions that wait for the thread. Further ones fail, and are tried again later.
 const NEW_SESSIONS_MAX: usize = 8192;
-/// The most requests of one session that wait for the thread.
+/// The most requests of one session that wait for the thread. With more, the session fails and is tried again.
 pub const REQUESTS_MAX: usize = 128;
 /// The most answers that wait for one lane. The thread then stops reading from that lane's connections.
 pub const ANSWERS_MAX: usize = 32;

@@ -25,7 +25,7 @@ use crate::{Certificates, Service};
 /// How many handshakes may be open at all ports together. Each holds a file descriptor.
 pub const HANDSHAKES_MAX: usize = 1024;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-/// How much a client may send before its handshake is complete.
+/// How much a client may send before its handshake is complete. One that sends more is disconnected.
 const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 
 const LANES_PER_THREAD: usize = 8;

@@ -27,9 +27,10 @@ use crate::clients::parked::Reason;
 use crate::clients::upstream::Upstream;
 use crate::shared::inbox::Message;
 
-/// The primary is not read while a client has this much pending output.
+/// The primary is not read while a client has this much pending output. The rest stays at the primary, whose output
+/// limits apply.
 const OUTPUT_PAUSE_BYTES: usize = 256 << 10;
-/// How long a relay that is to end waits for the primary's last replies.
+/// How long a relay that is to end waits for the primary's last replies. Its connection is then closed.
 const RETIRING_MS_MAX: u64 = 500;
 
 const FULL: &str = "-ERR max number of clients reached\r\n";
