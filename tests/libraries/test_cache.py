@@ -330,3 +330,25 @@ def test_other_commands_can_be_repeated(connect, kind, server, raw, word):
             assert cache.get_or_compute("key", lambda: 1) == 1
         cache.invalidate(keys=["key"])
     assert raw.keys() == []
+
+
+def test_a_connection_that_another_task_closes_is_replaced(server, raw):
+    """redis-py raises AttributeError if that happens just before it sends."""
+
+    async def after(steps, work):
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        await work
+
+    async def close_at_each_step():
+        async with redis.asyncio.Redis(port=server.port) as client:
+            cache = ringlane.AsyncCache(client, fallback=False, **PATIENT)
+            for steps in range(20):
+                connection = await client.connection_pool.get_connection()
+                await client.connection_pool.release(connection)
+                closing = after(steps, connection.disconnect(nowait=True))
+                await asyncio.gather(after(10, cache.invalidate(keys=["key"])), closing)
+
+    raw.set("key", 1)
+    wait_for(close_at_each_step())
+    assert raw.keys() == []

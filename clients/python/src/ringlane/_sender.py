@@ -7,6 +7,7 @@ import asyncio
 import inspect
 import random
 import time
+import traceback
 from collections.abc import Sequence
 from typing import Any
 
@@ -26,6 +27,7 @@ Command = Sequence[Word]
 RAW: dict[str, Any] = {NEVER_DECODE: True}
 PAUSE_SECONDS_MIN = 0.005
 PAUSE_SECONDS_MAX = 0.25
+CONNECTION_MODULES = ("redis.connection", "redis.asyncio.connection", "redis._parsers.")
 PASSING_ERRORS = (
     exceptions.AskError,
     exceptions.ClusterError,
@@ -38,11 +40,22 @@ PASSING_ERRORS = (
 )
 
 
+def was_closed_meanwhile(error: object) -> bool:
+    """Whether redis-py has tripped over a connection that another task or thread had just closed.
+
+    A cluster client closes connections whenever it reloads the slots, also those that are about to send.
+    """
+    if not isinstance(error, AttributeError) or error.name is None or error.obj is not None:
+        return False
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return bool(frames) and frames[-1].f_globals.get("__name__", "").startswith(CONNECTION_MODULES)
+
+
 def may_pass(error: object) -> bool:
     """Whether a failover, a restart or a free connection can end this error."""
     if isinstance(error, exceptions.AuthenticationError | exceptions.AuthorizationError):
         return False
-    if isinstance(error, PASSING_ERRORS):
+    if isinstance(error, PASSING_ERRORS) or was_closed_meanwhile(error):
         return True
     codes = ("BUSY ", "NOREPLICAS ", "UNKNOWN ")
     return isinstance(error, exceptions.ResponseError) and str(error).startswith(codes)
