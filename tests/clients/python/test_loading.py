@@ -241,6 +241,8 @@ def test_a_log_that_exceeds_maxmemory_leaves_only_whole_values(instance):
         *(it for n in numbers for it in (f"LSET list:{n} 0 c", f"RENAME count:{n} renamed:{n}")),
         *(it for n in numbers for it in (f"RPUSH to:{n} d", f"LMOVE list:{n} to:{n} LEFT LEFT")),
         *(it for n in range(20) for it in (f"SET text:{n} new", f"APPEND text:{n} !")),
+        # The policy may evict all the earlier counters.
+        *("SET count:last 1", "INCR count:last", "RENAME count:last renamed:last"),
     ]
     instance.start(**CACHE)
     idle_bytes = peak_bytes(instance.server)
