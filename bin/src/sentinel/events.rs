@@ -117,8 +117,9 @@ impl Events<'_> {
     fn of_peers(&mut self) {
         let is_gone = |place| self.new.peers.get(place).is_none_or(|it| !it.is_up());
         // A node without a lease calls nobody, and makes up for that afterwards.
-        let is_news = |it: &Instance| it.is_up() || is_down(self.old);
-        let gone = self.old.peers.iter().find(|(place, it)| is_news(it) && is_gone(*place));
+        let is_worth_reporting = |it: &Instance| it.is_up() || is_down(self.old);
+        let gone =
+            self.old.peers.iter().find(|(place, it)| is_worth_reporting(it) && is_gone(*place));
         if let Some((place, _)) = gone.filter(|_| !is_down(self.new)) {
             self.switch_from(place);
         }

@@ -662,8 +662,8 @@ impl LaneScripts {
     }
 
     fn keep_script(&mut self, sha1: [u8; 40], text: &[u8], loaded: bool) -> Arc<Script> {
-        let Kept { script, is_news } = self.registry.keep(sha1, text, loaded);
-        if is_news && self.updates.is_some() {
+        let Kept { script, is_new_to_peers } = self.registry.keep(sha1, text, loaded);
+        if is_new_to_peers && self.updates.is_some() {
             self.tell([ScriptUpdate::Script { text, loaded }.to_bytes()]);
         }
         script

@@ -105,7 +105,7 @@ impl Draft {
 pub struct Kept {
     pub script: Arc<Script>,
     /// Other servers of the cluster may not know it, or not for good.
-    pub is_news: bool,
+    pub is_new_to_peers: bool,
 }
 
 impl Registry {
@@ -161,9 +161,9 @@ impl Registry {
         let mut books = self.write();
         if let Some(known) = books.scripts.get(&sha1) {
             let script = Arc::clone(known);
-            let is_news = loaded && !script.loaded.swap(true, Ordering::Relaxed);
-            books.evaluated -= usize::from(is_news);
-            return Kept { script, is_news };
+            let is_new_to_peers = loaded && !script.loaded.swap(true, Ordering::Relaxed);
+            books.evaluated -= usize::from(is_new_to_peers);
+            return Kept { script, is_new_to_peers };
         }
         let age = self.age.fetch_add(1, Ordering::Relaxed) + 1;
         let script = Arc::new(Script {
@@ -180,7 +180,7 @@ impl Registry {
             }
         }
         books.scripts.insert(sha1, Arc::clone(&script));
-        Kept { script, is_news: true }
+        Kept { script, is_new_to_peers: true }
     }
 
     fn evict(&self, books: &mut Books) {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! standalone  each lane's Recorder ───────────────────────┐
-//! spread      each lane's Replicas ─▶ Records ────────────┼─ numbered items ─▶ Feed ─▶ the disk thread
+//! spread      each lane's Replicas ─▶ Records ────────────┼─ numbered items ─▶ DiskQueue ─▶ the disk thread
 //! single      the stream ─▶ the first lane's Records ─────┘
 //! ```
 //!

@@ -167,7 +167,7 @@ impl Stream {
     /// Creates the stream of a standalone server, which only the disk reads.
     pub fn standalone(lane: LaneId, lanes: u16, disk_queue: Arc<DiskQueue>) -> Self {
         let mut stream = Self::new(lane, lanes, Arc::clone(disk_queue.counter()));
-        stream.outbox.disk_queue = Some(Arc::clone(&disk_queue));
+        stream.outgoing.disk_queue = Some(Arc::clone(&disk_queue));
         stream.with_disk_queue(disk_queue)
     }
 
@@ -215,7 +215,7 @@ impl Stream {
         store: &mut Store,
     ) {
         let (before, lane) =
-            (std::mem::replace(&mut self.capture.orders, orders), self.outbox.lane);
+            (std::mem::replace(&mut self.capture.orders, orders), self.outgoing.lane);
         if before.copy != orders.copy {
             self.capture.end_copy(store);
             let locked = locked.collect();
@@ -232,7 +232,7 @@ impl Stream {
         }
         if let Some(replicas) = replicas {
             self.apply_orders(replicas, store);
-        } else if self.outbox.disk_queue.is_some() {
+        } else if self.outgoing.disk_queue.is_some() {
             if before.records != orders.records {
                 self.recorder =
                     orders.records.then(|| Box::new(Recorder::new(owners.slots_of(lane).count())));
@@ -281,7 +281,7 @@ impl Stream {
             hub.end_group(context);
         }
         self.capture.flush(
-            (self.outbox.term, self.sequencer.done()),
+            (self.outgoing.term, self.sequencer.done()),
             context.replicas,
             context.store,
         );
@@ -293,13 +293,14 @@ impl Stream {
             && self.capture.orders.copy.is_some()
             && self.capture.disk_queue.taken() >= self.capture.asked
         {
-            for _ in 0..self.capture.disk_queue.room_for_slices().clamp(1, self.outbox.lanes.into())
+            for _ in
+                0..self.capture.disk_queue.room_for_slices().clamp(1, self.outgoing.lanes.into())
             {
                 let lane = LaneId(self.capture.next_lane);
-                self.capture.next_lane = (lane.0 + 1) % self.outbox.lanes;
+                self.capture.next_lane = (lane.0 + 1) % self.outgoing.lanes;
                 let ticket = self.capture.disk_queue.counter().draw(1);
                 self.capture.asked = ticket.number();
-                self.outbox.ask_for_slice(lane, ticket);
+                self.outgoing.ask_for_slice(lane, ticket);
             }
         }
         self.capture.tend_checkpoints(synced, context);
@@ -318,13 +319,13 @@ impl Stream {
             shards.extend(Shard::all().filter(|shard| is_copied(*shard)));
             copy.end = CopyEnd::Shards(shards);
         } else if !is_for_journal
-            && self.outbox.lane == STREAM_LANE
+            && self.outgoing.lane == STREAM_LANE
             && replicas.lane.state_of(STREAM_ROW).is_none()
         {
             copy.end = CopyEnd::Nothing;
         }
         copy.walk = Some((
-            self.outbox.term,
+            self.outgoing.term,
             ShardWalk::new(|it| copy.end != CopyEnd::Nothing && is_copied(it)),
         ));
     }
@@ -345,9 +346,9 @@ impl Stream {
         let Some(replicas) = replicas.filter(|_| !self.is_on()) else {
             return self.copy_in_stream(store);
         };
-        self.capture.flush((self.outbox.term, Number::default()), replicas, store);
+        self.capture.flush((self.outgoing.term, Number::default()), replicas, store);
         if let Some(slice) = self.read_disk_slice(store) {
-            self.capture.pass_slice(slice, self.outbox.term, replicas, store);
+            self.capture.pass_slice(slice, self.outgoing.term, replicas, store);
         }
     }
 
@@ -382,7 +383,7 @@ impl Stream {
             copy.is_blocked = false;
             return None;
         };
-        let (changes, copied) = if *term != self.outbox.term {
+        let (changes, copied) = if *term != self.outgoing.term {
             (Changes::default(), SyncProgress::Lost)
         } else if copy.locked.is_empty() {
             walk.read(self.slices.slice_bytes, self.recorder.as_deref(), store)
@@ -400,7 +401,7 @@ impl Stream {
             SyncProgress::Lost => Some(CopyEnd::Lost),
         };
         charge.set(changes.len());
-        let (lane, charge) = (self.outbox.lane, Some(charge));
+        let (lane, charge) = (self.outgoing.lane, Some(charge));
         let slice = Slice { copy: copy.order.id, lane, changes, end, charge };
         if end.is_some() {
             self.capture.end_copy(store);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ringlane_base::{LaneId, Millis, ShardSet};
 use ringlane_store::{Demand, HolderId, Lag, Laps, Pacer, Store, Supply};
 
-use super::message::{Outbox, ToLane};
+use super::message::{Outgoing, ToLane};
 use crate::memory::{AGAIN_MS, Evictor};
 
 /// The newest supply of each lane for each replica.
@@ -24,7 +24,7 @@ impl Supplies {
 /// All lanes of the node, as the lane with the stream sees them.
 pub(super) struct AllLanes<'a> {
     pub supplies: &'a mut Supplies,
-    pub outbox: &'a mut Outbox,
+    pub outgoing: &'a mut Outgoing,
     pub pacer: &'a mut Pacer,
 }
 
@@ -34,15 +34,15 @@ impl Evictor for AllLanes<'_> {
     }
 
     fn hear(&mut self, holder: HolderId, _: ShardSet, demand: Demand, lag: Lag) {
-        let lanes = self.outbox.lanes;
+        let lanes = self.outgoing.lanes;
         self.supplies.0.entry(holder.0).or_insert_with(|| vec![None; lanes.into()]);
         let demand = Some(Demand { room: demand.room / u64::from(lanes), ..demand });
-        self.outbox.send_to_all(&ToLane::Demand { holder, demand, lag });
+        self.outgoing.send_to_all(&ToLane::Demand { holder, demand, lag });
     }
 
     fn forget(&mut self, holder: HolderId) {
         self.supplies.0.remove(&holder.0);
-        self.outbox.send_to_all(&ToLane::Demand { holder, demand: None, lag: Lag::None });
+        self.outgoing.send_to_all(&ToLane::Demand { holder, demand: None, lag: Lag::None });
     }
 
     fn done(&self, holder: HolderId) -> Option<Laps> {

@@ -13,7 +13,7 @@ use ringlane_store::{GROUP_HEAD_BYTES, Scope, SyncProgress, visit_effects};
 use super::changes::Changes;
 use super::context::Context;
 use super::eviction::{AllLanes, Supplies};
-use super::message::{Confirmation, Item, Outbox, ToHub, ToLane};
+use super::message::{Confirmation, Item, Outgoing, ToHub, ToLane};
 use super::roles::Roles;
 use crate::group::Group;
 use crate::outgoing::SyncJob;
@@ -60,9 +60,9 @@ impl Hub {
         self.ack_ms_max = table.failure_timeout().stretch(ACK_MS_MAX);
     }
 
-    pub fn receive(&mut self, message: ToHub, context: &mut Context<'_>, outbox: &mut Outbox) {
+    pub fn receive(&mut self, message: ToHub, context: &mut Context<'_>, outgoing: &mut Outgoing) {
         match message {
-            ToHub::RoleDone { round, count } => self.roles.on_done(round, count, outbox),
+            ToHub::RoleDone { round, count } => self.roles.on_done(round, count, outgoing),
             ToHub::Misfit => context.report_misfit(),
         }
     }
@@ -87,7 +87,7 @@ impl Hub {
                     self.supplies.note(holder, lane, supply);
                     context.replicas.note_eviction();
                 }
-                Item::ForDisk(_) => unreachable!("the tap takes these"),
+                Item::ForDisk(_) => unreachable!("these go to the disk queue"),
                 Item::Question(question) => {
                     self.end_group(context);
                     context.replicas.answer(question, context.store, context.outputs);
@@ -114,19 +114,19 @@ impl Hub {
     }
 
     /// Carries out what the replica has asked of the store. `is_ordered` means that no item is on its way.
-    pub fn act(&mut self, is_ordered: bool, context: &mut Context<'_>, outbox: &mut Outbox) {
+    pub fn act(&mut self, is_ordered: bool, context: &mut Context<'_>, outgoing: &mut Outgoing) {
         while let Some(output) = context.next_output() {
             match output {
                 Output::Serve { has_every_write } => {
                     self.is_passive = false;
-                    self.roles.promote(has_every_write, outbox);
+                    self.roles.promote(has_every_write, outgoing);
                 }
-                Output::Rest => self.roles.demote(outbox),
+                Output::Rest => self.roles.demote(outgoing),
                 Output::Apply { payload, may_lack, shadow: false } => {
-                    self.distribute(&payload, may_lack, outbox);
+                    self.distribute(&payload, may_lack, outgoing);
                 }
                 Output::Empty { shadow: false } | Output::Forget => {
-                    outbox.send_to_all(&ToLane::Empty);
+                    outgoing.send_to_all(&ToLane::Empty);
                 }
                 Output::Read { to, sync, from } => {
                     self.want_slice(SyncJob { shard: STREAM_ROW, to, sync }, from, context);
@@ -150,9 +150,9 @@ impl Hub {
         }
     }
 
-    fn distribute(&self, group: &Group, may_lack: bool, outbox: &mut Outbox) {
+    fn distribute(&self, group: &Group, may_lack: bool, outgoing: &mut Outgoing) {
         let effects = group.bytes.get(GROUP_HEAD_BYTES..).unwrap_or_default();
-        let mut lanes: Vec<Vec<Range<usize>>> = vec![Vec::new(); outbox.lanes.into()];
+        let mut lanes: Vec<Vec<Range<usize>>> = vec![Vec::new(); outgoing.lanes.into()];
         if let [only] = &mut lanes[..] {
             only.push(0..effects.len());
         } else {
@@ -164,11 +164,12 @@ impl Hub {
                 Scope::Databases => lanes.iter_mut().for_each(|lane| lane.push(position.clone())),
             });
             if distributed.is_err() {
-                return outbox.send_to_hub(ToHub::Misfit);
+                return outgoing.send_to_hub(ToHub::Misfit);
             }
         }
         for (lane, positions) in (0..).map(LaneId).zip(lanes).filter(|(_, it)| !it.is_empty()) {
-            outbox.send_to_lane(lane, ToLane::Apply { group: group.clone(), positions, may_lack });
+            outgoing
+                .send_to_lane(lane, ToLane::Apply { group: group.clone(), positions, may_lack });
         }
     }
 
@@ -199,22 +200,22 @@ impl Hub {
     }
 
     /// Asks lanes for the slices that replicas have room for, and ends the full syncs that are over.
-    pub fn advance_syncs(&mut self, context: &Context<'_>, outbox: &mut Outbox) {
+    pub fn advance_syncs(&mut self, context: &Context<'_>, outgoing: &mut Outgoing) {
         self.syncs.retain_mut(|(job, lane)| {
             let goes_on = context.replica().is_some_and(|it| it.gives(job.to, job.sync));
             if !goes_on {
-                outbox.send_to_all(&ToLane::EndSync(*job));
+                outgoing.send_to_all(&ToLane::EndSync(*job));
             } else if let Some(lane) =
                 lane.take_if(|_| context.replicas.memory.accepts_syncs(job.to))
             {
-                outbox.send_to_lane(lane, ToLane::ReadSlice(*job));
+                outgoing.send_to_lane(lane, ToLane::ReadSlice(*job));
             }
             goes_on
         });
     }
 
     /// Answers the requests for confirmation that have succeeded or failed.
-    pub fn confirm(&mut self, context: &Context<'_>, outbox: &mut Outbox) {
+    pub fn confirm(&mut self, context: &Context<'_>, outgoing: &mut Outgoing) {
         self.confirmations.retain(|(wanted, ack, deadline)| {
             let kept = match ack {
                 Some(ack) => context.replicas.is_kept(ack),
@@ -227,14 +228,14 @@ impl Hub {
             let waits = kept == Kept::NotYet && context.now < *deadline;
             if !waits {
                 let answer = ToLane::Confirmed { id: wanted.id, is_kept: kept == Kept::Yes };
-                outbox.send_to_lane(wanted.lane, answer);
+                outgoing.send_to_lane(wanted.lane, answer);
             }
             waits
         });
     }
 
-    pub fn exchange_demands(&mut self, context: &mut Context<'_>, outbox: &mut Outbox) {
-        let mut lanes = AllLanes { supplies: &mut self.supplies, outbox, pacer: context.pacer };
+    pub fn exchange_demands(&mut self, context: &mut Context<'_>, outgoing: &mut Outgoing) {
+        let mut lanes = AllLanes { supplies: &mut self.supplies, outgoing, pacer: context.pacer };
         let steady = context.store.now().steady;
         context.replicas.exchange_with(&mut lanes, (steady, context.now), context.outputs);
     }

@@ -141,7 +141,7 @@ impl Item {
 }
 
 /// The messages that a lane has yet to send or, if they are for itself, to handle.
-pub(super) struct Outbox {
+pub(super) struct Outgoing {
     pub lane: LaneId,
     pub lanes: u16,
     pub term: Term,
@@ -151,7 +151,7 @@ pub(super) struct Outbox {
     pub disk_queue: Option<Arc<DiskQueue>>,
 }
 
-impl Outbox {
+impl Outgoing {
     pub fn send_item(&mut self, ticket: StreamTicket, item: Item) {
         match (&self.disk_queue, item) {
             (Some(disk_queue), Item::Changes(changes)) => {

@@ -53,14 +53,14 @@ use crate::Replicas;
 use capture::Capture;
 use eviction::SupplyReports;
 use hub::Hub;
-use message::{Body, Confirmation, Item, Outbox, RoleStep, Term, ToHub, ToLane};
+use message::{Body, Confirmation, Item, Outgoing, RoleStep, Term, ToHub, ToLane};
 use recorder::Recorder;
 use slices::SliceReader;
 
 /// One lane's part in the stream of its node.
 pub struct Stream {
     counter: Arc<Counter>,
-    outbox: Outbox,
+    outgoing: Outgoing,
     /// Only the first lane's is used. It outlives a layout, because every number that was drawn has to pass it.
     sequencer: Sequencer<Item>,
     sequencer_bytes: usize,
@@ -122,7 +122,7 @@ impl Stream {
             (Some(recorder), None) => recorder.finish(slots, store),
             (recorder, Some(ticket)) => {
                 let changes = recorder.as_mut().map(|it| it.release(slots, store));
-                self.outbox.send_item(ticket, Item::Changes(changes.unwrap_or_default()));
+                self.outgoing.send_item(ticket, Item::Changes(changes.unwrap_or_default()));
             }
         }
         // A contended slot is free only at this moment.
@@ -136,7 +136,11 @@ impl Stream {
     /// `take_confirmed` with this id, unless the layout or the node's identity changes first.
     pub fn confirm(&mut self, id: u64, by_majority: bool, store: &mut Store) {
         self.number_finished(store);
-        self.send_numbered(Item::Confirm(Confirmation { lane: self.outbox.lane, id, by_majority }));
+        self.send_numbered(Item::Confirm(Confirmation {
+            lane: self.outgoing.lane,
+            id,
+            by_majority,
+        }));
     }
 
     /// Returns the id of a `confirm`, and whether it has succeeded.
@@ -158,7 +162,7 @@ impl Stream {
     /// Whether the layout is `single`.
     #[inline]
     pub fn is_on(&self) -> bool {
-        self.recorder.is_some() && self.outbox.disk_queue.is_none()
+        self.recorder.is_some() && self.outgoing.disk_queue.is_none()
     }
 
     /// Whether this node is the primary and may begin commands. The lane checks the lease itself.
@@ -175,14 +179,14 @@ impl Stream {
     }
 
     fn send_numbered(&mut self, item: Item) {
-        self.outbox.send_item(self.counter.draw(1), item);
+        self.outgoing.send_item(self.counter.draw(1), item);
     }
 
     fn read_slices(&mut self, store: &mut Store) {
         while self.slices.is_wanted() {
             self.number_finished(store);
             let Some(recorder) = &self.recorder else { return };
-            let Some(item) = self.slices.read(self.outbox.lane, recorder, store) else { return };
+            let Some(item) = self.slices.read(self.outgoing.lane, recorder, store) else { return };
             self.send_numbered(item);
         }
     }
@@ -194,7 +198,7 @@ impl Stream {
         let (term, local, remote) = Default::default();
         Self {
             counter,
-            outbox: Outbox { lane, lanes, term, local, remote, disk_queue: None },
+            outgoing: Outgoing { lane, lanes, term, local, remote, disk_queue: None },
             sequencer: Sequencer::default(),
             sequencer_bytes: 0,
             recorder: None,
@@ -217,12 +221,12 @@ impl Stream {
     /// Whether this table gives the node another identity or the cluster another layout. The lane must then `receive`
     /// the waiting messages for which `is_current` holds before it reads the table.
     pub fn ends_with(&self, table: &Topology, me: Member) -> bool {
-        self.outbox.term != term_of(table, me)
+        self.outgoing.term != term_of(table, me)
     }
 
     /// Whether a message was sent under the identity and the layout that this lane knows.
     pub fn is_current(&self, message: &StreamMessage) -> bool {
-        message.term == self.outbox.term
+        message.term == self.outgoing.term
     }
 
     /// The table has changed. A message must not be received before the table under which it was sent.
@@ -230,11 +234,11 @@ impl Stream {
         let me = context.replicas.lane.me();
         if self.ends_with(table, me) {
             self.stop(context.store);
-            if self.outbox.term.is_some() {
+            if self.outgoing.term.is_some() {
                 context.pacer.stop(context.store);
             }
-            self.outbox.term = term_of(table, me);
-            context.replicas.begin_layout(table, self.outbox.lanes, (context.store, context.now));
+            self.outgoing.term = term_of(table, me);
+            context.replicas.begin_layout(table, self.outgoing.lanes, (context.store, context.now));
             if table.is_single() {
                 self.start(table, me, context);
             }
@@ -267,7 +271,8 @@ impl Stream {
         me: Member,
         Context { store, replicas, .. }: &mut Context<'_>,
     ) {
-        let owners = Owners::from_fn(|shard| table.layout().lane_of(me, self.outbox.lanes, shard));
+        let owners =
+            Owners::from_fn(|shard| table.layout().lane_of(me, self.outgoing.lanes, shard));
         store.begin_whole(|shard| owners.lane_of_shard(shard) == me.lane);
         if replicas.found.is_empty()
             && !table.inherits(STREAM_ROW, Member { lane: STREAM_LANE, ..me })
@@ -293,7 +298,7 @@ impl Stream {
 
     /// Handles a message from another lane of this node.
     pub fn receive(&mut self, message: StreamMessage, context: &mut Context<'_>) {
-        self.outbox.local.push_back(message);
+        self.outgoing.local.push_back(message);
         self.advance(context);
     }
 
@@ -307,7 +312,7 @@ impl Stream {
     /// another. `received` counts all those that it has read.
     pub fn note_idle(&mut self, received: u64) {
         if let Some(round) = self.draining.take() {
-            self.outbox.send_to_hub(ToHub::RoleDone { round, count: received });
+            self.outgoing.send_to_hub(ToHub::RoleDone { round, count: received });
         }
     }
 
@@ -319,7 +324,7 @@ impl Stream {
         while let Some((holder, supply)) =
             self.supply_reports.next_due(context.pacer, context.store, context.now)
         {
-            self.send_numbered(Item::Supply { holder, lane: self.outbox.lane, supply });
+            self.send_numbered(Item::Supply { holder, lane: self.outgoing.lane, supply });
         }
         self.advance(context);
         if let Some(hub) = &mut self.hub {
@@ -327,11 +332,11 @@ impl Stream {
         }
         context.replicas.turn(context.store, context.now, context.outputs);
         if let Some(hub) = &mut self.hub {
-            hub.act(false, context, &mut self.outbox);
-            hub.advance_syncs(context, &mut self.outbox);
-            hub.confirm(context, &mut self.outbox);
+            hub.act(false, context, &mut self.outgoing);
+            hub.advance_syncs(context, &mut self.outgoing);
+            hub.confirm(context, &mut self.outgoing);
             for (_, moment) in context.replicas.take_reached() {
-                self.outbox.send_to_all(&ToLane::Fresh(moment));
+                self.outgoing.send_to_all(&ToLane::Fresh(moment));
             }
             self.handle_local(context);
         }
@@ -340,7 +345,7 @@ impl Stream {
     /// See `Replicas::exchange_demands`.
     pub fn exchange_demands(&mut self, context: &mut Context<'_>) {
         if let Some(hub) = &mut self.hub {
-            hub.exchange_demands(context, &mut self.outbox);
+            hub.exchange_demands(context, &mut self.outgoing);
             self.handle_local(context);
         } else if !self.is_on() {
             context.replicas.exchange_demands(
@@ -354,7 +359,7 @@ impl Stream {
 
     /// Takes the messages for the other lanes of this node.
     pub fn take_messages(&mut self) -> impl Iterator<Item = (LaneId, StreamMessage)> {
-        self.outbox.remote.drain(..)
+        self.outgoing.remote.drain(..)
     }
 
     /// Whether the lane should have another turn before it sleeps.
@@ -363,7 +368,7 @@ impl Stream {
         self.recorder.as_ref().is_some_and(|recorder| {
             recorder.has_finished()
                 || store.has_unread_effects(Listener::Replicas)
-                || !(self.outbox.local.is_empty() && self.outbox.remote.is_empty())
+                || !(self.outgoing.local.is_empty() && self.outgoing.remote.is_empty())
         })
     }
 
@@ -396,19 +401,19 @@ impl Stream {
                         hub.end_group(context);
                         self.capture.pass_slice(
                             slice,
-                            self.outbox.term,
+                            self.outgoing.term,
                             context.replicas,
                             context.store,
                         );
                     }
                     (Some(Item::ForDisk(slice)), None) => self.capture.lose_slice(slice),
-                    (_, Some(hub)) => hub.take_ordered(items, context, self.outbox.lanes),
+                    (_, Some(hub)) => hub.take_ordered(items, context, self.outgoing.lanes),
                     (_, None) => {}
                 }
             }
             let Some(hub) = &mut self.hub else { return };
-            hub.act(self.sequencer.done() == self.counter.last(), context, &mut self.outbox);
-            if self.outbox.local.is_empty() {
+            hub.act(self.sequencer.done() == self.counter.last(), context, &mut self.outgoing);
+            if self.outgoing.local.is_empty() {
                 return;
             }
         }
@@ -418,22 +423,22 @@ impl Stream {
     fn diverge(&mut self, replicas: &mut Replicas) {
         self.has_diverged = true;
         replicas.rounds.withdraw(STREAM_ROW);
-        self.outbox.send_to_hub(ToHub::Misfit);
+        self.outgoing.send_to_hub(ToHub::Misfit);
     }
 
     fn handle_local(&mut self, context: &mut Context<'_>) {
         if self.is_on() && context.replicas.losses.take(context.store, |_| STREAM_ROW).is_some() {
             self.diverge(context.replicas);
         }
-        while let Some(StreamMessage { term, body }) = self.outbox.local.pop_front() {
-            let is_current = term == self.outbox.term;
+        while let Some(StreamMessage { term, body }) = self.outgoing.local.pop_front() {
+            let is_current = term == self.outgoing.term;
             match (body, &mut self.hub) {
                 (Body::DiskSlice(ticket), _) => {
                     self.answer_with_slice(ticket, is_current, context.store);
                 }
                 (Body::Item(ticket, Item::ForDisk(slice)), _) if !is_current => {
                     self.capture.lose_slice(slice);
-                    self.outbox.send_item(ticket, Item::Changes(Changes::default()));
+                    self.outgoing.send_item(ticket, Item::Changes(Changes::default()));
                 }
                 (Body::Item(ticket, item), _) => {
                     let item = if is_current { item } else { Item::Changes(Changes::default()) };
@@ -441,7 +446,7 @@ impl Stream {
                     self.sequencer.push(ticket, item);
                 }
                 (Body::ToHub(message), Some(hub)) if is_current => {
-                    hub.receive(message, context, &mut self.outbox);
+                    hub.receive(message, context, &mut self.outgoing);
                 }
                 (Body::ToLane(message), _) if is_current => {
                     self.handle_lane_message(message, context);
@@ -510,7 +515,7 @@ impl Stream {
             self.has_diverged = false;
             self.number_finished(store);
             let count = (store.total_len() - store.len(Database(0))) as u64;
-            self.outbox.send_to_hub(ToHub::RoleDone { round, count });
+            self.outgoing.send_to_hub(ToHub::RoleDone { round, count });
         }
     }
 }

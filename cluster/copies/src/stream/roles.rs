@@ -6,7 +6,7 @@
 
 use ringlane_cluster_core::rules::{Rule, holds};
 
-use super::message::{Outbox, RoleStep, ToLane};
+use super::message::{Outgoing, RoleStep, ToLane};
 
 #[derive(Default)]
 pub(super) struct Roles {
@@ -20,29 +20,29 @@ pub(super) struct Roles {
 }
 
 impl Roles {
-    pub fn promote(&mut self, has_every_write: bool, outbox: &mut Outbox) {
-        self.begin(RoleStep::Promote { has_every_write }, outbox);
+    pub fn promote(&mut self, has_every_write: bool, outgoing: &mut Outgoing) {
+        self.begin(RoleStep::Promote { has_every_write }, outgoing);
         if !holds(Rule::ApplyBeforeServing) {
-            self.begin(RoleStep::Open, outbox);
+            self.begin(RoleStep::Open, outgoing);
         }
     }
 
-    pub fn demote(&mut self, outbox: &mut Outbox) {
+    pub fn demote(&mut self, outgoing: &mut Outgoing) {
         self.drained = None;
-        self.begin(RoleStep::Drain, outbox);
+        self.begin(RoleStep::Drain, outgoing);
     }
 
-    pub fn on_done(&mut self, round: u64, count: u64, outbox: &mut Outbox) {
+    pub fn on_done(&mut self, round: u64, count: u64, outgoing: &mut Outgoing) {
         if round != self.round {
             return;
         }
         self.missing -= 1;
         self.sum += count;
         match self.step.filter(|_| self.missing == 0) {
-            Some(RoleStep::Promote { .. }) => self.begin(RoleStep::Open, outbox),
+            Some(RoleStep::Promote { .. }) => self.begin(RoleStep::Open, outgoing),
             Some(RoleStep::Drain) => {
                 let is_quiet = self.drained.replace(self.sum) == Some(self.sum);
-                self.begin(if is_quiet { RoleStep::Demote } else { RoleStep::Drain }, outbox);
+                self.begin(if is_quiet { RoleStep::Demote } else { RoleStep::Drain }, outgoing);
             }
             Some(RoleStep::Open | RoleStep::Demote) | None => {}
         }
@@ -55,9 +55,9 @@ impl Roles {
         self.step.take_if(|step| *step == RoleStep::Demote && is_done).is_some()
     }
 
-    fn begin(&mut self, step: RoleStep, outbox: &mut Outbox) {
+    fn begin(&mut self, step: RoleStep, outgoing: &mut Outgoing) {
         self.round += 1;
-        (self.step, self.missing, self.sum) = (Some(step), outbox.lanes, 0);
-        outbox.send_to_all(&ToLane::Role { round: self.round, step });
+        (self.step, self.missing, self.sum) = (Some(step), outgoing.lanes, 0);
+        outgoing.send_to_all(&ToLane::Role { round: self.round, step });
     }
 }

@@ -296,7 +296,7 @@ impl Region {
         // A lock, a rate limit or the end of a lease only evicts the value that it replaces.
         let evicts = spec.name == "lease.end" || (outcome.new.is_some() && new.is_none());
         let is_fill = self.mode == RegionMode::Invalidate && old.is_none() && new.is_some();
-        let is_news = match self.mode {
+        let is_change = match self.mode {
             RegionMode::Copy => old != new,
             RegionMode::Invalidate => has_new_value,
             RegionMode::Sum => old != new && old.iter().chain(&new).any(|it| it.is_integer),
@@ -305,7 +305,7 @@ impl Region {
         if case.is_idle || is_fill || (old == new && !is_among(spec, ASSIGNMENTS)) {
             is_sent.then_some("needlessly sends")
         } else {
-            (is_news && !is_sent && !evicts).then_some("does not send")
+            (is_change && !is_sent && !evicts).then_some("does not send")
         }
     }
 

@@ -24,7 +24,7 @@ pub enum Stage {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Lease {
+enum NodeLease {
     #[default]
     Never,
     Held,
@@ -43,7 +43,7 @@ pub struct Conditions {
 
 #[derive(Default)]
 pub struct Outage {
-    lease: Lease,
+    lease: NodeLease,
     is_allowed: bool,
     /// The node has had no lease for as long as commands wait.
     has_lasted: bool,
@@ -68,22 +68,23 @@ impl Outage {
     /// Whether `follow` has nothing to do while the node has a lease and the setting is off.
     #[inline]
     pub fn is_idle(&self) -> bool {
-        self.lease == Lease::Held && !self.is_allowed
+        self.lease == NodeLease::Held && !self.is_allowed
     }
 
     /// Begins a turn. `losses` is `FreshnessTable::losses`.
     pub fn follow(&mut self, conditions: Conditions, losses: u64, now: Millis) {
         let Conditions { has_lease, is_allowed, wait_ms } = conditions;
         self.lease = match self.lease {
-            _ if has_lease => Lease::Held,
-            Lease::Held => Lease::Lost(now),
-            lease @ (Lease::Never | Lease::Lost(_)) => lease,
+            _ if has_lease => NodeLease::Held,
+            NodeLease::Held => NodeLease::Lost(now),
+            lease @ (NodeLease::Never | NodeLease::Lost(_)) => lease,
         };
-        self.has_lasted = matches!(self.lease, Lease::Lost(since) if now.since(since) >= wait_ms);
+        self.has_lasted =
+            matches!(self.lease, NodeLease::Lost(since) if now.since(since) >= wait_ms);
         self.stage = match self.lease {
-            Lease::Lost(_) if is_allowed && self.has_lasted => Stage::Down,
-            Lease::Lost(_) if is_allowed => Stage::Lapsed,
-            Lease::Never | Lease::Held | Lease::Lost(_) => Stage::Normal,
+            NodeLease::Lost(_) if is_allowed && self.has_lasted => Stage::Down,
+            NodeLease::Lost(_) if is_allowed => Stage::Lapsed,
+            NodeLease::Never | NodeLease::Held | NodeLease::Lost(_) => Stage::Normal,
         };
         if std::mem::replace(&mut self.is_allowed, is_allowed) != is_allowed {
             self.survey_at = now;
@@ -96,7 +97,7 @@ impl Outage {
     /// Returns true when a survey of the replicas is due. Surveys go on without the setting, because it may be switched
     /// on during an outage.
     pub fn take_survey(&mut self, now: Millis) -> bool {
-        let is_due = self.lease != Lease::Never && now >= self.survey_at;
+        let is_due = self.lease != NodeLease::Never && now >= self.survey_at;
         if is_due {
             self.survey_at = now.plus(SURVEY_MS);
         }
