@@ -14,6 +14,8 @@
 //! | | a cold or long compressed value | `cold/queues.rs` |
 //! | | a primary for its shard, in the layout `spread` | `nodes/held.rs` |
 //! | | a link to another node | `nodes/connectivity.rs` |
+//! | | the other node to read that link, which it does not while its journal or compression is behind | `lane/turn/links.rs` |
+//! | | the other node to learn the users that this one has | `nodes/users.rs` |
 //! | | the answer of another node, or the loss of that node | `nodes/in_flight.rs` |
 //! | | a change of a key, a lease or a load | `wait/blocked.rs` |
 //! | its reply | the journal, or the replicas in the layout `single` | `held_output.rs` |
