@@ -2,6 +2,7 @@
 //! the commands that an operator would, so each change is checked as usual, and running it again continues after a failure.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command};
 use ringlane_client::{accepted, bytes};
@@ -9,11 +10,14 @@ use ringlane_settings::Settings;
 
 use super::command::{Action, Asking};
 use super::seeds::{Difference, Differences, Seeds, Values, Words};
-use crate::locator::{Locator, Session};
+use crate::locator::{Access, Locator, Session};
 
 const AFTER_HELP: &str = "\
 If the settings define any class, the cluster's other classes are removed, and the same goes for users except default. \
 Whatever the settings do not mention stays as it is. The login needs the right to run INFO, CONFIG, CLASS and ACL.";
+
+/// How long a change of the layout waits for the replicas that a change of `copies` has added.
+const REPLICATION_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Apply {
@@ -53,9 +57,10 @@ impl Apply {
                     .to_owned(),
             );
         }
-        let mut session = Session::open(locator, settings)?;
+        let access = Access::new(locator, settings)?;
+        let mut session = access.open()?;
         let mut config = session.config()?;
-        let target = session.node_port(&config).ok_or_else(|| {
+        let target = access.node_port(&config).ok_or_else(|| {
             format!(
                 "{} is a standalone server, which reads its settings when it restarts",
                 session.endpoint()
@@ -82,15 +87,22 @@ impl Apply {
             );
         }
         change_classes(&mut session, &classes)?;
-        if let Some(Values { configured, .. }) = copies {
-            session.call("CONFIG", &[b"SET", b"copies", configured.as_bytes()], accepted)?;
-        }
-        change_users(&mut session, users)?;
-        // This comes last, because it closes connections.
+        // The layout `single` needs the same nodes to hold every shard, so the layout changes while there are more copies.
+        let (more, fewer): (Vec<_>, Vec<_>) =
+            copies.into_iter().partition(|it| it.configured > it.in_cluster);
+        change_copies(&mut session, &more)?;
         if let Some(Values { configured, .. }) = layout {
-            let action = Action::Layout { layout: Some(configured) };
-            Asking { target: Box::new(target), json: false, action }.run()?;
+            let run =
+                |action| Asking { target: Box::new(target.clone()), json: false, action }.run();
+            if !more.is_empty() {
+                run(Action::Status { wait: Some(REPLICATION_MAX) })?;
+            }
+            run(Action::Layout { layout: Some(configured) })?;
+            // The change may have closed the connection.
+            session = access.open()?;
         }
+        change_copies(&mut session, &fewer)?;
+        change_users(&mut session, users)?;
         Ok("The cluster now has these settings.\n".to_owned())
     }
 }
@@ -134,6 +146,12 @@ fn change_classes(session: &mut Session<'_>, classes: &[Difference]) -> Result<(
         }
     }
     Ok(())
+}
+
+fn change_copies(session: &mut Session<'_>, changes: &[Values]) -> Result<(), String> {
+    changes.iter().try_for_each(|it| {
+        send(session, "CONFIG", &[b"SET", b"copies", it.configured.as_bytes()], &[])
+    })
 }
 
 fn change_users(session: &mut Session<'_>, mut users: Vec<Difference>) -> Result<(), String> {

@@ -90,7 +90,8 @@ pub fn command(name: &'static str) -> Command {
         .disable_help_flag(true)
         .args(remote::options().chain(options()).map(|option| option.global(true)))
         .subcommands(SUBCOMMANDS.map(subcommand))
-        .subcommand(Apply::command(APPLY))
+        // These hide the global options that `apply` does not have.
+        .subcommand(Apply::command(APPLY).args(options().map(|option| option.hide(true))))
 }
 
 /// The options that select a server, for every command that connects to one.

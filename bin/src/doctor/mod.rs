@@ -22,7 +22,7 @@ use ringlane_settings::Settings;
 
 use self::findings::Findings;
 use self::survey::Survey;
-use crate::locator::{Locator, Session};
+use crate::locator::{Access, Locator};
 
 const AFTER_HELP: &str = "\
 Each finding is a warning or is serious, and comes with its remedy. The exit code is 1 if one is serious, or if the \
@@ -54,8 +54,9 @@ impl Doctor {
     /// # Errors
     /// A finding is serious, or the server cannot be asked.
     pub fn run(self, locator: &Locator, settings: &Settings) -> Result<(), String> {
-        let mut session = Session::open(locator, settings)?;
-        let survey = Survey::take(&mut session)?;
+        let access = Access::new(locator, settings)?;
+        let mut session = access.open()?;
+        let survey = Survey::take(&access, &mut session)?;
         let mut findings = Findings::new(survey.nodes.iter().map(|it| it.name.clone()).collect());
         cluster::check(&survey, &mut findings);
         for node in &survey.nodes {

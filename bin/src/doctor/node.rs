@@ -183,7 +183,7 @@ fn alerts(node: &Node) -> impl Iterator<Item = Finding> {
             check: "alert",
             severity: Severity::serious_if(SERIOUS_ALERTS.contains(&name)),
             problem: format!("The alert {name} is firing. {summary}{cause}"),
-            remedy: format!("Follow the row {name} in docs/monitoring.md#alerts."),
+            remedy: format!("Follow the row {name} in docs/operations.md#alerts."),
         }
     })
 }

@@ -7,7 +7,7 @@ use std::{iter, thread};
 use ringlane_cluster_control::{NodeStatus, Question, StandingStatus, Status};
 
 use crate::info::Info;
-use crate::locator::{Config, Session};
+use crate::locator::{Access, Config, Session};
 
 /// How many nodes are asked at a time, so that a few silent ones do not add up their timeouts.
 const THREADS_MAX: usize = 16;
@@ -32,14 +32,14 @@ pub struct Node {
 impl Survey {
     /// # Errors
     /// The server of the session refuses a command.
-    pub fn take(session: &mut Session<'_>) -> Result<Self, String> {
+    pub fn take(access: &Access<'_>, session: &mut Session<'_>) -> Result<Self, String> {
         let first = Node::ask(session, session.endpoint().to_string())?;
-        let status = session.node_port(&first.config).map(|it| it.ask(Question::Status));
+        let status = access.node_port(&first.config).map(|it| it.ask(Question::Status));
         let members = status.iter().flatten().flat_map(|status| &status.nodes);
         let running =
             members.filter(|it| it.standing != StandingStatus::Removed && it.lives != Some(false));
         let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
-        for (address, outcome) in ask_all(session, running.collect()) {
+        for (address, outcome) in ask_all(access, running.collect()) {
             match outcome {
                 Ok(node) => nodes.push(node),
                 Err(reason) => unreachable.push((address, reason)),
@@ -90,13 +90,13 @@ impl Node {
 }
 
 /// Returns each node's address with what it has said, sorted by address.
-fn ask_all(session: &Session<'_>, nodes: Vec<&NodeStatus>) -> Vec<(String, Result<Node, String>)> {
+fn ask_all(access: &Access<'_>, nodes: Vec<&NodeStatus>) -> Vec<(String, Result<Node, String>)> {
     let threads = nodes.len().min(THREADS_MAX);
     let waiting = Mutex::new(nodes);
     let next = || waiting.lock().expect("no thread panics with the lock").pop();
     let ask = |node: &NodeStatus| {
-        let outcome =
-            session.open_node(node).and_then(|mut it| Node::ask(&mut it, node.address.clone()));
+        let session = access.to_node(node).and_then(|it| it.open());
+        let outcome = session.and_then(|mut it| Node::ask(&mut it, node.address.clone()));
         (node.address.clone(), outcome)
     };
     let mut answers: Vec<_> = thread::scope(|scope| {

@@ -11,7 +11,7 @@ use ringlane_client::Endpoint;
 use ringlane_settings::{BindAddress, Secret, Settings, StartSettings};
 use ringlane_tls::{IdentityFiles, Trust};
 
-pub use self::session::{Config, Session, log_in};
+pub use self::session::{Access, Config, Session, log_in};
 use crate::address::Address;
 use crate::remote::TlsArguments;
 

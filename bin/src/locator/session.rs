@@ -11,6 +11,7 @@ use ringlane_store::Class;
 use ringlane_tls::{Trust, rustls};
 
 use super::{Locator, password_variable};
+use crate::address::Address;
 use crate::cluster::target::{NodePort, Target};
 use crate::remote::{self, TlsArguments};
 
@@ -20,28 +21,35 @@ const REPLY_MAX: Duration = Duration::from_secs(15);
 /// A server's settings by their names.
 pub type Config = BTreeMap<String, String>;
 
-/// A connection that has logged in to a Ringlane server. Its errors are single lines.
-pub struct Session<'a> {
+/// How to reach a server and log in to it.
+#[derive(Clone)]
+pub struct Access<'a> {
     locator: &'a Locator,
     settings: &'a Settings,
     /// The address without its certificates.
     endpoint: Endpoint,
     is_tls: bool,
     login: Option<Login>,
+}
+
+/// A connection that has logged in to a Ringlane server. Its errors are single lines.
+pub struct Session<'a> {
+    access: Access<'a>,
     renames: RenameRules,
     connection: Connection,
 }
 
-impl<'a> Session<'a> {
-    pub fn open(locator: &'a Locator, settings: &'a Settings) -> Result<Self, String> {
+impl<'a> Access<'a> {
+    pub fn new(locator: &'a Locator, settings: &'a Settings) -> Result<Self, String> {
         let mut address = locator.address(settings)?;
         address.complete_login(locator.user.as_deref(), &password_variable().unwrap_or_default());
-        Self::open_at(locator, settings, address.endpoint, address.is_tls, address.login)
+        let Address { endpoint, is_tls, login, .. } = address;
+        Ok(Self { locator, settings, endpoint, is_tls, login })
     }
 
-    /// Connects to another node of the cluster with the same login. A password that was sent by TLS is never sent
-    /// without it.
-    pub fn open_node(&self, node: &NodeStatus) -> Result<Self, String> {
+    /// Leads to another node of the cluster with the same login. A password that was sent by TLS is never sent without
+    /// it.
+    pub fn to_node(&self, node: &NodeStatus) -> Result<Self, String> {
         let address = &node.address;
         let (host, port) = address
             .rsplit_once(':')
@@ -50,22 +58,16 @@ impl<'a> Session<'a> {
         let is_tls = self.is_tls || node.tls_port == Some(port);
         let port = if is_tls { node.tls_port } else { Some(port) };
         let port = port.ok_or_else(|| format!("{address} has no TLS port"))?;
-        let endpoint = Endpoint::Tcp(host.to_owned(), port);
-        Self::open_at(self.locator, self.settings, endpoint, is_tls, self.login.clone())
+        Ok(Self { endpoint: Endpoint::Tcp(host.to_owned(), port), is_tls, ..self.clone() })
     }
 
-    fn open_at(
-        locator: &'a Locator,
-        settings: &'a Settings,
-        endpoint: Endpoint,
-        is_tls: bool,
-        login: Option<Login>,
-    ) -> Result<Self, String> {
+    pub fn open(&self) -> Result<Session<'a>, String> {
+        let Self { locator, settings, endpoint, is_tls, login } = self;
         let renames = settings.start().renames;
         let attempt = |endpoint: &Endpoint| log_in(endpoint, login.as_ref(), &renames, REPLY_MAX);
-        let outcome = if is_tls {
+        let outcome = if *is_tls {
             let trust = locator.trust(settings);
-            match attempt(&locator.secure(&endpoint, &trust, settings)?) {
+            match attempt(&locator.secure(endpoint, &trust, settings)?) {
                 // Each node may have a certificate of its own.
                 Err(error)
                     if matches!(trust, Trust::Exactly(_))
@@ -74,66 +76,18 @@ impl<'a> Session<'a> {
                             Some(rustls::Error::InvalidCertificate(_))
                         ) =>
                 {
-                    attempt(&locator.secure(&endpoint, &authority(settings), settings)?)
+                    attempt(&locator.secure(endpoint, &authority(settings), settings)?)
                 }
                 outcome => outcome,
             }
         } else {
-            attempt(&endpoint)
+            attempt(endpoint)
         };
-        let (connection, info) = outcome.map_err(|error| remote::describe(&endpoint, &error))?;
+        let (connection, info) = outcome.map_err(|error| remote::describe(endpoint, &error))?;
         if !text(info).is_ok_and(|info| info.contains("\nringlane_version:")) {
             return Err(format!("{endpoint} is not a Ringlane server"));
         }
-        Ok(Self { locator, settings, endpoint, is_tls, login, renames, connection })
-    }
-
-    pub fn endpoint(&self) -> &Endpoint {
-        &self.endpoint
-    }
-
-    /// Runs a command, and converts its reply with `read`.
-    pub fn call<T>(
-        &mut self,
-        command: &'static str,
-        arguments: &[&[u8]],
-        read: impl FnOnce(Value) -> Result<T, Error>,
-    ) -> Result<T, String> {
-        let name = self.renames.apply(command).unwrap_or(command).as_bytes();
-        let reply = self.connection.call(&[&[name], arguments].concat());
-        reply
-            .and_then(read)
-            .map_err(|error| format!("{command} failed at {}: {error}", self.endpoint))
-    }
-
-    pub fn info(&mut self) -> Result<String, String> {
-        self.call("INFO", &[b"all"], text)
-    }
-
-    pub fn config(&mut self) -> Result<Config, String> {
-        let words = self.call("CONFIG", &[b"GET", b"*"], texts)?;
-        Ok(words.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
-    }
-
-    /// Returns the lines of ACL LIST.
-    pub fn users(&mut self) -> Result<Vec<Vec<u8>>, String> {
-        self.call("ACL", &[b"LIST"], |reply| elements(reply)?.into_iter().map(bytes).collect())
-    }
-
-    /// In the layout `single`, this relays the connection, so that the primary answers all later commands.
-    pub fn classes(&mut self) -> Result<Vec<Class>, String> {
-        let lists: Vec<Vec<String>> = self
-            .call("CLASS", &[b"LIST"], |reply| elements(reply)?.into_iter().map(texts).collect())?;
-        let class = |list: &Vec<String>| {
-            // The list begins with `name NAME prefix PREFIX`.
-            let words = list.iter().enumerate().filter(|(at, _)| *at != 0 && *at != 2);
-            Class::parse(&words.map(|(_, word)| word.as_str()).collect::<Vec<_>>()).map_err(
-                |reason| {
-                    format!("{} has a class that this version cannot read: {reason}", self.endpoint)
-                },
-            )
-        };
-        lists.iter().map(class).collect()
+        Ok(Session { access: self.clone(), renames, connection })
     }
 
     /// Returns the node port of this server, whose settings are `config`, or None if it is a standalone server.
@@ -166,6 +120,59 @@ impl<'a> Session<'a> {
             tls,
             login: None,
         })
+    }
+}
+
+impl Session<'_> {
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.access.endpoint
+    }
+
+    /// Runs a command, and converts its reply with `read`.
+    pub fn call<T>(
+        &mut self,
+        command: &'static str,
+        arguments: &[&[u8]],
+        read: impl FnOnce(Value) -> Result<T, Error>,
+    ) -> Result<T, String> {
+        let name = self.renames.apply(command).unwrap_or(command).as_bytes();
+        let reply = self.connection.call(&[&[name], arguments].concat());
+        reply
+            .and_then(read)
+            .map_err(|error| format!("{command} failed at {}: {error}", self.endpoint()))
+    }
+
+    pub fn info(&mut self) -> Result<String, String> {
+        self.call("INFO", &[b"all"], text)
+    }
+
+    pub fn config(&mut self) -> Result<Config, String> {
+        let words = self.call("CONFIG", &[b"GET", b"*"], texts)?;
+        Ok(words.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+    }
+
+    /// Returns the lines of ACL LIST.
+    pub fn users(&mut self) -> Result<Vec<Vec<u8>>, String> {
+        self.call("ACL", &[b"LIST"], |reply| elements(reply)?.into_iter().map(bytes).collect())
+    }
+
+    /// In the layout `single`, this relays the connection, so that the primary answers all later commands.
+    pub fn classes(&mut self) -> Result<Vec<Class>, String> {
+        let lists: Vec<Vec<String>> = self
+            .call("CLASS", &[b"LIST"], |reply| elements(reply)?.into_iter().map(texts).collect())?;
+        let class = |list: &Vec<String>| {
+            // The list begins with `name NAME prefix PREFIX`.
+            let words = list.iter().enumerate().filter(|(at, _)| *at != 0 && *at != 2);
+            Class::parse(&words.map(|(_, word)| word.as_str()).collect::<Vec<_>>()).map_err(
+                |reason| {
+                    format!(
+                        "{} has a class that this version cannot read: {reason}",
+                        self.endpoint()
+                    )
+                },
+            )
+        };
+        lists.iter().map(class).collect()
     }
 }
 

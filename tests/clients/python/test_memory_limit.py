@@ -28,7 +28,7 @@ LANES = (1, 4, 16, 64)
 LAYOUTS = (None, "single", "spread")
 # What keys, values and replicas need while the server is idle.
 NEEDED = ("keys", "tables", "backlogs")
-# An idle node of `spread` misses the target for the rest by up to this factor: docs/decisions/memory-limit.md.
+# An idle node of `spread` exceeds the bound on the rest by up to this factor: docs/decisions/memory-limit.md.
 SPREAD_EXCESS_MAX = 1.35
 # Each lane of a full node in `spread` keeps the lanes of the other nodes informed of its room.
 SPREAD_LANES_A_CPU_MAX = 8
