@@ -9,6 +9,7 @@ x-node: &node
   build:
     context: ..
     dockerfile: packaging/Dockerfile
+    args: [SOURCE_COMMIT]
   mem_limit: 1gb
   read_only: true
   cap_drop: [ALL]

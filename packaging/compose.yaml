@@ -8,6 +8,7 @@ services:
     build:
       context: ..
       dockerfile: packaging/Dockerfile
+      args: [SOURCE_COMMIT]
     environment:
       RINGLANE_REQUIREPASS: ${RINGLANE_REQUIREPASS:?set it to the password that clients send}
       # Save a snapshot periodically and at shutdown. RINGLANE_APPENDONLY: "yes" also keeps the writes in between.

@@ -73,6 +73,7 @@ def test_the_package_from_its_first_version_to_its_removal(
         assert network.redis("cache", "config", "set", "maxclients", "77") == "OK"
         assert network.redis("cache", "config", "rewrite") == "OK"
         assert network.redis("cache", "set", "greeting", "hello") == "OK"
+        assert network.redis("cache", "get", "greeting") == "hello"
         podman.stop(container)
     assert "maxclients = 77" in settings.read_text()
 

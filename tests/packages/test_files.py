@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import pathlib
 import re
 import shutil
@@ -11,6 +12,7 @@ import subprocess
 import tarfile
 
 import pytest
+import yaml
 
 from machines import PACKAGES, ROOT, Network, Podman, run, until
 
@@ -32,14 +34,14 @@ def test_the_checksums_are_right() -> None:
         ["sha256sum", "--check", "SHA256SUMS"], cwd=PACKAGES, capture_output=True, text=True
     )
     assert said.returncode == 0, said.stderr
-    assert said.stdout.count(": OK") == 3
+    assert said.stdout.count(": OK") == 4
 
 
 def test_the_tarball_serves_where_there_is_only_a_c_library(
     unpacked: pathlib.Path, podman: Podman, network: Network, tmp_path: pathlib.Path
 ) -> None:
     root = tmp_path / "root"
-    run(ROOT / "packaging/root", unpacked / "bin/ringlane", root)
+    run(ROOT / "packaging/root", unpacked / "bin/ringlane", unpacked / "THIRD-PARTY-NOTICES", root)
     (root / "usr/bin/ringlane").unlink()
     shutil.copytree(unpacked, root / "opt/ringlane")
     program = "/opt/ringlane/bin/ringlane"
@@ -50,6 +52,30 @@ def test_the_tarball_serves_where_there_is_only_a_c_library(
         assert network.redis("cache", "set", "greeting", "hello") == "OK"
         assert network.redis("cache", "eval", "return redis.call('get', 'greeting')", "0") == "hello"
         podman.stop(container)
+
+
+def test_the_program_and_the_chart_have_the_version_of_the_sources(unpacked: pathlib.Path) -> None:
+    (version,) = re.findall(r'^version = "(.*)"$', (ROOT / "Cargo.toml").read_text(), re.M)
+    name, shown, commit = run(unpacked / "bin/ringlane", "--version").split()
+    assert (name, shown) == ("ringlane", version)
+    if given := os.environ.get("SOURCE_COMMIT"):
+        assert commit == f"({given[:8]})"
+    elif (ROOT / ".git").exists():
+        run("git", "-C", ROOT, "merge-base", "--is-ancestor", commit.strip("()"), "HEAD")
+    with tarfile.open(PACKAGES / f"ringlane-{version}.tgz") as archive:
+        chart = yaml.safe_load(archive.extractfile("ringlane/Chart.yaml"))
+        # The same commit gives the same archive.
+        assert len({(entry.mtime, entry.uid, entry.gid) for entry in archive}) == 1
+        assert {entry.mode for entry in archive} == {0o644, 0o755}
+    assert (chart["version"], chart["appVersion"]) == (version, version)
+
+
+def test_the_packages_have_the_whole_manual_with_its_index(unpacked: pathlib.Path) -> None:
+    pages = {path.relative_to(ROOT) for path in (ROOT / "docs").rglob("*")}
+    assert pathlib.Path("docs/README.md") in pages
+    assert [page for page in pages if not (unpacked / page).exists()] == []
+    (package,) = PACKAGES.glob("ringlane_*.deb")
+    assert "./usr/share/doc/ringlane/docs/README.md\n" in run("dpkg-deb", "--contents", package)
 
 
 def test_the_manual_knows_the_settings(unpacked: pathlib.Path) -> None:
@@ -102,9 +128,16 @@ def test_the_image_is_small_and_runs_as_containers_do(image: str, podman: Podman
 def test_the_dockerfile_makes_the_same_image(
     unpacked: pathlib.Path, image: str, podman: Podman, tmp_path: pathlib.Path
 ) -> None:
-    # In place of the stage that compiles the server.
-    run(ROOT / "packaging/root", unpacked / "bin/ringlane", tmp_path / "root-of-image")
+    # The first stage runs here, except for the steps that compile the server.
     file = ROOT / "packaging/Dockerfile"
+    (tmp_path / "target/release").mkdir(parents=True)
+    (tmp_path / "target/release/ringlane").symlink_to(unpacked / "bin/ringlane")
+    (tmp_path / "packaging").symlink_to(ROOT / "packaging")
+    last_step = re.findall(r"^RUN (.*)$", file.read_text(), re.M)[-1]
+    run("env", "-C", tmp_path, "sh", "-c", last_step.replace(" /root-of-image", " root-of-image"))
+    notices = (tmp_path / "root-of-image/usr/share/doc/ringlane/THIRD-PARTY-NOTICES").read_text()
+    # The packaged server may also contain the runtime library of its linker, whose notices come last.
+    assert len(notices) > 100_000 and (unpacked / "THIRD-PARTY-NOTICES").read_text().startswith(notices)
     podman(
         "build",
         "--isolation=chroot",
