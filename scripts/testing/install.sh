@@ -55,6 +55,24 @@ install_pages() {
         unpack_debian "$(apt-cache depends python3-doc | sed -n 's/.*Depends: \(python3\..*-doc\)$/\1/p')"
 }
 
+# The programs, other than the peers, that the tests in tests/clients/python start.
+install_for_python_tests() {
+    command -v promtool >/dev/null || from_debian prometheus promtool
+    # Symfony's cache is tested with the real library.
+    need php:php-cli
+    php -m | grep -qx redis || need no-such-command:php-redis
+    [ -d /usr/share/php/Symfony/Component/Cache ] || need no-such-command:php-symfony-cache
+    need sidekiq:ruby-sidekiq ss:iproute2
+    [ -x "$tools/debian/usr/sbin/nginx" ] || unpack_debian nginx
+    install_debian_redis
+    install_pages
+    # The tests of origins start a database of their own. Debian keeps its programs off the PATH.
+    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
+    [ -x /usr/sbin/pgbouncer ] || need pgbouncer:pgbouncer
+    # One example in docs/clients.md is for Node, and so are two clients in test_secured_clients.py.
+    from_npm tests/clients/node
+}
+
 # Prints the address from which this machine gets Debian's packages, or nothing on another system.
 debian_source() {
     local release

@@ -12,7 +12,7 @@ build_release() {
     local sources code
     sources=$(mktemp -d) || return 1
     git archive "$1" | tar -x -C "$sources" &&
-        (cd "$sources" && CARGO_TARGET_DIR=target cargo build --release --locked -p ringlane) &&
+        (cd "$sources" && SOURCE_COMMIT=$1 CARGO_TARGET_DIR=target cargo build --release --locked -p ringlane) &&
         install -D "$sources/target/release/ringlane" "$2"
     code=$?
     rm -rf "$sources"
@@ -31,6 +31,26 @@ stage_upgrade() {
         arguments+=("--released=$binary")
     done
     with_python_clients tests/upgrade "${arguments[@]}"
+}
+
+# Installs the last commit from another directory as docs/install.md says, and starts the installed program.
+stage_install() {
+    local commit version port
+    commit=$(git rev-parse HEAD) && scratch=$(mktemp -d) && cd "$scratch" || return 1
+    trap 'kill $(jobs -p) 2>/dev/null; rm -rf "$scratch"' EXIT
+    env -u CARGO_TARGET_DIR -u SOURCE_COMMIT cargo install --git "file://$root" --locked ringlane --root "$scratch" || return 1
+
+    version=$(bin/ringlane --version)
+    [[ $version == "ringlane "*" (${commit:0:8})" ]] || fail "error: '$version' does not show the commit ${commit:0:8}"
+    pass "the installed program is $version"
+
+    mkfifo output
+    bin/ringlane --port 0 --http-port 0 >output &
+    port=$(timeout 60 sed -nE '/^ready /{ s/^ready port=([0-9]+).*/\1/p; q }' output)
+    [ -n "$port" ] || fail "error: the installed program did not start"
+    [ "$(redis-cli -p "$port" set greeting hello)" = OK ] && [ "$(redis-cli -p "$port" get greeting)" = hello ] ||
+        fail "error: the installed program does not answer SET and GET"
+    kill $! && wait $! && pass "the installed program serves, and stops cleanly"
 }
 
 # The simulators with more seeds than the usual run gives them. The cluster simulator gets new seeds in each run.
@@ -96,10 +116,7 @@ stage_clients() {
 # Kills a standalone server with a journal again and again, under load and during rewrites.
 # It also runs the recoveries of clusters, and the other client tests that take too long for the usual run.
 stage_restarts() {
-    need ss:iproute2
-    install_debian_redis
-    install_pages
-    install_redis_py_suite && from_npm tests/clients/node || return 1
+    install_for_python_tests && install_redis_py_suite || return 1
     TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python \
         test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in' &&
         with_python_clients tests/clients/python -m long --ignore=test_{client_recovery,cluster_recovery,moving_in,scaling,zones,copies}.py \
@@ -153,6 +170,8 @@ fuzz_one() {
 # Coverage-guided fuzzing of every target, one on each core.
 stage_fuzz() {
     has_nightly || { skip "cargo-fuzz needs a nightly toolchain (rustup toolchain install nightly)" && return; }
+    # libFuzzer is written in C++.
+    need c++:g++
     command -v cargo-fuzz >/dev/null || cargo install --quiet --locked cargo-fuzz --root "$tools" || return 1
     export CARGO_TARGET_DIR=$target/fuzz logs fuzz_seconds
     export -f fuzz_one pass

@@ -84,20 +84,7 @@ stage_epoll() {
 
 stage_python() {
     echo "TEST_TURN=$TEST_TURN"
-    command -v promtool >/dev/null || from_debian prometheus promtool
-    # Symfony's cache is tested with the real library.
-    need php:php-cli
-    php -m | grep -qx redis || need no-such-command:php-redis
-    [ -d /usr/share/php/Symfony/Component/Cache ] || need no-such-command:php-symfony-cache
-    need sidekiq:ruby-sidekiq ss:iproute2
-    [ -x "$tools/debian/usr/sbin/nginx" ] || unpack_debian nginx
-    install_debian_redis
-    install_pages
-    # The tests of origins start a database of their own. Debian keeps its programs off the PATH.
-    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
-    [ -x /usr/sbin/pgbouncer ] || need pgbouncer:pgbouncer
-    # One example in docs/clients.md is for Node, and so are two clients in test_secured_clients.py.
-    from_npm tests/clients/node || return 1
+    install_for_python_tests || return 1
     # Most of these tests wait for timers, so three files run at a time.
     with_python_clients tests/clients/python --numprocesses 3 --dist loadfile -m 'not long'
 }
@@ -163,7 +150,8 @@ stage_redis_rs() {
 stage_packages() {
     [ "$(id -u)" -eq 0 ] || { skip "only root may start containers with networks of their own" && return; }
     need podman:podman crun:crun mmdebstrap:mmdebstrap ip:iproute2 systemd-analyze:systemd
-    scripts/package && with_pytest packages tests/packages/requirements.txt tests/packages
+    install_helm
+    scripts/package && with_pytest packages tests/packages/requirements.txt tests/packages -m 'not long'
 }
 
 # Kills, pauses and restarts real nodes under load, and cuts their links where the machine allows it.

@@ -1,68 +1,212 @@
-"""`scripts/release` in a clone, with stand-ins for the scripts that test and package."""
+"""`scripts/release` and `scripts/test`, with stand-ins for the stages and for `scripts/package`."""
 
 from __future__ import annotations
 
 import os
 import pathlib
 import re
+import shutil
+import signal
 import subprocess
+from collections.abc import Iterator
 
 import pytest
 
-from machines import PATIENCE_SECONDS, ROOT, run
+from machines import PATIENCE_SECONDS, ROOT, run, until
 
-PERSON = {
-    f"GIT_{who}_{what}": "tests@localhost" for who in ["AUTHOR", "COMMITTER"] for what in ["NAME", "EMAIL"]
-}
-PACKAGE = '#!/bin/sh\nmkdir -p "$CARGO_TARGET_DIR/packages"\n'
-# Prints the summary that a variable holds for its tier, and fails as that says.
-TEST = """#!/bin/sh
-[ "$1" = long ] && summary=$LONG || summary=$USUAL
-echo "$summary" && echo "$summary" | grep -q ' 0 failed'
+PERSON = {"user.name": "Tests", "user.email": "tests@localhost"}
+CHANGES = "# Changelog\n\n## 7.0.0 (not yet released)\n\n- It does more.\n\n## 0.1.0\n\n- It works.\n"
+PACKAGE = """#!/bin/sh
+[ -z "$RINGLANE_BINARY$CARGO_TARGET_DIR$SOURCE_COMMIT$PACKAGE_FAILS" ] || exit 1
+mkdir -p target/packages && git rev-parse HEAD >target/packages/commit
 """
-PASSED = "9 passed, 0 failed, 0 skipped"
+# A stage records where it runs, and then runs the commands in the variable IN_ and its name.
+STAGES = """
+prepare() { :; }
+act() { local commands=IN_$1 && echo "$1 $(git rev-parse HEAD) $PWD $TEST_TURN" >>"$RECORD" && eval "${!commands:-}"; }
+stage_build() { :; }
+stage_fmt() { act fmt; }
+stage_python() { act python; }
+stage_fuzz() { act fuzz; }
+"""
+ALL = ["fmt", "python", "fuzz"]
+
+
+class Checkout:
+    """A repository with the real scripts, whose tiers have only the stages above."""
+
+    def __init__(self, directory: pathlib.Path) -> None:
+        self.path, self.record, self.temporary = (directory / name for name in ["checkout", "record", "tmp"])
+        self.packages = directory / "target/packages"
+        self.temporary.mkdir()
+
+    def prepare(self) -> None:
+        """Commits the scripts and a changelog on top of the files in the directory."""
+        shutil.copytree(ROOT / "scripts", self.path / "scripts", dirs_exist_ok=True)
+        test = (ROOT / "scripts/test").read_text()
+        test = re.sub(r"^usual_stages=.*", "usual_stages=(fmt build python)", test, flags=re.M)
+        test = re.sub(r"^long_stages=.*", f"long_stages=(fuzz){STAGES}", test, flags=re.M)
+        for name, text in {"scripts/test": test, "scripts/package": PACKAGE, "CHANGELOG.md": CHANGES}.items():
+            (self.path / name).write_text(text)
+        self.git("init", "--quiet")
+        for key, value in PERSON.items():
+            self.git("config", key, value)
+        self.git("add", "--all")
+        self.commit()
+
+    def git(self, *words: str) -> str:
+        return run("git", "-C", self.path, *words).strip()
+
+    def commit(self) -> None:
+        self.git("commit", "--quiet", "--allow-empty", "--all", "--message=Change")
+
+    def start(self, version: str = "7.0.0", **variables: str) -> subprocess.Popen[str]:
+        self.record.write_text("")
+        paths = {"CARGO_TARGET_DIR": self.packages.parent, "TMPDIR": self.temporary, "RECORD": self.record}
+        return subprocess.Popen(
+            ["scripts/release", version],
+            cwd=self.path,
+            env=os.environ | paths | {"RINGLANE_BINARY": "/another/build"} | variables,
+            stderr=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        )
+
+    def release(self, version: str = "7.0.0", code: int = 0, **variables: str) -> str:
+        """What the script says. If it fails, it must leave the checkout as it was."""
+        before = self.state()
+        process = self.start(version, **variables)
+        said = process.communicate(timeout=4 * PATIENCE_SECONDS)[1]
+        assert process.returncode == code, said
+        assert code == 0 or self.state() == before
+        return said
+
+    def state(self) -> tuple[str, str]:
+        return self.git("status", "--porcelain"), self.git("show-ref", "--head")
+
+    def recorded(self, column: int = 0) -> list[str]:
+        """The names of the stages that the last attempt has run, or their commits, directories or turns."""
+        return [line.split()[column] for line in self.record.read_text().splitlines()]
+
+    def tagged(self, version: str = "7.0.0") -> str:
+        return self.git("rev-parse", f"v{version}^{{commit}}")
+
+
+@pytest.fixture
+def checkout(tmp_path: pathlib.Path) -> Checkout:
+    checkout = Checkout(tmp_path)
+    checkout.path.mkdir()
+    (checkout.path / "Cargo.toml").write_text('version = "7.0.0"\n')
+    (checkout.path / ".gitignore").write_text("/target\n")
+    checkout.prepare()
+    return checkout
+
+
+@pytest.fixture
+def waiting(checkout: Checkout) -> Iterator[subprocess.Popen[str]]:
+    """A release that waits in the stage `python`."""
+    with checkout.start(IN_python=f"sleep {4 * PATIENCE_SECONDS}") as process:
+        try:
+            until(lambda: "python" in checkout.recorded())
+            yield process
+        finally:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def test_the_current_version_is_tested_packaged_and_tagged_as_one_commit(checkout: Checkout) -> None:
+    (checkout.path / "untracked").touch()
+    # The usual tier may skip some tests of a stage.
+    said = checkout.release(IN_fmt="[ ! -e untracked ] && [ $CI = true ]", IN_python="pass one; skip another")
+    assert said.endswith("git push origin HEAD v7.0.0\n")
+    commit = checkout.tagged()
+    assert (checkout.recorded(), set(checkout.recorded(1))) == (ALL, {commit})
+    assert {pathlib.Path(it).parents[1] for it in checkout.recorded(2)} == {checkout.temporary}
+    assert (checkout.packages / "commit").read_text().strip() == commit == checkout.git("rev-parse", "HEAD")
+    assert (checkout.packages / "ringlane-7.0.0-changes.md").read_text() == "- It does more.\n\n"
+    assert "- It does more." in checkout.git("tag", "--list", "--format=%(contents)", "v7.0.0")
+    changes = (checkout.path / "CHANGELOG.md").read_text()
+    assert re.search(r"\n## 7\.0\.0 \(\d{4}-\d\d-\d\d\)\n\n- It does more\.", changes)
+    assert checkout.git("status", "--porcelain") == "?? untracked"
+    assert list(checkout.temporary.iterdir()) == []
+    assert "already exists" in checkout.release(code=1)
+    assert "has no section" in checkout.release("7.1.0", code=1)
+
+
+def test_a_wrong_version_and_uncommitted_changes_are_refused(checkout: Checkout) -> None:
+    assert "usage:" in checkout.release("", code=1)
+    assert "6.10.0 is older than 7.0.0" in checkout.release("6.10.0", code=1)
+    (checkout.path / "CHANGELOG.md").write_text(CHANGES + "- It is fast.\n")
+    assert "commit or undo" in checkout.release(code=1)
+    assert checkout.recorded() == []
+
+
+def test_each_attempt_runs_only_what_has_not_passed(checkout: Checkout) -> None:
+    said = checkout.release(code=1, IN_fmt="skip all", IN_python="false", IN_fuzz="pass one; skip another")
+    assert "these stages did not pass: 'fmt' 'python' 'long fuzz'" in said
+    assert said.endswith("to resume: scripts/release 7.0.0\n")
+    (commit,), (turn,) = set(checkout.recorded(1)), set(checkout.recorded(3))
+
+    said = checkout.release(code=1, IN_python="echo >>Cargo.toml")
+    assert "the clone changed during the stage 'python'" in said
+    assert checkout.recorded() == ["fmt", "python"]
+
+    assert "to resume" in checkout.release(code=1, PACKAGE_FAILS="yes")
+    assert (checkout.recorded(), set(checkout.recorded(3))) == (["python", "fuzz"], {turn})
+
+    checkout.release()
+    assert (checkout.recorded(), checkout.tagged()) == ([], commit)
+
+
+def test_a_new_commit_has_to_pass_every_stage_again(checkout: Checkout) -> None:
+    checkout.release(code=1, IN_fuzz="false")
+    checkout.commit()
+    fix = checkout.git("rev-parse", "HEAD")
+    checkout.release()
+    assert (checkout.recorded(), set(checkout.recorded(1))) == (ALL, {checkout.tagged()})
+    assert checkout.git("rev-parse", "v7.0.0^") == fix
+    assert list(checkout.temporary.iterdir()) == []
+
+
+def test_an_interrupted_release_resumes(checkout: Checkout, waiting: subprocess.Popen[str]) -> None:
+    (commit,) = set(checkout.recorded(1))
+    assert "another scripts/release is running" in checkout.release(code=1)
+    os.killpg(waiting.pid, signal.SIGTERM)
+    assert waiting.communicate(timeout=PATIENCE_SECONDS)[1].endswith("to resume: scripts/release 7.0.0\n")
+    assert (waiting.returncode, checkout.git("status", "--porcelain"), checkout.git("tag")) == (1, "", "")
+    checkout.release()
+    assert (checkout.recorded(), checkout.tagged()) == (["python", "fuzz"], commit)
+
+
+def test_a_commit_that_is_made_meanwhile_is_not_released(checkout: Checkout) -> None:
+    said = checkout.release(IN_fuzz=f"git -C {checkout.path} commit --allow-empty --message=Later")
+    assert "git merge v7.0.0" in said
+    assert set(checkout.recorded(1)) == {checkout.tagged()}
+    assert checkout.git("log", "-1", "--format=%s") == "Later"
 
 
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="these sources are no clone")
-def test_a_version_is_made_by_one_command(tmp_path: pathlib.Path) -> None:
-    clone, target = tmp_path / "clone", tmp_path / "target"
-    run("git", "clone", "--quiet", ROOT, clone)
+def test_a_newer_version_is_set_everywhere(tmp_path: pathlib.Path) -> None:
+    checkout = Checkout(tmp_path)
+    run("git", "clone", "--quiet", ROOT, checkout.path)
+    checkout.prepare()
+    (old,) = re.findall(r'^version = "(.*)"$', (checkout.path / "Cargo.toml").read_text(), re.M)
+    carriers = ["Cargo.toml", "net/http/openapi.json", "packaging/helm/*/Chart.yaml", "packaging/kubernetes"]
+    lines = checkout.git("grep", "--fixed-strings", old, "--", *carriers)
 
-    def release(version: str, usual: str = PASSED, long: str = PASSED) -> tuple[int, str]:
-        done = subprocess.run(
-            ["scripts/release", version],
-            cwd=clone,
-            env=os.environ | PERSON | {"CARGO_TARGET_DIR": str(target), "USUAL": usual, "LONG": long},
-            capture_output=True,
-            text=True,
-            timeout=4 * PATIENCE_SECONDS,
-        )
-        return done.returncode, done.stderr
+    checkout.release("99.0.0")
+    assert checkout.git("grep", "--fixed-strings", "99.0.0", "--", *carriers) == lines.replace(old, "99.0.0")
+    assert 'appVersion: "99.0.0"' in lines.replace(old, "99.0.0")
+    assert "\n## 99.0.0 (" in (checkout.path / "CHANGELOG.md").read_text()
+    assert set(checkout.recorded(1)) == {checkout.tagged("99.0.0")}
+    assert checkout.git("status", "--porcelain") == ""
+    run("cargo", "metadata", "--locked", "--format-version=1", f"--manifest-path={checkout.path}/Cargo.toml")
+    assert checkout.git("show", "v99.0.0", "--stat").count("Cargo.lock") >= 2
 
-    changes = clone / "CHANGELOG.md"
-    changes.write_text("# Changelog\n\n## Not yet released\n\n- It does more.\n\n## 0.1.0\n\n- It works.\n")
-    code, said = release("99.0.0")
-    assert (code, "commit or undo" in said) == (1, True), said
-    (clone / "scripts/package").write_text(PACKAGE)
-    (clone / "scripts/test").write_text(TEST)
-    subprocess.run(["git", "-C", clone, "commit", "-qam", "Prepare"], env=os.environ | PERSON, check=True)
-    for version, expected in [("", "usage:"), ("0.0.1", "0.0.1 is not newer")]:
-        code, said = release(version)
-        assert (code, expected in said) == (1, True), said
-    for summaries, expected in [
-        ({"usual": "8 passed, 1 failed, 0 skipped"}, "scripts/test failed"),
-        ({"long": "8 passed, 1 failed, 0 skipped"}, "scripts/test long failed"),
-        ({"long": "8 passed, 0 failed, 1 skipped"}, "scripts/test long skipped tests"),
-    ]:
-        code, said = release("99.0.0", **summaries)
-        assert (code, expected in said) == (1, True), said
-        assert run("git", "-C", clone, "status", "--porcelain") == ""
 
-    code, said = release("99.0.0")
-    assert (code, "git push origin HEAD v99.0.0" in said) == (0, True), said
-    assert (target / "packages/ringlane-99.0.0-changes.md").read_text() == "- It does more.\n\n"
-    assert re.search(r"\n## 99\.0\.0 \(\d{4}-\d\d-\d\d\)\n\n- It does more\.", changes.read_text())
-    assert "- It does more." in run("git", "-C", clone, "tag", "--list", "--format=%(contents)", "v99.0.0")
-    assert run("git", "-C", clone, "status", "--porcelain") == ""
-    run("cargo", "metadata", "--locked", "--format-version=1", f"--manifest-path={clone}/Cargo.toml")
-    assert run("git", "-C", clone, "show", "v99.0.0", "--stat").count("Cargo.lock") >= 2
+def test_every_stage_of_both_tiers_is_listed() -> None:
+    listed = run(ROOT / "scripts/test", "--list").splitlines()
+    sources = "".join(file.read_text() for file in (ROOT / "scripts/testing").iterdir())
+    defined = set(re.findall(r"^stage_(\w+)\(\)", sources, re.M)) - {"quick"}
+    assert {line.removeprefix("long ").replace("-", "_") for line in listed} == defined
+    assert {"build", "long build", "long install"} <= set(listed)
