@@ -1,5 +1,6 @@
 """Every test here runs against each released build that `--released` names. `scripts/test long upgrade` builds them."""
 
+import functools
 import pathlib
 import subprocess
 
@@ -14,25 +15,36 @@ def pytest_generate_tests(metafunc):
     binaries = metafunc.config.getoption("released")
     if not binaries:
         raise pytest.UsageError("name a released binary with --released, or run scripts/test long upgrade")
+    # A test runs only with the releases to which its fixtures apply, because a skip would prevent a release.
+    conditions = [applies for name, applies in APPLIES.items() if name in metafunc.fixturenames]
+    binaries = [binary for binary in binaries if all(applies(binary) for applies in conditions)]
     metafunc.parametrize("released", binaries, ids=lambda binary: binary.parent.name, scope="module")
 
 
+@functools.cache
+def help_of(binary):
+    return subprocess.check_output([binary, "--help"], text=True)
+
+
 def speaks_protocol_3(binary):
-    return "--layout" in subprocess.run([binary, "--help"], capture_output=True, text=True).stdout
+    return "--layout" in help_of(binary)
+
+
+APPLIES = {
+    "compatible": speaks_protocol_3,
+    "intermediate": lambda binary: not speaks_protocol_3(binary),
+    "persistent": lambda binary: "damaged-files" in help_of(binary),
+}
 
 
 @pytest.fixture
 def compatible(released):
     """A release whose nodes can be in one cluster with this build's."""
-    if not speaks_protocol_3(released):
-        pytest.skip("the nodes of this release are refused")
     return released
 
 
 @pytest.fixture
 def intermediate(released, pytestconfig):
     """The release through which a cluster of `released` has to pass."""
-    if speaks_protocol_3(released):
-        pytest.skip("this release is upgraded directly")
     found = next(filter(speaks_protocol_3, pytestconfig.getoption("released")), None)
     return found or pytest.skip("name the release 189f4fad too")

@@ -1,7 +1,5 @@
 """Tests the journals, snapshots, ACL files and links between regions of the releases that have them."""
 
-import subprocess
-
 import pytest
 
 from cluster import until
@@ -14,9 +12,7 @@ from server import BINARY
 
 @pytest.fixture
 def persistent(released):
-    """The released binary, if it has persistence. Users and regions came with that."""
-    if "damaged-files" not in subprocess.check_output([released, "--help"], text=True):
-        pytest.skip("this release writes no keys to disk")
+    """A release that has persistence. Users and regions came with that."""
     return released
 
 

@@ -221,8 +221,10 @@ def seeds():
 @pytest.mark.parametrize("seed", seeds())
 def test_every_scenario_keeps_the_limit(seed, tmp_path):
     scenario = Scenario.draw(seed)
-    if scenario.layout == "spread" and scenario.lanes > SPREAD_LANES_A_CPU_MAX * os.cpu_count():
-        pytest.skip(f"three nodes of {scenario.lanes} lanes leave no CPU time for a save on this machine")
+    if scenario.layout == "spread":
+        # Three nodes with more lanes would leave no CPU time for a save.
+        lanes = min(scenario.lanes, SPREAD_LANES_A_CPU_MAX * os.cpu_count())
+        scenario = dataclasses.replace(scenario, lanes=lanes)
     play(scenario, tmp_path)
 
 
