@@ -26,8 +26,9 @@ Values = Object | pathlib.Path
 class Helm:
     """Helm with a home of its own. It knows no cluster but that of `kubeconfig`."""
 
-    def __init__(self, directory: pathlib.Path, kubeconfig: str | pathlib.Path = os.devnull) -> None:
+    def __init__(self, directory: pathlib.Path, kubeconfig: pathlib.Path | None = None) -> None:
         self.directory = directory
+        kubeconfig = kubeconfig or directory / "no-cluster"
         variables = [f"PATH={os.environ['PATH']}", f"HOME={directory}", f"KUBECONFIG={kubeconfig}"]
         self.command = ["env", "--ignore-environment", *variables, "helm"]
 

@@ -82,9 +82,6 @@ class Kubelet:
         try:
             yield self
         finally:
-            # pytest shows this if the test has failed.
-            for pod, container in list(self.containers.items()):
-                print(f"-- {pod}\n{self.podman('logs', '--tail=40', container)}")
             self.ending.set()
             self.tasks["watch"].exception()
             self.threads.shutdown()
@@ -179,6 +176,8 @@ class Kubelet:
             self.containers[name] = container
             has_failed = not self.probe(pod, spec, container)
             del self.containers[name]
+            # pytest shows this if the test has failed.
+            print(f"-- {name}\n{self.podman('logs', '--tail=40', container)}")
             if has_failed or self.ending.is_set():
                 return
             self.podman("stop", f"--time={pod['spec']['terminationGracePeriodSeconds']}", container)

@@ -146,6 +146,10 @@ def test_the_manual_names_only_values_that_exist() -> None:
         ("auth.usersSecret=a,backup.schedule=@daily", ["/backup/passwordFrom", "/backup/upload"]),
         ("resources.requests.cpu=0,resources.limits=null", ["/resources/requests/cpu", "settings.maxmemory"]),
         ("replicas=3,extraEnv[0].name=RINGLANE_SHUTDOWN_TIMEOUT", ["extraEnv", "RINGLANE_SHUTDOWN_TIMEOUT"]),
+        (
+            "selectorLabels.a=b,commonLabels.a=b,backup.schedule=@daily,backup.upload.image=c",
+            ["selectorLabels"],
+        ),
         (f"fullnameOverride={'a' * 46},persistence=null", ["/fullnameOverride", "'persistence'"]),
     ],
 )

@@ -156,10 +156,16 @@ def load(connect: Callable[[], redis.Redis]) -> Iterator[None]:
     assert not lost(connect(), written)
 
 
-def command_in(notes: str, ending: str) -> list[str]:
+def command_in(notes: str, words: str) -> list[str]:
     """The arguments of the kubectl command in the notes that has these words."""
-    (line,) = (it for it in notes.splitlines() if it.startswith("  kubectl ") and ending in it)
+    (line,) = (it for it in notes.splitlines() if it.startswith("  kubectl ") and words in it)
     return line.split(" | ")[0].replace("'", "").split()[1:]
+
+
+def executed_in(notes: str, words: str) -> list[str]:
+    """The pod and the command of the `kubectl exec` in the notes that has these words."""
+    arguments = command_in(notes, words)
+    return [it for it in arguments[arguments.index("exec") + 1 :] if it != "--"]
 
 
 @pytest.fixture(scope="module")
@@ -376,7 +382,9 @@ def test_one_more_value_gives_failover(release: Release, namespace: Namespace, p
     until(lambda: namespace.get("poddisruptionbudgets/ringlane")["status"]["disruptionsAllowed"] == 0)
 
 
-@pytest.mark.parametrize(("mode", "layout"), [("journal", "single"), ("snapshots", "spread")])
+@pytest.mark.parametrize(
+    ("mode", "layout"), [("journal", "single"), ("snapshots", "spread"), ("none", "single")]
+)
 def test_one_server_becomes_three_with_its_keys(
     release: Release, namespace: Namespace, pods: Pods, mode: str, layout: str
 ) -> None:
@@ -396,6 +404,8 @@ def test_one_server_becomes_three_with_its_keys(
         assert "not ready" in pods.execute(pod, "ringlane", "ping", "--ready", code=1)
     assert (namespace.uids("pods")["ringlane-0"], len(pods.kubelet.endpoints["ringlane"])) == (first, 1)
     assert pods.client().set("app:last", "write")
+    if mode == "none":
+        assert pods.client().save()
     namespace.kubectl(*command_in(notes, "delete pod"))
     pods.await_rollout()
     pods.await_health()
@@ -466,12 +476,31 @@ def test_the_command_of_the_notes_applies_classes_and_the_layout(release: Releas
     pods.await_health()
     client = pods.client()
     assert client.set("session:1", "a") and client.ttl("session:1") <= 3600
-    *_, pod, _, program, subcommand, action = command_in(notes, "cluster apply")
-    assert "--change-layout" in pods.execute(pod, program, subcommand, action, code=1)
-    pods.execute(pod, program, subcommand, action, "--change-layout")
-    assert pods.execute(pod, "ringlane", "cluster", "layout").strip() == "spread"
+    apply = executed_in(notes, "cluster apply")
+    assert "--change-layout" in pods.execute(*apply, code=1)
+    pods.execute(*apply, "--change-layout")
+    assert pods.execute("ringlane-0", "ringlane", "cluster", "layout").strip() == "spread"
     client = pods.client()
     assert client.set("session:2", "b") and client.ttl("session:2") > 3600
+
+
+def test_the_command_of_the_notes_applies_new_users(
+    release: Release, namespace: Namespace, pods: Pods, tmp_path: pathlib.Path
+) -> None:
+    passwords = add_credentials(namespace, tmp_path)
+    secrets = {"auth": {"usersSecret": "ringlane-users"}, "tls": {"existingSecret": "ringlane-tls"}}
+    release.install(CLUSTER, secrets)
+    pods.await_rollout()
+    users = (tmp_path / "users.acl").read_text() + "user reader on >secret ~* +@read +@connection\n"
+    namespace.add_secret("more-users", {"users.acl": users})
+    notes = release.upgrade(CLUSTER, secrets, {"auth": {"usersSecret": "more-users"}})
+    pods.await_rollout()
+    reader = pods.client(**tls_login(tmp_path, {"reader": "secret"}, "reader"))
+    with pytest.raises(redis.AuthenticationError):
+        reader.get("greeting")
+    notes = notes.replace("ADMINISTRATOR", "admin").replace("PASSWORD", passwords["admin"])
+    pods.execute(*executed_in(notes, "cluster apply"))
+    assert reader.get("greeting") is None
 
 
 def test_a_new_installation_resumes_the_removed_one(
@@ -494,9 +523,11 @@ def test_a_new_installation_resumes_the_removed_one(
     assert not lost(pods.client())
 
 
-@pytest.mark.parametrize("layout", ["single", "spread"])
+@pytest.mark.parametrize(
+    ("layout", "access"), [("single", "password"), ("spread", "users"), ("spread", "certificates")]
+)
 def test_a_backup_reaches_the_container_that_uploads_it(
-    release: Release, namespace: Namespace, pods: Pods, tmp_path: pathlib.Path, layout: str
+    release: Release, namespace: Namespace, pods: Pods, tmp_path: pathlib.Path, layout: str, access: str
 ) -> None:
     # In place of an upload, the second container restores the backup into another release.
     secret = {"secretKeyRef": {"name": "copy-ringlane-auth", "key": "password"}}
@@ -507,13 +538,20 @@ def test_a_backup_reaches_the_container_that_uploads_it(
     }
     values = [CLUSTER, {"layout": layout, "backup": {"schedule": "0 0 29 2 *", "upload": upload}}]
     login = {}
-    if layout == "spread":
+    if access != "password":
         passwords = add_credentials(namespace, tmp_path)
         login = tls_login(tmp_path, passwords, "app")
         namespace.add_secret("backup", {"password": passwords["admin"]})
         backup = {"user": "admin", "passwordFrom": {"name": "backup", "key": "password"}}
         secrets = {"auth": {"usersSecret": "ringlane-users"}, "tls": {"existingSecret": "ringlane-tls"}}
         values.append(secrets | {"backup": backup, "clusterDomain": ""})
+    if access == "certificates":
+        namespace.add_secret(
+            "with-ca", {it: (tmp_path / it).read_text() for it in ("ca.crt", "tls.crt", "tls.key")}
+        )
+        settings = {"tls-auth-clients": True, "tls-ca-cert-file": "/etc/ringlane/tls/ca.crt"}
+        values.append({"tls": {"existingSecret": "with-ca", "caKey": "ca.crt"}, "settings": settings})
+        login |= {"ssl_certfile": tmp_path / "tls.crt", "ssl_keyfile": tmp_path / "tls.key"}
     release.install(*values)
     Release(namespace, tmp_path, "copy").install({"persistence": {"volume": False}})
     pods.await_rollout()
@@ -561,20 +599,19 @@ def test_the_seccomp_profile_allows_io_uring_and_all_that_a_node_does(
 
 @pytest.mark.parametrize(
     ("values", "port"),
-    [({}, 6380), (CLUSTER, 6380), (CLUSTER | {"layout": "spread"}, 6379)],
+    [({}, 6379), (CLUSTER, 6380), (CLUSTER | {"layout": "spread"}, 6379)],
     ids=["standalone", "single", "spread"],
 )
 def test_the_sentinel_port_names_a_primary(release: Release, pods: Pods, values: Object, port: int) -> None:
     release.install(values, {"sentinel": {"enabled": True}})
     pods.await_rollout()
-    answer = pods.client(port=26379, password=None).execute_command(
-        "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"
-    )
-    host = re.fullmatch(
-        rf"(ringlane-\d)\.ringlane-nodes\.{pods.namespace.name}\.svc\.cluster\.local", answer[0]
-    )
-    assert host and int(answer[1]) == port, answer
-    assert pods.client(pod=host[1], port=port).set("greeting", "hello")
+    sentinel = pods.client(port=26379, password=None)
+    host, named_port = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    assert int(named_port) == port
+    (address,) = {it[0] for it in map(str.split, pods.kubelet.hosts.read_text().splitlines()) if host in it}
+    password = pods.namespace.secret("ringlane-auth")["password"]
+    words = ["-h", address, "-p", named_port, "set", "greeting", "hello"]
+    assert pods.kubelet.network.redis("cache", *words, password=password) == "OK"
 
 
 @pytest.mark.parametrize(("name", "kind"), [("single", "deployments"), ("cluster", "statefulsets")])

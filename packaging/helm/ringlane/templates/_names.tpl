@@ -74,6 +74,10 @@ app.kubernetes.io/component: server
 app.kubernetes.io/component: backup
 {{- end }}
 
+{{- define "ringlane.backupLabels" -}}
+{{ merge (include "ringlane.backupSelector" . | fromYaml) (.Values.commonLabels | default dict) | toYaml }}
+{{- end }}
+
 {{- define "ringlane.labels" -}}
 {{- $labels := include "ringlane.releaseLabels" . | fromYaml }}
 {{- $_ := set $labels "app.kubernetes.io/managed-by" .Release.Service }}

@@ -48,7 +48,6 @@ resources:
 {{- end }}
 
 {{- define "ringlane.pod" -}}
-{{- $fullname := include "ringlane.fullname" . }}
 {{- $isCluster := include "ringlane.isCluster" . }}
 {{- $selector := include "ringlane.selector" . | fromYaml }}
 {{- $toml := include "ringlane.toml" . }}

@@ -106,7 +106,7 @@ would print a million as 1e+06, which toJson does not.
 {{ include "ringlane.choice" (list . "lanes" (dict "resourceFieldRef" (dict "resource" "requests.cpu" "divisor" "1"))) }}
 # Kubernetes copies this label from the pod's host since version 1.35. Without it, the node has no zone.
 {{ include "ringlane.choice" (list . "availability-zone" (dict "fieldRef" (dict "fieldPath" "metadata.labels['topology.kubernetes.io/zone']"))) }}
-{{- if eq .Values.workload "StatefulSet" }}
+{{- if include "ringlane.isCluster" . }}
 - name: POD_NAME
   valueFrom:
     fieldRef: {fieldPath: metadata.name}
@@ -116,8 +116,6 @@ would print a million as 1e+06, which toJson does not.
 # The address of a pod changes when it restarts; its name does not.
 - name: RINGLANE_ANNOUNCE_HOST
   value: $(POD_NAME).{{ $nodes }}.$(POD_NAMESPACE).{{ include "ringlane.domain" . }}
-{{- end }}
-{{- if include "ringlane.isCluster" . }}
 # Further pods join through these three, so scaling restarts nothing. The name of the headless Service would not do,
 # because it may resolve to only some of the pods while they start.
 - name: RINGLANE_JOIN

@@ -29,7 +29,7 @@ spec:
       template:
         metadata:
           labels:
-            {{- merge (include "ringlane.backupSelector" . | fromYaml) (.Values.commonLabels | default dict) | toYaml | nindent 12 }}
+            {{- include "ringlane.backupLabels" . | nindent 12 }}
         spec:
           restartPolicy: Never
           {{- include "ringlane.podCommon" . | nindent 10 }}

@@ -19,6 +19,13 @@
 {{- end }}
 {{- end }}
 
+{{- if and .Values.backup.schedule .Values.selectorLabels }}
+{{- $labels := include "ringlane.backupLabels" . | fromYaml }}
+{{- if deepEqual $labels (merge (deepCopy .Values.selectorLabels) $labels) }}
+{{- fail "selectorLabels must have a label that the pods of backup.schedule lack, or the Service would select those too" }}
+{{- end }}
+{{- end }}
+
 {{- $statefulSet := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname }}
 {{- if not (include "ringlane.isCluster" .) }}
 {{- if $statefulSet }}
