@@ -12,6 +12,7 @@ import random
 import re
 import shutil
 import socket
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
@@ -66,25 +67,19 @@ class Pods:
     def await_rollout(self, name: str = "ringlane", kind: str = "statefulsets") -> None:
         """Waits until all pods are new and ready, and allows each its own time."""
 
-        def has(count: int) -> bool:
+        def status() -> Object:
             workload = self.namespace.get(f"{kind}/{name}")
-            status, wanted = workload["status"], workload["spec"]["replicas"]
-            return (
-                status.get("observedGeneration") == workload["metadata"]["generation"]
-                and status.get("updatedReplicas", 0) >= count
-                and status.get("readyReplicas") == status["replicas"] == wanted
-                and len(self.kubelet.endpoints.get(name, [])) == wanted
-            )
+            is_current = workload["status"].get("observedGeneration") == workload["metadata"]["generation"]
+            return workload["status"] if is_current else {}
+
+        def is_complete() -> bool:
+            counts = map(status().get, ["replicas", "updatedReplicas", "readyReplicas"])
+            return {*counts, len(self.kubelet.endpoints.get(name, []))} == {replicas}
 
         replicas = self.namespace.get(f"{kind}/{name}")["spec"]["replicas"]
         for count in range(1, replicas + 1):
-            self.until(lambda count=count: self.updated(f"{kind}/{name}") >= count)
-        self.until(lambda: has(replicas))
-
-    def updated(self, path: str) -> int:
-        workload = self.namespace.get(path)
-        is_current = workload["status"].get("observedGeneration") == workload["metadata"]["generation"]
-        return workload["status"].get("updatedReplicas", 0) if is_current else 0
+            self.until(lambda count=count: status().get("updatedReplicas", 0) >= count)
+        self.until(is_complete)
 
     def execute(self, pod: str, *command: str, code: int = 0) -> str:
         return self.kubelet.podman("exec", self.kubelet.containers[pod], *command, code=code)
@@ -427,6 +422,17 @@ def test_three_nodes_become_six_and_three_again(release: Release, namespace: Nam
         release.upgrade(spread, CLUSTER)
         pods.await_rollout()
     assert namespace.uids("pods") == first
+    assert not lost(pods.client())
+
+    def down() -> int:
+        # The exit code tells the health, which is DEGRADED now.
+        container = pods.kubelet.containers["ringlane-0"]
+        command = [*pods.kubelet.podman.command, "exec", container, "ringlane", "cluster", "status", "--json"]
+        status = json.loads(subprocess.run(command, capture_output=True).stdout)
+        return sum(node["lives"] is False for node in status["nodes"])
+
+    # A stopped node counts as running until its lease has expired.
+    pods.until(lambda: down() == 3)
     for number in (3, 4, 5):
         host = f"ringlane-{number}.ringlane-nodes.{namespace.name}.svc.cluster.local"
         pods.execute("ringlane-0", "ringlane", "cluster", "remove", host)
