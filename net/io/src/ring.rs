@@ -50,9 +50,11 @@ impl Way {
     }
 }
 
-/// Checks that the system lets this process use `io_uring`.
+/// Checks that the system lets this process use `io_uring`. A seccomp filter may allow only some of its three system calls.
 pub fn probe_uring() -> io::Result<()> {
-    io_uring::IoUring::new(2).map(drop)
+    let ring = io_uring::IoUring::new(2)?;
+    ring.submitter().register_probe(&mut io_uring::Probe::new())?;
+    ring.submit().map(drop)
 }
 
 /// The handle by which other lanes wake a sleeping lane.

@@ -116,7 +116,7 @@ impl fmt::Display for StartError {
                 Some(libc::EPERM | libc::EACCES) => write!(
                     formatter,
                     "io_uring is forbidden here: set sysctl kernel.io_uring_disabled=0, or allow \
-                     io_uring_setup in the container's seccomp profile"
+                     io_uring_setup, io_uring_enter and io_uring_register in the container's seccomp profile"
                 ),
                 Some(libc::ENOMEM) => write!(
                     formatter,
@@ -126,8 +126,8 @@ impl fmt::Display for StartError {
                 // Some containers return this for every system call that they forbid.
                 Some(libc::ENOSYS) => write!(
                     formatter,
-                    "io_uring is not available: use Linux 6.1 or newer, or allow io_uring_setup in the \
-                     container's seccomp profile"
+                    "io_uring is not available: use Linux 6.1 or newer, or allow io_uring_setup, io_uring_enter \
+                     and io_uring_register in the container's seccomp profile"
                 ),
                 Some(libc::EINVAL) => write!(
                     formatter,
@@ -239,7 +239,7 @@ pub fn start_unloaded(
     let (plain, tls) = Ports::open(&start)?;
     let cold_files = open_cold_files(&start)?;
     let unix = open_unix_socket(&start)?;
-    let Threads { way, threads, uring_error } = start_threads(&start, settings.live().maxmemory)?;
+    let Backend { way, threads, uring_error } = start_threads(&start, settings.live().maxmemory)?;
     let mut shared = new_shared(&start, hash_seed, (&plain, &tls), way);
     shared.uring_error = uring_error;
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
@@ -489,7 +489,8 @@ fn open_unix_socket(start: &StartSettings) -> Result<Option<Listener>, StartErro
     start.unix_socket.as_ref().map(open).transpose()
 }
 
-struct Threads {
+/// The I/O backend, and the lanes' threads that use it.
+struct Backend {
     way: Way,
     threads: Vec<LaneThread>,
     /// Why `io auto` could not use `io_uring`. It is empty otherwise.
@@ -498,10 +499,10 @@ struct Threads {
 
 /// Starts the lanes' threads, all with the same I/O backend: `io_uring`, unless the setting `io` or the kernel requires
 /// epoll.
-fn start_threads(start: &StartSettings, maxmemory: Option<u64>) -> Result<Threads, StartError> {
+fn start_threads(start: &StartSettings, maxmemory: Option<u64>) -> Result<Backend, StartError> {
     let start_by = |way| {
         let threads = thread::start(way, start.lanes, &start.cores);
-        let started = threads.map(|threads| Threads { way, threads, uring_error: String::new() });
+        let started = threads.map(|threads| Backend { way, threads, uring_error: String::new() });
         started.map_err(|failure| match (failure, way) {
             (Failure::Ring(source), Way::Uring(_)) => StartError::Ring(source),
             (Failure::Ring(source), Way::Epoll) => StartError::Lane(source),
@@ -521,7 +522,7 @@ fn start_threads(start: &StartSettings, maxmemory: Option<u64>) -> Result<Thread
                 info!(
                     "serving by epoll, which costs a system call for each read and each send. {reason}"
                 );
-                Ok(Threads { uring_error: reason.to_string(), ..start_by(Way::Epoll)? })
+                Ok(Backend { uring_error: reason.to_string(), ..start_by(Way::Epoll)? })
             }
             other => other,
         },

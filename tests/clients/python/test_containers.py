@@ -22,12 +22,12 @@ BARRED = [
 ]  # fmt: skip
 
 
-def enter_seccomp():
+def enter_seccomp(barred=BARRED):
     """Bars this process from those calls, and all that it starts."""
     load, equal, answer = 0x20, 0x15, 0x06
     steps = [(load, 0, 0, 0)]
     # Each comparison jumps over those behind it, and over the answer that lets a call pass.
-    steps += [(equal, len(BARRED) - at, 0, call) for at, call in enumerate(BARRED)]
+    steps += [(equal, len(barred) - at, 0, call) for at, call in enumerate(barred)]
     steps += [(answer, 0, 0, 0x7FFF0000), (answer, 0, 0, 0x00050001)]
     program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
     filters = struct.pack("HxxxxxxP", len(steps), ctypes.addressof(program))
@@ -97,6 +97,17 @@ def test_under_the_seccomp_filter_of_containers(binary):
     line = refusal(enter_seccomp, binary)
     assert "io_uring is forbidden here" in line
     assert "kernel.io_uring_disabled" in line
+
+
+@pytest.mark.skipif(os.uname().machine != "x86_64", reason="the filter has the numbers of x86-64")
+@pytest.mark.parametrize("call", [426, 427], ids=["io_uring_enter", "io_uring_register"])
+def test_under_a_filter_that_allows_only_a_part_of_io_uring(call):
+    with Server(io="auto", prepare=lambda: enter_seccomp([call])) as server:
+        serves_by_epoll(server)
+        assert (
+            "io_uring_enter and io_uring_register"
+            in redis.Redis(port=server.port).execute_command("INFO server")["io_uring_error"]
+        )
 
 
 @pytest.fixture
