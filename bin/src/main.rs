@@ -37,7 +37,7 @@ mod systemd;
 mod top;
 mod warm;
 
-use std::io::Read;
+use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -60,34 +60,13 @@ fn main() -> ExitCode {
 
 fn run() -> Result<(), String> {
     let given = match arguments::parse(std::env::args_os())? {
-        Request::Print(text) => {
-            print!("{text}");
-            return Ok(());
-        }
-        Request::Import(import) => {
-            print!("{}", import.run()?);
-            return Ok(());
-        }
-        Request::Backup(backup) => {
-            print!("{}", backup.run()?);
-            return Ok(());
-        }
-        Request::Ask(asking) => {
-            print!("{}", asking.run()?);
-            return Ok(());
-        }
-        Request::Top(top) => {
-            print!("{}", top.run()?);
-            return Ok(());
-        }
-        Request::Region(region) => {
-            print!("{}", region.run()?);
-            return Ok(());
-        }
-        Request::Plan(planning) => {
-            print!("{}", planning.run()?);
-            return Ok(());
-        }
+        Request::Print(text) => return print(&text),
+        Request::Import(import) => return print(&import.run()?),
+        Request::Backup(backup) => return print(&backup.run()?),
+        Request::Ask(asking) => return print(&asking.run()?),
+        Request::Top(top) => return print(&top.run()?),
+        Request::Region(region) => return print(&region.run()?),
+        Request::Plan(planning) => return print(&planning.run()?),
         Request::Warm(warm) => return warm.run(),
         Request::Check(check) => return check.run(),
         Request::Write(manual) => return manual.write(),
@@ -118,14 +97,23 @@ fn run_visit(visit: Visit, locator: &Locator, given: Given) -> Result<(), String
     let settings = Settings::load_for_client(machine::probe(Path::new("/")), &sources(given)?);
     let settings = settings.map_err(|error| error.to_string())?;
     match visit {
-        Visit::Ping(ping) => print!("{}", ping.run(locator, &settings)?),
-        Visit::Doctor(doctor) => doctor.run(locator, &settings)?,
+        Visit::Ping(ping) => print(&ping.run(locator, &settings)?),
+        Visit::Doctor(doctor) => doctor.run(locator, &settings),
         Visit::Apply(apply) => {
             let settings = settings.with_acl_file().map_err(|error| error.to_string())?;
-            print!("{}", apply.run(locator, &settings)?);
+            print(&apply.run(locator, &settings)?)
         }
     }
-    Ok(())
+}
+
+/// Writes to standard output. A reader such as `head` may close the pipe early, which is no failure.
+fn print(text: &str) -> Result<(), String> {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(format!("cannot write to standard output: {error}"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Collects the sources of settings, and reads the settings file if one is named.

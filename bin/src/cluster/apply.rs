@@ -1,11 +1,11 @@
 //! This module implements `ringlane cluster apply`, which gives a running cluster the seeds of a node's settings. It sends
 //! the commands that an operator would, so each change is checked as usual, and running it again continues after a failure.
 
-use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command};
-use ringlane_client::{accepted, bytes};
+use ringlane_client::{accepted, bytes, elements};
+use ringlane_cluster_control::Question;
 use ringlane_settings::Settings;
 
 use super::command::{Action, Asking};
@@ -16,7 +16,15 @@ const AFTER_HELP: &str = "\
 If the settings define any class, the cluster's other classes are removed, and the same goes for users except default. \
 Whatever the settings do not mention stays as it is. The login needs the right to run INFO, CONFIG, CLASS and ACL.";
 
-/// How long a change of the layout waits for the replicas that a change of `copies` has added.
+const OTHER_PASSWORD: &str = "Note: the node has another requirepass, which this command does not change. Use CONFIG SET \
+    requirepass (docs/security.md#users-of-a-cluster).\n";
+
+/// The timeout for connecting and for each reply. A change of the Raft log gives up sooner.
+const REPLY_MAX: Duration = Duration::from_secs(15);
+
+/// How long a change of the layout waits for the cluster to settle after the other changes, and for the replicas that a
+/// change of `copies` has added.
+const SETTLING_MAX: Duration = Duration::from_secs(30);
 const REPLICATION_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -57,7 +65,7 @@ impl Apply {
                     .to_owned(),
             );
         }
-        let access = Access::new(locator, settings)?;
+        let access = Access::new(locator, settings, REPLY_MAX)?;
         let mut session = access.open()?;
         let mut config = session.config()?;
         let target = access.node_port(&config).ok_or_else(|| {
@@ -67,14 +75,27 @@ impl Apply {
             )
         })?;
         let (users, classes) = (session.users()?, session.classes()?);
-        let cluster = Seeds::new(&classes, users, config.remove("copies"), config.remove("layout"));
+        let mut layout = config.remove("layout");
+        // A node's settings show a new layout only after a moment.
+        if settings.was_layout_given()
+            && let Ok(status) = target.ask(Question::Status)
+        {
+            layout = status.layout.or(layout);
+        }
+        let cluster = Seeds::new(&classes, users, config.remove("copies"), layout);
         let differences = configured.differences(&cluster);
+        if !settings.declares_default_user()
+            && let Some(password) = &settings.live().requirepass
+            && !cluster.has_default_password(password.reveal())
+        {
+            crate::print(OTHER_PASSWORD)?;
+        }
         let lines = describe(&differences);
         if lines.is_empty() {
             return Ok("The cluster already has these settings.\n".to_owned());
         }
-        // A closed standard output must not stop the changes.
-        let _ = writeln!(io::stdout(), "{}", lines.join("\n"));
+        crate::print(&(lines.join("\n") + "\n"))?;
+        check_origins(&mut session, settings)?;
         if self.is_dry_run {
             return Ok("Nothing was changed.\n".to_owned());
         }
@@ -94,9 +115,8 @@ impl Apply {
         if let Some(Values { configured, .. }) = layout {
             let run =
                 |action| Asking { target: Box::new(target.clone()), json: false, action }.run();
-            if !more.is_empty() {
-                run(Action::Status { wait: Some(REPLICATION_MAX) })?;
-            }
+            let wait = if more.is_empty() { SETTLING_MAX } else { REPLICATION_MAX };
+            run(Action::Status { wait: Some(wait) })?;
             run(Action::Layout { layout: Some(configured) })?;
             // The change may have closed the connection.
             session = access.open()?;
@@ -132,14 +152,33 @@ fn describe(differences: &Differences) -> Vec<String> {
     classes.chain(differences.users.iter().map(|user| line("user", user))).chain(values).collect()
 }
 
+/// Refuses classes whose origins the running node lacks, before any other class has been removed.
+fn check_origins(session: &mut Session<'_>, settings: &Settings) -> Result<(), String> {
+    let names = |reply| elements(reply)?.into_iter().step_by(2).map(bytes).collect();
+    let known: Vec<Vec<u8>> = session.call("CLASS", &[b"ORIGINS"], names)?;
+    let live = settings.live();
+    let mut origins = live.classes.all().iter().filter_map(|class| class.origin.as_deref());
+    match origins.find(|origin| !known.iter().any(|name| name == origin.as_bytes())) {
+        Some(origin) => Err(format!(
+            "nothing was changed, because the nodes lack the origin {origin}: restart them with these settings first"
+        )),
+        None => Ok(()),
+    }
+}
+
 fn change_classes(session: &mut Session<'_>, classes: &[Difference]) -> Result<(), String> {
     // A class cannot change its prefix, and no two classes can have the same one.
     let prefix = |words: &Option<Words>| words.as_ref().and_then(|it| it.first().cloned());
+    let mut freed = Vec::new();
     for Difference { name, configured, in_cluster } in classes {
         if in_cluster.is_some() && prefix(in_cluster) != prefix(configured) {
             send(session, "CLASS", &[b"DEL", name], &[])?;
+            freed.push(prefix(in_cluster));
         }
     }
+    // The keys of a renamed class have no policy until it is set again, so that must not wait for a change that may fail.
+    let mut classes: Vec<&Difference> = classes.iter().collect();
+    classes.sort_by_key(|class| !freed.contains(&prefix(&class.configured)));
     for Difference { name, configured, .. } in classes {
         if let Some(words) = configured {
             send(session, "CLASS", &[b"SET", name], words)?;
@@ -180,5 +219,10 @@ fn send(
     let arguments: Vec<&[u8]> =
         first.iter().copied().chain(words.iter().map(Vec::as_slice)).collect();
     let reply = session.call(command, &arguments, accepted);
-    reply.map(drop).map_err(|error| format!("cannot change {}: {error}", first[1].escape_ascii()))
+    reply.map(drop).map_err(|error| {
+        format!(
+            "stopped at {}, after which --dry-run shows what remains: {error}",
+            first[1].escape_ascii()
+        )
+    })
 }

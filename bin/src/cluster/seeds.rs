@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlane_settings::Settings;
 use ringlane_store::Class;
+use sha2::{Digest, Sha256};
 
 const DEFAULT_USER: &[u8] = b"default";
 
@@ -82,6 +83,14 @@ impl Seeds {
         *self == Self::default()
     }
 
+    /// Whether the user `default` has this password.
+    pub fn has_default_password(&self, password: &str) -> bool {
+        let rule = Sha256::digest(password)
+            .iter()
+            .fold("#".to_owned(), |text, byte| format!("{text}{byte:02x}"));
+        self.users.get(DEFAULT_USER).is_some_and(|rules| rules.contains(&rule.into_bytes()))
+    }
+
     pub fn differences(&self, cluster: &Self) -> Differences {
         let values = |configured: &Option<String>, in_cluster: &Option<String>| {
             let (configured, in_cluster) = configured.clone().zip(in_cluster.clone())?;
@@ -102,8 +111,8 @@ impl Seeds {
 impl Differences {
     /// Returns a text for each kind that differs, which completes the words "is configured with".
     pub fn summaries(&self) -> Vec<String> {
-        let named = [("classes", &self.classes), ("users", &self.users)].into_iter();
-        let named = named.filter(|(_, all)| !all.is_empty()).map(|(kind, all)| {
+        let kinds = [("classes", &self.classes), ("users", &self.users)].into_iter();
+        let kinds = kinds.filter(|(_, all)| !all.is_empty()).map(|(kind, all)| {
             let names = all.iter().take(NAMES_MAX).map(|it| it.name.escape_ascii().to_string());
             let more =
                 (all.len() > NAMES_MAX).then(|| format!("and {} more", all.len() - NAMES_MAX));
@@ -115,7 +124,7 @@ impl Differences {
             let Values { configured, in_cluster } = values.as_ref()?;
             Some(format!("{name} {configured} instead of the cluster's {in_cluster}"))
         });
-        named.chain(values).collect()
+        kinds.chain(values).collect()
     }
 }
 

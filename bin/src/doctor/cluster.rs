@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlane_cluster_control::{Health, Status};
+use ringlane_cluster_control::{Health, StandingStatus, Status};
 
 use super::findings::Severity::{Serious, Warning};
 use super::findings::{Finding, Findings, Severity, sentence};
@@ -30,7 +30,7 @@ const SAME_ON_ALL_NODES: [&str; 14] = [
 pub fn check(survey: &Survey, findings: &mut Findings) {
     let differing = compare(&survey.nodes, findings);
     match &survey.status {
-        Some(Ok(status)) => return check_status(status, &differing, survey, findings),
+        Some(Ok(status)) => check_status(status, &differing, survey, findings),
         Some(Err(reason)) => findings.add(
             None,
             Finding {
@@ -76,9 +76,10 @@ fn check_status(status: &Status, differing: &[&str], survey: &Survey, findings: 
         let remedy = "Look up this warning of the status in docs/operations.md#warnings.";
         findings.add(None, finding(Warning, sentence(&warning), remedy));
     }
-    if status.cluster.is_some() && status.nodes.iter().filter(|node| node.votes).count() < 3 {
+    let members = status.nodes.iter().filter(|node| node.standing != StandingStatus::Removed);
+    if status.is_from_leader() && members.count() < 3 {
         let problem =
-            "The cluster has fewer than three voters, so it stops serving if one fails.".to_owned();
+            "The cluster has fewer than three nodes, so one failure can stop it.".to_owned();
         findings.add(
             None,
             finding(Warning, problem, "Run at least three nodes, on different machines."),
@@ -86,7 +87,7 @@ fn check_status(status: &Status, differing: &[&str], survey: &Survey, findings: 
     }
     for (address, reason) in &survey.unreachable {
         let problem = format!("This node was not checked. {}", sentence(reason));
-        let remedy = "Give all nodes the same password, and run ringlane doctor where it can reach their addresses.";
+        let remedy = "Check that it responds, that its address can be reached from here, and that it accepts the same login.";
         findings.add(Some(address), finding(Warning, problem, remedy));
     }
 }

@@ -15,7 +15,7 @@ mod node;
 mod queues;
 mod survey;
 
-use std::io::{self, Write};
+use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command};
 use ringlane_settings::Settings;
@@ -23,6 +23,9 @@ use ringlane_settings::Settings;
 use self::findings::Findings;
 use self::survey::Survey;
 use crate::locator::{Access, Locator};
+
+/// The timeout for connecting and for each reply.
+const REPLY_MAX: Duration = Duration::from_secs(5);
 
 const AFTER_HELP: &str = "\
 Each finding is a warning or is serious, and comes with its remedy. The exit code is 1 if one is serious, or if the \
@@ -54,7 +57,7 @@ impl Doctor {
     /// # Errors
     /// A finding is serious, or the server cannot be asked.
     pub fn run(self, locator: &Locator, settings: &Settings) -> Result<(), String> {
-        let access = Access::new(locator, settings)?;
+        let access = Access::new(locator, settings, REPLY_MAX)?;
         let mut session = access.open()?;
         let survey = Survey::take(&access, &mut session)?;
         let mut findings = Findings::new(survey.nodes.iter().map(|it| it.name.clone()).collect());
@@ -63,9 +66,7 @@ impl Doctor {
             node::check(node, &mut findings);
         }
         queues::check(&survey, &mut session, &mut findings);
-        // The exit code gives the verdict even if the reader has closed the pipe.
-        let _ =
-            write!(io::stdout(), "{}", if self.json { findings.json() } else { findings.text() });
+        crate::print(&if self.json { findings.json() } else { findings.text() })?;
         if findings.any_is_serious() {
             return Err("this set-up is not fit for production".to_owned());
         }

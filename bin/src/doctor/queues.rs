@@ -6,12 +6,12 @@ use ringlane_resp::Value;
 use ringlane_store::Class;
 
 use super::findings::Severity::{Serious, Warning};
-use super::findings::{Finding, Findings, sentence};
+use super::findings::{Finding, Findings, Severity, sentence};
 use super::survey::{Node, Survey};
 use crate::locator::Session;
 
 /// The commands of workers, and the type of the keys that they wait for.
-const WORKER_COMMANDS: [(&str, &str); 9] = [
+const WORKER_COMMANDS: [(&str, &str); 10] = [
     ("blpop", "list"),
     ("brpop", "list"),
     ("blmove", "list"),
@@ -20,7 +20,16 @@ const WORKER_COMMANDS: [(&str, &str); 9] = [
     ("bzpopmin", "zset"),
     ("bzpopmax", "zset"),
     ("bzmpop", "zset"),
+    // BullMQ waits in this way, and its stream of events remains while the queue is empty.
+    ("bzpopmin", "stream"),
     ("xreadgroup", "stream"),
+];
+
+/// A framework, a key that shows that its worker runs, and the prefixes of its default queue's keys.
+const FRAMEWORKS: [(&str, &str, &[&str]); 3] = [
+    ("Celery", "_kombu.binding.celery", &["_kombu.", "celery", "unacked"]),
+    ("rq", "rq:workers", &["rq:"]),
+    ("Sidekiq", "processes", &["queue", "schedule", "retry"]),
 ];
 
 /// The search for unprotected keys ends after this many steps of SCAN, each over `SCAN_COUNT` keys.
@@ -30,7 +39,11 @@ const SCAN_COUNT: &[u8] = b"1000";
 const CANDIDATES_MAX: usize = 1000;
 const EXAMPLES_MAX: usize = 3;
 
-const PROTECT: &str = "Set maxmemory-policy noeviction, or give the keys of the queues a class with evict no (docs/production.md).";
+/// What TTL answers for a key that exists and has no expiry.
+const NO_EXPIRY: i64 = -1;
+
+const PROTECT: &str = "Set maxmemory-policy noeviction, or give all keys of the queues classes with evict no. If those \
+    workers are gone, CONFIG RESETSTAT clears this finding.";
 
 pub fn check(survey: &Survey, session: &mut Session<'_>, findings: &mut Findings) {
     let was_called = |(name, _): &(&str, &str)| {
@@ -66,53 +79,69 @@ pub fn check(survey: &Survey, session: &mut Session<'_>, findings: &mut Findings
             );
         }
     }
-    let evicting: Vec<&Node> = survey.nodes.iter().filter(|node| evicts_any_key(node)).collect();
+    let evicting: Vec<&Node> = survey.nodes.iter().filter(|node| evicts(node)).collect();
     if evicting.is_empty() {
         return;
     }
     let mut types: Vec<&str> = called.iter().map(|(_, kind)| *kind).collect();
     types.dedup();
-    let found = match session.classes() {
-        Ok(classes) if !classes.iter().any(|class| class.is_kept) => Some(finding(
-            Serious,
-            format!("{evidence}, and a full cache evicts jobs like any other key."),
-            PROTECT,
-        )),
-        classes => {
-            match classes.and_then(|it| unprotected(session, &it, &types, &databases(survey))) {
-                Ok(keys) if keys.is_empty() => None,
-                Ok(keys) => {
-                    let problem = format!(
-                        "{evidence}. These keys may be queues, and a full cache can evict them: {}.",
-                        keys.join(", ")
-                    );
-                    Some(finding(Warning, problem, PROTECT))
-                }
-                Err(reason) => {
-                    let problem = format!(
-                        "{evidence}, but their keys could not be checked. {}",
-                        sentence(&reason)
-                    );
-                    Some(finding(
-                        Warning,
-                        problem,
-                        "Check again with a user that may run CLASS LIST, SELECT, SCAN and TTL.",
-                    ))
-                }
-            }
-        }
-    };
-    for (node, finding) in evicting.iter().filter_map(|node| Some((node, found.clone()?))) {
-        findings.add(Some(&node.name), finding);
+    let exposure = exposure(session, &types, &databases(survey)).unwrap_or_else(|reason| {
+        Some((Warning, format!("their keys could not be checked. {}", sentence(&reason))))
+    });
+    let Some((severity, exposure)) = exposure else { return };
+    for node in evicting {
+        let found = if node.setting("maxmemory-policy").starts_with("volatile-") {
+            finding(
+                Warning,
+                format!("{evidence}, and a full cache evicts the jobs that have an expiry."),
+                PROTECT,
+            )
+        } else {
+            finding(severity, format!("{evidence}, and {exposure}"), PROTECT)
+        };
+        findings.add(Some(&node.name), found);
     }
 }
 
-/// Jobs have no expiry, so the volatile policies spare them.
-fn evicts_any_key(node: &Node) -> bool {
-    let policy = node.setting("maxmemory-policy");
-    node.info.number("maxmemory") > 0.0
-        && policy != "noeviction"
-        && !policy.starts_with("volatile-")
+fn evicts(node: &Node) -> bool {
+    node.info.number("maxmemory") > 0.0 && node.setting("maxmemory-policy") != "noeviction"
+}
+
+/// Says which jobs no class protects, as the end of a sentence. It is None if none were found.
+fn exposure(
+    session: &mut Session<'_>,
+    types: &[&str],
+    databases: &[&str],
+) -> Result<Option<(Severity, String)>, String> {
+    let classes = session.classes()?;
+    if !classes.iter().any(|class| class.is_kept) {
+        return Ok(Some((Serious, "a full cache evicts jobs like any other key.".to_owned())));
+    }
+    for database in databases {
+        session.call("SELECT", &[database.as_bytes()], accepted)?;
+        for (framework, key, prefixes) in FRAMEWORKS {
+            let open = prefixes.iter().filter(|prefix| !is_kept(&classes, prefix.as_bytes()));
+            let open = open.copied().collect::<Vec<_>>().join(", ");
+            if !open.is_empty() && ttl(session, key.as_bytes())? == NO_EXPIRY {
+                let text =
+                    format!("no class protects the keys of {framework} that begin with {open}.");
+                return Ok(Some((Serious, text)));
+            }
+        }
+    }
+    let keys = unprotected(session, &classes, types, databases)?.join(", ");
+    Ok((!keys.is_empty()).then(|| {
+        (Warning, format!("a full cache can evict these keys, which may be queues: {keys}."))
+    }))
+}
+
+fn is_kept(classes: &[Class], key: &[u8]) -> bool {
+    let matching = classes.iter().filter(|class| key.starts_with(class.prefix().as_bytes()));
+    matching.max_by_key(|class| class.prefix().len()).is_some_and(|class| class.is_kept)
+}
+
+fn ttl(session: &mut Session<'_>, key: &[u8]) -> Result<i64, String> {
+    session.call("TTL", &[key], number)
 }
 
 /// The numbers of the databases that have keys.
@@ -131,17 +160,14 @@ fn unprotected(
     types: &[&str],
     databases: &[&str],
 ) -> Result<Vec<String>, String> {
-    let is_kept = |key: &[u8]| {
-        let matching = classes.iter().filter(|class| key.starts_with(class.prefix().as_bytes()));
-        matching.max_by_key(|class| class.prefix().len()).is_some_and(|class| class.is_kept)
-    };
     let steps = (SCAN_STEPS_MAX / (databases.len() * types.len()).max(1)).max(1);
     let (mut examples, mut asked) = (Vec::new(), 0);
     for database in databases {
         session.call("SELECT", &[database.as_bytes()], accepted)?;
         for kind in types {
-            for key in scan(session, kind, steps)?.into_iter().filter(|key| !is_kept(key)) {
-                if session.call("TTL", &[&key], number::<i64>)? == -1 {
+            for key in scan(session, kind, steps)?.into_iter().filter(|key| !is_kept(classes, key))
+            {
+                if ttl(session, &key)? == NO_EXPIRY {
                     examples.push(format!("{:.64}", key.escape_ascii().to_string()));
                 }
                 asked += 1;

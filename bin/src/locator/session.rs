@@ -15,9 +15,6 @@ use crate::address::Address;
 use crate::cluster::target::{NodePort, Target};
 use crate::remote::{self, TlsArguments};
 
-/// The timeout for connecting and for each reply. A change of the Raft log gives up sooner.
-const REPLY_MAX: Duration = Duration::from_secs(15);
-
 /// A server's settings by their names.
 pub type Config = BTreeMap<String, String>;
 
@@ -30,6 +27,8 @@ pub struct Access<'a> {
     endpoint: Endpoint,
     is_tls: bool,
     login: Option<Login>,
+    /// It applies to connecting and to each reply.
+    timeout: Duration,
 }
 
 /// A connection that has logged in to a Ringlane server. Its errors are single lines.
@@ -40,11 +39,15 @@ pub struct Session<'a> {
 }
 
 impl<'a> Access<'a> {
-    pub fn new(locator: &'a Locator, settings: &'a Settings) -> Result<Self, String> {
+    pub fn new(
+        locator: &'a Locator,
+        settings: &'a Settings,
+        timeout: Duration,
+    ) -> Result<Self, String> {
         let mut address = locator.address(settings)?;
         address.complete_login(locator.user.as_deref(), &password_variable().unwrap_or_default());
         let Address { endpoint, is_tls, login, .. } = address;
-        Ok(Self { locator, settings, endpoint, is_tls, login })
+        Ok(Self { locator, settings, endpoint, is_tls, login, timeout })
     }
 
     /// Leads to another node of the cluster with the same login. A password that was sent by TLS is never sent without
@@ -62,9 +65,9 @@ impl<'a> Access<'a> {
     }
 
     pub fn open(&self) -> Result<Session<'a>, String> {
-        let Self { locator, settings, endpoint, is_tls, login } = self;
+        let Self { locator, settings, endpoint, is_tls, login, timeout } = self;
         let renames = settings.start().renames;
-        let attempt = |endpoint: &Endpoint| log_in(endpoint, login.as_ref(), &renames, REPLY_MAX);
+        let attempt = |endpoint: &Endpoint| log_in(endpoint, login.as_ref(), &renames, *timeout);
         let outcome = if *is_tls {
             let trust = locator.trust(settings);
             match attempt(&locator.secure(endpoint, &trust, settings)?) {

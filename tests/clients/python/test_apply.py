@@ -72,6 +72,12 @@ def test_a_changed_file_is_reported_until_it_is_applied(tmp_path):
         assert apply("--dry-run").stdout.splitlines() == [*changes, "Nothing was changed."]
         refused = apply("--layout", "single")
         assert refused.returncode == 1 and "--change-layout" in refused.stderr
+        other = tmp_path / "other.toml"
+        other.write_text('requirepass = "new"\n[origin.api]\nurl = "http://127.0.0.1:1/{key}"\n')
+        other.write_text(other.read_text() + '[class.user]\nprefix = "user:"\norigin = "api"\n')
+        refused = ringlane("cluster", "apply", other, "-p", port, "-a", PASSWORD)
+        assert refused.returncode == 1 and "lack the origin api: restart them" in refused.stderr
+        assert "another requirepass" in refused.stdout
         assert classes(port) == ["moved here:", "old old:", "page page: 1h"]
 
         assert apply().stdout.splitlines() == [*changes, "The cluster now has these settings."]
@@ -84,6 +90,7 @@ def test_a_changed_file_is_reported_until_it_is_applied(tmp_path):
         for layout, copies in [("single", 3), ("spread", 3), ("single", 2)]:
             done = apply("--layout", layout, "--copies", copies, "--change-layout")
             assert done.returncode == 0 and f" -> {layout}" in done.stdout, done.stderr
+            assert "layout" not in apply("--layout", layout, "--dry-run").stdout
             status = cluster.wait_until_replicated(port)
             assert (status["layout"], status["copies"]) == (layout, copies)
 

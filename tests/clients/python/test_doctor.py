@@ -1,9 +1,11 @@
 """Gives real servers each fault that `ringlane doctor` knows, and follows its remedies."""
 
 import os
+import queue
 import re
 import subprocess
 
+import kombu
 import pytest
 import redis
 
@@ -56,8 +58,8 @@ def test_epoll_is_found_where_io_uring_would_work():
     assert [[it["remedy"] for it in each] for each in found] == [[], ["Set io to auto, and restart."]]
 
 
-@pytest.mark.parametrize("policy", ["noeviction", "volatile-lru"])
-def test_queues_are_found_by_their_workers(server, policy):
+@pytest.mark.parametrize(("policy", "expected"), [("noeviction", []), ("volatile-lru", ["queues warning"])])
+def test_queues_are_found_by_their_workers(server, policy, expected):
     client, ask = server.client, lambda: verdicts(*at(server.port))
     client.rpush("recent", "page")
     assert ask() == []
@@ -66,7 +68,7 @@ def test_queues_are_found_by_their_workers(server, policy):
     client.config_set("appendonly", "yes")
     assert [it for it in ask() if it.startswith("queues")] == ["queues serious"]
     client.config_set("maxmemory-policy", policy)
-    assert not [it for it in ask() if it.startswith("queues")]
+    assert [it for it in ask() if it.startswith("queues")] == expected
 
 
 def test_a_class_must_cover_the_queues(server):
@@ -81,7 +83,19 @@ def test_a_class_must_cover_the_queues(server):
         assert problems() == []
         client.rpush("celery\n", "job")
     [problem] = problems()
-    assert problem.endswith(r"can evict them: celery\n.")
+    assert problem.endswith(r"which may be queues: celery\n.")
+
+
+def test_the_keys_of_an_idle_celery_worker_must_be_protected_too(server):
+    server.client.execute_command("CLASS SET jobs celery evict no")
+    with kombu.Connection(f"redis://:{PASSWORD}@127.0.0.1:{server.port}/1") as broker:
+        with pytest.raises(queue.Empty):
+            broker.SimpleQueue("celery").get(timeout=0.1)
+        until(lambda: "queues serious" in verdicts(*at(server.port)))
+        assert findings(*at(server.port))[0]["problem"].endswith("Celery that begin with _kombu., unacked.")
+        server.client.execute_command("CLASS SET bindings _kombu. evict no")
+        server.client.execute_command("CLASS SET unacked unacked evict no")
+        assert "queues serious" not in verdicts(*at(server.port))
 
 
 @pytest.mark.parametrize(

@@ -80,8 +80,8 @@ impl Node {
         warnings.extend(full.map(|(node, _)| format!("{} {IS_FULL}", address(*node))));
         let refusing = usages.filter(|_| served == total).into_iter().flat_map(Usages::running_out);
         warnings.extend(refusing.map(|node| format!("{} {REFUSES_WRITES}", address(node))));
-        let old_nodes = self.old_nodes(PROTOCOL_NEWEST);
         warnings.extend(self.startup_warning().map(str::to_owned));
+        let old_nodes = self.old_nodes(PROTOCOL_NEWEST);
         let mut status = Status {
             answered_by: name(self.me()),
             cluster: self.record.cluster.map(|cluster| format!("{:016x}", cluster.cluster)),
@@ -106,12 +106,17 @@ impl Node {
             ..Status::default()
         };
         super::zones::describe(&zones::exposures(table, &who_votes, is_there), &mut status);
-        self.describe_journals(&mut status);
-        self.describe_unapplied(&mut status);
-        self.describe_load(&mut status);
-        self.describe_origins(&mut status);
+        self.describe_reports(&mut status);
         status.health = Some(status.judge());
         status
+    }
+
+    /// Adds what the nodes have reported about themselves.
+    fn describe_reports(&self, status: &mut Status) {
+        self.describe_journals(status);
+        self.describe_unapplied(status);
+        self.describe_load(status);
+        self.describe_origins(status);
     }
 
     /// The warnings that this node has logged lately, and those about an adoption or a recovery.
