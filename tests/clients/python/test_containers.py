@@ -106,7 +106,7 @@ def test_under_a_filter_that_allows_only_a_part_of_io_uring(call):
         serves_by_epoll(server)
         assert (
             "io_uring_enter and io_uring_register"
-            in redis.Redis(port=server.port).execute_command("INFO server")["io_uring_error"]
+            in redis.Redis(port=server.port).info("server")["io_uring_error"]
         )
 
 
