@@ -112,8 +112,8 @@ pub fn sentence(message: &str) -> String {
     format!("{}{}.", message[..1].to_ascii_uppercase(), &message[1..])
 }
 
-/// Splits one of the server's messages, which have the form `problem: remedy`, into two sentences.
+/// Splits a message in INFO, which has the form `problem; remedy`, into two sentences.
 pub fn problem_and_remedy(message: &str, otherwise: &str) -> (String, String) {
-    let (problem, remedy) = message.rsplit_once(": ").unwrap_or((message, otherwise));
+    let (problem, remedy) = message.rsplit_once("; ").unwrap_or((message, otherwise));
     (sentence(problem), sentence(remedy))
 }

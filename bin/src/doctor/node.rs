@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn epoll_is_a_finding_only_where_the_kernel_has_io_uring() {
-        let forbidden = "io_uring_error:io_uring is forbidden here: allow it";
+        let forbidden = "io_uring_error:io_uring is forbidden here; allow it";
         for (os, error, expected) in [
             ("Linux 6.1.0-18-amd64 x86_64", forbidden, Some("Allow it.")),
             ("Linux 10.0 x86_64", "", Some("Set io to auto, and restart.")),

@@ -104,10 +104,11 @@ def test_under_the_seccomp_filter_of_containers(binary):
 def test_under_a_filter_that_allows_only_a_part_of_io_uring(call):
     with Server(io="auto", prepare=lambda: enter_seccomp([call])) as server:
         serves_by_epoll(server)
-        assert (
-            "io_uring_enter and io_uring_register"
-            in redis.Redis(port=server.port).info("server")["io_uring_error"]
-        )
+        info = redis.Redis(port=server.port).execute_command("INFO server")
+    [line] = [it for it in info.decode().splitlines() if it.startswith("io_uring_error:")]
+    assert "io_uring_enter and io_uring_register" in line
+    # Clients would take these for the separators of fields.
+    assert line.count(":") == 1 and "=" not in line
 
 
 @pytest.fixture

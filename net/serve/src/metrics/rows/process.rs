@@ -21,6 +21,11 @@ pub fn set_commit(commit: &'static str) {
     COMMIT.get_or_init(|| commit);
 }
 
+/// Clients split a line of INFO at a colon, and take a value with `=` for a list of fields.
+fn without_separators(message: &str) -> String {
+    message.replace(':', ";").replace('=', " ")
+}
+
 pub const SERVER: &[Metric] = metrics! {
     "redis_version" Text Count Process(|_| REDIS_VERSION.into()),
         "The Redis version whose commands this server implements."
@@ -38,7 +43,7 @@ pub const SERVER: &[Metric] = metrics! {
     "arch_bits" Gauge Count Process(|_| u64::from(usize::BITS).into()), "Width of a memory address in bits." => ;
     "multiplexing_api" Text Count Process(|it| it.shared.way.into()),
         "The I/O backend: `io_uring` or `epoll`. See the setting `io`.";
-    "io_uring_error" Text Count Process(|it| it.shared.uring_error.clone().into()),
+    "io_uring_error" Text Count Process(|it| without_separators(&it.shared.uring_error).into()),
         "Why `io auto` has fallen back to epoll, and what would allow io_uring; otherwise empty.";
     "monotonic_clock" Text Count Process(|_| clock::name().into()), "The clock that is used to measure durations.";
     "process_id" Gauge Count Process(|_| u64::from(std::process::id()).into()), "The process ID."
