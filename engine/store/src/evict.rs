@@ -390,7 +390,11 @@ impl Store {
             return true;
         }
         let Some(max) = self.limits().bytes_max else { return false };
-        self.used_bytes() > max && self.make_bytes(0, 0, max).is_err() && !self.has_spillable()
+        // A loader makes room itself. Meanwhile a cluster node passes its clients' writes on to other nodes.
+        self.used_bytes() > max
+            && !(self.is_loading() || self.loading.overflows())
+            && self.make_bytes(0, 0, max).is_err()
+            && !self.has_spillable()
     }
 
     /// Whether the policy is sure to find enough victims to get below the limit.

@@ -293,3 +293,29 @@ fn read_batch<'a>(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use ringlane_base::HashSeed;
+
+    use super::*;
+    use crate::{Expiry, Limits, NewValue, Options, Policy};
+
+    #[test]
+    fn a_store_that_is_loading_does_not_count_as_full() {
+        let mut store = Store::new(Options {
+            hash_seed: HashSeed(1),
+            random_seed: 1,
+            databases: 1,
+            slots: 0..SLOT_COUNT as u16,
+        });
+        let key = store.key(Database(0), b"large");
+        store.set(&key, NewValue::Text(&vec![7; 2 << 20]), Expiry::Never).unwrap();
+        let bytes_max = Some(store.fixed_bytes() + (1 << 20));
+        store.set_limits(Limits { bytes_max, entries_max: None, policy: Policy::VolatileLru });
+        store.begin_loading(true);
+        assert!(!store.refuses_writes());
+        store.end_loading();
+        assert!(store.refuses_writes());
+    }
+}

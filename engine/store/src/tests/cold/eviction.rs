@@ -211,3 +211,16 @@ fn after_the_limit_falls_a_write_evicts_only_twice_its_size() {
         lane.stats()
     );
 }
+
+#[test]
+fn the_replay_of_a_log_is_not_refused_when_the_last_value_has_been_spilled() {
+    let mut lane = Lane::new(4 * MIB);
+    lane.fill(0..20_000, 20);
+    lane = lane.limited(MIB / 4, Policy::Adaptive);
+    lane.store.set_import_mode(true);
+    lane.store.allow_overflow(true);
+    let (key, text) = (lane.key(20_000), value(0, VALUE_BYTES));
+    lane.store.set(&key.as_key(), NewValue::Text(&text), Expiry::Never).unwrap();
+    assert!(lane.store.has_spillable());
+    assert!(!lane.store.refuses_writes());
+}
