@@ -78,12 +78,25 @@ fn memory(node: &Node) -> Option<Finding> {
 }
 
 fn snapshots(node: &Node) -> Option<Finding> {
-    (node.is_in_cluster() && node.saves() && !node.has_journal()).then(|| Finding {
-        check: "snapshots",
-        severity: Serious,
-        problem: "A cluster node never loads the snapshots that it saves, so all keys are lost if all nodes stop.".to_owned(),
-        remedy: "Set appendonly yes. If the keys need not survive that, set save \"\".".to_owned(),
-    })
+    let has_loaded = node.info.number("rdb_last_load_keys_loaded") > 0.0;
+    let (severity, problem, remedy) = match (node.is_in_cluster(), node.saves()) {
+        _ if node.has_journal() => return None,
+        (true, true) => (
+            Serious,
+            "A cluster node never loads the snapshots that it saves, so all keys are lost if all nodes stop.".to_owned(),
+            "Set appendonly yes. If the keys need not survive that, set save \"\".",
+        ),
+        (false, false) if has_loaded => (
+            Warning,
+            format!(
+                "The server loaded keys from {} but does not save by itself, so a restart brings back outdated values.",
+                node.setting("dir")
+            ),
+            "Delete the snapshot there and restart, or set save 3600 1 300 100 60 10000.",
+        ),
+        _ => return None,
+    };
+    Some(Finding { check: "snapshots", severity, problem, remedy: remedy.to_owned() })
 }
 
 /// `docs/persistence.md` explains the factors.

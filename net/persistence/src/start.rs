@@ -85,6 +85,13 @@ pub fn load(server: &Server, replay: LogReplay<'_>) -> Result<Start, String> {
         return Ok(start);
     }
     if !server.settings.live().append_only {
+        if has_loadable_files(&paths.journal) {
+            warn!(
+                "The journal in {} is not loaded, because `appendonly` is off. To get its keys, restart with \
+                 `appendonly yes` before anything is written.",
+                paths.journal.display()
+            );
+        }
         return load_without_journal(server, &mut start, replay).map(|()| start);
     }
     let mut is_in_use = false;

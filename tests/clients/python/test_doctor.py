@@ -144,6 +144,18 @@ def test_a_disk_that_is_too_small(tmp_path):
     assert "Give it a disk of 256mb or more" in done.stdout
 
 
+def test_a_snapshot_that_is_never_updated(tmp_path):
+    with Server(requirepass=PASSWORD, dir=tmp_path) as server, connect(server.port) as client:
+        assert client.set("greeting", "old") and client.save()
+    with (
+        Server(requirepass=PASSWORD, dir=tmp_path, maxmemory="100mb") as server,
+        connect(server.port) as client,
+    ):
+        assert verdicts(*at(server.port)) == ["snapshots warning"]
+        client.config_set("save", "3600 1")
+        assert verdicts(*at(server.port)) == []
+
+
 def test_an_alert_that_fires_is_reported_with_its_cause(tmp_path):
     (tmp_path / "dump.rdb").write_bytes(b"REDIS0011 damaged")
     with Server(requirepass=PASSWORD, dir=tmp_path) as server:
