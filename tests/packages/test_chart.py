@@ -141,6 +141,10 @@ def test_the_manual_names_only_values_that_exist() -> None:
         ("cold.volume.emptyDir.sizeLimit=1Gi,service.nodePort=30000", ["cold.size", "service.type"]),
         ("settingsSecret=a,settings.maxclients=5", ["/settings/maxclients", "settingsSecret"]),
         ("settings.appendonly=true,settings.port=1,settings.save=1 1", ["/appendonly", "/port", "/save"]),
+        ("settings.maxmemory_policy=noeviction", ["as settings.maxmemory-policy"]),
+        ("settings.maxmemory=512Mi", ["settings.maxmemory", "kb, mb or gb"]),
+        ("settings.maxmemory=4GB", ["settings.maxmemory must be below resources.limits.memory"]),
+        ("settings.maxmemory=500000000,resources.limits.memory=0.5G", ["settings.maxmemory must be below"]),
         ("auth.usersSecret=a,settings.user.b=on", ["/settings/user", "auth.usersSecret"]),
         ("auth.usersSecret=a,metrics.podMonitor=true", ["/metrics/passwordFrom"]),
         ("auth.usersSecret=a,backup.schedule=@daily", ["/backup/passwordFrom", "/backup/upload"]),
@@ -156,6 +160,11 @@ def test_the_manual_names_only_values_that_exist() -> None:
 def test_a_mistake_is_refused_by_name(helm: Helm, values: str, words: list[str]) -> None:
     said = helm("template", "shop", CHART, IMAGE, f"--set={values}", code=1)
     assert all(word in said for word in words), said
+
+
+@pytest.mark.parametrize("size", ["1000mb", "1g", "75%", 900_000_000])
+def test_maxmemory_may_be_below_the_limit(helm: Helm, size: str | int) -> None:
+    assert "maxmemory = " in helm("template", "shop", CHART, IMAGE, f"--set=settings.maxmemory={size}")
 
 
 def test_an_empty_value_may_be_null(helm: Helm) -> None:
@@ -226,7 +235,8 @@ def test_settings_become_toml(helm: Helm) -> None:
         "origin": {"api": {"url": "http://api/{key}?a&b", "headers": {"A": "1\n", "B c": "2"}}},
     }
     plain = {"maxmemory": 8_000_000_000, "rename-command": [["FLUSHALL", ""]], "lanes": 3}
-    objects = helm.render({"settings": tables | plain | {"appendfsync": False, "timeout": None}})
+    settings = tables | plain | {"appendfsync": False, "timeout": None}
+    objects = helm.render({"settings": settings, "resources": {"limits": {"memory": "10Gi"}}})
     text = one(objects, "ConfigMap")["data"]["ringlane.toml"]
     assert tomllib.loads(text) == tables | plain | {"appendfsync": "no"}
     assert "maxmemory = 8000000000\n" in text

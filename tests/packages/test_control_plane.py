@@ -408,6 +408,32 @@ def test_one_server_becomes_three_with_its_keys(
     assert "delete pod" not in release.upgrade(*values)
 
 
+def test_a_journal_becomes_a_snapshot_in_two_upgrades(release: Release, pods: Pods) -> None:
+    snapshots = {"persistence": {"mode": "snapshots"}}
+    release.install(JOURNAL)
+    pods.await_rollout()
+    fill(pods.client())
+    assert "needs persistence.mode=journal" in release.upgrade(CLUSTER, code=1)
+    assert "settings.save" in release.upgrade(snapshots, code=1)
+    for values in [JOURNAL | {"settings": {"save": "3600 1"}}, snapshots]:
+        release.upgrade(values)
+        pods.await_rollout()
+        assert not lost(pods.client())
+
+
+def test_a_cluster_returns_from_users_to_the_password(
+    release: Release, namespace: Namespace, pods: Pods
+) -> None:
+    namespace.add_secret("users", {"users.acl": "user default off\nuser admin on >secret ~* &* +@all\n"})
+    release.install(CLUSTER, {"auth": {"usersSecret": "users"}})
+    pods.await_rollout()
+    rules = ["reset", "on", ">" + namespace.secret("ringlane-auth")["password"], "~*", "&*", "+@all"]
+    pods.client(username="admin", password="secret").execute_command("ACL SETUSER", "default", *rules)
+    release.upgrade(CLUSTER)
+    pods.await_rollout()
+    assert pods.client().acl_deluser("admin") == 1
+
+
 def test_three_nodes_become_six_and_three_again(release: Release, namespace: Namespace, pods: Pods) -> None:
     spread = {"layout": "spread"}
     release.install(spread, CLUSTER)

@@ -23,6 +23,14 @@
 {{- mul (regexFind "^[0-9]+" $size) (get (dict "Mi" 1 "Gi" 1024 "Ti" 1048576) (regexFind "..$" $size)) }}
 {{- end }}
 
+{{/* The bytes of a size such as 1Gi or 512mb. It is 0 for anything else, such as a percentage. */}}
+{{- define "ringlane.bytes" -}}
+{{- $size := include "ringlane.word" . | lower }}
+{{- $units := dict "" 1 "k" 1e3 "m" 1e6 "g" 1e9 "ki" 1024 "kb" 1024 "mi" 1048576 "mb" 1048576 "gi" 1073741824 "gb" 1073741824 }}
+{{- $number := regexFind "^[0-9.]*" $size }}
+{{- mulf $number (get $units (trimPrefix $number $size)) }}
+{{- end }}
+
 {{/*
 A value as the server reads it. YAML has made booleans of yes and no. Helm holds numbers as floating-point values and
 would print a million as 1e+06, which toJson does not.

@@ -19,6 +19,21 @@
 {{- end }}
 {{- end }}
 
+{{- range $name, $value := .Values.settings }}
+{{- if contains "_" $name }}
+{{- fail (printf "settings.%s must be written as settings.%s" $name (replace "_" "-" $name)) }}
+{{- end }}
+{{- if regexMatch "^[0-9.]+[KMGT]i$" (toString $value) }}
+{{- fail (printf "settings.%s has a unit of Kubernetes; the server takes kb, mb or gb, which are powers of 1024 too" $name) }}
+{{- end }}
+{{- end }}
+
+{{- $maxmemory := include "ringlane.bytes" (.Values.settings).maxmemory | float64 }}
+{{- $limit := include "ringlane.bytes" ((.Values.resources).limits).memory | float64 }}
+{{- if and $limit (ge $maxmemory $limit) }}
+{{- fail "settings.maxmemory must be below resources.limits.memory, or the kernel kills a full cache. Without it, the server takes 80% of the limit" }}
+{{- end }}
+
 {{- if and .Values.backup.schedule .Values.selectorLabels }}
 {{- $labels := include "ringlane.backupLabels" . | fromYaml }}
 {{- if deepEqual $labels (merge (deepCopy .Values.selectorLabels) $labels) }}
@@ -27,15 +42,24 @@
 {{- end }}
 
 {{- $statefulSet := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname }}
+{{- $running := list }}
+{{- with $statefulSet | default (lookup "apps/v1" "Deployment" .Release.Namespace $fullname) }}
+{{- range (first .spec.template.spec.containers).env }}{{ $running = append $running .name }}{{ end }}
+{{- end }}
+
 {{- if not (include "ringlane.isCluster" .) }}
-{{- if $statefulSet }}
-{{- range (first $statefulSet.spec.template.spec.containers).env }}
-{{- if eq .name "RINGLANE_JOIN" }}
+{{- if has "RINGLANE_JOIN" $running }}
 {{- fail (printf "replicas is 1, but %s is a cluster, and a standalone server would start without its keys. Keep 3 or more replicas, or install another release and import a backup" $fullname) }}
-{{- end }}
-{{- end }}
-{{- else if lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "node-%s-1" $fullname) }}
+{{- else if and (not $statefulSet) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "node-%s-1" $fullname)) }}
 {{- fail (printf "replicas is 1, but the claims node-%s-0, node-%s-1 and so on hold a cluster. Set replicas to its number of nodes to resume it, or delete the claims" $fullname $fullname) }}
+{{- end }}
+{{- end }}
+
+{{- if and (has "RINGLANE_APPENDONLY" $running) (not (has "RINGLANE_JOIN" $running)) }}
+{{- if and (include "ringlane.isCluster" .) (ne .Values.persistence.mode "journal") }}
+{{- fail (printf "%s keeps its keys in a journal, so the new cluster needs persistence.mode=journal to take them over" $fullname) }}
+{{- else if and (eq .Values.persistence.mode "snapshots") (not (has "RINGLANE_SAVE" $running)) }}
+{{- fail (printf "%s keeps its keys only in a journal, which the mode `snapshots` does not load. First upgrade with persistence.mode=journal and settings.save=\"3600 1\", so that it saves a snapshot when it stops" $fullname) }}
 {{- end }}
 {{- end }}
 
