@@ -23,6 +23,8 @@ from server import Server
 
 # The writes of a key get a call each for a quarter of the timeout, which cannot be set above 30 seconds.
 TURNS_SECONDS = 30 / 4
+# In the layout single, a node waits this long for the last replies of a former primary, and then closes the connection.
+RETIRING_SECONDS = 0.5
 
 
 class PickyOrigin(HttpOrigin):
@@ -279,11 +281,10 @@ def test_a_failover_keeps_the_refused_writes_and_brings_back_no_older_value(orig
             assert client.set("api:{7}", "newest") and origin.values["{7}"] == b"newest"
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("layout", ["spread", "single"])
-def test_write_throughs_are_answered_while_their_primary_stops(origin, tmp_path, layout):
-    file = write_settings(tmp_path, {"api": {"url": origin.url}}, write="through", consistency="quorum")
-    with ClusterWithOrigins(tmp_path, file, layout=layout) as cluster:
+def stop_primary_during_write_throughs(origin, directory, layout):
+    """Returns False if the machine was too slow for the attempt to show anything."""
+    file = write_settings(directory, {"api": {"url": origin.url}}, write="through", consistency="quorum")
+    with ClusterWithOrigins(directory, file, layout=layout) as cluster:
         cluster.start_all()
         with connect(cluster.ports[0]) as client:
             until(lambda: attempt(client.execute_command, "CLASS", "LIST"))
@@ -295,8 +296,24 @@ def test_write_throughs_are_answered_while_their_primary_stops(origin, tmp_path,
             with origin.paused():
                 link.send_packed_command(link.pack_commands([("SET", "api:1", it) for it in "ab"]))
                 until(lambda: len(origin.calls) == 2)
+                began = time.monotonic()
                 cluster.servers[primary].process.terminate()
                 # The next primary sends the latest write too.
                 until(lambda: len(origin.calls) == 3)
-            assert [link.read_response() for _ in "ab"] == [b"OK"] * 2
+            try:
+                assert [link.read_response() for _ in "ab"] == [b"OK"] * 2
+            except redis.ConnectionError:
+                assert layout == "single" and time.monotonic() - began >= RETIRING_SECONDS
+                return False
         assert origin.values == {"1": b"b"}
+    return True
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("layout", ["spread", "single"])
+def test_write_throughs_are_answered_while_their_primary_stops(tmp_path_factory, layout):
+    def is_answered():
+        with PickyOrigin() as origin:
+            return stop_primary_during_write_throughs(origin, tmp_path_factory.mktemp("nodes"), layout)
+
+    assert any(is_answered() for _ in range(5)), "all attempts took too long"
