@@ -4,6 +4,9 @@ fuzz_seconds=${TEST_FUZZ_SECONDS:-120}
 chaos_minutes=${TEST_CHAOS_MINUTES:-3}
 simulation_seeds=${TEST_SIMULATION_SEEDS:-5000}
 
+# Two test files run at a time, because most tests wait for timers.
+in_pairs=(--numprocesses 2 --dist loadfile)
+
 # Every later version must open the files of these commits and join their clusters.
 releases=(9c438f5693cbffd2a1e8dafe972bea78e8721eb9 189f4fadb864362d8a2f4e7838a2e86de1daa46f)
 
@@ -117,9 +120,10 @@ stage_clients() {
 # It also runs the recoveries of clusters, and the other client tests that take too long for the usual run.
 stage_restarts() {
     install_for_python_tests && install_redis_py_suite || return 1
-    TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python \
+    TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python "${in_pairs[@]}" \
         test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in' &&
-        with_python_clients tests/clients/python -m long --ignore=test_{client_recovery,cluster_recovery,moving_in,scaling,zones,copies}.py \
+        with_python_clients tests/clients/python "${in_pairs[@]}" -m long \
+            --ignore=test_{client_recovery,cluster_recovery,moving_in,scaling,zones,copies}.py \
             --ignore-glob='test_regions*' --ignore-glob='test_*memory*' --ignore=test_{pages,address_space}.py
 }
 
@@ -134,7 +138,7 @@ stage_memory() {
 # The long tests of zones, scaling and regions, with real processes.
 stage_regions() {
     need ip:iproute2
-    TEST_REGION_SECONDS=${TEST_REGION_SECONDS:-300} with_python_clients tests/clients/python -m long \
+    TEST_REGION_SECONDS=${TEST_REGION_SECONDS:-300} with_python_clients tests/clients/python "${in_pairs[@]}" -m long \
         test_{scaling,zones,copies,regions}.py test_regions_{chaos,cluster,counters,disk,invalidation,links,outages}.py
 }
 
