@@ -7,6 +7,7 @@ use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::ConnectionId;
 use ringlane_session::WATCHED_KEYS_MAX;
 
+use crate::execute::call::Target;
 use crate::execute::refusals::{CROSS_SLOT, OF_ONE_SLOT};
 use crate::execute::served::{Served, Step, ok};
 use crate::lane::state::LaneState;
@@ -54,9 +55,7 @@ pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
         state.metrics.stats.cross_slots += 1;
         return Err(CommandError::Fixed(if on_lane_port { CROSS_SLOT } else { OF_ONE_SLOT }));
     }
-    let lacks_memory = transaction.needs_memory()
-        && (state.store.refuses_writes() || state.shared.memory.is_full());
-    let verdict = if lacks_memory {
+    let verdict = if transaction.needs_memory() && state.lacks_memory(Target::Several, true) {
         Err(CommandError::OutOfMemory)
     } else {
         recheck(state, id, &mut transaction)

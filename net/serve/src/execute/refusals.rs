@@ -92,10 +92,17 @@ impl LaneState {
                 let neighbour = self.shared.memory.lanes().get(lane.index());
                 in_transaction && neighbour.is_some_and(LaneMemory::is_full)
             }
-            Target::Several | Target::Slices => {
-                self.store.refuses_writes() || self.shared.memory.is_full()
-            }
+            Target::Several | Target::Slices => self.is_full() || self.shared.memory.is_full(),
         }
+    }
+
+    /// Whether the node should refuse writes on account of this lane. In the layout `spread`, a lane without a primary
+    /// shard does not count: it runs no write, and after a restart it has no way to evict until its primaries do.
+    #[inline]
+    pub fn is_full(&mut self) -> bool {
+        self.store.refuses_writes()
+            && (!self.cluster.is_spread
+                || !self.store.is_passive() && self.store.own_shards().next().is_some())
     }
 
     /// Whether a command has exactly one key and this lane owns it, so that it is valid on any port.

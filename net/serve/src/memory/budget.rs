@@ -162,7 +162,7 @@ impl LaneState {
             wants_upkeep |=
                 !is_shared && bytes_max.is_some_and(|it| before.is_none_or(|before| it < before));
         }
-        let is_full = self.store.refuses_writes()
+        let is_full = self.is_full()
             || (self.cluster.stream.is_on() && !self.budget.pacer.refused().is_empty());
         self.shared.memory.set_full(self.lane, is_full);
         wants_upkeep
