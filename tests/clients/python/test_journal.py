@@ -156,6 +156,8 @@ def test_an_rdb_file_seeds_the_journal_which_then_takes_precedence(instance):
 def test_an_unused_journal_is_set_aside_at_the_first_write(instance):
     instance.start(appendonly="yes").set("k", "outdated")
     assert instance.restart(appendonly="no").get("k") is None
+    assert instance.restart(appendonly="yes").get("k") == b"outdated"
+    instance.restart(appendonly="no")
     assert "is not loaded, because `appendonly` is off" in instance.stop()
     assert instance.start(appendonly="yes").get("k") == b"outdated"
     instance.restart(appendonly="no").set("k", "new")

@@ -300,10 +300,11 @@ def stop_primary_during_write_throughs(origin, directory, layout):
                 cluster.servers[primary].process.terminate()
                 # The next primary sends the latest write too.
                 until(lambda: len(origin.calls) == 3)
+            was_released_late = time.monotonic() - began >= RETIRING_SECONDS
             try:
                 assert [link.read_response() for _ in "ab"] == [b"OK"] * 2
             except redis.ConnectionError:
-                assert layout == "single" and time.monotonic() - began >= RETIRING_SECONDS
+                assert layout == "single" and was_released_late
                 return False
         assert origin.values == {"1": b"b"}
     return True

@@ -145,7 +145,8 @@ def test_help_version_and_reference():
     def output(argument):
         return subprocess.run([BINARY, argument], capture_output=True, text=True, check=True).stdout
 
-    assert re.fullmatch(r"ringlane \d+\.\d+\.\d+ \(([0-9a-f]{8}|unknown)\)\n", output("--version"))
+    commit = "[0-9a-f]{8}" if (ROOT / ".git").exists() else "([0-9a-f]{8}|unknown)"
+    assert re.fullmatch(rf"ringlane \d+\.\d+\.\d+ \({commit}\)\n", output("--version"))
     assert "--maxmemory-policy" in output("--help")
     assert output("--print-settings-reference") == (ROOT / "docs/settings.md").read_text()
 
