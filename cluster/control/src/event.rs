@@ -6,6 +6,7 @@ use ringlane_base::Millis;
 use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::bootstrap::{ClusterId, Known};
 use ringlane_cluster_core::control::ControlMessage;
+use ringlane_cluster_core::election::Part;
 use ringlane_cluster_core::lease::{LogIndex, Round};
 use tokio::sync::oneshot;
 
@@ -40,10 +41,10 @@ pub enum Event {
         address: String,
         leader: Option<Leader>,
     },
-    /// A majority of the voters has no contact with a Raft leader.
-    PreVoteWon,
+    /// A majority of the voters has no contact with a Raft leader. The pre-vote began in this term.
+    PreVoteWon(u64),
     /// A voter has refused this candidate because its own Raft log is longer.
-    MetLongerLog,
+    MetLongerLog(Part),
     /// A round that confirms this node as the Raft leader has ended. It began in this epoch of its leadership.
     Confirmed {
         round: Round,

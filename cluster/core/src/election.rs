@@ -103,9 +103,10 @@ impl Election {
     }
 
     /// Notes that a voter with a longer log has refused this candidate. That voter does not adopt the candidate's term.
-    /// If its vote is needed, it cannot win either while the others keep raising the term.
-    pub fn met_longer_log(&mut self, now: Millis) {
-        if self.failures > 1 {
+    /// If its vote is needed, it cannot win either while the others keep raising the term. A leader may be stepping down,
+    /// so it is waited for only once elections keep failing.
+    pub fn met_longer_log(&mut self, of: Part, now: Millis) {
+        if of != Part::Leader || self.failures > 1 {
             self.stands_back_until = now.plus(self.stretch(STAND_BACK_MS));
         }
     }
@@ -194,11 +195,15 @@ mod tests {
     }
 
     #[test]
-    fn a_candidate_stands_back_for_a_longer_log_once_elections_keep_failing() {
-        for (terms, waits_ms) in [(2, QUIET_MS / 2), (4, 2 * STAND_BACK_MS)] {
+    fn a_candidate_stands_back_for_a_longer_log() {
+        for (of, terms, waits_ms) in [
+            (Part::Voter, 2, STAND_BACK_MS),
+            (Part::Leader, 2, QUIET_MS / 2),
+            (Part::Leader, 4, 2 * STAND_BACK_MS),
+        ] {
             let mut election = Election::new(Millis(0));
             (0..terms).for_each(|term| election.set_term(term, Millis(0), 0));
-            election.met_longer_log(Millis(0));
+            election.met_longer_log(of, Millis(0));
             assert_eq!(pass(&mut election, Part::Voter, false, 0, 5000)[0], waits_ms);
         }
     }

@@ -95,6 +95,12 @@ class Cluster:
     def status(self):
         return json.loads(cluster_command(next(iter(self.servers)), "status", "--json").stdout)
 
+    def raft_leader(self):
+        """Returns its main port."""
+        status = self.status()
+        (address,) = (it["address"] for it in status["nodes"] if it["node"] == status["leader"])
+        return int(address.rsplit(":", 1)[1])
+
     def page(self):
         """The status as people read it."""
         return cluster_command(next(iter(self.servers)), "status").stdout

@@ -5,6 +5,7 @@ import functools
 import json
 import os
 import pathlib
+import re
 import signal
 import socket
 import subprocess
@@ -227,6 +228,16 @@ def test_a_pause_shorter_than_failure_timeout_causes_no_failover(tmp_path):
             assert client.set(key, 1)
         assert "primaries fail over" not in cluster.logs()
         assert "has stopped serving" not in cluster.logs()
+
+
+def test_a_raft_leader_that_stops_steps_down_once(cluster):
+    server = cluster.servers[cluster.raft_leader()]
+    server.process.terminate()
+    server.process.wait(PATIENCE_SECONDS)
+    terms = re.findall(r"is now the Raft leader, in term (\d+)", server.logged())
+    # It resumes once if the others are too slow to elect its successor.
+    assert terms.count(terms[-1]) <= 2
+    cluster.stop(server.port)
 
 
 def test_a_raft_leader_that_was_frozen_does_not_call_its_old_view_settled(cluster):

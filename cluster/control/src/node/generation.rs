@@ -14,6 +14,7 @@ use ringlane_cluster_core::election::Election;
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::{NodeId, Start, Topology};
 use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::JoinHandle;
 use tokio::time::{Duration, timeout};
 
 use super::{Node, facts};
@@ -49,6 +50,8 @@ pub struct Generation {
     writer: Writer,
     /// When a majority last confirmed this node as the leader.
     pub confirmed_at: Option<Millis>,
+    /// The task that starts an election. There is only one, so that none queue up behind a slow disk.
+    pub candidacy: Option<JoinHandle<()>>,
     /// When it last sent a heartbeat.
     pub heartbeat_at: Millis,
     /// The term in which `cluster/core` knows this node as the Raft leader.
@@ -194,6 +197,7 @@ impl Node {
             store,
             writer,
             confirmed_at: None,
+            candidacy: None,
             heartbeat_at: Millis(0),
             leader_term: None,
             epoch: 0,

@@ -12,7 +12,7 @@ use ringlane_cluster_core::lease::{LogIndex, Round};
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::{Entry, NodeId, Refusal, Shard};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::Node;
@@ -115,7 +115,8 @@ impl Node {
         let asks = self.election.tick(part, heard_at, now, fastrand::u64(..));
         generation.silence.set(self.election.is_silent() || steps_down);
         if asks && self.steps_down.is_none() {
-            ask_voters(me, members.clone(), self.links.clone(), self.shared.events.clone());
+            let (links, events) = (self.links.clone(), self.shared.events.clone());
+            ask_voters(me, metrics.current_term, members.clone(), links, events);
         }
         self.look_at_leader(metrics.current_leader.map(NodeId), metrics.current_term).await;
         Ok(self.voters())
@@ -151,7 +152,7 @@ impl Node {
     /// Whether this node is in contact with a Raft leader.
     pub fn hears_leader(&self) -> bool {
         let steps_down = self.steps_down.is_some()
-            && self.generation.as_ref().is_some_and(|generation| generation.leader_term.is_some());
+            && self.generation.as_ref().is_some_and(|generation| generation.silence.is_kept());
         self.election.hears_leader(clock::now()) && !steps_down
     }
 
@@ -167,13 +168,13 @@ impl Node {
         Some(Leader { node, address })
     }
 
-    /// Starts an election, because a majority of the voters has no contact with a leader.
-    pub fn elect(&mut self) {
+    /// Starts an election, because a majority of the voters had no contact with a leader in this term.
+    pub fn elect(&mut self, term: u64) {
         if self.election.agreed(clock::now())
-            && let Some(generation) = &self.generation
+            && let Some(generation) = &mut self.generation
+            && generation.candidacy.as_ref().is_none_or(JoinHandle::is_finished)
         {
-            let raft = generation.raft.clone();
-            tokio::spawn(async move { raft.trigger().elect().await });
+            generation.candidacy = Some(tokio::spawn(stand_after(term, generation.raft.clone())));
         }
     }
 
@@ -252,8 +253,24 @@ async fn last_entry(raft: &Raft, longest: Duration) -> Option<LogIndex> {
     last.map(|index| LogIndex(index.saturating_add(1)))
 }
 
+/// Starts an election unless this term has ended. Ticks coincide on all nodes, so this node may just have voted for another
+/// candidate, and would unseat it.
+async fn stand_after(term: u64, raft: Raft) {
+    let current = raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
+    if current == Ok(term) {
+        // If Raft has stopped, the next tick notices it.
+        let _ = raft.trigger().elect().await;
+    }
+}
+
 /// Runs a pre-vote: asks all voters whether they are in contact with a leader, and sends an event if a majority is not.
-fn ask_voters(me: NodeId, members: Membership, links: Links, events: mpsc::Sender<Event>) {
+fn ask_voters(
+    me: NodeId,
+    term: u64,
+    members: Membership,
+    links: Links,
+    events: mpsc::Sender<Event>,
+) {
     tokio::spawn(async move {
         let mut asked = JoinSet::new();
         for voter in members.voter_ids().collect::<BTreeSet<u64>>() {
@@ -274,7 +291,7 @@ fn ask_voters(me: NodeId, members: Membership, links: Links, events: mpsc::Sende
             let is_majority =
                 |set: &BTreeSet<u64>| 2 * set.intersection(&agree).count() > set.len();
             if members.get_joint_config().iter().all(is_majority) {
-                let _ = events.send(Event::PreVoteWon).await;
+                let _ = events.send(Event::PreVoteWon(term)).await;
                 return;
             }
         }

@@ -352,8 +352,8 @@ impl Node {
             Event::AllAsked(answer) => self.bootstrap_anyway(answer).await?,
             Event::NoSurvivorHasKeys(answer) => self.take_over(answer).await?,
             Event::Met { node, address, leader } => self.met_node(node, address, leader),
-            Event::PreVoteWon => self.elect(),
-            Event::MetLongerLog => self.election.met_longer_log(clock::now()),
+            Event::PreVoteWon(term) => self.elect(term),
+            Event::MetLongerLog(of) => self.election.met_longer_log(of, clock::now()),
             Event::Confirmed { round, epoch, last } => self.confirmed(round, epoch, last).await,
             Event::MembersChanged => self.members_changed(),
             Event::Bell => {

@@ -16,6 +16,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use ringlane_cluster_core::NodeId;
+use ringlane_cluster_core::election::Part;
 use tokio::sync::mpsc;
 
 use super::{Saved, TypeConfig, Vote};
@@ -38,7 +39,7 @@ impl Silence {
         self.0.store(is_silent, Ordering::Relaxed);
     }
 
-    fn is_kept(&self) -> bool {
+    pub fn is_kept(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -120,8 +121,11 @@ impl RaftNetwork<TypeConfig> for Peer {
             return Err(odd().into());
         };
         if answer.last_log_id > last {
+            let is_leader =
+                answer.vote.is_committed() && answer.vote.leader_id.node_id == self.to.0;
+            let part = if is_leader { Part::Leader } else { Part::Voter };
             // If the queue is full, the next election repeats this.
-            let _ = self.network.events.try_send(Event::MetLongerLog);
+            let _ = self.network.events.try_send(Event::MetLongerLog(part));
         }
         Ok(answer)
     }

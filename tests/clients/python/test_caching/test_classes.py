@@ -30,9 +30,8 @@ def test_a_class_is_set_replaced_and_deleted_on_all_nodes(deployment, call):
 def test_the_reply_to_a_shared_change_waits_for_a_slow_node(deployment, call):
     if not deployment.cluster:
         return
-    status, nodes = deployment.cluster.status(), deployment.everywhere()
-    leader = next(it["address"] for it in status["nodes"] if it["node"] == status["leader"])
-    slow = next(it for it in deployment.servers[1:] if not leader.endswith(f":{it.port}"))
+    leader, nodes = deployment.cluster.raft_leader(), deployment.everywhere()
+    slow = next(it for it in deployment.servers[1:] if it.port != leader)
     for change, holds in [
         ("CLASS SET c c:", lambda node: "c" in node("CLASS STATS")),
         (
