@@ -36,6 +36,8 @@ pub struct Monitor {
     health: BTreeMap<String, Health>,
     changes: Changes,
     stopping_since: Option<Instant>,
+    /// When this node last had a lease, or saw that no other could have one.
+    informed_at: Instant,
     view: View,
 }
 
@@ -63,6 +65,7 @@ impl Monitor {
             health: BTreeMap::new(),
             changes: Changes::default(),
             stopping_since: None,
+            informed_at: now,
             view: View::empty(now),
         }
     }
@@ -109,6 +112,9 @@ impl Monitor {
         }
         self.referral = referral;
         self.view.at = now;
+        if self.referral.has_lease || self.is_electing() {
+            self.informed_at = now;
+        }
         let peers = self.peers();
         let primary = self.primary(&peers);
         let Referral { own_id, epoch, .. } = &self.referral;
@@ -129,12 +135,23 @@ impl Monitor {
     fn contact(&self) -> Contact {
         if self.referral.has_lease {
             Contact::Leased
-        } else if self.health.get(&self.referral.own_id).is_none_or(|it| self.cut_off(it).is_some())
+        } else if !self.health.contains_key(&self.referral.own_id)
+            || self.informed_at + self.failure_timeout() <= self.view.at
         {
             Contact::CutOff
         } else {
             Contact::Lost
         }
+    }
+
+    /// Whether the other nodes report that they have no Raft leader either. One may be missing, because it cannot elect one
+    /// alone. This node will then hear the outcome of the election, however long that takes.
+    fn is_electing(&self) -> bool {
+        let others = self.referral.others().map(|node| &self.health[&node.id]);
+        let is_waiting =
+            |it: &&Health| it.disconnected_since.is_none() && it.leaderless_since.is_some();
+        let waiting = others.clone().filter(is_waiting).count();
+        waiting > 0 && others.count() <= waiting + 1
     }
 
     /// When a node had been without a Raft leader for longer than an election takes.

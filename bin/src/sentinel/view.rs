@@ -51,7 +51,7 @@ pub enum Contact {
     Leased,
     /// It has no lease, as may happen during the election of a Raft leader.
     Lost,
-    /// It has had no lease for `failure-timeout`.
+    /// For `failure-timeout`, it has had no lease while other nodes may have been serving.
     CutOff,
 }
 

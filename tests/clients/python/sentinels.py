@@ -31,7 +31,7 @@ class Wire:
     """A connection that sends only what it is told to. Calling it sends a command that must succeed."""
 
     def __init__(self, port):
-        self.port = port
+        self.port, self.last_command = port, None
         self.socket = socket.create_connection((HOST, port), PATIENCE_SECONDS)
         self.input = self.socket.makefile("rb")
 
@@ -45,13 +45,14 @@ class Wire:
         return self.read()
 
     def send(self, *words):
+        self.last_command = words[:2]
         words = [str(word).encode() for word in words]
         self.socket.sendall(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words))
 
     def read(self):
         line = self.input.readline().decode()
         if not line:
-            raise ConnectionError("the server closed the connection")
+            raise ConnectionError(f"port {self.port} closed the connection after {self.last_command}")
         kind, rest = line[0], line[1:-2]
         if kind == "_" or (kind in "$*" and rest == "-1"):
             return None

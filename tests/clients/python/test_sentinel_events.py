@@ -1,7 +1,9 @@
 """Tests what the Sentinel port says about nodes that stop, freeze, return or are spares."""
 
+import re
 import signal
 import socket
+import time
 
 import pytest
 
@@ -19,6 +21,8 @@ from sentinels import (
 )
 
 pytestmark = pytest.mark.long
+
+FAILURE_TIMEOUT_SECONDS = 2.5
 
 
 def primary_of(cluster):
@@ -150,3 +154,26 @@ def test_a_subscriber_that_does_not_read_is_disconnected_and_delays_no_other(tmp
                 return True
 
         until(is_closed)
+
+
+def last_term(cluster):
+    return max(map(int, re.findall(r"Raft leader, in term (\d+)", cluster.logs())), default=0)
+
+
+def test_subscribers_stay_through_a_slow_election_of_the_raft_leader(disk):
+    with Cluster(disk.data, layout="single", environment=disk.environment) as cluster:
+        start_with_ports(cluster, *cluster.ports)
+        leader, term = cluster.raft_leader(), last_term(cluster)
+        witness = next(port for port in cluster.ports if port != leader)
+        wire, listener = Wire(witness + SENTINEL), Wire(witness + SENTINEL).listen("PSUBSCRIBE", "*")
+        # A vote must be on the disk before it counts.
+        with disk.stalled("sync"):
+            cluster.kill(leader)
+            until(lambda: wire.primary() is None)
+            time.sleep(2 * FAILURE_TIMEOUT_SECONDS)
+        until(lambda: wire.primary() not in (None, leader + ROLE))
+        listener.send("PING")
+        listener.events_until("pong")
+        # Further elections have not queued up behind the disk.
+        until(lambda: last_term(cluster) > term)
+        assert last_term(cluster) - term < 8
