@@ -66,9 +66,18 @@ fn check_status(status: &Status, differing: &[&str], survey: &Survey, findings: 
     };
     let health = status.judge();
     if health != Health::Ok {
-        let remedy = "Start the nodes that are down, and follow ringlane cluster status (docs/cluster.md#status).";
+        let remedy = if status.nodes.iter().any(|node| node.lives == Some(false)) {
+            "Start the nodes that are down, and follow ringlane cluster status (docs/cluster.md#status)."
+        } else {
+            "Make sure that all nodes run and reach each other. If they have just started, check again after ringlane \
+             cluster status --wait."
+        };
         let problem = format!("The status is {}", sentence(&report::summary(status)));
         findings.add(None, finding(Severity::serious_if(health == Health::Down), problem, remedy));
+    }
+    // The summary has given the only reason.
+    if status.cluster.is_none() {
+        return;
     }
     let is_reported =
         |warning: &String| differing.iter().any(|name| warning.contains(&format!(" has {name} ")));
@@ -80,10 +89,9 @@ fn check_status(status: &Status, differing: &[&str], survey: &Survey, findings: 
     if status.is_from_leader() && members.count() < 3 {
         let problem =
             "The cluster has fewer than three nodes, so one failure can stop it.".to_owned();
-        findings.add(
-            None,
-            finding(Warning, problem, "Run at least three nodes, on different machines."),
-        );
+        let remedy =
+            "Run at least three nodes on different machines, and wait until all have joined.";
+        findings.add(None, finding(Warning, problem, remedy));
     }
     for (address, reason) in &survey.unreachable {
         let problem = format!("This node was not checked. {}", sentence(reason));

@@ -181,6 +181,17 @@ def test_it_says_why_it_cannot_ask(server, tmp_path, program):
     assert ringlane("doctor", "-p", server.port, REDISCLI_AUTH=PASSWORD).returncode == 0
 
 
+def test_a_cluster_that_is_still_forming_is_not_taken_for_one_with_dead_nodes(tmp_path):
+    with Cluster(tmp_path, cluster_password=PASSWORD) as cluster:
+        first = cluster.ports[0]
+        cluster.start(first)
+        until(lambda: cluster.status()["troubles"])
+        found = findings(*at(first))
+        assert [(it["check"], it["severity"]) for it in found] == [("status", "serious")] * 2
+        assert "no cluster yet" in found[0]["problem"] and "status --wait" in found[0]["remedy"]
+        assert "set --bind '*' to accept other hosts" in cluster.logs()
+
+
 def test_any_node_leads_to_the_faults_of_all(tmp_path):
     with Cluster(tmp_path, layout="single", cluster_password=PASSWORD) as cluster:
         cluster.start_all()
