@@ -281,6 +281,14 @@ def test_an_upgrade_that_would_start_empty_is_refused(
     assert "other-ringlane is a Deployment" in other.upgrade(CLUSTER, code=1)
 
 
+def test_an_empty_password_is_refused(release: Release, namespace: Namespace) -> None:
+    for key in ("password", "cluster-password"):
+        namespace.add_secret(key, {"password": "one", "cluster-password": "two", key: ""})
+        said = release.install(CLUSTER, {"auth": {"existingSecret": key}}, code=1)
+        assert f"the key {key} of auth.existingSecret is empty" in said
+    release.install({"auth": {"existingSecret": "cluster-password"}})
+
+
 def test_passwords_that_are_generated_again_are_refused(
     helm: Helm, namespace: Namespace, tmp_path: pathlib.Path
 ) -> None:

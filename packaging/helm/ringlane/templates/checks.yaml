@@ -41,6 +41,15 @@
 {{- end }}
 {{- end }}
 
+{{- with .Values.auth.existingSecret }}
+{{- $passwords := (lookup "v1" "Secret" $.Release.Namespace .).data | default dict }}
+{{- range $key, $isUsed := dict "password" (not $.Values.auth.usersSecret) "cluster-password" (include "ringlane.isCluster" $) }}
+{{- if and $isUsed (hasKey $passwords $key) (not (get $passwords $key)) }}
+{{- fail (printf "the key %s of auth.existingSecret is empty, which the server takes to mean that it needs no password" $key) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- $statefulSet := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname }}
 {{- $running := list }}
 {{- with $statefulSet | default (lookup "apps/v1" "Deployment" .Release.Namespace $fullname) }}
