@@ -63,7 +63,7 @@ pub enum LeaseOrder {
 /// A message about the leases of plain GET.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseNote {
-    ScriptUpdate(ReturnTo, LeaseEvent),
+    Event(ReturnTo, LeaseEvent),
     Order(LeaseOrder),
 }
 

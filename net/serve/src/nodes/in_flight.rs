@@ -209,7 +209,7 @@ impl InFlight {
             }
             LaneMessage::Late(return_to) => PeerMessage::Late(id_of(return_to)),
             LaneMessage::Lease(note) => match *note {
-                LeaseNote::ScriptUpdate(return_to, event) => {
+                LeaseNote::Event(return_to, event) => {
                     PeerMessage::LeaseEvent(id_of(return_to), event)
                 }
                 LeaseNote::Order(order) => PeerMessage::LeaseOrder(order),
@@ -302,9 +302,9 @@ impl InFlight {
     pub fn receive(&mut self, from: LaneId, message: PeerMessage) -> Option<Received> {
         Some(Received::Message(match message {
             PeerMessage::Late(id) => LaneMessage::Late(self.requests.return_to(id)?),
-            PeerMessage::LeaseEvent(id, event) => LaneMessage::Lease(Box::new(
-                LeaseNote::ScriptUpdate(self.requests.return_to(id)?, event),
-            )),
+            PeerMessage::LeaseEvent(id, event) => {
+                LaneMessage::Lease(Box::new(LeaseNote::Event(self.requests.return_to(id)?, event)))
+            }
             PeerMessage::LeaseOrder(order) => LaneMessage::Lease(Box::new(LeaseNote::Order(order))),
             PeerMessage::NotHome { id, returned, left_ms } => {
                 let mut parcel = self.requests.take_back(id)?;

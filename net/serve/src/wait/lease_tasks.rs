@@ -84,7 +84,7 @@ pub(super) fn lease_update(
         }
         None => return None,
     };
-    Some(LeaseNote::ScriptUpdate(request.return_to, event))
+    Some(LeaseNote::Event(request.return_to, event))
 }
 
 /// The update for a waiting read that has no `lease_update`. A plain read that waits for an origin gets none, because its
@@ -96,5 +96,5 @@ pub(super) fn queued_update(store: &Store, parcel: &Parcel) -> Option<LeaseNote>
         is_plain_read(request.spec) && class.is_some_and(|(_, it)| it.origin.is_some())
     };
     (request.spec.flags.contains(Flags::AWAITS_FILL) && !loads())
-        .then_some(LeaseNote::ScriptUpdate(request.return_to, LeaseEvent::Queued))
+        .then_some(LeaseNote::Event(request.return_to, LeaseEvent::Queued))
 }

@@ -63,11 +63,11 @@ pub fn release(state: &mut LaneState, id: ConnectionId) {
 pub fn on_note(state: &mut LaneState, from: LaneId, note: LeaseNote) {
     let client_id = |number| ClientId { lane: from, number };
     match note {
-        LeaseNote::ScriptUpdate(ReturnTo::Place { connection, sequence }, event) => {
+        LeaseNote::Event(ReturnTo::Place { connection, sequence }, event) => {
             on_update(state, from, (connection, sequence), event);
         }
         // A GET is never a part of another command.
-        LeaseNote::ScriptUpdate(ReturnTo::Part { .. } | ReturnTo::Slice { .. }, _) => {}
+        LeaseNote::Event(ReturnTo::Part { .. } | ReturnTo::Slice { .. }, _) => {}
         LeaseNote::Order(LeaseOrder::StopWaiting(number)) => end_wait(state, from, number),
         LeaseNote::Order(LeaseOrder::Release { client }) => {
             let task =
