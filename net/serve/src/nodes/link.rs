@@ -44,6 +44,9 @@ const FIRST_CHUNK_BYTES: usize = 256;
 /// stops at its part of the lane's share, if that is less and it has a frame to read.
 pub const UNREAD_BYTES_MAX: usize = 1 << 20;
 
+/// A lane may always have this many bytes to read before its links receive one buffer at a time.
+const LANE_UNREAD_BYTES_MIN: usize = 256 << 10;
+
 /// While a lane has more requests to run, less output than this may wait for so many turns, to share one send.
 const CORK_BYTES_MAX: usize = 32 << 10;
 const CORK_TURNS_MAX: u8 = 4;
@@ -52,7 +55,7 @@ const CORK_TURNS_MAX: u8 = 4;
 const KEEP_BYTES_MAX: usize = 64 << 10;
 const BUFFERS_A_LINK: usize = 5;
 
-/// A link that has moved fewer bytes than this between two ticks is idle, and its buffers keep no more than this.
+/// A link that has moved fewer bytes than this between two ticks is idle, and frees its empty buffers.
 const IDLE_BYTES_MAX: usize = 512;
 
 /// Input that has been read is dropped at this size at the latest.
@@ -107,8 +110,10 @@ pub struct Link {
     peer: LaneId,
     carries: Carries,
     medium: Medium,
-    /// Received bytes that have not been decrypted yet. One turn may receive more than it has time to decrypt.
-    records: VecDeque<u8>,
+    /// Received bytes that have not been decrypted yet. One turn may receive more than it has time to decrypt. They stay
+    /// in pieces, because one buffer would keep the size of a burst for as long as the link is busy.
+    records: VecDeque<Box<[u8]>>,
+    record_bytes: usize,
     /// Received bytes. The first unread frame begins at `start`.
     input: Vec<u8>,
     start: usize,
@@ -243,11 +248,13 @@ impl Link {
             Carries::Channels => self.unread_bytes() >= UNREAD_BYTES_MAX,
             // Two peers whose output is full must still take each other's.
             Carries::Requests | Carries::Shards => {
-                self.unread_bytes() >= self.share_bytes.clamp(KEEP_BYTES_MAX, UNREAD_BYTES_MAX)
-                    && self.has_input()
-                    && !self.is_full()
+                self.unread_bytes() >= self.input_bytes_max() && self.has_input() && !self.is_full()
             }
         }
+    }
+
+    fn input_bytes_max(&self) -> usize {
+        self.share_bytes.clamp(KEEP_BYTES_MAX, UNREAD_BYTES_MAX)
     }
 
     fn keep_bytes_max(&self) -> usize {
@@ -259,12 +266,12 @@ impl Link {
         if std::mem::take(&mut self.moved_bytes) >= IDLE_BYTES_MAX {
             return;
         }
-        self.records.shrink_to(IDLE_BYTES_MAX);
+        self.records.shrink_to_fit();
         let pending_send = (!self.is_sending).then_some(&mut self.pending_send);
         let buffers = [&mut self.input, &mut self.output].into_iter().chain(pending_send);
-        buffers.filter(|it| it.is_empty()).for_each(|it| it.shrink_to(IDLE_BYTES_MAX));
+        buffers.filter(|it| it.is_empty()).for_each(Vec::shrink_to_fit);
         if let Medium::Socket(socket) = &mut self.medium {
-            socket.release_beyond(IDLE_BYTES_MAX);
+            socket.release_beyond(0);
         }
     }
 
@@ -275,14 +282,23 @@ impl Link {
         };
         let buffers = [&self.input, &self.output, &self.pending_send].map(Vec::capacity);
         buffers.iter().sum::<usize>()
-            + self.records.capacity()
+            + self.record_bytes
             + self.backlog.bytes()
             + self.held.len()
             + tls_bytes
     }
 
     pub fn unread_bytes(&self) -> usize {
-        self.input.len() - self.start + self.records.len()
+        self.input.len() - self.start + self.record_bytes
+    }
+
+    /// The part of those that waits only for the lane to have time or memory.
+    fn readable_bytes(&self) -> usize {
+        match (self.is_readable(false), self.has_frame()) {
+            (false, _) => 0,
+            (true, false) => self.record_bytes,
+            (true, true) => self.unread_bytes(),
+        }
     }
 
     pub fn set_paused(&mut self, is_paused: bool) {
@@ -316,7 +332,8 @@ impl Link {
         (self.received_at, self.probed_at) = (now, None);
         self.moved_bytes += bytes.len();
         if self.is_encrypted() {
-            self.records.extend(bytes);
+            self.records.push_back(bytes.into());
+            self.record_bytes += bytes.len();
         } else {
             self.input.extend_from_slice(bytes);
         }
@@ -337,18 +354,16 @@ impl Link {
     /// # Errors
     /// The bytes are not valid TLS, and the link is to be closed.
     pub fn decrypt(&mut self) -> std::io::Result<()> {
-        if self.records.is_empty()
-            || (self.input.len() - self.start >= CIPHER_BYTES_MAX && self.has_frame())
+        let (before, enough) =
+            (self.record_bytes, CIPHER_BYTES_MAX.min(self.input_bytes_max() / 2));
+        while !(self.input.len() - self.start >= enough && self.has_frame())
+            && let Medium::Socket(socket) = &mut self.medium
+            && let Some(piece) = self.records.front()
+            && before - self.record_bytes + piece.len() <= CIPHER_BYTES_MAX.max(piece.len())
         {
-            return Ok(());
-        }
-        let Medium::Socket(socket) = &mut self.medium else { return Ok(()) };
-        let (records, _) = self.records.as_slices();
-        let length = records.len().min(CIPHER_BYTES_MAX);
-        socket.take_in(&records[..length], &mut self.input)?;
-        self.records.drain(..length);
-        if self.records.is_empty() {
-            self.records.shrink_to(self.keep_bytes_max());
+            socket.take_in(piece, &mut self.input)?;
+            self.record_bytes -= piece.len();
+            self.records.pop_front();
         }
         Ok(())
     }
@@ -420,6 +435,8 @@ impl Link {
             self.start = 0;
         } else if at > READ_BYTES_MAX.min(bytes.len() / 2) {
             bytes.drain(..at);
+            // A busy link seldom ends on a whole frame, and must not keep the room of its longest one.
+            bytes.shrink_to(self.input_bytes_max().max(2 * bytes.len()));
             self.start = 0;
         } else {
             self.start = at;
@@ -611,6 +628,10 @@ pub struct Links {
     sockets: Vec<u32>,
     /// How many links are channels or shared links.
     sharing: usize,
+    /// The bytes that the last turn could have read but has left, and those received since.
+    unread_bytes: usize,
+    /// The memory for all of them.
+    share_bytes: usize,
 }
 
 impl Links {
@@ -655,6 +676,7 @@ impl Links {
             carries,
             medium,
             records: VecDeque::new(),
+            record_bytes: 0,
             input,
             start: 0,
             assembler: Assembler::default(),
@@ -743,10 +765,22 @@ impl Links {
         self.busy.iter().filter_map(|place| self.places[*place as usize].1.as_ref())
     }
 
+    pub fn note_received(&mut self, bytes: usize) {
+        self.unread_bytes += bytes;
+    }
+
+    /// Whether the lane is so far behind that links should receive one buffer at a time. The kernel otherwise delivers a
+    /// large part of what each socket holds before its link can stop, and a lane may have dozens of links.
+    pub fn is_crowded(&self) -> bool {
+        self.unread_bytes > LANE_UNREAD_BYTES_MIN.max(self.share_bytes / 4)
+    }
+
     /// Links with nothing to read or send are not looked at until they are used again.
     pub fn forget_idle(&mut self) {
+        self.unread_bytes = 0;
         self.busy.retain(|place| {
             self.places[*place as usize].1.as_mut().is_some_and(|link| {
+                self.unread_bytes += link.readable_bytes();
                 link.is_busy = link.has_input()
                     || link.has_output()
                     || !link.held.is_empty()
@@ -790,6 +824,7 @@ impl Links {
 
     /// Divides the memory for the lane's links among them, and takes the buffers of those that are idle.
     pub fn trim(&mut self, share_bytes: usize) {
+        self.share_bytes = share_bytes;
         let share_bytes = share_bytes / self.sockets.len().max(1);
         self.look_at(std::iter::empty(), |link| {
             link.share_bytes = share_bytes;
@@ -901,10 +936,41 @@ mod tests {
         link.put_back(frames);
         let buffers = [&link.input, &link.output, &link.pending_send].map(Vec::capacity);
         let Medium::Socket(socket) = &link.medium else { panic!("it has a socket") };
-        let kept = buffers.iter().sum::<usize>() + link.records.capacity() + socket.memory_bytes();
+        let kept = buffers.iter().sum::<usize>() + link.record_bytes + socket.memory_bytes();
         assert!(kept < frame.len(), "an idle link keeps {kept} bytes");
         link.take_in(b"ab", Millis(2));
         assert!(link.decrypt().is_err());
+    }
+
+    #[test]
+    fn a_link_that_never_runs_empty_gives_back_the_room_of_a_burst() {
+        const SHARE_BYTES: usize = 128 << 10;
+        let mut links = Links::default();
+        let (near, _) = UnixStream::pair().expect("two sockets");
+        let socket = Socket::of_node(near.into(), Some(Box::new(Doubling::default())));
+        let id = links.insert((LaneId(2), Carries::Shards), socket, Millis(0));
+        links.trim(SHARE_BYTES);
+        let (mut plain, mut records) = (Vec::new(), Vec::new());
+        for length in [8 * SHARE_BYTES, SHARE_BYTES / 4] {
+            write_frame(&mut plain, |out| out.resize(out.len() + length, 1));
+        }
+        Doubling::default().encrypt(&plain, &mut records).expect("it cannot fail");
+        for piece in records.chunks(8192) {
+            links.get(id).expect("just made").take_in(piece, Millis(1));
+        }
+        links.forget_idle();
+        assert!(links.is_crowded());
+
+        let link = links.get(id).expect("just made");
+        while !link.has_frame() {
+            link.decrypt().expect("valid bytes");
+        }
+        let mut frames = link.take_input();
+        assert!(frames.next().is_ok_and(|frame| frame.is_some()));
+        link.put_back(frames);
+        assert!(link.has_input() && link.memory_bytes() < 2 * SHARE_BYTES);
+        links.forget_idle();
+        assert!(!links.is_crowded());
     }
 
     #[test]

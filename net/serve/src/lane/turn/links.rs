@@ -63,11 +63,13 @@ impl Lane {
 
     /// Handles the completion of a receive on a link.
     pub(super) fn link_received(&mut self, id: ConnectionId, completion: Completion) {
-        let mut link =
-            self.state.cluster.nodes.as_mut().and_then(|nodes| nodes.all_links_mut().get(id));
+        let length = usize::try_from(completion.result).unwrap_or(0);
+        let mut link = self.state.cluster.nodes.as_mut().and_then(|nodes| {
+            nodes.all_links_mut().note_received(length);
+            nodes.all_links_mut().get(id)
+        });
         if let Some(buffer) = completion.buffer {
             if let Some(link) = &mut link {
-                let length = usize::try_from(completion.result).unwrap_or(0);
                 link.take_in(self.ring.received(buffer, length), clock::since_boot());
             }
             self.ring.recycle(buffer);
@@ -92,6 +94,9 @@ impl Lane {
 
     pub(super) fn advance_link(&mut self, id: ConnectionId, next: Option<Next>) {
         match next {
+            Some(Next::Receive(descriptor)) if self.links().is_some_and(|it| it.is_crowded()) => {
+                self.ring.receive_one(id, descriptor, Brings::Usual);
+            }
             Some(Next::Receive(descriptor)) => self.ring.receive(id, descriptor, Brings::Usual),
             Some(Next::StopReceiving) => self.ring.cancel_receive(id),
             Some(Next::Lose) => self.lose_link(id),
