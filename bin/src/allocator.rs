@@ -17,8 +17,10 @@ use crate::mapped::{self, is_mapped};
 static ALLOCATOR: CountingAllocator<Sized> = CountingAllocator(Sized(Jemalloc));
 
 /// jemalloc reads this before `main`. Freed pages go back to the system over half a second, by a
-/// thread of its own, so that a lane never pays for it.
-const OPTIONS: &[u8] = b"background_thread:true,dirty_decay_ms:500,muzzy_decay_ms:0\0";
+/// thread of its own, so that a lane never pays for it. With `cache_oblivious`, each allocation of 16 KiB
+/// or more would take a further page.
+const OPTIONS: &[u8] =
+    b"background_thread:true,dirty_decay_ms:500,muzzy_decay_ms:0,cache_oblivious:false\0";
 
 // SAFETY: `malloc_conf` with the crate's prefix is the name and the type (`const char *`) that
 // jemalloc documents under TUNING; the text ends in a zero byte and lives for ever.
@@ -37,6 +39,7 @@ pub fn introduce() {
         usage,
         purge,
         flush_thread_cache,
+        set_thread_cache,
     });
 }
 
@@ -245,8 +248,13 @@ fn purge() {
     control(PURGE_ALL);
 }
 
-fn flush_thread_cache() {
+pub fn flush_thread_cache() {
     control(c"thread.tcache.flush");
+}
+
+fn set_thread_cache(is_on: bool) {
+    // SAFETY: the documented type of this control. If it fails, the cache stays as it is.
+    let _ = unsafe { tikv_jemalloc_ctl::raw::write(b"thread.tcache.enabled\0", is_on) };
 }
 
 /// Runs a control of jemalloc that neither reads nor writes a value. If it fails, free memory stays where it is.

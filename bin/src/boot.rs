@@ -95,6 +95,8 @@ pub fn serve(
     } else {
         server.stopper().stop();
     }
+    // From here on this thread only waits.
+    crate::allocator::flush_thread_cache();
     let failure = loaded.err().or(server.wait());
     http.end();
     systemd::notify("STOPPING=1");
@@ -212,7 +214,9 @@ fn announce(server: &Server, http: &Http, settings: &Settings) {
         "Ready to accept connections on {addresses}"
     );
     if server.client_addresses().iter().all(|address| address.ip().is_loopback()) {
-        let opens = if start.cluster.is_some() { "requirepass" } else { "--bind '*'" };
+        let lacks_password = settings.live().users.default_user().has_no_password();
+        let opens =
+            if start.cluster.is_some() && lacks_password { "requirepass" } else { "--bind '*'" };
         tracing::info!("only this machine can connect; set {opens} to accept other hosts");
     }
     let http = http.addresses().first();

@@ -413,6 +413,13 @@ impl Ring {
         }
     }
 
+    /// Does the same as `fit_buffers` for a lane that receives only heartbeats.
+    pub fn keep_few_buffers(&mut self) {
+        if let Kernel::Uring(kernel) = &mut self.kernel {
+            kernel.fit_buffers(Depth::IDLE, &self.buffers);
+        }
+    }
+
     /// The resident bytes of the receive buffers. It takes a system call.
     pub fn buffer_bytes(&self) -> usize {
         self.buffers.resident_bytes()

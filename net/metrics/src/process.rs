@@ -26,6 +26,8 @@ pub struct Allocator {
     pub purge: fn(),
     /// Empties the calling thread's cache of free allocations.
     pub flush_thread_cache: fn(),
+    /// Turns that cache on or off.
+    pub set_thread_cache: fn(bool),
 }
 
 static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();

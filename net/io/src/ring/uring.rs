@@ -29,14 +29,23 @@ impl Depth {
     pub const FULL: Self = Self { submissions: 1024, completions: 8192, buffers: RECEIVE_BUFFERS };
     /// 36 KiB: a turn that answers very many connections enters it several times.
     pub const SHORT: Self = Self { submissions: 256, completions: 1024, buffers: RECEIVE_BUFFERS };
+    /// For a lane that receives only heartbeats.
+    pub const IDLE: Self = Self { buffers: 8, ..Self::FULL };
 
-    /// The same with fewer receive buffers, if those of so many lanes would take too much of `maxmemory`.
+    /// The same with fewer receive buffers, if those of so many lanes would take too much of `maxmemory`. A turn
+    /// then serves fewer connections, so the queues shrink in proportion, but not below those of `SHORT`.
     #[must_use]
     pub fn within(self, maxmemory: Option<u64>, lanes: usize) -> Self {
         let share = |limit| (Share::ReceiveBuffers.of(limit) as u64).max(BUFFERS_BYTES_MIN);
         let bytes = maxmemory.map_or(u64::MAX, share);
         let buffers = bytes / (lanes * RECEIVE_BUFFER_BYTES) as u64;
-        Self { buffers: buffers.clamp(BUFFERS_MIN, self.buffers.into()) as u16, ..self }
+        let buffers = buffers.clamp(BUFFERS_MIN, self.buffers.into()) as u16;
+        let part = u32::from(self.buffers / buffers.next_power_of_two());
+        Self {
+            submissions: Self::SHORT.submissions.max(self.submissions / part),
+            completions: Self::SHORT.completions.max(self.completions / part),
+            buffers,
+        }
     }
 }
 
@@ -465,6 +474,7 @@ mod tests {
         ] {
             let depth = Depth::FULL.within(megabytes.map(|it: u64| it << 20), lanes);
             assert_eq!(depth.buffers, buffers, "{megabytes:?} MB, {lanes} lanes");
+            assert_eq!(depth.completions, 32 * u32::from(buffers.next_power_of_two()));
         }
     }
 }

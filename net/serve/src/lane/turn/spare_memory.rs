@@ -1,6 +1,9 @@
 //! This file makes a lane with little traffic give back the memory that it keeps for speed: its buffers, its scratch
 //! store, its scripts' garbage, the unused part of its stack and its cache of the allocator. A busy lane only
 //! fits its receive buffers to `maxmemory`.
+//!
+//! In a cluster, heartbeats would fill the receive buffers and that cache again at once. A lane there is therefore *idle*
+//! after a period with little traffic and no requests, and then keeps few of those buffers and no cache.
 
 use std::mem::MaybeUninit;
 
@@ -28,18 +31,29 @@ const STEPS: [fn(&mut Lane); 6] = [
 
 #[derive(Default)]
 pub(super) struct SpareMemory {
-    /// When the present period began by the steady clock, and the lane's turns until then.
+    /// When the present period began by the steady clock, and the lane's activity until then.
     began: Millis,
-    turns: u64,
+    before: Activity,
     steps_left: usize,
+    is_idle: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Activity {
+    turns: u64,
+    /// It changes with any request of a client, a lane or a node.
+    requests: u64,
 }
 
 impl SpareMemory {
     /// The position in `STEPS` of the step that is due, if any.
-    fn next_step(&mut self, now: Millis, turns: u64) -> Option<usize> {
+    fn next_step(&mut self, now: Millis, activity: Activity) -> Option<usize> {
+        let is_quiet = activity.turns.wrapping_sub(self.before.turns) < QUIET_TURNS_MAX;
+        let is_idle = is_quiet && activity.requests == self.before.requests;
+        self.is_idle &= is_idle;
         if now.since(self.began) >= PERIOD_MS {
-            let is_quiet = turns.wrapping_sub(self.turns) < QUIET_TURNS_MAX;
-            *self = Self { began: now, turns, steps_left: if is_quiet { STEPS.len() } else { 0 } };
+            let steps_left = if is_quiet { STEPS.len() } else { 0 };
+            *self = Self { began: now, before: activity, steps_left, is_idle };
         }
         self.steps_left = self.steps_left.checked_sub(1)?;
         Some(STEPS.len() - 1 - self.steps_left)
@@ -49,9 +63,20 @@ impl SpareMemory {
 impl Lane {
     /// Does one step, and returns whether another may follow.
     pub(super) fn return_spare_memory(&mut self) -> bool {
-        let state = &self.state;
-        self.ring.fit_buffers(state.config.live.maxmemory, state.shared.lanes());
-        let step = self.spare_memory.next_step(state.store.now().steady, state.metrics.stats.turns);
+        let (state, was_idle) = (&self.state, self.spare_memory.is_idle);
+        let stats = &state.metrics.stats;
+        let activity =
+            Activity { turns: stats.turns, requests: stats.reads + stats.requests_received };
+        let step = self.spare_memory.next_step(state.store.now().steady, activity);
+        self.spare_memory.is_idle &= state.cluster.nodes.is_some();
+        if self.spare_memory.is_idle {
+            self.ring.keep_few_buffers();
+        } else {
+            self.ring.fit_buffers(state.config.live.maxmemory, state.shared.lanes());
+        }
+        if let Some(allocator) = allocator().filter(|_| self.spare_memory.is_idle != was_idle) {
+            (allocator.set_thread_cache)(was_idle);
+        }
         step.inspect(|step| STEPS[*step](self)).is_some()
     }
 }
@@ -93,10 +118,27 @@ mod tests {
     fn only_a_period_with_few_turns_is_followed_by_the_steps() {
         let mut spare = SpareMemory::default();
         let mut steps = |now_ms, turns| -> Vec<usize> {
-            std::iter::from_fn(|| spare.next_step(Millis(now_ms), turns)).collect()
+            let activity = Activity { turns, requests: 0 };
+            std::iter::from_fn(|| spare.next_step(Millis(now_ms), activity)).collect()
         };
         assert_eq!(steps(PERIOD_MS, QUIET_TURNS_MAX), [0; 0]);
         assert_eq!(steps(2 * PERIOD_MS - 1, QUIET_TURNS_MAX), [0; 0]);
         assert_eq!(steps(2 * PERIOD_MS, QUIET_TURNS_MAX + 10), [0, 1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn a_lane_becomes_idle_after_a_whole_period_and_ends_that_with_the_next_tick() {
+        let mut spare = SpareMemory::default();
+        for (now_ms, turns, requests, is_idle) in [
+            (PERIOD_MS - 1, 1, 0, false),
+            (PERIOD_MS, 2, 0, true),
+            (PERIOD_MS + 1, 3, 1, false),
+            (2 * PERIOD_MS, 4, 1, false),
+            (3 * PERIOD_MS, 5, 1, true),
+            (3 * PERIOD_MS + 1, 5 + QUIET_TURNS_MAX, 1, false),
+        ] {
+            spare.next_step(Millis(now_ms), Activity { turns, requests });
+            assert_eq!(spare.is_idle, is_idle, "at {now_ms} ms");
+        }
     }
 }
