@@ -237,12 +237,19 @@ fn find(
     let holes = usage.active.saturating_sub(usage.allocated);
     let is_worth_it = near || holes > usage.active / HOLES_OF_PAGES_PART;
     memory.defragmenting.store(is_worth_it && holes > bytes_max / part, Ordering::Relaxed);
-    let purge_part = if is_loading { LOAD_PURGE_PART } else { PURGE_PART };
-    if resident > bytes_max - bytes_max / purge_part && usage.free > bytes_max / FREE_PART {
+    if is_purge_due(bytes_max, resident, usage.free, is_loading) {
         (allocator.purge)();
         return (resident_bytes().unwrap_or(0), 0);
     }
     (resident, usage.free)
+}
+
+/// Whether `free` unused bytes are to be returned. They may never exceed what is left of the limit, or they would fill a
+/// cluster node's headroom before the burst for which it is kept.
+fn is_purge_due(bytes_max: usize, resident: usize, free: usize, is_loading: bool) -> bool {
+    let purge_part = if is_loading { LOAD_PURGE_PART } else { PURGE_PART };
+    let left = bytes_max.saturating_sub(resident);
+    left < free.max(bytes_max / purge_part) && free > bytes_max / FREE_PART
 }
 
 /// Bytes for keys and values under this limit, however much the process takes beside them.
@@ -443,6 +450,15 @@ fn read_statm(field: usize) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unused_pages_do_not_fill_the_room_below_the_limit() {
+        for (resident, free, is_due) in
+            [(253, 1, false), (253, 2, true), (240, 16, false), (240, 17, true), (100, 50, false)]
+        {
+            assert_eq!(is_purge_due(256, resident, free, false), is_due, "{resident} {free}");
+        }
+    }
 
     #[test]
     fn a_larger_limit_never_leaves_less_room() {
