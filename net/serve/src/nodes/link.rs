@@ -769,10 +769,12 @@ impl Links {
         self.unread_bytes += bytes;
     }
 
-    /// Whether the lane is so far behind that links should receive one buffer at a time. The kernel otherwise delivers a
-    /// large part of what each socket holds before its link can stop, and a lane may have dozens of links.
-    pub fn is_crowded(&self) -> bool {
+    /// Whether the lane is so far behind that this link should receive one buffer at a time. The kernel otherwise delivers
+    /// a large part of what each socket holds before its link can stop, and a lane may have dozens of links. Shared links
+    /// are exempt, because they are few, and the probes of many channels wait behind their bytes.
+    pub fn must_receive_little(&mut self, id: ConnectionId) -> bool {
         self.unread_bytes > LANE_UNREAD_BYTES_MIN.max(self.share_bytes / 4)
+            && self.get(id).is_some_and(|link| link.carries != Carries::Channels)
     }
 
     /// Links with nothing to read or send are not looked at until they are used again.
@@ -959,7 +961,7 @@ mod tests {
             links.get(id).expect("just made").take_in(piece, Millis(1));
         }
         links.forget_idle();
-        assert!(links.is_crowded());
+        assert!(links.must_receive_little(id));
 
         let link = links.get(id).expect("just made");
         while !link.has_frame() {
@@ -970,7 +972,7 @@ mod tests {
         link.put_back(frames);
         assert!(link.has_input() && link.memory_bytes() < 2 * SHARE_BYTES);
         links.forget_idle();
-        assert!(!links.is_crowded());
+        assert!(!links.must_receive_little(id));
     }
 
     #[test]
