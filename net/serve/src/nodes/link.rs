@@ -136,6 +136,8 @@ pub struct Link {
     is_receiving: bool,
     /// That receive has been cancelled because of `UNREAD_BYTES_MAX`.
     is_throttled: bool,
+    /// It has received one buffer at a time since the last tick.
+    was_slowed: bool,
     /// The socket closes as soon as the kernel has released it.
     is_closing: bool,
     /// Both sides have agreed to close the link.
@@ -387,6 +389,11 @@ impl Link {
         // The peer's probes wait behind frames that this lane has not read, so it gets a sign of life unasked.
         if !self.is_channel() && !self.is_receiving && self.is_backed_up() {
             (self.received_at, self.probed_at) = (now, None);
+            return (!self.is_retired).then_some(Due::Probe);
+        }
+        // The same holds while they wait in the socket.
+        if std::mem::take(&mut self.was_slowed) && self.probed_at.is_none() {
+            self.probed_at = Some(now);
             return (!self.is_retired).then_some(Due::Probe);
         }
         let stretch = |ms| timeout.stretch(ms);
@@ -690,6 +697,7 @@ impl Links {
             is_trying: false,
             is_receiving: false,
             is_throttled: false,
+            was_slowed: false,
             is_closing: false,
             is_retired: false,
             is_paused: false,
@@ -769,12 +777,15 @@ impl Links {
         self.unread_bytes += bytes;
     }
 
-    /// Whether the lane is so far behind that this link should receive one buffer at a time. The kernel otherwise delivers
+    /// Returns true if the lane is so far behind that this link is to receive only one buffer. The kernel otherwise delivers
     /// a large part of what each socket holds before its link can stop, and a lane may have dozens of links. Shared links
     /// are exempt, because they are few, and the probes of many channels wait behind their bytes.
-    pub fn must_receive_little(&mut self, id: ConnectionId) -> bool {
-        self.unread_bytes > LANE_UNREAD_BYTES_MIN.max(self.share_bytes / 4)
-            && self.get(id).is_some_and(|link| link.carries != Carries::Channels)
+    pub fn slow_down(&mut self, id: ConnectionId) -> bool {
+        let is_behind = self.unread_bytes > LANE_UNREAD_BYTES_MIN.max(self.share_bytes / 4);
+        let Some(link) = self.get(id) else { return false };
+        let is_slowed = is_behind && link.carries != Carries::Channels;
+        link.was_slowed |= is_slowed;
+        is_slowed
     }
 
     /// Links with nothing to read or send are not looked at until they are used again.
@@ -961,7 +972,7 @@ mod tests {
             links.get(id).expect("just made").take_in(piece, Millis(1));
         }
         links.forget_idle();
-        assert!(links.must_receive_little(id));
+        assert!(links.slow_down(id));
 
         let link = links.get(id).expect("just made");
         while !link.has_frame() {
@@ -972,7 +983,7 @@ mod tests {
         link.put_back(frames);
         assert!(link.has_input() && link.memory_bytes() < 2 * SHARE_BYTES);
         links.forget_idle();
-        assert!(!links.must_receive_little(id));
+        assert!(!links.slow_down(id));
     }
 
     #[test]
@@ -1069,6 +1080,19 @@ mod tests {
         link.put_back(frames);
         assert_eq!([&link.input, &link.output, &link.pending_send].map(Vec::capacity), [0; 3]);
         assert!(size_of::<Link>() + size_of::<Peer>() <= 1024, "`ringlane plan` counts on this");
+    }
+
+    #[test]
+    fn a_link_that_is_slowed_within_a_long_frame_shows_its_peer_that_it_lives() {
+        let mut links = Links::default();
+        let id = link(&mut links);
+        links.note_received(2 * LANE_UNREAD_BYTES_MIN);
+        for now in (0..2 * SILENT_MS_MAX).step_by(100).map(Millis) {
+            assert!(links.slow_down(id));
+            let link = links.get(id).expect("just made");
+            link.take_in(&[1; 100], now);
+            assert_eq!(link.check_silence(false, FailureTimeout::DEFAULT, now), Some(Due::Probe));
+        }
     }
 
     #[test]
