@@ -27,7 +27,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 const CALL_ANEW_MS: u64 = 5000;
 
 const NOT_CAUGHT_UP: &str = "this node has no keys and has not caught up with a Raft leader since it started, so its \
-                             list of nodes may be empty or outdated: start the other voters. If they are lost, run \
+                             list of nodes may be empty or outdated. That is normal for a few seconds. If it lasts, \
+                             start the other voters. If they are lost, run \
                              `ringlane cluster takeover` at one node, preferably one that has not restarted";
 
 const IS_FULL: &str = "has no memory for more replicas and can evict nothing: raise maxmemory, delete keys, or add a node";
