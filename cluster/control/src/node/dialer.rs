@@ -8,7 +8,7 @@ use ringlane_base::LaneId;
 use ringlane_cluster_core::interface::{Carries, Link};
 use ringlane_cluster_core::{Member, NodeId};
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::transport::{Links, Parts, Purpose, Request, Shared};
 
@@ -21,6 +21,10 @@ const WANTED_MAX: usize = 4096;
 const DIALING_TO_NODE_MAX: usize = 16;
 /// How long a relay waits for its turn to be opened.
 const RELAY_QUEUED_MAX: Duration = Duration::from_millis(500);
+
+/// For this long after a link has opened, requests for it are dropped. The lane may have repeated its request before it
+/// got the link, and a second one would replace the first and lose the writes in flight on it.
+const HANDING_OVER: Duration = Duration::from_millis(500);
 
 type Wanted = BTreeSet<(LaneId, Member, Carries)>;
 
@@ -65,7 +69,11 @@ impl Dialer {
         }
         tokio::spawn(async move {
             if from < to {
-                dialer.dial(from.lane, to, carries).await;
+                // Replication sends again what a link has lost.
+                if dialer.dial(from.lane, to, carries).await.is_some() && carries != Carries::Shards
+                {
+                    sleep(HANDING_OVER).await;
+                }
             } else {
                 dialer.links.ask(to.node, &Request::Invite { lane: to.lane, by: from }).await;
             }
@@ -93,18 +101,18 @@ impl Dialer {
         stream.into_parts().ok()
     }
 
-    async fn dial(&self, lane: LaneId, to: Member, carries: Carries) {
-        let Some(address) = self.links.address_of(to.node) else { return };
+    /// Returns None if the lane has not been given a link.
+    async fn dial(&self, lane: LaneId, to: Member, carries: Carries) -> Option<()> {
+        let address = self.links.address_of(to.node)?;
         let turns = self.link_turns.of(to.node);
         let _turns = (turns.acquire().await, self.dialing.acquire().await);
         let introduction = self.shared.introduction(Purpose::Lane { from: lane, to, carries });
-        match self.shared.caller.connect(&address, &introduction).await {
-            Ok((stream, _)) => {
-                let Ok((socket, cipher)) = stream.into_parts() else { return };
-                self.shared.lanes.connected(Link { lane, peer: to, carries, socket, cipher });
-            }
-            Err(error) => self.links.complain(to.node, &error),
-        }
+        let connected = self.shared.caller.connect(&address, &introduction).await;
+        let (stream, _) =
+            connected.inspect_err(|error| self.links.complain(to.node, error)).ok()?;
+        let (socket, cipher) = stream.into_parts().ok()?;
+        self.shared.lanes.connected(Link { lane, peer: to, carries, socket, cipher });
+        Some(())
     }
 
     fn wanted(&self) -> MutexGuard<'_, Wanted> {

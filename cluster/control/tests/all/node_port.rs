@@ -107,6 +107,29 @@ fn two_nodes_with_one_address_are_told_so() {
 }
 
 #[test]
+fn a_request_that_crosses_a_new_link_does_not_replace_it() {
+    let mut cluster = bootstrapped();
+    cluster.nodes[1].start().unwrap();
+    wait("both are there", || (cluster.status()?.nodes.len() == 2).then_some(()));
+    let me = |node: &Node| wait("it has a table", || node.lanes.table()).me;
+    let mut nodes = [&cluster.nodes[0], &cluster.nodes[1]];
+    nodes.sort_by_key(|node| me(node).node);
+    let [caller, listener] = nodes;
+    let to = Member { node: me(listener).node, start: me(listener).start, lane: LaneId(1) };
+    let connect = |lane| {
+        wait("the caller is connected", || {
+            caller.lanes.want(Report::Connect { lane, to, carries: Carries::Requests });
+            caller.lanes.take_link().filter(|link| link.lane == lane)
+        })
+    };
+    // This one may have to wait until the other node has joined.
+    connect(LaneId(0));
+    let began_at = Instant::now();
+    let _links = [connect(LaneId(1)), connect(LaneId(1))];
+    assert!(began_at.elapsed() >= Duration::from_millis(500));
+}
+
+#[test]
 fn lanes_are_given_connections_to_each_other() {
     let mut cluster = bootstrapped();
     cluster.nodes[1].start().unwrap();
