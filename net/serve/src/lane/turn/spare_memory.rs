@@ -64,9 +64,9 @@ impl Lane {
     /// Does one step, and returns whether another may follow.
     pub(super) fn return_spare_memory(&mut self) -> bool {
         let (state, was_idle) = (&self.state, self.spare_memory.is_idle);
-        let stats = &state.metrics.stats;
+        let counts = &state.metrics.stats;
         let activity =
-            Activity { turns: stats.turns, requests: stats.reads + stats.requests_received };
+            Activity { turns: counts.turns, requests: counts.reads + counts.requests_received };
         let step = self.spare_memory.next_step(state.store.now().steady, activity);
         self.spare_memory.is_idle &= state.cluster.nodes.is_some();
         if self.spare_memory.is_idle {
