@@ -18,7 +18,7 @@ def pytest_generate_tests(metafunc):
     # A test runs only with the releases to which its fixtures apply, because a skip would prevent a release.
     conditions = [applies for name, applies in APPLIES.items() if name in metafunc.fixturenames]
     binaries = [binary for binary in binaries if all(applies(binary) for applies in conditions)]
-    metafunc.parametrize("released", binaries, ids=lambda binary: binary.parent.name, scope="module")
+    metafunc.parametrize("released", binaries, ids=[it.parent.name for it in binaries], scope="module")
 
 
 @functools.cache
