@@ -106,15 +106,20 @@ fn two_nodes_with_one_address_are_told_so() {
     assert_eq!(cluster.nodes[0].insist(&Question::Status).nodes.len(), 1);
 }
 
+/// Starts a second node. The one with the smaller id makes the calls.
+fn caller_and_listener(cluster: &mut Cluster) -> [&Node; 2] {
+    cluster.nodes[1].start().unwrap();
+    wait("both are there", || (cluster.status()?.nodes.len() == 2).then_some(()));
+    let mut nodes = [&cluster.nodes[0], &cluster.nodes[1]];
+    nodes.sort_by_key(|node| wait("it has a table", || node.lanes.table()).me.node);
+    nodes
+}
+
 #[test]
 fn a_request_that_crosses_a_new_link_does_not_replace_it() {
     let mut cluster = bootstrapped();
-    cluster.nodes[1].start().unwrap();
-    wait("both are there", || (cluster.status()?.nodes.len() == 2).then_some(()));
+    let [caller, listener] = caller_and_listener(&mut cluster);
     let me = |node: &Node| wait("it has a table", || node.lanes.table()).me;
-    let mut nodes = [&cluster.nodes[0], &cluster.nodes[1]];
-    nodes.sort_by_key(|node| me(node).node);
-    let [caller, listener] = nodes;
     let to = Member { node: me(listener).node, start: me(listener).start, lane: LaneId(1) };
     let connect = |lane| {
         wait("the caller is connected", || {
@@ -132,13 +137,8 @@ fn a_request_that_crosses_a_new_link_does_not_replace_it() {
 #[test]
 fn lanes_are_given_connections_to_each_other() {
     let mut cluster = bootstrapped();
-    cluster.nodes[1].start().unwrap();
-    wait("both are there", || (cluster.status()?.nodes.len() == 2).then_some(()));
+    let [caller, listener] = caller_and_listener(&mut cluster);
     let me = |node: &Node| wait("it has a table", || node.lanes.table()).me;
-    // The node with the smaller id makes the call.
-    let mut nodes = [&cluster.nodes[0], &cluster.nodes[1]];
-    nodes.sort_by_key(|node| me(node).node);
-    let [caller, listener] = nodes;
     let to = me(listener);
     let to = |lane| Member { node: to.node, start: to.start, lane: LaneId(lane) };
     let connect = |to| Report::Connect { lane: LaneId(0), to, carries: Carries::Shards };
