@@ -64,7 +64,7 @@ class Checkout:
         self.record.write_text("")
         paths = {"CARGO_TARGET_DIR": self.packages.parent, "TMPDIR": self.temporary, "RECORD": self.record}
         return subprocess.Popen(
-            ["scripts/release", version],
+            ["scripts/release", *version.split()],
             cwd=self.path,
             env=os.environ | paths | {"RINGLANE_BINARY": "/another/build"} | variables,
             stderr=subprocess.PIPE,
@@ -158,6 +158,12 @@ def test_each_attempt_runs_only_what_has_not_passed(checkout: Checkout) -> None:
     assert (checkout.recorded(), checkout.tagged()) == ([], commit)
 
 
+def test_named_stages_run_first_and_no_stage_runs_twice(checkout: Checkout) -> None:
+    assert "there is no stage 'fuz'" in checkout.release("7.0.0 fuz", code=1)
+    checkout.release("7.0.0 fuzz python", code=1, IN_fuzz="false")
+    assert checkout.recorded() == ["fuzz", "python", "fmt"]
+
+
 def test_a_new_commit_has_to_pass_every_stage_again(checkout: Checkout) -> None:
     checkout.release(code=1, IN_fuzz="false")
     checkout.commit()
@@ -209,4 +215,5 @@ def test_every_stage_of_both_tiers_is_listed() -> None:
     sources = "".join(file.read_text() for file in (ROOT / "scripts/testing").iterdir())
     defined = set(re.findall(r"^stage_(\w+)\(\)", sources, re.M)) - {"quick"}
     assert {line.removeprefix("long ").replace("-", "_") for line in listed} == defined
-    assert {"build", "long build", "long install"} <= set(listed)
+    assert len(listed) == len(defined)
+    assert {"build", "long install"} <= set(listed)
