@@ -62,6 +62,17 @@ const OF_OPERATIONS: [Rule; 9] = [
     Rule::PlaceWhereItFits,
 ];
 
+/// Where the search for a failure begins. Few seeds need these rules, and finding one takes minutes. If a change to the
+/// simulator outdates a number, `ringlane-cluster-sim --without RULE --seeds 3000` finds the new one.
+fn first_seed(without: Rule) -> u64 {
+    match without {
+        Rule::PrimaryOfNewestEpoch => 2874,
+        Rule::WaitForLongestLease => 272,
+        Rule::DropAfterMajority => 147,
+        _ => 0,
+    }
+}
+
 #[test]
 fn each_rule_that_is_left_out_is_missed() {
     let caught = |rule| {
@@ -69,7 +80,8 @@ fn each_rule_that_is_left_out_is_missed() {
             if OF_OPERATIONS.contains(&rule) { (operate, OPERATIONS) } else { (run, 3 * SEEDS) };
         // A failed assertion also counts as detecting it.
         let keeps = |seed| catch_unwind(|| run(seed, Some(rule), false)).is_ok_and(|it| it.is_ok());
-        !(0..seeds).all(keeps)
+        let first = first_seed(rule);
+        !(first..seeds).chain(0..first).all(keeps)
     };
     let unnoticed: Vec<Rule> = Rule::ALL.into_iter().filter(|rule| !caught(*rule)).collect();
     assert_eq!(unnoticed, []);
