@@ -183,6 +183,4 @@ prepare() {
     prepare_rust
     need redis-cli:redis-tools redis-benchmark:redis-tools node:nodejs npm:npm curl:curl openssl:openssl
     python3 -c 'import ensurepip, venv' 2>/dev/null || need no-such-command:python3-venv
-    # It is installed here because the stage runs in the background, where it would compete for apt's lock.
-    ! is_among asan "${selected[@]}" || has_nightly || need valgrind:valgrind
 }

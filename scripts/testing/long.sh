@@ -182,3 +182,42 @@ stage_fuzz() {
     cargo +nightly fuzz build || return 1
     cargo +nightly fuzz list | xargs --max-procs "$(nproc)" --max-args 1 bash -c 'fuzz_one "$0"'
 }
+
+# The mailbox between lanes, in every interleaving that loom can make of it.
+stage_loom() {
+    RUSTFLAGS="--cfg loom" CARGO_TARGET_DIR=$target/loom \
+        cargo test --locked --release --manifest-path net/message/loom/Cargo.toml
+}
+
+stage_asan() {
+    if has_nightly; then
+        sanitizer_tests
+    else
+        skip "AddressSanitizer needs a nightly toolchain (rustup toolchain install nightly); valgrind ran instead"
+        need valgrind:valgrind
+        valgrind_tests
+    fi
+}
+
+# The crates that have unsafe code and no ring, built with AddressSanitizer.
+sanitizer_tests() {
+    export RUSTFLAGS=-Zsanitizer=address ASAN_OPTIONS=detect_leaks=1 CARGO_TARGET_DIR=$target/asan
+    local cargo_test=(cargo +nightly test --locked --no-fail-fast --target "$(rustc -vV | sed -n 's/^host: //p')")
+    "${cargo_test[@]}" --profile "$profile" -p ringlane-values -p ringlane-entries -p ringlane-cold -p ringlane-compression \
+        -p ringlane-caching -p ringlane-regions -p ringlane-store -p ringlane-resp --lib &&
+        # These run the interpreter over a store, including Lua errors that jump over our frames.
+        "${cargo_test[@]}" --profile "$profile" -p ringlane-script --features sanitizer --tests &&
+        "${cargo_test[@]}" --manifest-path net/message/loom/Cargo.toml
+}
+
+# Their unit tests under valgrind, which is slower, so the property tests try fewer cases.
+valgrind_tests() {
+    local binary binaries
+    binaries=$(cargo test --locked "${workspace[@]}" --tests --profile "$profile" --no-run --message-format=json |
+        sed -nE '/"name":"ringlane_(values|entries|caching|cold|compression|regions|store|resp|script)".*"test":true/s/.*"executable":"([^"]+)".*/\1/p')
+    [ -n "$binaries" ] || fail "error: no test binaries were found"
+    for binary in $binaries; do
+        PROPTEST_CASES=4 valgrind --quiet --error-exitcode=9 --leak-check=full \
+            --errors-for-leak-kinds=definite --show-leak-kinds=definite "$binary" --test-threads=1 || return 1
+    done
+}

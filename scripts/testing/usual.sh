@@ -33,17 +33,6 @@ next_turn() {
 
 with_node() { from_npm "$1" && (cd "$1" && node --test --test-reporter=tap .); }
 
-# if_changed NAME FUNCTION PATH...: in a full usual run, skips a stage that has passed in this clone with these sources.
-if_changed() {
-    local record=$target/test-passed/$1 function=$2 sources
-    sources=$({ rustc -V && find Cargo.{toml,lock} scripts/testing "${@:3}" -type f -exec sha256sum {} +; } | sort | sha256sum)
-    if [ -n "${only_if_changed:-}" ] && [ "$(cat "$record" 2>/dev/null)" = "$sources" ]; then
-        skip "its sources have not changed since it passed; scripts/test $1 runs it anyway"
-    else
-        mkdir -p "${record%/*}" && rm -f "$record" && "$function" && echo "$sources" >"$record"
-    fi
-}
-
 stage_peers() {
     local missing
     missing=$(missing_peers | paste -sd , | sed 's/,/ and /')
@@ -174,46 +163,4 @@ stage_clippy() {
     RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --profile "$profile" || return 1
     cargo clippy --version >/dev/null 2>&1 || { skip "clippy is not installed" && return; }
     cargo clippy --locked --workspace --all-targets --profile "$profile" -- -D warnings
-}
-
-loom_sources=(net/message/loom/{Cargo.toml,Cargo.lock,src} net/message/src/{mailbox,relays}.rs)
-
-stage_loom() { if_changed loom loom_tests "${loom_sources[@]}"; }
-
-# The mailbox between lanes, in every interleaving that loom can make of it.
-loom_tests() {
-    RUSTFLAGS="--cfg loom" CARGO_TARGET_DIR=$target/loom \
-        cargo test --locked --release --manifest-path net/message/loom/Cargo.toml
-}
-
-stage_asan() {
-    if has_nightly; then
-        if_changed asan sanitizer_tests engine net/resp "${loom_sources[@]}"
-    else
-        skip "AddressSanitizer needs a nightly toolchain (rustup toolchain install nightly); valgrind ran instead"
-        valgrind_tests
-    fi
-}
-
-# The crates that have unsafe code and no ring, built with AddressSanitizer.
-sanitizer_tests() {
-    export RUSTFLAGS=-Zsanitizer=address ASAN_OPTIONS=detect_leaks=1 CARGO_TARGET_DIR=$target/asan
-    local cargo_test=(cargo +nightly test --locked --no-fail-fast --target "$(rustc -vV | sed -n 's/^host: //p')")
-    "${cargo_test[@]}" --profile "$profile" -p ringlane-values -p ringlane-entries -p ringlane-cold -p ringlane-compression \
-        -p ringlane-caching -p ringlane-regions -p ringlane-store -p ringlane-resp --lib &&
-        # These run the interpreter over a store, including Lua errors that jump over our frames.
-        "${cargo_test[@]}" --profile "$profile" -p ringlane-script --features sanitizer --tests &&
-        "${cargo_test[@]}" --manifest-path net/message/loom/Cargo.toml
-}
-
-# Their unit tests under valgrind, which is slower, so the property tests try fewer cases.
-valgrind_tests() {
-    local binary binaries
-    binaries=$(cargo test --locked "${workspace[@]}" --tests --profile "$profile" --no-run --message-format=json |
-        sed -nE '/"name":"ringlane_(values|entries|caching|cold|compression|regions|store|resp|script)".*"test":true/s/.*"executable":"([^"]+)".*/\1/p')
-    [ -n "$binaries" ] || fail "error: no test binaries were found"
-    for binary in $binaries; do
-        PROPTEST_CASES=4 valgrind --quiet --error-exitcode=9 --leak-check=full \
-            --errors-for-leak-kinds=definite --show-leak-kinds=definite "$binary" --test-threads=1 || return 1
-    done
 }
