@@ -5,12 +5,15 @@ import itertools
 import pathlib
 import random
 import re
+import time
 
-from cluster import until
+from cluster import PATIENCE_SECONDS, until
 
 MB = 1 << 20
 LOSS_MAX = 0.01
 PEAK_MAX = 1.05
+# Compressed values fill a cache only after several times its limit.
+FILL_LIMITS_MAX = 10
 NOISE = random.Random(1).randbytes(2 * MB)
 # Pieces of this text compress about threefold.
 WORDS = [NOISE[at : at + 12].hex().encode() for at in range(0, 1200, 12)]
@@ -48,12 +51,15 @@ def sets(prefix="key:", source=NOISE):
 
 
 def fill(client, commands=None):
-    """Writes until keys are evicted, and a little further."""
+    """Writes until keys are evicted, and a little further. In a cluster, only a primary evicts."""
     commands, memory = commands or sets(), client.info("memory")
     # This part cannot fill the cache yet, so it may arrive quickly.
     write(client, commands, memory["maxmemory"] // 2 - memory["used_memory"], 4 * MB)
+    left = FILL_LIMITS_MAX * memory["maxmemory"]
     while client.info("stats")["evicted_keys"] == 0:
+        assert left > 0, "this server evicts nothing"
         write(client, commands, 4 * MB)
+        left -= 4 * MB
     write(client, commands, 4 * MB)
     return settled_keys(client)
 
@@ -73,6 +79,18 @@ def settled_keys(client):
 def peak_bytes(server):
     status = pathlib.Path(f"/proc/{server.process.pid}/status").read_text()
     return int(re.search(r"VmHWM:\s*(\d+)", status)[1]) << 10
+
+
+def peak_until_exit(server):
+    """Follows a server that is stopping. `wait4` would report the peak of this process, from which it was forked."""
+    peak, deadline = 0, time.monotonic() + PATIENCE_SECONDS
+    status = pathlib.Path(f"/proc/{server.process.pid}/status")
+    while found := re.search(r"VmHWM:\s*(\d+)", status.read_text()):
+        assert time.monotonic() < deadline, "the server does not exit"
+        peak = int(found[1]) << 10
+        time.sleep(0.001)
+    assert peak, "the server had already exited"
+    return peak
 
 
 def reset_peak(server):

@@ -101,6 +101,15 @@ class Cluster:
         (address,) = (it["address"] for it in status["nodes"] if it["node"] == status["leader"])
         return int(address.rsplit(":", 1)[1])
 
+    def primary_of_most_shards(self):
+        """Returns its main port."""
+
+        def shards(port):
+            with connect(port) as client:
+                return client.info("cluster")["cluster_shards_led"]
+
+        return max(self.servers, key=shards)
+
     def page(self):
         """The status as people read it."""
         return cluster_command(next(iter(self.servers)), "status").stdout

@@ -428,20 +428,12 @@ def test_backups_are_complete_while_a_node_joins_and_another_leaves(target, tmp_
             writer.check_backup(leaving, tmp_path / "backup", target)
 
 
-def primary_of_most_shards(cluster):
-    def shards(port):
-        with connect(port) as client:
-            return client.info("cluster")["cluster_shards_led"]
-
-    return max(cluster.servers, key=shards)
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("layout", ["spread", "single"])
 def test_a_backup_is_complete_although_a_primary_freezes_returns_or_dies(layout, target, tmp_path):
     with Cluster(tmp_path, layout=layout, lanes=1) as cluster:
         cluster.start_all()
-        victim = primary_of_most_shards(cluster)
+        victim = cluster.primary_of_most_shards()
         other = next(port for port in cluster.ports if port != victim)
         with Writer(other) as writer:
             cluster.servers[victim].process.send_signal(signal.SIGSTOP)
@@ -450,7 +442,7 @@ def test_a_backup_is_complete_although_a_primary_freezes_returns_or_dies(layout,
             cluster.servers[victim].process.send_signal(signal.SIGCONT)
             writer.check_backup(victim, tmp_path / "backup", target)
             cluster.wait_until_replicated(other)
-            cluster.kill(primary_of_most_shards(cluster))
+            cluster.kill(cluster.primary_of_most_shards())
             writer.check_backup(next(iter(cluster.servers)), tmp_path / "backup", target)
 
 

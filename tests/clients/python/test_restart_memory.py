@@ -1,7 +1,5 @@
 """A restart keeps the keys of a full cache, and its load stays within the limit."""
 
-import os
-
 import pytest
 
 from cluster import until
@@ -12,6 +10,7 @@ from full_cache import (
     fill,
     limit_for,
     peak_bytes,
+    peak_until_exit,
     sets,
     settled_keys,
     values,
@@ -42,12 +41,10 @@ def test_a_full_server_keeps_its_keys(instance, lanes, kind):
 def test_the_last_save_stays_within_the_limit(instance):
     fill(instance.start(lanes=32, maxmemory=LIMIT, **FORMATS["rdb"]))
     before = peak_bytes(instance.server)
-    process = instance.server.process
-    process.terminate()
-    _, status, usage = os.wait4(process.pid, 0)
-    process.returncode = os.waitstatus_to_exitcode(status)
+    instance.server.process.terminate()
+    peak = peak_until_exit(instance.server)
     instance.wait_for_exit()
-    assert usage.ru_maxrss << 10 <= max(before, PEAK_MAX * LIMIT)
+    assert peak <= max(before, PEAK_MAX * LIMIT)
 
 
 def restart(cluster, **settings):
@@ -66,7 +63,7 @@ def restart(cluster, **settings):
 def test_a_full_cluster_keeps_its_keys(tmp_path, layout):
     with Cluster(tmp_path, layout=layout, lanes=4, maxmemory=LIMIT, **JOURNAL) as cluster:
         cluster.start_all()
-        with connect(cluster.ports[0]) as client:
+        with connect(cluster.primary_of_most_shards()) as client:
             keys = fill(client)
         check_loss(keys, restart(cluster), cluster.servers.values(), LIMIT)
         assert not list(tmp_path.glob("*/journal.unloaded-*"))

@@ -117,7 +117,7 @@ def test_writes_wait_for_a_stalled_save_only_for_a_while(disk):
 def test_saves_of_all_nodes(tmp_path, layout):
     with Cluster(tmp_path, layout=layout, lanes=4, maxmemory=LIMIT) as cluster:
         cluster.start_all()
-        with connect(cluster.ports[0]) as client:
+        with connect(cluster.primary_of_most_shards()) as client:
             fill(client)
             with costing_little(client, cluster.servers.values(), LIMIT):
                 for port in cluster.ports:
