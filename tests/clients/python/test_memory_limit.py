@@ -114,9 +114,7 @@ class Trial:
             return client.execute_command(*command)
 
     def primary(self):
-        return max(
-            self.servers, key=lambda port: self.ask(port, "INFO", "cluster").get("cluster_shards_led", 0)
-        )
+        return self.cluster.primary_of_most_shards() if self.scenario.layout else next(iter(self.servers))
 
     def check_peaks(self, step):
         for port, server in self.servers.items():
