@@ -6,6 +6,7 @@ use ringlane_entries::table::entry::charge_of;
 use ringlane_entries::{Found, IfFull, Payload, Written};
 use ringlane_regions as regions;
 use ringlane_regions::Publication;
+use ringlane_values::memory::account::size_class;
 
 use crate::store::Store;
 use crate::write::FollowUp;
@@ -17,27 +18,32 @@ const INTEGER_TEXT_MAX: usize = 20;
 /// Up to this length a value that grows gets as much spare room as it is long; beyond it an eighth.
 const SPARE_WHOLE_BYTES_MAX: usize = 1 << 20;
 
-/// Spare room for a value of this length that grows at its end.
-fn spare(len: usize) -> usize {
-    if len < BLOB_BYTES_MIN {
-        0
-    } else if len <= SPARE_WHOLE_BYTES_MAX {
-        len
-    } else {
-        len / 8
-    }
-}
-
 /// Bytes to write at an offset.
 #[derive(Clone, Copy)]
 pub(crate) struct Patch<'a> {
     pub offset: usize,
     pub bytes: &'a [u8],
+    /// It comes from a primary or a journal.
+    pub is_replayed: bool,
 }
 
 impl Patch<'_> {
     fn end(self) -> usize {
         self.offset + self.bytes.len()
+    }
+
+    /// The capacity for a value that this has grown to `len` bytes.
+    fn capacity_for(self, len: usize) -> usize {
+        if len < BLOB_BYTES_MIN {
+            len
+        } else if self.is_replayed {
+            // Full syncs and rewrites send long strings as patches, and the keys of a full cache must still fit then.
+            size_class(len)
+        } else if len <= SPARE_WHOLE_BYTES_MAX {
+            2 * len
+        } else {
+            len + len / 8
+        }
     }
 
     /// Writes it into a text that reaches at least to its offset.
@@ -58,7 +64,7 @@ impl Patch<'_> {
             return text;
         }
         let len = self.end().max(old.len());
-        let mut text = Vec::with_capacity(len + spare(len));
+        let mut text = Vec::with_capacity(self.capacity_for(len));
         text.extend_from_slice(old);
         self.write(&mut text);
         text
@@ -87,7 +93,7 @@ impl Store {
     /// `OutOfMemory`: the value is unchanged.
     pub fn append(&mut self, key: &Key<'_>, bytes: &[u8]) -> Result<usize, OutOfMemory> {
         let offset = self.text_len(key);
-        self.patch(key, Patch { offset, bytes })
+        self.patch(key, Patch { offset, bytes, is_replayed: false })
     }
 
     /// Overwrites the value from `offset` on, zeros filling a gap; returns the new length. With no
@@ -104,7 +110,7 @@ impl Store {
         if bytes.is_empty() {
             return Ok(self.text_len(key));
         }
-        self.patch(key, Patch { offset, bytes })
+        self.patch(key, Patch { offset, bytes, is_replayed: false })
     }
 
     /// Sets the integer that `count` makes of the value that is there, or of none; the expiry stays.
@@ -227,7 +233,7 @@ impl Store {
                 let capacity = text.capacity();
                 if capacity < patch.end() {
                     // By the allocator's own means, which may spare the copy.
-                    text.reserve_exact(patch.end() - text.len() + spare(patch.end()));
+                    text.reserve_exact(patch.capacity_for(patch.end()) - text.len());
                 }
                 text.resize(text.len() + gap, 0);
                 patch.write(&mut text);
@@ -252,7 +258,7 @@ impl Store {
         follow_up: FollowUp,
     ) {
         self.note_written(key);
-        let Patch { offset, bytes } = patch;
+        let Patch { offset, bytes, .. } = patch;
         self.entries.record(&Effect::Patch { key: (*key).into(), offset: offset as u64, bytes });
         self.follow_up(key, written, follow_up);
     }
@@ -301,6 +307,20 @@ mod tests {
         let Some(Value::Blob(blob)) = store.get(&key) else { panic!("a long value") };
         assert_eq!((&blob[..100_000], &blob[100_050..]), (&old[..], &b"end"[..]));
         assert!(blob[100_000..100_050].iter().all(|&byte| byte == 0));
+    }
+
+    #[test]
+    fn a_value_that_is_replayed_in_parts_takes_no_more_memory_than_the_original() {
+        const PART_BYTES: usize = 64 << 10;
+        for len in [PART_BYTES + 1, 100_000, 700_000, 3 << 20] {
+            let (mut primary, mut replica, text) = (store(), store(), vec![b'x'; len]);
+            let key = primary.key(Database::default(), b"long");
+            primary.set(&key, NewValue::Text(&text), Expiry::Never).expect("there is no limit");
+            for (bytes, offset) in text.chunks(PART_BYTES).zip((0..).step_by(PART_BYTES)) {
+                replica.apply(&Effect::Patch { key: key.into(), offset, bytes }).expect("it fits");
+            }
+            assert_eq!(replica.memory().blobs, primary.memory().blobs, "{len}");
+        }
     }
 
     #[test]

@@ -223,7 +223,7 @@ impl Store {
         }
         if !(bytes.is_empty() && self.compression.end_patches(&self.entries, key, offset as usize))
         {
-            self.patch(key, Patch { offset: offset as usize, bytes })?;
+            self.patch(key, Patch { offset: offset as usize, bytes, is_replayed: true })?;
         }
         Ok(())
     }
