@@ -6,7 +6,7 @@
 //! frame: | length 4 | kind 1 | sending lane 2 | receiving lane 2 | generation 4 | bytes |      a probe ends with its kind
 //! ```
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ringlane_base::{LaneId, Millis};
@@ -26,6 +26,9 @@ const TURN_BYTES_MAX: usize = 128 << 10;
 
 /// A shared link without channels is closed after this time. Its channels have been idle for a minute before that.
 pub const UNUSED_MS_MAX: u64 = 5000;
+
+/// A carrier cannot see whether responses are owed, so it assumes that for this long after it has sent a channel's bytes.
+const BUSY_MS: u64 = 10_000;
 
 /// The first byte of a frame.
 const BYTES: u8 = 0;
@@ -57,12 +60,17 @@ struct SharedLink {
     written_bytes: usize,
     /// The channels that are open or opening.
     channels: BTreeMap<Ends, Address>,
+    /// Those of them that have not been accepted yet.
+    opening: BTreeSet<Ends>,
     /// Invitations and openings that wait for the link, at most one for each pair of lanes.
     unsent: BTreeMap<Ends, (Address, Content)>,
     /// The channels that wait for room.
     waiting: Vec<Address>,
     /// When it was last asked for or, once it is open, last had a channel. Ticks set it.
     since: Option<Millis>,
+    /// It has sent a channel's bytes since the last tick.
+    has_sent: bool,
+    busy_until: Millis,
 }
 
 /// Takes messages to the lanes of this node.
@@ -186,6 +194,39 @@ impl Carrier {
         }
     }
 
+    /// Resets the open channels of stalled lanes, and all of a link that is congested while a lane is stalled.
+    pub fn reset_stalled(
+        &mut self,
+        is_stalled: impl Fn(LaneId) -> bool,
+        links: &mut Links,
+        mailer: &mut Mailer,
+    ) {
+        let mut lanes = (0..self.delivery.lanes as u16).map(LaneId);
+        if self.links.is_empty() || !lanes.any(&is_stalled) {
+            return;
+        }
+        for shared in self.links.values_mut() {
+            let is_congested = shared.flow.is_congested();
+            for (ends, address) in shared.channels.clone() {
+                if !shared.opening.contains(&ends) && (is_congested || is_stalled(address.near)) {
+                    let reset = || Carried { address, content: Content::Reset, flow: None };
+                    shared.send(reset(), shared.id.and_then(|id| links.get(id)));
+                    self.delivery.pass(reset(), mailer);
+                }
+            }
+        }
+    }
+
+    /// Whether a link has sent a channel's bytes within `BUSY_MS`. It is asked with each tick.
+    pub fn is_busy(&mut self, to: Member, now: Millis) -> bool {
+        self.links.get_mut(&to).is_some_and(|shared| {
+            if std::mem::take(&mut shared.has_sent) {
+                shared.busy_until = now.plus(BUSY_MS);
+            }
+            now < shared.busy_until
+        })
+    }
+
     pub fn lacks_link(&self) -> bool {
         self.links.values().any(|it| it.id.is_none())
     }
@@ -220,7 +261,10 @@ impl SharedLink {
         match (&content, flow) {
             (Content::Resume, _) => link.set_paused(self.flow.is_congested()),
             (Content::Wait, _) if is_current => self.waiting.push(address),
-            (Content::Bytes(bytes), _) if is_current => self.written_bytes += weight_of(bytes),
+            (Content::Bytes(bytes), _) if is_current => {
+                self.written_bytes += weight_of(bytes);
+                self.has_sent = true;
+            }
             (Content::Bytes(bytes), Some(flow)) => flow.note_sent(weight_of(bytes)),
             _ => {}
         }
@@ -238,9 +282,12 @@ impl SharedLink {
             Content::Invite => return true,
             Content::Open { .. } => {
                 self.channels.insert(ends, address);
+                self.opening.insert(ends);
                 return true;
             }
+            Content::Accept if is_current => _ = self.opening.remove(&ends),
             Content::Reset if is_current => {
+                self.opening.remove(&ends);
                 self.channels.remove(&ends);
                 self.waiting.retain(|it| *it != address);
             }
@@ -401,6 +448,17 @@ mod tests {
             self.carrier.tick(|_| false, &mut self.mailer, Millis(now_ms));
             matches!(self.carrier.next_event(), Some(Event::Connect(_)))
         }
+    }
+
+    #[test]
+    fn a_link_is_busy_for_a_while_after_it_has_sent_bytes() {
+        let mut bench = Bench::new();
+        bench.open();
+        bench.send(1, OPENING);
+        assert!(!bench.carrier.is_busy(member(1), Millis(0)));
+        bench.send(1, Content::Bytes(vec![1]));
+        let is_busy = |now_ms| bench.carrier.is_busy(member(1), Millis(now_ms));
+        assert_eq!([0, BUSY_MS - 1, BUSY_MS].map(is_busy), [true, true, false]);
     }
 
     /// Released versions send these bytes, so later versions have to understand them.

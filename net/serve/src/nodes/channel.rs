@@ -18,15 +18,13 @@ pub struct Channel {
     address: Address,
     flow: Arc<Flow>,
     room: Room,
-    /// The peer owed a response at the last tick.
-    was_owed: bool,
     /// The peer or the shared link has ended it. Its remaining frames are read first.
     has_ended: bool,
 }
 
 impl Channel {
     pub fn new(address: Address, flow: Arc<Flow>) -> Self {
-        Self { address, flow, room: Room::Unasked, was_owed: false, has_ended: false }
+        Self { address, flow, room: Room::Unasked, has_ended: false }
     }
 
     /// Returns the message for the carrier, when output is waiting. It has the bytes of `take` if there is room for them.
@@ -54,11 +52,6 @@ impl Channel {
     /// The bytes of all channels that wait for the shared link.
     pub fn unsent_bytes(&self) -> usize {
         self.flow.unsent_bytes()
-    }
-
-    /// Records whether the peer owes a response. Returns whether it did at the last tick too.
-    pub fn is_still_owed(&mut self, is_owed: bool) -> bool {
-        std::mem::replace(&mut self.was_owed, is_owed) && is_owed
     }
 
     pub fn end(&mut self) {

@@ -136,8 +136,6 @@ pub struct Link {
     is_receiving: bool,
     /// That receive has been cancelled because of `UNREAD_BYTES_MAX`.
     is_throttled: bool,
-    /// It has received one buffer at a time since the last tick.
-    was_slowed: bool,
     /// The socket closes as soon as the kernel has released it.
     is_closing: bool,
     /// Both sides have agreed to close the link.
@@ -153,6 +151,11 @@ pub struct Link {
     moved_bytes: usize,
     /// It is in `Links::busy`.
     is_busy: bool,
+}
+
+/// The silence after which a link or a lane counts as failed.
+pub fn silent_ms_max(timeout: FailureTimeout) -> u64 {
+    SILENT_MS_MAX * timeout.lease_ms() / FailureTimeout::DEFAULT.lease_ms()
 }
 
 /// Appends a frame whose content `write` produces.
@@ -375,37 +378,30 @@ impl Link {
         self.probed_at.unwrap_or(self.received_at.plus(PROBE_MS_IDLE))
     }
 
-    /// Decides what to do about a request link or a shared link. `is_owed` means that the peer owes a response.
+    /// Decides what to do about a direct request link or a shared link. `is_owed` means that the peer owes a response.
     pub fn check_silence(
         &mut self,
         is_owed: bool,
         timeout: FailureTimeout,
         now: Millis,
     ) -> Option<Due> {
-        // An idle channel is not probed, because its carrier probes the shared link.
-        if self.channel().is_some_and(|channel| !channel.is_still_owed(is_owed)) {
+        // A link that has stopped receiving cannot tell whether its peer is silent.
+        if !self.is_receiving && self.is_backed_up() {
             (self.received_at, self.probed_at) = (now, None);
         }
-        // The peer's probes wait behind frames that this lane has not read, so it gets a sign of life unasked.
-        if !self.is_channel() && !self.is_receiving && self.is_backed_up() {
-            (self.received_at, self.probed_at) = (now, None);
-            return (!self.is_retired).then_some(Due::Probe);
-        }
-        // The same holds while they wait in the socket.
-        if std::mem::take(&mut self.was_slowed) && self.probed_at.is_none() {
-            self.probed_at = Some(now);
-            return (!self.is_retired).then_some(Due::Probe);
-        }
-        let stretch = |ms| timeout.stretch(ms);
         let silent_ms = now.since(self.received_at);
-        let Some(probed_at) = self.probed_at else {
-            let is_due = silent_ms >= if is_owed { PROBE_MS_OWED } else { PROBE_MS_IDLE };
-            self.probed_at = is_due.then_some(now);
-            return (is_due && !self.is_retired).then_some(Due::Probe);
-        };
-        let is_unanswered = now.since(probed_at) >= stretch(SILENT_MS_MAX - PROBE_MS_IDLE);
-        let silent_ms_max = SILENT_MS_MAX * timeout.lease_ms() / FailureTimeout::DEFAULT.lease_ms();
-        (is_unanswered && silent_ms >= silent_ms_max).then_some(Due::End)
+        let is_unanswered = |at| now.since(at) >= timeout.stretch(SILENT_MS_MAX - PROBE_MS_IDLE);
+        if self.probed_at.is_some_and(is_unanswered) && silent_ms >= silent_ms_max(timeout) {
+            return Some(Due::End);
+        }
+        let is_quiet = self.probed_at.is_none()
+            && silent_ms >= if is_owed { PROBE_MS_OWED } else { PROBE_MS_IDLE };
+        // The peer's probes may wait behind the bytes that this lane has not read, so it gets a sign of life unasked.
+        if !is_quiet && self.unread_bytes() == 0 {
+            return None;
+        }
+        self.probed_at.get_or_insert(now);
+        (!self.is_retired).then_some(Due::Probe)
     }
 
     /// Whether a frame can be read now. Nothing is read from a peer that does not read its replies.
@@ -697,7 +693,6 @@ impl Links {
             is_trying: false,
             is_receiving: false,
             is_throttled: false,
-            was_slowed: false,
             is_closing: false,
             is_retired: false,
             is_paused: false,
@@ -779,13 +774,10 @@ impl Links {
 
     /// Returns true if the lane is so far behind that this link is to receive only one buffer. The kernel otherwise delivers
     /// a large part of what each socket holds before its link can stop, and a lane may have dozens of links. Shared links
-    /// are exempt, because they are few, and the probes of many channels wait behind their bytes.
-    pub fn slow_down(&mut self, id: ConnectionId) -> bool {
-        let is_behind = self.unread_bytes > LANE_UNREAD_BYTES_MIN.max(self.share_bytes / 4);
-        let Some(link) = self.get(id) else { return false };
-        let is_slowed = is_behind && link.carries != Carries::Channels;
-        link.was_slowed |= is_slowed;
-        is_slowed
+    /// are exempt, because they are few, and many channels wait behind their bytes.
+    pub fn must_receive_little(&mut self, id: ConnectionId) -> bool {
+        self.unread_bytes > LANE_UNREAD_BYTES_MIN.max(self.share_bytes / 4)
+            && self.get(id).is_some_and(|link| link.carries != Carries::Channels)
     }
 
     /// Links with nothing to read or send are not looked at until they are used again.
@@ -801,15 +793,15 @@ impl Links {
                 link.is_busy
             })
         });
+        // A lane that is short of memory may have room for only the first link's requests, so each link gets to be first.
+        if self.unread_bytes > 0 {
+            self.busy.rotate_left(1);
+        }
     }
 
-    /// Shows `look` the links that have sockets, and these channels, without marking them as busy.
-    pub fn look_at(
-        &mut self,
-        channels: impl Iterator<Item = ConnectionId>,
-        mut look: impl FnMut(&mut Link),
-    ) {
-        for place in self.sockets.iter().copied().chain(channels.map(Self::place_of)) {
+    /// Shows `look` the links that have sockets, without marking them as busy.
+    pub fn look_at(&mut self, mut look: impl FnMut(&mut Link)) {
+        for &place in &self.sockets {
             if let Some(link) = &mut self.places[place as usize].1 {
                 look(link);
             }
@@ -839,7 +831,7 @@ impl Links {
     pub fn trim(&mut self, share_bytes: usize) {
         self.share_bytes = share_bytes;
         let share_bytes = share_bytes / self.sockets.len().max(1);
-        self.look_at(std::iter::empty(), |link| {
+        self.look_at(|link| {
             link.share_bytes = share_bytes;
             link.trim();
         });
@@ -972,7 +964,7 @@ mod tests {
             links.get(id).expect("just made").take_in(piece, Millis(1));
         }
         links.forget_idle();
-        assert!(links.slow_down(id));
+        assert!(links.must_receive_little(id));
 
         let link = links.get(id).expect("just made");
         while !link.has_frame() {
@@ -983,7 +975,7 @@ mod tests {
         link.put_back(frames);
         assert!(link.has_input() && link.memory_bytes() < 2 * SHARE_BYTES);
         links.forget_idle();
-        assert!(!links.slow_down(id));
+        assert!(!links.must_receive_little(id));
     }
 
     #[test]
@@ -1083,15 +1075,34 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_is_slowed_within_a_long_frame_shows_its_peer_that_it_lives() {
-        let mut links = Links::default();
-        let id = link(&mut links);
-        links.note_received(2 * LANE_UNREAD_BYTES_MIN);
-        for now in (0..2 * SILENT_MS_MAX).step_by(100).map(Millis) {
-            assert!(links.slow_down(id));
+    fn a_link_with_unread_bytes_shows_its_peer_that_it_lives_until_that_falls_silent() {
+        let (whole_frame, start_of_frame) = ([1, 0, 0, 0, 7], [1; 5]);
+        for bytes in [whole_frame, start_of_frame] {
+            let mut links = Links::default();
+            let id = link(&mut links);
             let link = links.get(id).expect("just made");
-            link.take_in(&[1; 100], now);
-            assert_eq!(link.check_silence(false, FailureTimeout::DEFAULT, now), Some(Due::Probe));
+            link.begin_receiving();
+            for now_ms in (0..=3 * SILENT_MS_MAX).step_by(100) {
+                if now_ms <= 2 * SILENT_MS_MAX {
+                    link.take_in(&bytes, Millis(now_ms));
+                }
+                let expected = if now_ms < 3 * SILENT_MS_MAX { Due::Probe } else { Due::End };
+                let due = link.check_silence(false, FailureTimeout::DEFAULT, Millis(now_ms));
+                assert_eq!(due, Some(expected), "{now_ms}");
+            }
+        }
+    }
+
+    #[test]
+    fn each_link_with_unread_frames_gets_to_be_read_first() {
+        let mut links = Links::default();
+        let ids = [(); 3].map(|()| link(&mut links));
+        for id in ids {
+            links.get(id).expect("just made").take_in(&[0; LENGTH_BYTES], Millis(0));
+        }
+        for id in ids {
+            assert_eq!(links.busy_link(0).map(|it| it.id()), Some(id));
+            links.forget_idle();
         }
     }
 

@@ -35,6 +35,7 @@ pub struct Transport {
     carrier: Carrier,
     /// That of the last channel that this lane has opened.
     generation: u32,
+    stalls_checked_at: Millis,
     compression: LinkCompression,
     traffic: Traffic,
     /// Replies wait for the journal.
@@ -73,6 +74,7 @@ impl Transport {
             links: Links::default(),
             carrier: Carrier::new(lane, lanes),
             generation: 0,
+            stalls_checked_at: Millis(0),
             compression: LinkCompression::default(),
             traffic: Traffic::default(),
             holds_replies: false,
@@ -415,8 +417,7 @@ impl Transport {
         let mut due_of = |link: &mut Link| {
             let (number, timeout) = (link.peer(), table.failure_timeout());
             let peer = peers.get(number);
-            let is_plain = !link.is_channel() && !link.is_encrypted();
-            if is_plain && peer.is_some_and(|it| must_encrypt(it.member)) {
+            if !link.is_encrypted() && peer.is_some_and(|it| must_encrypt(it.member)) {
                 return Some(Due::End);
             }
             match link.carries() {
@@ -433,11 +434,15 @@ impl Transport {
                 {
                     Some(Due::End)
                 }
-                Carries::Channels => link.check_silence(false, timeout, now),
+                Carries::Channels => link.check_silence(
+                    peer.is_some_and(|it| carrier.is_busy(it.member, now)),
+                    timeout,
+                    now,
+                ),
             }
         };
         let mut due = Vec::new();
-        links.look_at(peers.attended().filter_map(|(_, peer)| peer.channel?.link), |link| {
+        links.look_at(|link| {
             if !link.is_closing() {
                 due.extend(due_of(link).map(|it| (link.id(), it)));
             }

@@ -13,7 +13,7 @@ use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::work::{self, Work};
 
 /// How long a link waits for newer users. After that it is read again, and the requests that carry a user are refused
-/// with TRYAGAIN. The peer's probes wait too, so this is well below the silence that ends a link.
+/// with TRYAGAIN.
 const USERS_WAIT_MS_MAX: u64 = 500;
 
 struct Ahead {

@@ -258,6 +258,11 @@ impl SharedClusterState {
         self.lanes[lane.index()].turn_at.store(now.0, Ordering::Release);
     }
 
+    /// When a lane last had a turn. While it rests, this is the time until which it means to sleep.
+    pub fn last_turn(&self, lane: LaneId) -> Millis {
+        Millis(self.lanes[lane.index()].turn_at.load(Ordering::Acquire))
+    }
+
     pub fn note_usage(&self, lane: LaneId, usage: LaneUsage) {
         *lock(&self.lanes[lane.index()].usage) = usage;
     }

@@ -94,7 +94,9 @@ impl Lane {
 
     pub(super) fn advance_link(&mut self, id: ConnectionId, next: Option<Next>) {
         match next {
-            Some(Next::Receive(descriptor)) if self.links().is_some_and(|it| it.slow_down(id)) => {
+            Some(Next::Receive(descriptor))
+                if self.links().is_some_and(|it| it.must_receive_little(id)) =>
+            {
                 self.ring.receive_one(id, descriptor, Brings::Usual);
             }
             Some(Next::Receive(descriptor)) => self.ring.receive(id, descriptor, Brings::Usual),

@@ -202,6 +202,9 @@ impl LaneState {
         nodes.now = now;
         cluster_state.note_turn(self.lane, now);
         nodes.held.mark_due();
+        let (last_turn, timeout) =
+            (|lane| cluster_state.last_turn(lane), nodes.table.failure_timeout());
+        nodes.transport.end_stalled_channels(last_turn, timeout, &mut self.exchange.mailer, now);
         let shares_shard = |member| nodes.replication.shares_shard_with(member);
         let Some(tick) =
             nodes.transport.tick(&nodes.table, shares_shard, &mut self.exchange.mailer, now)

@@ -1,21 +1,25 @@
 //! This file opens and closes a lane's channels, and moves their bytes to and from the carriers. The smaller member of
 //! two opens their channel, and the greater one invites it to.
 //!
+//! A channel is not probed, because a probe would wait in the same queues as the requests of busy lanes. It ends with its
+//! shared link, or when a node sees that one of its own lanes on the channel's way has stalled.
+//!
 //! When the cluster reaches protocol 4, a channel takes over from a direct link. It is opened first, and is not used yet.
 //! The two lanes then close the direct link by agreement, and each goes on with the channel once it has read the other's
 //! last frame. What they owe each other stays. If either link fails in between, both are lost.
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::interface::Carries;
+use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::carried::{Address, Carried, Content, UNSENT_BYTES_MAX, weight_of};
+use ringlane_message::carried::{Address, Carried, Content, weight_of};
 use ringlane_message::mailer::Mailer;
 
 use super::Transport;
 use crate::nodes::carrier::Event;
 use crate::nodes::channel::Channel;
-use crate::nodes::link::{Link, Links};
+use crate::nodes::link::{Link, Links, silent_ms_max};
 use crate::nodes::outputs::{ChannelEvent, ChannelLoss, Output};
 use crate::nodes::peers::{Path, PeerChannel};
 
@@ -104,9 +108,7 @@ impl Transport {
                 let peer = self.peers.add(address.peer(), now);
                 mailer.make_room(self.peers.end());
                 // The direct link may have been lost, or may still be on its way from the control plane.
-                let peer = peer.filter(|it| {
-                    takes_over == self.request_link(*it).is_some() && !self.has_backlog(*it)
-                });
+                let peer = peer.filter(|it| takes_over == self.request_link(*it).is_some());
                 let answer = if peer.is_some() { Content::Accept } else { Content::Reset };
                 self.signal(address, answer, mailer);
                 self.add_channel(peer?, Channel::new(address, flow?), address, now)
@@ -136,9 +138,6 @@ impl Transport {
 impl Transport {
     /// Asks for a peer's request link: its carrier for a channel, or else the control plane through the returned output.
     pub(super) fn connect(&mut self, to: LaneId, mailer: &mut Mailer) -> Option<Output> {
-        if self.has_backlog(to) {
-            return None;
-        }
         let peer = self.peers.get_mut(to)?;
         // A direct link that has been asked for may still arrive. A channel then takes over from it.
         let Some(path) = peer.path.filter(|_| !peer.connectivity.is_dialing()) else {
@@ -160,10 +159,25 @@ impl Transport {
         None
     }
 
-    /// Whether much output waits on a direct link. A channel that took over now would stay silent behind it, and be lost.
-    fn has_backlog(&mut self, peer: LaneId) -> bool {
-        self.link_to(peer, Carries::Requests)
-            .is_some_and(|it| it.waiting() >= UNSENT_BYTES_MAX.usual())
+    /// Ends the channels that depend on a stalled lane of this node. `last_turn` tells when a lane last had a turn.
+    pub fn end_stalled_channels(
+        &mut self,
+        last_turn: impl Fn(LaneId) -> Millis,
+        timeout: FailureTimeout,
+        mailer: &mut Mailer,
+        now: Millis,
+    ) {
+        // Measured from now, a pause of the whole machine would make all other lanes look stalled.
+        let checked_at = std::mem::replace(&mut self.stalls_checked_at, now);
+        let is_stalled = |lane| checked_at.since(last_turn(lane)) >= silent_ms_max(timeout);
+        self.carrier.reset_stalled(is_stalled, &mut self.links, mailer);
+        for channel in self.peers.attended().filter_map(|(_, peer)| peer.channel) {
+            if is_stalled(channel.address.carrier)
+                && let Some(channel) = channel.link.and_then(|id| self.links.get(id)?.channel())
+            {
+                channel.end();
+            }
+        }
     }
 
     /// Whether a channel of this node waits for a shared link of this lane to open.

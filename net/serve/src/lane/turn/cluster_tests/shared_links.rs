@@ -14,7 +14,11 @@ use crate::nodes::link::{Link, UNREAD_BYTES_MAX};
 
 /// Two nodes with the usual limits. Lane `i` of the first has a link to lane `i % 3` of the second.
 fn two_nodes() -> World {
-    let mut world = World::new(0, &[6, 3], 4);
+    nodes_with(&[6, 3])
+}
+
+fn nodes_with(lanes: &[u16]) -> World {
+    let mut world = World::new(0, lanes, 4);
     threshold::drawn::from_seed(None);
     world.come_to_rest();
     world
@@ -117,6 +121,57 @@ fn a_lane_that_stays_stalled_loses_only_its_own_channel() {
     world.pass(500);
     assert_eq!(world.ask(client, &format!("GET {key}")), "$1 2");
     assert_eq!(links_lost(&mut world), 0);
+}
+
+#[test]
+fn a_write_waits_for_a_lane_that_is_only_short_of_memory() {
+    // The smaller nodes have direct links. In the larger ones, lane 0 is the carrier.
+    for (lanes, lane) in [([2, 2], 1), ([6, 3], 0), ([6, 3], 1)] {
+        let mut world = nodes_with(&lanes);
+        let (client, key) = (world.client(member(0, 0)), world.key_at(member(1, lane), "key"));
+        assert_eq!(world.ask(client, &format!("INCR {key}")), ":1");
+        world.throttled.push(member(1, lane));
+        for _ in 0..5 {
+            assert_eq!(world.ask(client, &format!("INCR {key}")), "", "{lanes:?} {lane}");
+            world.pass(1000);
+        }
+        world.throttled.clear();
+        world.pass(500);
+        assert_eq!(world.hear(client), [":2", ":3", ":4", ":5", ":6"], "{lanes:?} {lane}");
+    }
+}
+
+#[test]
+fn a_stalled_lane_that_congests_a_link_ends_the_waits_of_all_its_channels() {
+    let mut world = two_nodes();
+    let writers =
+        [1, 2].map(|lane| (world.client(member(0, 0)), world.key_at(member(1, lane), "key")));
+    for (client, key) in &writers {
+        assert_eq!(world.ask(*client, &format!("EXISTS {key}")), ":0");
+    }
+    world.stalled.push(member(1, 1));
+    let value = "x".repeat(2 * UNPROCESSED_BYTES_MAX.usual());
+    for (client, key) in &writers {
+        assert_eq!(world.ask(*client, &format!("SET {key} {value}")), "");
+    }
+    world.pass(3500);
+    assert!(writers.iter().all(|(client, _)| world.hear(*client)[0].starts_with("-UNKNOWN")));
+    world.stalled.clear();
+    world.pass(1000);
+    for (client, key) in &writers {
+        assert_eq!(world.ask(*client, &format!("SET {key} short")), "+OK");
+    }
+}
+
+#[test]
+fn a_stalled_carrier_ends_the_waits_of_the_lanes_of_its_own_node() {
+    let mut world = two_nodes();
+    let (client, key) = (world.client(member(1, 1)), world.key_at(member(0, 0), "key"));
+    assert_eq!(world.ask(client, &format!("INCR {key}")), ":1");
+    world.stalled.push(member(1, 0));
+    assert_eq!(world.ask(client, &format!("INCR {key}")), "");
+    world.pass(3500);
+    assert!(world.hear(client)[0].starts_with("-UNKNOWN"));
 }
 
 #[test]

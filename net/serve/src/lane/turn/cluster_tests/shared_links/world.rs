@@ -50,6 +50,8 @@ pub struct World {
     pub random: Rng,
     /// The lanes that get no turns.
     pub stalled: Vec<Member>,
+    /// The lanes that get turns but take no requests, as when they lack memory.
+    pub throttled: Vec<Member>,
     pub is_encrypted: bool,
     pub members: Vec<Member>,
     clients: Vec<Client>,
@@ -72,6 +74,7 @@ impl World {
             nodes: Nodes::beside(lanes.iter().map(node).collect(), None),
             random: Rng::with_seed(seed),
             stalled: Vec::new(),
+            throttled: Vec::new(),
             is_encrypted: false,
             members: members.collect(),
             clients: Vec::new(),
@@ -222,7 +225,11 @@ impl World {
         if self.stalled.contains(&member) {
             return false;
         }
+        let is_throttled = self.throttled.contains(&member);
         let lane = self.lane(member);
+        if is_throttled {
+            lane.state.budget.pacer.set_held(true);
+        }
         if lane.prepare_to_wait() {
             lane.state.shared.lines[member.lane.index()].doze.awake();
             lane.ring.enter(false).expect("the ring works");
