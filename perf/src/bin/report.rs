@@ -117,10 +117,29 @@ fn page(saved: &[Saved]) -> Result<String> {
                 &one.machine.line(),
                 "\n\n",
             ]);
-            out.extend([one.markdown.trim_end(), "\n"]);
+            out.extend([without_goals(&one.markdown).trim_end(), "\n"]);
         }
     }
     Ok(out)
+}
+
+/// Removes the columns and verdicts about goals, which only those who work on the server need.
+fn without_goals(markdown: &str) -> String {
+    let (mut out, mut has_goal_column) = (String::new(), false);
+    for line in markdown.lines() {
+        let row = line.strip_suffix('|').and_then(|it| it.rsplit_once('|'));
+        has_goal_column = row.is_some_and(|(_, last)| has_goal_column || last.trim() == "goal");
+        if let Some((other_cells, _)) = row.filter(|_| has_goal_column) {
+            out.extend([other_cells, "|\n"]);
+        } else if !line.starts_with("goal ") {
+            out.extend([line, "\n"]);
+        } else if let Some((_, remarks)) = line.split_once("; ") {
+            let mut letters = remarks.chars();
+            out.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+            out.extend([letters.as_str(), "\n"]);
+        }
+    }
+    out
 }
 
 #[cfg(test)]
@@ -154,6 +173,17 @@ mod tests {
                 && !page.contains("## Hit")
         );
         assert!(super::page(&[saved("other", "")]).is_err());
+    }
+
+    #[test]
+    fn the_page_keeps_the_figures_and_leaves_out_the_goals() {
+        for (markdown, expected) in [
+            ("| a | goal |\n| 1 | 0.5 |\n\n| b | c |\n", "| a |\n| 1 |\n\n| b | c |\n"),
+            ("goal 0.50: missed; single starts gave 0.4\n", "Single starts gave 0.4\n"),
+            ("goal 0.50: reached\n", ""),
+        ] {
+            assert_eq!(without_goals(markdown), expected);
+        }
     }
 
     #[test]
