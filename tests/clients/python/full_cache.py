@@ -8,6 +8,7 @@ import re
 import time
 
 from cluster import PATIENCE_SECONDS, until
+from server import peak_bytes
 
 MB = 1 << 20
 LOSS_MAX = 0.01
@@ -74,11 +75,6 @@ def settled_keys(client):
 
     until(is_settled)
     return counts[-1]
-
-
-def peak_bytes(server):
-    status = pathlib.Path(f"/proc/{server.process.pid}/status").read_text()
-    return int(re.search(r"VmHWM:\s*(\d+)", status)[1]) << 10
 
 
 def peak_until_exit(server):

@@ -1,9 +1,7 @@
 """Writes values of given sizes through all lanes of a server, and reads the memory of its process."""
 
 import contextlib
-import pathlib
 import random
-import re
 
 from nodes import connect
 
@@ -13,11 +11,6 @@ DATA = random.Random(1).randbytes(MB)
 
 def log_uniform(largest):
     return lambda rng: int(16 * (largest / 16) ** rng.random())
-
-
-def status_bytes(server, field):
-    status = pathlib.Path(f"/proc/{server.process.pid}/status").read_text()
-    return int(re.search(rf"{field}:\s+(\d+)", status)[1]) * 1024
 
 
 @contextlib.contextmanager

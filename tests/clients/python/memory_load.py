@@ -37,15 +37,6 @@ def encode(*words):
     return b"".join(pieces)
 
 
-def resident_bytes(server, field="VmRSS"):
-    with open(f"/proc/{server.process.pid}/status") as status:
-        return int(re.search(rf"{field}:\s+(\d+)", status.read())[1]) << 10
-
-
-def peak_bytes(server):
-    return resident_bytes(server, "VmHWM")
-
-
 class Commands:
     """Draws commands. Each method returns them with the bytes that they and their replies are likely to take."""
 

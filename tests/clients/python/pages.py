@@ -64,9 +64,3 @@ def held(client, numbers):
 
 def total_bytes(numbers):
     return sum(len(page(number)) for number in numbers)
-
-
-def resident_bytes(pid, field="VmRSS"):
-    """The resident memory of a process as the kernel counts it. The field VmHWM is its peak."""
-    lines = pathlib.Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) << 10 for line in lines if line.startswith(field))

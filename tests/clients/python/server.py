@@ -95,6 +95,19 @@ class Server:
         return os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
 
 
+def status_bytes(pid, field):
+    status = pathlib.Path(f"/proc/{pid}/status").read_text()
+    return int(re.search(rf"{field}:\s+(\d+)", status)[1]) << 10
+
+
+def resident_bytes(server):
+    return status_bytes(server.process.pid, "VmRSS")
+
+
+def peak_bytes(server):
+    return status_bytes(server.process.pid, "VmHWM")
+
+
 def lanes(client):
     """INFO's line of each lane: a list of dicts with integers where they are."""
     info = client.info("lanes")

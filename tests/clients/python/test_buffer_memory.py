@@ -7,11 +7,11 @@ import pytest
 
 import cold
 from cluster import until
-from full_cache import MB, NOISE, PEAK_MAX, fill, limit_for, peak_bytes, reset_peak
+from full_cache import MB, NOISE, PEAK_MAX, fill, limit_for, reset_peak
 from nodes import connect
 from origins import HttpOrigin, cache, undelivered
 from regions import Regions
-from server import Server
+from server import Server, peak_bytes
 
 pytestmark = pytest.mark.long
 LIMIT = limit_for(1)

@@ -10,7 +10,7 @@ import redis
 
 from cluster import until
 from cold import COLD, MB, check, fill, stats, switch, value, wait_for_disk
-from server import PATIENCE_SECONDS, Server
+from server import PATIENCE_SECONDS, Server, peak_bytes
 
 KEYS = [f"key:{number}" for number in range(12)]
 VALUES = [value(key, 600) for key in KEYS]
@@ -20,11 +20,6 @@ GET_ALL = "local all = {} for i, key in ipairs(%s) do all[i] = redis.call('get',
 
 def connect(server):
     return redis.Redis(port=server.port, socket_timeout=PATIENCE_SECONDS, retry=None)
-
-
-def peak_bytes(server):
-    with open(f"/proc/{server.process.pid}/status") as status:
-        return next(int(line.split()[1]) * 1024 for line in status if line.startswith("VmHWM"))
 
 
 def run(client, commands, transaction=False):

@@ -10,7 +10,8 @@ import redis
 from cluster import until
 from cold import COLD, MB, batches, check, stats, switch, value, wait_for_disk
 from nodes import Cluster, connect
-from test_full_cluster import errors, peak_bytes, run
+from server import peak_bytes
+from test_full_cluster import errors, run
 
 MEMORY = 160 * MB
 SIZE = 16_000

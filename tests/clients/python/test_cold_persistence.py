@@ -1,7 +1,6 @@
 """Tests that snapshots, journals, imports, regions and origins work with cold and compressed values."""
 
 import errno
-import pathlib
 import re
 import socket
 
@@ -13,7 +12,7 @@ from nodes import PASSWORD, Cluster, connect
 from origins import HttpOrigin, write_settings
 from persistence import FORMATS, Instance, background_save, refused, rewrite, wait_until_idle
 from regions import Regions
-from server import PATIENCE_SECONDS, Server
+from server import PATIENCE_SECONDS, Server, peak_bytes
 from test_moving_in import run_import
 from test_regions_disk import link, start
 
@@ -23,11 +22,6 @@ MEMORY = 128 * MB
 KEYS = MEMORY // SIZE
 PLAIN = {"maxmemory": "2gb", "cold_size": 0, "rdbcompression": "no"}
 LARGE = COLD | {"maxmemory": MEMORY, "cold_size": "2gb"}
-
-
-def peak_bytes(server):
-    status = pathlib.Path(f"/proc/{server.process.pid}/status").read_text()
-    return int(re.search(r"VmHWM:\s*(\d+)", status)[1]) << 10
 
 
 def download(port):

@@ -1,14 +1,11 @@
 """Tests full lanes and nodes: new keys stay, old ones are evicted, and no node exceeds maxmemory."""
 
-import pathlib
-import re
-
 import pytest
 import redis
 
 from cluster import until
 from nodes import Cluster, connect
-from server import Server
+from server import Server, peak_bytes
 
 VALUE = b"v" * 4000
 MB = 1 << 20
@@ -35,11 +32,6 @@ def write(client, numbers, *options):
 
 def count(client, numbers):
     return sum(run(client, (("EXISTS", f"key:{number}") for number in numbers)))
-
-
-def peak_bytes(server):
-    status = pathlib.Path(f"/proc/{server.process.pid}/status").read_text()
-    return int(re.search(r"VmHWM:\s+(\d+) kB", status)[1]) * 1024
 
 
 def test_a_queue_on_one_lane_evicts_the_cache_on_the_others():

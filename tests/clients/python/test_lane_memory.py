@@ -7,9 +7,9 @@ import time
 import pytest
 
 from cluster import PATIENCE_SECONDS, until
-from lane_load import MB, clients_of, log_uniform, status_bytes, use_several_lanes, write
+from lane_load import MB, clients_of, log_uniform, use_several_lanes, write
 from nodes import PASSWORD, Cluster, connect
-from server import Server
+from server import Server, resident_bytes
 
 
 def overhead_bytes(server, password=None):
@@ -17,7 +17,7 @@ def overhead_bytes(server, password=None):
     with connect(server.port, password) as client:
         stats, info = client.memory_stats(), client.info("memory")
     data = stats["slab.live"] + stats["blobs"] + info["resident_backlogs"]
-    return status_bytes(server, "VmRSS") - data
+    return resident_bytes(server) - data
 
 
 def wait_for_overhead(server, lanes, password=None):

@@ -15,8 +15,7 @@ from cluster import until
 from nodes import Cluster, connect
 from peers import PEERS
 from persistence import Instance, check_file, corrupt, peer, refused, wait_until_idle
-from server import BINARY, ROOT, Server
-from test_cold import peak_bytes
+from server import BINARY, ROOT, Server, peak_bytes
 
 NOBODY = 65532
 CACHE = {"maxmemory": "16mb", "maxmemory_policy": "allkeys-lru"}

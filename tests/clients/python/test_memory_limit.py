@@ -17,9 +17,9 @@ import pytest
 
 from cluster import PATIENCE_SECONDS, until
 from control_group import control_group, join
-from memory_load import MEGABYTE, SIZES, Load, encode, peak_bytes, resident_bytes
+from memory_load import MEGABYTE, SIZES, Load, encode
 from nodes import PASSWORD, Cluster, connect
-from server import Server
+from server import Server, peak_bytes, resident_bytes
 from web import Web, bearer
 
 PEAK_MAX = 1.05

@@ -7,9 +7,9 @@ import pytest
 from cluster import until
 from deployment import LAYOUTS, busiest_port
 from nodes import PASSWORD, Cluster, connect
-from pages import CLASS, count_for, flood, held, needs_pages, resident_bytes, total_bytes
+from pages import CLASS, count_for, flood, held, needs_pages, total_bytes
 from peers import running_peer
-from server import Server
+from server import Server, peak_bytes, resident_bytes, status_bytes
 
 MB = 1 << 20
 # Ringlane holds up to about six times its memory, so this fills it several times.
@@ -26,7 +26,7 @@ def measure(name, port, numbers, password=PASSWORD):
     """Returns the bytes of the pages that a server holds, and its resident memory."""
     with connect(port, password) as client:
         data = total_bytes(held(client, numbers))
-        resident = resident_bytes(client.info("server")["process_id"])
+        resident = status_bytes(client.info("server")["process_id"], "VmRSS")
     print(f"{name} holds {data // MB} of {total_bytes(numbers) // MB} MiB in {resident // MB} MiB")
     assert data < total_bytes(numbers) / 2, "the cache has not reached its steady state"
     return data, resident
@@ -58,11 +58,11 @@ def test_a_full_cache_holds_three_times_the_pages_of_valkey(
     numbers = range(count_for(written_times * maxmemory))
     settings = {"maxmemory": maxmemory, "maxmemory_policy": policy, "lanes": lanes, "requirepass": PASSWORD}
     with Server(**settings) as server, connect(server.port) as client:
-        empty = resident_bytes(server.process.pid)
+        empty = resident_bytes(server)
         client.execute_command(CLASS)
         flood(lambda: connect(server.port), numbers)
         stored = client.execute_command("CLASS STATS pages")[b"pages"][b"stored_bytes"]
-        peak = resident_bytes(server.process.pid, "VmHWM")
+        peak = peak_bytes(server)
         data, resident = measure("Ringlane", server.port, numbers)
     times = data / resident / in_valkey(tmp_path, resident, policy)
     print(

@@ -9,7 +9,6 @@ from full_cache import (
     check_loss,
     fill,
     limit_for,
-    peak_bytes,
     peak_until_exit,
     sets,
     settled_keys,
@@ -19,6 +18,7 @@ from full_cache import (
 from nodes import Cluster, connect
 from origins import attempt
 from persistence import FORMATS, wait_until_idle
+from server import peak_bytes
 
 pytestmark = pytest.mark.long
 LIMIT = limit_for(1)

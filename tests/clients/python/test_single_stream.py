@@ -13,7 +13,8 @@ import redis
 
 from cluster import until
 from nodes import Cluster, cluster_command, connect
-from test_full_cluster import MB, count, errors, peak_bytes, run, write
+from server import peak_bytes
+from test_full_cluster import MB, count, errors, run, write
 
 KILLS = int(os.environ.get("TEST_KILLS", "3"))
 ACCOUNTS = [f"account:{number}" for number in range(20)]
