@@ -28,9 +28,23 @@
 {{- end }}
 {{- end }}
 
+{{- if regexMatch "[:@][^/]*$" (.Values.image.repository | default "") }}
+{{- fail "image.repository must not have a tag or a digest; give it as image.tag or image.digest" }}
+{{- end }}
+
+{{- $port := int .Values.service.port }}
+{{- if or (eq $port 8379) (and .Values.sentinel.enabled (eq $port 26379)) }}
+{{- fail "service.port must differ from the Service's other ports, which are 8379 for HTTP and 26379 for Sentinel" }}
+{{- end }}
+
+{{- if regexMatch "[mbB]$" (toString ((.Values.resources).limits).memory) }}
+{{- fail "resources.limits.memory needs a unit such as Mi or Gi; for Kubernetes, m is a thousandth of a byte and GB is no unit" }}
+{{- end }}
+
 {{- $maxmemory := include "ringlane.bytes" (.Values.settings).maxmemory | float64 }}
 {{- $limit := include "ringlane.bytes" ((.Values.resources).limits).memory | float64 }}
-{{- if and $limit (ge $maxmemory $limit) }}
+{{- $takesAll := regexMatch "^(0+[a-zA-Z]*|100%)$" (toString (.Values.settings).maxmemory) }}
+{{- if and $limit (or $takesAll (ge $maxmemory $limit)) }}
 {{- fail "settings.maxmemory must be below resources.limits.memory, or the kernel kills a full cache. Without it, the server takes 80% of the limit" }}
 {{- end }}
 
