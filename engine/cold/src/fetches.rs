@@ -114,7 +114,8 @@ impl Fetches {
         id
     }
 
-    /// Returns the values that were fetched for clients, and that no ticket holds any more.
+    /// Returns the values that may be promoted, which are those that a client's ticket was the last to hold. A promotion may
+    /// spill other values, and a full sync must not record such effects between its parts.
     #[allow(clippy::needless_pass_by_value, reason = "a ticket is released once")]
     pub fn release(&mut self, ticket: FetchTicket) -> SmallVec<[(Target, Bytes); 1]> {
         let holder = self.tickets.remove(&ticket.id()).expect("the ticket is of this store");
@@ -127,7 +128,8 @@ impl Fetches {
             if fetch.tickets.is_empty() {
                 let state = self.set_state(id, State::Obsolete);
                 let fetch = self.all.remove(&id).expect("it was just found");
-                if let (State::Held { bytes, .. }, true) = (state, fetch.is_for_client) {
+                if let (State::Held { bytes, .. }, Some(FetchFor::Client)) = (state, holder.purpose)
+                {
                     released.push((fetch.target, bytes));
                 }
             }

@@ -18,12 +18,28 @@ fn tickets_share_one_read_of_few_blocks_and_only_clients_promote() {
         [(); 3].map(|()| lane.store.next_fetched()),
         [Some(first.id()), Some(second.id()), None]
     );
-    lane.store.release_ticket(first);
-    assert_eq!(lane.get(2), Some(value(2, VALUE_BYTES)));
     lane.store.release_ticket(second);
+    assert_eq!(lane.get(2), Some(value(2, VALUE_BYTES)));
+    lane.store.release_ticket(first);
     assert_eq!((lane.stats().reads, lane.stats().read_bytes, lane.stats().hits), (1, 4608, 1));
     lane.read(FetchFor::Background, 0..4);
     assert_eq!((lane.cold(0..4), lane.cold(2..3), lane.store.cold.fetch_bytes()), (3, 0, 0));
+}
+
+#[test]
+fn a_background_reader_that_outlasts_a_client_neither_promotes_nor_spills() {
+    let mut lane = Lane::new(4 * MIB).limited(8 * MIB, Policy::Adaptive);
+    lane.fill_cold(0..1);
+    lane.fill(1..10, VALUE_BYTES);
+    let sharing = Sharing { room: 4 * MIB, free_bytes_max: MIB, ..Sharing::default() };
+    lane.store.entries.set_shared_limit(Some(sharing));
+    let tickets = [FetchFor::Client, FetchFor::Background].map(|it| lane.ticket(it, 0..1));
+    lane.settle();
+    for ticket in tickets {
+        assert!(lane.store.is_fetched(&ticket));
+        lane.store.release_ticket(ticket);
+    }
+    assert_eq!((lane.cold(0..1), lane.cold(1..10)), (1, 0));
 }
 
 #[test]
