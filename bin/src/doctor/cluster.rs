@@ -86,17 +86,21 @@ fn check_status(status: &Status, differing: &[&str], survey: &Survey, findings: 
         findings.add(None, finding(Warning, sentence(&warning), remedy));
     }
     let members = status.nodes.iter().filter(|node| node.standing != StandingStatus::Removed);
-    if status.is_from_leader() && members.count() < 3 {
+    let members = members.count();
+    if status.is_from_leader() && members < 3 {
         let problem =
             "The cluster has fewer than three nodes, so one failure can stop it.".to_owned();
         let remedy =
             "Run at least three nodes on different machines, and wait until all have joined.";
         findings.add(None, finding(Warning, problem, remedy));
     }
+    // The status takes a few seconds to show that the majority is lost.
+    let severity =
+        Severity::serious_if(!status.is_from_leader() && 2 * survey.nodes.len() <= members);
     for (address, reason) in &survey.unreachable {
         let problem = format!("This node was not checked. {}", sentence(reason));
         let remedy = "Check that it responds, that its address can be reached from here, and that it accepts the same login.";
-        findings.add(Some(address), finding(Warning, problem, remedy));
+        findings.add(Some(address), finding(severity, problem, remedy));
     }
 }
 

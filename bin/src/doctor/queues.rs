@@ -107,7 +107,7 @@ fn evicts(node: &Node) -> bool {
     node.info.number("maxmemory") > 0.0 && node.setting("maxmemory-policy") != "noeviction"
 }
 
-/// Says which jobs no class protects, as the end of a sentence. It is None if none were found.
+/// Says which jobs no class protects, as the end of a sentence. It is None if only protected queues were found.
 fn exposure(
     session: &mut Session<'_>,
     types: &[&str],
@@ -117,22 +117,33 @@ fn exposure(
     if !classes.iter().any(|class| class.is_kept) {
         return Ok(Some((Serious, "a full cache evicts jobs like any other key.".to_owned())));
     }
+    let mut has_framework = false;
     for database in databases {
         session.call("SELECT", &[database.as_bytes()], accepted)?;
         for (framework, key, prefixes) in FRAMEWORKS {
+            if ttl(session, key.as_bytes())? != NO_EXPIRY {
+                continue;
+            }
+            has_framework = true;
             let open = prefixes.iter().filter(|prefix| !is_kept(&classes, prefix.as_bytes()));
             let open = open.copied().collect::<Vec<_>>().join(", ");
-            if !open.is_empty() && ttl(session, key.as_bytes())? == NO_EXPIRY {
+            if !open.is_empty() {
                 let text =
                     format!("no class protects the keys of {framework} that begin with {open}.");
                 return Ok(Some((Serious, text)));
             }
         }
     }
-    let keys = unprotected(session, &classes, types, databases)?.join(", ");
-    Ok((!keys.is_empty()).then(|| {
-        (Warning, format!("a full cache can evict these keys, which may be queues: {keys}."))
-    }))
+    let found = find_queues(session, &classes, types, databases)?;
+    let text = if !found.unprotected.is_empty() {
+        let keys = found.unprotected.join(", ");
+        format!("a full cache can evict these keys, which may be queues: {keys}.")
+    } else if found.has_protected || has_framework {
+        return Ok(None);
+    } else {
+        "no queue with jobs was found, so it is unknown whether a class protects them from eviction.".to_owned()
+    };
+    Ok(Some((Warning, text)))
 }
 
 fn is_kept(classes: &[Class], key: &[u8]) -> bool {
@@ -153,31 +164,41 @@ fn databases(survey: &Survey) -> Vec<&str> {
     numbers
 }
 
-/// Looks for keys of these types that have no expiry and can be evicted.
-fn unprotected(
+/// The keys that may be queues.
+#[derive(Default)]
+struct Queues {
+    /// Examples of those that have no expiry and can be evicted.
+    unprotected: Vec<String>,
+    has_protected: bool,
+}
+
+fn find_queues(
     session: &mut Session<'_>,
     classes: &[Class],
     types: &[&str],
     databases: &[&str],
-) -> Result<Vec<String>, String> {
+) -> Result<Queues, String> {
     let steps = (SCAN_STEPS_MAX / (databases.len() * types.len()).max(1)).max(1);
-    let (mut examples, mut asked) = (Vec::new(), 0);
+    let (mut found, mut asked) = (Queues::default(), 0);
     for database in databases {
         session.call("SELECT", &[database.as_bytes()], accepted)?;
         for kind in types {
-            for key in scan(session, kind, steps)?.into_iter().filter(|key| !is_kept(classes, key))
-            {
+            for key in scan(session, kind, steps)? {
+                if is_kept(classes, &key) {
+                    found.has_protected = true;
+                    continue;
+                }
                 if ttl(session, &key)? == NO_EXPIRY {
-                    examples.push(format!("{:.64}", key.escape_ascii().to_string()));
+                    found.unprotected.push(format!("{:.64}", key.escape_ascii().to_string()));
                 }
                 asked += 1;
-                if examples.len() == EXAMPLES_MAX || asked == CANDIDATES_MAX {
-                    return Ok(examples);
+                if found.unprotected.len() == EXAMPLES_MAX || asked == CANDIDATES_MAX {
+                    return Ok(found);
                 }
             }
         }
     }
-    Ok(examples)
+    Ok(found)
 }
 
 fn scan(session: &mut Session<'_>, kind: &str, steps: usize) -> Result<Vec<Vec<u8>>, String> {

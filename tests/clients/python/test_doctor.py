@@ -77,6 +77,8 @@ def test_a_class_must_cover_the_queues(server):
 
     server.client.execute_command("CLASS SET jobs jobs: evict no")
     server.client.brpop("jobs:mail", 0.01)
+    [problem] = problems()
+    assert "it is unknown whether a class protects them" in problem
     with connect(server.port, db=3) as client:
         client.rpush("jobs:mail", "job")
         client.pipeline().rpush("recent", "page").expire("recent", 3600).execute()
@@ -221,6 +223,15 @@ def test_any_node_leads_to_the_faults_of_all(tmp_path):
         )
         cluster.kill(second)
         until(lambda: "status serious" in verdicts(*at(first)))
+
+
+def test_the_loss_of_the_majority_is_serious_before_the_status_shows_it(tmp_path):
+    with Cluster(tmp_path, layout="single", cluster_password=PASSWORD) as cluster:
+        cluster.start_all()
+        survivor = next(port for port in cluster.ports if port != cluster.raft_leader())
+        for port in set(cluster.ports) - {survivor}:
+            cluster.kill(port)
+        assert "status serious" in verdicts(*at(survivor))
 
 
 def test_the_settings_file_is_enough_for_a_cluster_that_has_only_tls(tmp_path, authority, identity):
