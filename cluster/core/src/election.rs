@@ -55,6 +55,8 @@ pub struct Election {
     part: Part,
     /// When the last message from a leader arrived or, on the leader, when a majority last confirmed it.
     heard_at: Option<Millis>,
+    /// When this node sent the newest request that a majority has answered.
+    confirmed_sent_at: Option<Millis>,
     is_silent: bool,
     asks_at: Millis,
     timeout: FailureTimeout,
@@ -73,6 +75,7 @@ impl Election {
         Self {
             part: Part::Learner,
             heard_at: None,
+            confirmed_sent_at: None,
             is_silent: false,
             asks_at: now.plus(QUIET_MS),
             timeout: FailureTimeout::DEFAULT,
@@ -111,7 +114,8 @@ impl Election {
         }
     }
 
-    /// Updates the state; see the field `heard_at` for that argument. Returns whether to start a pre-vote.
+    /// Updates the state, and returns whether to start a pre-vote. `heard_at` is when the last message from a leader
+    /// arrived or, on the leader, when it sent the newest request that a majority has answered.
     pub fn tick(&mut self, part: Part, heard_at: Option<Millis>, now: Millis, rng: u64) -> bool {
         let passed_ms = now.since(std::mem::replace(&mut self.ticked_at, now));
         self.ticks_ms -= self.ticks_ms / TICKS_AVERAGED;
@@ -127,8 +131,9 @@ impl Election {
             }
         }
         self.heard_at = self.heard_at.max(heard_at);
-        if part == Part::Leader && !self.has_heard(now, UNCONFIRMED_MS) {
-            self.is_silent = true;
+        if part == Part::Leader {
+            self.note_confirmation(heard_at, now);
+            self.is_silent |= !self.has_heard(now, UNCONFIRMED_MS);
         }
         if self.hears_leader(now) {
             self.stands_back_until = Millis(0);
@@ -169,6 +174,16 @@ impl Election {
             (self.is_silent, self.heard_at) = (false, Some(now));
         }
         self.part == Part::Voter
+    }
+
+    /// Counts a new confirmation from its arrival. Raft has one request in flight to each voter, so by the time of its
+    /// request, a confirmation is two round trips old before the next one arrives.
+    fn note_confirmation(&mut self, sent_at: Option<Millis>, now: Millis) {
+        // The caller derives the time from an age, so that of one request varies by the length of a tick.
+        if sent_at > self.confirmed_sent_at.map(|known| known.plus(LATE_TICK_MS_MAX)) {
+            self.heard_at = Some(now);
+        }
+        self.confirmed_sent_at = self.confirmed_sent_at.max(sent_at);
     }
 
     fn has_heard(&self, now: Millis, within_ms: u64) -> bool {
@@ -246,6 +261,21 @@ mod tests {
         let waits: Vec<u64> = (2..8).map(|term| wait_after(term, 0)).collect();
         assert_eq!(waits, [250, 250, 500, 1000, 2000, 2000]);
         assert_eq!(wait_after(8, 4 * FORGET_MS), 450, "the leader was heard 50 ms ago");
+    }
+
+    #[test]
+    fn a_leader_with_slow_voters_falls_silent_only_once_their_answers_stop() {
+        for round_trip_ms in [300_u64, 600, 950] {
+            let (mut election, last_answer_ms) = (Election::new(Millis(0)), 10 * round_trip_ms);
+            let silent_at = (0..).step_by(TICK_MS as usize).find(|now_ms| {
+                let answered = (last_answer_ms.min(*now_ms) / round_trip_ms).checked_sub(1);
+                let error_ms = now_ms / TICK_MS % TICK_MS;
+                let sent_at = answered.map(|request| Millis(request * round_trip_ms + error_ms));
+                election.tick(Part::Leader, sent_at, Millis(*now_ms), 0);
+                election.is_silent()
+            });
+            assert_eq!(silent_at, Some(last_answer_ms + UNCONFIRMED_MS), "{round_trip_ms}");
+        }
     }
 
     #[test]

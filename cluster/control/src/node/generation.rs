@@ -48,7 +48,7 @@ pub struct Generation {
     updates: mpsc::Receiver<Applied>,
     store: Store,
     writer: Writer,
-    /// When a majority last confirmed this node as the leader.
+    /// When this node, as the leader, sent the newest request that a majority has answered.
     pub confirmed_at: Option<Millis>,
     /// The task that starts an election. There is only one, so that none queue up behind a slow disk.
     pub candidacy: Option<JoinHandle<()>>,
