@@ -165,6 +165,8 @@ struct Grant {
     asked_ms: u64,
     /// When all its leases are certainly over, in `ran_ms`.
     over_ms: u64,
+    /// The entry up to which all its lanes had the shard table when it asked.
+    read: LogIndex,
     /// The entry that its last lease names.
     told: LogIndex,
     /// The entry that it is to read next, and when that was the log's last, in `ran_ms`.
@@ -288,7 +290,8 @@ impl Grants {
         let earlier = known.filter(|_| holds(Rule::WaitForLongestLease));
         let over_ms = came_ms + self.timeout.over_ms();
         let over_ms = over_ms.max(earlier.map_or(0, |grant| grant.over_ms));
-        self.nodes.insert(node, Grant { start, asked_ms: came_ms, over_ms, told, next, resigns });
+        self.nodes
+            .insert(node, Grant { start, asked_ms: came_ms, over_ms, read, told, next, resigns });
         Some(Answer { asked_at, last: told })
     }
 
@@ -314,6 +317,11 @@ impl Grants {
         if let Some(grant) = self.nodes.get_mut(&node) {
             grant.told = grant.told.max(entry);
         }
+    }
+
+    /// Whether all lanes of the nodes that have a lease have applied this entry.
+    pub fn have_all_applied(&self, entry: LogIndex) -> bool {
+        self.nodes.iter().all(|(node, grant)| grant.read >= entry || !self.has_lease(*node))
     }
 
     /// How many nodes may have a lease of this leader.

@@ -2,7 +2,9 @@
 
 import concurrent.futures
 import contextlib
+import signal
 import threading
+import time
 
 import redis
 
@@ -10,6 +12,9 @@ from cluster import until
 from nodes import Cluster, cluster_command, connect
 
 KEYS = [f"counter:{number}" for number in range(64)]
+
+# How long `ringlane cluster layout` waits for all nodes.
+CHANGE_SECONDS_MAX = 5
 
 
 def ports_with(status, field):
@@ -69,6 +74,29 @@ def test_changes_under_load_lose_no_write(tmp_path):
             for key, (least, most) in bounds.items():
                 assert least <= int(client.get(key) or 0) <= most, key
         assert "the cluster now uses layout single" in cluster.logs()
+
+
+def test_the_command_waits_for_a_node_that_has_not_adopted_the_layout(tmp_path):
+    # A spare has no part in the change, and this one keeps its lease while it is paused.
+    with Cluster(tmp_path, count=4, layout="single", lanes=1, failure_timeout=10000) as cluster:
+        *members, spare = cluster.ports
+        for port in members:
+            cluster.start(port)
+        cluster.wait_until_replicated(members[0])
+        cluster.start(spare)
+
+        def is_changed():
+            cluster.wait_until_replicated(spare)
+            began = time.monotonic()
+            cluster.servers[spare].process.send_signal(signal.SIGSTOP)
+            done = cluster_command(members[0], "layout", "spread")
+            cluster.servers[spare].process.send_signal(signal.SIGCONT)
+            print(done.stderr, end="")
+            assert done.returncode != 0 or time.monotonic() - began >= CHANGE_SECONDS_MAX
+            return done.returncode == 0
+
+        until(is_changed)
+        assert cluster.wait_until_replicated(spare)["layout"] == "spread"
 
 
 def test_a_spare_replaces_a_drained_primary_and_the_next_one_hands_over(tmp_path):

@@ -4,6 +4,7 @@
 use ringlane_base::Millis;
 use ringlane_cluster_core::Layout;
 use ringlane_cluster_core::layout::STREAM_ROW;
+use ringlane_cluster_core::lease::LogIndex;
 use tokio::sync::oneshot;
 
 use super::Node;
@@ -22,6 +23,8 @@ pub struct LayoutRequest {
     layout: Layout,
     /// The version of the table's layout before the change.
     version: u64,
+    /// An entry of the Raft log by which the change had been committed or aborted.
+    ended_by: Option<LogIndex>,
     until: Millis,
     answer: oneshot::Sender<Answer>,
 }
@@ -48,7 +51,8 @@ impl Node {
         let (version, now) = (state.version(), clock::now());
         let until = now.plus(CHANGE_MAX.as_millis() as u64);
         self.control.change_layout(layout, now);
-        self.layout_request = Some(LayoutRequest { layout, version, until, answer });
+        self.layout_request =
+            Some(LayoutRequest { layout, version, ended_by: None, until, answer });
     }
 
     fn obstacle_to(&self, layout: Layout) -> Option<String> {
@@ -84,19 +88,20 @@ impl Node {
         }
     }
 
-    /// Replies to the operator once the change has been committed or aborted.
+    /// Replies to the operator once the change has been committed or aborted, and all nodes have applied that. A lane closes
+    /// its busy connections when it adopts a layout, which must not hit those that are opened after the reply.
     pub fn answer_layout_request(&mut self) {
+        let Some(request) = &mut self.layout_request else { return };
         let state = self.control.table().layout();
-        let has_ended =
-            |it: &LayoutRequest| state.version() != it.version && state.next().is_none();
-        let Some(request) =
-            self.layout_request.take_if(|it| has_ended(it) || clock::now() >= it.until)
-        else {
-            return;
-        };
+        if state.version() != request.version && state.next().is_none() {
+            request.ended_by.get_or_insert(self.control.read());
+        }
+        let is_applied = |entry| self.control.grants().is_none_or(|it| it.have_all_applied(entry));
+        let is_due = request.ended_by.is_some_and(is_applied) || clock::now() >= request.until;
+        let Some(request) = self.layout_request.take_if(|_| is_due) else { return };
         let reply = if state.current() == request.layout {
             Ok(self.status())
-        } else if has_ended(&request) {
+        } else if request.ended_by.is_some() {
             let reason =
                 self.obstacle_in_data(request.layout).filter(|_| request.layout == Layout::Spread);
             let (current, reason) =
