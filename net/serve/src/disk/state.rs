@@ -114,6 +114,11 @@ impl LaneDisk {
         self.is_overfull
     }
 
+    #[cfg(test)]
+    pub fn set_overfull(&mut self, is_overfull: bool) {
+        self.is_overfull = is_overfull;
+    }
+
     pub fn write_refusal(&self, is_importer: bool) -> Option<CommandError> {
         let text = if self.orders.promise == Promise::Broken {
             JOURNAL_FAILED

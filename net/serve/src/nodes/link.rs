@@ -68,6 +68,9 @@ const PROBE_MS_IDLE: u64 = 2000;
 /// A link has failed after this much silence, if a probe has gone unanswered for this time minus `PROBE_MS_IDLE`.
 const SILENT_MS_MAX: u64 = 3000;
 
+/// A link for requests is closed if its lane reads none of its input for this long, as happens while the journal's disk hangs.
+pub const UNREAD_MS_MAX: u64 = 30_000;
+
 /// What has to be done about a silent link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
@@ -145,6 +148,8 @@ pub struct Link {
     received_at: Millis,
     /// When the first unanswered probe was sent.
     probed_at: Option<Millis>,
+    /// The first tick that has found input waiting since any was last read or decrypted.
+    unread_since: Option<Millis>,
     /// Its part of the memory for the lane's links.
     share_bytes: usize,
     /// The bytes that it has received and sent since the last tick.
@@ -369,6 +374,7 @@ impl Link {
             socket.take_in(piece, &mut self.input)?;
             self.record_bytes -= piece.len();
             self.records.pop_front();
+            self.unread_since = None;
         }
         Ok(())
     }
@@ -404,6 +410,13 @@ impl Link {
         (!self.is_retired).then_some(Due::Probe)
     }
 
+    /// Whether the link has reached `UNREAD_MS_MAX`. Replication has its own limits.
+    fn check_unread(&mut self, timeout: FailureTimeout, now: Millis) -> bool {
+        self.carries != Carries::Shards
+            && self.has_input()
+            && now.since(*self.unread_since.get_or_insert(now)) >= timeout.stretch(UNREAD_MS_MAX)
+    }
+
     /// Whether a frame can be read now. Nothing is read from a peer that does not read its replies.
     pub fn is_readable(&self, do_requests_wait: bool) -> bool {
         let waits = || match self.carries {
@@ -427,11 +440,15 @@ impl Link {
 
     /// Takes the input out to be read; `put_back` gives back what is left of it.
     pub fn take_input(&mut self) -> Frames {
-        Frames { bytes: std::mem::take(&mut self.input), at: std::mem::take(&mut self.start) }
+        let (bytes, at) = (std::mem::take(&mut self.input), std::mem::take(&mut self.start));
+        Frames { bytes, start: at, at }
     }
 
     pub fn put_back(&mut self, frames: Frames) {
-        let Frames { mut bytes, at } = frames;
+        let Frames { mut bytes, start, at } = frames;
+        if at > start {
+            self.unread_since = None;
+        }
         if at == bytes.len() {
             bytes.clear();
             bytes.shrink_to(if self.is_channel() { 0 } else { self.keep_bytes_max() });
@@ -606,6 +623,8 @@ impl Link {
 /// A link's input while its frames are read.
 pub struct Frames {
     bytes: Vec<u8>,
+    /// Where reading began, and where it is now.
+    start: usize,
     at: usize,
 }
 
@@ -698,6 +717,7 @@ impl Links {
             is_paused: false,
             received_at: now,
             probed_at: None,
+            unread_since: None,
             share_bytes: usize::MAX,
             moved_bytes: 0,
             is_busy: false,
@@ -797,6 +817,19 @@ impl Links {
         if self.unread_bytes > 0 {
             self.busy.rotate_left(1);
         }
+    }
+
+    /// Returns the links and channels whose input has waited for `UNREAD_MS_MAX`. It is to be called with each tick.
+    pub fn unread_too_long(
+        &mut self,
+        timeout: FailureTimeout,
+        now: Millis,
+    ) -> impl Iterator<Item = ConnectionId> {
+        let Self { busy, places, .. } = self;
+        busy.iter().filter_map(move |place| {
+            let link = places[*place as usize].1.as_mut()?;
+            link.check_unread(timeout, now).then_some(link.id)
+        })
     }
 
     /// Shows `look` the links that have sockets, without marking them as busy.
@@ -976,6 +1009,8 @@ mod tests {
         assert!(link.has_input() && link.memory_bytes() < 2 * SHARE_BYTES);
         links.forget_idle();
         assert!(!links.must_receive_little(id));
+        links.note_received(2 * LANE_UNREAD_BYTES_MIN);
+        assert!(links.must_receive_little(id));
     }
 
     #[test]
@@ -1090,6 +1125,23 @@ mod tests {
                 let due = link.check_silence(false, FailureTimeout::DEFAULT, Millis(now_ms));
                 assert_eq!(due, Some(expected), "{now_ms}");
             }
+        }
+    }
+
+    #[test]
+    fn a_link_that_always_has_input_is_kept_while_some_of_it_is_read() {
+        let mut links = Links::default();
+        let id = link(&mut links);
+        links.get(id).expect("just made").take_in(&[0; 3 * LENGTH_BYTES], Millis(0));
+        let mut now = Millis(0);
+        for reads in [false, true, true, false] {
+            let link = links.get(id).expect("just made");
+            let mut frames = link.take_input();
+            assert!(!reads || frames.next().is_ok_and(|frame| frame.is_some()));
+            link.put_back(frames);
+            let overdue = links.unread_too_long(FailureTimeout::DEFAULT, now).next();
+            assert_eq!(overdue, (now.0 == 3 * UNREAD_MS_MAX).then_some(id));
+            now = now.plus(UNREAD_MS_MAX);
         }
     }
 

@@ -447,6 +447,7 @@ impl Transport {
                 due.extend(due_of(link).map(|it| (link.id(), it)));
             }
         });
+        due.extend(links.unread_too_long(table.failure_timeout(), now).map(|id| (id, Due::End)));
         due
     }
 

@@ -270,7 +270,7 @@ impl Lane {
         links.forget_idle();
     }
 
-    /// Runs with each tick. It probes quiet links, and closes those that stay silent.
+    /// Runs with each tick. It probes quiet links, and closes those that stay silent or unread.
     pub(super) fn tick_links(&mut self) -> bool {
         let due =
             self.state.cluster.nodes.as_mut().map(|nodes| nodes.due_links(clock::since_boot()));

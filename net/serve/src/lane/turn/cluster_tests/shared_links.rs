@@ -10,7 +10,7 @@ use ringlane_message::carried::{UNPROCESSED_BYTES_MAX, UNSENT_BYTES_MAX};
 use self::world::World;
 use crate::lane::turn::harness::member;
 use crate::nodes::carrier::UNUSED_MS_MAX;
-use crate::nodes::link::{Link, UNREAD_BYTES_MAX};
+use crate::nodes::link::{Link, UNREAD_BYTES_MAX, UNREAD_MS_MAX};
 
 /// Two nodes with the usual limits. Lane `i` of the first has a link to lane `i % 3` of the second.
 fn two_nodes() -> World {
@@ -138,6 +138,24 @@ fn a_write_waits_for_a_lane_that_is_only_short_of_memory() {
         world.throttled.clear();
         world.pass(500);
         assert_eq!(world.hear(client), [":2", ":3", ":4", ":5", ":6"], "{lanes:?} {lane}");
+    }
+}
+
+#[test]
+fn the_wait_for_a_lane_whose_disk_hangs_ends() {
+    for (lanes, lane) in [([2, 2], 1), ([6, 3], 0), ([6, 3], 1)] {
+        let mut world = nodes_with(&lanes);
+        let (client, key) = (world.client(member(0, 0)), world.key_at(member(1, lane), "key"));
+        assert_eq!(world.ask(client, &format!("INCR {key}")), ":1");
+        world.lane(member(1, lane)).state.storage.disk.set_overfull(true);
+        assert_eq!(world.ask(client, &format!("INCR {key}")), "");
+        world.pass(UNREAD_MS_MAX - 1000);
+        assert!(world.hear(client).is_empty(), "{lanes:?} {lane}");
+        world.pass(2000);
+        assert!(world.hear(client).concat().starts_with("-UNKNOWN"), "{lanes:?} {lane}");
+        world.lane(member(1, lane)).state.storage.disk.set_overfull(false);
+        world.pass(1000);
+        assert_eq!(world.ask(client, &format!("INCR {key}")), ":2", "{lanes:?} {lane}");
     }
 }
 
