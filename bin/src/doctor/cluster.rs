@@ -94,9 +94,8 @@ fn check_status(status: &Status, differing: &[&str], survey: &Survey, findings: 
             "Run at least three nodes on different machines, and wait until all have joined.";
         findings.add(None, finding(Warning, problem, remedy));
     }
-    // The status takes a few seconds to show that the majority is lost.
-    let severity =
-        Severity::serious_if(!status.is_from_leader() && 2 * survey.nodes.len() <= members);
+    // The status takes a few seconds to show that the majority is lost, but it is settled only while all nodes answer.
+    let severity = Severity::serious_if(!status.is_settled && 2 * survey.nodes.len() <= members);
     for (address, reason) in &survey.unreachable {
         let problem = format!("This node was not checked. {}", sentence(reason));
         let remedy = "Check that it responds, that its address can be reached from here, and that it accepts the same login.";

@@ -225,10 +225,12 @@ def test_any_node_leads_to_the_faults_of_all(tmp_path):
         until(lambda: "status serious" in verdicts(*at(first)))
 
 
-def test_the_loss_of_the_majority_is_serious_before_the_status_shows_it(tmp_path):
+@pytest.mark.parametrize("is_leader", [False, True], ids=["follower", "Raft leader"])
+def test_the_loss_of_the_majority_is_serious_before_the_status_shows_it(tmp_path, is_leader):
     with Cluster(tmp_path, layout="single", cluster_password=PASSWORD) as cluster:
         cluster.start_all()
-        survivor = next(port for port in cluster.ports if port != cluster.raft_leader())
+        leader = cluster.raft_leader()
+        survivor = next(port for port in cluster.ports if (port == leader) == is_leader)
         for port in set(cluster.ports) - {survivor}:
             cluster.kill(port)
         assert "status serious" in verdicts(*at(survivor))
