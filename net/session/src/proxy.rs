@@ -2,6 +2,7 @@
 //! client for which it speaks.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlane_access::UserId;
@@ -26,6 +27,7 @@ pub struct SpeaksFor(Arc<Proxy>);
 struct Proxy {
     latest: Mutex<Latest>,
     shortcut: Shortcut,
+    is_closed: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -49,10 +51,20 @@ impl SpeaksFor {
         &self.0.shortcut
     }
 
+    /// Tells the proxy that the lane runs no more commands of this connection. Its socket shows that only later.
+    pub fn mark_closed(&self) {
+        self.0.is_closed.store(true, Ordering::Release);
+    }
+
+    #[inline]
+    pub fn is_closed(&self) -> bool {
+        self.0.is_closed.load(Ordering::Acquire)
+    }
+
     /// The sender that a relay has named at the primary.
     pub fn fixed(sender: Sender) -> Self {
         let latest = Mutex::new(Latest { sender: Some(sender), is_new: false });
-        Self(Arc::new(Proxy { latest, shortcut: Shortcut::default() }))
+        Self(Arc::new(Proxy { latest, ..Proxy::default() }))
     }
 
     pub fn sender(&self) -> Option<Sender> {

@@ -112,7 +112,8 @@ impl LaneConnection {
     /// Whether the lanes have not closed it.
     pub fn is_open(&self) -> bool {
         let looked = self.stream.try_read(&mut [0]);
-        looked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        !self.speaks_for.is_closed()
+            && looked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     }
 
     /// Sends the commands and reads their replies concurrently, because the lanes stop taking commands while too many

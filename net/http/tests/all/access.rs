@@ -98,12 +98,20 @@ fn connections_to_the_lanes_are_clients_like_others() {
     assert!(client.say("CLIENT LIST").contains(" name=http "));
     assert!(client.say("INFO clients").contains("connected_clients:2\r\n"));
     assert_eq!(ask("GET /get/k").text(), r#"{"result":"1"}"#, "the same connection again");
+    client.say("CONFIG SET maxclients 1");
     client.say("CLIENT KILL TYPE normal SKIPME yes");
-    let _second = server.client();
-    let mut second = server.client();
-    second.say("PING");
     let full = ask("GET /get/k");
     assert_eq!((full.status, full.text().contains("max number of clients")), (503, true));
+}
+
+#[test]
+fn a_request_after_client_kill_gets_a_new_connection() {
+    let server = Running::with(&[]);
+    let mut client = server.client();
+    for count in 1..=1000 {
+        assert_eq!(server.ask("GET /incr/k", "", b"").text(), format!(r#"{{"result":{count}}}"#));
+        client.say("CLIENT KILL TYPE normal SKIPME yes");
+    }
 }
 
 #[test]

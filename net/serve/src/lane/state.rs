@@ -604,6 +604,9 @@ impl LaneState {
             && connection.phase != Phase::Closing
         {
             connection.phase = Phase::Closing;
+            if let Some(speaks_for) = &connection.session.speaks_for {
+                speaks_for.mark_closed();
+            }
             self.clients.closing.push(id);
             self.unblock_connection(id, ringlane_message::waits::Unblock::Gone);
             self.stop_pushes(id);
