@@ -176,10 +176,10 @@ impl Election {
         self.part == Part::Voter
     }
 
-    /// Counts a new confirmation from its arrival. Raft has one request in flight to each voter, so by the time of its
-    /// request, a confirmation is two round trips old before the next one arrives.
+    /// Counts a new confirmation from its arrival. Raft has one request in flight to each voter, so counting from the
+    /// request would silence a leader whose round trips take more than half of `UNCONFIRMED_MS`.
     fn note_confirmation(&mut self, sent_at: Option<Millis>, now: Millis) {
-        // The caller derives the time from an age, so that of one request varies by the length of a tick.
+        // `sent_at` is accurate only to a tick, so a smaller increase may be the same request again.
         if sent_at > self.confirmed_sent_at.map(|known| known.plus(LATE_TICK_MS_MAX)) {
             self.heard_at = Some(now);
         }

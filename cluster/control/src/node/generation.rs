@@ -48,8 +48,6 @@ pub struct Generation {
     updates: mpsc::Receiver<Applied>,
     store: Store,
     writer: Writer,
-    /// When this node, as the leader, sent the newest request that a majority has answered.
-    pub confirmed_at: Option<Millis>,
     /// The task that starts an election. There is only one, so that none queue up behind a slow disk.
     pub candidacy: Option<JoinHandle<()>>,
     /// When it last sent a heartbeat.
@@ -196,7 +194,6 @@ impl Node {
             updates,
             store,
             writer,
-            confirmed_at: None,
             candidacy: None,
             heartbeat_at: Millis(0),
             leader_term: None,

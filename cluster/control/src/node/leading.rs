@@ -96,9 +96,6 @@ impl Node {
             _ => Part::Learner,
         };
         let confirmed_ms = metrics.millis_since_quorum_ack.filter(|_| is_new);
-        if let Some(before_ms) = confirmed_ms {
-            generation.confirmed_at = Some(Millis(now.0.saturating_sub(before_ms)));
-        }
         if part == Part::Leader && now.since(generation.heartbeat_at) >= HEARTBEAT_MS {
             generation.heartbeat_at = now;
             // If Raft has stopped, the next tick notices it.
@@ -109,7 +106,7 @@ impl Node {
         self.steps_down.take_if(|step_down| now >= step_down.until);
         let steps_down = self.steps_down.is_some() && part == Part::Leader;
         let heard_at = match part {
-            Part::Leader => generation.confirmed_at,
+            Part::Leader => confirmed_ms.map(|age_ms| Millis(now.0.saturating_sub(age_ms))),
             Part::Voter | Part::Learner => self.shared.now().leader_spoke_at,
         };
         let asks = self.election.tick(part, heard_at, now, fastrand::u64(..));
