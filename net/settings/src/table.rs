@@ -198,6 +198,7 @@ const SECONDS_MAX: i64 = 315_360_000;
 /// The greatest lag that a connection can allow its reads from replicas.
 pub const READS_LAG_MS_MAX: i64 = 3_600_000;
 const MB: u64 = 1 << 20;
+const LANES_MAX: usize = 256;
 /// The most elements that a setting may allow in one packed block. A block never exceeds 16 KiB regardless.
 const PACKED_MAX: i64 = 1_000_000;
 
@@ -242,8 +243,8 @@ settings! {
     HttpTimeout "http-timeout" Http Live Integer { min: 1, max: 3600 }, Fixed("30"),
         "Sets the seconds that an HTTP client has to send its headers, to send its body, and to read each part of the response. A command that takes longer to reply, such as BLPOP, is cancelled";
 
-    Lanes "lanes" Lanes Start Integer { min: 1, max: 256 },
-        OfMachine { value: |machine| machine.cpus.to_string(), words: "one per CPU that the affinity mask and the CPU quota allow" },
+    Lanes "lanes" Lanes Start Integer { min: 1, max: LANES_MAX as i64 },
+        OfMachine { value: |machine| machine.cpus.min(LANES_MAX).to_string(), words: "one per CPU that the affinity mask and the CPU quota allow, up to 256" },
         "Sets the number of lanes. A lane is a thread that serves clients and owns a part of the keyspace";
     Io "io" Lanes Start Choice(|| vec!["auto", "uring", "epoll"]), Fixed(AUTO),
         "Selects the I/O interface of the lanes. `uring` uses io_uring. `epoll` works with any kernel and container, but costs a system call for each read and each send. `auto` uses io_uring if it is permitted, and epoll otherwise";
@@ -633,6 +634,7 @@ pub fn names_of(row: &Row) -> impl Iterator<Item = &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Settings, Sources};
 
     #[test]
     fn every_row_is_sound() {
@@ -648,6 +650,18 @@ mod tests {
             let shown = value.to_string();
             assert_eq!(row.kind.parse(&shown, &machine, None), Ok(value), "{} {shown}", row.name);
             assert!(!row.meaning.ends_with('.') && row.meaning.len() > 10, "{}", row.name);
+        }
+    }
+
+    #[test]
+    fn every_default_is_valid_on_every_machine() {
+        for cpus in [1, 2, LANES_MAX, LANES_MAX + 1, 384, 8192] {
+            for memory_bytes in [0, 1, 16 * MB, 1 << 46, i64::MAX as u64, u64::MAX] {
+                let machine = Machine { cores: (0..cpus).collect(), cpus, memory_bytes };
+                let settings = Settings::load(machine, &Sources::default()).expect("valid");
+                assert_eq!(settings.start().lanes, cpus.min(LANES_MAX));
+                assert!(settings.live().maxmemory.unwrap_or(0) <= memory_bytes);
+            }
         }
     }
 
