@@ -1,8 +1,8 @@
 import pytest
 import redis
 
-from cluster import free_port
-from server import Server
+from support.cluster import free_port
+from support.server import Server
 
 
 @pytest.fixture(scope="session")

@@ -16,9 +16,9 @@ import redis
 import redis.asyncio
 import ringlane
 
-from cluster import PATIENCE_SECONDS, free_port, until
 from kinds import HOST, KINDS, connected, wait_for
-from server import Server
+from support.cluster import PATIENCE_SECONDS, free_port, until
+from support.server import Server
 
 STANDALONE = ["blocking-standalone", "asyncio-standalone"]
 REPLIES = {

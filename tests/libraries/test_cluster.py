@@ -11,11 +11,11 @@ import pytest
 import redis
 
 from kinds import KINDS
-from nodes import PASSWORD, Cluster
-from sentinels import SENTINEL, start_with_ports
+from support.nodes import PASSWORD, Cluster
+from support.sentinels import SENTINEL, start_with_ports
 
 HERE = pathlib.Path(__file__).parent
-ENVIRONMENT = os.environ | {"PYTHONPATH": str(HERE.parent / "clients/python")}
+ENVIRONMENT = os.environ | {"PYTHONPATH": str(HERE.parent / "python")}
 PROGRAMS = {"python": [sys.executable, "worker.py"], "node": ["node", "worker.js"]}
 MODES = ["standalone", "sentinel", "cluster"]
 # As a cluster client, node-redis 5 stays with a dead node.

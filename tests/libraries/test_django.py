@@ -11,8 +11,8 @@ import ringlane
 from django.core.cache.backends.redis import RedisCache
 from ringlane.django import RinglaneCache
 
-from cluster import PATIENCE_SECONDS, free_port
 from kinds import HOST
+from support.cluster import PATIENCE_SECONDS, free_port
 
 
 @pytest.fixture(params=["location", "sentinel", "cluster"])

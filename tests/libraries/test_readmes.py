@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from server import PATIENCE_SECONDS, ROOT
+from support.server import PATIENCE_SECONDS, ROOT
 
 HERE = pathlib.Path(__file__).parent
 TSC = ROOT / "clients/typescript/node_modules/.bin/tsc"

@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import ringlane
 
-from cluster import PATIENCE_SECONDS
 from kinds import Driven, connected, wait_for
+from support.cluster import PATIENCE_SECONDS
 
 CALLERS = 250
 KEYS = [f"item:{index}" for index in range(12)]

@@ -1,4 +1,4 @@
-// The steady program of go-redis. ../python/steady.py says what it does.
+// The steady program of go-redis. tests/python/support/steady.py says what it does.
 package main
 
 import (

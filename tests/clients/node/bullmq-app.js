@@ -1,4 +1,4 @@
-// The BullMQ application of python/test_failover.py. It doubles each number on its input by a job.
+// The BullMQ application of test_failover.py. It doubles each number on its input by a job.
 import readline from 'node:readline'
 import { Queue, QueueEvents, Worker } from 'bullmq'
 

@@ -84,7 +84,7 @@ async function isFree (port) {
   return Boolean(listener)
 }
 
-// The ports and their reservations are shared with ../python/cluster.py, which explains them.
+// The ports and their reservations are shared with tests/python/support/cluster.py, which explains them.
 const PORTS = [10000, 13000, 16000].flatMap(first => Array.from({ length: 100 }, (_, index) => first + index * 10))
 const RESERVATIONS_MAX = 32
 const reservations = []

@@ -1,4 +1,4 @@
-// The steady programs of ioredis and node-redis. ../python/steady.py says what they do.
+// The steady programs of ioredis and node-redis. tests/python/support/steady.py says what they do.
 // The first argument is the package: ioredis, redis or node-redis-6.
 import assert from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'

@@ -1,4 +1,4 @@
-//! The steady program of redis-rs. `tests/clients/python/steady.py` says what it does.
+//! The steady program of redis-rs. `tests/python/support/steady.py` says what it does.
 //!
 //! A blocking connection of redis-rs does not find a new primary, so the program asks for a new one after an error.
 
