@@ -56,7 +56,7 @@ impl Buffers {
         Ok(Self(start))
     }
 
-    /// The bytes that are backed by memory. It takes a system call.
+    /// The bytes that are backed by memory. It takes a system call, and returns 0 if a filter forbids that.
     pub fn resident_bytes(&self) -> usize {
         // A byte for each page, and no system has smaller pages.
         let mut pages = [0u8; Self::BYTES / 4096];
