@@ -1,6 +1,7 @@
 //! `perf/replay` replays an access trace over real connections, using the server as a read-through cache.
 
 use std::{
+    collections::HashSet,
     io::{IsTerminal, Write},
     net::SocketAddr,
     path::PathBuf,
@@ -30,7 +31,7 @@ use serde::Serialize;
 /// again. What a window missed is stored ahead of the next one's requests.
 ///
 /// The hit ratio is reported three ways: as the client sees it, as the server's INFO counts it, and for an exact LRU
-/// cache of the same size.
+/// cache of the same size. The comparison fails if the server ends up with more bytes of objects than that cache.
 #[derive(Parser)]
 #[command(name = "perf/replay", version, verbatim_doc_comment)]
 struct Options {
@@ -42,8 +43,8 @@ struct Options {
     /// Start this server instead of ringlane
     #[arg(long, value_enum, default_value = "ringlane")]
     kind: Kind,
-    /// Memory for the objects: bytes (64mb, 1gb, ...) or a share of the trace's footprint (10%),
-    /// which is added to what the empty server uses [default: the running server's own, else 10%]
+    /// The server's limit in bytes (64mb, 1gb, ...), or the share of the trace's footprint (10%)
+    /// for which it gets room [default: the running server's own, else 10%]
     #[arg(long)]
     maxmemory: Option<MaxMemory>,
     /// Policy by its name in maxmemory-policy [default: the server's; allkeys-lru for redis-server]
@@ -116,6 +117,8 @@ const WINDOW_REQUESTS_MAX: usize = 100_000;
 /// The traffic that is exchanged before the empty server is measured, so that the buffers it makes resident are not
 /// attributed to the objects. It is several times a lane's receive buffers.
 const WARM_UP_BYTES: usize = 32 << 20;
+/// The server may hold this many times the bytes of the LRU cache with which it is compared.
+const HELD_RATIO_MAX: f64 = 1.05;
 
 #[derive(Serialize)]
 struct Results {
@@ -129,6 +132,9 @@ struct Results {
     server_hit_ratio: f64,
     /// Of an exact LRU that holds the same share of the footprint in bytes, where one was named.
     lru_hit_ratio: Option<f64>,
+    lru_bytes: Option<u64>,
+    /// The size of the trace's objects that the server holds at the end.
+    held_bytes: u64,
     footprint_bytes: u64,
     maxmemory_bytes: u64,
     used_memory_peak_bytes: u64,
@@ -178,6 +184,11 @@ fn run() -> Result<()> {
     let results = replay.results(&options, &trace, footprint, share)?;
     let markdown = markdown(&results);
     println!("{markdown}");
+    if share.is_some_and(|bytes| results.held_bytes as f64 > bytes as f64 * HELD_RATIO_MAX) {
+        bail!(
+            "the server holds more than the LRU cache, so their hit ratios cannot be compared; raise --maxmemory or --object-size"
+        );
+    }
     if let Some(path) = &options.json {
         Saved::new("replay", markdown, &results)?.write(path)?;
     }
@@ -224,6 +235,8 @@ struct Replay<'a> {
     shape: Shape,
     /// The window in which a key was last asked for.
     window_of: Vec<u32>,
+    /// The size with which each key was last stored.
+    stored_bytes: Vec<u32>,
     missed: Vec<usize>,
     gets: u64,
     hits: u64,
@@ -274,6 +287,7 @@ impl<'a> Replay<'a> {
             values: Values::new(&shape),
             shape,
             window_of: vec![0; trace.keys as usize],
+            stored_bytes: vec![0; trace.keys as usize],
             missed: Vec::new(),
             gets: 0,
             hits: 0,
@@ -304,7 +318,7 @@ impl<'a> Replay<'a> {
                 MaxMemory::Share(part) => {
                     let objects = (footprint as f64 * part) as u64;
                     share = Some(objects);
-                    empty + objects
+                    if self.limits_only_objects(objects)? { objects } else { empty + objects }
                 }
             };
             println!(
@@ -312,8 +326,7 @@ impl<'a> Replay<'a> {
                 bytes as f64 / 1e6,
                 empty as f64 / 1e6
             );
-            self.control.call(&[b"CONFIG", b"SET", b"maxmemory", bytes.to_string().as_bytes()])?;
-            self.maxmemory = bytes;
+            self.set_maxmemory(bytes)?;
         } else {
             self.maxmemory = self.info_number("memory", "maxmemory")?;
         }
@@ -326,6 +339,37 @@ impl<'a> Replay<'a> {
             self.control.call(&[b"CONFIG", b"SET", b"maxmemory-policy", policy.as_bytes()])?;
         }
         Ok(share)
+    }
+
+    fn set_maxmemory(&mut self, bytes: u64) -> Result<()> {
+        self.control.call(&[b"CONFIG", b"SET", b"maxmemory", bytes.to_string().as_bytes()])?;
+        self.maxmemory = bytes;
+        Ok(())
+    }
+
+    /// Sets this limit, and returns whether all of it is left for keys and values. Ringlane does that with a small limit.
+    fn limits_only_objects(&mut self, bytes: u64) -> Result<bool> {
+        self.set_maxmemory(bytes)?;
+        let lanes = self.control.info("lanes")?;
+        let budgets = lanes
+            .split([':', ',', '\r', '\n'])
+            .filter_map(|field| field.strip_prefix("memory_budget=")?.parse::<u64>().ok());
+        Ok(budgets.sum::<u64>() >= bytes)
+    }
+
+    /// Returns the size of the trace's objects that the server holds. It uses KEYS, which counts as no hit or miss.
+    fn held_bytes(&mut self) -> Result<u64> {
+        let Reply::Array(keys) = self.control.call(&[b"KEYS", b"*"])? else {
+            bail!("KEYS did not return an array");
+        };
+        let held: HashSet<Vec<u8>> = keys.iter().filter_map(Reply::text).map(Vec::from).collect();
+        let mut key = Vec::new();
+        let sizes = (0..).zip(&self.stored_bytes).filter_map(|(number, &bytes)| {
+            key.clear();
+            self.shape.push_key(number, &mut key);
+            held.contains(&key).then_some(u64::from(bytes))
+        });
+        Ok(sizes.sum())
     }
 
     /// Lets every connection's lane touch the buffers that it will need.
@@ -453,6 +497,7 @@ impl<'a> Replay<'a> {
 
     fn push_set(&mut self, request: &Request) {
         let size = self.object_bytes(request) - KEY_BYTES;
+        self.stored_bytes[request.key as usize] = (KEY_BYTES + size) as u32;
         let mut key = Vec::with_capacity(KEY_BYTES);
         let number = u64::from(request.key);
         self.shape.push_key(number, &mut key);
@@ -540,6 +585,8 @@ impl<'a> Replay<'a> {
             server_misses,
             server_hit_ratio: server_hits as f64 / (server_hits + server_misses).max(1) as f64,
             lru_hit_ratio: share.map(|bytes| lru_hit_ratio(trace, bytes, options.object_size)),
+            lru_bytes: share,
+            held_bytes: self.held_bytes()?,
             footprint_bytes: footprint,
             maxmemory_bytes: self.maxmemory,
             used_memory_peak_bytes: self.used_peak,
@@ -571,14 +618,15 @@ fn lru_hit_ratio(trace: &Trace, bytes: u64, unknown: u32) -> f64 {
 
 fn markdown(results: &Results) -> String {
     let megabytes = |bytes: u64| format!("{:.1} MB", bytes as f64 / 1e6);
-    let lru = results
-        .lru_hit_ratio
-        .map_or_else(String::new, |ratio| format!(", exact LRU of the same bytes {ratio:.4}"));
+    let lru =
+        results.lru_hit_ratio.zip(results.lru_bytes).map_or_else(String::new, |(ratio, bytes)| {
+            format!("; an exact LRU with {} of objects has {ratio:.4}", megabytes(bytes))
+        });
     let resident = results
         .resident_peak_bytes
         .map_or_else(String::new, |bytes| format!(", resident at most {}", megabytes(bytes)));
     format!(
-        "{}: hit ratio {:.4} seen by the client ({} of {} gets), {:.4} by the server's INFO{lru}\n\
+        "{}: hit ratio {:.4} seen by the client ({} of {} gets), {:.4} by the server's INFO, with {} of objects{lru}\n\
          maxmemory {}, used at most {}{resident}; {} keys evicted; footprint {}\n\
          {:.0} requests a second; {}",
         results.trace,
@@ -586,6 +634,7 @@ fn markdown(results: &Results) -> String {
         results.hits,
         results.gets,
         results.server_hit_ratio,
+        megabytes(results.held_bytes),
         megabytes(results.maxmemory_bytes),
         megabytes(results.used_memory_peak_bytes),
         results.evicted_keys,
