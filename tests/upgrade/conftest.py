@@ -30,7 +30,13 @@ def speaks_protocol_3(binary):
     return "--layout" in help_of(binary)
 
 
+def speaks_protocol_4(binary):
+    return "--role-port" in help_of(binary)
+
+
 APPLIES = {
+    "at_protocol_3": lambda binary: speaks_protocol_3(binary) and not speaks_protocol_4(binary),
+    "with_backups": speaks_protocol_4,
     "compatible": speaks_protocol_3,
     "intermediate": lambda binary: not speaks_protocol_3(binary),
     "persistent": lambda binary: "damaged-files" in help_of(binary),
@@ -40,6 +46,12 @@ APPLIES = {
 @pytest.fixture
 def compatible(released):
     """A release whose nodes can be in one cluster with this build's."""
+    return released
+
+
+@pytest.fixture
+def at_protocol_3(released):
+    """A release whose nodes keep their cluster from the features of protocol 4."""
     return released
 
 

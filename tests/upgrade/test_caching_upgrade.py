@@ -1,18 +1,18 @@
 """Class options and ACL rules that a released node cannot read stay out of its cluster until it has been upgraded."""
 
-from acl_session import Session
-from cluster import until
-from nodes import PASSWORD, Cluster
-from server import Server
+from support.acl_session import Session
+from support.cluster import until
+from support.nodes import PASSWORD, Cluster
+from support.server import Server
 
 CHANGES = ["CLASS SET pages page: lease 1h holder-wait 0", "ACL SETUSER app on nopass %T~app:* +@all"]
 
 
-def test_new_options_and_rules_wait_for_the_last_node(compatible, tmp_path):
+def test_new_options_and_rules_wait_for_the_last_node(at_protocol_3, tmp_path):
     file = tmp_path / "ringlane.conf"
     file.write_text("class early early: lease 1s holder-wait 0\n")
     with Cluster(tmp_path) as cluster:
-        cluster.start_all(compatible)
+        cluster.start_all(at_protocol_3)
         first, *others = cluster.ports
         cluster.stop(first)
         cluster.servers[first] = Server(file, port=first, **cluster.settings).__enter__()

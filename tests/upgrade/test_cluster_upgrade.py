@@ -11,11 +11,11 @@ import time
 import pytest
 import redis
 
-from cluster import until
-from nodes import PASSWORD, Cluster, cluster_command, connect
-from persistence import rewrite
-from samples import content, fill
-from server import BINARY, Server
+from support.cluster import until
+from support.nodes import PASSWORD, Cluster, cluster_command, connect
+from support.persistence import rewrite
+from support.samples import content, fill
+from support.server import BINARY, Server
 
 # The newest protocol between nodes.
 PROTOCOL = 4
@@ -82,7 +82,9 @@ def key_paths(value, path=()):
     return {path}
 
 
-def test_a_rolling_upgrade_under_load_loses_no_key(compatible, cluster):
+@pytest.mark.parametrize("layout", ["spread", "single"])
+def test_a_rolling_upgrade_under_load_loses_no_key(compatible, cluster, layout):
+    cluster.settings["layout"] = layout
     before = cluster.start_all(compatible)
     with connect(cluster.ports[0]) as client:
         fill(client)
@@ -175,11 +177,11 @@ def test_a_cluster_that_a_dead_node_keeps_at_protocol_2_is_upgraded(released, in
         until(lambda: cluster.status()["protocol"] == 3)
 
 
-def test_the_role_ports_are_named_once_the_last_node_is_upgraded(compatible, cluster):
+def test_the_role_ports_are_named_once_the_last_node_is_upgraded(at_protocol_3, cluster):
     cluster.settings["layout"] = "single"
     for port in cluster.ports:
-        cluster.start(port, compatible, sentinel_port=port + 9)
-    before = cluster.wait_until_replicated(cluster.ports[0], compatible)
+        cluster.start(port, at_protocol_3, sentinel_port=port + 9)
+    before = cluster.wait_until_replicated(cluster.ports[0], at_protocol_3)
     sentinel = redis.Sentinel([("127.0.0.1", port + 9) for port in cluster.ports])
     *early, last = cluster.ports
 
@@ -211,13 +213,13 @@ def test_the_role_ports_are_named_once_the_last_node_is_upgraded(compatible, clu
     # The released version neither opens the upgraded directory nor joins without it.
     cluster.stop(last)
     directory = cluster.settings["dir"] / f"cluster-{last}"
-    command = Server(binary=compatible, port=last, **cluster.settings).command
+    command = Server(binary=at_protocol_3, port=last, **cluster.settings).command
     refused = subprocess.run(command, capture_output=True, text=True, timeout=60)
     assert refused.returncode != 0 and "version" in refused.stderr, refused.stderr
     cluster.start(last)
     cluster.wait_until_replicated(last)
     cluster.stop(last)
     shutil.rmtree(directory)
-    cluster.start(last, compatible)
+    cluster.start(last, at_protocol_3)
     until(lambda: "runs an older version of Ringlane" in cluster.logs())
     until(lambda: "upgrade the older one" in cluster.servers[last].logged())

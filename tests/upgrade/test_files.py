@@ -1,4 +1,4 @@
-"""Tests that this version reads what a released one wrote: settings files, DUMP payloads, and import state."""
+"""Tests that this version reads what a released one wrote: settings files, DUMP payloads, backups and import state."""
 
 import re
 import subprocess
@@ -6,8 +6,8 @@ import subprocess
 import pytest
 import redis
 
-from samples import content, fill
-from server import BINARY, PATIENCE_SECONDS, Server
+from support.samples import content, fill
+from support.server import BINARY, PATIENCE_SECONDS, Server
 
 CHANGES = {
     "maxmemory-policy": "allkeys-lfu",
@@ -61,6 +61,27 @@ def test_dumped_values_are_restored(released):
         for key in source.keys():
             target.restore(key, 0, source.dump(key))
         assert target.dbsize() == count
+        assert content(target) == content(source)
+
+
+@pytest.fixture
+def with_backups(released):
+    return released
+
+
+def test_a_backup_is_restored(with_backups, tmp_path):
+    with (
+        Server(binary=with_backups) as old,
+        Server() as new,
+        redis.Redis(port=old.port) as source,
+        redis.Redis(port=new.port) as target,
+    ):
+        fill(source)
+        for command in [
+            [with_backups, "backup", "--from", f"redis://127.0.0.1:{old.port}", "--to", tmp_path / "backup"],
+            [BINARY, "import", "--from", tmp_path / "backup", "--to", f"redis://127.0.0.1:{new.port}"],
+        ]:
+            subprocess.run(command, check=True, timeout=PATIENCE_SECONDS)
         assert content(target) == content(source)
 
 

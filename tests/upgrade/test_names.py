@@ -9,7 +9,7 @@ import urllib.request
 import pytest
 import redis
 
-from server import BINARY, PATIENCE_SECONDS, Server
+from support.server import BINARY, PATIENCE_SECONDS, Server
 
 
 def ask(server, *words):

@@ -2,12 +2,12 @@
 
 import pytest
 
-from cluster import until
-from nodes import PASSWORD, Cluster, connect
-from persistence import FORMATS, Instance
-from regions import Regions
-from samples import content, fill
-from server import BINARY
+from support.cluster import until
+from support.nodes import PASSWORD, Cluster, connect
+from support.persistence import FORMATS, Instance
+from support.regions import Regions
+from support.samples import content, fill
+from support.server import BINARY
 
 
 @pytest.fixture

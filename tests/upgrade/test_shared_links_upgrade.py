@@ -1,16 +1,16 @@
 """Large nodes change from direct to shared links when the last node is upgraded, and no client notices."""
 
-from cluster import until
-from links import CONTROL_CONNECTIONS_MAX, sockets_between, writing
-from nodes import Cluster, connect
+from support.cluster import until
+from support.links import CONTROL_CONNECTIONS_MAX, sockets_between, writing
+from support.nodes import Cluster, connect
 
 # Two nodes have 25 pairs of lanes.
 LANES = 5
 
 
-def test_links_become_shared_under_load_without_an_error(compatible, tmp_path):
+def test_links_become_shared_under_load_without_an_error(at_protocol_3, tmp_path):
     with Cluster(tmp_path, lanes=LANES) as cluster:
-        cluster.start_all(compatible)
+        cluster.start_all(at_protocol_3)
         first, second, last = cluster.ports
         for port in first, second:
             cluster.stop(port)

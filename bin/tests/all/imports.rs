@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 44] = [
+const ALLOWED: [(&str, &[&str]); 45] = [
     ("engine/base", &[]),
     ("engine/values", &["base"]),
     ("engine/entries", &["base", "values"]),
@@ -141,7 +141,8 @@ const ALLOWED: [(&str, &[&str]); 44] = [
         ],
     ),
     ("benches", &["base", "store", "resp"]),
-    ("perf", &["base", "store", "resp", "client", "tls", "cluster-sim"]),
+    ("perf", &["base", "store", "resp", "client", "tls"]),
+    ("tests/chaos", &["base", "store", "cluster-sim", "perf"]),
     ("perf/lanes", &["base", "store", "serve", "settings", "perf"]),
     (
         "tests/fuzz",
