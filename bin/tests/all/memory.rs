@@ -328,7 +328,8 @@ fn collections_that_grow_shrink_and_go_stay_within_the_limit() {
         let members: Vec<Vec<u8>> = (0..random.usize(1..60))
             .map(|_| {
                 let length = random.usize(8..200);
-                format!("{:0length$}", random.u32(..20_000)).into_bytes()
+                let digits = random.u32(..20_000).to_string();
+                [&[b'0'; 200][..length - digits.len()], digits.as_bytes()].concat()
             })
             .collect();
         let with = |first: &[&'static [u8]], before: Option<&'static [u8]>| {

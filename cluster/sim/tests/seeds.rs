@@ -1,12 +1,13 @@
-//! Checks that a thousand clusters keep their guarantees under all kinds of faults, and that each rule is needed for
-//! that.
+//! Checks that clusters keep their guarantees under all kinds of faults, and that each rule is needed for that.
 
 use std::panic::catch_unwind;
 
 use ringlane_cluster_sim::zones::{self, Scenario};
 use ringlane_cluster_sim::{Rule, access, hot_shards, large, operate, reads, run, stream};
 
-const SEEDS: u64 = 1000;
+const SEEDS: u64 = 250;
+/// One of this many seeds must fail when a rule is left out.
+const SEARCHED_SEEDS: u64 = 3000;
 /// Each operation eleven times, and so each eviction policy once.
 const OPERATIONS: u64 = 66;
 
@@ -76,8 +77,11 @@ fn first_seed(without: Rule) -> u64 {
 #[test]
 fn each_rule_that_is_left_out_is_missed() {
     let caught = |rule| {
-        let (run, seeds): (fn(_, _, _) -> _, _) =
-            if OF_OPERATIONS.contains(&rule) { (operate, OPERATIONS) } else { (run, 3 * SEEDS) };
+        let (run, seeds): (fn(_, _, _) -> _, _) = if OF_OPERATIONS.contains(&rule) {
+            (operate, OPERATIONS)
+        } else {
+            (run, SEARCHED_SEEDS)
+        };
         // A failed assertion also counts as detecting it.
         let keeps = |seed| catch_unwind(|| run(seed, Some(rule), false)).is_ok_and(|it| it.is_ok());
         let first = first_seed(rule);

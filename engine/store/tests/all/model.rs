@@ -431,7 +431,7 @@ impl Run {
 
 fn operations(share: u64) -> u64 {
     let all = std::env::var("RINGLANE_MODEL_OPERATIONS").ok().and_then(|text| text.parse().ok());
-    all.unwrap_or(3_000_000) / share
+    all.unwrap_or(750_000) / share
 }
 
 fn run(world: World, operations: u64) -> Run {

@@ -45,7 +45,11 @@ fn block_between(from: Block, to: Block) -> Block {
 }
 
 fn bytes_of(blocks: &[Block]) -> Vec<u8> {
-    blocks.iter().flatten().flat_map(|word| word.to_le_bytes()).collect()
+    let mut bytes = Vec::with_capacity(size_of_val(blocks));
+    for word in blocks.as_flattened() {
+        bytes.extend_from_slice(&word.to_le_bytes());
+    }
+    bytes
 }
 
 /// Key number `number` of those that have one state, and so one hash, after two blocks.

@@ -87,20 +87,15 @@ fn check(commands: &[Command]) {
     for lanes in LANES {
         for greeting in ["HELLO 2", "HELLO 3"] {
             let (one_by_one, together) = (Running::with(lanes, &[]), Running::with(lanes, &[]));
+            let mut client = one_by_one.client();
+            client.say(greeting);
+            let replies: String = commands.iter().map(|command| client.call(command)).collect();
+            let expected = format!("*{}\r\n{replies}", commands.len());
             for number in 0..lanes {
-                let mut client = one_by_one.client();
                 let mut other = together.client();
-                for client in [&mut client, &mut other] {
-                    client.say(greeting);
-                    client.say("FLUSHALL");
-                }
-                let mut expected = format!("*{}\r\n", commands.len());
-                other.say("MULTI");
-                for command in commands {
-                    expected += &client.call(command);
-                    assert_eq!(other.call(command), "+QUEUED\r\n");
-                }
-                let answer = other.say("EXEC");
+                other.say(greeting);
+                other.say("FLUSHALL");
+                let answer = run(&mut other, commands);
                 assert!(answer == expected, "{lanes} lanes, client {number}: {commands:.200?}");
             }
         }

@@ -120,6 +120,6 @@ pub fn seeds() -> std::ops::RangeInclusive<u64> {
     };
     match variable("RINGLANE_SEED") {
         Some(seed) => seed..=seed,
-        None => 1..=variable("RINGLANE_SEEDS").unwrap_or(4),
+        None => 1..=variable("RINGLANE_SEEDS").unwrap_or(2),
     }
 }

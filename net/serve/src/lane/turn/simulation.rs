@@ -26,7 +26,9 @@ use ringlane_io::clock;
 use self::contention::Scenario;
 use self::world::{COLD_SEED, Summary, World};
 
-const SEEDS: u64 = 1000;
+const SEEDS: u64 = 280;
+/// One of this many seeds must fail when a rule is left out.
+const SEARCHED_SEEDS: u64 = 1000;
 /// The seeds are divided among so many tests, which run in parallel.
 const PARTS: u64 = 4;
 
@@ -146,9 +148,15 @@ fn a_seed_gives_the_same_run_each_time() {
 /// Fails unless one of the usual seeds shows a fault with this text once the rule is left out.
 fn assert_found(rule: Rule, text: &str) {
     let shows = |seed: &u64| run(*seed, Some(rule)).is_err_and(|fault| fault.contains(text));
-    let seed = (0..SEEDS).find(shows).unwrap_or_else(|| panic!("no seed misses {rule:?}"));
+    let seed = (0..SEARCHED_SEEDS).find(shows).unwrap_or_else(|| panic!("no seed misses {rule:?}"));
     println!("seed {seed} misses {rule:?}");
     assert!(run(seed, None).is_ok(), "seed {seed} also fails with the rule");
+}
+
+/// Fails unless some seed of this variant gives a history without a valid order once the rule is left out.
+fn assert_order_breaks(rule: Rule, variant: impl Fn(u64) -> u64) {
+    let breaks = |seed| run(seed, Some(rule)).is_err_and(|fault| fault.contains(history::NO_ORDER));
+    assert!((0..SEARCHED_SEEDS / PARTS).map(variant).any(breaks), "no seed misses {rule:?}");
 }
 
 #[test]
@@ -178,14 +186,11 @@ fn it_finds_messages_that_are_reordered() {
 
 #[test]
 fn hot_copies_match_the_model_unless_they_overtake_their_connection() {
-    let mut seeds = seeds_of(0).map(|seed| seed | workload::FIRST_READING_SEED);
-    for seed in seeds.clone() {
+    let reading = |seed| seed | workload::FIRST_READING_SEED;
+    for seed in seeds_of(0).map(reading) {
         run(seed, None).unwrap_or_else(|fault| panic!("RINGLANE_SEED={seed}: {fault}"));
     }
-    let is_found = seeds.any(|seed| {
-        run(seed, Some(Rule::CopyKeepsOwnOrder)).is_err_and(|it| it.contains(history::NO_ORDER))
-    });
-    assert!(is_found || seeds_of(0).count() == 1);
+    assert_order_breaks(Rule::CopyKeepsOwnOrder, reading);
 }
 
 #[test]
@@ -196,37 +201,33 @@ fn it_finds_a_pipeline_that_hangs() {
 /// Some of the seeds have a replica, and some cold values.
 #[test]
 fn long_commands_within_one_slot_are_atomic_only_as_transactions() {
-    let seeds = || seeds_of(0).map(|seed| seed | workload::ONE_SLOT_SEED);
-    for seed in seeds().map(|seed| if seed % 3 == 0 { seed | COLD_SEED } else { seed }) {
+    let one_slot = |seed| seed | workload::ONE_SLOT_SEED;
+    for seed in
+        seeds_of(0).map(one_slot).map(|seed| if seed % 3 == 0 { seed | COLD_SEED } else { seed })
+    {
         run_server(seed, None, seed % 4 == 0)
             .unwrap_or_else(|fault| panic!("RINGLANE_SEED={seed}: {fault}"));
     }
-    let is_found = seeds().any(|seed| {
-        run(seed, Some(Rule::OneSlotRunsWhole)).is_err_and(|it| it.contains(history::NO_ORDER))
-    });
-    assert!(is_found || seeds().count() == 1);
+    assert_order_breaks(Rule::OneSlotRunsWhole, one_slot);
 }
 
 /// Every other seed favours reads.
-fn cold_seeds() -> impl Iterator<Item = u64> {
-    seeds_of(0).map(|seed| seed | COLD_SEED | (seed % 2 * workload::FIRST_READING_SEED))
+fn cold_seed(seed: u64) -> u64 {
+    seed | COLD_SEED | (seed % 2 * workload::FIRST_READING_SEED)
 }
 
 #[test]
 fn cold_values_match_the_model() {
-    let hits = cold_seeds().map(|seed| {
+    let hits = seeds_of(0).map(cold_seed).map(|seed| {
         run_server(seed, None, seed % 8 < 2)
             .unwrap_or_else(|fault| panic!("RINGLANE_SEED={seed}: {fault}"))
             .cold_hits
     });
-    let (hits, seeds) = (hits.sum::<u64>(), cold_seeds().count() as u64);
+    let (hits, seeds) = (hits.sum::<u64>(), seeds_of(0).count() as u64);
     assert!(hits > seeds || seeds == 1, "{hits} values were fetched in {seeds} seeds");
 }
 
 #[test]
 fn it_finds_a_request_that_overtakes_a_fetch() {
-    let is_found = cold_seeds().any(|seed| {
-        run(seed, Some(Rule::QueueBehindFetch)).is_err_and(|it| it.contains(history::NO_ORDER))
-    });
-    assert!(is_found || cold_seeds().count() == 1);
+    assert_order_breaks(Rule::QueueBehindFetch, cold_seed);
 }

@@ -42,7 +42,11 @@ fn first_line_while(client: &mut Client, command: &str, other: &mut Client) -> (
     while !got.ends_with(END) {
         match std::io::Read::read(&mut client.stream, &mut piece) {
             Ok(length) => got.extend_from_slice(&piece[..length]),
-            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock),
+            Err(error) => {
+                assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+                // The helper thread has a low priority, so a client that never pauses would take its CPU.
+                std::thread::sleep(std::time::Duration::from_millis(2));
+            }
         }
         assert!(other.say("INCR elsewhere").starts_with(':'), "{command}");
         answers += 1;

@@ -7,7 +7,7 @@ use super::contention::Scenario;
 use super::history::NO_ORDER;
 use super::workload::FIRST_READING_SEED;
 use super::world::{COLD_SEED, PASSED, World};
-use super::{SEEDS, Seeded, run_server, seeds_of};
+use super::{SEARCHED_SEEDS, Seeded, run_server, seeds_of};
 
 const REPLICA_DIFFERS: &str = "the replica differs";
 
@@ -33,7 +33,8 @@ fn contending_commands_match_the_model() {
 fn assert_found(rule: Rule, (scenario, is_replicated): (Scenario, bool), text: &str) {
     let run = |number, rule| run_server(scenario.seed(number), rule, is_replicated);
     let shows = |number: &u64| run(*number, Some(rule)).is_err_and(|fault| fault.contains(text));
-    let number = (0..SEEDS).find(shows).unwrap_or_else(|| panic!("no seed misses {rule:?}"));
+    let number =
+        (0..SEARCHED_SEEDS).find(shows).unwrap_or_else(|| panic!("no seed misses {rule:?}"));
     println!("seed {number} of {scenario:?} misses {rule:?}");
     run(number, None)
         .unwrap_or_else(|fault| panic!("seed {number} also fails with the rule: {fault}"));
