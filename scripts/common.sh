@@ -29,6 +29,8 @@ need() {
     command -v apt-get >/dev/null 2>&1 ||
         fail "missing system packages, install this system's equivalents of: ${packages[*]}"
     say "installing system packages: ${packages[*]}"
+    # Stages of the tests that run at the same time take turns, because apt fails while it is in use.
+    become=(flock --close "$root/scripts" "${become[@]}")
     local install=("${become[@]}" env DEBIAN_FRONTEND=noninteractive
         apt-get install -y -qq --no-install-recommends "${packages[@]}")
     "${install[@]}" >/dev/null 2>&1 </dev/null && return 0

@@ -16,7 +16,7 @@ stage_kubernetes() {
     [ "$(id -u)" -eq 0 ] || { skip "only root may start containers with networks of their own" && return; }
     install_helm
     { command -v helm >/dev/null && install_control_plane; } ||
-        { skip "Helm and Kubernetes could not be installed from conda-forge, which needs micromamba" && return; }
-    need podman:podman crun:crun ip:iproute2
+        { unavailable "Helm and Kubernetes could not be installed from conda-forge, which needs micromamba" && return; }
+    (need podman:podman crun:crun ip:iproute2) || { unavailable "Podman could not be installed" && return; }
     scripts/package && with_pytest packages tests/packages/requirements.txt tests/packages -m long
 }

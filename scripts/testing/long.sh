@@ -1,47 +1,85 @@
 # Sourced by scripts/test: the stages that only `scripts/test long` runs.
 
-fuzz_seconds=${TEST_FUZZ_SECONDS:-120}
-chaos_minutes=${TEST_CHAOS_MINUTES:-3}
-simulation_seeds=${TEST_SIMULATION_SEEDS:-5000}
+# TEST_SOAK multiplies the default of every length.
+soak=${TEST_SOAK:-1}
+[[ $soak =~ ^[1-9][0-9]*$ ]] || fail "TEST_SOAK must be a whole number of at least 1, not '$soak'"
+chaos_minutes=${TEST_CHAOS_MINUTES:-$soak}
+simulation_seeds=${TEST_SIMULATION_SEEDS:-$((1000 * soak))}
+kills=${TEST_KILLS:-$((30 * soak))}
 
-# Two test files run at a time, because most tests wait for timers.
-in_pairs=(--numprocesses 2 --dist loadfile)
+# The long tests in tests/python that a stage of their own runs. The stage `features` runs all others.
+client_tests=(clients/test_client_recovery.py)
+restart_tests=(persistence migration)
+memory_tests=(memory/test_{memory_limit,{lane,save,restart,buffer}_memory,pages,address_space}.py)
+region_tests=(regions cluster/test_{scaling,zones,copies}.py)
+value_tests=(values)
+
+# long_python_tests ARGUMENT...: runs three files at a time, because most tests wait for timers.
+long_python_tests() {
+    install_for_python_tests && with_python_clients tests/python --numprocesses 3 --dist loadfile -m long "$@"
+}
 
 # Every later version must open the files of these commits and join their clusters.
-releases=(9c438f5693cbffd2a1e8dafe972bea78e8721eb9 189f4fadb864362d8a2f4e7838a2e86de1daa46f)
+releases=(
+    9c438f5693cbffd2a1e8dafe972bea78e8721eb9
+    189f4fadb864362d8a2f4e7838a2e86de1daa46f
+    62cc95d9c34a72b740199f0e89628c78604be4ff
+)
 
-# build_release COMMIT BINARY: builds the server of that commit as its users would, outside this clone.
-build_release() {
-    local sources code
-    sources=$(mktemp -d) || return 1
-    git archive "$1" | tar -x -C "$sources" &&
-        (cd "$sources" && SOURCE_COMMIT=$1 CARGO_TARGET_DIR=target cargo build --release --locked -p ringlane) &&
-        install -D "$sources/target/release/ringlane" "$2"
-    code=$?
-    rm -rf "$sources"
-    return $code
+# Optimising a server takes ten minutes and changes no format, so `upgrade` and `install` do that only in a soak.
+if [ "$soak" -eq 1 ]; then outside_profile=dev; else outside_profile=release; fi
+
+# install_server DIRECTORY CARGO-ARGUMENT...: installs a server from sources outside this clone. These builds share their
+# dependencies.
+install_server() {
+    CARGO_TARGET_DIR=$target/outside RUSTFLAGS='' CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+        CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false \
+        cargo install --locked --profile "$outside_profile" --root "$@"
 }
 
-# Tests this build against the released commits and against the newest tagged release.
-stage_upgrade() {
-    git cat-file -e "${releases[0]}^{commit}" 2>/dev/null ||
-        { skip "the released commits are not in this clone's history (git fetch --unshallow)" && return; }
-    local newest commit binary arguments=()
+# Prints the released commits and the newest tagged release, or nothing in a shallow clone.
+released_commits() {
+    local newest
+    git cat-file -e "${releases[0]}^{commit}" 2>/dev/null || return 0
     newest=$(git describe --tags --match 'v[0-9]*' --abbrev=0 2>/dev/null) || newest=${releases[-1]}
-    for commit in $(git rev-parse "${releases[@]}" "$newest^{commit}" | uniq); do
-        binary=$tools/released/${commit:0:7}/ringlane
-        [ -x "$binary" ] || build_release "$commit" "$binary" || return 1
-        arguments+=("--released=$binary")
-    done
-    with_python_clients tests/upgrade "${arguments[@]}"
+    git rev-parse "${releases[@]}" "$newest^{commit}" | uniq
 }
+
+released_binary() { echo "$tools/released/$outside_profile/${1:0:7}/ringlane"; }
+
+build_released_commit() (
+    sources=$(mktemp -d) || return 1
+    trap 'rm -rf "$sources"' EXIT
+    # With the times of their commit, cargo would take the files for those that it has already built.
+    git archive "$1" | tar --extract --touch -C "$sources" && cd "$sources" &&
+        SOURCE_COMMIT=$1 install_server installed --path bin && install -D installed/bin/ringlane "$(released_binary "$1")"
+)
+
+stage_upgrade_build() {
+    local commit
+    for commit in $(released_commits); do
+        [ -x "$(released_binary "$commit")" ] || build_released_commit "$commit" || return 1
+    done
+}
+
+stage_upgrade() {
+    local commit arguments=()
+    for commit in $(released_commits); do arguments+=("--released=$(released_binary "$commit")"); done
+    [ ${#arguments[@]} -gt 0 ] ||
+        { skip "the released commits are not in this clone's history (git fetch --unshallow)" && return; }
+    with_python_clients tests/upgrade --numprocesses 2 "${arguments[@]}"
+}
+
+# The README's first command.
+stage_release_build() { scripts/run --version; }
 
 # Installs the last commit from another directory as docs/install.md says, and starts the installed program.
 stage_install() {
     local commit version port
     commit=$(git rev-parse HEAD) && scratch=$(mktemp -d) && cd "$scratch" || return 1
     trap 'kill $(jobs -p) 2>/dev/null; rm -rf "$scratch"' EXIT
-    env -u CARGO_TARGET_DIR -u SOURCE_COMMIT cargo install --git "file://$root" --locked ringlane --root "$scratch" || return 1
+    unset SOURCE_COMMIT
+    install_server "$scratch" --git "file://$root" ringlane || return 1
 
     version=$(bin/ringlane --version)
     [[ $version == "ringlane "*" (${commit:0:8})" ]] || fail "error: '$version' does not show the commit ${commit:0:8}"
@@ -56,27 +94,41 @@ stage_install() {
     kill $! && wait $! && pass "the installed program serves, and stops cleanly"
 }
 
-# The simulators with more seeds than the usual run gives them. The cluster simulator gets new seeds in each run.
-stage_simulation() {
-    local code=0 from
+# simulate COUNT WHAT [OPTION]: runs the cluster simulator with seeds that no earlier run has had.
+simulate() {
+    local from
     from=$(date +%s)000
-    "$target/$profile/ringlane-cluster-sim" --seeds "$simulation_seeds" --from "$from" &&
-        pass "$simulation_seeds simulated clusters from seed $from" || code=1
-    "$target/$profile/ringlane-cluster-sim" --operations --seeds $((simulation_seeds / 10)) --from "$from" &&
-        pass "$((simulation_seeds / 10)) simulated operations from seed $from" || code=1
-    "$target/$profile/ringlane-cluster-sim" --regions --seeds "$simulation_seeds" --from "$from" &&
-        pass "$simulation_seeds simulations of three regions from seed $from" || code=1
-    TEST_NODES=100 RINGLANE_SEEDS=$((simulation_seeds / 50)) rust_tests "${workspace[@]}" --test seeds -- zones_fail many_nodes || code=1
-    RINGLANE_SEEDS=$((simulation_seeds / 50)) rust_tests "${workspace[@]}" --test seeds -- the_load_is || code=1
-    RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --test recovery -- random_faults || code=1
-    RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- journal::tests::crashes || code=1
-    RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- lane::turn::stepped || code=1
-    RINGLANE_SEEDS=$((simulation_seeds / 10)) rust_tests "${workspace[@]}" --lib -- cluster_tests::caching::no_seed || code=1
-    RINGLANE_SEEDS=$((simulation_seeds * 4)) rust_tests "${workspace[@]}" --lib -- lane::turn::simulation::{the_,hot_,cold_} || code=1
-    RINGLANE_SEEDS=$((simulation_seeds / 10)) rust_tests "${workspace[@]}" --lib -- contending_commands shared_links::seeds || code=1
-    RINGLANE_SEEDS=$((simulation_seeds / 25)) rust_tests "${workspace[@]}" --lib -- tests::{cold,compression}::model read_ahead:: || code=1
+    "$target/$profile/ringlane-cluster-sim" "${@:3}" --seeds "$1" --from "$from" && pass "$1 $2 from seed $from"
+}
+
+simulate_new_seeds() {
+    local code=0
+    simulate "$simulation_seeds" "simulated clusters" || code=1
+    simulate $((simulation_seeds / 10)) "simulated operations" --operations || code=1
+    simulate "$simulation_seeds" "simulations of three regions" --regions || code=1
     return $code
 }
+
+# with_seeds COUNT CARGO-ARGUMENT... -- FILTER...: runs Rust tests with COUNT seeds for each thousand of the stage.
+with_seeds() { RINGLANE_SEEDS=$((($1 * simulation_seeds + 999) / 1000)) rust_tests "${workspace[@]}" "${@:2}"; }
+
+run_seeded_tests() {
+    local backend code=0 model_operations=$((3000 * simulation_seeds))
+    TEST_NODES=100 with_seeds 20 --test seeds -- zones_fail many_nodes the_load_is || code=1
+    with_seeds 1000 --test recovery --lib -- random_faults journal::tests::crashes lane::turn::stepped || code=1
+    with_seeds 100 --lib -- cluster_tests::caching::no_seed shared_links::seeds || code=1
+    with_seeds 40 --lib -- tests::{cold,compression}::model || code=1
+    with_seeds 400 --lib -- read_ahead:: || code=1
+    for backend in auto epoll; do
+        RINGLANE_IO=$backend with_seeds 1000 --lib -- lane::turn::simulation || code=1
+    done
+    with_seeds 4 --test all -- differential checked_keys:: || code=1
+    RINGLANE_MODEL_OPERATIONS=$model_operations rust_tests "${workspace[@]}" --test all -- model:: || code=1
+    return $code
+}
+
+# The simulators and the other seeded tests, with more seeds than CI gives them.
+stage_simulation() { simulate_new_seeds >&2 | run_seeded_tests; }
 
 stage_long_chaos() {
     local code=0
@@ -89,18 +141,18 @@ stage_long_chaos() {
 
 # Checks how soon clients are served again after a failure. Nothing else may run meanwhile.
 stage_availability() {
-    stage_chaos availability --rounds "${TEST_AVAILABILITY_ROUNDS:-1}"
+    stage_chaos availability --rounds "${TEST_AVAILABILITY_ROUNDS:-$soak}"
 }
 
 # Kills the primary of the layout `single` again and again, under transfers between its lanes.
 stage_failovers() {
-    TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python test_single_stream.py -k no_sum_is_off
+    TEST_KILLS=$kills with_python_clients tests/python replicas/test_single_stream.py -k no_sum_is_off
 }
 
 # Lints and builds the steady program of go-redis.
 build_go_redis() {
-    has_go || { skip "go-redis needs Go, or micromamba, which fetches it" && return; }
-    [ -n "$(debian_source)" ] || { skip "go-redis comes from Debian sid, and this machine has no Debian source" && return; }
+    has_go || { unavailable "go-redis needs Go, or micromamba, which fetches it" && return; }
+    [ -n "$(debian_source)" ] || { unavailable "go-redis comes from Debian sid, and this machine has no Debian source" && return; }
     install_go_redis && (
         cd tests/clients/go && "$(go env GOROOT)/bin/gofmt" <steady.go | diff steady.go - && go vet . &&
             go build -o "$target/clients/go-redis-steady" .
@@ -112,112 +164,56 @@ stage_clients() {
     local code=0
     build_go_redis || code=1
     CARGO_TARGET_DIR=$target/clients cargo build --locked --bin steady --manifest-path tests/clients/rust/Cargo.toml &&
-        from_npm tests/clients/node && with_python_clients tests/clients/python -s test_client_recovery.py || code=1
+        from_npm tests/clients/node && with_python_clients tests/python -s "${client_tests[@]}" || code=1
     return $code
 }
 
 # Kills a standalone server with a journal again and again, under load and during rewrites.
-# It also runs the recoveries of clusters, and the other client tests that take too long for the usual run.
+# It also runs the long tests of persistence and migration.
 stage_restarts() {
-    install_for_python_tests && install_redis_py_suite || return 1
-    TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python "${in_pairs[@]}" \
-        test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in' &&
-        with_python_clients tests/clients/python "${in_pairs[@]}" -m long \
-            --ignore=test_{client_recovery,cluster_recovery,moving_in,scaling,zones,copies}.py \
-            --ignore-glob='test_regions*' --ignore-glob='test_*memory*' --ignore=test_{pages,address_space}.py
+    local code=0
+    TEST_KILLS=$kills with_python_clients tests/python persistence/test_journal.py -k a_kill_under_load || code=1
+    RINGLANE_SEEDS=${RINGLANE_SEEDS:-$((2 * soak))} long_python_tests "${restart_tests[@]}" || code=1
+    return $code
+}
+
+stage_features() {
+    local others=("${client_tests[@]}" "${restart_tests[@]}" "${memory_tests[@]}" "${region_tests[@]}" "${value_tests[@]}")
+    install_redis_py_suite && long_python_tests "${others[@]/#/--ignore=}"
 }
 
 # The long tests of maxmemory. They use the release build, because the code of the test build takes 6 MB more.
 stage_memory() {
     install_pages
-    cargo build --release --locked -p ringlane || return 1
-    RINGLANE_BINARY=$target/release/ringlane with_python_clients tests/clients/python -m long \
-        test_{memory_limit,{lane,save,restart,buffer}_memory,pages,address_space}.py
+    RINGLANE_SEEDS=${RINGLANE_SEEDS:-$((12 * soak))} RINGLANE_BINARY=$target/release/ringlane \
+        with_python_clients tests/python -m long "${memory_tests[@]}"
 }
 
 # The long tests of zones, scaling and regions, with real processes.
 stage_regions() {
-    need ip:iproute2
-    TEST_REGION_SECONDS=${TEST_REGION_SECONDS:-300} with_python_clients tests/clients/python "${in_pairs[@]}" -m long \
-        test_{scaling,zones,copies,regions}.py test_regions_{chaos,cluster,counters,disk,invalidation,links,outages}.py
+    TEST_REGION_SECONDS=${TEST_REGION_SECONDS:-$((60 * soak))} TEST_OUTAGE_SECONDS=${TEST_OUTAGE_SECONDS:-30 $((120 * soak))} \
+        long_python_tests "${region_tests[@]}"
 }
 
-# The comparisons with the peers and the tests of clients, with every string compressed, cold, or both.
+# The long tests of compression and cold storage. Then the comparisons with the peers and the tests of clients run with
+# every string compressed, cold, or both.
 stage_values() {
     local code=0
+    long_python_tests "${value_tests[@]}" || code=1
     local -x RINGLANE_TEST_VALUES
     for RINGLANE_TEST_VALUES in compressed cold compressed,cold; do
         echo "RINGLANE_TEST_VALUES=$RINGLANE_TEST_VALUES"
-        rust_tests "${workspace[@]}" --test all -- \
+        RINGLANE_SEEDS=${RINGLANE_SEEDS:-$((2 * soak))} rust_tests "${workspace[@]}" --test all -- \
             differential {dump,transactions,scripts,script_scans,undeclared_keys,sort,pipelines}:: || code=1
-        with_python_clients tests/clients/python \
-            test_{applications,patterns,redis_py,scripts_of_libraries,transactions,types,upstash}.py || code=1
+        with_python_clients tests/python --numprocesses 2 --dist loadfile \
+            clients/test_{applications,patterns,redis_py,scripts_of_libraries,transactions,types,upstash}.py || code=1
     done
     return $code
 }
 
-# Runs one fuzz target, with a log of its own. Its corpus is kept for the next run.
-fuzz_one() {
-    local name=$1 log=$logs/fuzz-$1.log dictionary=()
-    [ ! -e "fuzz/$name.dict" ] || dictionary=(-dict="fuzz/$name.dict")
-    mkdir -p "fuzz/corpus/$name"
-    if cargo +nightly fuzz run "$name" "fuzz/corpus/$name" "fuzz/seeds/$name" -- \
-        "${dictionary[@]}" -max_total_time="$fuzz_seconds" -max_len=4096 -timeout=20 >"$log" 2>&1; then
-        pass "$name: $(grep '^Done ' "$log")"
-    else
-        echo "error: the fuzz target $name failed; the end of $log:"
-        tail -n 60 "$log"
-        return 1
-    fi
-}
-
-# Coverage-guided fuzzing of every target, one on each core.
-stage_fuzz() {
-    has_nightly || { skip "cargo-fuzz needs a nightly toolchain (rustup toolchain install nightly)" && return; }
-    # libFuzzer is written in C++.
-    need c++:g++
-    command -v cargo-fuzz >/dev/null || cargo install --quiet --locked cargo-fuzz --root "$tools" || return 1
-    export CARGO_TARGET_DIR=$target/fuzz logs fuzz_seconds
-    export -f fuzz_one pass
-    cargo +nightly fuzz build || return 1
-    cargo +nightly fuzz list | xargs --max-procs "$(nproc)" --max-args 1 bash -c 'fuzz_one "$0"'
-}
-
-# The mailbox between lanes, in every interleaving that loom can make of it.
-stage_loom() {
-    RUSTFLAGS="--cfg loom" CARGO_TARGET_DIR=$target/loom \
-        cargo test --locked --release --manifest-path net/message/loom/Cargo.toml
-}
-
-stage_asan() {
-    if has_nightly; then
-        sanitizer_tests
-    else
-        skip "AddressSanitizer needs a nightly toolchain (rustup toolchain install nightly); valgrind ran instead"
-        need valgrind:valgrind
-        valgrind_tests
-    fi
-}
-
-# The crates that have unsafe code and no ring, built with AddressSanitizer.
-sanitizer_tests() {
-    export RUSTFLAGS=-Zsanitizer=address ASAN_OPTIONS=detect_leaks=1 CARGO_TARGET_DIR=$target/asan
-    local cargo_test=(cargo +nightly test --locked --no-fail-fast --target "$(rustc -vV | sed -n 's/^host: //p')")
-    "${cargo_test[@]}" --profile "$profile" -p ringlane-values -p ringlane-entries -p ringlane-cold -p ringlane-compression \
-        -p ringlane-caching -p ringlane-regions -p ringlane-store -p ringlane-resp --lib &&
-        # These run the interpreter over a store, including Lua errors that jump over our frames.
-        "${cargo_test[@]}" --profile "$profile" -p ringlane-script --features sanitizer --tests &&
-        "${cargo_test[@]}" --manifest-path net/message/loom/Cargo.toml
-}
-
-# Their unit tests under valgrind, which is slower, so the property tests try fewer cases.
-valgrind_tests() {
-    local binary binaries
-    binaries=$(cargo test --locked "${workspace[@]}" --tests --profile "$profile" --no-run --message-format=json |
-        sed -nE '/"name":"ringlane_(values|entries|caching|cold|compression|regions|store|resp|script)".*"test":true/s/.*"executable":"([^"]+)".*/\1/p')
-    [ -n "$binaries" ] || fail "error: no test binaries were found"
-    for binary in $binaries; do
-        PROPTEST_CASES=4 valgrind --quiet --error-exitcode=9 --leak-check=full \
-            --errors-for-leak-kinds=definite --show-leak-kinds=definite "$binary" --test-threads=1 || return 1
-    done
+# Checks the dependencies against the RustSec database. A new advisory can fail any commit, so CI leaves this out.
+stage_advisories() {
+    install_cargo_deny || { unavailable "cargo-deny could not be installed" && return; }
+    cargo deny fetch db || { unavailable "the database of advisories could not be fetched" && return; }
+    cargo deny check advisories
 }

@@ -53,8 +53,9 @@ run_quick() {
     for crate in "${crates[@]}"; do packages+=(--package "$(package_of "$crate")"); done
     prepare_rust
     say "testing ${crates[*]}"
+    begin_run quick
     stage quick stage_quick "${packages[@]}" --tests -- "${filters[@]}"
-    summarize quick
+    summarize 1
 }
 
 stage_quick() {

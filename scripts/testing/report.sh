@@ -1,15 +1,28 @@
 # Sourced by scripts/test: runs a stage, counts its tests from its log, and prints the summary.
 #
 # Each stage leaves NAME.log in $logs. The counts of this run are kept in $results, because stages run in subshells:
-# NAME.counts has the numbers, NAME.skips a count and a reason on each line, and NAME.rust-skips the lines that
-# tests/support/src/skips.rs writes.
+# NAME.counts has the numbers, NAME.skips a count and a reason on each line, NAME.times the seconds of each test, and
+# NAME.rust-skips the lines that tests/support/src/skips.rs writes.
 
-results=$logs/results.$$
-# An interrupted run with the same process id may have left it.
-rm -rf "$results"
+# Runs that get the same directory in TEST_RESULTS count as one. The runs that tests start must not inherit it.
+shared_results=${TEST_RESULTS:-}
+unset TEST_RESULTS
+results=${shared_results:-$logs/results.$$}
+
+# begin_run NAME...: records which stages must leave a result.
+begin_run() {
+    # An interrupted run with the same process id may have left the directory.
+    [ -n "$shared_results" ] || rm -rf "$results"
+    mkdir -p "$results"
+    [ -e "$results/began" ] || echo $(($(date +%s) - SECONDS)) >"$results/began"
+    printf '%s\n' "$@" >>"$results/stages"
+}
 
 # skip REASON: called by a stage that cannot run, in whole or in part.
 skip() { echo "SKIPPED [1] $*"; }
+
+# unavailable REASON: a skip because a tool cannot be installed. scripts/release names such a stage as not run.
+unavailable() { skip "unavailable: $*"; }
 
 # pass WHAT: called by a stage for a check that no test runner counts.
 pass() { echo "PASSED $*"; }
@@ -28,6 +41,18 @@ count_tests() {
         /^PASSED / { passed += 1 }  # `pass`
         /^ +Finished .* in / { compiled += $NF + ($(NF - 1) ~ /^[0-9]+m$/ ? 60 * $(NF - 1) : 0) }
         END { printf "%d %d %d\n", passed, failed, compiled }
+    ' "$1"
+}
+
+# times_in_log LOG STAGE: prints the seconds, the stage and the name of each test whose runner has reported a time.
+times_in_log() {
+    awk -v stage="$2" '
+        /^ +(PASS|FAIL|LEAK|TIMEOUT) \[ *[0-9.]+s\]/ { sub(/^[^[]*\[ */, ""); of[$(NF - 1) " " $NF] = $1 + 0 }  # nextest
+        /^[0-9.]+s (setup|call|teardown) / { seconds = $1; sub(/^[^ ]+ [a-z]+ +/, ""); of[$0] += seconds }  # pytest
+        /^ *(not )?ok [0-9]+ - / { sub(/^[^-]*- /, ""); last = $0 }  # node --test
+        /^ +duration_ms: / { of[last] = $2 / 1000 }
+        /^ +type: .suite.$/ { delete of[last] }
+        END { for (name in of) printf "%7.1f s  %s: %s\n", of[name], stage, name }
     ' "$1"
 }
 
@@ -56,12 +81,14 @@ show_failure() {
 # stage NAME COMMAND...: runs the command and records its counts. A stage that reports no tests counts as one test.
 stage() {
     local name=$1 log=$logs/$1.log result=$results/$1 begin=$SECONDS code passed failed skipped compiled
+    local TIMEFORMAT='%0U + %0S'
     shift
-    mkdir -p "$results"
     : >"$result.rust-skips"
     say "== $name"
-    (TEST_SKIPS_FILE=$result.rust-skips "$@") >"$log" 2>&1
+    # The outer subshell has no other children, so the time is that of this stage alone.
+    (time { (TEST_SKIPS_FILE=$result.rust-skips "$@") >"$log" 2>&1; }) 2>"$result.cpu"
     code=$?
+    times_in_log "$log" "$name" >"$result.times"
     read -r passed failed compiled < <(count_tests "$log")
     skips_of_rust "$result.rust-skips" >"$result.skips"
     # The test runner has counted these as passed.
@@ -71,35 +98,43 @@ stage() {
     [ $code -eq 0 ] && [ $((passed + failed + skipped)) -eq 0 ] && passed=1
     [ $code -ne 0 ] && [ "$failed" -eq 0 ] && failed=1
     [ "$failed" -eq 0 ] || show_failure "$log"
-    echo "$passed $failed $skipped $((SECONDS - begin)) $compiled" >"$result.counts"
+    echo "$passed $failed $skipped $((SECONDS - begin)) $compiled $(($(tail -n 1 "$result.cpu")))" >"$result.counts"
     say "   $name: $passed passed, $failed failed, $skipped skipped, $((SECONDS - begin)) s"
 }
 
+has_result() { [ -e "$results/$1.counts" ]; }
+
 has_failed() { [ "$(cut -d ' ' -f 2 "$results/$1.counts")" != 0 ]; }
 
-# summarize NAME...: prints the counts of these stages, the reasons for skips, and the total. Fails if a test did.
+print_row() { printf '%-14s %6s %7s %8s %8s %10s %6s %7s\n' "$@"; }
+
+print_skips() {
+    [ ! -e "$results/$1.skips" ] || awk -v stage="$1" '
+        { count = $1; sub(/^[0-9]+ /, ""); counts[$0] += count }
+        END { for (reason in counts) printf "%s skipped %d: %s\n", stage, counts[reason], reason }
+    ' "$results/$1.skips" | sort
+}
+
+# summarize BUDGET-MINUTES: prints the slowest tests, each stage's counts and share of the budget, the reasons for skips,
+# and the total. Fails if a test did, but never because of a time.
 summarize() {
-    local name passed failed skipped seconds compiled total=(0 0 0) row='%-11s %7s %7s %8s %8s %10s\n'
-    # shellcheck disable=SC2059 # The format is the constant above.
-    printf "\n$row" stage passed failed skipped seconds compiling
-    for name in "$@"; do
-        if ! read -r passed failed skipped seconds compiled 2>/dev/null <"$results/$name.counts"; then
+    local budget=$(($1 * 60)) names name passed failed skipped seconds compiled cpu total=(0 0 0)
+    mapfile -t names < <(awk '!seen[$0]++' "$results/stages")
+    LC_ALL=C sort -rn "$results"/*.times | sed -n '1s/^/\nThe slowest tests:\n/; 1,10p'
+    echo
+    print_row stage passed failed skipped seconds compiling CPU budget
+    for name in "${names[@]}"; do
+        if ! read -r passed failed skipped seconds compiled cpu 2>/dev/null <"$results/$name.counts"; then
             say "error: the stage $name left no result: it was killed, or the disk is full"
-            passed=0 failed=1 skipped=0 seconds=- compiled=-
+            passed=0 failed=1 skipped=0 seconds=0 compiled=0 cpu=0
         fi
-        # shellcheck disable=SC2059
-        printf "$row" "$name" "$passed" "$failed" "$skipped" "$seconds" "$compiled"
+        print_row "$name" "$passed" "$failed" "$skipped" "$seconds" "$compiled" "$cpu" "$((100 * seconds / budget))%"
         total=($((total[0] + passed)) $((total[1] + failed)) $((total[2] + skipped)))
     done
-    for name in "$@"; do
-        [ -e "$results/$name.skips" ] || continue
-        awk -v stage="$name" '
-            { count = $1; sub(/^[0-9]+ /, ""); counts[$0] += count }
-            END { for (reason in counts) printf "%s skipped %d: %s\n", stage, counts[reason], reason }
-        ' "$results/$name.skips" | sort
-    done
-    rm -rf "$results"
-    echo "The run took $((SECONDS / 60)) min $((SECONDS % 60)) s."
+    for name in "${names[@]}"; do print_skips "$name"; done
+    seconds=$(($(date +%s) - $(cat "$results/began")))
+    [ -n "$shared_results" ] || rm -rf "$results"
+    echo "The run took $((seconds / 60)) min $((seconds % 60)) s, which is $((100 * seconds / budget))% of its budget of $1 min."
     echo "${total[0]} passed, ${total[1]} failed, ${total[2]} skipped"
     [ "${total[1]}" -eq 0 ]
 }
