@@ -19,17 +19,22 @@ CHANGES = "# Changelog\n\n## 7.0.0 (not yet released)\n\n- It does more.\n\n## 0
 PACKAGE = """#!/bin/sh
 [ -z "$RINGLANE_BINARY$CARGO_TARGET_DIR$SOURCE_COMMIT$PACKAGE_FAILS" ] || exit 1
 mkdir -p target/packages && git rev-parse HEAD >target/packages/commit
+tar -czf target/packages/ringlane-7-linux-any.tar.gz scripts
 """
 # A stage records where it runs, and then runs the commands in the variable IN_ and its name.
 STAGES = """
 prepare() { :; }
-act() { local commands=IN_$1 && echo "$1 $(git rev-parse HEAD) $PWD $TEST_TURN" >>"$RECORD" && eval "${!commands:-}"; }
-stage_build() { :; }
-stage_fmt() { act fmt; }
-stage_python() { act python; }
-stage_fuzz() { act fuzz; }
+act() { local commands=IN_$1 && echo "$1 $(git rev-parse HEAD) $PWD ${TEST_TURN:-}" >>"$RECORD" && eval "${!commands:-}"; }
+need_space() { :; }
+basic_stages=(build smoke) ci_stages=(fmt python) long_stages=(build upgrade-build fuzz-build upgrade fuzz loom)
+schedule_ci() { run "${selected[@]}"; }
+for name in build upgrade_build fuzz_build; do eval "stage_$name() { :; }"; done
+for name in smoke fmt python upgrade fuzz loom; do eval "stage_$name() { act $name; }"; done
 """
-ALL = ["fmt", "python", "fuzz"]
+SEPARATE = ["fuzz", "loom"]
+# The second `smoke` tries the packaged program.
+FINAL = ["smoke", "fmt", "python", "upgrade", "smoke"]
+RECORD = "packaging/release-candidate"
 
 
 class Checkout:
@@ -38,14 +43,14 @@ class Checkout:
     def __init__(self, directory: pathlib.Path) -> None:
         self.path, self.record, self.temporary = (directory / name for name in ["checkout", "record", "tmp"])
         self.packages = directory / "target/packages"
-        self.temporary.mkdir()
+        self.temporary.mkdir(parents=True)
 
     def prepare(self) -> None:
         """Commits the scripts and a changelog on top of the files in the directory."""
-        shutil.copytree(ROOT / "scripts", self.path / "scripts", dirs_exist_ok=True)
-        test = (ROOT / "scripts/test").read_text()
-        test = re.sub(r"^usual_stages=.*", "usual_stages=(fmt build python)", test, flags=re.M)
-        test = re.sub(r"^long_stages=.*", f"long_stages=(fuzz){STAGES}", test, flags=re.M)
+        for name in ["scripts", ".ci"]:
+            shutil.copytree(ROOT / name, self.path / name, dirs_exist_ok=True)
+        (self.path / "packaging").mkdir(exist_ok=True)
+        test = (ROOT / "scripts/test").read_text().replace("\ncase $* in", f"{STAGES}\ncase $* in")
         for name, text in {"scripts/test": test, "scripts/package": PACKAGE, "CHANGELOG.md": CHANGES}.items():
             (self.path / name).write_text(text)
         self.git("init", "--quiet")
@@ -60,6 +65,11 @@ class Checkout:
     def commit(self) -> None:
         self.git("commit", "--quiet", "--allow-empty", "--all", "--message=Change")
 
+    def fix(self) -> str:
+        (self.path / "Cargo.toml").write_text((self.path / "Cargo.toml").read_text() + "\n")
+        self.commit()
+        return self.git("rev-parse", "HEAD")
+
     def start(self, version: str = "7.0.0", **variables: str) -> subprocess.Popen[str]:
         self.record.write_text("")
         paths = {"CARGO_TARGET_DIR": self.packages.parent, "TMPDIR": self.temporary, "RECORD": self.record}
@@ -73,7 +83,7 @@ class Checkout:
         )
 
     def release(self, version: str = "7.0.0", code: int = 0, **variables: str) -> str:
-        """What the script says. If it fails, it must leave the checkout as it was."""
+        """What the script says. If it fails, it must have changed only its record."""
         before = self.state()
         process = self.start(version, **variables)
         said = process.communicate(timeout=4 * PATIENCE_SECONDS)[1]
@@ -81,8 +91,12 @@ class Checkout:
         assert code == 0 or self.state() == before
         return said
 
-    def state(self) -> tuple[str, str]:
-        return self.git("status", "--porcelain"), self.git("show-ref", "--head")
+    def state(self) -> tuple[str, ...]:
+        files = self.git("ls-files", "--stage", "--", ".", f":!{RECORD}")
+        return self.git("status", "--porcelain"), self.git("tag"), files
+
+    def message(self) -> str:
+        return self.git("log", "-1", "--format=%B", self.tagged())
 
     def recorded(self, column: int = 0) -> list[str]:
         """The names of the stages that the last attempt has run, or their commits, directories or turns."""
@@ -114,13 +128,17 @@ def waiting(checkout: Checkout) -> Iterator[subprocess.Popen[str]]:
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-def test_the_current_version_is_tested_packaged_and_tagged_as_one_commit(checkout: Checkout) -> None:
+def test_the_current_version_is_tested_packaged_and_tagged(checkout: Checkout) -> None:
     (checkout.path / "untracked").touch()
-    # The usual tier may skip some tests of a stage.
+    candidate = checkout.git("rev-parse", "HEAD")
+    # CI may skip some tests of a stage.
     said = checkout.release(IN_fmt="[ ! -e untracked ] && [ $CI = true ]", IN_python="pass one; skip another")
     assert said.endswith("git push origin HEAD v7.0.0\n")
     commit = checkout.tagged()
-    assert (checkout.recorded(), set(checkout.recorded(1))) == (ALL, {commit})
+    assert checkout.recorded() == SEPARATE + FINAL
+    assert checkout.recorded(1) == [candidate] * len(SEPARATE) + [commit] * len(FINAL)
+    assert f"fuzz passed on {candidate[:8]}.\nloom passed on {candidate[:8]}." in checkout.message()
+    assert not (checkout.path / RECORD).exists()
     assert {pathlib.Path(it).parents[1] for it in checkout.recorded(2)} == {checkout.temporary}
     assert (checkout.packages / "commit").read_text().strip() == commit == checkout.git("rev-parse", "HEAD")
     assert (checkout.packages / "ringlane-7.0.0-changes.md").read_text() == "- It does more.\n\n"
@@ -142,51 +160,85 @@ def test_a_wrong_version_and_uncommitted_changes_are_refused(checkout: Checkout)
 
 
 def test_each_attempt_runs_only_what_has_not_passed(checkout: Checkout) -> None:
-    said = checkout.release(code=1, IN_fmt="skip all", IN_python="false", IN_fuzz="pass one; skip another")
-    assert "these stages did not pass: 'fmt' 'python' 'long fuzz'" in said
+    said = checkout.release(code=1, IN_fuzz="pass one; skip another", IN_loom="false")
+    assert "these stages did not pass: 'long fuzz' 'long loom'" in said
     assert said.endswith("to resume: scripts/release 7.0.0\n")
-    (commit,), (turn,) = set(checkout.recorded(1)), set(checkout.recorded(3))
+    (turn,) = set(checkout.recorded(3))
 
-    said = checkout.release(code=1, IN_python="echo >>Cargo.toml")
-    assert "the clone changed during the stage 'python'" in said
-    assert checkout.recorded() == ["fmt", "python"]
+    assert "the clone changed during" in checkout.release(code=1, IN_fuzz="echo >>Cargo.toml")
+    assert checkout.recorded() == SEPARATE
 
     assert "to resume" in checkout.release(code=1, PACKAGE_FAILS="yes")
-    assert (checkout.recorded(), set(checkout.recorded(3))) == (["python", "fuzz"], {turn})
+    assert (checkout.recorded(), set(checkout.recorded(3))) == (["fuzz", *FINAL[:-1]], {turn})
+    commit = checkout.recorded(1)[-1]
 
-    checkout.release()
-    assert (checkout.recorded(), checkout.tagged()) == ([], commit)
+    checkout.release(IN_smoke="[[ $RINGLANE_BINARY == */unpacked/bin/ringlane ]]")
+    assert (checkout.recorded(), checkout.tagged()) == (["smoke"], commit)
 
 
-def test_named_stages_run_first_and_no_stage_runs_twice(checkout: Checkout) -> None:
+def test_the_final_commit_has_to_pass_ci_and_upgrade(checkout: Checkout) -> None:
+    assert "did not pass 'ci'" in checkout.release(code=1, IN_smoke="false")
+    assert "did not pass 'ci'" in checkout.release(code=1, IN_python="false")
+    assert "these stages ran no test: fmt" in checkout.release(code=1, IN_fmt="skip all")
+    assert "did not pass 'upgrade'" in checkout.release(code=1, IN_upgrade="unavailable no tool")
+    checkout.fix()
+    checkout.release("7.0.0 --fixes")
+    assert (checkout.recorded(), set(checkout.recorded(1))) == (FINAL, {checkout.tagged()})
+
+
+def test_named_stages_run_first(checkout: Checkout) -> None:
     assert "there is no stage 'fuz'" in checkout.release("7.0.0 fuz", code=1)
-    checkout.release("7.0.0 fuzz python", code=1, IN_fuzz="false")
-    assert checkout.recorded() == ["fuzz", "python", "fmt"]
+    checkout.release("7.0.0 loom python", code=1, IN_fuzz="false")
+    assert checkout.recorded() == ["loom", "python", "fuzz"]
 
 
-def test_a_new_commit_has_to_pass_every_stage_again(checkout: Checkout) -> None:
+def test_another_clone_continues_after_a_fix(checkout: Checkout, tmp_path: pathlib.Path) -> None:
+    candidate = checkout.git("rev-parse", "HEAD")
     checkout.release(code=1, IN_fuzz="false")
-    checkout.commit()
-    fix = checkout.git("rev-parse", "HEAD")
-    checkout.release()
-    assert (checkout.recorded(), set(checkout.recorded(1))) == (ALL, {checkout.tagged()})
-    assert checkout.git("rev-parse", "v7.0.0^") == fix
+    fix = checkout.fix()
+    other = Checkout(tmp_path / "other")
+    run("git", "clone", *(f"--config={key}={it}" for key, it in PERSON.items()), checkout.path, other.path)
+    said = other.release(code=1)
+    assert fix[:7] in said and "add --fixes" in said and other.recorded() == []
+
+    other.release("7.0.0 --fixes")
+    assert (other.recorded(), other.recorded(1)[0]) == (["fuzz", *FINAL], fix)
+    assert f"loom passed on {candidate[:8]}.\nfuzz passed on {fix[:8]}." in other.message()
+    assert f"Fix after the candidate: {fix[:8]} Change" in other.message()
+
+
+def test_a_new_candidate_has_to_pass_every_stage_again(checkout: Checkout) -> None:
+    checkout.release(code=1, IN_fuzz="false")
+    candidate = checkout.fix()
+    checkout.release("7.0.0 --restart")
+    assert (checkout.recorded(), checkout.recorded(1)[0]) == (SEPARATE + FINAL, candidate)
     assert list(checkout.temporary.iterdir()) == []
 
 
+def test_a_stage_without_its_tool_is_named_as_not_run(checkout: Checkout) -> None:
+    checkout.release(code=1, IN_fuzz="unavailable no nightly toolchain; false")
+    said = checkout.release(IN_fuzz="unavailable no nightly toolchain")
+    line = "fuzz was not run, or only in part: no nightly toolchain"
+    assert line in said and line in checkout.message() and "fuzz passed" not in checkout.message()
+
+
 def test_an_interrupted_release_resumes(checkout: Checkout, waiting: subprocess.Popen[str]) -> None:
-    (commit,) = set(checkout.recorded(1))
+    commit = checkout.recorded(1)[-1]
     assert "another scripts/release is running" in checkout.release(code=1)
     os.killpg(waiting.pid, signal.SIGTERM)
     assert waiting.communicate(timeout=PATIENCE_SECONDS)[1].endswith("to resume: scripts/release 7.0.0\n")
     assert (waiting.returncode, checkout.git("status", "--porcelain"), checkout.git("tag")) == (1, "", "")
     checkout.release()
-    assert (checkout.recorded(), checkout.tagged()) == (["python", "fuzz"], commit)
+    assert (checkout.recorded(), checkout.tagged()) == (FINAL, commit)
 
 
 def test_a_commit_that_is_made_meanwhile_is_not_released(checkout: Checkout) -> None:
-    said = checkout.release(IN_fuzz=f"git -C {checkout.path} commit --allow-empty --message=Later")
-    assert "git merge v7.0.0" in said
+    commit = f"cd {checkout.path} && echo >>Cargo.toml && git commit --all --message=Later"
+    with checkout.start(IN_fuzz=commit) as process:
+        assert "add --fixes" in process.communicate(timeout=PATIENCE_SECONDS)[1]
+    assert (process.returncode, checkout.recorded()) == (1, SEPARATE)
+
+    assert "git merge v7.0.0" in checkout.release("7.0.0 --fixes", IN_python=commit)
     assert set(checkout.recorded(1)) == {checkout.tagged()}
     assert checkout.git("log", "-1", "--format=%s") == "Later"
 
@@ -204,13 +256,12 @@ def test_a_newer_version_is_set_everywhere(tmp_path: pathlib.Path) -> None:
     assert checkout.git("grep", "--fixed-strings", "99.0.0", "--", *carriers) == lines.replace(old, "99.0.0")
     assert 'appVersion: "99.0.0"' in lines.replace(old, "99.0.0")
     assert "\n## 99.0.0 (" in (checkout.path / "CHANGELOG.md").read_text()
-    assert set(checkout.recorded(1)) == {checkout.tagged("99.0.0")}
     assert checkout.git("status", "--porcelain") == ""
     run("cargo", "metadata", "--locked", "--format-version=1", f"--manifest-path={checkout.path}/Cargo.toml")
-    assert checkout.git("show", "v99.0.0", "--stat").count("Cargo.lock") >= 2
+    assert checkout.git("show", checkout.recorded(1)[0], "--stat").count("Cargo.lock") >= 2
 
 
-def test_every_stage_of_both_tiers_is_listed() -> None:
+def test_every_stage_of_all_tiers_is_listed() -> None:
     listed = run(ROOT / "scripts/test", "--list").splitlines()
     sources = "".join(file.read_text() for file in (ROOT / "scripts/testing").iterdir())
     defined = set(re.findall(r"^stage_(\w+)\(\)", sources, re.M)) - {"quick"}
