@@ -87,7 +87,12 @@ fn filter(level: LogLevel) -> Targets {
     };
     // The clients of origins would log statements and their parameters.
     let silent = ["openraft", "tokio_postgres", "hyper_util"].map(|it| (it, LevelFilter::OFF));
-    Targets::new().with_default(level).with_targets(silent)
+    // With little locked memory, each executor warns that it cannot register its buffers, which the lanes do not use.
+    let executors = level.min(LevelFilter::ERROR);
+    Targets::new()
+        .with_default(level)
+        .with_targets(silent)
+        .with_target("glommio::sys::uring", executors)
 }
 
 /// Installs the logger of the process; it follows `loglevel` from now on. The error names the file.

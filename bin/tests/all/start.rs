@@ -35,16 +35,21 @@ fn too_few_files_are_refused_with_how_many_are_needed() {
 
 /// What an ordinary user may lock by default. Those who may lock all they want have no limit to meet.
 #[test]
-fn twenty_lanes_start_within_eight_mebibytes_of_locked_memory() {
+fn many_lanes_start_within_eight_mebibytes_of_locked_memory() {
     const NOBODY: u32 = 65534;
-    let mut shell = Command::new("sh");
-    let script = "ulimit -l 8192 && exec \"$0\" --port 0 --bind 127.0.0.1 --lanes 20";
-    shell.args(["-c", script, env!("CARGO_BIN_EXE_ringlane")]).current_dir("/");
-    if rustix::process::geteuid().is_root() {
-        shell.uid(NOBODY).gid(NOBODY);
+    for lanes in ["20", "256"] {
+        let mut shell = Command::new("sh");
+        let script = "ulimit -l 8192 && exec \"$0\" --port 0 --bind 127.0.0.1 --lanes $1";
+        shell.args(["-c", script, env!("CARGO_BIN_EXE_ringlane"), lanes]).current_dir("/");
+        if rustix::process::geteuid().is_root() {
+            shell.uid(NOBODY).gid(NOBODY);
+        }
+        let text = run_until_ready(&mut shell);
+        assert!(
+            text.contains("Ready to accept connections") && !text.contains("glommio"),
+            "{text}"
+        );
     }
-    let text = run_until_ready(&mut shell);
-    assert!(text.contains("Ready to accept connections"), "{text}");
 }
 
 #[test]
