@@ -23,9 +23,10 @@ from_conda() {
         command -v micromamba >/dev/null || return 1
         say "installing $1 from conda-forge"
         rm -rf "$environment"
-        # Its cache and its list of environments would be in the home directory.
-        CONDA_PKGS_DIRS=$tools/conda/cache XDG_CACHE_HOME=$tools/conda/cache MAMBA_REGISTER_ENVS=false \
-            micromamba create --yes --log-level error --root-prefix "$tools/conda/root" --prefix "$environment" \
+        # It keeps a cache and a list of environments in the home directory, so it gets one with only the user's settings.
+        mkdir -p "$tools/conda/home"
+        cp ~/.condarc ~/.mambarc "$tools/conda/home" 2>/dev/null
+        HOME=$tools/conda/home micromamba create --yes --log-level error --root-prefix "$tools/conda/home/root" --prefix "$environment" \
             --override-channels --channel conda-forge "$1" >/dev/null || return 1
         touch "$environment/installed"
     fi
