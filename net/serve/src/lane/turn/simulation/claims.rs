@@ -10,13 +10,19 @@ use super::world::{COLD_SEED, PASSED, World};
 use super::{SEARCHED_SEEDS, Seeded, run_server, seeds_of};
 
 const REPLICA_DIFFERS: &str = "the replica differs";
+/// With fewer seeds, the share of histories that are too hard to check depends on chance.
+const SEEDS_MIN: usize = 84;
 
 /// The scenarios share a third of the seeds of one part, since these seeds take longer. Some have a replica, cold
 /// values or hot copies.
 #[test]
 fn contending_commands_match_the_model() {
     let (mut rounds, mut undecided) = (0, 0);
-    for number in seeds_of(0).take(seeds_of(0).count().div_ceil(3)) {
+    let count = match seeds_of(0).count() {
+        1 => 1,
+        part => part.div_ceil(3).max(SEEDS_MIN),
+    };
+    for number in (seeds_of(0).start..).take(count) {
         let scenario = Scenario::ALL[number as usize % Scenario::ALL.len()];
         let is_disturbed = matches!(scenario, Scenario::Eviction | Scenario::Full);
         let cold = if number % 5 == 0 && !is_disturbed { COLD_SEED } else { 0 };
