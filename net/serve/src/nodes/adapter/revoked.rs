@@ -16,7 +16,9 @@ use crate::nodes::work::Work;
 /// Reviews requests for the time of one slice. Returns true if some are left.
 pub fn review_sent(state: &mut LaneState) -> bool {
     let (begun, epoch) = (clock::ticks(), state.clients.logins.epoch());
-    if state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.sent_review.needs_pass(epoch)) {
+    if let Some(nodes) = &state.cluster.nodes
+        && nodes.sent_review.needs_pass(epoch, nodes.transport.peers())
+    {
         // The mailer may hold requests that the former users have permitted.
         state.flush_to_peers();
         let Some(nodes) = &mut state.cluster.nodes else { return false };

@@ -1,8 +1,9 @@
-//! These tests check that no node runs a restricted user's script with older rules than the sender's.
+//! These tests check that no node runs a restricted user's command with older rules than the sender's.
 
 use std::time::{Duration, Instant};
 
 use ringlane_access::PubsubDefault;
+use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::settings::SettingsChange;
 
 use super::*;
@@ -73,4 +74,22 @@ fn a_user_of_one_node_is_not_sent_to_another() {
         assert!(replies.contains("TRYAGAIN A restricted user"), "{commands}: {replies}");
     }
     assert_eq!(nodes.ask(&mut client, &format!("INCR {key}")), ":1");
+}
+
+#[test]
+fn a_read_that_waits_for_a_link_is_checked_against_new_users() {
+    let (mut nodes, mut client, key) = cluster(1);
+    let owner = nodes.owner(&key);
+    let state = &mut nodes.nodes[0].lanes[0].state;
+    let peer = state.cluster.nodes.as_ref().map(|it| it.number_of(owner));
+    state.offer_to_close(peer.expect("it is in the table"));
+    nodes.come_to_rest();
+    assert_eq!(nodes.ask(&mut client, &format!("GET {key}")), "");
+
+    (0..2).for_each(|node| set_users(&mut nodes, node, 2, "-get"));
+    nodes.come_to_rest();
+    nodes.link_lanes(member(0, 0), owner, Carries::Requests);
+    nodes.turn_alone(0);
+    nodes.come_to_rest();
+    assert_eq!(client.hear(), "-NOPERM User app has no permissions to run the 'get' command");
 }
