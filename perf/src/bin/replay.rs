@@ -183,7 +183,7 @@ fn run() -> Result<()> {
     replay.run(&trace)?;
     let results = replay.results(&options, &trace, footprint, share)?;
     let markdown = markdown(&results);
-    println!("{markdown}");
+    println!("{markdown}\n{}", costs(&results));
     if share.is_some_and(|bytes| results.held_bytes as f64 > bytes as f64 * HELD_RATIO_MAX) {
         bail!(
             "the server holds more than the LRU cache, so their hit ratios cannot be compared; raise --maxmemory or --object-size"
@@ -616,29 +616,41 @@ fn lru_hit_ratio(trace: &Trace, bytes: u64, unknown: u32) -> f64 {
     hits as f64 / gets.max(1) as f64
 }
 
+fn megabytes(bytes: u64) -> String {
+    format!("{:.1} MB", bytes as f64 / 1e6)
+}
+
+/// The comparison for the page of results.
 fn markdown(results: &Results) -> String {
-    let megabytes = |bytes: u64| format!("{:.1} MB", bytes as f64 / 1e6);
     let lru =
         results.lru_hit_ratio.zip(results.lru_bytes).map_or_else(String::new, |(ratio, bytes)| {
-            format!("; an exact LRU with {} of objects has {ratio:.4}", megabytes(bytes))
+            format!(
+                "\nAn exact LRU with {} of objects has a hit ratio of {ratio:.4}.",
+                megabytes(bytes)
+            )
         });
-    let resident = results
-        .resident_peak_bytes
-        .map_or_else(String::new, |bytes| format!(", resident at most {}", megabytes(bytes)));
     format!(
-        "{}: hit ratio {:.4} seen by the client ({} of {} gets), {:.4} by the server's INFO, with {} of objects{lru}\n\
-         maxmemory {}, used at most {}{resident}; {} keys evicted; footprint {}\n\
-         {:.0} requests a second; {}",
+        "{}: hit ratio {:.4} seen by the client ({} of {} gets), {:.4} by the server's INFO.\n\
+         With a maxmemory of {}, the server holds {} of the trace's {} of objects.{lru}",
         results.trace,
         results.hit_ratio,
         results.hits,
         results.gets,
         results.server_hit_ratio,
-        megabytes(results.held_bytes),
         megabytes(results.maxmemory_bytes),
+        megabytes(results.held_bytes),
+        megabytes(results.footprint_bytes),
+    )
+}
+
+fn costs(results: &Results) -> String {
+    let resident = results
+        .resident_peak_bytes
+        .map_or_else(String::new, |bytes| format!(", resident at most {}", megabytes(bytes)));
+    format!(
+        "used at most {}{resident}; {} keys evicted\n{:.0} requests a second; {}",
         megabytes(results.used_memory_peak_bytes),
         results.evicted_keys,
-        megabytes(results.footprint_bytes),
         results.per_second,
         latency_line(&results.latency),
     )
