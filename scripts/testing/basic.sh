@@ -23,7 +23,7 @@ with_pytest() {
     mapfile -t requirements <"$2"
     from_pypi "$environment" "${requirements[@]}" || return 1
     (cd "$3" && "$tools/$environment/bin/python" -m pytest -q -rfEs --tb=short -p no:cacheprovider \
-        --durations=0 --durations-min=1 "${@:4}")
+        --durations=20 "${@:4}")
 }
 
 stage_peers() {
