@@ -26,17 +26,6 @@ releases=(
     62cc95d9c34a72b740199f0e89628c78604be4ff
 )
 
-# Optimising a server takes ten minutes and changes no format, so `upgrade` and `install` do that only in a soak.
-if [ "$soak" -eq 1 ]; then outside_profile=dev; else outside_profile=release; fi
-
-# install_server DIRECTORY CARGO-ARGUMENT...: installs a server from sources outside this clone. These builds share their
-# dependencies.
-install_server() {
-    CARGO_TARGET_DIR=$target/outside RUSTFLAGS='' CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
-        CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false \
-        cargo install --locked --profile "$outside_profile" --root "$@"
-}
-
 # Prints the released commits and the newest tagged release, or nothing in a shallow clone.
 released_commits() {
     local newest
@@ -45,14 +34,16 @@ released_commits() {
     git rev-parse "${releases[@]}" "$newest^{commit}" | uniq
 }
 
-released_binary() { echo "$tools/released/$outside_profile/${1:0:7}/ringlane"; }
+released_binary() { echo "$tools/released/${1:0:7}/ringlane"; }
 
+# Builds the server of a commit as its users would. The releases share their builds of dependencies.
 build_released_commit() (
     sources=$(mktemp -d) || return 1
     trap 'rm -rf "$sources"' EXIT
     # With the times of their commit, cargo would take the files for those that it has already built.
     git archive "$1" | tar --extract --touch -C "$sources" && cd "$sources" &&
-        SOURCE_COMMIT=$1 install_server installed --path bin && install -D installed/bin/ringlane "$(released_binary "$1")"
+        SOURCE_COMMIT=$1 CARGO_TARGET_DIR=$target/released cargo build --release --locked -p ringlane &&
+        install -D "$target/released/release/ringlane" "$(released_binary "$1")"
 )
 
 stage_upgrade_build() {
@@ -67,7 +58,7 @@ stage_upgrade() {
     for commit in $(released_commits); do arguments+=("--released=$(released_binary "$commit")"); done
     [ ${#arguments[@]} -gt 0 ] ||
         { skip "the released commits are not in this clone's history (git fetch --unshallow)" && return; }
-    with_python_clients tests/upgrade --numprocesses 2 "${arguments[@]}"
+    with_python_clients tests/upgrade "${arguments[@]}"
 }
 
 # The README's first command.
@@ -75,11 +66,13 @@ stage_release_build() { scripts/run --version; }
 
 # Installs the last commit from another directory as docs/install.md says, and starts the installed program.
 stage_install() {
-    local commit version port
+    local commit version port options=()
     commit=$(git rev-parse HEAD) && scratch=$(mktemp -d) && cd "$scratch" || return 1
     trap 'kill $(jobs -p) 2>/dev/null; rm -rf "$scratch"' EXIT
-    unset SOURCE_COMMIT
-    install_server "$scratch" --git "file://$root" ringlane || return 1
+    # Link-time optimisation takes a quarter of an hour, so only a soak waits for it.
+    [ "$soak" -gt 1 ] || options=(--debug)
+    env -u CARGO_TARGET_DIR -u SOURCE_COMMIT \
+        cargo install --git "file://$root" --locked ringlane --root "$scratch" "${options[@]}" || return 1
 
     version=$(bin/ringlane --version)
     [[ $version == "ringlane "*" (${commit:0:8})" ]] || fail "error: '$version' does not show the commit ${commit:0:8}"
