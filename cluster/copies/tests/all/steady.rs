@@ -85,6 +85,20 @@ fn a_lost_append_is_retransmitted_without_a_full_sync() {
 }
 
 #[test]
+fn steady_strong_reads_do_not_hide_a_lost_append() {
+    let mut world = world(true);
+    world.lost = 100;
+    push(&mut world, 1);
+    world.lost = 0;
+    for _ in 0..100 {
+        let node = &mut world.nodes[0];
+        node.replicas.pending_ack(shard_of("key"), false, &mut node.lane.store).unwrap();
+        world.turns(10);
+    }
+    assert_eq!(world.compare(&["key"]), 2);
+}
+
+#[test]
 fn an_append_that_cannot_be_applied_is_not_acknowledged() {
     let mut world = world(true);
     let store = &mut world.nodes[1].lane.store;

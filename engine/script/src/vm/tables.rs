@@ -441,6 +441,21 @@ mod tests {
     use crate::vm::{Style, Vm};
     use crate::watch::{Clocks, TimeLimits, Watch};
 
+    /// Whether Lua's registry has room for another field depends on the number of functions.
+    #[test]
+    fn releasing_a_function_takes_no_memory() {
+        let clocks = Clocks { cpu_ns: || 0, wall_us: || 0, ticks: || 0, log: |_, _| {} };
+        for others in 0..40 {
+            let mut vm = Vm::new(Watch::new(clocks, TimeLimits::default()), 1 << 20);
+            let mut compile = || vm.compile(b"return 1", c"script", Style::Script).ok();
+            assert!((0..others).all(|_| compile().is_some()));
+            let function = compile().expect("it compiles");
+            let before = vm.memory_bytes();
+            vm.release(function);
+            assert_eq!(vm.memory_bytes(), before, "beside {others} functions");
+        }
+    }
+
     #[test]
     fn texts_that_the_compiler_cannot_count_are_refused() {
         let clocks = Clocks { cpu_ns: || 0, wall_us: || 0, ticks: || 0, log: |_, _| {} };
