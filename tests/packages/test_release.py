@@ -165,7 +165,8 @@ def test_each_attempt_runs_only_what_has_not_passed(checkout: Checkout) -> None:
     assert said.endswith("to resume: scripts/release 7.0.0\n")
     (turn,) = set(checkout.recorded(3))
 
-    assert "the clone changed during" in checkout.release(code=1, IN_fuzz="echo >>Cargo.toml")
+    said = checkout.release(code=1, IN_fuzz="echo >>Cargo.toml")
+    assert "the clone changed during 'scripts/test long fuzz'" in said
     assert checkout.recorded() == SEPARATE
 
     assert "to resume" in checkout.release(code=1, PACKAGE_FAILS="yes")
@@ -179,6 +180,7 @@ def test_each_attempt_runs_only_what_has_not_passed(checkout: Checkout) -> None:
 def test_the_final_commit_has_to_pass_ci_and_upgrade(checkout: Checkout) -> None:
     assert "did not pass 'ci'" in checkout.release(code=1, IN_smoke="false")
     assert "did not pass 'ci'" in checkout.release(code=1, IN_python="false")
+    assert "the clone changed during '.ci/run'" in checkout.release(code=1, IN_python="echo >>Cargo.toml")
     assert "these stages ran no test: fmt" in checkout.release(code=1, IN_fmt="skip all")
     assert "did not pass 'upgrade'" in checkout.release(code=1, IN_upgrade="unavailable no tool")
     checkout.fix()
@@ -211,7 +213,10 @@ def test_a_new_candidate_has_to_pass_every_stage_again(checkout: Checkout) -> No
     checkout.release(code=1, IN_fuzz="false")
     candidate = checkout.fix()
     checkout.release("7.0.0 --restart")
-    assert (checkout.recorded(), checkout.recorded(1)[0]) == (SEPARATE + FINAL, candidate)
+    assert checkout.recorded() == SEPARATE + FINAL
+    assert checkout.recorded(1) == [candidate] * len(SEPARATE) + [checkout.tagged()] * len(FINAL)
+    assert checkout.git("merge-base", candidate, "v7.0.0") == candidate
+    assert checkout.git("diff", "--name-only", candidate, "v7.0.0").split() == ["CHANGELOG.md", RECORD]
     assert list(checkout.temporary.iterdir()) == []
 
 
@@ -255,6 +260,7 @@ def test_a_newer_version_is_set_everywhere(tmp_path: pathlib.Path) -> None:
     checkout.release("99.0.0")
     assert checkout.git("grep", "--fixed-strings", "99.0.0", "--", *carriers) == lines.replace(old, "99.0.0")
     assert 'appVersion: "99.0.0"' in lines.replace(old, "99.0.0")
+    assert checkout.recorded(1)[len(SEPARATE) :] == [checkout.tagged("99.0.0")] * len(FINAL)
     assert "\n## 99.0.0 (" in (checkout.path / "CHANGELOG.md").read_text()
     assert checkout.git("status", "--porcelain") == ""
     run("cargo", "metadata", "--locked", "--format-version=1", f"--manifest-path={checkout.path}/Cargo.toml")

@@ -31,11 +31,12 @@ def generate_trace(path):
     return path
 
 
+# The generated trace runs everywhere, so that it is known to work where it is the only one.
+@pytest.mark.parametrize("origin", ["generated", "recorded"] if RECORDED.is_file() else ["generated"])
 @pytest.mark.parametrize("object_bytes", [LARGE_BYTES, SMALL_BYTES])
 @pytest.mark.skipif(not REPLAY.exists(), reason="perf/replay is not built: scripts/test build")
-def test_a_trace_as_a_read_through_cache(tmp_path, object_bytes):
-    is_recorded = object_bytes == SMALL_BYTES and RECORDED.is_file()
-    trace = RECORDED if is_recorded else generate_trace(tmp_path / "zipf.csv")
+def test_a_trace_as_a_read_through_cache(tmp_path, origin, object_bytes):
+    trace = RECORDED if origin == "recorded" else generate_trace(tmp_path / "zipf.csv")
     result = tmp_path / "result.json"
     with Server(maxmemory="64mb") as server, redis.Redis(port=server.port) as client:
         done = subprocess.run(
