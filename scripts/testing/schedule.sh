@@ -7,7 +7,10 @@ select_stages() {
     local name known wanted=
     read -ra known <<<"$1"
     for name in "${@:2}"; do
-        is_among "$name" "${known[@]}" || fail "there is no stage '$name' here; choose from: ${known[*]}"
+        if ! is_among "$name" "${known[@]}"; then
+            ! is_among "$name" "${long_stages[@]}" || fail "'$name' is a long stage; run: scripts/test long $name"
+            fail "there is no stage '$name' here; choose from: ${known[*]}"
+        fi
         wanted+=" $name $(builds_for "$name")"
     done
     selected=()

@@ -181,7 +181,7 @@ def test_the_final_commit_has_to_pass_ci_and_upgrade(checkout: Checkout) -> None
     assert "did not pass 'ci'" in checkout.release(code=1, IN_smoke="false")
     assert "did not pass 'ci'" in checkout.release(code=1, IN_python="false")
     assert "the clone changed during '.ci/run'" in checkout.release(code=1, IN_python="echo >>Cargo.toml")
-    assert "these stages ran no test: fmt" in checkout.release(code=1, IN_fmt="skip all")
+    assert "ran no test: fmt\nfmt skipped 1: all" in checkout.release(code=1, IN_fmt="skip all")
     assert "did not pass 'upgrade'" in checkout.release(code=1, IN_upgrade="unavailable no tool")
     checkout.fix()
     checkout.release("7.0.0 --fixes")
@@ -192,6 +192,18 @@ def test_named_stages_run_first(checkout: Checkout) -> None:
     assert "there is no stage 'fuz'" in checkout.release("7.0.0 fuz", code=1)
     checkout.release("7.0.0 loom python", code=1, IN_fuzz="false")
     assert checkout.recorded() == ["loom", "python", "fuzz"]
+    checkout.release("7.0.0 loom", code=1, IN_loom="false")
+    assert "did not pass: 'long loom'" in checkout.release(code=1, IN_loom="false")
+
+
+def test_variables_can_only_lengthen_the_stages(checkout: Checkout) -> None:
+    check = "[[ $kills = 60 && $RINGLANE_BINARY = $PWD/* && -z ${RINGLANE_SEED:-} ]]"
+    checkout.release(IN_fuzz=check, TEST_SOAK="2", TEST_KILLS="1", TEST_BINARY="/bin/true", RINGLANE_SEED="1")
+
+
+def test_a_listed_line_is_one_stage_also_as_one_argument(checkout: Checkout) -> None:
+    run("env", f"RECORD={checkout.record}", checkout.path / "scripts/test", "long loom")
+    assert checkout.recorded() == ["loom"]
 
 
 def test_another_clone_continues_after_a_fix(checkout: Checkout, tmp_path: pathlib.Path) -> None:
