@@ -135,9 +135,9 @@ fn run(client: &mut Client, commands: &[Command]) -> String {
     }
     bytes.extend(encode(&["EXEC"]));
     client.send(&bytes);
-    for _ in 0..=commands.len() {
-        let queued = client.reply();
-        assert!(queued == "+QUEUED\r\n" || queued == "+OK\r\n", "{queued}");
+    assert_eq!(client.reply(), "+OK\r\n");
+    for _ in commands {
+        assert_eq!(client.reply(), "+QUEUED\r\n");
     }
     client.reply()
 }
