@@ -5,10 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use ringlane_settings::Machine;
+use rustix::thread::{CpuSet, sched_getaffinity};
 
 /// Probes this host. `root` is `/` except in tests.
 pub fn probe(root: &Path) -> Machine {
-    let cores = allowed_cores();
+    let cores = allowed_cores(root);
     let groups = Groups::of(root);
     // A lane that has less than a CPU is put to sleep for the rest of each period, so parts of CPUs get no lane.
     let cpus = (usable_cores(root) as usize).max(1);
@@ -19,18 +20,32 @@ pub fn probe(root: &Path) -> Machine {
 
 /// The cores that the affinity mask and the CPU quota leave to this process.
 pub fn usable_cores(root: &Path) -> f64 {
-    Groups::of(root).cpu_quota().unwrap_or(f64::INFINITY).min(allowed_cores().len() as f64)
+    Groups::of(root).cpu_quota().unwrap_or(f64::INFINITY).min(allowed_cores(root).len() as f64)
 }
 
 /// The memory that is assumed if `/proc` is unreadable. It is small enough to be safe on a small host.
 const MEMORY_UNKNOWN: u64 = 1 << 30;
 
 /// The affinity mask; CPU 0 where it cannot be read.
-fn allowed_cores() -> Vec<usize> {
-    let Ok(mask) = rustix::thread::sched_getaffinity(None) else { return vec![0] };
-    let cores: Vec<usize> =
-        (0..rustix::thread::CpuSet::MAX_CPU).filter(|cpu| mask.is_set(*cpu)).collect();
+fn allowed_cores(root: &Path) -> Vec<usize> {
+    let cores = match sched_getaffinity(None) {
+        Ok(mask) => (0..CpuSet::MAX_CPU).filter(|cpu| mask.is_set(*cpu)).collect(),
+        // The call fails on a host with more CPUs than a `CpuSet` holds.
+        Err(_) => listed_cores(root).unwrap_or_default(),
+    };
     if cores.is_empty() { vec![0] } else { cores }
+}
+
+/// The affinity mask as `/proc` lists it, such as `0-3,8`.
+fn listed_cores(root: &Path) -> Option<Vec<usize>> {
+    let status = fs::read_to_string(root.join("proc/self/status")).ok()?;
+    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
+    let mut cores = Vec::new();
+    for range in list.trim().split(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        cores.extend(first.parse::<usize>().ok()?..=last.parse().ok()?);
+    }
+    Some(cores)
 }
 
 /// A field of a file such as `/proc/meminfo`, in bytes.
@@ -243,6 +258,12 @@ pub mod tests {
             ("sys/fs/cgroup/memory/outer/inner/memory.limit_in_bytes", "2000000\n"),
         ]);
         assert_eq!(host.limits(), (Some(2.0), Some(1_000_000)));
+    }
+
+    #[test]
+    fn the_listed_mask_may_exceed_a_cpu_set() {
+        let host = Host::new(&[("proc/self/status", "Pid:\t1\nCpus_allowed_list:\t0,4-1919\n")]);
+        assert_eq!(listed_cores(&host.0), Some([0].into_iter().chain(4..1920).collect()));
     }
 
     #[test]

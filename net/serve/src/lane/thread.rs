@@ -175,8 +175,10 @@ impl ThreadSetup {
     // Its large temporaries must not stay in the frame of the lane's main loop.
     #[inline(never)]
     fn begin(self) -> Option<Lane> {
+        // `core_affinity` panics on a CPU that its mask cannot hold.
         if let Some(id) = self.core
-            && !core_affinity::set_for_current(core_affinity::CoreId { id })
+            && (id >= libc::CPU_SETSIZE as usize
+                || !core_affinity::set_for_current(core_affinity::CoreId { id }))
         {
             warn!(
                 lane = self.lane.0,
