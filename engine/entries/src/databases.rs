@@ -173,6 +173,8 @@ impl Databases {
     pub fn came(&mut self, physical: u8, expiry: Option<Due>) {
         self.counts[usize::from(physical)].keys += 1;
         self.entries += 1;
+        // An entry of a flushed database is counted again when it is rebuilt, for example by a spill.
+        self.dead += usize::from(self.logical[usize::from(physical)].is_none());
         self.expiry_came(physical, expiry);
     }
 
@@ -270,5 +272,21 @@ impl Databases {
     #[inline]
     pub fn count(&self) -> u8 {
         self.physical.len() as u8
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flushed_entry_that_is_rebuilt_still_counts_as_dead() {
+        let mut databases = Databases::new(2);
+        let physical = databases.physical(Database(0));
+        databases.came(physical, None);
+        databases.flush(Database(0));
+        databases.went(physical, None);
+        databases.came(physical, None);
+        assert_eq!((databases.dead(), databases.keys(Database(0))), (1, 0));
     }
 }
