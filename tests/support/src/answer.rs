@@ -160,6 +160,10 @@ pub fn same(origin: Origin, words: &[Vec<u8>], ours: &Value, theirs: &Value) -> 
         "hgetall" => ours.sorted_pairs() == theirs.sorted_pairs(),
         name if TIMES.contains(&name) => near(name, ours, theirs),
         "object" => match (ours, theirs) {
+            // Only Redis has a packed encoding for hashes whose fields expire.
+            (Value::Bulk(ours), Value::Bulk(theirs)) if ours == b"listpackex" => {
+                origin == Origin::Valkey && theirs == b"hashtable"
+            }
             (Value::Bulk(ours), Value::Bulk(theirs)) => ENCODINGS
                 .iter()
                 .any(|(old, new)| old.as_bytes() == theirs && new.as_bytes() == ours),
