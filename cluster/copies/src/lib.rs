@@ -162,6 +162,17 @@ impl Replicas {
         self.outgoing.slice_bytes = bytes;
     }
 
+    /// Changes this lane's share of the replication logs of a node with so many lanes.
+    pub fn set_log_bytes_max(&mut self, bytes: usize, lanes: u16) {
+        self.log_bytes_max = bytes;
+        self.lane.set_log_bytes_max(self.log_bytes_in_layout(lanes));
+    }
+
+    /// In `single`, one lane keeps the log of the whole node.
+    fn log_bytes_in_layout(&self, lanes: u16) -> usize {
+        self.log_bytes_max.saturating_mul(if self.for_stream.is_some() { lanes.into() } else { 1 })
+    }
+
     /// See `Lane::wait_for_replicas`.
     pub fn wait_for_replicas(&mut self) {
         self.lane.wait_for_replicas();
@@ -217,8 +228,7 @@ impl Replicas {
         self.rounds.restart();
         (self.serves, self.ending, self.shadow, self.memory, self.out) = Default::default();
         self.for_stream = table.is_single().then(VecDeque::new);
-        let log_bytes =
-            self.log_bytes_max.saturating_mul(if table.is_single() { lanes.into() } else { 1 });
+        let log_bytes = self.log_bytes_in_layout(lanes);
         self.lane.restart(LaneLimits { log_bytes, link_bytes: LINK_BYTES_MAX });
         let mut found = ShardSet::default();
         found.extend(self.found.iter().map(|(shard, _)| *shard));

@@ -485,6 +485,19 @@ mod tests {
     }
 
     #[test]
+    fn the_reserve_of_a_former_limit_takes_nothing_from_a_small_one() {
+        let memory = NodeMemory::new(1);
+        let reserve = |bytes: usize| {
+            let store = ringlane_store::Memory { fixed: bytes + (1 << 20), ..Default::default() };
+            memory.lanes[0].publish_store(&store, bytes);
+        };
+        reserve(64 << 20);
+        measure_empty(&memory, 1 << 30);
+        reserve(0);
+        assert!(pool(&memory, 1 << 20, 0, false) >= 2 << 20);
+    }
+
+    #[test]
     fn a_small_lane_keeps_its_own_and_the_large_ones_share_the_rest() {
         assert_eq!(fair_shares(800, &[1000, 1000]), [400, 400]);
         let shares = fair_shares(800, &[10, 5000, 5000, 5000]);

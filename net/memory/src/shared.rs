@@ -82,7 +82,7 @@ impl NodeMemory {
 pub struct LaneMemory {
     /// Bytes that the lane's store takes.
     pub(crate) store: AtomicUsize,
-    /// The part of `store` that does not hold keys.
+    /// The resident part of `store` that does not hold keys.
     pub(crate) fixed: AtomicUsize,
     /// The part of `store` that is set aside, but not resident.
     pub(crate) reserved: AtomicUsize,
@@ -102,7 +102,7 @@ impl LaneMemory {
     #[inline]
     pub fn publish_store(&self, memory: &Memory, reserved_bytes: usize) {
         self.publish_store_total(memory.total());
-        self.fixed.store(memory.fixed, Ordering::Relaxed);
+        self.fixed.store(memory.fixed.saturating_sub(reserved_bytes), Ordering::Relaxed);
         self.reserved.store(reserved_bytes, Ordering::Relaxed);
     }
 

@@ -52,6 +52,19 @@ def test_unequal_nodes_keep_new_keys_within_their_memory(tmp_path, policy):
         assert f"127.0.0.1:{small} limits it" in cluster.page()
 
 
+@pytest.mark.parametrize("layout", ["spread", "single"])
+def test_the_backlog_follows_a_change_of_maxmemory(tmp_path, layout):
+    with Cluster(tmp_path, layout=layout, lanes=2, maxmemory=128 * MB) as cluster:
+        cluster.start_all()
+        with connect(cluster.primary_of_most_shards()) as client:
+            client.config_set("maxmemory", 1024 * MB)
+            assert errors(write(client, [*range(1000)] * 8)) == []
+            until(lambda: client.info("memory")["resident_backlogs"] > 24 * MB)
+            client.config_set("maxmemory", 128 * MB)
+            until(lambda: client.info("memory")["resident_backlogs"] <= 8 * MB)
+            assert client.dbsize() == 1000
+
+
 def test_full_nodes_that_cannot_evict_take_no_replicas_and_say_so(tmp_path):
     with Cluster(tmp_path, 4, maxmemory="128mb", maxmemory_policy="noeviction", lanes=1) as cluster:
         cluster.start_all()

@@ -45,6 +45,9 @@ const BACKLOG_DIVISOR: usize = 4;
 const SLACK_DIVISOR: usize = 8;
 const SLACK_BYTES_MIN: usize = 256 << 10;
 
+/// Under a lowered limit, the logs shrink by this many bytes in each turn.
+const SHRINK_BYTES: usize = 256 << 10;
+
 /// The number of logs that are pruned every `TURN_MS_MAX`.
 const PRUNED_LOGS_MAX: usize = 32;
 
@@ -149,6 +152,8 @@ pub struct Lane<P> {
     links: BTreeMap<Member, Link>,
     probes: Probes,
     limits: LaneLimits,
+    /// What `limits.log_bytes` is being lowered to, or else its value.
+    wanted_log_bytes: usize,
     silent_ms_max: u64,
     resigns: bool,
     journal: Journaling,
@@ -239,6 +244,7 @@ impl<P: Payload> Lane<P> {
             links: BTreeMap::new(),
             probes: Probes::default(),
             limits,
+            wanted_log_bytes: limits.log_bytes,
             silent_ms_max: SILENT_MS,
             resigns: false,
             journal: Journaling::new(),
@@ -254,6 +260,16 @@ impl<P: Payload> Lane<P> {
             patience: self.patience,
             ..Self::new(self.me, limits)
         };
+    }
+
+    /// Changes `LaneLimits::log_bytes`. A lower limit takes effect over the next turns.
+    pub fn set_log_bytes_max(&mut self, bytes: usize) {
+        self.wanted_log_bytes = bytes;
+        self.limits.log_bytes = self.limits.log_bytes.max(bytes);
+    }
+
+    fn are_logs_shrinking(&self) -> bool {
+        self.limits.log_bytes > self.wanted_log_bytes
     }
 
     /// Promises that writes wait while the lane `is_backed_up`. The lane then keeps the groups that replicas need.
@@ -280,7 +296,7 @@ impl<P: Payload> Lane<P> {
 
     /// Whether the next turn is to come at once.
     pub fn has_more(&self) -> bool {
-        self.has_more
+        self.has_more || self.are_logs_shrinking()
     }
 
     /// Whether nothing waits for a time or a reply, so that a turn every `CALM_TURN_MS_MAX` is enough.
@@ -570,6 +586,11 @@ impl<P: Payload> Lane<P> {
         }
         if !self.touched.is_empty() {
             self.send(now, out);
+        }
+        if self.are_logs_shrinking() {
+            let bytes = self.limits.log_bytes.min(self.log_bytes());
+            self.limits.log_bytes = bytes.saturating_sub(SHRINK_BYTES).max(self.wanted_log_bytes);
+            self.trim(now);
         }
         let limit = self.limits.log_bytes;
         if self.is_backed_up() {

@@ -52,6 +52,7 @@ use crate::multi::bulk_commands::BulkCommands;
 use crate::multi::coordinator::coordinators::Coordinators;
 use crate::multi::slot_access::LaneSlotAccess;
 use crate::nodes::reads::ReplicaReads;
+use crate::nodes::replication::log_bytes_max;
 use crate::nodes::role::Role;
 use crate::nodes::state::Nodes;
 use crate::offload::backer::Backer;
@@ -472,6 +473,10 @@ impl LaneState {
                 self.clients.logins.note_new_users();
             }
             self.cluster.role_check.set_users_version(self.config.live.users.version());
+            if let Some(replicas) = self.cluster.nodes.as_mut().and_then(|it| it.replicas_mut()) {
+                let (maxmemory, lanes) = (self.config.live.maxmemory, self.shared.lanes());
+                replicas.set_log_bytes_max(log_bytes_max(maxmemory, lanes), lanes as u16);
+            }
             self.config.limits = limits_of(&self.config.live);
             self.config.handler_limits = HandlerLimits {
                 value_bytes_max: self.config.live.proto_max_bulk_bytes,
