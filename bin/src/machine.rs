@@ -39,9 +39,9 @@ fn allowed_cores(root: &Path) -> Vec<usize> {
 /// The affinity mask as `/proc` lists it, such as `0-3,8`.
 fn listed_cores(root: &Path) -> Option<Vec<usize>> {
     let status = fs::read_to_string(root.join("proc/self/status")).ok()?;
-    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
+    let ranges = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
     let mut cores = Vec::new();
-    for range in list.trim().split(',') {
+    for range in ranges.trim().split(',') {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         cores.extend(first.parse::<usize>().ok()?..=last.parse().ok()?);
     }
