@@ -28,8 +28,8 @@ LANES = (1, 4, 16, 64)
 LAYOUTS = (None, "single", "spread")
 # What keys, values and replicas need while the server is idle.
 NEEDED = ("keys", "tables", "backlogs")
-# An idle node of `spread` exceeds the bound on the rest by up to this factor: docs/decisions/memory-limit.md.
-SPREAD_EXCESS_MAX = 1.35
+# An idle node of `spread` also keeps up to these parts of the limit: docs/decisions/memory-limit.md.
+LINKS_PART, FRAGMENTATION_PART = 1 / 32, 1 / 16
 # Each lane of a full node in `spread` keeps the lanes of the other nodes informed of its room.
 SPREAD_LANES_A_CPU_MAX = 8
 # A command gets OOM after waiting a second for evictions, which a machine with fewer cores than lanes may need.
@@ -165,7 +165,9 @@ class Trial:
 
     def check_idle(self):
         target = (40 + 1.5 * self.scenario.lanes) * MEGABYTE
-        deadline, most = time.monotonic() + 30, 0
+        if self.scenario.layout == "spread":
+            target += (LINKS_PART + FRAGMENTATION_PART) * self.scenario.limit
+        deadline = time.monotonic() + 30
         for port, server in self.servers.items():
             while True:
                 parts, resident = breakdown(port), resident_bytes(server)
@@ -175,10 +177,7 @@ class Trial:
                 time.sleep(0.5)
             print(f"{spare >> 20} MB spare at {port}:", {name: it >> 20 for name, it in parts.items()})
             assert sum(parts.values()) == pytest.approx(resident, rel=0.05)
-            most = max(most, spare)
-        if self.scenario.layout == "spread" and target < most <= SPREAD_EXCESS_MAX * target:
-            pytest.xfail(f"an idle node keeps {most / target:.2f} times the target beside its data")
-        assert most <= target
+            assert spare <= target
 
 
 def play(scenario, directory):
