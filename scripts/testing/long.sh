@@ -10,7 +10,8 @@ kills=${TEST_KILLS:-$((30 * soak))}
 # The long tests in tests/python that a stage of their own runs. The stage `features` runs all others.
 client_tests=(clients/test_client_recovery.py)
 restart_tests=(persistence migration)
-memory_tests=(memory/test_{memory_limit,{lane,save,restart,buffer}_memory,pages,address_space}.py)
+memory_tests=(memory/test_memory_limit.py)
+footprint_tests=(memory/test_{{lane,save,restart,buffer}_memory,pages,address_space}.py)
 region_tests=(regions cluster/test_{scaling,zones,copies}.py)
 value_tests=(values)
 
@@ -36,14 +37,15 @@ released_commits() {
 
 released_binary() { echo "$tools/released/${1:0:7}/ringlane"; }
 
-# Builds the server of a commit as its users would. The releases share their builds of dependencies.
+# Builds the server of a commit with light optimisation. The releases share their builds of dependencies.
 build_released_commit() (
+    settings=(opt-level=1 codegen-units=1 debug=false debug-assertions=false overflow-checks=false incremental=false 'panic="abort"')
     sources=$(mktemp -d) || return 1
     trap 'rm -rf "$sources"' EXIT
     # With the times of their commit, cargo would take the files for those that it has already built.
     git archive "$1" | tar --extract --touch -C "$sources" && cd "$sources" &&
-        SOURCE_COMMIT=$1 CARGO_TARGET_DIR=$target/released cargo build --release --locked -p ringlane &&
-        install -D "$target/released/release/ringlane" "$(released_binary "$1")"
+        SOURCE_COMMIT=$1 CARGO_TARGET_DIR=$target/released cargo build --locked -p ringlane "${settings[@]/#/--config=profile.dev.}" &&
+        install -D "$target/released/debug/ringlane" "$(released_binary "$1")"
 )
 
 stage_upgrade_build() {
@@ -171,15 +173,21 @@ stage_restarts() {
 }
 
 stage_features() {
-    local others=("${client_tests[@]}" "${restart_tests[@]}" "${memory_tests[@]}" "${region_tests[@]}" "${value_tests[@]}")
+    local others=("${client_tests[@]}" "${restart_tests[@]}" "${memory_tests[@]}" "${footprint_tests[@]}")
+    others+=("${region_tests[@]}" "${value_tests[@]}")
     install_redis_py_suite && long_python_tests "${others[@]/#/--ignore=}"
 }
 
-# The long tests of maxmemory. They use the release build, because the code of the test build takes 6 MB more.
-stage_memory() {
+# Tests of memory use the release build, because the code of the test build takes 6 MB more.
+long_memory_tests() { RINGLANE_BINARY=$target/release/ringlane with_python_clients tests/python -m long "$@"; }
+
+# Seeded loads and faults against maxmemory.
+stage_memory() { RINGLANE_SEEDS=${RINGLANE_SEEDS:-$((12 * soak))} long_memory_tests "${memory_tests[@]}"; }
+
+# The memory that lanes, buffers, saves, restarts and compressed pages take.
+stage_footprint() {
     install_pages
-    RINGLANE_SEEDS=${RINGLANE_SEEDS:-$((12 * soak))} RINGLANE_BINARY=$target/release/ringlane \
-        with_python_clients tests/python -m long "${memory_tests[@]}"
+    long_memory_tests "${footprint_tests[@]}"
 }
 
 # The long tests of zones, scaling and regions, with real processes.
@@ -188,11 +196,12 @@ stage_regions() {
         long_python_tests "${region_tests[@]}"
 }
 
-# The long tests of compression and cold storage. Then the comparisons with the peers and the tests of clients run with
-# every string compressed, cold, or both.
+# The long tests of cold storage and compression. One file has most of them, so its tests are distributed too.
+stage_storage() { long_python_tests --dist load --maxschedchunk 1 "${value_tests[@]}"; }
+
+# The comparisons with the peers and the tests of clients, with every string compressed, cold, or both.
 stage_values() {
     local code=0
-    long_python_tests "${value_tests[@]}" || code=1
     local -x RINGLANE_TEST_VALUES
     for RINGLANE_TEST_VALUES in compressed cold compressed,cold; do
         echo "RINGLANE_TEST_VALUES=$RINGLANE_TEST_VALUES"
