@@ -53,6 +53,8 @@ pub(crate) struct Loading {
 /// The search for values to spill.
 #[derive(Default)]
 struct SpillSearch {
+    /// A value has been spilled that the file does not mark as cold.
+    has_spilled: bool,
     /// For each heat, the bytes that may be left to spill. They include values that have been replaced or removed.
     bytes: [usize; HEAT_MAX as usize + 1],
     hand: (usize, Cursor),

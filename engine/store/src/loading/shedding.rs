@@ -10,7 +10,6 @@ use ringlane_entries::memory::slab::RELEASE_UNITS;
 use ringlane_entries::{Entry, Found};
 
 use super::skipped::{Skipped, is_kept_by_name};
-use super::spilling::headroom;
 use super::{Ceiling, HEAT_MAX};
 use crate::{Key, Policy, Removal, Store};
 
@@ -66,15 +65,19 @@ impl Store {
         let (max, may_evict) =
             (self.limits().bytes_max?, self.limits().policy != Policy::NoEviction);
         let excess = self.used_bytes() as i64 - i64::try_from(max).ok()?;
-        // The excess of a store that shares its memory is that of the whole node.
-        let memory = if self.shared_limit().is_some() { self.whole_limit() } else { max };
         Some(LoadPressure {
             excess,
-            slack: (memory / SLACK_PART) as i64,
+            slack: self.load_slack(max) as i64,
             shed_heat: Some(self.loading.lowest_heat).filter(|it| may_evict && *it <= HEAT_MAX),
-            spill_excess: excess + headroom(max) as i64,
+            spill_excess: excess + self.load_headroom(max) as i64,
             spill_heat: self.spill_heat(),
         })
+    }
+
+    pub(super) fn load_slack(&self, bytes_max: usize) -> usize {
+        // The excess of a store that shares its memory is that of the whole node.
+        let memory = if self.shared_limit().is_some() { self.whole_limit() } else { bytes_max };
+        memory / SLACK_PART
     }
 
     fn whole_limit(&self) -> usize {

@@ -29,11 +29,19 @@ impl Spilling {
     }
 }
 
-pub(super) fn headroom(bytes_max: usize) -> usize {
-    (bytes_max / HEADROOM_PART).min(HEADROOM_BYTES_MAX)
-}
-
 impl Store {
+    /// The bytes that a load keeps free under this limit, or a negative number if it may exceed the limit.
+    ///
+    /// The journal of a cluster node marks the values that were cold. If the load spills another, the primary does not know
+    /// that, and its next patch of the value costs a full sync. So the first such spill gets the same slack as shedding.
+    pub(super) fn load_headroom(&self, bytes_max: usize) -> isize {
+        if self.spills.is_used() && !self.loading.search.has_spilled && self.skipped_keys() == 0 {
+            -self.load_slack(bytes_max).cast_signed()
+        } else {
+            (bytes_max / HEADROOM_PART).min(HEADROOM_BYTES_MAX).cast_signed()
+        }
+    }
+
     /// Does about `units` of the work of freeing some memory. In the end the store either takes less memory or can spill
     /// nothing of that heat.
     pub fn spill_loaded(&mut self, spilling: &mut Spilling, units: usize) -> TaskStatus {
@@ -46,7 +54,13 @@ impl Store {
     /// stand for a large value.
     pub(super) fn spill_if_crowded(&mut self, units: usize) -> TaskStatus {
         let Some(max) = self.limits().bytes_max else { return TaskStatus::Done };
-        self.spill_down_to(max - headroom(max) / 2, HEAT_MAX, units)
+        let headroom = self.load_headroom(max);
+        let target = max.saturating_add_signed(-headroom.min(headroom / 2));
+        // The values that the journal marks as cold go first.
+        match self.spill_queued(units) {
+            TaskStatus::Done => self.spill_down_to(target, HEAT_MAX, units),
+            status @ (TaskStatus::Busy | TaskStatus::Waiting) => status,
+        }
     }
 
     /// Whether the cold file takes values now, or is likely to soon.
@@ -123,6 +137,7 @@ impl Store {
                 let weight = store.weight(found);
                 match store.replaying(|store| cold::spill_found(store, found)) {
                     Spill::Done => {
+                        store.loading.search.has_spilled |= own_heat > 0;
                         store.loading.search.note_spilled(own_heat, weight);
                         bytes = bytes.saturating_sub(weight);
                         used += store.cold.take_spill_units();

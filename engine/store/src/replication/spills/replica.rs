@@ -5,7 +5,7 @@ use ringlane_cold as cold;
 use ringlane_entries::Found;
 use ringlane_entries::cursor::Cursor;
 
-use crate::{Key, Misfit, Spill, SpillRoom, Store};
+use crate::{Key, Misfit, Spill, SpillRoom, Store, TaskStatus};
 
 impl Store {
     /// Sets whether the values of replicas stay in memory, because the disk keeps losing them.
@@ -68,15 +68,33 @@ impl Store {
         let mut used = 0;
         self.cold.take_spill_units();
         while used < budget && self.is_spill_backlog_due() {
-            used += if let Some((database, key)) = self.spills.pop() {
-                1 + self
-                    .find(&self.key(database, &key))
-                    .map_or(0, |found| self.spill_if_marked(found))
-            } else {
-                self.scan_for_backlog(budget - used)
-            };
+            used +=
+                self.spill_next_queued().unwrap_or_else(|| self.scan_for_backlog(budget - used));
         }
         used
+    }
+
+    /// Spills all values that are queued for the disk, and waits while it lags.
+    pub(crate) fn spill_queued(&mut self, budget: usize) -> TaskStatus {
+        let mut used = 0;
+        self.cold.take_spill_units();
+        while !self.spills.queue.is_empty() && self.can_spill_replicas() {
+            if self.is_cold_lagging() {
+                self.cold.refuse_spill();
+                return TaskStatus::Waiting;
+            } else if used >= budget {
+                return TaskStatus::Busy;
+            }
+            used += self.spill_next_queued().unwrap_or(0);
+        }
+        TaskStatus::Done
+    }
+
+    /// Returns the units used, or None if the queue is empty.
+    fn spill_next_queued(&mut self) -> Option<usize> {
+        let (database, key) = self.spills.pop()?;
+        let found = self.find(&self.key(database, &key));
+        Some(1 + found.map_or(0, |found| self.spill_if_marked(found)))
     }
 
     /// Scans one segment of a shard that has a backlog.

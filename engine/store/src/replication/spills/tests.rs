@@ -5,8 +5,8 @@ use ringlane_base::{Database, Shard};
 
 use crate::tests::small_store;
 use crate::{
-    Changed, ColdOptions, Detail, Effect, Expiry, Listener, Misfit, Name, NewValue, NoticeClasses,
-    Role, Spill, Store, TestDisk,
+    Changed, ColdOptions, Detail, Effect, Expiry, Limits, Listener, Misfit, Name, NewValue,
+    NoticeClasses, Role, Spill, Store, TaskStatus, TestDisk,
 };
 
 const DATABASE: Database = Database(0);
@@ -61,6 +61,29 @@ fn only_the_first_patch_after_a_spill_sends_the_whole_value() {
         });
         assert_eq!(is_whole, [true, false]);
     }
+}
+
+#[test]
+fn a_load_with_a_slow_disk_spills_only_the_marked_values_if_the_others_fit() {
+    let (mut store, mut disk) = (store(), TestDisk::new(1));
+    store.begin_whole(|_| true);
+    store.begin_loading(true);
+    let bytes_max = Some(store.memory().total() + (2 << 20));
+    store.set_limits(Limits { bytes_max, ..Limits::default() });
+    for number in 0..5000 {
+        while store.prepare_load(100) != TaskStatus::Done {
+            disk.step(&mut store);
+        }
+        let name = number.to_string();
+        let key = Name { database: DATABASE, bytes: name.as_bytes() };
+        store.apply(&Effect::Text { key, text: &VALUE, expiry: None }).unwrap();
+        if number >= 1000 {
+            store.apply(&Effect::Spill { key }).unwrap();
+        }
+        assert!(store.spill_backlog_bytes() <= VALUE.len());
+    }
+    disk.settle(&mut store);
+    assert_eq!(store.cold_usage().keys, 4000);
 }
 
 #[test]
