@@ -181,7 +181,8 @@ def test_the_final_commit_has_to_pass_ci_and_upgrade(checkout: Checkout) -> None
     assert "did not pass 'ci'" in checkout.release(code=1, IN_smoke="false")
     assert "did not pass 'ci'" in checkout.release(code=1, IN_python="false")
     assert "the clone changed during '.ci/run'" in checkout.release(code=1, IN_python="echo >>Cargo.toml")
-    assert "ran no test: fmt\nfmt skipped 1: all" in checkout.release(code=1, IN_fmt="skip all")
+    said = checkout.release(code=1, IN_fmt="skip all")
+    assert "these stages ran no test: fmt\nfmt skipped 1: all" in said
     assert "did not pass 'upgrade'" in checkout.release(code=1, IN_upgrade="unavailable no tool")
     checkout.fix()
     checkout.release("7.0.0 --fixes")
