@@ -28,7 +28,8 @@ LANES = (1, 4, 16, 64)
 LAYOUTS = (None, "single", "spread")
 # What keys, values and replicas need while the server is idle.
 NEEDED = ("keys", "tables", "backlogs")
-# An idle node of `spread` also keeps up to these parts of the limit: docs/decisions/memory-limit.md.
+FEW_LANES_MAX = 4
+# With more lanes, an idle node of `spread` also keeps up to these parts of the limit: docs/decisions/memory-limit.md.
 LINKS_PART, FRAGMENTATION_PART = 1 / 32, 1 / 16
 # Each lane of a full node in `spread` keeps the lanes of the other nodes informed of its room.
 SPREAD_LANES_A_CPU_MAX = 8
@@ -165,7 +166,7 @@ class Trial:
 
     def check_idle(self):
         target = (40 + 1.5 * self.scenario.lanes) * MEGABYTE
-        if self.scenario.layout == "spread":
+        if self.scenario.layout == "spread" and self.scenario.lanes > FEW_LANES_MAX:
             target += (LINKS_PART + FRAGMENTATION_PART) * self.scenario.limit
         deadline = time.monotonic() + 30
         for port, server in self.servers.items():
