@@ -1,8 +1,10 @@
 //! This module starts a server from its settings and runs it until it stops.
 
 use std::io::Write;
-use std::process;
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use std::{process, thread};
 
 use ringlane_base::HashSeed;
 use ringlane_cluster_control::Options;
@@ -23,6 +25,8 @@ use crate::sentinel;
 use crate::signals::Signals;
 use crate::systemd;
 use crate::{allocator, import};
+
+const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Serves until a signal or `SHUTDOWN` ends it. The error is one line that says what to change.
 pub fn serve(
@@ -54,7 +58,7 @@ pub fn serve(
         }
         None => HttpListeners::none(),
     };
-    let (mut server, node) = start_server(settings, sources)?;
+    let (server, node) = start_server(settings, sources)?;
     let (node, options) = node.unzip();
     let started = origins.start(settings, server.lanes());
     let announcer =
@@ -86,13 +90,13 @@ pub fn serve(
         settings: Arc::clone(settings),
     };
     signal_handler.start().map_err(|error| format!("cannot start the signal thread: {error}"))?;
-    let loaded = load(&mut server, node.as_deref(), settings);
-    if loaded == Ok(true) {
+    let loaded = load_and_announce(&server, node.as_deref(), settings, || {
         announce(&server, &http, settings);
         if let Some(Err(error)) = background.map(Background::ready) {
             tracing::warn!(%error, "could not detach from the command that started the server");
         }
-    } else {
+    });
+    if loaded != Ok(true) {
         server.stopper().stop();
     }
     // From here on this thread only waits.
@@ -104,12 +108,41 @@ pub fn serve(
     failure.or_else(|| node?.failure().map(str::to_owned)).map_or(Ok(()), Err)
 }
 
-/// Loads the data, and begins to follow the setting `replicaof`. Returns false if the server was told to stop meanwhile.
-fn load(
-    server: &mut Server,
+/// A node that cannot load its journal waits for the other nodes. It announces itself before that, because whoever has started
+/// it may start those only afterwards.
+fn load_and_announce(
+    server: &Server,
     node: Option<&Node>,
     settings: &Arc<Settings>,
+    announce: impl FnOnce() + Send,
 ) -> Result<bool, String> {
+    let mut announce = Some(announce);
+    let is_serving = thread::scope(|scope| {
+        let ((_loading, loaded), lanes, announce) =
+            (mpsc::channel::<()>(), server.lanes(), &mut announce);
+        let watch = move || {
+            while loaded.recv_timeout(LOAD_POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if let Some(announce) = announce.take_if(|_| lanes.has_load_failed()) {
+                    return announce();
+                }
+            }
+        };
+        if node.is_some() && settings.live().append_only {
+            let watcher = thread::Builder::new().spawn_scoped(scope, watch);
+            watcher.map_err(|error| {
+                format!("cannot start the thread that watches the load: {error}")
+            })?;
+        }
+        load(server, node, settings)
+    })?;
+    if let Some(announce) = announce.filter(|_| is_serving) {
+        announce();
+    }
+    Ok(is_serving)
+}
+
+/// Loads the data, and begins to follow the setting `replicaof`. Returns false if the server was told to stop meanwhile.
+fn load(server: &Server, node: Option<&Node>, settings: &Arc<Settings>) -> Result<bool, String> {
     let (lanes, _extension) = (server.lanes(), systemd::extend_timeout());
     let is_serving = node
         .map_or(Ok(()), Node::load_standalone_keys)

@@ -109,7 +109,8 @@ with_seeds() { RINGLANE_SEEDS=$((($1 * simulation_seeds + 999) / 1000)) rust_tes
 
 run_seeded_tests() {
     local backend code=0 model_operations=$((3000 * simulation_seeds))
-    TEST_NODES=100 with_seeds 20 --test seeds -- zones_fail many_nodes the_load_is || code=1
+    TEST_NODES=100 with_seeds 20 --test seeds -- zones_fail many_nodes the_load_is a_full_cache || code=1
+    with_seeds 100 --test seeds -- slow_and_frozen || code=1
     with_seeds 1000 --test recovery --lib -- random_faults journal::tests::crashes lane::turn::stepped || code=1
     with_seeds 100 --lib -- cluster_tests::caching::no_seed shared_links::seeds || code=1
     with_seeds 40 --lib -- tests::{cold,compression}::model || code=1

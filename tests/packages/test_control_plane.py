@@ -683,3 +683,26 @@ def test_a_manifest_applies_over_the_released_one(
     assert objects() == before
     assert not namespace.uids("pods").items() & old_pods.items()
     assert not lost(pods.client(**login))
+
+
+def test_the_password_is_rotated_as_the_manual_says(release: Release, namespace: Namespace, pods: Pods) -> None:
+    def values(password: str) -> Values:
+        namespace.add_secret(password, {"password": password, "cluster-password": "nodes"})
+        return CLUSTER | {"auth": {"existingSecret": password}}
+
+    def is_reported() -> bool:
+        return "--change-password" in pods.await_health()
+
+    release.install(values("first"))
+    pods.await_rollout()
+    fill(pods.client(password="first"))
+    pods.client(password="first").execute_command("ACL SETUSER default >second")
+    release.upgrade(values("third"))
+    pods.await_rollout()
+    pods.until(is_reported)
+    pods.execute("ringlane-0", "ringlane", "cluster", "apply", "--change-password", "--pass", "second")
+    assert not lost(pods.client(password="third"))
+    for old in ("first", "second"):
+        with pytest.raises(redis.AuthenticationError):
+            pods.client(password=old).ping()
+    pods.until(lambda: not is_reported())

@@ -65,6 +65,11 @@ impl Backup {
         job.progress.set_stall_cause(format!("waiting for the disk of {}", directory.display()));
         job.check()?;
         directory.finish(&mut manifest)?;
+        if first.is_in_cluster {
+            job.progress.note(
+                "a backup has no users; if the cluster has any, keep the output of ACL LIST too",
+            );
+        }
         let files = manifest.files();
         Ok(format!(
             "{} keys backed up to {} ({} in {} {})\n",

@@ -9,15 +9,15 @@ use ringlane_cluster_control::Question;
 use ringlane_settings::Settings;
 
 use super::command::{Action, Asking};
-use super::seeds::{Difference, Differences, Seeds, Values, Words};
+use super::seeds::{DEFAULT_USER, Difference, Differences, Seeds, Values, Words};
 use crate::locator::{Access, Locator, Session};
 
 const AFTER_HELP: &str = "\
 If the settings define any class, the cluster's other classes are removed, and the same goes for users except default. \
 Whatever the settings do not mention stays as it is. The login needs the right to run INFO, CONFIG, CLASS and ACL.";
 
-const OTHER_PASSWORD: &str = "Note: the node has another requirepass, which this command does not change. Use CONFIG SET \
-    requirepass (docs/security.md#users-of-a-cluster).\n";
+const OTHER_PASSWORD: &str = "Note: the node has another requirepass, which this command changes only with \
+    --change-password (docs/security.md#users-of-a-cluster).\n";
 
 /// The timeout for connecting and for each reply. A change of the Raft log gives up sooner.
 const REPLY_MAX: Duration = Duration::from_secs(15);
@@ -31,6 +31,7 @@ const REPLICATION_MAX: Duration = Duration::from_secs(600);
 pub struct Apply {
     is_dry_run: bool,
     changes_layout: bool,
+    changes_password: bool,
 }
 
 impl Apply {
@@ -39,7 +40,11 @@ impl Apply {
         let command = Command::new(name)
             .about("Give the cluster the classes, users, copies and layout of a node's settings")
             .arg(flag("dry-run", "Only show the differences"))
-            .arg(flag("change-layout", "Allow a change of the layout, which is refused otherwise"));
+            .arg(flag("change-layout", "Allow a change of the layout, which is refused otherwise"))
+            .arg(flag(
+                "change-password",
+                "Make requirepass the only password of the user default; log in with the old one",
+            ));
         Locator::complete(command, "cluster apply", AFTER_HELP)
     }
 
@@ -48,6 +53,7 @@ impl Apply {
         match word {
             "--dry-run" => self.is_dry_run = true,
             "--change-layout" => self.changes_layout = true,
+            "--change-password" => self.changes_password = true,
             _ => return false,
         }
         true
@@ -59,7 +65,7 @@ impl Apply {
     /// The cluster cannot be reached or refuses a change. The changes before that one have been made.
     pub fn run(self, locator: &Locator, settings: &Settings) -> Result<String, String> {
         let configured = Seeds::configured(settings);
-        if configured.is_empty() {
+        if configured.is_empty() && !(self.changes_password && configured.has_password()) {
             return Err(
                 "the settings have no class, user, copies or layout: name the node's settings file"
                     .to_owned(),
@@ -83,11 +89,8 @@ impl Apply {
             layout = status.layout.or(layout);
         }
         let cluster = Seeds::new(&classes, users, config.remove("copies"), layout);
-        let differences = configured.differences(&cluster);
-        if !settings.declares_default_user()
-            && let Some(password) = &settings.live().requirepass
-            && !cluster.has_default_password(password.reveal())
-        {
+        let mut differences = configured.differences(&cluster);
+        if differences.password.take_if(|_| !self.changes_password).is_some() {
             crate::print(OTHER_PASSWORD)?;
         }
         let lines = describe(&differences);
@@ -99,7 +102,7 @@ impl Apply {
         if self.is_dry_run {
             return Ok("Nothing was changed.\n".to_owned());
         }
-        let Differences { classes, users, copies, layout } = differences;
+        let Differences { classes, users, password, copies, layout } = differences;
         if layout.is_some() && !self.changes_layout {
             return Err(
                 "nothing was changed, because another layout affects which programs work: add \
@@ -122,6 +125,9 @@ impl Apply {
             session = access.open()?;
         }
         change_copies(&mut session, &fewer)?;
+        if let Some(rule) = password {
+            send(&mut session, "ACL", &[b"SETUSER", DEFAULT_USER, b"resetpass", &rule], &[])?;
+        }
         change_users(&mut session, users)?;
         Ok("The cluster now has these settings.\n".to_owned())
     }
@@ -149,7 +155,9 @@ fn describe(differences: &Differences) -> Vec<String> {
         let Values { configured, in_cluster } = values.as_ref()?;
         Some(format!("change {name}: {in_cluster} -> {configured}"))
     });
-    classes.chain(differences.users.iter().map(|user| line("user", user))).chain(values).collect()
+    let users = differences.users.iter().map(|user| line("user", user));
+    let password = differences.password.iter().map(|_| "change requirepass".to_owned());
+    classes.chain(users).chain(password).chain(values).collect()
 }
 
 /// Refuses classes whose origins the running node lacks, before any other class has been removed.

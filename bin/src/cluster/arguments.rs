@@ -35,7 +35,7 @@ Examples:
   ringlane cluster weights cache1=2 cache2=1  give cache1 twice the share of cache2";
 
 /// The name, the summary and the further help of each subcommand.
-const SUBCOMMANDS: [(&str, &str, &str); 8] = [
+const SUBCOMMANDS: [(&str, &str, &str); 9] = [
     ("status", "Show the cluster's health, its nodes and any warnings", ""),
     ("watch", "Show the status again whenever it changes", ""),
     (
@@ -68,6 +68,11 @@ const SUBCOMMANDS: [(&str, &str, &str); 8] = [
         "With spread, every node is the primary of some shards. With single, one node is the primary of all keys and \
          behaves like a standalone server. A change loses no write, and commands wait for a moment while it is \
          made. If it cannot be made, the error says why and nothing changes.",
+    ),
+    (
+        "clear-losses",
+        "End the warning and the alert about shards that have lost their keys",
+        "It changes no key. The next loss raises them again.",
     ),
     (
         "takeover",
@@ -194,6 +199,7 @@ pub fn read(matches: &ArgMatches) -> Result<Asking, String> {
                 weights: options.get_many("weights").expect("it is required").cloned().collect(),
             },
             "layout" => Action::Layout { layout: text("layout") },
+            "clear-losses" => Action::ClearLosses,
             "takeover" => Action::Takeover,
             APPLY => return Err(format!("put the options after `cluster {APPLY}`")),
             _ => unreachable!("clap accepts no other subcommand"),

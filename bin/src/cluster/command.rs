@@ -64,6 +64,7 @@ pub enum Action {
     Layout {
         layout: Option<String>,
     },
+    ClearLosses,
     Takeover,
 }
 
@@ -120,6 +121,10 @@ impl Asking {
                     let _ = writeln!(io::stderr(), "{NOW_SPREAD}");
                 }
                 status
+            }
+            Action::ClearLosses => {
+                self.status_of_leader()?;
+                self.ask(Question::ClearLosses)?
             }
             Action::Takeover => {
                 let status = self.ask(Question::Takeover)?;

@@ -27,6 +27,9 @@ const VOTE_MAX: Duration = Duration::from_secs(2);
 /// How long it then waits until the lanes of other nodes know that it stops. Only a node that hangs takes so long.
 const LEAVE_MAX: Duration = Duration::from_secs(2);
 
+/// How long all other nodes must have been stopping before a node with a journal gives up its handover.
+const ALL_STOP_MIN: Duration = Duration::from_millis(500);
+
 /// A running node.
 pub struct Node {
     lanes: Lanes,
@@ -168,7 +171,10 @@ impl Node {
     /// Hands over this node's primaries, and waits until other nodes have its data and its vote. If keys are lost
     /// nevertheless, that is recorded as the node's failure.
     pub fn hand_over(&self, deadline: Instant) {
-        self.wait_for_others(deadline);
+        if !self.wait_for_others(deadline) {
+            tracing::info!("no other node stays to take over, so the keys stay in the journals");
+            return;
+        }
         let shards = self.leadership.last_replicas();
         if shards > 0 && self.lanes.has_journal() {
             tracing::warn!(
@@ -184,21 +190,33 @@ impl Node {
         }
     }
 
-    fn wait_for_others(&self, deadline: Instant) {
+    /// Returns false if the whole cluster is stopping, and this node's journal has its keys.
+    fn wait_for_others(&self, deadline: Instant) -> bool {
         self.lanes.resign();
-        while !self.lanes.are_spare() || !self.leadership.successors_answer() {
+        let (mut checked_at, mut did_all_stop) = (Instant::now(), false);
+        while !self.lanes.has_load_failed()
+            && (!self.lanes.are_spare() || !self.leadership.successors_answer())
+        {
+            if self.lanes.has_journal() && checked_at.elapsed() >= ALL_STOP_MIN {
+                let do_all_stop = self.leadership.do_all_others_stop();
+                if did_all_stop && do_all_stop {
+                    return false;
+                }
+                (checked_at, did_all_stop) = (Instant::now(), do_all_stop);
+            }
             if Instant::now() >= deadline {
                 tracing::warn!(
                     "shutdown-timeout expired before the handover finished: recent writes, and keys without another \
                      replica, may be lost"
                 );
-                return;
+                return true;
             }
             thread::sleep(POLL_INTERVAL);
         }
         self.leadership.step_down();
         wait_until(deadline.min(Instant::now() + VOTE_MAX), || !self.leadership.has_spare_vote());
         wait_until(deadline.min(Instant::now() + LEAVE_MAX), || self.lanes.leave());
+        true
     }
 
     /// Returns why the control plane failed, or which data is lost when the node exits.

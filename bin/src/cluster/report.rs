@@ -265,11 +265,17 @@ fn problems(status: &Status) -> Vec<String> {
         let stale = stale_reads(status).map(|reads| format!("{ONLY_READS} {reads}"));
         return vec![stale.unwrap_or_else(|| NO_LEADER.to_owned())];
     }
-    let is_missing = |node: &&NodeStatus| {
-        node.lives == Some(false) && (node.standing == StandingStatus::Serves || node.votes)
-    };
-    let nodes = status.nodes.iter().filter(is_missing);
-    let nodes = nodes.map(|node| format!("{} is down.", node.address));
+    let expected = status.nodes.iter().filter(|node| node.is_expected());
+    let nodes = expected.filter_map(|NodeStatus { address, lives, .. }| match lives {
+        Some(false) => Some(format!("{address} is down.")),
+        None if status.is_from_leader() => {
+            Some(format!("The state of {address} is not known yet."))
+        }
+        Some(true) | None => None,
+    });
+    let lags = status.nodes.iter().filter_map(|node| {
+        Some(format!("A replica is {} ms behind {}.", node.excessive_lag_ms()?, node.address))
+    });
     let loading = status.nodes.iter().filter(|node| node.loading);
     let nodes =
         nodes.chain(loading.map(|node| format!("{} is loading its journal.", node.address)));
@@ -279,7 +285,7 @@ fn problems(status: &Status) -> Vec<String> {
     let journals = journals.map(|address| format!("{address} runs without its journal."));
     let alerts = status.alerts.iter().filter(|alert| alert.degrades);
     let alerts = alerts.map(|alert| format!("The alert {} is firing.", alert.name));
-    let ShardsStatus { total, led, whole, moving, down } = status.shards;
+    let ShardsStatus { total, led, whole, moving, down, .. } = status.shards;
     let counts = [
         (down.max(total.saturating_sub(led)), ["has", "have"], "no primary"),
         (total.saturating_sub(whole), ["is", "are"], "under-replicated"),
@@ -291,7 +297,7 @@ fn problems(status: &Status) -> Vec<String> {
     });
     let leader = (!status.is_from_leader()).then(|| SILENT_LEADER.to_owned());
     let causes = leader.into_iter().chain(nodes).chain(links).chain(journals);
-    causes.chain(shards).chain(stale_reads(status)).chain(alerts).collect()
+    causes.chain(shards).chain(lags).chain(stale_reads(status)).chain(alerts).collect()
 }
 
 /// Says what a node without a lease still answers.
@@ -408,7 +414,8 @@ mod tests {
 
     #[test]
     fn the_summary_gives_the_verdict_then_the_causes_then_the_effects() {
-        let healthy = ShardsStatus { total: 1024, led: 1024, whole: 1024, moving: 0, down: 0 };
+        let healthy =
+            ShardsStatus { total: 1024, led: 1024, whole: 1024, moving: 0, down: 0, lost: 0 };
         for (shards, lives, expected) in [
             (healthy, Some(true), "OK: all 1024 shards are fully replicated."),
             (

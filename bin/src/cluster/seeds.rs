@@ -1,6 +1,6 @@
 //! This module compares the *seeds* with what a cluster has. These are the settings that only a new cluster takes from
-//! its nodes: the classes, the users, `copies` and `layout`. The status warns of the differences, and `ringlane cluster
-//! apply` removes them.
+//! its nodes: the classes, the users, `requirepass`, `copies` and `layout`. The status warns of the differences, and
+//! `ringlane cluster apply` removes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,10 @@ use ringlane_settings::Settings;
 use ringlane_store::Class;
 use sha2::{Digest, Sha256};
 
-const DEFAULT_USER: &[u8] = b"default";
+pub const DEFAULT_USER: &[u8] = b"default";
+
+const OTHER_PASSWORD: &str =
+    "a requirepass that is not the password in force, and is applied only with --change-password";
 
 /// A warning names at most this many classes or users.
 const NAMES_MAX: usize = 6;
@@ -23,6 +26,8 @@ type Definitions = BTreeMap<Vec<u8>, Words>;
 pub struct Seeds {
     classes: Definitions,
     users: Definitions,
+    /// The rule that gives a user the password of `requirepass`, unless `users` define `default`.
+    password: Option<Vec<u8>>,
     copies: Option<String>,
     layout: Option<String>,
 }
@@ -30,6 +35,8 @@ pub struct Seeds {
 pub struct Differences {
     pub classes: Vec<Difference>,
     pub users: Vec<Difference>,
+    /// The rule for `requirepass`, if `default` is on and does not have that password.
+    pub password: Option<Vec<u8>>,
     pub copies: Option<Values>,
     pub layout: Option<Values>,
 }
@@ -53,12 +60,14 @@ impl Seeds {
         let declares_default = settings.declares_default_user();
         let users = live.users.iter().filter(|it| declares_default || it.name() != DEFAULT_USER);
         let given = |name: &[u8]| settings.get(&[name]).pop().map(|(_, value)| value);
-        Self::new(
+        let password = live.requirepass.as_ref().filter(|_| !declares_default);
+        let seeds = Self::new(
             live.classes.all(),
             users.map(|user| user.line()),
             given(b"copies").filter(|_| settings.was_copies_given()),
             given(b"layout").filter(|_| settings.was_layout_given()),
-        )
+        );
+        Self { password: password.map(|it| password_rule(it.reveal())), ..seeds }
     }
 
     /// `users` are the lines of ACL LIST.
@@ -76,19 +85,16 @@ impl Seeds {
             Some((words.next()?, words.collect()))
         };
         let users = users.into_iter().filter_map(user).collect();
-        Self { classes: classes.iter().map(class).collect(), users, copies, layout }
+        Self { classes: classes.iter().map(class).collect(), users, password: None, copies, layout }
     }
 
+    /// Whether there is nothing but perhaps a password.
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        *self == Self { password: self.password.clone(), ..Self::default() }
     }
 
-    /// Whether the user `default` has this password.
-    pub fn has_default_password(&self, password: &str) -> bool {
-        let rule = Sha256::digest(password)
-            .iter()
-            .fold("#".to_owned(), |text, byte| format!("{text}{byte:02x}"));
-        self.users.get(DEFAULT_USER).is_some_and(|rules| rules.contains(&rule.into_bytes()))
+    pub fn has_password(&self) -> bool {
+        self.password.is_some()
     }
 
     pub fn differences(&self, cluster: &Self) -> Differences {
@@ -99,7 +105,12 @@ impl Seeds {
         let mut users = compare(&self.users, &cluster.users);
         // Settings that omit this user leave it as it is.
         users.retain(|it| it.name != DEFAULT_USER || it.configured.is_some());
+        let default = cluster.users.get(DEFAULT_USER).filter(|it| it.iter().any(|it| it == b"on"));
         Differences {
+            password: self
+                .password
+                .clone()
+                .filter(|it| default.is_some_and(|all| !all.contains(it))),
             classes: compare(&self.classes, &cluster.classes),
             users,
             copies: values(&self.copies, &cluster.copies),
@@ -124,8 +135,14 @@ impl Differences {
             let Values { configured, in_cluster } = values.as_ref()?;
             Some(format!("{name} {configured} instead of the cluster's {in_cluster}"))
         });
-        kinds.chain(values).collect()
+        let password = self.password.as_ref().map(|_| OTHER_PASSWORD.to_owned());
+        kinds.chain(password).chain(values).collect()
     }
+}
+
+fn password_rule(password: &str) -> Vec<u8> {
+    let digest = Sha256::digest(password);
+    digest.iter().fold("#".to_owned(), |text, byte| format!("{text}{byte:02x}")).into_bytes()
 }
 
 fn compare(configured: &Definitions, in_cluster: &Definitions) -> Vec<Difference> {

@@ -21,7 +21,7 @@ use super::unapplied::Unapplied;
 use crate::machine;
 
 /// The settings that should be the same on all nodes, besides the origins.
-const COMMON_SETTINGS: [&[u8]; 2] = [b"maxmemory-policy", b"cold-size"];
+const COMMON_SETTINGS: [&[u8]; 3] = [b"maxmemory-policy", b"cold-size", b"evict-on-shutdown"];
 
 #[derive(Debug)]
 pub struct NodeSettings {
@@ -103,6 +103,10 @@ impl LiveOptions for NodeSettings {
         let mut common = self.settings.get(&COMMON_SETTINGS);
         common.push(("the origins".to_owned(), self.origins.clone()));
         CommonSettings::new(common)
+    }
+
+    fn evicts_on_shutdown(&self) -> bool {
+        self.settings.live().evicts_on_shutdown
     }
 
     fn zone(&self) -> Zone {

@@ -9,7 +9,7 @@ use std::{fs, io, thread};
 use ringlane_cluster_control::Topology;
 use ringlane_settings::{Catalog, RECEIPTS, Settings, Sources};
 
-use super::seeds::Seeds;
+use super::seeds::{DEFAULT_USER, Seeds};
 
 /// How often the thread checks whether a file has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -30,6 +30,8 @@ struct State {
 struct ClusterVersion {
     classes: u64,
     users: u64,
+    /// Until the Raft log holds this user, it changes without a new version.
+    default_user: Vec<u8>,
     copies: u8,
     layout: &'static str,
 }
@@ -85,6 +87,7 @@ impl Unapplied {
         let version = ClusterVersion {
             classes: classes_version,
             users: table.users().version(),
+            default_user: live.users.default_user().line(),
             // Unlike the table, this already has a value that the node is still proposing.
             copies: live.copies,
             layout: table.layout().current().name(),
@@ -95,9 +98,11 @@ impl Unapplied {
         }
         let logged = table.users().iter().filter(|(name, _)| *name != RECEIPTS);
         let (users, _) = live.users.with_encoded(0, logged);
+        let shares_default = table.users().iter().any(|(name, _)| name == DEFAULT_USER);
+        let own_default = (!shares_default).then(|| version.default_user.clone());
         let mut differences = state.seeds.differences(&Seeds::new(
             Catalog::decode(catalog).unwrap_or_default().classes.all(),
-            users.iter().map(|user| user.line()),
+            users.iter().map(|user| user.line()).chain(own_default),
             Some(version.copies.to_string()),
             Some(version.layout.to_owned()),
         ));

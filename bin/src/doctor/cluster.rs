@@ -10,8 +10,9 @@ use super::survey::{Node, Survey};
 use crate::cluster::report;
 
 /// If these differ between nodes, the cluster behaves differently after a failover, or depending on the node.
-const SAME_ON_ALL_NODES: [&str; 14] = [
+const SAME_ON_ALL_NODES: [&str; 15] = [
     "maxmemory-policy",
+    "evict-on-shutdown",
     "appendonly",
     "appendfsync",
     "save",

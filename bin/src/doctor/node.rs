@@ -27,10 +27,29 @@ const SERIOUS_ALERTS: [&str; 7] = [
 ];
 
 pub fn check(node: &Node, findings: &mut Findings) {
-    let single = [io(node), memory(node), snapshots(node), disk(node), node_password(node)];
-    for finding in single.into_iter().flatten().chain(passwords(node)).chain(alerts(node)) {
+    let mut all: Vec<Finding> = io(node).into_iter().chain(memory(node)).collect();
+    if node.config_error.is_none() {
+        all.extend([snapshots(node), disk(node), node_password(node)].into_iter().flatten());
+    }
+    for finding in all.into_iter().chain(passwords(node)).chain(alerts(node)).chain(unchecked(node))
+    {
         findings.add(Some(&node.name), finding);
     }
+}
+
+fn unchecked(node: &Node) -> impl Iterator<Item = Finding> {
+    let commands = [
+        (&node.config_error, "The snapshots, the disk and most settings", "CONFIG GET"),
+        (&node.users_error, "The passwords of users", "ACL LIST"),
+    ];
+    commands.into_iter().filter_map(|(error, what, command)| {
+        Some(Finding {
+            check: "access",
+            severity: Warning,
+            problem: format!("{what} were not checked. {}", sentence(error.as_ref()?)),
+            remedy: format!("Use a login that may run {command}."),
+        })
+    })
 }
 
 fn io(node: &Node) -> Option<Finding> {
@@ -154,7 +173,7 @@ fn passwords(node: &Node) -> impl Iterator<Item = Finding> {
         && node.setting("tls-port") != "0"
         && node.setting("tls-auth-clients") == "yes";
     let is_exposed = listens_widely && !is_protected && !wants_certificates;
-    let who = match (is_exposed, wants_certificates) {
+    let who = match (is_exposed || node.config_error.is_some(), wants_certificates) {
         (true, _) => "anyone who can reach the server",
         (false, true) => "anyone with a client certificate",
         (false, false) => "any process on this machine",

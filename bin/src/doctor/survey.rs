@@ -27,14 +27,24 @@ pub struct Node {
     config: Config,
     /// The lines of ACL LIST.
     pub users: Vec<String>,
+    /// Why CONFIG GET has failed. The node then has only the settings that INFO shows.
+    pub config_error: Option<String>,
+    pub users_error: Option<String>,
 }
 
 impl Survey {
     /// # Errors
-    /// The server of the session refuses a command.
+    /// The server of the session refuses INFO.
     pub fn take(access: &Access<'_>, session: &mut Session<'_>) -> Result<Self, String> {
         let first = Node::ask(session, session.endpoint().to_string())?;
-        let status = access.node_port(&first.config).map(|it| it.ask(Question::Status));
+        let status = match &first.config_error {
+            // On a node, its settings file has the node port and its password too.
+            Some(error) => first.is_in_cluster().then(|| {
+                let own = access.node_port(&access.own_config());
+                own.map_or_else(|| Err(error.clone()), |it| it.ask(Question::Status))
+            }),
+            None => access.node_port(&first.config).map(|it| it.ask(Question::Status)),
+        };
         let members = status.iter().flatten().flat_map(|status| &status.nodes);
         let running =
             members.filter(|it| it.standing != StandingStatus::Removed && it.lives != Some(false));
@@ -54,10 +64,14 @@ impl Survey {
 
 impl Node {
     fn ask(session: &mut Session<'_>, name: String) -> Result<Self, String> {
-        let (info, config) = (Info::read(&session.info()?, Instant::now()), session.config()?);
-        let users = session.users()?;
-        let users = users.iter().map(|line| String::from_utf8_lossy(line).into_owned()).collect();
-        Ok(Self { name, info, config, users })
+        let info = Info::read(&session.info()?, Instant::now());
+        let (config, users) = (session.config(), session.users());
+        let (config_error, users_error) =
+            (config.as_ref().err().cloned(), users.as_ref().err().cloned());
+        let config = config.unwrap_or_else(|_| settings_in(&info));
+        let users =
+            users.iter().flatten().map(|line| String::from_utf8_lossy(line).into_owned()).collect();
+        Ok(Self { name, info, config, users, config_error, users_error })
     }
 
     /// It is empty if the node's version lacks the setting.
@@ -70,7 +84,7 @@ impl Node {
     }
 
     pub fn is_in_cluster(&self) -> bool {
-        !self.setting("join").is_empty()
+        !self.setting("join").is_empty() || self.info.number("cluster_nodes") > 1.0
     }
 
     pub fn has_journal(&self) -> bool {
@@ -85,8 +99,22 @@ impl Node {
     pub fn with(info: &str, settings: &[(&str, &str)]) -> Self {
         let config = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let info = Info::read(&info.replace(',', "\n"), Instant::now());
-        Self { name: "cache1:6379".to_owned(), info, config: config.collect(), users: Vec::new() }
+        Self {
+            name: "cache1:6379".to_owned(),
+            info,
+            config: config.collect(),
+            users: Vec::new(),
+            config_error: None,
+            users_error: None,
+        }
     }
+}
+
+fn settings_in(info: &Info) -> Config {
+    let appendonly = if info.number("aof_enabled") > 0.0 { "yes" } else { "no" };
+    let settings =
+        [("maxmemory-policy", info.text("maxmemory_policy")), ("appendonly", appendonly)];
+    settings.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// Returns each node's address with what it has said, sorted by address.

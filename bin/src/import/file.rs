@@ -14,10 +14,11 @@ use ringlane_store::COLD_VALUE_BYTES_MIN;
 use super::log::{Log, Watched, has_signature, is_manifest, unreadable};
 use super::metadata::Support;
 use super::mode::ImportMode;
+use super::overflow::Overflow;
 use super::scan::Tally;
 use super::snapshot::{Selection, Snapshot};
 use super::target::Target;
-use super::{Import, SILENCE_MAX, describe, info_number};
+use super::{Import, SILENCE_MAX, capacity, describe, info_number};
 use crate::address::{Address, without_password};
 use crate::backup::stored::{Stored, is_backup};
 use crate::progress::Progress;
@@ -39,7 +40,7 @@ pub fn run(import: &Import) -> Result<String, String> {
         transfer.check_backup_target()?;
         let keys = transfer.verify(&files)?;
         transfer.progress.note(&format!("verified the backup, which has {keys} keys"));
-        transfer.copy(&files)
+        transfer.copy(&files, true)
     } else if is_log(path)? {
         Transfer::start(import)?.replay_log(path)
     } else {
@@ -47,7 +48,7 @@ pub fn run(import: &Import) -> Result<String, String> {
         if import.flush {
             transfer.verify(&files)?;
         }
-        transfer.copy(&files)
+        transfer.copy(&files, import.flush)
     }
 }
 
@@ -160,16 +161,21 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Checks that the files are sound and that the target has their databases. Returns the number of their keys.
+    /// Checks that the files are sound, and that the target has their databases and can hold them. Returns the number of their keys.
     fn verify(&self, files: &[Stored]) -> Result<u64, String> {
         // A wrong address shows at once, and not after the files have been read.
         self.connect()?;
-        let (mut keys, mut database_max) = (0, 0);
+        let (mut keys, mut database_max, mut bytes) = (0, 0, [0; 2]);
         self.verifying(files.iter().map(|it| it.bytes).sum(), || {
             for stored in files {
                 let verified = stored.verify(&|bytes| self.on_read(bytes))?;
                 let shards = stored.shards().unwrap_or(ShardSet::ALL);
                 keys += shards.iter().map(|it| verified.keys_by_shard[it.index()]).sum::<u64>();
+                for [lasting, expiring] in
+                    shards.iter().map(|it| verified.bytes_by_shard[it.index()])
+                {
+                    bytes = [bytes[0] + lasting, bytes[1] + expiring];
+                }
                 database_max = database_max.max(verified.database_max.into());
             }
             Ok(())
@@ -186,10 +192,17 @@ impl<'a> Transfer<'a> {
                 describe(to, &error)
             ));
         }
+        let takes_all =
+            databases.is_empty() || (0..=database_max).all(|it| databases.contains(&it));
+        if self.import.flush && pattern.is_none() && takes_all {
+            self.wait_for_target();
+            capacity::check_files(bytes, &self.import.target()?)?;
+        }
         Ok(keys)
     }
 
-    fn copy(&self, files: &[Stored]) -> Result<String, String> {
+    /// `is_restore` says that the files may come from this target when it was full.
+    fn copy(&self, files: &[Stored], is_restore: bool) -> Result<String, String> {
         let (import, on_read) = (self.import, |bytes| self.on_read(bytes));
         self.progress.begin("importing", files.iter().map(|it| it.bytes).sum());
         let mut connection = self.connect()?;
@@ -205,6 +218,9 @@ impl<'a> Transfer<'a> {
             None => cold_bytes.is_some_and(|bytes| bytes > 0).then_some(COLD_VALUE_BYTES_MIN),
         };
         prepare(import, &mut target)?;
+        if is_restore {
+            target.retry_when_full(Overflow::new(import.target()?));
+        }
         if import.keep_existing {
             target.keep_existing();
         }

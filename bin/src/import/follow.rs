@@ -10,15 +10,17 @@ use std::time::{Duration, Instant};
 use ringlane_client::{Connection, Endpoint, Error, Login};
 use ringlane_command::dump::file::Flavour;
 
+use super::compare::{self, Follows, Verdict};
 use super::failure::Failure;
 use super::follower::{Follower, Progress, Scope, wait_to_retry};
 use super::link::check_source;
 use super::mode::{ImportMode, RENEW_INTERVAL};
+use super::restore::Restorer;
 use super::stall::{OnStall, STALL_AFTER};
 use super::target::Target;
 use super::topology::Partition;
 use super::unsupported::Skipped;
-use super::{Import, POLL_INTERVAL, QUESTION_MAX, describe, info_number, lock, spawn};
+use super::{Import, POLL_INTERVAL, QUESTION_MAX, describe, info_number, lock, silence, spawn};
 use crate::address::Address;
 use crate::signals::Signals;
 
@@ -39,6 +41,7 @@ struct Status {
     /// The server that it is connected to and the offset that it has applied, while it has a link and a copy.
     applied: Option<(Endpoint, i64)>,
     flavour: Option<Flavour>,
+    skipped_keys: u64,
     /// A link has ended since the main thread last looked, which may have been before a whole new copy.
     has_broken: bool,
 }
@@ -46,7 +49,7 @@ struct Status {
 struct Running {
     status: Arc<Mutex<Status>>,
     /// Returns a line for the summary.
-    thread: JoinHandle<Result<String, String>>,
+    thread: JoinHandle<Result<(String, Follower), String>>,
 }
 
 impl Running {
@@ -56,10 +59,11 @@ impl Running {
 }
 
 pub fn run(import: &Import) -> Result<String, String> {
-    let source = import.source()?;
+    let (source, target) = (import.source()?, import.target()?);
     let (mut from, mut to) = import.connect_both()?;
     let partitions = partitions(&mut from, &source, &import.from)?;
     import.check_empty(&mut to)?;
+    import.check_capacity()?;
     drop((from, to));
     let signals = Signals::block();
     let mut mode = ImportMode::begin(import.target()?)?;
@@ -72,6 +76,7 @@ pub fn run(import: &Import) -> Result<String, String> {
         let mut target = Target::importing(import.connect_target()?)?;
         let skips = import.skips_unsupported;
         target.skip_unsupported(move || skips);
+        target.keep_witnesses();
         let follower = Follower::new(target, scope, std::env::temp_dir(), Arc::clone(&stop));
         let status = Arc::new(Mutex::new(Status::default()));
         let (login, shared, stop) = (source.login.clone(), Arc::clone(&status), Arc::clone(&stop));
@@ -84,6 +89,8 @@ pub fn run(import: &Import) -> Result<String, String> {
         watch(&all, &signals, &mut mode, source.login.as_ref());
         catch_up(&all, source.login.as_ref())
     };
+    let mut followers = Followers { all: &all, login: source.login.as_ref(), signals: &signals };
+    let verdict = is_complete.then(|| followers.compare(&source.endpoint, &target));
     mode.set_flavour(flavour(&all));
     // The follower that ended first has the cause of a failure.
     all.sort_by_cached_key(|running| !running.thread.is_finished());
@@ -91,8 +98,71 @@ pub fn run(import: &Import) -> Result<String, String> {
     let results: Vec<_> =
         all.into_iter().map(|it| it.thread.join().expect("a follower does not panic")).collect();
     started?;
-    let summary: String = results.into_iter().collect::<Result<_, _>>()?;
-    Ok(summary + if is_complete { COMPLETE } else { UNCONFIRMED })
+    let (summary, followers): (String, Vec<Follower>) =
+        results.into_iter().collect::<Result<_, _>>()?;
+    let verdict = match verdict {
+        None => return Ok(summary + UNCONFIRMED),
+        Some(Verdict::Unreadable(reason)) => check_witnesses(followers, &reason),
+        Some(verdict) => verdict,
+    };
+    match verdict {
+        Verdict::Equal(extent) => {
+            eprintln!("ringlane: {extent}");
+            Ok(summary + COMPLETE)
+        }
+        Verdict::Differs(what) => Err(compare::difference(&what)),
+        Verdict::Unreadable(reason) | Verdict::Unknown(reason) => {
+            Ok(summary + &compare::unchecked(&reason))
+        }
+    }
+}
+
+struct Followers<'a> {
+    all: &'a [Running],
+    login: Option<&'a Login>,
+    signals: &'a Signals,
+}
+
+impl Followers<'_> {
+    fn compare(&mut self, source: &Endpoint, target: &Address) -> Verdict {
+        let open = |node: &Endpoint, login| Restorer::new(silence::open(node, login)?, node, login);
+        // The node that was named may have failed since.
+        let source = self.all.iter().find_map(Running::applied).map_or(source.clone(), |it| it.0);
+        match (open(&source, self.login), open(&target.endpoint, target.login.as_ref())) {
+            (Ok(source), Ok(target)) => compare::run(source, target, self),
+            (Err(error), _) => compare::of_source(error),
+            (_, Err(error)) => compare::of_target(error),
+        }
+    }
+}
+
+impl Follows for Followers<'_> {
+    fn catch_up(&mut self) -> Result<(), String> {
+        let is_complete = catch_up(self.all, self.login);
+        is_complete.then_some(()).ok_or_else(|| "it has fallen behind again".to_owned())
+    }
+
+    fn is_interrupted(&mut self) -> bool {
+        self.signals.wait_for_end(Some(Instant::now()))
+    }
+
+    fn skipped_keys(&self) -> u64 {
+        self.all.iter().map(|it| lock(&it.status).skipped_keys).sum()
+    }
+}
+
+/// Checks the target against what it was sent, because the source cannot be read for this reason.
+fn check_witnesses(followers: Vec<Follower>, reason: &str) -> Verdict {
+    for mut follower in followers {
+        match follower.missing_witness() {
+            Ok(None) => {}
+            Ok(Some(key)) => return Verdict::Differs(format!("the target has lost the key {key}")),
+            Err(failure) => return Verdict::Unknown(failure.to_string()),
+        }
+    }
+    Verdict::Equal(format!(
+        "{reason}, so the target was checked against a sample of the copied keys"
+    ))
 }
 
 /// Returns the primaries of a cluster, or a single None for a standalone server.
@@ -135,7 +205,7 @@ fn follow(
     login: Option<&Login>,
     status: &Mutex<Status>,
     stop: &AtomicBool,
-) -> Result<String, String> {
+) -> Result<(String, Follower), String> {
     let (mut index, mut has_begun, mut last_reason) = (0, false, None);
     let (mut unconfirmed_copies, mut skipped) = (0, Skipped::default());
     loop {
@@ -159,6 +229,7 @@ fn follow(
                         {
                             eprintln!("ringlane: so far, {summary}");
                         }
+                        lock(status).skipped_keys = skipped.keys;
                         lock(status).applied = Some((node.clone(), offset));
                     }
                 }
@@ -194,7 +265,8 @@ fn follow(
             let warning =
                 last_reason.map_or("", |_| "; the link was down, so later writes are missing");
             let skipped = skipped.summary().map(|it| format!("; {it}")).unwrap_or_default();
-            return Ok(format!("stopped following {node} at offset {offset}{warning}{skipped}\n"));
+            let line = format!("stopped following {node} at offset {offset}{warning}{skipped}\n");
+            return Ok((line, follower));
         }
     }
 }

@@ -90,6 +90,11 @@ impl Follower {
         self.target.unsupported().has_refused()
     }
 
+    /// See `Target::missing_witness`.
+    pub fn missing_witness(&mut self) -> Result<Option<String>, Failure> {
+        self.target.missing_witness()
+    }
+
     /// Follows over one connection, until that fails or the import is stopped. Everything that has arrived is applied.
     /// It may be called again after `Failure::Source` and `Failure::Unconfirmed`.
     pub fn follow(

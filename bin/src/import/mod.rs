@@ -5,29 +5,35 @@
 //! | `arguments` | the command line |
 //! | `scan`, `file`, `follow` | the forms of `ringlane import`: a single copy, a file, and following Redis or Valkey |
 //! | `mirror` | following Ringlane |
-//! | `dump`, `restore`, `payload` | copying keys between running servers |
+//! | `dump`, `restore`, `payload`, `listpack` | copying keys between running servers |
 //! | `replica` | the thread behind REPLICAOF |
 //! | `follower` | applying a full copy and a replication stream |
 //! | `link`, `spool` | receiving them |
 //! | `snapshot`, `log`, `commands` | reading RDB files, append-only logs and the commands in them |
 //! | `target`, `metadata`, `mode` | writing to the target, the options of RESTORE, and `import-mode` |
+//! | `capacity`, `overflow` | whether the data can fit, and the keys for which a full target has no room at first |
+//! | `compare`, `witnesses` | checking the target before it is called safe to switch |
 //! | `topology` | the kind of a server, and the nodes of a cluster |
 //! | `unsupported` | keys of types that Ringlane lacks |
 //! | `silence`, `stall` | reporting a server that does not respond, and other long waits |
 //! | `failure` | the kinds of failure |
 
 pub mod arguments;
+mod capacity;
 mod commands;
+mod compare;
 mod dump;
 mod failure;
 mod file;
 mod follow;
 mod follower;
 mod link;
+mod listpack;
 mod log;
 mod metadata;
 mod mirror;
 mod mode;
+mod overflow;
 mod payload;
 pub mod replica;
 mod restore;
@@ -39,6 +45,7 @@ mod stall;
 mod target;
 mod topology;
 mod unsupported;
+mod witnesses;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -168,6 +175,15 @@ impl Import {
         Ok(())
     }
 
+    /// Refuses to flush a target that clearly cannot hold the keys of the running source.
+    fn check_capacity(&self) -> Result<(), String> {
+        // The keys that will be skipped may be most of the source.
+        if self.flush && !self.skips_unsupported {
+            capacity::check_source(&self.source()?, &self.target()?)?;
+        }
+        Ok(())
+    }
+
     /// The databases that the arguments and the addresses name; none: all.
     fn chosen_databases(&self) -> Result<Vec<i64>, String> {
         let chosen = match Address::read(&self.from)?.database {
@@ -202,13 +218,14 @@ fn connect(url: &str, address: &Address) -> Result<Connection, String> {
 
 /// Whether both connections lead to the same server process, judging by its `run_id`, or to one cluster.
 fn is_same(source: &mut Connection, target: &mut Connection) -> bool {
-    let run_id = |server: &mut Connection| -> Option<String> {
-        // If the user may not run INFO, a later step reports that where it matters.
-        let info = server.info("server").ok()?;
-        info.lines().find_map(|line| Some(line.trim().strip_prefix("run_id:")?.to_owned()))
-    };
     run_id(source).is_some_and(|id| run_id(target) == Some(id))
         || first_primary_id(source).is_some_and(|id| first_primary_id(target) == Some(id))
+}
+
+fn run_id(server: &mut Connection) -> Option<String> {
+    // If the user may not run INFO, a later step reports that where it matters.
+    let info = server.info("server").ok()?;
+    info.lines().find_map(|line| Some(line.trim().strip_prefix("run_id:")?.to_owned()))
 }
 
 /// Formats an error with the address of its server and a hint.

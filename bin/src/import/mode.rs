@@ -42,7 +42,7 @@ impl ImportMode {
         let failed = |node: &Endpoint, error| {
             format!("cannot turn import-mode on at {}", describe(&node.to_string(), &error))
         };
-        let nodes = self.find_nodes().map_err(|error| {
+        let nodes = find_nodes(&self.address).map_err(|error| {
             let hides_nodes = error.to_string().contains("cluster support disabled");
             let advice = if hides_nodes { NAME_MAIN_PORT } else { "" };
             failed(&self.address.endpoint, error) + advice
@@ -58,21 +58,8 @@ impl ImportMode {
         result
     }
 
-    fn find_nodes(&self) -> Result<Vec<Endpoint>, Error> {
-        let mut nodes = vec![self.address.endpoint.clone()];
-        let mut server = self.connect(&nodes[0])?;
-        if info_number(&server.info("all")?, "cluster_nodes").is_some_and(|count| count > 1) {
-            for node in Partition::all(&mut server, &nodes[0])?.iter().flat_map(Partition::nodes) {
-                if !nodes.contains(node) {
-                    nodes.push(node.clone());
-                }
-            }
-        }
-        Ok(nodes)
-    }
-
     fn set(&self, node: &Endpoint, value: &[u8]) -> Result<(), Error> {
-        let mut server = self.connect(node)?;
+        let mut server = Connection::open(node, self.address.login.as_ref(), QUESTION_MAX)?;
         server.call(&[b"CONFIG", b"SET", b"import-mode", value])?;
         if let Some(flavour) = self.flavour {
             // Valkey and earlier versions of Ringlane lack this setting.
@@ -85,10 +72,20 @@ impl ImportMode {
         }
         Ok(())
     }
+}
 
-    fn connect(&self, node: &Endpoint) -> Result<Connection, Error> {
-        Connection::open(node, self.address.login.as_ref(), QUESTION_MAX)
+/// The ports of a server, or of all nodes of its Ringlane cluster. A node is listed once for each of its lanes.
+pub fn find_nodes(address: &Address) -> Result<Vec<Endpoint>, Error> {
+    let mut nodes = vec![address.endpoint.clone()];
+    let mut server = Connection::open(&nodes[0], address.login.as_ref(), QUESTION_MAX)?;
+    if info_number(&server.info("all")?, "cluster_nodes").is_some_and(|count| count > 1) {
+        for node in Partition::all(&mut server, &nodes[0])?.iter().flat_map(Partition::nodes) {
+            if !nodes.contains(node) {
+                nodes.push(node.clone());
+            }
+        }
     }
+    Ok(nodes)
 }
 
 /// The value of `import-flavour` for a source.

@@ -44,7 +44,7 @@ pub fn for_valkey(payload: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Reads a length of 6, 14, 32 or 64 bits.
-fn length(rest: &mut &[u8]) -> Option<u64> {
+pub fn length(rest: &mut &[u8]) -> Option<u64> {
     let (high, more) = match *rest.split_off_first()? {
         first @ 0x00..=0x3F => (first, 0),
         first @ 0x40..=0x7F => (first & 0x3F, 1),

@@ -1,7 +1,7 @@
 //! This module writes dumped keys to a server with RESTORE, in the form that the server accepts. In a Redis Cluster,
 //! it sends each key to its primary.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use ringlane_client::{Connection, Endpoint, Error, Login, accepted};
@@ -11,7 +11,7 @@ use super::dump::{Clock, Content, Item};
 use super::metadata::Support;
 use super::payload::{for_valkey, optional_type};
 use super::topology::{Kind, Partition};
-use super::{silence, sizes};
+use super::{listpack, silence, sizes};
 
 /// What the target has done with an item.
 pub enum Outcome {
@@ -94,11 +94,23 @@ impl Restorer {
 
     /// The databases that have keys.
     pub fn databases(&mut self) -> Result<BTreeSet<i64>, Error> {
-        let mut databases = BTreeSet::new();
+        Ok(self.sizes()?.into_keys().collect())
+    }
+
+    /// How many keys each of them has.
+    pub fn sizes(&mut self) -> Result<BTreeMap<i64, u64>, Error> {
+        let mut all = BTreeMap::new();
         for node in &mut self.nodes {
-            databases.extend(sizes(node, self.database)?.into_keys());
+            for (database, keys) in sizes(node, self.database)? {
+                *all.entry(database).or_default() += keys;
+            }
         }
-        Ok(databases)
+        Ok(all)
+    }
+
+    /// The position of a key's server in `nodes`. Any node refuses a key whose slot has no primary.
+    pub fn node_of(&self, key: &[u8]) -> usize {
+        self.partitions.iter().position(|it| it.has_key(key)).unwrap_or(0)
     }
 
     /// Stores the items that have content, and removes the keys of the others.
@@ -107,22 +119,37 @@ impl Restorer {
         if matches!(self.support, None | Some(Support::NotYet(_))) && items.iter().any(depends) {
             self.support = Some(Support::of(&mut self.nodes[0])?);
         }
-        // Any node refuses a key whose slot has no primary.
-        let node_of = |item: &Item| self.partitions.iter().position(|it| it.has_key(&item.key));
-        let routes: Vec<usize> = items.iter().map(|item| node_of(item).unwrap_or(0)).collect();
-        let mut requests = vec![Vec::new(); self.nodes.len()];
-        for (item, node) in items.iter().zip(&routes) {
-            self.encode(item, &mut requests[*node]);
+        let (mut requests, mut routes) = (vec![Vec::new(); self.nodes.len()], Vec::new());
+        for item in items {
+            let node = self.node_of(&item.key);
+            let route = (!self.would_crash(node, item)?).then_some(node);
+            if route.is_some() {
+                self.encode(item, &mut requests[node]);
+            }
+            routes.push(route);
         }
         for (node, requests) in self.nodes.iter_mut().zip(requests) {
             node.send(&requests)?;
         }
         let mut outcomes = Vec::with_capacity(items.len());
         for (item, node) in items.iter().zip(routes) {
+            let Some(node) = node else {
+                outcomes.push(Outcome::Unsupported(listpack::REFUSAL.to_owned()));
+                continue;
+            };
             let reply = accepted(self.nodes[node].read()?);
             outcomes.push(self.outcome(item, reply));
         }
         Ok(outcomes)
+    }
+
+    fn would_crash(&mut self, node: usize, item: &Item) -> Result<bool, Error> {
+        if self.kind.is_ringlane
+            || !item.content.as_ref().is_some_and(|it| listpack::is_affected(&it.payload))
+        {
+            return Ok(false);
+        }
+        Ok(!listpack::has_old_format(&mut self.nodes[node], self.partitions.get(node))?)
     }
 
     fn has_metadata(&self) -> bool {

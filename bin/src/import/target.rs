@@ -14,8 +14,10 @@ use tracing::warn;
 
 use super::commands::Group;
 use super::failure::Failure;
+use super::overflow::Overflow;
 use super::stall::{LocalSocket, OnStall};
 use super::unsupported::{Skipped, Treatment, Unsupported};
+use super::witnesses::Witnesses;
 
 /// Commands are sent once they take this many bytes.
 const BATCH_BYTES: usize = 64 << 10;
@@ -50,6 +52,9 @@ pub struct Target {
     /// The number of keys that already existed, if that is not a failure.
     kept: Option<u64>,
     unsupported: Unsupported,
+    /// While it is set, the commands that get OOM are collected in `unsent`.
+    overflow: Option<Overflow>,
+    witnesses: Option<Witnesses>,
 }
 
 impl Target {
@@ -64,6 +69,8 @@ impl Target {
             is_in_transaction: false,
             kept: None,
             unsupported: Unsupported::new(Unsupported::FLAG_ADVICE),
+            overflow: None,
+            witnesses: None,
         }
     }
 
@@ -121,6 +128,27 @@ impl Target {
         self.kept = Some(0);
     }
 
+    /// From now on, commands that get OOM are sent again. Their order within a database must not matter.
+    pub fn retry_when_full(&mut self, overflow: Overflow) {
+        self.overflow = Some(overflow);
+    }
+
+    /// From now on, some of the keys that are written are remembered for `missing_witness`.
+    pub fn keep_witnesses(&mut self) {
+        self.witnesses = Some(Witnesses::default());
+    }
+
+    /// Names a key that was written and has vanished. Under `import-mode`, this connection sees expired keys too.
+    pub fn missing_witness(&mut self) -> Result<Option<String>, Failure> {
+        for (database, key) in self.witnesses.take().into_iter().flat_map(Witnesses::into_keys) {
+            self.select(database)?;
+            if self.call(&[b"EXISTS", &key])? == Value::Integer(0) {
+                return Ok(Some(format!("'{}' in database {database}", shown(&key))));
+            }
+        }
+        Ok(None)
+    }
+
     pub fn kept(&self) -> u64 {
         self.kept.unwrap_or(0)
     }
@@ -130,6 +158,9 @@ impl Target {
         let start = self.unsent.bytes.len();
         encode(&mut self.unsent.bytes, words).map_err(|reason| refusal(words, &reason))?;
         self.unsent.starts.push(start);
+        if let Some(witnesses) = &mut self.witnesses {
+            witnesses.note(self.database, words);
+        }
         if self.unsent.bytes.len() >= BATCH_BYTES && !self.is_in_transaction {
             self.exchange(UNANSWERED_BYTES_MAX)?;
         }
@@ -200,6 +231,9 @@ impl Target {
         if database == self.database {
             return Ok(());
         }
+        if self.overflow.is_some() {
+            self.settle()?;
+        }
         self.send(&[b"SELECT", database.to_string().as_bytes()])?;
         self.database = database;
         // If the database did not exist, the commands after this one would change another.
@@ -231,6 +265,7 @@ impl Target {
 
     /// Removes all keys, even if FLUSHALL is disabled.
     pub fn remove_all(&mut self) -> Result<(), Failure> {
+        self.witnesses.iter_mut().for_each(Witnesses::clear);
         if self.try_call(&[b"FLUSHALL", b"ASYNC"])?.is_err() {
             self.remove_everywhere(&|_| true)?;
         }
@@ -318,9 +353,21 @@ impl Target {
         Ok(reason_of(&reply).map_or(Ok(reply), Err))
     }
 
-    /// Sends what is queued, and reads replies until at most `bytes_max` bytes of commands are unanswered. After a
-    /// refusal it reads all replies, so that no command is still running when the import ends.
-    fn exchange(&mut self, mut bytes_max: usize) -> Result<(), Failure> {
+    /// Sends what is queued, and reads replies until at most `bytes_max` bytes of commands are unanswered.
+    fn exchange(&mut self, bytes_max: usize) -> Result<(), Failure> {
+        self.exchange_once(bytes_max)?;
+        let mut refused = usize::MAX;
+        while let count @ 1.. = self.unsent.starts.len() {
+            let has_progressed = count < std::mem::replace(&mut refused, count);
+            // Without it, the next OOM is a failure.
+            self.overflow.take_if(|overflow| !overflow.wait_for_room(has_progressed));
+            self.exchange_once(0)?;
+        }
+        Ok(())
+    }
+
+    /// After a refusal it reads all replies, so that no command is still running when the import ends.
+    fn exchange_once(&mut self, mut bytes_max: usize) -> Result<(), Failure> {
         if !self.unsent.starts.is_empty() {
             self.connection.send(&self.unsent.bytes).map_err(broken)?;
             self.unanswered.push_back(std::mem::take(&mut self.unsent));
@@ -344,6 +391,12 @@ impl Target {
     fn check_reply(&mut self, batch: &Batch, index: usize) -> Result<(), Failure> {
         let raw = self.connection.read_raw().map_err(broken)?;
         if !matches!(raw.first(), Some(b'-' | b'*')) {
+            return Ok(());
+        }
+        if self.overflow.is_some() && raw.starts_with(b"-OOM") {
+            let end = batch.starts.get(index + 1).copied().unwrap_or(batch.bytes.len());
+            self.unsent.starts.push(self.unsent.bytes.len());
+            self.unsent.bytes.extend_from_slice(&batch.bytes[batch.starts[index]..end]);
             return Ok(());
         }
         if let Some(kept) = &mut self.kept

@@ -64,6 +64,11 @@ impl<'a> Access<'a> {
         Ok(Self { endpoint: Endpoint::Tcp(host.to_owned(), port), is_tls, ..self.clone() })
     }
 
+    /// The settings that this command has read, as CONFIG GET would give them.
+    pub fn own_config(&self) -> Config {
+        self.settings.get(&[b"*"]).into_iter().collect()
+    }
+
     pub fn open(&self) -> Result<Session<'a>, String> {
         let Self { locator, settings, endpoint, is_tls, login, timeout } = self;
         let renames = settings.start().renames;

@@ -1,6 +1,6 @@
 //! Defines the requests and replies behind `ringlane cluster status`, `found`, `drain`, `remove`, `weights`, `takeover`,
-//! `layout` and `watch`. They are sent as JSON, so that a command line of another version can read the fields that it
-//! knows.
+//! `layout`, `clear-losses` and `watch`. They are sent as JSON, so that a command line of another version can read the
+//! fields that it knows.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,6 +18,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// After this time, `watch` is answered even if nothing has changed.
 pub(crate) const WATCH_MS: u64 = 5000;
+
+/// A greater lag makes the cluster `DEGRADED`.
+const LAG_MS_MAX: u64 = 1000;
 
 /// An operator's request. A node is named by its id or by the address of its main port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +52,14 @@ pub enum Question {
     Layout {
         layout: String,
     },
-    /// Tells the Raft leader why this node cannot write its journal. Only nodes send it.
+    /// Ends the warning about the shards that have lost their keys.
+    ClearLosses,
+    /// Tells the Raft leader this node's `NodeStatus::lag_ms`. Only nodes send it.
+    Lag {
+        node: String,
+        lag_ms: u64,
+    },
+    /// Tells the Raft leader why this node cannot load or write its journal. Only nodes send it.
     NoJournal {
         node: String,
         problem: String,
@@ -119,7 +129,7 @@ pub struct Status {
     pub survives_zone_loss: Option<bool>,
     /// Why it would not, a sentence each.
     pub zone_risks: Vec<String>,
-    /// The addresses of the nodes that have `appendonly yes` and cannot write their journals. `warnings` has the causes.
+    /// The addresses of the nodes that have `appendonly yes` and cannot load or write their journals. `warnings` has the causes.
     pub nodes_without_journal: Vec<String>,
     /// The shards that the answering node reads from its own replicas, because it has no lease and
     /// `cluster-allow-reads-when-down` is on.
@@ -201,8 +211,8 @@ pub struct ZoneStatus {
 #[serde(rename_all = "UPPERCASE")]
 pub enum Health {
     Ok,
-    /// Every key is served, but a replica, a node, a link or a journal is missing, a node is loading, an origin
-    /// does not keep up, or the Raft leader did not answer.
+    /// Every key is served, but a replica, a node, a link or a journal is missing, a node is loading, a replica or an
+    /// origin does not keep up, or the state of a node is unknown.
     Degraded,
     /// Some or all keys are not served.
     Down,
@@ -245,7 +255,7 @@ pub struct NodeStatus {
     pub tls_port: Option<u16>,
     pub zone: Option<String>,
     pub standing: StandingStatus,
-    /// Whether it has a lease, or `None` if the answering node is not the Raft leader.
+    /// Whether it has a lease, or `None` if the answering node is not the Raft leader, or cannot tell yet.
     pub lives: Option<bool>,
     /// It runs and is loading its journal. Only the Raft leader knows that.
     pub loading: bool,
@@ -269,6 +279,8 @@ pub struct NodeStatus {
     pub memory: Option<MemoryStatus>,
     /// None if the node has not reported to the Raft leader lately, or another node answers.
     pub load: Option<LoadStatus>,
+    /// The age of its oldest write that an in-sync replica has not acknowledged, or None if that is unknown.
+    pub lag_ms: Option<u64>,
     /// Only the Raft leader knows this of other nodes.
     pub origins: OriginsStatus,
 }
@@ -294,9 +306,21 @@ pub struct ShardsStatus {
     pub moving: usize,
     /// How many have no primary that is known to run.
     pub down: usize,
+    /// How many have lost their keys since `Question::ClearLosses`.
+    pub lost: usize,
 }
 
 impl NodeStatus {
+    /// Whether the cluster is incomplete without it.
+    pub fn is_expected(&self) -> bool {
+        self.standing == StandingStatus::Serves || self.votes
+    }
+
+    /// Its `lag_ms`, if that makes the cluster `DEGRADED`.
+    pub fn excessive_lag_ms(&self) -> Option<u64> {
+        self.lag_ms.filter(|lag_ms| *lag_ms > LAG_MS_MAX)
+    }
+
     /// How many shards other nodes could still take from it during a drain.
     pub fn has_to_give(&self) -> usize {
         (self.copies.saturating_sub(self.keeps) + self.takes).max(self.leads)
@@ -306,14 +330,13 @@ impl NodeStatus {
 impl Status {
     pub fn judge(&self) -> Health {
         let ShardsStatus { total, led, whole, down, .. } = self.shards;
-        let is_missing = |node: &NodeStatus| {
-            node.lives == Some(false) && (node.standing == StandingStatus::Serves || node.votes)
-        };
+        let is_missing = |node: &NodeStatus| node.lives != Some(true) && node.is_expected();
         if self.cluster.is_none() || self.leader.is_none() || led < total || down > 0 {
             Health::Down
         } else if whole < total
             || !self.is_from_leader()
             || self.nodes.iter().any(|node| is_missing(node) || node.loading)
+            || self.nodes.iter().any(|node| node.excessive_lag_ms().is_some())
             || !self.broken_links.is_empty()
             || !self.nodes_without_journal.is_empty()
             || self.alerts.iter().any(|alert| alert.degrades)
@@ -441,7 +464,7 @@ mod tests {
             answered_by: node.to_owned(),
             cluster: Some("ab".to_owned()),
             leader: Some("01".to_owned()),
-            shards: ShardsStatus { total: 4, led: 4, whole: 4, moving: 0, down: 0 },
+            shards: ShardsStatus { total: 4, led: 4, whole: 4, moving: 0, down: 0, lost: 0 },
             ..Status::default()
         };
         assert_eq!((from("01").judge(), from("02").judge()), (Health::Ok, Health::Degraded));

@@ -186,6 +186,8 @@ pub(crate) enum Order {
     SuccessorsAnswer(oneshot::Sender<bool>),
     /// Asks whether this node has a vote that another node could take.
     HasSpareVote(oneshot::Sender<bool>),
+    /// Asks whether every other node is shutting down or has exited.
+    AllOthersStop(oneshot::Sender<bool>),
     /// Counts the shards whose only remaining replica is on this node.
     LastReplicas(oneshot::Sender<usize>),
     /// Asks for the cluster's status.
@@ -226,6 +228,13 @@ impl Leadership {
         let (answer, answered) = oneshot::channel();
         let _ = self.0.blocking_send(Order::LastReplicas(answer));
         answered.blocking_recv().unwrap_or(0)
+    }
+
+    /// Whether every other node is shutting down or has exited, so that none can take this one's shards.
+    pub fn do_all_others_stop(&self) -> bool {
+        let (answer, answered) = oneshot::channel();
+        let _ = self.0.blocking_send(Order::AllOthersStop(answer));
+        answered.blocking_recv().unwrap_or(false)
     }
 
     /// Whether all other nodes with primaries are running. Each is asked directly, because the shard table reflects a

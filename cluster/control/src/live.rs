@@ -58,6 +58,11 @@ pub trait LiveOptions: Debug + Send + Sync {
         CommonSettings::default()
     }
 
+    /// The setting `evict-on-shutdown`.
+    fn evicts_on_shutdown(&self) -> bool {
+        true
+    }
+
     fn zone(&self) -> Zone {
         Zone::default()
     }

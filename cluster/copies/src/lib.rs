@@ -184,6 +184,17 @@ impl Replicas {
         self.lane.is_backed_up()
     }
 
+    /// See `Lane::is_lagging`.
+    #[inline]
+    pub fn is_lagging(&self) -> bool {
+        self.lane.is_lagging()
+    }
+
+    /// See `Lane::lag_ms`.
+    pub fn lag_ms(&self, now: Millis) -> u64 {
+        self.lane.lag_ms(now)
+    }
+
     /// The memory of the changes that are kept for replicas, or are arriving in parts.
     pub fn backlog_bytes(&self) -> usize {
         self.lane.log_bytes() + self.links.part_bytes()

@@ -12,6 +12,7 @@ use ringlane_base::{Millis, ShardSet};
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::batch::MemoryNote;
 use ringlane_cluster_core::lane::{Lane, PROBE_MS};
+use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire};
 use ringlane_store::{ClassSet, Demand, HolderId, Lag, Laps, Pacer, Store, Supply};
@@ -253,7 +254,9 @@ impl MemoryLinks {
             evictor.forget(id);
         }
         for (member, holder) in &mut self.holders {
-            if let (true, Some(demand)) = (std::mem::take(&mut holder.is_new), holder.demand) {
+            if let (true, Some(demand)) = (std::mem::take(&mut holder.is_new), holder.demand)
+                && !is_outdated(lane, *member)
+            {
                 let lag = if demand.is_nearly_full && holder.delivery.is_lagging() {
                     Lag::Lasting
                 } else if lane.is_behind(*member) {
@@ -312,7 +315,7 @@ impl MemoryLinks {
             self.reviewed_at = now;
         }
         for (member, holder) in &mut self.holders {
-            if !lane.works(*member) {
+            if !lane.works(*member) || is_outdated(lane, *member) {
                 self.gone.extend(holder.demand.take().map(|_| holder.id));
             }
             let Some(done) = evictor.done(holder.id).filter(|_| holder.demand.is_some()) else {
@@ -343,6 +346,12 @@ impl MemoryLinks {
         self.is_exchange_due |= !self.gone.is_empty();
         (messages, self.is_exchange_due)
     }
+}
+
+/// No eviction reaches such a replica, so if it is full, it would go on asking until the primary is empty.
+fn is_outdated(lane: &Lane<Group>, member: Member) -> bool {
+    lane.replica(STREAM_ROW).is_some_and(|primary| primary.is_outdated(member))
+        && holds(Rule::IgnoreOutdatedDemand)
 }
 
 fn unsent(lane: &Lane<Group>, to: Member) -> impl Unsent {

@@ -1,6 +1,7 @@
 //! Plans the placement of replicas on the Raft leader. New replicas are added first, and old ones are dropped only once
 //! the new ones are in sync. `ring.rs` computes the target placement of the layout `spread`.
 
+mod restart;
 mod shifted;
 mod stand_ins;
 
@@ -21,6 +22,7 @@ use crate::settings::Copies;
 use crate::topology::{RowChange, Standing, Topology};
 use crate::zone_limits::ZoneLimits;
 use crate::zones;
+use restart::Restart;
 
 /// After a node has been without a lease for this long, its replicas are rebuilt on other nodes.
 pub const REPLACE_MS: u64 = 10_000;
@@ -34,6 +36,8 @@ pub const TAKES_MAX: usize = 128;
 pub struct Obstacles {
     /// How many replicas fit on each node that cannot evict.
     pub replicas_max: BTreeMap<NodeId, usize>,
+    /// Set under `evict-on-shutdown no`. While a node shuts down, it says how many more replicas fit on each.
+    pub room_at_shutdown: Option<BTreeMap<NodeId, usize>>,
     pub broken_links: BTreeSet<(NodeId, NodeId)>,
     /// A node that is down may return with its shards, so they are not abandoned.
     pub has_journals: bool,
@@ -62,6 +66,7 @@ pub struct Planner {
     recovery: Recovery,
     /// The `Recovery::arrivals` that `wanted` was computed for.
     arrivals: u64,
+    restart: Option<Restart>,
 }
 
 impl Default for Planner {
@@ -81,8 +86,18 @@ impl Planner {
     /// A planner whose limits are in proportion to a table of so many shards. Simulations have few.
     pub fn for_shards(shards: usize) -> Self {
         let takes_max = (TAKES_MAX * shards / SHARD_COUNT).max(Copies::DEFAULT.count());
-        let (hosts, wanted, homes, since, recovery, arrivals) = Default::default();
-        Self { hosts, wanted, homes, since, copies: Copies::DEFAULT, takes_max, recovery, arrivals }
+        let (hosts, wanted, homes, since, recovery, arrivals, restart) = Default::default();
+        Self {
+            hosts,
+            wanted,
+            homes,
+            since,
+            copies: Copies::DEFAULT,
+            takes_max,
+            recovery,
+            arrivals,
+            restart,
+        }
     }
 
     pub(crate) fn recovery(&self) -> &Recovery {
@@ -103,6 +118,10 @@ impl Planner {
         self.recovery.follow(table, grants);
         let recovery = &self.recovery;
         let mut hosts = hosts(table, grants);
+        self.restart = Restart::follow(self.restart, &hosts, (table, recovery), grants, obstacles);
+        if self.uncopied_node().is_none() {
+            hosts = without_scaled_down(hosts, table, grants);
+        }
         hosts.retain(|host| !recovery.is_overdue(host.node));
         let lanes = |host: &Host| (*host, table.node(host.node).map_or(1, |facts| facts.lanes));
         let is_current = self.since == table.layout().since()
@@ -114,8 +133,9 @@ impl Planner {
             self.wanted = table.rows().map(place).collect();
             self.homes.clear();
         } else if !is_current || !holds(Rule::KeepPlacement) {
-            let now: Vec<Vec<NodeId>> =
+            let mut now: Vec<Vec<NodeId>> =
                 table.rows().map(|row| holders(row, table, recovery)).collect();
+            restart::keep_places(&mut now, table, obstacles);
             let nodes = ring::place(&now, &hosts, table.copies().count());
             self.wanted = lane_assignment::assignment(table, &nodes, recovery);
             self.homes = self.wanted.iter().map(|it| Some(it.first()?.0)).collect();
@@ -124,6 +144,10 @@ impl Planner {
         (self.arrivals, self.copies) = (recovery.arrivals(), table.copies());
         self.apply_shifts(table);
         self.steps(table, grants, obstacles)
+    }
+
+    fn uncopied_node(&self) -> Option<NodeId> {
+        self.restart?.uncopied_node()
     }
 
     /// The primary that each shard should have while some hosts are shutting down, down or loading.
@@ -168,9 +192,11 @@ impl Planner {
             let count = |node: NodeId| counts.get(&node).copied().unwrap_or_default();
             let is_ready = |node| grants.has_lease(node) && !self.recovery.is_pending(node);
             let is_free = |node| is_ready(node) && count(node).syncing < self.takes_max;
+            let stays = |node| self.uncopied_node() != Some(node);
             let may = May {
                 begin: &|node| is_free(node) || (is_ready(node) && holds(Rule::SyncNeedsPrimary)),
-                take: &|node| has_source(row) && is_free(node),
+                take: &|node| has_source(row) && is_free(node) && stays(node),
+                stay: &|node| grants.has_lease(node) && stays(node),
                 fit: &|node| {
                     obstacles.replicas_max.get(&node).is_none_or(|it| count(node).all < *it)
                         || self.recovery.lane_with(node, shard).is_some()
@@ -180,7 +206,8 @@ impl Planner {
             let stand_in = stand_ins.get(&shard).copied().filter(|_| has_source(row));
             let recovery = &self.recovery;
             let shard = Placing { shard, row, wanted, table, may, recovery, lost_zone, stand_in };
-            let step = shard.step(&self.hosts, grants, obstacles);
+            let released = self.restart.and_then(|it| it.release(row, table));
+            let step = released.or_else(|| shard.step(&self.hosts, grants, obstacles));
             let Some(step) = step.filter(|step| all_known || !matches!(step, Step::Prefer(_)))
             else {
                 continue;
@@ -233,21 +260,24 @@ fn stays_up(node: NodeId, grants: &Grants) -> bool {
     !grants.resigns(node) && grants.dead_ms(node).is_none()
 }
 
-/// The nodes that should hold replicas.
-///
-/// A node that shuts down is probably restarting, and keeps its place while every shard has enough replicas elsewhere,
-/// in number and in zones. Otherwise the replicas of all nodes that are down or shutting down move to the nodes that
-/// stay. A node waits for that before it exits (`Topology::can_spare`).
+/// The nodes that may hold replicas.
 fn hosts(table: &Topology, grants: &Grants) -> Vec<Host> {
-    let (copies, zones) = (table.copies(), Vec::from_iter(table.zones()));
+    let zones = Vec::from_iter(table.zones());
     let zone_of = |node| {
         zones.binary_search(&table.zone_of(node)?).ok().filter(|_| holds(Rule::ReplicasAcrossZones))
     };
-    let all: Vec<Host> = table
+    table
         .nodes()
         .filter(|(node, facts)| facts.standing == Standing::Serves && !is_replaced(*node, grants))
         .map(|(node, facts)| Host { node, weight: facts.weight, zone: zone_of(node) })
-        .collect();
+        .collect()
+}
+
+/// A node that shuts down is probably restarting, and keeps its place while every shard has enough replicas elsewhere,
+/// in number and in zones. Otherwise the replicas of all nodes that are down or shutting down move to the nodes that
+/// stay. A node waits for that before it exits (`Topology::can_spare`).
+fn without_scaled_down(all: Vec<Host>, table: &Topology, grants: &Grants) -> Vec<Host> {
+    let copies = table.copies();
     let staying: Vec<Host> = all.iter().copied().filter(|it| stays_up(it.node, grants)).collect();
     let spare = ZoneLimits::new(&all, copies.count()).spare_replicas();
     let is_scaling_down = all.iter().any(|host| grants.resigns(host.node))
@@ -339,6 +369,8 @@ struct May<'a> {
     /// Start a shard empty. Nothing is copied for that, so `TAKES_MAX` does not apply.
     begin: &'a dyn Fn(NodeId) -> bool,
     take: &'a dyn Fn(NodeId) -> bool,
+    /// Keep a replica that was marked as leaving.
+    stay: &'a dyn Fn(NodeId) -> bool,
     /// Hold one more replica in its memory.
     fit: &'a dyn Fn(NodeId) -> bool,
     be_primary: &'a dyn Fn(NodeId) -> bool,
@@ -383,7 +415,7 @@ impl Placing<'_> {
         if is_lost {
             return first_ready().map(Step::Begin);
         }
-        if let Some(step) = self.release_from_lost_zone().or_else(|| self.keep_wanted(grants)) {
+        if let Some(step) = self.release_from_lost_zone().or_else(|| self.keep_wanted()) {
             return Some(step);
         }
         if let Some(place) = self.new_replica(hosts) {
@@ -432,9 +464,9 @@ impl Placing<'_> {
     }
 
     /// A leaving replica that is wanted again could not become the primary, and might never be dropped.
-    fn keep_wanted(&self, grants: &Grants) -> Option<Step> {
+    fn keep_wanted(&self) -> Option<Step> {
         let mut wanted = self.wanted.iter().filter_map(|(node, _)| self.assignment_of(*node));
-        let leaving = wanted.find(|it| it.leaves && grants.has_lease(it.member.node))?;
+        let leaving = wanted.find(|it| it.leaves && (self.may.stay)(it.member.node))?;
         Some(Step::Stay(leaving.member))
     }
 

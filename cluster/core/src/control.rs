@@ -12,7 +12,7 @@ use crate::balance::Obstacles;
 use crate::census::Census;
 use crate::classes::ClassesChange;
 use crate::documents::DocumentChange;
-use crate::durable::{Inventory, LaneInventories, Recovery};
+use crate::durable::{Inventory, LaneInventories, Loading, Recovery};
 use crate::hot_shards::{Cost, Meter, Traffic};
 use crate::ids::{Epoch, Member, NodeId, Shard, Start};
 use crate::layout::Layout;
@@ -69,6 +69,8 @@ pub enum ControlMessage {
     UsageWithTraffic(Box<Usage>, Traffic),
     /// `Set` as protocol 4 has it.
     UpdateSettings(SettingsUpdate),
+    /// Replaces `Inventory` under protocol 5 while this start of the node cannot load its journal.
+    Unloadable(Start),
 }
 
 #[derive(Clone, Debug)]
@@ -145,7 +147,9 @@ pub struct Control {
     sent_documents: Throttle,
     awaits_tls_ports: bool,
     inventories: LaneInventories,
-    is_loading: bool,
+    loading: Loading,
+    /// The setting `evict-on-shutdown`, which counts while this node is the Raft leader.
+    evicts_on_shutdown: bool,
     /// When this node last reported its traffic.
     reported_at: Option<Millis>,
 }
@@ -171,7 +175,8 @@ impl Control {
             sent_documents: Throttle::default(),
             awaits_tls_ports: false,
             inventories: LaneInventories::default(),
-            is_loading: false,
+            loading: Loading::Done,
+            evicts_on_shutdown: true,
             reported_at: None,
         }
     }
@@ -237,9 +242,14 @@ impl Control {
         self.leadership.as_ref().is_some_and(|it| it.changes_layout(&self.table))
     }
 
-    /// Says whether this node is loading its journal.
-    pub fn set_loading(&mut self, is_loading: bool) {
-        self.is_loading = is_loading;
+    /// Says how far this node has come with its journal.
+    pub fn set_loading(&mut self, loading: Loading) {
+        self.loading = loading;
+    }
+
+    /// Takes the setting `evict-on-shutdown`.
+    pub fn set_evicts_on_shutdown(&mut self, evicts: bool) {
+        self.evicts_on_shutdown = evicts;
     }
 
     /// Makes the next `ControlInput::Lanes` renew the lease, even if that is early.
@@ -406,12 +416,17 @@ impl Control {
     fn send_inventory(&mut self, now: Millis, out: &mut Vec<ControlOutput>) {
         let NodeFacts { start, lanes, .. } = self.facts;
         let inventory = self.inventories.merge(if self.table.is_single() { 1 } else { lanes });
-        let inventory = inventory.filter(|_| !self.is_loading).map(Box::new);
+        // An older Raft leader is told that the node is still loading, which makes it wait too.
+        if self.loading == Loading::Failed && self.table.speaks(5) {
+            return self.request(ControlMessage::Unloadable(start), now, out);
+        }
+        let is_loading = self.loading != Loading::Done;
+        let inventory = inventory.filter(|_| !is_loading).map(Box::new);
         // The leader assumes that a first start has found nothing.
         let has_restarted = start > Start::FIRST;
         let matters = match &inventory {
             Some(inventory) => has_restarted || !inventory.answered.is_empty(),
-            None => has_restarted && self.is_loading,
+            None => has_restarted && is_loading,
         };
         if matters {
             self.request(ControlMessage::Inventory(start, inventory), now, out);
@@ -472,6 +487,7 @@ impl Control {
             ControlMessage::HereWithPorts(..)
             | ControlMessage::UsageWithTraffic(..)
             | ControlMessage::UpdateSettings(_) => self.table.speaks(4),
+            ControlMessage::Unloadable(_) => self.table.speaks(5),
             ControlMessage::Question(_)
             | ControlMessage::Answer(_)
             | ControlMessage::Here(_)
@@ -556,6 +572,11 @@ impl Control {
                 };
                 if self.table.node(from).is_some_and(fits) {
                     leadership.note_inventory(from, start, inventory.map(|it| *it));
+                }
+            }
+            (ControlMessage::Unloadable(start), Some(leadership)) => {
+                if self.table.node(from).is_some_and(|facts| facts.start == start) {
+                    leadership.note_unloadable(from, start);
                 }
             }
             (ControlMessage::Usage(usage), Some(leadership)) => leadership.note_usage(from, *usage),
@@ -668,7 +689,9 @@ impl Control {
             || (self.first_users.is_some() && self.table.users().version() == 0)
             || (self.awaits_tls_ports && self.misses_tls_facts());
         let Some(leadership) = &mut self.leadership else { return };
-        leadership.note_own_journal(self.is_loading || self.inventories.has_journal());
+        leadership
+            .note_own_journal(self.loading != Loading::Done || self.inventories.has_journal());
+        leadership.set_evicts_on_shutdown(self.evicts_on_shutdown);
         leadership.set_donor(self.is_donor.then_some(self.me));
         leadership.await_configuration(is_incomplete, &self.table);
         leadership.bootstrap_as(self.first_layout, (&self.table, self.read), now);
@@ -699,5 +722,6 @@ choices! {
         13 HereWithPorts(facts, tls, zone, ports)
         14 UsageWithTraffic(usage, traffic)
         15 UpdateSettings(update)
+        16 Unloadable(start)
     }
 }

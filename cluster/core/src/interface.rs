@@ -10,7 +10,7 @@ use ringlane_base::{LaneId, Millis};
 
 use crate::capacity::load::Load;
 use crate::documents::DocumentChange;
-use crate::durable::Inventory;
+use crate::durable::{Inventory, Loading};
 use crate::hot_shards::Cost;
 use crate::identity::Identity;
 use crate::ids::{Epoch, Member, Shard};
@@ -169,9 +169,14 @@ pub trait Lanes: Send + Sync {
         0
     }
 
-    /// Whether the node is still loading its journal.
-    fn is_loading(&self) -> bool {
-        false
+    /// How far the node has come with its journal.
+    fn loading(&self) -> Loading {
+        Loading::Done
+    }
+
+    /// The age of the oldest write of this node that an in-sync replica has not acknowledged.
+    fn lag_ms(&self) -> u64 {
+        0
     }
 }
 

@@ -54,6 +54,8 @@ pub struct Leader {
     meter: Meter,
     balancer: Balancer,
     has_own_journal: bool,
+    /// The setting `evict-on-shutdown` is off.
+    avoids_eviction: bool,
     /// The replicas that each node had in sync at the last plan.
     replicas: BTreeMap<NodeId, usize>,
     asked: BTreeMap<Shard, RowChange>,
@@ -116,6 +118,14 @@ impl Leader {
         if self.planner.recovery_mut().note(node, start, inventory) {
             self.idle_with = None;
         }
+    }
+
+    pub fn note_unloadable(&mut self, node: NodeId, start: Start) {
+        self.planner.recovery_mut().note_unloadable(node, start);
+    }
+
+    pub fn set_evicts_on_shutdown(&mut self, evicts: bool) {
+        self.avoids_eviction = !evicts;
     }
 
     pub fn note_own_journal(&mut self, has_journal: bool) {
@@ -287,8 +297,15 @@ impl Leader {
             Some((node, self.usages.replicas_max(node).filter(|it| *it < table.rows().count())?))
         });
         let runs = |node| self.grants.has_lease(node) && !self.grants.is_late(node);
+        // The room changes with every report, and would otherwise keep the planner from being idle.
+        let is_stopping = |node| self.grants.resigns(node) && self.grants.has_lease(node);
+        let needs_room = table.nodes().any(|(node, _)| is_stopping(node));
+        let room = table.nodes().filter(|_| needs_room);
+        let room =
+            room.filter_map(|(node, _)| Some((node, self.usages.replicas_without_eviction(node)?)));
         Obstacles {
             replicas_max: fitting.collect(),
+            room_at_shutdown: self.avoids_eviction.then(|| room.collect()),
             broken_links: self.usages.broken_links(runs),
             has_journals: self.has_own_journal || self.recovery().knows_of_journal(),
         }

@@ -343,6 +343,13 @@ impl Grants {
         }
     }
 
+    /// Whether the node runs, or `None` if it has not had the chance to get a lease from this leader.
+    pub fn runs(&self, node: NodeId) -> Option<bool> {
+        let could_renew = self.granting_ms() >= LATE_RENEWALS * self.timeout.renew_ms();
+        let is_judged = self.has_lease(node) || (could_renew && self.dead_ms(node).is_some());
+        is_judged.then(|| self.has_lease(node))
+    }
+
     /// How long the node has certainly been without a lease, including any from an earlier leader.
     pub fn dead_ms(&self, node: NodeId) -> Option<u64> {
         let over_ms = self.nodes.get(&node).map_or(0, |grant| grant.over_ms);

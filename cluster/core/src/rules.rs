@@ -6,6 +6,16 @@ ringlane_base::planted_rules! {
     pub enum Rule {
         /// A shard that was handed over because of its load still counts as a primary of the node that it came from.
         CountShiftsAtHome,
+        /// In the layout `single`, one outdated replica keeps its data until another has synced.
+        KeepLastReplica,
+        /// Nothing is evicted for that replica, because the evictions would not reach it.
+        IgnoreOutdatedDemand,
+        /// Writes wait while even the most advanced replica of a shard lags.
+        BoundLag,
+        /// They wait only while a replica makes progress.
+        WaitOnlyForProgress,
+        /// Under `evict-on-shutdown no`, the replicas of a stopping node are not copied to nodes without room.
+        RestartWithoutEviction,
     }
 
     /// The rules that the simulations of faults and of operations check.
@@ -134,6 +144,10 @@ ringlane_base::planted_rules! {
         SyncBeforeTelling,
         /// A shard begins empty if no node that was in sync has a replica, whatever others have.
         RequireInSyncNode,
+        /// A shard does not begin empty while a node that was in sync cannot load its journal.
+        AwaitUnloadable,
+        /// Such a node leaves its journal in place meanwhile.
+        KeepUnloadable,
         /// A revived replica contains the newest replica of the nodes that were in sync.
         ContainBaseline,
         /// A revived shard begins a new epoch.

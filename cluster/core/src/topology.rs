@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlane_base::Slot;
+use ringlane_base::{ShardSet, Slot};
 
 pub use crate::address::{Address, FailoverPorts, HOST_BYTES_MAX, TlsPart};
 use crate::classes::ClassesChange;
@@ -37,6 +37,8 @@ const FORMAT_VERSION_WITH_ACCESS: u8 = 5;
 const FORMAT_VERSION_WITH_ZONES: u8 = 6;
 /// The format version of entries and tables that hold anything of protocol 4.
 const FORMAT_VERSION_OF_PROTOCOL_4: u8 = 7;
+/// The same for protocol 5.
+const FORMAT_VERSION_OF_PROTOCOL_5: u8 = 8;
 
 /// A node's administrative state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +87,8 @@ pub enum Entry {
     RequireTls(bool),
     /// Sets or removes the shifts of these shards.
     Shifts(Vec<(Shard, Option<Shift>)>),
+    /// An operator has taken note of `Topology::lost_shards`.
+    ClearLostShards,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,6 +104,7 @@ pub struct Topology {
     requires_tls: bool,
     losses: Losses,
     shifts: Shifts,
+    lost_shards: ShardSet,
 }
 
 impl Default for Topology {
@@ -122,6 +127,7 @@ impl Topology {
             requires_tls: false,
             losses: Losses::default(),
             shifts: Shifts::default(),
+            lost_shards: ShardSet::default(),
         }
     }
 
@@ -191,6 +197,11 @@ impl Topology {
     /// It counts nothing before protocol 4.
     pub fn losses(&self) -> &Losses {
         &self.losses
+    }
+
+    /// The shards that have lost all their replicas and begun empty under protocol 5, until an operator clears them.
+    pub fn lost_shards(&self) -> &ShardSet {
+        &self.lost_shards
     }
 
     /// The setting `balance-load`.
@@ -329,7 +340,7 @@ impl Topology {
     /// Whether a node can stop without losing data or stalling writes. For each of its shards, the primary must be
     /// elsewhere, there must be `in_sync_min` replicas elsewhere (or one on each serving node if those are fewer),
     /// and its own replica must be out of sync unless it is still needed. A shard that no other node can take does not
-    /// hold it up.
+    /// hold it up. The primary alone is enough for a replica that the Raft leader has released (`balance/restart.rs`).
     pub fn can_spare(&self, node: NodeId) -> bool {
         let takes = |(other, facts): &(NodeId, &NodeFacts)| {
             *other != node && facts.standing == Standing::Serves
@@ -345,8 +356,12 @@ impl Topology {
             let elsewhere = others.clone().count();
             let is_waited_for =
                 elsewhere >= in_sync_min && row.in_sync().any(|member| member.node == node);
+            let is_released = self.may_restart_uncopied()
+                && self.node(node).is_some_and(|facts| facts.standing == Standing::Serves)
+                && row.assignments.iter().any(|it| it.member.node == node && it.leaves)
+                && self.has_staying_primary(row, node);
             let is_dispensable = row.primary.is_some_and(|primary| primary.node != node)
-                && elsewhere >= replicas
+                && (elsewhere >= replicas || is_released)
                 && !is_waited_for;
             // A replica that is leaving cannot become the primary.
             let has_successor = others.clone().any(|assignment| !assignment.leaves);
@@ -355,6 +370,17 @@ impl Topology {
         let holds =
             |row: &Row| row.assignments.iter().any(|assignment| assignment.member.node == node);
         self.rows.iter().filter(|row| holds(row)).all(is_safe)
+    }
+
+    /// Whether `evict-on-shutdown no` applies to the cluster's layout and copies.
+    pub(crate) fn may_restart_uncopied(&self) -> bool {
+        !self.is_single() && self.copies().count() == 2
+    }
+
+    /// Whether a row has a live primary that is not leaving, on another node than this one.
+    pub(crate) fn has_staying_primary(&self, row: &Row, except: NodeId) -> bool {
+        let primary = row.primary.filter(|it| it.node != except && !self.is_gone(*it));
+        primary.and_then(|it| row.assignment(it)).is_some_and(|it| !it.leaves)
     }
 
     /// The node of which this entry records a new start, if the table has an earlier one.
@@ -397,6 +423,10 @@ impl Topology {
                     self.apply_shift(shard, shift).err().map(|refusal| (Some(shard), refusal))
                 };
                 shifts.iter().filter_map(refused).collect()
+            }
+            Entry::ClearLostShards => {
+                self.lost_shards = ShardSet::default();
+                Vec::new()
             }
             Entry::Settings(change) => {
                 let refusal = Settings::apply(&mut self.settings, *change).err();
@@ -485,15 +515,20 @@ impl Topology {
         }
         let (epoch, loss) = (row.epoch, Loss::of(change.step, row));
         row.step(change.step, &context, &|member| is_gone(nodes, member))?;
+        let begins_empty = matches!(change.step, Step::Begin(_) | Step::Abandon(_));
         // No assignment outlives the data that it was made for, so that old data is never journaled as new.
-        if matches!(change.step, Step::Begin(_) | Step::Abandon(_)) && self.settings.is_some() {
+        if begins_empty && self.settings.is_some() {
             row.assignments.retain(|assignment| assignment.in_sync);
             row.preferred = None;
         }
         let has_new_epoch = row.epoch != epoch;
         if let Some(loss) = loss.filter(|_| self.speaks(4)) {
-            let shards = Shard::all().skip(change.shard.index()).take(self.shards_per_row());
-            self.losses.note(loss, shards);
+            let shards: ShardSet =
+                Shard::all().skip(change.shard.index()).take(self.shards_per_row()).collect();
+            self.losses.note(loss, shards.iter());
+            if begins_empty && self.speaks(5) {
+                self.lost_shards = self.lost_shards | shards;
+            }
         }
         // A new primary has not checked that its data suits the next layout.
         if has_new_epoch && self.layout.next().is_some() {
@@ -511,6 +546,8 @@ impl Topology {
         let has_zones = self.nodes.values().any(|it| it.address.zone.name().is_some());
         if !self.speaks(3) {
             FORMAT_VERSION
+        } else if self.speaks(5) {
+            FORMAT_VERSION_OF_PROTOCOL_5
         } else if self.speaks(4) {
             FORMAT_VERSION_OF_PROTOCOL_4
         } else if has_zones || self.given_copies().is_some() {
@@ -560,6 +597,9 @@ impl Topology {
             self.losses.write(&mut out);
             self.settings().and_then(|settings| settings.balances_load).write(&mut out);
             self.shifts.write(&mut out);
+        }
+        if format_version >= FORMAT_VERSION_OF_PROTOCOL_5 {
+            self.lost_shards.write(&mut out);
         }
         out
     }
@@ -613,11 +653,25 @@ impl Topology {
             losses = Wire::read(&mut from)?;
             (settings.balances_load, shifts) = Wire::read(&mut from)?;
         }
+        let mut lost_shards = ShardSet::default();
+        if format_version >= FORMAT_VERSION_OF_PROTOCOL_5 {
+            lost_shards = Wire::read(&mut from)?;
+        }
         from.end()?;
         let count = nodes.len();
         let nodes = nodes.into_iter().collect();
-        let table =
-            Self { nodes, rows, settings, layout, classes, users, requires_tls, losses, shifts };
+        let table = Self {
+            nodes,
+            rows,
+            settings,
+            layout,
+            classes,
+            users,
+            requires_tls,
+            losses,
+            shifts,
+            lost_shards,
+        };
         let is_valid = table.nodes.len() == count && table.format_version() == format_version;
         is_valid.then_some(table).ok_or(Malformed::Meaningless)
     }
@@ -637,7 +691,7 @@ fn lanes_of(nodes: &BTreeMap<NodeId, NodeFacts>, member: Member) -> Option<u16> 
 fn opened(bytes: &[u8]) -> Result<(u8, Reader<'_>), Malformed> {
     let mut from = Reader::new(bytes);
     match u8::read(&mut from)? {
-        format_version @ FORMAT_VERSION..=FORMAT_VERSION_OF_PROTOCOL_4 => {
+        format_version @ FORMAT_VERSION..=FORMAT_VERSION_OF_PROTOCOL_5 => {
             Ok((format_version, from))
         }
         other => Err(Malformed::OtherFormatVersion(other)),
@@ -661,6 +715,7 @@ impl Entry {
                 SettingsChange::Set(Setting::BalanceLoad(_)) | SettingsChange::Update(_),
             )
             | Self::Shifts(_) => FORMAT_VERSION_OF_PROTOCOL_4,
+            Self::ClearLostShards => FORMAT_VERSION_OF_PROTOCOL_5,
             Self::Settings(_) => FORMAT_VERSION_WITH_SETTINGS,
             Self::Layout(_) => FORMAT_VERSION_WITH_LAYOUT,
             Self::Classes(_) => FORMAT_VERSION_WITH_CLASSES,
@@ -714,6 +769,7 @@ impl Entry {
                 7u8.write(&mut out);
                 write_list(shifts, &mut out);
             }
+            Self::ClearLostShards => 8u8.write(&mut out),
         }
         out
     }
@@ -741,6 +797,7 @@ impl Entry {
             5 => Self::Users(Wire::read(&mut from)?),
             6 => Self::RequireTls(Wire::read(&mut from)?),
             7 => Self::Shifts(from.list(SHARD_COUNT)?),
+            8 => Self::ClearLostShards,
             _ => return Err(Malformed::Meaningless),
         };
         from.end()?;

@@ -12,6 +12,9 @@ use crate::wire::{Malformed, Reader, Wire, fields, write_list};
 /// a failover or a change of the layout.
 const SHORTAGE_REPORTS_MIN: u8 = 20;
 
+/// This part of `maxmemory` allows for the buffers of full syncs, and for shards above the mean size.
+const SYNC_RESERVE_PART: u64 = 16;
+
 /// The memory of one node. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeMemory {
@@ -121,12 +124,26 @@ impl Usages {
         if memory.evicts || memory.maxmemory == 0 || !holds(Rule::PlaceWhereItFits) {
             return None;
         }
+        let more = memory.room.checked_div(self.mean_replica_bytes()?)?;
+        Some(replicas.saturating_add(usize::try_from(more).unwrap_or(usize::MAX)))
+    }
+
+    /// How many more replicas of the mean size a node can take before it evicts. None means that this is not known yet.
+    pub fn replicas_without_eviction(&self, node: NodeId) -> Option<usize> {
+        let (Usage { memory, .. }, _) = self.reports.get(&node)?;
+        if memory.maxmemory == 0 {
+            return Some(usize::MAX);
+        }
+        let room = memory.room.saturating_sub(memory.maxmemory / SYNC_RESERVE_PART);
+        Some(usize::try_from(room / self.mean_replica_bytes()?.max(1)).unwrap_or(usize::MAX))
+    }
+
+    fn mean_replica_bytes(&self) -> Option<u64> {
         let (bytes, count) =
             self.reports.values().fold((0u64, 0), |(bytes, count), (usage, replicas)| {
                 (bytes.saturating_add(usage.memory.data), count + *replicas as u64)
             });
-        let more = memory.room.checked_div(bytes.checked_div(count)?)?;
-        Some(replicas.saturating_add(usize::try_from(more).unwrap_or(usize::MAX)))
+        bytes.checked_div(count)
     }
 
     /// Whether a node is known to have no room for all keys of a primary that cannot evict.

@@ -6,6 +6,7 @@
 //! | `world.rs` | the events, the network, and the routing of requests |
 //! | `plan.rs`, `faults.rs` | the size of a run and its faults |
 //! | `operations.rs` | runs with many shards, in which nodes join, leave or fill up |
+//! | `restarts.rs` | runs in which nodes of a full cache with two copies stop |
 //! | `zones.rs` | runs in which zones fail and `copies` changes |
 //! | `hot_shards.rs` | runs in which primaries are handed over to even out the load |
 //! | `large.rs` | a run with 100 nodes and all shards |
@@ -16,6 +17,7 @@
 //! | `log.rs` | a model of the Raft log |
 //! | `clients.rs`, `linear.rs` | the clients' history, and whether it is linearizable |
 //! | `stream/` | a separate simulation of the stream of the layout `single`, with several lanes on each node |
+//! | `stalls/` | a separate simulation of slow and frozen replicas, in both layouts |
 //! | `recovery/` | a separate simulation of nodes with journals, in both layouts |
 //! | `reads/` | a separate simulation of reads from replicas, in both layouts |
 //! | `regions/` | a separate simulation of three linked regions |
@@ -28,6 +30,8 @@ pub mod linear;
 pub mod reads;
 pub mod recovery;
 pub mod regions;
+pub mod restarts;
+pub mod stalls;
 pub mod stream;
 pub mod zones;
 

@@ -155,6 +155,8 @@ impl Node {
         };
         let me = Member { node: identity.node, start: identity.start, lane: LaneId(0) };
         let table = Topology::with_shards(usize::from(plan.shards));
+        let mut control = Control::new(identity.node, facts, table);
+        control.set_evicts_on_shutdown(plan.evicts_on_shutdown);
         let mut store = names.store();
         let mut replicas = Replicas::new(me, plan.log_bytes_max, &mut store);
         replicas.set_slice_bytes(plan.slice_bytes);
@@ -168,7 +170,7 @@ impl Node {
             lags_until: 0,
             slow_until: 0,
             clock,
-            control: Control::new(identity.node, facts, table),
+            control,
             election: Election::new(Millis(0)),
             has_stepped_down: false,
             memory: plan

@@ -15,8 +15,8 @@ use crate::plan::Operation;
 use crate::world::World;
 
 /// How long a cluster may take until it is fully replicated: after nodes came or left, and after one died.
-const SETTLING_MAX: u64 = 15 * SECOND;
-const RECOVERY_MAX: u64 = 35 * SECOND;
+pub(crate) const SETTLING_MAX: u64 = 15 * SECOND;
+pub(crate) const RECOVERY_MAX: u64 = 35 * SECOND;
 
 /// How long a node that shuts down waits to lose its vote.
 const VOTE_MAX: u64 = 2 * SECOND;
@@ -125,24 +125,7 @@ impl World {
         for node in &leaving {
             self.begin_shutdown(*node);
         }
-        let (deadline, mut spare_at) = (self.at + SETTLING_MAX, vec![None; self.nodes.len()]);
-        while leaving.iter().any(|node| self.nodes[*node].up) {
-            if self.at > deadline {
-                return Err("the nodes that shut down are not relieved in time".to_owned());
-            }
-            self.run_until(self.at + 20 * MS)?;
-            for &at in &leaving {
-                let id = self.identity_of(at);
-                let node = &mut self.nodes[at];
-                node.has_stepped_down |= node.control.table().can_spare(id);
-                if node.has_stepped_down && self.log.leader() == Some(id) {
-                    self.log.unseat();
-                } else if node.has_stepped_down && self.log.leader().is_some() {
-                    let since = *spare_at[at].get_or_insert(self.at);
-                    node.up &= self.log.voters.contains(&id) && self.at < since + VOTE_MAX;
-                }
-            }
-        }
+        self.await_exits(&leaving)?;
         self.recover("scaling down", RECOVERY_MAX)?;
         self.nodes[staying[0]].up = false;
         self.run_until(self.at + 8 * SECOND)?;
@@ -155,6 +138,29 @@ impl World {
             Some((shard, _)) => Err(format!("{shard:?} is down after one more node has died")),
             None => Ok(()),
         }
+    }
+
+    /// Lets each of these stopping nodes exit as soon as a server would.
+    pub(crate) fn await_exits(&mut self, leaving: &[usize]) -> Result<(), String> {
+        let (deadline, mut spare_at) = (self.at + SETTLING_MAX, vec![None; self.nodes.len()]);
+        while leaving.iter().any(|node| self.nodes[*node].up) {
+            if self.at > deadline {
+                return Err("the nodes that shut down are not relieved in time".to_owned());
+            }
+            self.run_until(self.at + 20 * MS)?;
+            for &at in leaving {
+                let id = self.identity_of(at);
+                let node = &mut self.nodes[at];
+                node.has_stepped_down |= node.control.table().can_spare(id);
+                if node.has_stepped_down && self.log.leader() == Some(id) {
+                    self.log.unseat();
+                } else if node.has_stepped_down && self.log.leader().is_some() {
+                    let since = *spare_at[at].get_or_insert(self.at);
+                    node.up &= self.log.voters.contains(&id) && self.at < since + VOTE_MAX;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// All nodes end at once, and one does not come back.
@@ -221,14 +227,14 @@ impl World {
             }
         }
         for memory in self.nodes.iter().filter_map(|node| node.memory.as_ref()) {
-            if memory.peak > memory.pool + memory.pool / OVER_PART + OVER_BYTES {
-                return Err(format!("a store took {} bytes of {}", memory.peak, memory.pool));
+            if memory.peak > memory.limit.pool + memory.limit.pool / OVER_PART + OVER_BYTES {
+                return Err(format!("a store took {} bytes of {}", memory.peak, memory.limit.pool));
             }
         }
         Ok(())
     }
 
-    fn write_for(&mut self, writer: &mut Writer, time: u64) -> Result<(), String> {
+    pub(crate) fn write_for(&mut self, writer: &mut Writer, time: u64) -> Result<(), String> {
         for _ in 0..time / WRITE_STEP {
             for _ in 0..WRITES {
                 let key = writer.next_key(&mut self.rng);
@@ -269,7 +275,7 @@ fn recent_lost_max(policy: Policy, held: usize) -> usize {
 }
 
 /// Makes up new keys, spread over the shards of a run.
-struct Writer {
+pub(crate) struct Writer {
     tags: Vec<u32>,
     count: u64,
     recent: VecDeque<String>,
@@ -277,7 +283,7 @@ struct Writer {
 }
 
 impl Writer {
-    fn new(shards: u16) -> Self {
+    pub(crate) fn new(shards: u16) -> Self {
         let slots = usize::from(shards) * SLOTS_PER_SHARD;
         let fits = |tag: &u32| Slot::of(tag.to_string().as_bytes()).index() < slots;
         Self {

@@ -16,6 +16,7 @@ pub enum Operation {
 }
 
 #[derive(Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent parameters")]
 pub struct Plan {
     pub nodes: usize,
     /// How many of them `--join` names, and how many more are started later.
@@ -27,6 +28,7 @@ pub struct Plan {
     pub zones: Vec<Zone>,
     /// The eviction policy, where stores are limited.
     pub policy: Option<Policy>,
+    pub evicts_on_shutdown: bool,
     /// Whether the cluster is raised to protocol 3.
     pub upgrades: bool,
     /// The bytes of a slice of a replica that is being copied.
@@ -62,6 +64,7 @@ impl Plan {
             weights: vec![1; nodes],
             zones: Vec::new(),
             policy: None,
+            evicts_on_shutdown: true,
             upgrades: rng.u8(..4) > 0,
             // A slice holds one register, so that a full sync takes many slices.
             slice_bytes: 1,
@@ -96,6 +99,7 @@ impl Plan {
             weights: (0..nodes + spare).map(|_| rng.u64(3..=5)).collect(),
             zones: Vec::new(),
             policy,
+            evicts_on_shutdown: true,
             upgrades: true,
             slice_bytes: 8 << 10,
             pause: rng.u64(5 * SECOND..15 * SECOND),

@@ -48,6 +48,8 @@ fn each_rule_of_recovery_that_is_left_out_is_missed() {
             Scenario::AbandonedEpoch
         } else if rule == Rule::SyncBeforeTelling {
             Scenario::UnsyncedSurvivor
+        } else if matches!(rule, Rule::AwaitUnloadable | Rule::KeepUnloadable) {
+            Scenario::UnreadableJournals
         } else {
             Scenario::RandomFaults
         };

@@ -3,7 +3,9 @@
 use std::panic::catch_unwind;
 
 use ringlane_cluster_sim::zones::{self, Scenario};
-use ringlane_cluster_sim::{Rule, access, hot_shards, large, operate, reads, run, stream};
+use ringlane_cluster_sim::{
+    Rule, access, hot_shards, large, operate, reads, restarts, run, stalls, stream,
+};
 
 const SEEDS: u64 = 250;
 /// One of this many seeds must fail when a rule is left out.
@@ -163,6 +165,46 @@ fn each_rule_of_the_stream_that_is_left_out_is_missed() {
             |seed| stream::run(seed, Some(rule)).is_err_and(|fault| fault.starts_with("write "));
         assert!((0..STREAM_SEEDS).any(damages_data), "{rule:?}");
     }
+}
+
+const STALL_SEEDS: u64 = 8;
+
+#[test]
+fn slow_and_frozen_replicas_cost_no_more_than_promised() {
+    let seeds = std::env::var("RINGLANE_SEEDS").map_or(STALL_SEEDS, |it| it.parse().unwrap());
+    let runs = (0..seeds).flat_map(|seed| stalls::Scenario::ALL.map(|it| (it, seed)));
+    let failed: Vec<_> = runs
+        .filter_map(|(it, seed)| {
+            Some(format!("{it:?} {seed}: {}", stalls::run(it, seed, None).err()?))
+        })
+        .collect();
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+#[test]
+fn each_rule_for_slow_replicas_that_is_left_out_is_missed() {
+    for (rule, scenario, symptom) in [
+        (Rule::KeepLastReplica, stalls::Scenario::StallAndLoss, "lost"),
+        (Rule::BoundLag, stalls::Scenario::Overload, "lost"),
+        (Rule::WaitOnlyForProgress, stalls::Scenario::Freeze, "stalled"),
+        (Rule::IgnoreOutdatedDemand, stalls::Scenario::StallWhenFull, "evicted"),
+    ] {
+        let shows =
+            |seed| stalls::run(scenario, seed, Some(rule)).is_err_and(|it| it.starts_with(symptom));
+        assert!((0..STALL_SEEDS).any(shows), "{rule:?}");
+    }
+}
+
+const RESTART_SEEDS: u64 = 2;
+
+#[test]
+fn a_full_cache_with_two_copies_keeps_its_keys_through_a_restart() {
+    let seeds = std::env::var("RINGLANE_SEEDS").map_or(RESTART_SEEDS, |it| it.parse().unwrap());
+    let failed: Vec<_> =
+        (0..seeds).filter_map(|it| Some((it, restarts::run(it, None).err()?))).collect();
+    assert_eq!(failed, []);
+    let fault = restarts::run(0, Some(Rule::RestartWithoutEviction)).unwrap_err();
+    assert!(fault.starts_with("a restart has kept"), "{fault}");
 }
 
 const READ_SEEDS: u64 = 100;

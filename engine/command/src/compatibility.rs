@@ -628,7 +628,7 @@ const DIFFERENT: &[(&str, &str)] = &[
     (
         "dump",
         "Values are written uncompressed, in the plain encoding that every version reads. A hash with expiring \
-         fields uses the encoding of Redis 7.4, which Valkey cannot read. Valkey 9.1 also cannot read a stream \
+         fields uses the encoding of Redis 7.4, which Valkey cannot read. Redis 8.8 and Valkey 9.1 can crash on a stream \
          from another server that has a value of 16,378 or 2,097,146 bytes.",
     ),
     ("eval", SCRIPTS),

@@ -72,6 +72,8 @@ ringlane_base::planted_rules! {
         PushesFromPairs,
         /// No expired key is removed for another client while its slot is held.
         ExpiryWaitsForRelease,
+        /// A connection with a blocked command closes only when that has been cancelled or answered.
+        CancelBeforeClosing,
         /// An origin ignores a write with a lower version than its own. The origin follows this rule, not the server.
         OriginComparesVersions,
     }

@@ -74,6 +74,15 @@ const READING_AGE_MAX: Duration = Duration::from_secs(1);
 /// After a load, its buffers and the lanes' spare memory are back within this time.
 const LOAD_LINGERS: Duration = Duration::from_secs(5);
 
+/// Under `import-mode` the limit is higher by this part, of which the margin covers half.
+const IMPORT_PART: u64 = 16;
+
+/// The limit under `import-mode`. The keys of a full server must fit into it again, although the same keys and the buffers
+/// beside them never take exactly the same memory.
+pub fn limit_for_import(maxmemory: u64) -> u64 {
+    maxmemory.saturating_add(maxmemory / IMPORT_PART)
+}
+
 /// What the keeper needs to know of the server.
 pub trait Node: Send + Sync + 'static {
     fn memory(&self) -> &NodeMemory;
@@ -375,6 +384,13 @@ pub fn split_budget(budget: usize, used: usize, buffers: usize, policy: Policy) 
     };
     let store = budget.saturating_sub(buffers).max(least);
     Parts { store, clients, queues: budget - least, input }
+}
+
+/// The longest argument for which room can be made while it arrives: what is free, or what the stores can give up.
+pub fn room_for_argument(memory: &NodeMemory) -> usize {
+    let used: usize = memory.lanes.iter().map(|line| line.store.load(Ordering::Relaxed)).sum();
+    let budget = memory.budget();
+    budget - used.min(budget / LANES_PART_MIN)
 }
 
 /// What the buffers of a lane's clients may take, if it borrows what the other lanes leave of their `Parts::clients`.

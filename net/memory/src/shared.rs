@@ -34,6 +34,11 @@ impl NodeMemory {
         &self.lanes
     }
 
+    /// The sum of the lanes' budgets.
+    pub fn budget(&self) -> usize {
+        self.lanes.iter().map(LaneMemory::budget).fold(0, usize::saturating_add)
+    }
+
     #[inline]
     pub fn lane(&self, lane: LaneId) -> &LaneMemory {
         &self.lanes[lane.index()]

@@ -117,6 +117,8 @@ pub enum Note {
     Lent(Arc<HotCopy>),
     /// Gives the receiver a turn, because a read waits for a replica or can stop waiting.
     Wake,
+    /// Messages that were published on another node may not have arrived.
+    MessagesLost,
     /// The redirect of this connection has gone.
     RedirectBroken {
         of: ConnectionId,

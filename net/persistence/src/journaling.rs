@@ -24,6 +24,7 @@ use crate::host::Server;
 use crate::left_out;
 use crate::shared::{Position, Problem, Promise};
 use crate::start::Start;
+use crate::start::last_journal::LoadedFiles;
 use crate::writer::Writer;
 
 /// The pause after a failed rewrite doubles from the first value to the second, or during an outage to the third.
@@ -52,6 +53,7 @@ pub struct Journaling {
     /// There are files that are not kept up to date. They are set aside at the first write.
     is_stale: bool,
     outage: Option<Outage>,
+    loaded_files: LoadedFiles,
     /// No rewrite begins before this time unless a client asks for it.
     retry_at: Millis,
     /// Why the process has to end.
@@ -65,6 +67,7 @@ impl Journaling {
         let mut this = Self {
             is_cluster: server.is_cluster(),
             is_binding: chain.is_some(),
+            loaded_files: chain.as_ref().map(|it| LoadedFiles::of(&it.0)).unwrap_or_default(),
             is_stale: chain.is_none() && (journal::exists(place) || place.avoids_unowned()),
             ..Self::default()
         };
@@ -206,6 +209,9 @@ impl Journaling {
 
     /// Does what is due. `may_begin` allows a rewrite.
     pub fn tend(&mut self, may_begin: bool, live: &LiveSettings, server: &Server) {
+        if let Err(reason) = self.loaded_files.keep_if_disowned(server) {
+            self.failure = Some(reason);
+        }
         if self.failure.is_some() {
             return;
         }
@@ -358,6 +364,7 @@ impl Journaling {
             writer.abandon_rewrite(ErrorKind::Interrupted.into(), server);
             writer.give_up_current();
         }
+        self.loaded_files = LoadedFiles::default();
         match keep_outdated(server) {
             Ok(()) => self.is_binding = false,
             Err(error) => self.note_outdated(&error, server),
@@ -378,6 +385,7 @@ impl Journaling {
 
     /// Follows `appendonly no`.
     fn stop(&mut self, server: &Server) {
+        self.loaded_files = LoadedFiles::default();
         let closed = self.writer.take().map(|writer| writer.close(server));
         if closed.is_some() || self.is_binding {
             let is_removed =

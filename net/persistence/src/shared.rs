@@ -237,6 +237,8 @@ pub struct SharedDisk {
     pub spool: Arc<Control>,
     /// The memory of the frames that the journal has yet to write.
     pub frame_bytes: Arc<AtomicUsize>,
+    /// A cluster node could not load its journal, and waits in `Stage::Loading` while the cluster may need that.
+    pub has_load_failed: AtomicBool,
     /// Set before `Stage::Loading` ends, if a cluster node has read a journal.
     pub found: OnceLock<Found>,
     pub thread: OnceLock<Thread>,

@@ -6,9 +6,11 @@
 //! | `redis_log` | Redis's append-only files, and whether a journal has replaced them |
 //! | `old_snapshot` | keeping a snapshot that was not loaded |
 //! | `journal_note` | the lineage, flavour and capacity of the journal's server |
+//! | `last_journal` | keeping a node's journal that may have the last copy of some keys |
 
 pub mod journal_note;
 pub mod journal_place;
+pub mod last_journal;
 pub mod old_snapshot;
 pub mod redis_log;
 
@@ -138,7 +140,7 @@ pub fn log_ignored(server: &Server) {
     let files = [
         Some(&*paths.journal).filter(|it| journal::exists(it)),
         paths.redis_log.path(),
-        Some(&*paths.rdb).filter(|it| may_be_file(it)),
+        Some(&*paths.rdb).filter(|it| may_have_data(it)),
     ];
     let names: Vec<_> = files.iter().flatten().map(|it| it.display().to_string()).collect();
     if !names.is_empty() {
@@ -149,6 +151,11 @@ pub fn log_ignored(server: &Server) {
             names.join(", ")
         );
     }
+}
+
+/// A server that was installed and stopped leaves an empty snapshot, which is not worth a warning.
+fn may_have_data(snapshot: &Path) -> bool {
+    may_be_file(snapshot) && load::head(snapshot).map_or(true, |head| head.has_data)
 }
 
 /// Whether a journal has more than a first file that was never completed.
@@ -209,7 +216,7 @@ fn load_without_journal(
         Ok(loaded) => start.flavour = loaded.flavour,
         Err(error) => return give_up_rdb(server, error),
     }
-    if live.save_points.is_empty() && !live.append_only {
+    if live.save_points.is_empty() && !live.append_only && may_have_data(&paths.rdb) {
         warn!(
             "{} was loaded, but only SAVE and BGSAVE will update it, so each restart returns to its old keys. Unlike \
              Redis, Ringlane has no default for `save`. Set `save 3600 1 300 100 60 10000` to save as Redis does, or \
@@ -370,10 +377,11 @@ fn load_rdb(server: &Server) -> Result<Loaded, LoadError> {
     let loaded = load::rdb(path, server, options(server))?;
     note_loaded(server, &loaded, begun);
     if loaded.module_values > 0 {
-        warn!(
+        let text = format!(
             "{} keys were left out, because they have types that Ringlane lacks, such as those of modules.",
             loaded.module_values
         );
+        server.disk().report(Problem::Load, &text);
     }
     if loaded.module_values > 0 || loaded.has_module_data {
         server.old_snapshot.keep_as(Some("modules"));
@@ -435,7 +443,8 @@ fn note_loaded(server: &Server, loaded: &Loaded, begun: Instant) {
 }
 
 fn give_up_journal(server: &Server, start: &mut Start, error: LoadError) -> Result<(), String> {
-    let directory = &server.paths.journal;
+    let (directory, may_be_whole) =
+        (&server.paths.journal, matches!(error, LoadError::Unusable(_)));
     let (reason, label, repair) = match error {
         LoadError::Stopped => return Ok(()),
         LoadError::Unusable(reason) => (reason, "unloaded", String::new()),
@@ -451,6 +460,12 @@ fn give_up_journal(server: &Server, start: &mut Start, error: LoadError) -> Resu
     let policy = server.settings.start().damaged_files;
     if policy == DamagedFiles::Stop || (policy == DamagedFiles::Auto && !server.is_cluster()) {
         return Err(format!("{reason}. {START_WITHOUT}{repair}"));
+    }
+    if policy == DamagedFiles::Auto
+        && may_be_whole
+        && !last_journal::wait_until_needless(server, &reason)
+    {
+        return Ok(());
     }
     let fate = match set_journal_aside(server, start, label) {
         Ok(place) => format!("is kept in {}", place.display()),

@@ -255,6 +255,13 @@ impl Parser {
         self.args.capacity() * size_of::<Arg>() + spilled
     }
 
+    /// The announced length of the large argument that is arriving, unless it is being discarded.
+    pub fn arriving_blob_bytes(&self) -> Option<usize> {
+        let spill =
+            self.spill.as_ref().filter(|it| !it.discards && self.progress.state == State::Blob)?;
+        Some(spill.growing.len() + self.progress.number as usize)
+    }
+
     /// Gives up the unfinished command and frees its memory. Later calls of `parse` skip the rest of it, and end with
     /// `Step::Discarded`. Returns false if the parser is not within the arguments of a command, or skips them already.
     pub fn discard(&mut self) -> bool {

@@ -8,6 +8,7 @@ use std::sync::{Arc, PoisonError};
 use ringlane_base::{LaneId, Millis, Shard, Slot};
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::capacity::load::{Load, Work};
+use ringlane_cluster_core::durable::Loading;
 use ringlane_cluster_core::hot_shards::Cost;
 use ringlane_cluster_core::interface::{self, Cipher, Link, Published, Report};
 use ringlane_cluster_core::referral::Referral;
@@ -305,6 +306,11 @@ impl Lanes {
         self.0.disk.status().has_journal
     }
 
+    /// Whether this node holds no replicas, because it cannot load its journal.
+    pub fn has_load_failed(&self) -> bool {
+        interface::Lanes::loading(self) == Loading::Failed
+    }
+
     /// The lane with the fewest main-port clients.
     pub(crate) fn emptiest(&self) -> LaneId {
         let clients = self.0.lines.iter().map(|line| line.main_connections.load(Ordering::Relaxed));
@@ -363,8 +369,16 @@ impl interface::Lanes for Lanes {
         without_lease.map_or(0, |it| it.freshness().stale_shards())
     }
 
-    fn is_loading(&self) -> bool {
-        self.0.disk.is_loading()
+    fn loading(&self) -> Loading {
+        match (self.0.disk.is_loading(), self.0.disk.has_load_failed.load(Ordering::SeqCst)) {
+            (false, _) => Loading::Done,
+            (true, false) => Loading::InProgress,
+            (true, true) => Loading::Failed,
+        }
+    }
+
+    fn lag_ms(&self) -> u64 {
+        self.0.cluster_state.as_ref().map_or(0, |it| it.usage().lag_ms)
     }
 
     fn journal_problem(&self) -> Option<String> {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
@@ -160,7 +160,7 @@ pub struct Server {
     unix_socket: Option<PathBuf>,
     settings: Arc<Settings>,
     paths: Paths,
-    disk_thread: Option<JoinHandle<Result<(), String>>>,
+    disk_thread: OnceLock<JoinHandle<Result<(), String>>>,
 }
 
 /// Stops a server from any thread.
@@ -214,7 +214,7 @@ pub fn start_with_hash_seed(
     settings: &Arc<Settings>,
     hash_seed: HashSeed,
 ) -> Result<Server, StartError> {
-    let mut server = start_unloaded(settings, Some(hash_seed), settings.start().directory)?;
+    let server = start_unloaded(settings, Some(hash_seed), settings.start().directory)?;
     let no_replay = |_: &LogLoad<'_>| Err("only the program ringlane can replay it".to_owned());
     if let Err(reason) = server.load(&no_replay) {
         server.stopper().stop();
@@ -303,7 +303,7 @@ pub fn start_unloaded(
         unix_socket,
         settings: Arc::clone(settings),
         paths,
-        disk_thread: None,
+        disk_thread: OnceLock::new(),
     })
 }
 
@@ -392,13 +392,14 @@ impl Server {
     ///
     /// # Errors
     /// The server must be stopped, for this reason.
-    pub fn load(&mut self, replay: LogReplay<'_>) -> Result<bool, String> {
+    pub fn load(&self, replay: LogReplay<'_>) -> Result<bool, String> {
         let (node, settings) = (Arc::clone(&self.shared), Arc::clone(&self.settings));
         if let Some(loaded) =
             ringlane_persistence::load(node, settings, self.paths.clone(), replay)?
         {
             let thread = loaded.start_thread();
-            self.disk_thread = Some(thread.map_err(|error| StartError::Thread(error).to_string())?);
+            let thread = thread.map_err(|error| StartError::Thread(error).to_string())?;
+            self.disk_thread.set(thread).expect("a server loads once");
         }
         Ok(self.shared.running() == Running::Serving)
     }
@@ -423,6 +424,7 @@ impl Server {
         self.stopper().save_before_handover();
         let failure = self
             .disk_thread
+            .into_inner()
             .and_then(|thread| thread.join().expect("a thread that panics ends the process").err());
         self.shared.set_running(Running::Stopped);
         self.shared.ring_doorbells();
@@ -600,7 +602,11 @@ fn start_memory_controller(
 ) -> Result<(), StartError> {
     controller::share(&shared.memory, settings.live().maxmemory);
     let settings = Arc::clone(settings);
-    controller::start(Arc::clone(shared), move || settings.live().maxmemory)
-        .map_err(StartError::Thread)?;
+    controller::start(Arc::clone(shared), move || {
+        let live = settings.live();
+        live.maxmemory
+            .map(|it| if live.import_mode { controller::limit_for_import(it) } else { it })
+    })
+    .map_err(StartError::Thread)?;
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! checked again when the users change.
 
 use ringlane_base::wire::{Reader, Wire};
-use ringlane_command::{CommandError, CommandSpec};
+use ringlane_command::{CommandError, CommandSpec, Run};
 
 /// A buffer that has grown beyond this is not kept for reuse.
 const KEEP_BYTES_MAX: usize = 1024;
@@ -35,6 +35,11 @@ impl BlockedCommand {
         let spec = self.spec?;
         let mut from = Reader::new(&self.words);
         Some((spec, std::iter::from_fn(|| <&[u8]>::read(&mut from).ok()).collect()))
+    }
+
+    /// Whether it is still waiting, has not been refused, and runs on a store.
+    pub fn takes_from_keys(&self) -> bool {
+        self.spec.is_some_and(|spec| matches!(spec.run, Run::Store(_)))
     }
 
     /// Sets the error with which the command is answered once it has been unblocked.

@@ -297,6 +297,8 @@ settings! {
         "Sets the seconds over which the load is averaged for each update of `cluster_nodes_wanted`. The Raft leader's value applies";
     ForgetAfter "forget-after" Cluster Live Integer { min: 0, max: SECONDS_MAX }, Fixed("600"),
         "Removes a node from the cluster after it has been down for this many seconds, if at least three other nodes remain and it does not hold the last replica of a shard. 0 disables this. Like `failure-timeout`, it applies to the whole cluster";
+    EvictOnShutdown "evict-on-shutdown" Cluster Live Flag, Fixed("yes"),
+        "With `copies 2` in the layout `spread`, lets the other nodes evict keys to make room for the replicas of a node that shuts down. With `no`, replicas that do not fit are not copied, so `quorum`, `strong`, locks and invalidations fail for their shards until the node is back. The Raft leader's value applies";
     BalanceLoad "balance-load" Cluster Live Flag, Fixed("no"),
         "Lets the Raft leader hand primaries to in-sync replicas in the layout `spread`, to even out a lasting imbalance of load. No data is copied, but each handover flushes client-side caches. Turning it off hands these primaries back. Like `failure-timeout`, it applies to the whole cluster";
 
@@ -479,6 +481,10 @@ settings! {
         "Raises an alert when this node cannot reach this many other nodes that still hold in-sync replicas. 0 disables the alert";
     AlertZones "alert-zones" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many shards have all their in-sync replicas in one of several zones. 0 disables the alert";
+    AlertLostShards "alert-lost-shards" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when this many shards have lost their keys, until `ringlane cluster clear-losses` is run. 0 disables the alert";
+    AlertLagMs "alert-lag-ms" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1000"),
+        "Raises an alert when an in-sync replica has not acknowledged a write for this many milliseconds. 0 disables the alert";
     AlertNodes "alert-nodes" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many nodes are missing, which means that they should hold replicas but have none in sync. 0 disables the alert";
     AlertPersistence "alert-persistence" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
@@ -546,7 +552,7 @@ settings! {
     Appenddirname "appenddirname" Persistence Start Text, Fixed("appendonlydir"),
         "Names the directory in `dir` that holds the append-only files of Redis 7 or later, or of Valkey. It is loaded like `appendfilename`";
     DamagedFiles "damaged-files" Persistence Start Choice(|| vec!["auto", "set-aside", "stop"]), Fixed(AUTO),
-        "Selects what happens at startup if a file is damaged, unreadable or too new. With `set-aside` the server keeps the file, raises an alert and starts empty. With `stop` it refuses to start. `auto` means `stop` for the journal of a standalone server, and `set-aside` otherwise";
+        "Selects what happens at startup if a file is damaged, unreadable or too new. With `set-aside` the server keeps the file, raises an alert and starts empty. With `stop` it refuses to start. `auto` means `stop` for the journal of a standalone server, and `set-aside` otherwise, but a cluster node leaves an unreadable or too new journal in place until other nodes have all its shards";
 
     Replicaof "replicaof" Migration Start Kind::Primary, Fixed(""),
         "Makes a standalone server a read-only replica of the Redis or Valkey at this host and port, which replaces all its keys. The command REPLICAOF changes it while the server runs. It cannot be combined with `join`";
@@ -559,7 +565,7 @@ settings! {
     AdoptKeys "adopt-keys" Migration Start Flag, Fixed("no"),
         "Makes a node that bootstraps a new cluster keep the keys of the snapshot or journal that it wrote as a standalone server. Set it on one node only";
     ImportMode "import-mode" Migration Live Flag, Fixed("no"),
-        "Suspends expiry and eviction while a tool replicates another server into this one. Only connections that have sent CLIENT IMPORT-SOURCE ON see keys whose expiry time has passed. CONFIG REWRITE never saves it as on";
+        "Suspends expiry and eviction, and allows 1/16 more memory than `maxmemory`, while a tool replicates another server into this one. Only connections that have sent CLIENT IMPORT-SOURCE ON see keys whose expiry time has passed. CONFIG REWRITE never saves it as on";
     ImportFlavour "import-flavour" Migration Live Choice(|| vec!["none", "redis", "valkey"]), Fixed("none"),
         "Names the kind of server that was last followed, for `rdb-flavour auto`. REPLICAOF and `ringlane import --follow` set it, and CONFIG REWRITE does not save it";
 }

@@ -1,4 +1,4 @@
-"""Starts the recipes of docs/production.md from their files. Arguments replace only the addresses and the directory."""
+"""Runs the recipes of docs/production.md as they are written."""
 
 import contextlib
 import re
@@ -7,36 +7,12 @@ import tomllib
 import redis
 
 from support.cluster import until
-from support.doctor import ringlane, verdicts
-from support.nodes import PASSWORD, Cluster, connect
-from support.server import BINARY, ROOT, Server
+from support.doctor import ringlane
+from support.nodes import connect
+from support.recipes import PAGE, PLAIN, QUEUES, SHARDED, Recipe
+from support.server import ROOT, Server
 
-PAGE = (ROOT / "docs/production.md").read_text()
-PLAIN, QUEUES, SHARDED = re.findall(r"^```toml\n(.*?)^```", PAGE, re.M | re.S)
 KEYS = {f"key:{number}": b"value" for number in range(200)}
-
-
-class Recipe(Cluster):
-    """The servers of a recipe, with the passwords that the page tells its reader to add."""
-
-    def __init__(self, directory, recipe, count):
-        super().__init__(directory, count)
-        self.file = directory / "ringlane.toml"
-        is_cluster = "join" in tomllib.loads(recipe)
-        names = ["requirepass", "cluster-password"][: 1 + is_cluster]
-        self.file.write_text(recipe + "".join(f'{name} = "{PASSWORD}"\n' for name in names))
-        self.arguments = ["--bind", "127.0.0.1"]
-        if is_cluster:
-            self.arguments += ["--join", self.settings["join"], "--dir", str(directory)]
-
-    def start(self, port, binary=BINARY):
-        server = Server()
-        server.command = [binary, self.file, "--port", str(port), *self.arguments]
-        self.servers[port] = server.__enter__()
-
-    def verdicts(self):
-        """The free space of this machine says nothing about a recipe."""
-        return [it for it in verdicts(self.file, "--port", self.ports[0]) if it != "disk warning"]
 
 
 def values(port):

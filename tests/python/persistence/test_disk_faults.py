@@ -472,7 +472,9 @@ def test_values_of_modules_are_skipped_and_their_file_is_kept(instance):
         b"\x07\x01m\x81" + bytes.fromhex("45e25238df912c03") + b"\x02\x07" + b"\x05\x02{}" + b"\x00"
     )
     instance.rdb.write_bytes(original)
-    assert set(instance.start(save="3600 1").keys()) == {b"a", b"z"}
+    client = instance.start(save="3600 1")
+    assert set(client.keys()) == {b"a", b"z"}
+    assert "left out" in str(client.info("persistence")["persistence_error"])
     assert "module" in instance.stop().replace(str(instance.directory), "")
     assert original in instance.files().values()
 

@@ -1,5 +1,6 @@
 """Gives real servers each fault that `ringlane doctor` knows, and follows its remedies."""
 
+import json
 import os
 import queue
 import re
@@ -170,17 +171,37 @@ def test_an_alert_that_fires_is_reported_with_its_cause(tmp_path):
 
 @pytest.mark.parametrize("program", PEERS[-1:])
 def test_it_says_why_it_cannot_ask(server, tmp_path, program):
-    server.client.execute_command("ACL SETUSER reader on >word +info")
+    server.client.execute_command("ACL SETUSER reader on >word +ping")
     with running_peer(program, tmp_path) as peer:
         for words, expected in [
             (["-p", free_port()], "refused"),
             (["-p", server.port], "give the password with --pass or REDISCLI_AUTH"),
-            (["-p", server.port, "--user", "reader", "-a", "word"], "CONFIG failed at 127.0.0.1"),
+            (["-p", server.port, "--user", "reader", "-a", "word"], "no permissions to run the 'info'"),
             (["-p", peer], "is not a Ringlane server"),
         ]:
             done = ringlane("doctor", "--json", *words)
-            assert (done.returncode, done.stdout) == (1, "") and expected in done.stderr
+            assert done.returncode == 1 and expected in done.stderr
+            [finding] = json.loads(done.stdout)["findings"]
+            assert (finding["check"], finding["severity"]) == ("access", "serious")
+            assert expected in finding["problem"]
     assert ringlane("doctor", "-p", server.port, REDISCLI_AUTH=PASSWORD).returncode == 0
+
+
+def test_without_config_it_runs_the_other_checks(server):
+    server.client.execute_command("ACL SETUSER reader on >word ~* +@all -config")
+    server.client.config_set("maxmemory", 0)
+    login = ["-p", server.port, "--user", "reader", "-a", "word"]
+    assert verdicts(*login) == ["access warning", "memory serious"]
+    assert any("CONFIG failed at 127.0.0.1" in it["problem"] for it in findings(*login))
+
+
+def test_the_empty_snapshot_of_a_new_installation_is_no_finding(tmp_path):
+    with Server(dir=tmp_path, save="3600 1"):
+        pass
+    assert (tmp_path / "dump.rdb").exists()
+    with Server(requirepass=PASSWORD, dir=tmp_path) as server:
+        until(lambda: verdicts(*at(server.port)) == [])
+        assert "only SAVE and BGSAVE" not in server.logged()
 
 
 def test_a_cluster_that_is_still_forming_is_not_taken_for_one_with_dead_nodes(tmp_path):

@@ -1,5 +1,6 @@
 """A cluster of real nodes on loopback. Each keeps its port and its directory from one start to the next."""
 
+import contextlib
 import json
 import signal
 import socket
@@ -84,6 +85,17 @@ class Cluster:
 
     def kill_all(self):
         self.kill(*self.servers)
+
+    @contextlib.contextmanager
+    def frozen(self, *ports):
+        processes = [self.servers[port].process for port in ports]
+        for process in processes:
+            process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            for process in processes:
+                process.send_signal(signal.SIGCONT)
 
     def wait_until_replicated(self, port, binary=BINARY, password=PASSWORD):
         """Returns the status, as this binary's command line prints it."""

@@ -35,6 +35,7 @@ use self::link::{Link, has_functions};
 use self::listener::Listener;
 use self::nodes::Nodes;
 use self::status::{Reporter, Status};
+use super::compare::{self, Follows, Verdict};
 use super::topology::Kind;
 use super::{Import, POLL_INTERVAL, describe, lock, spawn};
 use crate::address::without_password;
@@ -56,15 +57,20 @@ struct Shared {
 
 pub fn run(import: &Import) -> Result<String, String> {
     check_servers(import)?;
-    let source = Nodes::new(import.source()?);
+    import.check_capacity()?;
+    let (mut source, mut target) = (Nodes::new(import.source()?), Nodes::new(import.target()?));
     let name = source.current().to_string();
-    let mut link = Link::open(source.clone(), Nodes::new(import.target()?))?;
+    let mut link = Link::open(source.clone(), target.clone())?;
     if !import.flush {
         link.target_nodes().iter_mut().try_for_each(|node| check_unused(import, node))?;
     }
+    // They learn of the other nodes now, because the named ones may have failed by the final comparison.
+    for nodes in [&mut source, &mut target] {
+        nodes.connect(|_, _, _| Ok(()))?;
+    }
     let signals = Signals::block();
     let shared = Arc::new(Shared::default());
-    let listener = Listener::open(source, Arc::clone(&shared))?;
+    let listener = Listener::open(source.clone(), Arc::clone(&shared))?;
     spawn("import-listener", move || listener.run())?;
     let copier = Copier::new(import, Arc::clone(&shared));
     let copier = spawn("import", move || copier.run(link))?;
@@ -76,53 +82,89 @@ pub fn run(import: &Import) -> Result<String, String> {
         return Err(format!("interrupted before the copy from {name} was complete"));
     }
     // The threads end with the process, so one that waits for a server does not delay that.
-    if let Err(reason) = catch_up(&shared, &copier, &signals, &mut reporter) {
-        let status = lock(&shared.status);
-        return Err(format!("stopped following {name}, but {}: {reason}", status.missing()));
-    }
+    let mut ending = Ending { shared: &shared, copier: &copier, signals: &signals, reporter };
+    let verdict = ending.finish(&mut source, &mut target).map_err(|reason| {
+        format!("stopped following {name}, but {}: {reason}", lock(&shared.status).missing())
+    })?;
     let result = copier.join().expect("the copier does not panic");
     result.map_err(|reason| format!("the import from {name} failed: {reason}"))?;
     let status = lock(&shared.status);
-    match status.evictions() {
-        Some(evictions) => Err(format!("stopped following {name}, but {evictions}")),
-        None => Ok(format!(
-            "stopped following {name}; the target has every write from before the signal, so it is safe to \
-             switch if the writes had stopped ({})\n",
-            status.counts
-        )),
+    if let Some(evictions) = status.evictions() {
+        return Err(format!("stopped following {name}, but {evictions}"));
+    }
+    match verdict {
+        Verdict::Equal(extent) => {
+            eprintln!("ringlane: {extent}");
+            Ok(format!(
+                "stopped following {name}; the target has every write from before the signal, so it is safe to \
+                 switch if the writes had stopped ({})\n",
+                status.counts
+            ))
+        }
+        Verdict::Differs(what) => Err(compare::difference(&what)),
+        Verdict::Unreadable(reason) | Verdict::Unknown(reason) => {
+            Ok(format!("stopped following {name}; {}", compare::unchecked(&reason)))
+        }
     }
 }
 
-/// Waits until the copier has ended, which it does once the target has the writes that the source has accepted so far.
-/// The error is the reason for giving up.
-fn catch_up<T>(
-    shared: &Shared,
-    copier: &JoinHandle<T>,
-    signals: &Signals,
-    reporter: &mut Reporter,
-) -> Result<(), String> {
-    let signalled_at = Instant::now();
-    let comparisons = {
-        let mut status = lock(&shared.status);
-        status.goal = Some(signalled_at);
-        status.comparisons
-    };
-    while !copier.is_finished() {
-        if signals.wait_for_end(Some(Instant::now() + POLL_INTERVAL)) {
-            return Err("a second signal has arrived".to_owned());
-        }
-        reporter.report(shared);
-        let status = lock(&shared.status);
-        if status.progressed_at.map_or(signalled_at, |at| at.max(signalled_at)).elapsed()
-            > STALL_MAX
-        {
-            return Err(status.failure().unwrap_or("a server does not respond").to_owned());
-        }
-        if status.comparisons - comparisons > LAST_COMPARISONS_MAX {
-            return Err(status.failure().unwrap_or(status.comparison_reason).to_owned());
-        }
+/// The import after a signal.
+struct Ending<'a> {
+    shared: &'a Shared,
+    copier: &'a JoinHandle<Result<(), String>>,
+    signals: &'a Signals,
+    reporter: Reporter,
+}
+
+impl Ending<'_> {
+    /// Compares the two sides, and waits until the copier has ended. The error is the reason for giving up.
+    fn finish(&mut self, source: &mut Nodes, target: &mut Nodes) -> Result<Verdict, String> {
+        self.catch_up()?;
+        let verdict = if self.copier.is_finished() || lock(&self.shared.status).evicted > 0 {
+            Verdict::Unknown("the import has failed".to_owned())
+        } else {
+            match (source.restorer(), target.restorer()) {
+                (Ok(source), Ok(target)) => compare::run(source, target, self),
+                (Err(reason), _) | (_, Err(reason)) => Verdict::Unknown(reason),
+            }
+        };
+        lock(&self.shared.status).goal = Some(Instant::now());
+        self.wait_until(|_| false).map(|()| verdict)
     }
-    Ok(())
+
+    /// Waits until the copier has ended, or its status is as wanted.
+    fn wait_until(&mut self, is_done: impl Fn(&Status) -> bool) -> Result<(), String> {
+        let (began_at, comparisons) = (Instant::now(), lock(&self.shared.status).comparisons);
+        while !self.copier.is_finished() && !is_done(&lock(&self.shared.status)) {
+            if self.signals.wait_for_end(Some(Instant::now() + POLL_INTERVAL)) {
+                return Err("a second signal has arrived".to_owned());
+            }
+            self.reporter.report(self.shared);
+            let status = lock(&self.shared.status);
+            if status.progressed_at.map_or(began_at, |at| at.max(began_at)).elapsed() > STALL_MAX {
+                return Err(status.failure().unwrap_or("a server does not respond").to_owned());
+            }
+            if status.comparisons - comparisons > LAST_COMPARISONS_MAX {
+                return Err(status.failure().unwrap_or(status.comparison_reason).to_owned());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Follows for Ending<'_> {
+    fn catch_up(&mut self) -> Result<(), String> {
+        let now = Instant::now();
+        self.wait_until(|status| status.synced_at >= Some(now))
+    }
+
+    fn is_interrupted(&mut self) -> bool {
+        self.signals.wait_for_end(Some(Instant::now()))
+    }
+
+    fn skipped_keys(&self) -> u64 {
+        lock(&self.shared.status).counts.skipped
+    }
 }
 
 /// Refuses addresses with which the target could not become equal to the source.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringlane_client::{Connection, Endpoint, Error, Login};
 
 use crate::address::Address;
+use crate::import::restore::Restorer;
 use crate::import::topology::{Kind, Partition};
 use crate::import::{describe, silence};
 
@@ -41,6 +42,13 @@ impl Nodes {
                 reason
             },
         )
+    }
+
+    /// Tries each known node once, and returns the last failure if none answers.
+    pub fn restorer(&mut self) -> Result<Restorer, String> {
+        let first = self.connect(Restorer::new);
+        (1..self.known.len())
+            .fold(first, |result, _| result.or_else(|_| self.connect(Restorer::new)))
     }
 
     fn open(&mut self) -> Result<Connection, Error> {

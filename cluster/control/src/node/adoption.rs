@@ -10,6 +10,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use ringlane_cluster_core::durable::Loading;
 use ringlane_cluster_core::interface::StandaloneKeys;
 use ringlane_cluster_core::{Row, Standing, Topology};
 
@@ -106,7 +107,7 @@ impl Node {
             addresses.sort();
             Some(Obstacle::SeveralSuppliers(addresses))
         } else if me.is_donor() {
-            self.lanes.is_loading().then_some(Obstacle::Loading)
+            (self.lanes.loading() != Loading::Done).then_some(Obstacle::Loading)
         } else {
             addresses.pop().map(Obstacle::OtherDonor)
         }
@@ -124,7 +125,7 @@ impl Node {
     /// Discards a donor's keys, because a cluster exists. Returns whether the node can join that now.
     pub fn give_up_adoption(&mut self) -> bool {
         let Some(adoption) = &self.adoption else { return true };
-        if self.lanes.is_loading() {
+        if self.lanes.loading() != Loading::Done {
             return false;
         }
         // The mark is left if the disk was too full to create the cluster.

@@ -74,61 +74,51 @@ impl Node {
         };
         let is_leader =
             self.generation.as_ref().is_some_and(|generation| generation.leader_term.is_some());
-        let reply = match question {
-            Question::Found if self.record.cluster.is_some() => Err(IN_CLUSTER.to_owned()),
-            Question::Found => {
-                self.ask_before_bootstrap(answer);
-                return Ok(());
+        match question {
+            Question::Found if self.record.cluster.is_some() => {
+                send_reply(answer, &Err(IN_CLUSTER.to_owned()))
             }
+            Question::Found => self.ask_before_bootstrap(answer),
             Question::Takeover => return self.request_takeover(answer).await,
             Question::NoJournal { node, problem } => {
-                self.note_journal_problem(&node, problem);
+                self.journals.note(&node, problem, self.control.table());
                 acknowledge(answer);
-                return Ok(());
             }
             Question::Origins { node, report } => {
-                self.note_origins(&node, report);
+                self.origins.note(&node, report, self.control.table());
                 acknowledge(answer);
-                return Ok(());
+            }
+            Question::Lag { node, lag_ms } => {
+                self.lags.note(&node, lag_ms, self.control.table());
+                acknowledge(answer);
             }
             Question::Watch { version } if version >= self.control.read().0 => {
                 let until = clock::now().plus(WATCH_MS);
                 if self.watchers.len() < WATCHERS_MAX {
                     self.watchers.push(Watcher { version, until, answer });
                 }
-                return Ok(());
             }
-            question if !is_leader && !passed_on => {
-                self.pass_on(question, answer);
-                return Ok(());
-            }
-            Question::Status | Question::Watch { .. } => {
-                self.send_status(answer);
-                return Ok(());
-            }
-            Question::Layout { layout } => {
-                self.change_layout(&layout, answer);
-                return Ok(());
+            question if !is_leader && !passed_on => self.pass_on(question, answer),
+            Question::Status | Question::Watch { .. } => self.send_status(answer),
+            Question::Layout { layout } => self.change_layout(&layout, answer),
+            Question::ClearLosses => {
+                // Older protocols record no losses, and have no such entry.
+                let entry = self.control.table().speaks(5).then_some(Entry::ClearLostShards);
+                self.commit_and_reply(Vec::from_iter(entry), answer).await;
             }
             Question::Drain { node } => {
                 let changes = vec![(node, Change::Standing(Standing::Drains))];
                 self.change_nodes(changes, answer).await;
-                return Ok(());
             }
             Question::Remove { node } => {
                 let changes = vec![(node, Change::Standing(Standing::Removed))];
                 self.change_nodes(changes, answer).await;
-                return Ok(());
             }
             Question::Weights { weights } => match in_bytes(self.control.table(), weights) {
-                Ok(changes) => {
-                    self.change_nodes(changes, answer).await;
-                    return Ok(());
-                }
-                Err(error) => Err(error),
+                Ok(changes) => self.change_nodes(changes, answer).await,
+                Err(error) => send_reply(answer, &Err(error)),
             },
-        };
-        send_reply(answer, &reply);
+        }
         Ok(())
     }
 
@@ -227,6 +217,10 @@ impl Node {
                 Err(error) => return send_reply(answer, &Err(error)),
             }
         }
+        self.commit_and_reply(entries, answer).await;
+    }
+
+    async fn commit_and_reply(&mut self, entries: Vec<Entry>, answer: oneshot::Sender<Answer>) {
         let mut proposals = Vec::new();
         for entry in entries {
             match self.propose(entry).await {

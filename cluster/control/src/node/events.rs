@@ -68,6 +68,12 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
                 "the cluster no longer requires TLS between nodes, because a node has node-tls no"
             );
         }
+        Entry::ClearLostShards => {
+            tracing::info!(
+                "the warning about {} lost shards was cleared",
+                table.lost_shards().len()
+            );
+        }
         Entry::Shifts(shifts) => {
             let count = shifts.iter().filter(|(_, shift)| shift.is_some()).count();
             if count > 0 {
@@ -215,7 +221,7 @@ impl EventLog {
         for ((_, cause), line) in waits.iter().filter(|(key, _)| !self.awaited.contains(key)) {
             match cause {
                 Cause::Loading => tracing::info!("{line}"),
-                Cause::Down => tracing::warn!("{line}"),
+                Cause::Down | Cause::Unloadable => tracing::warn!("{line}"),
                 // Every node passes through this state for a moment.
                 Cause::Silent => tracing::debug!("{line}"),
             }

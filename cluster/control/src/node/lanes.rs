@@ -35,7 +35,7 @@ impl Node {
     }
 
     pub async fn hear_lanes(&mut self) {
-        self.control.set_loading(self.lanes.is_loading());
+        self.control.set_loading(self.lanes.loading());
         if self.lanes.resigns() {
             self.step(ControlInput::Resign).await;
         }

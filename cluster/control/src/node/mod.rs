@@ -21,7 +21,7 @@
 //! | `takeover.rs` | whether this node may take over the cluster |
 //! | `layout.rs` | requests to change the layout |
 //! | `recovery.rs` | the nodes that a recovery from journals waits for |
-//! | `journals.rs` | the nodes that cannot write their journals |
+//! | `reports.rs`, `journals.rs`, `lag.rs` | what nodes report for the status: problems with journals, and lag |
 //! | `scaling.rs` | reports of the load, and the number of nodes that it needs |
 //! | `status.rs`, `zones.rs` | the cluster's status, and whether it would survive the loss of a zone |
 
@@ -36,6 +36,7 @@ mod guests;
 mod hot_shards;
 mod joining;
 mod journals;
+mod lag;
 mod lanes;
 mod layout;
 mod leading;
@@ -43,6 +44,7 @@ mod members;
 mod origins;
 mod reading;
 mod recovery;
+mod reports;
 mod scaling;
 mod status;
 mod takeover;
@@ -64,7 +66,7 @@ use ringlane_cluster_core::{Layout, NodeFacts, NodeId, Standing, Start, Topology
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::sync::oneshot;
 
-use crate::admin_api::{Asked, Question, write};
+use crate::admin_api::{Asked, OriginsReport, Question, write};
 use crate::disk::{Directory, Mark, Marks, NodeRecord};
 use crate::event::Event;
 use crate::transport::{self, Answer, Caller, Links, Now, Request, Shared, StartFacts};
@@ -77,10 +79,10 @@ use events::EventLog;
 use generation::Generation;
 use joining::Joining;
 pub use joining::names as names_of_join;
-use journals::Journals;
+use lag::Lags;
 use layout::LayoutRequest;
 use leading::StepDown;
-use origins::Origins;
+use reports::Reports;
 use scaling::Scaling;
 use ticks::{Tick, Ticks};
 
@@ -117,8 +119,9 @@ pub struct Node {
     event_log: EventLog,
     reported_at: Millis,
     scaling: Scaling,
-    journals: Journals,
-    origins: Origins,
+    journals: Reports<String>,
+    origins: Reports<OriginsReport>,
+    lags: Lags,
     /// Whether it had a lease at the last check.
     hears_majority: bool,
     /// When it last had a lease, or last reconnected to the Raft leader for lack of one.
@@ -189,8 +192,9 @@ impl Node {
             event_log: EventLog::default(),
             reported_at: Millis(0),
             scaling: Scaling::default(),
-            journals: Journals::default(),
-            origins: Origins::default(),
+            journals: Reports::default(),
+            origins: Reports::default(),
+            lags: Lags::default(),
             hears_majority: false,
             leased_at: clock::now(),
             was_drained: false,
@@ -251,6 +255,10 @@ impl Node {
                     }
                     Some(Order::HasSpareVote(answer)) => {
                         let _ = answer.send(self.has_spare_vote());
+                        Ok(())
+                    }
+                    Some(Order::AllOthersStop(answer)) => {
+                        self.ask_whether_all_stop(answer);
                         Ok(())
                     }
                     Some(Order::LastReplicas(answer)) => {
@@ -318,6 +326,7 @@ impl Node {
             self.compare_common_settings();
             self.report_journal();
             self.report_origins();
+            self.report_lag();
         }
         self.look_at_lease();
         if reports || !self.control.is_settled() {

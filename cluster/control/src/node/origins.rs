@@ -1,56 +1,19 @@
 //! Shows in the status how each node fares with its origins, and the alerts about them.
-//!
-//! A node that has anything to tell keeps telling the Raft leader, and any other node sends nothing.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use ringlane_base::Millis;
-use ringlane_cluster_core::{NodeId, Standing};
-use tokio::time::timeout;
+use ringlane_cluster_core::Standing;
 
 use super::Node;
-use crate::admin_api::{AlertStatus, Asked, OriginsReport, Question, Status, write};
-use crate::clock;
-use crate::transport::{Request, name};
-
-/// How often a node repeats its report, and how long the Raft leader shows one.
-const REPORT_MS: u64 = 500;
-const LASTS_MS: u64 = 3000;
-
-#[derive(Default)]
-pub struct Origins {
-    reported_at: Millis,
-    /// The last report of each node of the shard table, and when it arrived.
-    reports: BTreeMap<NodeId, (Millis, OriginsReport)>,
-}
+use crate::admin_api::{AlertStatus, OriginsReport, Question, Status};
+use crate::transport::name;
 
 impl Node {
     pub fn report_origins(&mut self) {
-        let now = clock::now();
-        if now.since(self.origins.reported_at) < REPORT_MS {
+        if !self.origins.take_turn() || !self.control.table().speaks(4) {
             return;
         }
-        self.origins.reported_at = now;
-        self.origins.reports.retain(|_, (at, _)| now.since(*at) < LASTS_MS);
-        let Some(leader) = self.raft_leader().filter(|it| it.node != self.me()) else { return };
         let report = self.own_origins();
-        if report == OriginsReport::default() || !self.control.table().speaks(4) {
-            return;
-        }
-        let question = Question::Origins { node: name(self.me()), report };
-        let request = Request::Admin(write(&Asked { question, passed_on: true }));
-        let links = self.links.clone();
-        tokio::spawn(async move {
-            // The next report follows in any case.
-            let _ =
-                timeout(Duration::from_millis(REPORT_MS), links.ask(leader.node, &request)).await;
-        });
-    }
-
-    pub fn note_origins(&mut self, node: &str, report: OriginsReport) {
-        if let Some((node, _)) = self.control.table().nodes().find(|(it, _)| name(*it) == node) {
-            self.origins.reports.insert(node, (clock::now(), report));
+        if report != OriginsReport::default() {
+            self.send_report(Question::Origins { node: name(self.me()), report });
         }
     }
 
@@ -60,7 +23,7 @@ impl Node {
             let report = if node == self.me() {
                 Some(self.own_origins())
             } else {
-                self.origins.reports.get(&node).map(|(_, report)| report.clone())
+                self.origins.of(node).cloned()
             };
             if let Some(report) = report.filter(|_| facts.standing != Standing::Removed) {
                 of_node.origins = report.origins;

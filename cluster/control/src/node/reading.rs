@@ -41,7 +41,8 @@ impl Node {
                         | Entry::Classes(_)
                         | Entry::Users(_)
                         | Entry::RequireTls(_)
-                        | Entry::Shifts(_) => {}
+                        | Entry::Shifts(_)
+                        | Entry::ClearLostShards => {}
                     }
                 }
                 Applied::Table(id, table) => {

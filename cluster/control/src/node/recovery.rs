@@ -11,6 +11,8 @@ use super::status::main_port;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
     Loading,
+    /// The node runs, and cannot load its journal.
+    Unloadable,
     Down,
     /// The node runs, and has not reported what it has.
     Silent,
@@ -26,6 +28,9 @@ pub fn waits(control: &Control) -> BTreeMap<(NodeId, Cause), String> {
     let wait = |(node, shards)| {
         let cause = match grants.dead_ms(node) {
             Some(_) => Cause::Down,
+            // `journals.rs` reports the cause.
+            None if recovery.is_unloadable(node) && shards == 0 => return None,
+            None if recovery.is_unloadable(node) => Cause::Unloadable,
             None if recovery.is_loading(node) => Cause::Loading,
             None => Cause::Silent,
         };
@@ -51,6 +56,10 @@ fn sentence(address: &str, cause: Cause, shards: usize) -> String {
         (Cause::Down, _) => format!(
             "{subject} for {address}, which is down and may have the newest data: start it, or run `ringlane cluster \
              remove {address}` to continue with what the other nodes have"
+        ),
+        (Cause::Unloadable, _) => format!(
+            "{subject} for {address}, which cannot load its journal: repair that and restart the node. To give up its \
+             keys, restart it with `damaged-files set-aside`, or stop it and run `ringlane cluster remove {address}`"
         ),
         (Cause::Silent, _) => format!(
             "{subject} for {address} to report which replicas it has: if this lasts, check its log and its disk"

@@ -14,9 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Node;
-use crate::admin_api::{
-    CapacityStatus, MemoryStatus, NodeStatus, ShardsStatus, StandingStatus, Status,
-};
+use crate::admin_api::{CapacityStatus, NodeStatus, ShardsStatus, StandingStatus, Status};
 use crate::clock;
 use crate::transport::{Answer, Links, Request, host_and_port, name};
 
@@ -36,6 +34,9 @@ const IS_FULL: &str = "has no memory for more replicas and can evict nothing: ra
 const REFUSES_WRITES: &str = "is nearly full and can evict nothing, so writes to its shards fail with OOM, or soon will: raise \
     maxmemory, delete keys, or change maxmemory-policy";
 
+const HAVE_LOST_KEYS: &str = "shards have lost their keys and begun empty, because none of their replicas was left: restore \
+    what you need, and then run `ringlane cluster clear-losses`";
+
 impl Node {
     /// What this node knows of the cluster.
     pub fn status(&self) -> Status {
@@ -43,7 +44,8 @@ impl Node {
         let (who_votes, hears_leader) = (self.voters(), self.raft_leader().is_some());
         // Without a Raft leader, it is unknown which other nodes are running.
         let is_there = |node| match grants {
-            Some(grants) => grants.has_lease(node),
+            // A node that has not contacted a new Raft leader yet may have a lease from the previous one.
+            Some(grants) => grants.runs(node).unwrap_or_else(|| grants.dead_ms(node).is_none()),
             None => hears_leader || node == self.me(),
         };
         let (usages, obstacles) =
@@ -61,10 +63,10 @@ impl Node {
             // Only the Raft leader gets reports, but a takeover depends on the keys of the other nodes.
             let is_own = usages.is_none() && node == self.me() && self.has_caught_up();
             let memory = if is_own { Some(self.lanes.usage().memory) } else { memory(node) };
-            let memory = memory.map(MemoryStatus::from);
-            let known = of_node(node, facts, &self.control);
+            let (memory, known) = (memory.map(Into::into), of_node(node, facts, &self.control));
             // Without a Raft leader, this node cannot tell whether another one has the only replica.
-            let alone = if hears_leader || node == self.me() { alone } else { 0 };
+            let is_unjudged = grants.is_some() && known.lives.is_none();
+            let alone = if (hears_leader || node == self.me()) && !is_unjudged { alone } else { 0 };
             NodeStatus { votes, leads, copies, takes, gives, keeps, alone, memory, ..known }
         });
         let ShardCounts { total, with_primary: led, served, whole, moving } = census.shards;
@@ -82,6 +84,8 @@ impl Node {
         let refusing = usages.filter(|_| served == total).into_iter().flat_map(Usages::running_out);
         warnings.extend(refusing.map(|node| format!("{} {REFUSES_WRITES}", address(node))));
         warnings.extend(self.startup_warning().map(str::to_owned));
+        let lost = table.lost_shards().len();
+        warnings.extend((lost > 0).then(|| format!("{lost} of {total} {HAVE_LOST_KEYS}")));
         let old_nodes = self.old_nodes(PROTOCOL_NEWEST);
         let mut status = Status {
             answered_by: name(self.me()),
@@ -91,7 +95,7 @@ impl Node {
             leader: self.raft_leader().map(|leader| name(leader.node)),
             version: self.control.read().0,
             nodes: nodes.collect(),
-            shards: ShardsStatus { total, led, whole, moving, down: total - served },
+            shards: ShardsStatus { total, led, whole, moving, down: total - served, lost },
             warnings,
             capacity: capacity
                 .map(|it| CapacityStatus { bytes: it.bytes, limited_by: address(it.limited_by) }),
@@ -115,6 +119,7 @@ impl Node {
     /// Adds what the nodes have reported about themselves.
     fn describe_reports(&self, status: &mut Status) {
         self.describe_journals(status);
+        self.describe_lag(status);
         self.describe_unapplied(status);
         self.describe_load(status);
         self.describe_origins(status);
@@ -178,6 +183,29 @@ impl Node {
             successors.into_iter().map(|(node, start)| Identity { node, start }).collect();
         let all_answer = all_answer(self.links.clone(), successors);
         tokio::spawn(async move { answer.send(all_answer.await) });
+    }
+
+    /// Answers whether every other node says that it is shutting down, or takes no connection. A silent one may only be slow.
+    pub fn ask_whether_all_stop(&self, answer: oneshot::Sender<bool>) {
+        let mut answers = JoinSet::new();
+        for (node, facts) in self.control.table().nodes() {
+            if node != self.me() && facts.standing != Standing::Removed {
+                let links = self.links.clone();
+                answers.spawn(async move {
+                    let answer = timeout(ANSWER_MAX, links.ask(node, &Request::Stays)).await;
+                    matches!(answer, Ok(None | Some(Answer::Stays(false))))
+                });
+            }
+        }
+        let may_end = !answers.is_empty() && !self.awaits_founders();
+        tokio::spawn(async move {
+            while let Some(stops) = answers.join_next().await {
+                if !stops.unwrap_or(false) {
+                    return answer.send(false);
+                }
+            }
+            answer.send(may_end)
+        });
     }
 
     /// Answers how many shards have no replica besides this node's on a node that runs and stays.
@@ -268,8 +296,9 @@ pub fn counts_with(Identity { node, start }: Identity, nodes: &[NodeStatus]) -> 
 }
 
 fn of_node(node: NodeId, facts: &NodeFacts, control: &Control) -> NodeStatus {
-    let lives = control.grants().map(|grants| grants.has_lease(node));
-    let is_loading = control.recovery().is_some_and(|it| it.is_loading(node));
+    let lives = control.grants().and_then(|grants| grants.runs(node));
+    let is_loading =
+        control.recovery().is_some_and(|it| it.is_loading(node) && !it.is_unloadable(node));
     NodeStatus {
         node: name(node),
         address: main_port(facts),

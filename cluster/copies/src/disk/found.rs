@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_base::wire::read_whole;
 use ringlane_base::{LaneId, Owners, Shard, ShardSet};
-use ringlane_cluster_core::durable::{ReplicaState, donated_by, found_for};
+use ringlane_cluster_core::durable::{ReplicaState, donated_by, found_for, has_other_birth};
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::{Member, Version};
 use ringlane_store::{Role, Store};
@@ -73,6 +73,11 @@ impl Found {
     /// Whether the journal has replicas of another cluster, or of an earlier generation of this one.
     pub fn is_foreign(&self, table: &Published) -> bool {
         self.cluster != table.cluster_id && self.states.values().any(Option::is_some)
+    }
+
+    /// Whether `begin` drops replicas of which the cluster may have no copy.
+    pub fn has_disowned(&self, table: &Published) -> bool {
+        self.is_foreign(table) || has_other_birth(&table.table, &self.states)
     }
 
     /// Creates a lane's replicas, which have to read this table next. The store keeps only the keys that still count.

@@ -104,6 +104,36 @@ pub fn donated_by(holder: Identity, table: &Topology) -> Vec<(Shard, ReplicaStat
     table.rows().map(|(shard, row)| (shard, state(row))).collect()
 }
 
+/// How far a node has come with its journal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Loading {
+    /// It has loaded its journal, or goes on without one.
+    #[default]
+    Done,
+    InProgress,
+    /// The journal is unreadable or too new, and stays in place while `may_need_journal` holds.
+    Failed,
+}
+
+/// Whether a recovery may depend on the journal that this start of a node has found. A table that does not record the start
+/// may be outdated.
+pub fn may_need_journal(table: &Topology, Identity { node, start }: Identity) -> bool {
+    let is_current = table.node(node).is_some_and(|facts| facts.start >= start);
+    let is_in_sync = table.rows().any(|(_, row)| row.in_sync().any(|it| it.node == node));
+    (!is_current || is_in_sync) && holds(Rule::KeepUnloadable)
+}
+
+/// Whether a journal has a replica of a shard that has since begun empty. `states` are as for `found_for`.
+pub fn has_other_birth(
+    table: &Topology,
+    states: &BTreeMap<(Version, Shard), Option<ReplicaState>>,
+) -> bool {
+    table.rows().any(|(shard, row)| {
+        let state = states.get(&(table.layout().since(), shard)).and_then(Option::as_ref);
+        state.is_some_and(|it| !it.belongs_to(row))
+    })
+}
+
 /// Selects the journaled states that count for the rows of a table, which must have the current start of the node.
 /// `states` has the last record of each row under each `LayoutState::since`, with `None` for `StateChange::Gone`.
 pub fn found_for(

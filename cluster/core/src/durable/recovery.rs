@@ -34,12 +34,21 @@ struct Known {
     since_ms: u64,
     is_dead: bool,
     is_loading: bool,
+    /// It cannot read its journal, and stays in the stage of loading while the cluster may need that.
+    is_unloadable: bool,
     inventory: Option<Inventory>,
 }
 
 impl Known {
     fn new(start: Start, since_ms: u64) -> Self {
-        Self { start, since_ms, is_dead: false, is_loading: false, inventory: None }
+        Self {
+            start,
+            since_ms,
+            is_dead: false,
+            is_loading: false,
+            is_unloadable: false,
+            inventory: None,
+        }
     }
 
     fn answer(&self, (shard, row): (Shard, &Row)) -> Option<&Inventory> {
@@ -88,12 +97,24 @@ impl Recovery {
             *known = Known::new(start, self.now_ms);
         }
         known.is_loading = inventory.is_none() && known.inventory.is_none();
+        known.is_unloadable &= known.is_loading;
         let Some(inventory) = inventory.filter(|it| known.inventory.as_ref() != Some(it)) else {
             return false;
         };
         self.arrivals += u64::from(known.inventory.is_none() && !inventory.holdings.is_empty());
         known.inventory = Some(inventory);
         true
+    }
+
+    /// Takes the report that a node's current start cannot load its journal.
+    pub(crate) fn note_unloadable(&mut self, node: NodeId, start: Start) {
+        self.note(node, start, None);
+        self.nodes.entry(node).and_modify(|known| known.is_unloadable = known.is_loading);
+    }
+
+    /// Whether a node has a journal that it cannot load.
+    pub fn is_unloadable(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|it| it.is_unloadable)
     }
 
     /// Changes whenever found replicas call for a new placement.
@@ -113,7 +134,8 @@ impl Recovery {
 
     /// Whether any node has reported a journal.
     pub(crate) fn knows_of_journal(&self) -> bool {
-        self.nodes.values().filter_map(|it| it.inventory.as_ref()).any(|it| it.has_journal)
+        let has_journal = |it: &Known| it.inventory.as_ref().is_some_and(|it| it.has_journal);
+        self.nodes.values().any(|it| it.is_unloadable || has_journal(it))
     }
 
     /// The running nodes that are loading their journals.
@@ -166,7 +188,8 @@ impl Recovery {
             row.in_sync().any(|it| it.node == node) && !self.nodes[&node].lacks_journal()
         };
         let silent = self.nodes.iter().filter(|(_, it)| it.answer((shard, row)).is_none());
-        let silent = silent.map(|(node, _)| *node);
+        let unloadable = silent.clone().filter(|(_, it)| it.is_unloadable).map(|(node, _)| *node);
+        let silent = silent.filter(|(_, it)| !it.is_unloadable).map(|(node, _)| *node);
         let runs = |node: NodeId| !self.nodes[&node].is_dead;
         let is_required =
             |it: &NodeId| was_in_sync(*it) && (runs(*it) || holds(Rule::AwaitAllInSync));
@@ -182,7 +205,13 @@ impl Recovery {
             offers.clone().find(|_| !holds(Rule::RequireInSyncNode)).map(|(_, it)| it.last())
         });
         let Some(baseline) = baseline.filter(|_| holds(Rule::ReviveFromJournals)) else {
-            return Verdict::BeginEmpty;
+            let awaited: Vec<NodeId> =
+                unloadable.filter(|it| was_in_sync(*it) && holds(Rule::AwaitUnloadable)).collect();
+            return if awaited.is_empty() {
+                Verdict::BeginEmpty
+            } else {
+                Verdict::WaitFor(awaited)
+            };
         };
         let asked: Vec<NodeId> = silent.filter(|node| is_asked(*node)).collect();
         if !asked.is_empty() {

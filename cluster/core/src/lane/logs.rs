@@ -5,7 +5,7 @@ use ringlane_base::{Millis, SHARD_COUNT};
 
 use crate::ids::Shard;
 
-/// How long writes wait for the replicas to acknowledge a part of full logs.
+/// How long writes wait at a time for the replicas to catch up, or to acknowledge a part of full logs.
 pub const LAG_WAIT_MS_MAX: u64 = 1000;
 /// After such a wait has been in vain, writes do not wait for this long, so that one slow replica cannot stall them.
 const IMPATIENT_MS: u64 = 10 * LAG_WAIT_MS_MAX;

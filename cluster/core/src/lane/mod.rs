@@ -2,6 +2,7 @@
 //! of the shard table, applies flow control, and detects peers that have fallen silent.
 
 mod journal;
+mod lag;
 mod logs;
 mod probes;
 
@@ -16,10 +17,11 @@ use crate::replication::{
     Replica, SyncNumber,
 };
 use crate::row::Row;
-use crate::settings::Copies;
+use crate::settings::{Copies, FailureTimeout};
 use crate::topology::{Standing, Topology};
 use crate::zones::Zone;
 use journal::Journaling;
+use lag::LagLimit;
 pub use logs::LAG_WAIT_MS_MAX;
 use logs::{LogSizes, Patience};
 pub use probes::PROBE_MS;
@@ -136,6 +138,7 @@ pub struct Lane<P> {
     peers: BTreeMap<Member, usize>,
     log_sizes: LogSizes,
     patience: Patience,
+    lag_limit: LagLimit,
     /// The replicas that have changed.
     touched: ShardSet,
     /// Some of those have not had a turn yet.
@@ -154,7 +157,7 @@ pub struct Lane<P> {
     limits: LaneLimits,
     /// What `limits.log_bytes` is being lowered to, or else its value.
     wanted_log_bytes: usize,
-    silent_ms_max: u64,
+    failure_timeout: FailureTimeout,
     resigns: bool,
     journal: Journaling,
     /// The primaries with a replica that has not reported all its groups as synced.
@@ -234,6 +237,7 @@ impl<P: Payload> Lane<P> {
             peers: BTreeMap::new(),
             log_sizes: LogSizes::new(),
             patience: Patience::default(),
+            lag_limit: LagLimit::default(),
             touched: ShardSet::default(),
             has_more: false,
             waits: ShardSet::default(),
@@ -245,7 +249,7 @@ impl<P: Payload> Lane<P> {
             probes: Probes::default(),
             limits,
             wanted_log_bytes: limits.log_bytes,
-            silent_ms_max: SILENT_MS,
+            failure_timeout: FailureTimeout::DEFAULT,
             resigns: false,
             journal: Journaling::new(),
             awaits_disks: ShardSet::default(),
@@ -283,6 +287,17 @@ impl<P: Payload> Lane<P> {
         self.patience.is_backed_up()
     }
 
+    /// Whether writes have to wait, because a failover would lose too many of them.
+    #[inline]
+    pub fn is_lagging(&self) -> bool {
+        self.lag_limit.do_writes_wait()
+    }
+
+    /// The age of the oldest write that an in-sync replica has not acknowledged.
+    pub fn lag_ms(&self, now: Millis) -> u64 {
+        self.lag_limit.lag_ms(&self.replicas, now)
+    }
+
     /// The size of the replication logs and the backlog.
     pub fn log_bytes(&self) -> usize {
         self.backlog.bytes() + self.log_sizes.total()
@@ -303,6 +318,7 @@ impl<P: Payload> Lane<P> {
     pub fn is_calm(&self) -> bool {
         !self.has_changes
             && !self.is_backed_up()
+            && !self.is_lagging()
             && (self.touched | self.waits | self.appended | self.unpruned).is_empty()
             && !self.has_new_inventory()
             && self.links.values().all(|link| link.owed_since.is_none() && !link.is_strained())
@@ -378,6 +394,7 @@ impl<P: Payload> Lane<P> {
             Some(Reach::NotAll) => self.touched.insert(shard),
             None => return false,
         }
+        self.lag_limit.watch(shard);
         self.journal.note_change(shard);
         self.has_changes = true;
         true
@@ -470,7 +487,7 @@ impl<P: Payload> Lane<P> {
     }
 
     fn read(&mut self, table: &Topology, now: Millis, out: &mut LaneOutputs<P>) {
-        self.silent_ms_max = table.failure_timeout().stretch(SILENT_MS);
+        self.failure_timeout = table.failure_timeout();
         let upgrades = std::mem::replace(&mut self.may_append, table.speaks(3)) != self.may_append;
         if upgrades {
             self.pass_durability();
@@ -496,6 +513,7 @@ impl<P: Payload> Lane<P> {
             }
         }
         self.links.retain(|member, _| self.peers.contains_key(member));
+        self.lag_limit.retain_peers(|member| self.peers.contains_key(member));
         self.report_inventory(now, out);
     }
 
@@ -562,6 +580,7 @@ impl<P: Payload> Lane<P> {
     pub fn heard(&mut self, from: Member, now: Millis, out: &mut LaneOutputs<P>) {
         let Some(link) = self.links.get_mut(&from) else { return };
         (link.heard_at, link.owed_since) = (now, None);
+        self.lag_limit.note_message();
         if !std::mem::replace(&mut link.works, true) {
             self.tell_all(&Input::Link { to: from, works: true }, now, out);
         }
@@ -587,6 +606,7 @@ impl<P: Payload> Lane<P> {
         if !self.touched.is_empty() {
             self.send(now, out);
         }
+        self.lag_limit.turn(&mut self.replicas, now);
         if self.are_logs_shrinking() {
             let bytes = self.limits.log_bytes.min(self.log_bytes());
             self.limits.log_bytes = bytes.saturating_sub(SHRINK_BYTES).max(self.wanted_log_bytes);
@@ -622,7 +642,9 @@ impl<P: Payload> Lane<P> {
             let gets_long = links.iter().filter(|(_, link)| link.long.contains(&shard));
             let mut wait: Vec<Member> = gets_long.map(|(to, _)| *to).collect();
             wait.extend(&full);
-            replica.step(Input::Turn { full: &wait, backlog }, now, &mut out.shards);
+            let turn = Input::Turn { full: &wait, backlog, failure_timeout: self.failure_timeout };
+            replica.step(turn, now, &mut out.shards);
+            self.lag_limit.watch(shard);
             if patience.is_backed_up() {
                 replica.trim_acknowledged(0);
             }
@@ -659,9 +681,9 @@ impl<P: Payload> Lane<P> {
 
     fn look_after_links(&mut self, now: Millis, out: &mut LaneOutputs<P>) {
         self.probes.ask(&mut self.links, now, |member| out.pings.push((member, Ping::Ask)));
-        let mut broken = Vec::new();
+        let (mut broken, silent_ms_max) = (Vec::new(), self.failure_timeout.stretch(SILENT_MS));
         for (member, link) in &mut self.links {
-            if link.works && link.owed_since.is_some_and(|it| now.since(it) >= self.silent_ms_max) {
+            if link.works && link.owed_since.is_some_and(|it| now.since(it) >= silent_ms_max) {
                 link.works = false;
                 broken.push((link.heard_at, *member));
             }

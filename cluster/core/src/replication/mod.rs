@@ -28,6 +28,7 @@ pub use history::{Group, GroupId, History, Log, Payload};
 pub use message::{
     Beat, Body, FRAME_BYTES, FRAME_GROUPS_MAX, Have, Message, Slice, Stage, SyncNumber,
 };
+pub(crate) use primary::Lagging;
 pub use primary::ReadMark;
 
 use ringlane_base::Millis;
@@ -37,6 +38,7 @@ use crate::interface::Report;
 use crate::layout::{Layout, LayoutState};
 use crate::row::{Row, RowContext, Seal};
 use crate::rules::{Rule, holds};
+use crate::settings::FailureTimeout;
 use crate::topology::RowChange;
 use disk::OwnDisk;
 use member::Building;
@@ -82,6 +84,7 @@ pub enum Input<'a, P> {
     Turn {
         full: &'a [Member],
         backlog: &'a Backlog,
+        failure_timeout: FailureTimeout,
     },
 }
 
@@ -259,7 +262,9 @@ impl<P: Payload> Replica<P> {
                     self.report_progress((primary, self.row.epoch), Beat::default(), now, out);
                 }
             }
-            Input::Turn { full, backlog } => self.turn(full, backlog, now, out),
+            Input::Turn { full, backlog, failure_timeout } => {
+                self.turn(full, backlog, failure_timeout, now, out);
+            }
         }
         self.settle(now, out);
     }
@@ -592,7 +597,14 @@ impl<P: Payload> Replica<P> {
         }
     }
 
-    fn turn(&mut self, full: &[Member], backlog: &Backlog, now: Millis, out: &mut Outputs<P>) {
+    fn turn(
+        &mut self,
+        full: &[Member],
+        backlog: &Backlog,
+        failure_timeout: FailureTimeout,
+        now: Millis,
+        out: &mut Outputs<P>,
+    ) {
         if let (Some(primary), Some(log)) = (&mut self.primary, &self.held) {
             let shard = primary::Shared {
                 shard: self.shard,
@@ -600,6 +612,7 @@ impl<P: Payload> Replica<P> {
                 layout: self.layout,
                 row: &self.row,
                 context: &self.context,
+                failure_timeout,
                 resigns: self.resigns,
                 rests: self.rests,
                 disk: self.disk.state(),

@@ -2,6 +2,11 @@
 //! lack, and computes which writes are safe. Only the primary asks the Raft leader to mark a replica as in sync or to
 //! drop it.
 
+mod lag;
+mod last_replica;
+
+pub use lag::Lagging;
+
 use std::collections::VecDeque;
 
 use ringlane_base::Millis;
@@ -14,7 +19,9 @@ use crate::ids::{Epoch, Member, Shard, Version};
 use crate::layout::Layout;
 use crate::row::{Row, RowContext, Seal, Step};
 use crate::rules::{Rule, holds};
+use crate::settings::FailureTimeout;
 use crate::topology::RowChange;
+use lag::WriteTimes;
 
 /// How long commands are parked for a handover before it is put off. This doubles with each attempt, because under
 /// steady load a replica may always be further behind.
@@ -73,6 +80,9 @@ pub(super) struct Primary<P> {
     handover: Handover,
     /// See `PARK_MS_MIN`.
     park_ms: u64,
+    write_times: WriteTimes,
+    /// Since when all usable in-sync replicas have needed a full sync that no other member could take first.
+    stuck_since: Option<Millis>,
 }
 
 /// A member that is to be marked as in sync once it has saved a group. Writes already wait for it, so that it does not
@@ -108,6 +118,8 @@ struct Other<P> {
     sync: SyncNumber,
     /// It has everything up to here.
     got: u64,
+    /// When it acknowledged that group, until `take_lag` has passed it on.
+    got_at: Option<Millis>,
     disk: RemoteDisk,
     /// It was sent everything up to here.
     sent: u64,
@@ -129,7 +141,10 @@ enum Progress<P> {
     Unknown,
     Streaming,
     /// It has diverged, or lacks groups that are no longer retained.
-    NeedsSync,
+    NeedsSync {
+        /// The number up to which it still counts for replies, or 0 if it has diverged.
+        confirmed: u64,
+    },
     Syncing(Box<Transfer<P>>),
 }
 
@@ -162,6 +177,7 @@ pub(super) struct Shared<'a, P> {
     pub layout: Layout,
     pub row: &'a Row,
     pub context: &'a RowContext,
+    pub failure_timeout: FailureTimeout,
     pub resigns: bool,
     pub rests: bool,
     pub disk: Disk,
@@ -206,6 +222,8 @@ impl<P: Payload> Primary<P> {
             acknowledged: inherited,
             handover: Handover::No,
             park_ms: PARK_MS_MIN,
+            write_times: WriteTimes::after(inherited),
+            stuck_since: None,
         };
         primary.read(row, me);
         primary
@@ -231,6 +249,7 @@ impl<P: Payload> Primary<P> {
                     progress: Progress::Unknown,
                     sync: SyncNumber::default(),
                     got: 0,
+                    got_at: None,
                     disk: RemoteDisk::default(),
                     sent: 0,
                     since: None,
@@ -265,7 +284,7 @@ impl<P: Payload> Primary<P> {
         match &other.progress {
             Progress::Streaming => Some(other.sent),
             Progress::Syncing(transfer) => (transfer.slices > 0).then_some(other.sent),
-            Progress::Unknown | Progress::NeedsSync => None,
+            Progress::Unknown | Progress::NeedsSync { .. } => None,
         }
     }
 
@@ -278,7 +297,7 @@ impl<P: Payload> Primary<P> {
     pub fn slice_bytes(&self) -> usize {
         let bytes = |other: &Other<P>| match &other.progress {
             Progress::Syncing(it) => it.unacknowledged.iter().map(|it| it.payload.bytes()).sum(),
-            Progress::Unknown | Progress::Streaming | Progress::NeedsSync => 0,
+            Progress::Unknown | Progress::Streaming | Progress::NeedsSync { .. } => 0,
         };
         self.others.iter().map(bytes).sum()
     }
@@ -391,6 +410,7 @@ impl<P: Payload> Primary<P> {
         now: Millis,
         mut send: impl FnMut(Member, Version) -> bool,
     ) -> Reach {
+        self.write_times.note(last + 1, now);
         let mut reach = Reach::All;
         for other in &mut self.others {
             let streams =
@@ -427,7 +447,7 @@ impl<P: Payload> Primary<P> {
         let known = log.history().has(have.last);
         other.ends |= have.stage == Stage::Ends;
         match (&mut other.progress, have.stage) {
-            (Progress::NeedsSync, _) => {}
+            (Progress::NeedsSync { .. }, _) => {}
             (Progress::Unknown, Stage::Whole | Stage::Ends) if known => {
                 other.progress = Progress::Streaming;
                 (other.got, other.sent) = (have.last.number, have.last.number);
@@ -457,6 +477,9 @@ impl<P: Payload> Primary<P> {
         }
         if matches!(other.progress, Progress::Streaming) {
             other.disk.note(disk, have.last.number);
+            if other.got > before.1 {
+                other.got_at = Some(now);
+            }
         }
         // Steady reads must not hide that groups were lost.
         let lacks_groups = matches!(other.progress, Progress::Streaming) && other.got < other.sent;
@@ -514,6 +537,8 @@ impl<P: Payload> Primary<P> {
     }
 
     pub fn turn(&mut self, shard: &Shared<'_, P>, now: Millis, out: &mut Outputs<P>) {
+        self.write_times.note(shard.log.last().number, now);
+        self.note_whether_stuck(shard, now);
         self.advance_safe_numbers(shard);
         if self.join.is_some_and(|join| self.should_withdraw(join, shard, now)) {
             (self.request, self.join) = (None, None);
@@ -525,7 +550,7 @@ impl<P: Payload> Primary<P> {
             (self.request, self.join) = (None, None);
         }
         if self.request.is_none()
-            && let Some(step) = self.next_request(shard)
+            && let Some(step) = self.next_request(shard, now)
         {
             if let Step::InSync(member) = step {
                 // Any group so far may be durable, and no later one becomes so without this member.
@@ -558,7 +583,7 @@ impl<P: Payload> Primary<P> {
         let streams = |it: &Other<P>| it.works && matches!(it.progress, Progress::Streaming);
         !self.other(join.member).is_some_and(streams)
             || now.since(join.since) >= JOIN_MS_MAX
-            || matches!(self.next_request(shard), Some(Step::Drop(_) | Step::DropAll))
+            || matches!(self.next_request(shard, now), Some(Step::Drop(_) | Step::DropAll))
     }
 
     /// The replicas that strong writes wait for: those in sync, and one that is about to be marked as in sync.
@@ -618,8 +643,11 @@ impl<P: Payload> Primary<P> {
         shard: &Shared<'_, P>,
     ) -> u64 {
         let needed = (members.clone().count() / 2 + 1).max(shard.in_sync_min());
-        let has =
-            |member| if member == shard.me { shard.log.last().number } else { self.has(member) };
+        let has = |member| match self.other(member) {
+            _ if member == shard.me => shard.log.last().number,
+            Some(other) => other.confirmed(shard.layout),
+            None => 0,
+        };
         let numbers = members.map(has);
         // A quadratic search is fastest here, because there are few members and this runs for each write.
         let have = |least: &u64| numbers.clone().filter(|number| number >= least).count() >= needed;
@@ -627,10 +655,11 @@ impl<P: Payload> Primary<P> {
     }
 
     /// The next change to the in-sync set.
-    fn next_request(&self, shard: &Shared<'_, P>) -> Option<Step> {
+    fn next_request(&self, shard: &Shared<'_, P>, now: Millis) -> Option<Step> {
         let mut leaves = self.others.iter().filter(|other| {
             let assignment = shard.row.assignment(other.member);
-            let unfit = !other.works || other.ends || matches!(other.progress, Progress::NeedsSync);
+            let unfit =
+                !other.works || other.ends || matches!(other.progress, Progress::NeedsSync { .. });
             let wanted =
                 unfit || shard.is_gone(other.member) || assignment.is_some_and(|s| s.leaves);
             wanted && shard.counts(other.member) && self.may_drop(other.member, shard)
@@ -638,7 +667,7 @@ impl<P: Payload> Primary<P> {
         if let Some(other) = leaves.next() {
             return Some(Step::Drop(other.member));
         }
-        if shard.layout == Layout::Single && self.has_no_usable_replica(shard) {
+        if self.must_drop_all(shard, now) {
             return Some(Step::DropAll);
         }
         if shard.row.seal != Seal::Open {
@@ -664,13 +693,6 @@ impl<P: Payload> Primary<P> {
         joins.next().map(|other| Step::InSync(other.member))
     }
 
-    /// Whether an in-sync replica needs a full sync, and no other can acknowledge writes meanwhile.
-    fn has_no_usable_replica(&self, shard: &Shared<'_, P>) -> bool {
-        let mut reachable =
-            self.others.iter().filter(|it| it.works && shard.counts(it.member)).peekable();
-        reachable.peek().is_some() && reachable.all(|it| matches!(it.progress, Progress::NeedsSync))
-    }
-
     /// Whether a change of the layout waits for this row, and all in-sync replicas have its final data.
     fn may_seal(&self, shard: &Shared<'_, P>) -> bool {
         let is_equal = |member| self.equals(shard.log.last().number).any(|it| it == member);
@@ -692,7 +714,9 @@ impl<P: Payload> Primary<P> {
         }
         // In `single`, a replica cannot stay in sync during a full sync.
         let must_discard = |it: &Other<P>| {
-            shard.layout == Layout::Single && it.works && matches!(it.progress, Progress::NeedsSync)
+            shard.layout == Layout::Single
+                && it.works
+                && matches!(it.progress, Progress::NeedsSync { .. })
         };
         if shard.context.zone_guards.contains(&member)
             && !self.other(member).is_some_and(must_discard)
@@ -775,7 +799,7 @@ impl<P: Payload> Primary<P> {
         for at in 0..self.others.len() {
             let other = &self.others[at];
             let member = other.member;
-            let must = matches!(other.progress, Progress::NeedsSync);
+            let must = matches!(other.progress, Progress::NeedsSync { .. });
             let joins = asked == Some(Step::InSync(member)) && holds(Rule::SyncAfterRequest);
             if !must || joins || !other.works || shard.is_gone(member) {
                 continue;
@@ -800,7 +824,7 @@ impl<P: Payload> Other<P> {
     fn has(&self) -> u64 {
         match self.progress {
             Progress::Streaming => self.got,
-            Progress::Unknown | Progress::NeedsSync | Progress::Syncing(_) => 0,
+            Progress::Unknown | Progress::NeedsSync { .. } | Progress::Syncing(_) => 0,
         }
     }
 
@@ -825,8 +849,15 @@ impl<P: Payload> Other<P> {
     }
 
     fn needs_sync(&mut self) {
-        (self.progress, self.got) = (Progress::NeedsSync, 0);
+        (self.progress, self.got) = (Progress::NeedsSync { confirmed: 0 }, 0);
         self.disk = RemoteDisk::default();
+    }
+
+    /// Notes that its data is sound, but the next group is no longer retained.
+    fn fall_behind(&mut self) {
+        let confirmed = self.disk.counted();
+        self.needs_sync();
+        self.progress = Progress::NeedsSync { confirmed };
     }
 
     fn sync_again(&mut self, sync: SyncNumber, shadow: bool) {
@@ -847,7 +878,7 @@ impl<P: Payload> Other<P> {
         let asked = match &self.progress {
             Progress::Unknown => true,
             Progress::Syncing(transfer) => transfer.sent > 0,
-            Progress::Streaming | Progress::NeedsSync => false,
+            Progress::Streaming | Progress::NeedsSync { .. } => false,
         };
         asked || self.sent > self.got || self.beat_sent > self.beat
     }
@@ -896,7 +927,7 @@ impl<P: Payload> Other<P> {
         let mut slices = None;
         let is_urgent = self.holds_up(shard.row);
         match &mut self.progress {
-            Progress::NeedsSync => return,
+            Progress::NeedsSync { .. } => return,
             Progress::Unknown => {
                 (self.sent, ask) = (until, ask || late);
             }
@@ -944,7 +975,7 @@ impl<P: Payload> Other<P> {
             }
             frames += 1;
             let Some((after, groups)) = shard.log.after(self.sent, until, shard.backlog) else {
-                return self.needs_sync();
+                return self.fall_behind();
             };
             self.sent += groups.len() as u64;
             (self.beat_sent, ask) = (beat, false);

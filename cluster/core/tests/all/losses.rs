@@ -147,3 +147,19 @@ fn a_table_of_protocol_3_counts_nothing() {
     cluster.undergo(Event::Failover(Shard::FIRST));
     assert_eq!(cluster.table.losses(), Topology::default().losses());
 }
+
+#[test]
+fn lost_shards_are_listed_from_protocol_5_on_until_they_are_cleared() {
+    let mut cluster = Cluster::new(4);
+    cluster.undergo(Event::Restart);
+    assert_eq!((cluster.table.to_bytes()[0], cluster.table.lost_shards().len()), (7, 0));
+    cluster.apply(&Entry::Settings(SettingsChange::Upgrade { protocol: 5, hash_seed: 7 }));
+    for event in [Event::Failover(Shard::FIRST), Event::OtherLayout] {
+        cluster.undergo(event);
+        assert!(cluster.table.lost_shards().is_empty(), "{event:?}");
+        cluster.undergo(Event::Restart);
+        assert_eq!((cluster.table.to_bytes()[0], cluster.table.lost_shards().len()), (8, SHARDS));
+        cluster.apply(&Entry::from_bytes(&[8, 8]).unwrap());
+    }
+    assert!(Cluster::new(5).table.lost_shards().is_empty());
+}

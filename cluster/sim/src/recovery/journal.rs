@@ -43,6 +43,7 @@ impl Image {
 
 #[derive(Default)]
 pub struct Journal {
+    pub is_unreadable: bool,
     synced: Image,
     unsynced: Vec<Image>,
 }

@@ -4,7 +4,9 @@ use std::rc::Rc;
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::control::{Control, ControlMessage};
-use ringlane_cluster_core::durable::{Checkpoint, Durability, found_for};
+use ringlane_cluster_core::durable::{
+    Checkpoint, Durability, Loading, found_for, may_need_journal,
+};
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::lane::{Lane, LaneInput, LaneLimits, LaneOutputs, Ping};
@@ -168,14 +170,11 @@ impl Process {
     }
 
     pub fn turn(&mut self, journal: &mut Journal, now: Millis) {
-        let is_known = !self.control.table().is_gone(self.lanes[0].me());
-        if self.loads_until.take_if(|until| is_known && now >= *until).is_some() {
-            self.load(journal.synced());
-            if self.loads_partly {
-                *journal = Journal::default();
-            }
+        if let Some(until) = self.loads_until {
+            let is_due = now >= until && !self.control.table().is_gone(self.lanes[0].me());
+            let loading = if is_due { self.try_to_load(journal) } else { Loading::InProgress };
+            self.control.set_loading(loading);
         }
-        self.control.set_loading(self.is_loading());
         if self.is_loading() {
             return;
         }
@@ -192,6 +191,21 @@ impl Process {
             }
             journal.append(&self.image);
         }
+    }
+
+    fn try_to_load(&mut self, journal: &mut Journal) -> Loading {
+        if journal.is_unreadable {
+            if may_need_journal(self.control.table(), self.identity) {
+                return Loading::Failed;
+            }
+            *journal = Journal::default();
+        }
+        self.load(journal.synced());
+        if self.loads_partly {
+            *journal = Journal::default();
+        }
+        self.loads_until = None;
+        Loading::Done
     }
 
     fn load(&mut self, image: &Image) {

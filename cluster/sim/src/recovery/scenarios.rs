@@ -33,10 +33,12 @@ pub enum Scenario {
     UnsyncedSurvivor,
     /// Some nodes restart with less memory, so that their loads leave keys out.
     PartialLoad,
+    /// One node cannot read its journal. Later none can for two starts, until some journals are repaired.
+    UnreadableJournals,
 }
 
 impl Scenario {
-    pub const SCRIPTED: [Self; 8] = [
+    pub const SCRIPTED: [Self; 9] = [
         Self::OneCopy,
         Self::Restart,
         Self::Shutdown,
@@ -45,6 +47,7 @@ impl Scenario {
         Self::AbandonedEpoch,
         Self::UnsyncedSurvivor,
         Self::PartialLoad,
+        Self::UnreadableJournals,
     ];
 
     pub(super) fn run(self, seed: u64) -> Result<usize, String> {
@@ -56,7 +59,8 @@ impl Scenario {
             Self::MissingNode
             | Self::AbandonedEpoch
             | Self::UnsyncedSurvivor
-            | Self::PartialLoad => 3,
+            | Self::PartialLoad
+            | Self::UnreadableJournals => 3,
         };
         let mut world = World::new(seed, nodes, durability)?;
         match self {
@@ -70,6 +74,7 @@ impl Scenario {
             Self::AbandonedEpoch => world.abandon_epoch(),
             Self::UnsyncedSurvivor => world.leave_unsynced_survivor(),
             Self::PartialLoad => world.load_partly(),
+            Self::UnreadableJournals => world.fail_to_read_journals(),
         }?;
         world.loss = 0;
         world.start_all();
@@ -267,6 +272,23 @@ impl World {
             // A later round must not take the data of this one for partial.
             for process in self.machines.iter_mut().flat_map(|it| &mut it.process) {
                 (process.loads_partly, process.has_loaded_data) = (false, [true; SHARDS]);
+            }
+        }
+        Ok(())
+    }
+
+    fn fail_to_read_journals(&mut self) -> Result<(), String> {
+        for unreadable in [1, 3, 3, self.rng.usize(..3)] {
+            self.write_rate = 0;
+            self.run(6000)?;
+            self.cut_all_power();
+            for (at, machine) in self.machines.iter_mut().enumerate() {
+                machine.journal.is_unreadable = at < unreadable;
+            }
+            self.start_all();
+            if unreadable < 3 { self.settle() } else { self.run(LOADING_MS_MAX + 5000) }?;
+            if !self.promises.has_all() {
+                return Err(format!("cold with {unreadable} unreadable journals"));
             }
         }
         Ok(())

@@ -93,6 +93,11 @@ impl Chain {
         if exists(directory) { Self::scan_in(Directory::real(directory)) } else { Ok(None) }
     }
 
+    /// The paths of its files. A server that continues the journal appends to none of them.
+    pub fn paths(&self) -> Vec<PathBuf> {
+        self.files.iter().map(|file| file.path.to_path_buf()).collect()
+    }
+
     pub(super) fn scan_in(directory: Directory) -> Result<Option<Self>, Damage> {
         let names = directory
             .live_names()

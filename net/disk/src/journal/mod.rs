@@ -22,7 +22,7 @@ pub use active::SyncJob;
 pub use chain::{Chain, Damage, Frame};
 pub use directory::exists;
 pub use disk::{free_bytes, lacks_space};
-pub use repair::{keep_copy, set_aside, truncate};
+pub use repair::{keep_copy, keep_files, set_aside, truncate};
 pub use writer::{Journal, RewriteEnd, Target};
 
 /// The file beside those of the journal that names its lineage, among other things.

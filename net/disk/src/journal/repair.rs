@@ -25,20 +25,28 @@ pub fn set_aside(directory: &Path, reason: &str) -> io::Result<PathBuf> {
 
 /// Durably gives the files second names, under which they outlive a rewrite, and returns that place.
 pub fn keep_copy(directory: &Path, reason: &str) -> io::Result<PathBuf> {
-    let (source, time) = (Directory::real(directory), UNIX_EPOCH.elapsed().unwrap_or_default());
+    let source = Directory::real(directory);
+    let files: Vec<PathBuf> = source.names()?.into_iter().map(|it| source.path_of(it)).collect();
+    keep_files(directory, &files, reason)
+}
+
+/// Does what `keep_copy` does for some files of a journal.
+pub fn keep_files(directory: &Path, files: &[PathBuf], reason: &str) -> io::Result<PathBuf> {
+    let time = UNIX_EPOCH.elapsed().unwrap_or_default();
     match create_place(directory, reason, time.as_secs()) {
         Ok(place) => {
-            link_files(&source, &place).inspect_err(|_| drop(fs::remove_dir_all(&place)))?;
+            link_files(files, &place).inspect_err(|_| drop(fs::remove_dir_all(&place)))?;
             Ok(place)
         }
         // A new directory needs a block, and further names in the old one usually do not.
         Err(error) if lacks_space(&error) => {
             let suffix = format!("{reason}-{}", time.as_secs());
-            for name in source.names()? {
-                let second = directory.join(format!("{}.{suffix}", name.text()));
-                fs::hard_link(source.path_of(name), second)?;
+            for file in files {
+                let mut second = file.as_os_str().to_owned();
+                second.push(format!(".{suffix}"));
+                fs::hard_link(file, second)?;
             }
-            source.sync().map(|()| directory.join(format!("*.{suffix}")))
+            RealDisk.sync_directory(directory).map(|()| directory.join(format!("*.{suffix}")))
         }
         Err(error) => Err(error),
     }
@@ -59,12 +67,12 @@ pub(super) fn create_place(directory: &Path, reason: &str, unix_time: u64) -> io
     ))
 }
 
-fn link_files(directory: &Directory, place: &Path) -> io::Result<()> {
-    for name in directory.names()? {
-        let (from, to) = (directory.path_of(name), place.join(name.text()));
+fn link_files(files: &[PathBuf], place: &Path) -> io::Result<()> {
+    for from in files {
+        let to = place.join(from.file_name().unwrap_or_default());
         // The journal may be on a volume of its own, or on a file system without hard links.
-        if fs::hard_link(&from, &to).is_err() {
-            fs::copy(&from, &to)?;
+        if fs::hard_link(from, &to).is_err() {
+            fs::copy(from, &to)?;
             File::open(&to)?.sync_all()?;
         }
     }

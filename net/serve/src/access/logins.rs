@@ -1,7 +1,6 @@
 //! `Logins` tells whether a session has seen the lane's current users, and which connections `review` still has to visit.
 
 use ringlane_base::LaneId;
-use ringlane_io::ring::ConnectionId;
 
 /// The lowest bits of an epoch are its lane, so a session that has moved is never taken for current.
 const EPOCH_STEP: u64 = 1 << u16::BITS;
@@ -15,8 +14,6 @@ pub struct Logins {
     places_left: usize,
     /// How many subscriptions are left, if the pass has stopped within a connection.
     pub(super) subscriptions_left: Option<usize>,
-    /// Connections whose blocked command has been refused, but may not have ended yet.
-    pub(super) unblocking: Vec<ConnectionId>,
 }
 
 impl Logins {
@@ -27,7 +24,6 @@ impl Logins {
             needs_pass: false,
             places_left: 0,
             subscriptions_left: None,
-            unblocking: Vec::new(),
         }
     }
 

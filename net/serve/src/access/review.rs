@@ -6,12 +6,12 @@ use ringlane_command::table;
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::notes::Kind;
-use ringlane_message::waits::Unblock;
 use ringlane_pubsub::Subscriptions;
 
 use crate::access::{check, login};
 use crate::clients::connection::{Connection, Phase};
 use crate::lane::state::LaneState;
+use crate::wait::cancel;
 
 /// Subscriptions that are checked between two looks at the clock.
 const SUBSCRIPTIONS_A_STEP: usize = 16;
@@ -29,20 +29,6 @@ pub fn slice(state: &mut LaneState) -> bool {
         }
     }
     state.clients.logins.is_review_due()
-}
-
-/// Unblocks refused commands again on each tick. The first request misses one that is parked or between two nodes.
-pub fn repeat_unblocking(state: &mut LaneState) {
-    for id in std::mem::take(&mut state.clients.logins.unblocking) {
-        if state
-            .clients
-            .connections
-            .get(id)
-            .is_some_and(|it| it.session.blocked_refusal().is_some())
-        {
-            unblock(state, id);
-        }
-    }
 }
 
 /// The primary reviews relayed clients, and an idle proxy acts for nobody.
@@ -122,11 +108,5 @@ fn review_blocked(state: &mut LaneState, id: ConnectionId) {
     {
         command.refuse(error);
     }
-    unblock(state, id);
-}
-
-fn unblock(state: &mut LaneState, id: ConnectionId) {
-    if state.unblock_connection(id, Unblock::Error) {
-        state.clients.logins.unblocking.push(id);
-    }
+    cancel::unblock(state, id);
 }

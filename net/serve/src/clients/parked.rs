@@ -14,7 +14,7 @@
 //! | | a cold or long compressed value | `cold/queues.rs` |
 //! | | a primary for its shard, in the layout `spread` | `nodes/held.rs` |
 //! | | a link to another node | `nodes/connectivity.rs` |
-//! | | the other node to read that link, which it does not while its journal or compression is behind | `lane/turn/links.rs` |
+//! | | the other node to read that link, which it does not while its journal, compression or replicas are behind | `lane/turn/links.rs` |
 //! | | the other node to learn the users that this one has | `nodes/users.rs` |
 //! | | the answer of another node, or the loss of that node | `nodes/in_flight.rs` |
 //! | | a change of a key, a lease or a load | `wait/blocked.rs` |
@@ -41,6 +41,8 @@ pub enum Reason {
     /// Its next command is a write, and the cold file or compression is behind. `cold/adapter.rs` unparks it, at the
     /// latest `WRITE_DELAY_MS_MAX` after the first such write.
     ColdFile,
+    /// Its next command is a write, and replicas lag. `nodes/lag.rs` unparks it, at the latest after `LAG_WAIT_MS_MAX`.
+    Lag,
     /// Its next command needs a primary, or something that a starting node lacks. `lane/turn/role_check.rs` unparks it, at the
     /// latest after `Nodes::wait_ms_max`. A connection that is relayed leaves the queue, and keeps this reason.
     Primary,
@@ -76,6 +78,7 @@ impl Reasons {
     const STOP_COMMANDS: Self = Self::of(&[
         Reason::Journal,
         Reason::ColdFile,
+        Reason::Lag,
         Reason::Primary,
         Reason::FreshReplica,
         Reason::Command,
@@ -84,6 +87,7 @@ impl Reasons {
     const SUSPEND_TIMEOUT: Self = Self::of(&[
         Reason::Journal,
         Reason::ColdFile,
+        Reason::Lag,
         Reason::Primary,
         Reason::Intake,
         Reason::Command,
@@ -157,6 +161,7 @@ const fn bit(reason: Reason) -> u16 {
 pub enum Wait {
     Journal,
     ColdFile,
+    Lag,
     Primary(PrimaryWait),
     FreshReplica(FreshnessWait),
     Intake,
@@ -168,6 +173,7 @@ impl Wait {
         match self {
             Self::Journal => Reason::Journal,
             Self::ColdFile => Reason::ColdFile,
+            Self::Lag => Reason::Lag,
             Self::Primary(_) => Reason::Primary,
             Self::FreshReplica(_) => Reason::FreshReplica,
             Self::Intake => Reason::Intake,

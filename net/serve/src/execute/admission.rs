@@ -13,6 +13,7 @@ use ringlane_io::listeners::PortKind;
 use ringlane_message::exec_options::{ExecOptions, user_for};
 
 use crate::access::check;
+use crate::clients::parked::Wait;
 use crate::clients::role_port;
 use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
@@ -67,7 +68,9 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
     let is_queued = connection.queues(call.spec);
     checks! {
         // `Reason::Journal`
-        state.storage.disk.is_congested() => disk_checks::park_write(parked, connection, call.spec);
+        state.storage.disk.is_congested() => disk_checks::park_write(parked, connection, call.spec, Wait::Journal);
+        // `Reason::Lag`
+        state.cluster.lag.do_writes_wait() => disk_checks::park_write(parked, connection, call.spec, Wait::Lag);
         // `Reason::ColdFile`
         state.store.encodes_values()
             => cold::park_write(parked, connection, &mut state.storage.cold_writers, &state.store, call);

@@ -61,6 +61,8 @@ pub(super) struct LaneChecks {
     pub has_monitors: bool,
     /// A replica is out of memory, so writes to its shards are refused.
     pub has_full_replica: bool,
+    /// Replicas lag, so writes wait.
+    pub has_lag: bool,
     /// The server is loading or read-only, or its disk has failed or fallen behind.
     pub has_disk_restriction: bool,
 }
@@ -73,6 +75,7 @@ impl LaneChecks {
             needs_role_check: !lane.cluster.role_check.admits_all(),
             has_pause: lane.clients.pause.is_some(),
             has_disk_restriction: lane.storage.disk.restricts(),
+            has_lag: lane.cluster.lag.do_writes_wait(),
             has_monitors: lane.watchers.monitors.any(),
             has_full_replica: lane.cluster.nodes.is_some()
                 && !lane.budget.pacer.refused().is_empty(),

@@ -13,17 +13,18 @@ use crate::lane::state::{LaneClients, LaneCluster, LaneState, LaneStorage};
 /// Clients recognise this error by its whole text.
 const LOADING: CommandError = CommandError::Fixed("LOADING Redis is loading the dataset in memory");
 
-/// Parks the connection if its command is a write. The disk thread is behind.
+/// Parks the connection if its command is a write.
 pub(super) fn park_write(
     parked: &mut Parked,
     connection: &mut Connection,
     spec: &CommandSpec,
+    wait: Wait,
 ) -> Admission {
     if connection.session.authenticated
         && (connection.data_use(spec) == DataUse::Writes
             || matches!(spec.run, Run::Serve(ServeCommand::With)))
     {
-        parked.park(connection, Wait::Journal);
+        parked.park(connection, wait);
         return Err(Stop::Parked);
     }
     Ok(())

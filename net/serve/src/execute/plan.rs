@@ -19,6 +19,7 @@ use crate::execute::call::Target;
 use crate::execute::openings::{Known, Openings};
 use crate::execute::unfinished::{Cut, Unfinished};
 use crate::lane::state::LaneState;
+use crate::memory::intake::discard_if_oversized;
 use crate::multi::bulk_commands::{KEYS_AT_ONCE_MAX, is_long};
 
 /// Longer fields and members are not fetched ahead: hashing them takes longer than waiting for
@@ -79,6 +80,7 @@ impl LaneState {
             from += step.as_ref().map_or(0, |step| step.consumed());
             let action = match step {
                 Ok(Step::Incomplete { .. }) => {
+                    discard_if_oversized(self, &mut parser);
                     starved = true;
                     break;
                 }
@@ -312,6 +314,7 @@ impl LaneState {
                 || (is_long
                     && (!self.cluster.role_check.admits_all()
                         || self.storage.disk.restricts()
+                        || self.cluster.lag.do_writes_wait()
                         || self.store.encodes_values()
                         || self.store.classes().uses(ClassUses::FILLS)));
         }

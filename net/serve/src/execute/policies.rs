@@ -18,7 +18,9 @@ use ringlane_store::Store;
 use crate::caching::policy::{class_level, writes_through};
 use crate::execute::call::{Call, Target};
 use crate::lane::state::LaneState;
-use crate::nodes::required_acks::NO_REPLICAS;
+use crate::nodes::lag::SharedLag;
+use crate::nodes::required_acks::{NO_REPLICAS, OUTDATED_REPLICAS};
+use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::state::{LaneLine, Shared, full_classes};
 
 #[inline]
@@ -67,7 +69,12 @@ pub(super) fn apply_policies(
         }
     } else {
         // In the layout `single`, the connection's output waits instead of the request.
+        let lag = state.shared.cluster_state.as_ref().map(SharedClusterState::lag);
         match connection.required_acks(spec, std::mem::take(&mut options.level)) {
+            // An invalidation is refused too, because a promotion of such a replica would undo it.
+            Some(_) if lag.is_some_and(SharedLag::has_only_outdated_replicas) => {
+                return Err(OUTDATED_REPLICAS);
+            }
             Some(by_majority) if nodes.has_enough_in_sync() => {
                 connection.replies.require_acks(by_majority);
             }

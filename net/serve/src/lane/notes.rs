@@ -8,6 +8,7 @@ use crate::caching::adapter::lend;
 use crate::execute::replica_reads::use_keys;
 use crate::execute::rights::log_denials;
 use crate::lane::state::LaneState;
+use crate::pubsub::adapter::on_messages_lost;
 
 impl LaneState {
     pub fn on_notes(&mut self, from: LaneId, notes: Vec<Note>) {
@@ -75,6 +76,7 @@ impl LaneState {
                 Note::Lent(copy) => self.storage.caching.hot_copies().add(copy),
                 Note::Denied(id, rights) => log_denials(self, Some(id), &rights),
                 Note::Wake => {}
+                Note::MessagesLost => on_messages_lost(self, from),
                 Note::RedirectBroken { of } => self.clients.break_redirect(of),
             }
         }

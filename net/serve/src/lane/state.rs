@@ -37,7 +37,7 @@ use ringlane_tracking::Trackings;
 
 use crate::access::logins::Logins;
 use crate::caching::state::Caching;
-use crate::clients::connection::{Connection, Connections, Lists, Phase};
+use crate::clients::connection::{Connections, Lists, Phase};
 use crate::clients::parked::{Parked, Reason};
 use crate::clients::role_check::{self, RoleCheck};
 use crate::cold::fetches::Fetches;
@@ -51,6 +51,7 @@ use crate::metrics::stats::LaneStats;
 use crate::multi::bulk_commands::BulkCommands;
 use crate::multi::coordinator::coordinators::Coordinators;
 use crate::multi::slot_access::LaneSlotAccess;
+use crate::nodes::lag::LaneLag;
 use crate::nodes::reads::ReplicaReads;
 use crate::nodes::replication::log_bytes_max;
 use crate::nodes::role::Role;
@@ -60,6 +61,7 @@ use crate::offload::disk_jobs::DiskJobs;
 use crate::offload::offloads::Offloads;
 use crate::regions::state::LaneRegions;
 use crate::shared::state::Shared;
+use crate::wait::cancel;
 use crate::wait::key_watchers::KeyWatchers;
 use crate::wait::marks::Watches;
 
@@ -215,6 +217,7 @@ pub(crate) struct LaneCluster {
     /// Whether other nodes are the primaries of some keys. A node counts as such until it knows its cluster's layout.
     pub is_spread: bool,
     pub role_check: RoleCheck,
+    pub lag: LaneLag,
     pub stream: Stream,
     pub replica_reads: ReplicaReads,
     pub regions: LaneRegions,
@@ -405,6 +408,7 @@ impl LaneState {
                 }),
                 stream,
                 nodes,
+                lag: LaneLag::default(),
                 replica_reads: ReplicaReads::new(lane, &shared),
                 document_waits: DocumentWaits::default(),
                 regions: LaneRegions::new(lane, &shared),
@@ -582,7 +586,7 @@ impl LaneState {
         self.clients.reply(id, |reply| reply.error_line(error));
     }
 
-    /// Nothing more is read from a connection; it closes when its output has left.
+    /// Nothing more is read from a connection; it closes when its output has left. A blocked command is cancelled.
     pub fn drain(&mut self, id: ConnectionId) {
         if let Some(connection) = self.clients.connections.get(id)
             && connection.phase == Phase::Open
@@ -600,6 +604,7 @@ impl LaneState {
             }
             connection.phase = Phase::Draining;
             connection.mark_dirty(&mut self.clients.dirty);
+            cancel::begin(self, id);
         }
     }
 
@@ -649,8 +654,8 @@ impl LaneState {
             connection.early_bytes += reply.len_of(stretch) - reply.plain(stretch).len();
         }
         let waited = connection.blocked.is_some();
-        if waited && let Some(refusal) = blocked_refusal(connection, reply.plain(stretch)) {
-            connection.replies.fill_place(sequence, &refusal, refusal.whole());
+        if waited && let Some(other) = cancel::replacement(connection, reply.plain(stretch)) {
+            connection.replies.fill_place(sequence, &other, other.whole());
         } else {
             connection.replies.fill_place(sequence, reply, stretch);
         }
@@ -732,16 +737,6 @@ impl LaneWatchers {
     pub fn has_push_clients(&self) -> bool {
         self.pubsub.connections() > 0 || self.tracking.clients() > 0
     }
-}
-
-/// The reply that replaces UNBLOCKED if a command was unblocked because its user may no longer run it.
-#[cold]
-fn blocked_refusal(connection: &Connection, reply: &[u8]) -> Option<ReplyBuffer> {
-    let error =
-        connection.session.blocked_refusal().filter(|_| reply.starts_with(b"-UNBLOCKED"))?;
-    let mut refusal = ReplyBuffer::default();
-    RespReply::new(&mut refusal, connection.session.version).error_line(error);
-    Some(refusal)
 }
 
 /// The request limits of an authenticated client.

@@ -66,8 +66,8 @@ use crate::nodes::work::Work;
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::inbox::Message;
 use crate::shared::state::{Rung, Running};
-use crate::wait::leases;
 use crate::wait::queues::Departed;
+use crate::wait::{cancel, leases};
 use activities::{BETWEEN_TURNS, EACH_TICK};
 use blocks::Inbound;
 use links::LinkSends;
@@ -814,7 +814,7 @@ impl Lane {
         }
         if connection.input.ended && connection.blocked.is_some() {
             // A blocked client that shut down its write side counts as disconnected.
-            return self.state.close(id);
+            return cancel::close_blocked(&mut self.state, id);
         }
         if connection.input.ended {
             // Half closed: everything it has sent is still answered, then the connection ends.

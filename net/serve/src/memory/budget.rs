@@ -11,7 +11,7 @@ use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_memory::controller::{self, CLIENTS_PART_ABOVE, Parts, split_budget};
-use ringlane_memory::{LaneMemory, Reason, Standing, UNSAMPLED_BYTES_MAX};
+use ringlane_memory::{Reason, Standing, UNSAMPLED_BYTES_MAX};
 use ringlane_resp::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES};
 use ringlane_settings::LiveSettings;
 use ringlane_store::{Budget, Limits};
@@ -158,7 +158,12 @@ impl LaneState {
         if self.budget.limits_set != Some(limits) {
             let before = self.budget.limits_set.replace(limits).and_then(|limits| limits.bytes_max);
             self.store.set_limits(limits);
-            self.store.set_whole_limit(limit);
+            let is_serving = budget.is_some() && !self.shared.disk.is_loading();
+            self.store.set_whole_limit(if is_serving {
+                Some(self.shared.memory.budget())
+            } else {
+                limit
+            });
             wants_upkeep |=
                 !is_shared && bytes_max.is_some_and(|it| before.is_none_or(|before| it < before));
         }
@@ -199,9 +204,7 @@ impl LaneState {
             pacer.look(store);
             return false;
         }
-        let budgets = shared.memory.lanes().iter().map(LaneMemory::budget);
-        let pool =
-            if has_limit { budgets.fold(0, usize::saturating_add).min(NO_LIMIT) } else { NO_LIMIT };
+        let pool = if has_limit { shared.memory.budget().min(NO_LIMIT) } else { NO_LIMIT };
         let mut ledger = shared.ledger.lock().unwrap_or_else(PoisonError::into_inner);
         let before = ledger.version();
         ledger.note_answered(lane.index(), intake.take_answered(), intake.forwarded());

@@ -1,6 +1,8 @@
 //! This module decides whether the server is ready for clients. INFO reports the result, and `/ready` over HTTP and
 //! `ringlane ping` read it there, so that all three agree.
 
+use std::sync::atomic::Ordering;
+
 use ringlane_base::SHARD_COUNT;
 use ringlane_io::clock;
 
@@ -28,7 +30,11 @@ pub fn of(facts: &Facts<'_>) -> String {
 
 fn for_all_commands(facts: &Facts<'_>) -> &'static str {
     if facts.shared.disk.is_loading() {
-        return "this server is loading its data";
+        return if facts.shared.disk.has_load_failed.load(Ordering::SeqCst) {
+            "this node cannot load its journal"
+        } else {
+            "this server is loading its data"
+        };
     }
     let is_new = facts.shared.region_status.awaits_first_sync(&facts.live.regions);
     let Some(cluster_state) = &facts.shared.cluster_state else {

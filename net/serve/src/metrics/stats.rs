@@ -48,6 +48,8 @@ pub struct Counters {
     pub longest_turn_wall_us: u64,
     /// Turns that passed `TURN_US_MAX`.
     pub long_turns: u64,
+    /// The times that writes began to wait for the replicas of this lane.
+    pub lag_waits: u64,
     /// Batches that took so long that the rest of a pipeline waited for the next turn.
     pub batches_cut: u64,
     /// Parcels of other lanes that took so long that the rest of them waited for the next turn.

@@ -1,5 +1,5 @@
 //! This file encodes the notes that pass between lanes of different nodes: those of client-side caching,
-//! and the keys that were read at replicas.
+//! the keys that were read at replicas, and the loss of published messages.
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
@@ -20,6 +20,8 @@ pub enum PeerNote {
     /// Each key comes with the receiver's connection that has changed it, if one has.
     InvalidatePrefixed(List<(Name, Option<ConnectionId>)>),
     InvalidateAll,
+    /// Only under protocol 5.
+    MessagesLost,
 }
 
 choices! {
@@ -30,6 +32,7 @@ choices! {
         3 InvalidateRead { key, by }
         4 InvalidatePrefixed(keys)
         5 InvalidateAll
+        6 MessagesLost
     }
 }
 
@@ -61,6 +64,7 @@ impl PeerNote {
                 })))
             }
             Note::InvalidateAll(_) => Self::InvalidateAll,
+            Note::MessagesLost => Self::MessagesLost,
             Note::Register { .. }
             | Note::Registered { .. }
             | Note::Publish { .. }
@@ -101,6 +105,7 @@ impl PeerNote {
                 })))
             }
             Self::InvalidateAll => Note::InvalidateAll(None),
+            Self::MessagesLost => Note::MessagesLost,
         }
     }
 }

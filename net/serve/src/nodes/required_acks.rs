@@ -19,6 +19,10 @@ pub const NO_REPLICAS: CommandError = CommandError::Fixed(
     "NOREPLICAS The shard has no second in-sync replica, which quorum and strong require. The command has not run.",
 );
 
+pub const OUTDATED_REPLICAS: CommandError = CommandError::Fixed(
+    "NOREPLICAS No replica can confirm this command before a full sync has ended. The command has not run.",
+);
+
 /// Work that has run, with its replies.
 pub enum Finished {
     Requests(Box<Parcel>),

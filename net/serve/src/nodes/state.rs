@@ -16,6 +16,7 @@ use crate::held_output::HeldOutput;
 use crate::nodes::everywhere;
 use crate::nodes::held::{HELD_MS_MAX, HeldWork};
 use crate::nodes::link::{Due, Links};
+use crate::nodes::message_gaps::MessageGaps;
 use crate::nodes::replica_waits::ReplicaWaits;
 use crate::nodes::replica_waits::clients::ClientWaits;
 use crate::nodes::replication::{Parts, Replication};
@@ -44,6 +45,7 @@ pub struct Nodes {
     pub(super) replica_waits: ReplicaWaits,
     pub(super) client_waits: ClientWaits,
     pub(super) script_sync: ScriptSync,
+    pub(super) message_gaps: MessageGaps,
     pub(super) newer_users: NewerUsers,
     pub(super) sent_review: SentReview,
     pub(super) usage: UsageReporter,
@@ -80,6 +82,7 @@ impl Nodes {
             replica_waits: ReplicaWaits::new(lane),
             client_waits: ClientWaits::default(),
             script_sync: ScriptSync::default(),
+            message_gaps: MessageGaps::default(),
             newer_users: NewerUsers::default(),
             sent_review: SentReview::default(),
             usage: UsageReporter::default(),
@@ -160,6 +163,12 @@ impl Nodes {
     /// Returns the first reachable lane of each other node.
     pub fn one_lane_each(&self) -> Vec<LaneId> {
         self.transport.peers().one_lane_each(self.speaks(3))
+    }
+
+    /// Returns the lanes to which a published message goes, and notes that there has been one.
+    pub fn lanes_for_message(&mut self) -> Vec<LaneId> {
+        self.message_gaps.note_published(self.now);
+        self.one_lane_each()
     }
 
     /// Returns what the primaries of this lane's replicas can evict.
@@ -325,6 +334,11 @@ impl Nodes {
             let has_link = self.transport.peers().link_to(member, Carries::Shards).is_some();
             (member.node, if has_link { silent_ms } else { silent_ms.max(1) })
         })
+    }
+
+    /// See `Replicas::lag_ms`.
+    pub fn lag_ms(&self) -> u64 {
+        self.replicas().map_or(0, |replicas| replicas.lag_ms(self.now))
     }
 
     pub fn counts(&self) -> Counts {

@@ -2,6 +2,7 @@
 //! cannot reach.
 
 use ringlane_base::{Database, Millis, Shard};
+use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::capacity::load::Work;
 use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Role, Store};
@@ -26,7 +27,7 @@ impl UsageReporter {
         &mut self,
         topology: &Topology,
         peers: &Peers,
-        store: &Store,
+        (store, replicas): (&Store, Option<&Replicas>),
         maxmemory: Option<u64>,
         now: Millis,
     ) -> Option<LaneUsage> {
@@ -35,8 +36,8 @@ impl UsageReporter {
         }
         self.reported_at = now;
         let missing = unreachable_members(topology, peers, now);
-        let replicas = Shard::all().filter(|shard| store.role(*shard) == Role::Replica);
-        let replica_keys = replicas.map(|shard| store.shard_counts(shard).keys as u64).sum();
+        let followed = Shard::all().filter(|shard| store.role(*shard) == Role::Replica);
+        let replica_keys = followed.map(|shard| store.shard_counts(shard).keys as u64).sum();
         let keys = store.total_len() as u64;
         let (primary_keys, replica_keys) =
             if store.is_passive() { (0, keys) } else { (keys, replica_keys) };
@@ -47,6 +48,7 @@ impl UsageReporter {
             other_database_keys: keys.saturating_sub(store.len(Database(0)) as u64),
             primary_bytes: store.primary_bytes(),
             unevictable_bytes: store.unevictable_bytes(),
+            lag_ms: replicas.map_or(0, |it| it.lag_ms(now)),
             work: reads_of(store),
             misses_primary: has_primary_among(topology, &missing),
             unreached: missing.iter().map(|member| member.node).collect(),

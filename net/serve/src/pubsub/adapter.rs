@@ -51,9 +51,34 @@ fn exceeds(connection: &Connection, hard_bytes: u64) -> bool {
 
 /// Sends a message that was published on this node to one lane of each other node. In the layout `single` all
 /// subscribers are on the primary.
-pub(super) fn post_to_other_nodes(nodes: Option<&Nodes>, message: &Message, mailer: &mut Mailer) {
-    for lane in nodes.filter(|it| !it.is_single()).into_iter().flat_map(Nodes::one_lane_each) {
+pub(super) fn post_to_other_nodes(
+    nodes: Option<&mut Nodes>,
+    message: &Message,
+    mailer: &mut Mailer,
+) {
+    for lane in nodes.filter(|it| !it.is_single()).into_iter().flat_map(Nodes::lanes_for_message) {
         mailer.post_note(lane, Note::Announce(message.clone()));
+    }
+}
+
+/// Disconnects this lane's subscribers, because messages of another node may not have arrived. The lane that is told so by
+/// that node tells the others.
+pub fn on_messages_lost(state: &mut LaneState, from: LaneId) {
+    if from.index() >= state.shared.lanes() {
+        for lane in state.shared.lanes_except(state.lane) {
+            state.exchange.mailer.post_note(lane, Note::MessagesLost);
+        }
+    }
+    let subscribers = state.clients.connections.iter().filter(|it| it.listening.is_some());
+    let subscribers: Vec<ConnectionId> = subscribers.map(|it| it.id).collect();
+    if !subscribers.is_empty() {
+        tracing::warn!(
+            "{} subscribers are disconnected, because they may have missed messages while a link to another node was down",
+            subscribers.len()
+        );
+    }
+    for id in subscribers {
+        state.close(id);
     }
 }
 
@@ -181,7 +206,11 @@ impl LaneState {
         for published in self.tasks.scripts.take_published() {
             let kind = if published.sharded { Kind::Shard } else { Kind::Channel };
             let message = Message { kind, channel: published.channel, payload: published.payload };
-            post_to_other_nodes(self.cluster.nodes.as_deref(), &message, &mut self.exchange.mailer);
+            post_to_other_nodes(
+                self.cluster.nodes.as_deref_mut(),
+                &message,
+                &mut self.exchange.mailer,
+            );
             let sequencer = self.watchers.pubsub.sequencer_of(&message);
             if sequencer == self.lane {
                 self.announce(&message);

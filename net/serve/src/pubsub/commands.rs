@@ -95,7 +95,7 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
     };
     let message = Message { kind, channel: Bytes::copy_from_slice(channel), payload };
     state.publish_notices(); // Earlier notifications and messages from scripts must arrive first.
-    post_to_other_nodes(state.cluster.nodes.as_deref(), &message, &mut state.exchange.mailer);
+    post_to_other_nodes(state.cluster.nodes.as_deref_mut(), &message, &mut state.exchange.mailer);
     let sequencer = state.watchers.pubsub.sequencer_of(&message);
     let connection = state.clients.connections.get(id).expect("its command is running");
     connection.has_published |= state.cluster.is_spread;

@@ -1,5 +1,5 @@
 //! This module connects `net/pubsub` to a lane. `commands.rs` has the command handlers, and `adapter.rs` applies the
 //! results of that crate to the connections.
 
-mod adapter;
+pub mod adapter;
 pub mod commands;

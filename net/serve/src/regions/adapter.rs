@@ -100,6 +100,7 @@ fn must_pause(state: &LaneState) -> bool {
     let queues = state.shared.cluster_state.as_ref().map(SharedClusterState::stream_queues);
     state.clients.pause.is_some()
         || state.storage.disk.restricts()
+        || state.cluster.lag.do_writes_wait()
         || state.budget.pacer.must_wait()
         || state.budget.credit.is_closed()
         || (state.cluster.stream.is_on() && queues.is_some_and(|it| it.is_congested(state.lane)))

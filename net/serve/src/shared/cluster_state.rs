@@ -13,6 +13,7 @@ use ringlane_cluster_core::documents::DocumentChange;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 use ringlane_io::clock;
 
+use crate::nodes::lag::SharedLag;
 use crate::shared::directory::Directory;
 use crate::shared::documents::SharedDocuments;
 use crate::shared::stream_queues::StreamQueues;
@@ -44,6 +45,8 @@ pub struct LaneUsage {
     pub other_database_keys: u64,
     pub primary_bytes: u64,
     pub unevictable_bytes: u64,
+    /// See `Replicas::lag_ms`.
+    pub lag_ms: u64,
     /// Its reads. The times are left to the node.
     pub work: Work,
     pub unreached: Vec<NodeId>,
@@ -71,6 +74,7 @@ pub struct SharedClusterState {
     is_leaving: AtomicBool,
     nodes_wanted: AtomicU16,
     stream_queues: StreamQueues,
+    lag: SharedLag,
     freshness: Arc<FreshnessTable>,
     documents: SharedDocuments,
 }
@@ -96,6 +100,7 @@ impl SharedClusterState {
             is_leaving: AtomicBool::new(false),
             nodes_wanted: AtomicU16::new(0),
             stream_queues: StreamQueues::new(lanes),
+            lag: SharedLag::default(),
             freshness: Arc::new(FreshnessTable::new(lanes)),
             documents: SharedDocuments::new(lanes),
         }
@@ -154,6 +159,7 @@ impl SharedClusterState {
             all.other_database_keys += usage.other_database_keys;
             all.primary_bytes += usage.primary_bytes;
             all.unevictable_bytes += usage.unevictable_bytes;
+            all.lag_ms = all.lag_ms.max(usage.lag_ms);
             all.work = all.work + usage.work;
             all.unreached.extend(&usage.unreached);
             all.misses_primary |= usage.misses_primary;
@@ -210,6 +216,11 @@ impl SharedClusterState {
     #[inline]
     pub fn stream_queues(&self) -> &StreamQueues {
         &self.stream_queues
+    }
+
+    #[inline]
+    pub fn lag(&self) -> &SharedLag {
+        &self.lag
     }
 
     pub fn documents(&self) -> &SharedDocuments {

@@ -248,6 +248,8 @@ pub struct Counts {
     pub broken_links: usize,
     /// See `zones::shards_in_one_zone`.
     pub in_one_zone: usize,
+    /// See `Topology::lost_shards`.
+    pub lost: usize,
     /// What this node has of them.
     pub own: Holdings,
     pub replica_nodes: Vec<ReplicaNode>,
@@ -360,6 +362,7 @@ impl Directory {
             broken_links: 0,
             wanted: 0,
             in_one_zone: zones::shards_in_one_zone(table),
+            lost: table.lost_shards().len(),
             own,
             replica_nodes,
         }

@@ -29,14 +29,15 @@ use crate::lane::state::{LaneState, LaneWatchers};
 use crate::multi::coordinator::coordinators::Coordinator;
 use crate::offload::offloads::Offload;
 use crate::wait::attempt::{Attempt, run_waiting};
+use crate::wait::cancel::is_cancelled;
 use crate::wait::key_watchers::Watcher;
 use crate::wait::lease_tasks::{lease_update, queued_update};
 use crate::wait::queues::{Coordinated, Runner, Times, Waiter};
 
 /// Blocked commands that one slice ends because their time is over.
 pub const ENDED_A_SLICE: usize = 256;
-/// Clients that are remembered because they went while their command was parked.
-const GONE_MAX: usize = 4096;
+/// Commands that are remembered because they were to end while they were parked.
+const ENDED_EARLY_MAX: usize = 4096;
 
 /// With this many blocked commands, further reads do not wait for leases or origins.
 const FILL_WAITERS_MAX: usize = 65_536;
@@ -193,8 +194,10 @@ impl LaneState {
         let keys = keys.map(|index| self.store.key(request.database, slices[index]).into());
         let keys: Vec<OwnedKey> = keys.collect();
         drop(slices);
-        if self.watchers.blocked.gone.remove(&(from, request.return_to)) {
-            return;
+        match self.watchers.blocked.ended_early.remove(&(from, request.return_to)) {
+            Some(Unblock::Gone) => return,
+            Some(Unblock::Error) => return self.answer_error(from, parcel, &UNBLOCKED),
+            Some(Unblock::Timeout) | None => {}
         }
         let number = self.watchers.blocked.number(self.lane);
         let runner = Runner::Here(from, parcel);
@@ -355,6 +358,8 @@ impl LaneState {
         self.release_to_wait(&mut coordinator, (number, needs_keys), &keys);
         if !here {
             self.unblock(number, Unblock::Gone);
+        } else if self.clients.connections.get(connection).is_some_and(|it| is_cancelled(it)) {
+            self.unblock(number, Unblock::Error);
         } else if expired || times.is_over(now) {
             self.unblock(number, Unblock::Timeout);
         }
@@ -570,13 +575,13 @@ impl LaneState {
             None if from == self.lane
                 && (self.end_wait(place) || self.storage.disk.waits().cut_short(connection)) => {}
             // The command has been answered meanwhile, or is still parked behind a held slot or a fetch.
-            None if how == Unblock::Gone && has_parked => {
-                if self.watchers.blocked.gone.len() < GONE_MAX {
-                    self.watchers.blocked.gone.insert((from, place));
+            None if how != Unblock::Timeout && has_parked => {
+                if self.watchers.blocked.ended_early.len() < ENDED_EARLY_MAX {
+                    self.watchers.blocked.ended_early.insert((from, place), how);
                 }
             }
             None if has_parked => {}
-            None => self.watchers.blocked.gone.clear(),
+            None => self.watchers.blocked.ended_early.clear(),
         }
     }
 

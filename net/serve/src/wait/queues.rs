@@ -7,7 +7,7 @@ use ringlane_command::Wait;
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::parcel::{Parcel, ReturnTo};
-use ringlane_message::waits::Number;
+use ringlane_message::waits::{Number, Unblock};
 use ringlane_store::{OwnedKey, Stamp};
 
 use crate::nodes::sent::RequestId;
@@ -105,8 +105,10 @@ pub struct Blocked {
     pub(super) coordinated: HashMap<Number, Coordinated>,
     /// The wake orders that stand still, by key.
     pub(super) wake_orders: HashMap<OwnedKey, WakeOrder>,
-    /// Clients that went while their command was parked behind a held slot, before it could block.
-    pub(super) gone: HashSet<(LaneId, ReturnTo)>,
+    /// The commands that were to end while they were parked behind a held slot, before they could block.
+    pub(super) ended_early: HashMap<(LaneId, ReturnTo), Unblock>,
+    /// The connections of this lane for which `cancel::repeat` is due.
+    pub(super) unblocking: Vec<ConnectionId>,
     /// The clients that have left while their reads may wait here. Those reads take no leases.
     departed: HashSet<(LaneId, Departed)>,
     /// The queue of each key.

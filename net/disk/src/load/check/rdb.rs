@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use ringlane_base::{Due, Millis, Now, SHARD_COUNT, Shard, ShardSet, Slot};
 use ringlane_command::dump::file::{Entry, Item, Reader};
@@ -26,6 +27,9 @@ const PART_OF_CLUSTER: &str =
 pub struct Verified {
     /// It has an element for each shard.
     pub keys_by_shard: Vec<u64>,
+    /// For each shard, the least memory that its keys take without compression: those without an expiry, and those that
+    /// have not expired yet.
+    pub bytes_by_shard: Vec<[u64; 2]>,
     /// The highest database with a key, or 0.
     pub database_max: u32,
     /// The shards of which the file has all keys. Other servers and earlier releases do not record them.
@@ -34,7 +38,12 @@ pub struct Verified {
 
 impl Default for Verified {
     fn default() -> Self {
-        Self { keys_by_shard: vec![0; SHARD_COUNT], database_max: 0, shards: None }
+        Self {
+            keys_by_shard: vec![0; SHARD_COUNT],
+            bytes_by_shard: vec![[0; 2]; SHARD_COUNT],
+            database_max: 0,
+            shards: None,
+        }
     }
 }
 
@@ -70,7 +79,8 @@ pub fn check(path: &Path, now: Now) -> Result<Report, String> {
 /// Decodes each value of an RDB file, and verifies its checksum. The path is only for messages.
 pub fn verify_rdb(path: &Path, source: impl Read) -> Result<Verified, String> {
     let reader = Reader::of_whole_file(source).map_err(|it| read_error(path, &it));
-    let contents = reader.and_then(|mut reader| read(path, &mut reader, Now::default()));
+    let now = Now::both(Millis(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64));
+    let contents = reader.and_then(|mut reader| read(path, &mut reader, now));
     contents.map(|it| it.verified).map_err(reason_of)
 }
 
@@ -79,6 +89,12 @@ pub fn verify_preamble(path: &Path, source: impl Read) -> Result<u64, String> {
     let mut reader = Reader::new(source).map_err(|it| reason_of(read_error(path, &it)))?;
     read(path, &mut reader, Now::default()).map_err(reason_of)?;
     Ok(reader.consumed())
+}
+
+/// A lower bound of the memory that a key takes. A collection can hold numbers in a third of their text.
+fn bytes_min(entry: &Entry<'_>) -> u64 {
+    let value_bytes = entry.text(&mut Vec::new()).map_or(entry.body.len() / 3, <[u8]>::len);
+    (entry.key.len() + value_bytes) as u64
 }
 
 fn reason_of(error: LoadError) -> String {
@@ -110,10 +126,16 @@ fn read(path: &Path, reader: &mut Reader<impl Read>, now: Now) -> Result<Content
 
 impl Contents {
     fn add_key(&mut self, entry: &Entry<'_>, now: Now) {
-        self.verified.keys_by_shard[Shard::of(Slot::of(entry.key)).index()] += 1;
+        let shard = Shard::of(Slot::of(entry.key)).index();
+        let has_expired = entry.expiry.is_some_and(|at| Due::at(at).is_due(now));
+        self.verified.keys_by_shard[shard] += 1;
+        if !has_expired {
+            self.verified.bytes_by_shard[shard][usize::from(entry.expiry.is_some())] +=
+                bytes_min(entry);
+        }
         self.verified.database_max = self.verified.database_max.max(entry.database);
         self.expiring += u64::from(entry.expiry.is_some());
-        self.expired += u64::from(entry.expiry.is_some_and(|at| Due::at(at).is_due(now)));
+        self.expired += u64::from(has_expired);
         if self.databases.len() < NAMES_MAX || self.databases.contains_key(&entry.database) {
             self.databases.entry(entry.database).or_default().add(entry.type_name().name());
         }

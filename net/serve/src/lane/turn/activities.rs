@@ -45,6 +45,7 @@ use crate::offload::jobs::JOB_UNITS;
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
 use crate::wait::blocked::ENDED_A_SLICE;
+use crate::wait::cancel;
 use crate::wait::leases::{self, LEASES_SLICE_US};
 use crate::wait::revoked;
 
@@ -193,7 +194,7 @@ activities! {
         "user_changes" within CONNECTIONS_A_SLICE "connections",
             slice |lane| review_sent(&mut lane.state) || barrier::tick(&mut lane.state);
         "refused_waits" within SLICE_US "microseconds", slice |lane| {
-            review::repeat_unblocking(&mut lane.state);
+            cancel::repeat(&mut lane.state);
             revoked::end_reads(&mut lane.state)
         };
         "timeouts" within ENDED_A_SLICE "commands", slice |lane| lane.state.expire_blocked();

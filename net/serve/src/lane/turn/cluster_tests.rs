@@ -8,6 +8,7 @@ mod everywhere;
 mod links;
 mod one_slot;
 mod order;
+mod queues;
 mod scripts;
 mod shared_links;
 mod tracking;

@@ -109,7 +109,9 @@ impl Lane {
 
     #[inline]
     pub(super) fn do_requests_of_peers_wait(&self) -> bool {
-        self.state.budget.pacer.must_wait() || self.state.store.is_compression_swamped()
+        self.state.budget.pacer.must_wait()
+            || self.state.store.is_compression_swamped()
+            || self.state.cluster.lag.is_lagging()
     }
 
     /// Whether a link has frames that can be read now.

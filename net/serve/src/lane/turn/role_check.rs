@@ -17,6 +17,7 @@ use crate::clients::role_port;
 use crate::nodes::held::ABANDONED_MS_MIN;
 use crate::nodes::role::Role;
 use crate::nodes::role::title::Title;
+use crate::wait::cancel;
 
 impl Lane {
     #[inline]
@@ -114,7 +115,7 @@ impl Lane {
             if is_relayed {
                 self.retire_relay(id);
             } else if is_blocked {
-                self.state.close(id);
+                cancel::close_blocked(&mut self.state, id);
             } else {
                 self.state.drain(id);
             }

@@ -60,6 +60,8 @@ pub const NODES: &[Metric] = metrics! {
         "Client connections that are relayed to the primary in the layout `single`.";
     "promised" Gauge Count Sum(|lane| of(&lane.cluster, |it| it.awaiting_ack() as u64)),
         "Replies that are waiting for replicas to acknowledge.";
+    "lag_waits" Counter Count Sum(|lane| lane.metrics.stats.lag_waits),
+        "Times that the node's writes have waited, because the replicas of this lane lagged.";
     "replica_reads" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().keys),
         "Keys that the lane's clients have asked of replicas on this node or in its zone.";
     "replica_reads_for_zone" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().for_peers),

@@ -10,7 +10,7 @@ use ringlane_metrics::value::Value;
 use ringlane_persistence::ImportLink;
 
 use crate::metrics::readiness;
-use crate::metrics::table::Source::{Always, Cluster, Import, Process, ReplicaNodes};
+use crate::metrics::table::Source::{Always, Cluster, Greatest, Import, Process, ReplicaNodes};
 use crate::metrics::table::{Facts, Metric, metrics};
 use crate::shared::directory::ReplicaNode;
 
@@ -116,6 +116,9 @@ pub const REPLICATION: &[Metric] = metrics! {
         "One numbered field for each node that holds replicas of shards whose primary is this node. It shows the \
          node's address and main port, its state (`online` once a replica is in sync, `send_bulk` before that, \
          `offline` while it is unreachable), its offset, and the seconds since its last message.";
+    "lag_ms" Gauge Milliseconds Greatest(|lane| lane.cluster.nodes.as_ref().map_or(0, |it| it.lag_ms())),
+        "The age of the oldest write of this node that an in-sync replica has not acknowledged. A failover would lose no \
+         older write.";
     "master_failover_state" Text Count Always("no-failover"),
         "Always `no-failover`: failover is automatic, and the FAILOVER command is not supported.";
     "master_replid" Text Count Process(|it| it.shared.run_id.clone().into()), "The same as `run_id`."
@@ -199,6 +202,8 @@ pub const CLUSTER: &[Metric] = metrics! {
          one per node in a smaller cluster.";
     "cluster_shards_in_one_zone" Gauge Count Cluster(|it| it.in_one_zone),
         "Shards whose in-sync replicas are all in one zone, although the cluster has several zones and copies.";
+    "cluster_shards_lost" Gauge Count Cluster(|it| it.lost),
+        "Shards that have lost all their replicas and begun empty, until `ringlane cluster clear-losses` is run.";
     "cluster_shards_moving" Gauge Count Cluster(|it| it.shards.moving),
         "Shards in the cluster that are gaining or losing a replica, or changing their primary.";
 };

@@ -9,6 +9,7 @@ use ringlane_cluster_core::wire::Malformed;
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::notes::Note;
 use ringlane_store::ClassUses;
 use smallvec::SmallVec;
 
@@ -175,6 +176,12 @@ impl LaneState {
             return;
         }
         let outputs = nodes.transport.write_unsent(peer, &mut self.exchange.mailer, nodes.now);
+        if let Some(member) = nodes.transport.peers().get(peer).map(|it| it.member)
+            && nodes.message_gaps.on_link_opened(member, nodes.now)
+            && nodes.speaks(5)
+        {
+            self.exchange.mailer.post_note(peer, Note::MessagesLost);
+        }
         if nodes.script_sync.on_link_opened(self.lane, peer, nodes.transport.peers_mut()) {
             for update in self.shared.scripts.all_updates() {
                 self.exchange.mailer.post(peer, LaneMessage::ScriptUpdate(update));
@@ -217,7 +224,8 @@ impl LaneState {
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(topology) = nodes.table.topology() else { return };
         let (peers, maxmemory) = (nodes.transport.peers(), self.config.live.maxmemory);
-        if let Some(usage) = nodes.usage.report(topology, peers, &self.store, maxmemory, now) {
+        let data = (&self.store, nodes.replication.replicas());
+        if let Some(usage) = nodes.usage.report(topology, peers, data, maxmemory, now) {
             cluster_state.note_usage(self.lane, usage);
         }
     }
@@ -261,6 +269,9 @@ impl LaneState {
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(owed) = nodes.transport.lose_peer(peer, nodes.now) else { return };
         nodes.script_sync.on_peer_lost(peer, nodes.transport.peers_mut());
+        if let Some(member) = nodes.transport.peers().get(peer).map(|it| it.member) {
+            nodes.message_gaps.on_peer_lost(member, nodes.table.failure_timeout(), nodes.now);
+        }
         nodes.newer_users.on_peer_lost(peer);
         nodes.table.on_peer_lost(peer);
         self.watchers.tracking.on_peer_lost(peer);

@@ -19,6 +19,7 @@ use crate::caching::write_waits::WriteWait;
 use crate::clients::parked::{Reason, Wait};
 use crate::lane::state::{LaneCluster, LaneState};
 use crate::nodes::compression::COMPRESSED_VERSION;
+use crate::nodes::lag;
 use crate::nodes::replication::Parts;
 use crate::nodes::required_acks::{Finished, NO_REPLICAS};
 use crate::offload::offloads::Offload;
@@ -30,6 +31,7 @@ impl LaneState {
     pub fn flush_replication(&mut self) {
         if self.cluster.nodes.is_some() {
             self.end_replication_turn();
+            lag::exchange(self);
             waits::end_turn(self);
             end_reads_turn(self);
         }

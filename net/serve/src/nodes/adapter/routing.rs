@@ -26,7 +26,7 @@ use crate::nodes::replication::Parts;
 use crate::nodes::routing::Router;
 use crate::nodes::table::Table;
 use crate::nodes::work::{self, Work};
-use crate::nodes::{held, replication};
+use crate::nodes::{held, lag, replication};
 use crate::shared::directory;
 use crate::shared::state::Shared;
 use crate::wait::queues::Departed;
@@ -41,6 +41,7 @@ impl LaneState {
     pub fn look_at_table(&mut self) {
         if self.cluster.nodes.is_some() {
             self.follow_cluster_state();
+            lag::exchange(self);
         }
     }
 

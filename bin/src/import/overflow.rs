@@ -1,0 +1,41 @@
+//! This module makes room for the last keys of a restore. A server that was full refuses some of its own keys, because the
+//! import itself takes memory: buffers, the backlog for replicas, and the room that a node keeps after a burst.
+//!
+//! At the first OOM the target is put into `import-mode`, which allows a little more memory. Refused keys are sent again
+//! for as long as some of them get in.
+
+use std::time::{Duration, Instant};
+
+use super::mode::ImportMode;
+use crate::address::Address;
+
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// How long the target may refuse every key. A cluster node gives back the room of a burst within eight seconds.
+const STALL_MAX: Duration = Duration::from_secs(10);
+
+pub struct Overflow {
+    /// It is taken at the first OOM.
+    target: Option<Address>,
+    mode: Option<ImportMode>,
+    progressed_at: Instant,
+}
+
+impl Overflow {
+    pub fn new(target: Address) -> Self {
+        Self { target: Some(target), mode: None, progressed_at: Instant::now() }
+    }
+
+    /// Waits before refused keys are sent again. Returns false if that has been in vain for too long.
+    pub fn wait_for_room(&mut self, has_progressed: bool) -> bool {
+        if let Some(target) = self.target.take() {
+            // Without the right to run CONFIG SET, waiting may still be enough.
+            self.mode = ImportMode::begin(target).ok();
+        }
+        if has_progressed {
+            self.progressed_at = Instant::now();
+        }
+        std::thread::sleep(PAUSE);
+        self.progressed_at.elapsed() < STALL_MAX
+    }
+}

@@ -1,0 +1,138 @@
+//! Bounds what a failover can lose. Writes wait once even the most advanced replica of a shard lacks a write that is
+//! older than `LAG_MS_MAX` plus its round trip. `docs/decisions/last-copy.md` has the reasons.
+//!
+//! A wait lasts until the earlier writes have arrived. The next ones then meet an empty queue, so they show the true
+//! round trip even under a lasting overload.
+
+use std::collections::BTreeMap;
+
+use ringlane_base::{Millis, ShardMap, ShardSet};
+
+use super::LAG_WAIT_MS_MAX;
+use crate::ids::{Member, Shard};
+use crate::replication::{Lagging, Payload, Replica};
+use crate::rules::{Rule, holds};
+
+const LAG_MS_MAX: u64 = 50;
+
+/// Writes do not wait for a replica that has acknowledged nothing for this long.
+const PROGRESS_MS_MAX: u64 = 100;
+
+/// The time between two checks. While writes wait, each message of a peer causes one too.
+const CHECK_MS: u64 = 10;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LagLimit {
+    /// The primaries that may have unacknowledged writes.
+    watched: ShardSet,
+    peers: BTreeMap<Member, Peer>,
+    checked_at: Millis,
+    has_news: bool,
+    waits_since: Option<Millis>,
+}
+
+/// A lane with replicas. Its shards share one link, so progress in any of them counts for all.
+#[derive(Clone, Debug)]
+struct Peer {
+    progressed_at: Option<Millis>,
+    /// The shortest time from a write to its acknowledgement, before and after a wait has last emptied the link.
+    round_trips_ms: [u64; 2],
+    /// At the last check it lacked a write from before the present wait.
+    is_awaited: bool,
+}
+
+impl Peer {
+    const NEW: Self =
+        Self { progressed_at: None, round_trips_ms: [0, u64::MAX], is_awaited: false };
+
+    fn round_trip_ms(&self) -> u64 {
+        self.round_trips_ms[0].min(self.round_trips_ms[1])
+    }
+
+    fn is_progressing(&self, now: Millis) -> bool {
+        self.progressed_at.is_some_and(|at| now.since(at) < PROGRESS_MS_MAX)
+            || !holds(Rule::WaitOnlyForProgress)
+    }
+}
+
+impl LagLimit {
+    #[inline]
+    pub fn do_writes_wait(&self) -> bool {
+        self.waits_since.is_some()
+    }
+
+    #[inline]
+    pub fn watch(&mut self, shard: Shard) {
+        self.watched.insert(shard);
+    }
+
+    #[inline]
+    pub fn note_message(&mut self) {
+        self.has_news = true;
+    }
+
+    pub fn retain_peers(&mut self, keeps: impl Fn(&Member) -> bool) {
+        self.peers.retain(|member, _| keeps(member));
+    }
+
+    pub fn lag_ms<P: Payload>(&self, replicas: &ShardMap<Replica<P>>, now: Millis) -> u64 {
+        let times = self.watched.iter().filter_map(|it| replicas.get(it)?.unacknowledged_since());
+        times.min().map_or(0, |oldest| now.since(oldest))
+    }
+
+    #[inline]
+    pub fn turn<P: Payload>(&mut self, replicas: &mut ShardMap<Replica<P>>, now: Millis) {
+        if now.0.abs_diff(self.checked_at.0) >= CHECK_MS || (self.has_news && self.do_writes_wait())
+        {
+            self.check(replicas, now);
+        }
+    }
+
+    fn check<P: Payload>(&mut self, replicas: &mut ShardMap<Replica<P>>, now: Millis) {
+        (self.checked_at, self.has_news) = (now, false);
+        self.peers.values_mut().for_each(|peer| peer.is_awaited = false);
+        let mut lags = false;
+        for shard in self.watched.iter() {
+            let (mut all_lag, mut any_progresses) = (true, false);
+            let take = |replica: Lagging| {
+                let (is_behind, is_progressing) = self.judge(replica, now);
+                all_lag &= is_behind;
+                any_progresses |= is_progressing;
+            };
+            if !replicas.get_mut(shard).is_some_and(|primary| primary.take_lag(take)) {
+                self.watched.remove(shard);
+            }
+            lags |= all_lag && any_progresses;
+        }
+        match self.waits_since {
+            None => self.waits_since = (lags && holds(Rule::BoundLag)).then_some(now),
+            Some(since) if lags && now.0.abs_diff(since.0) < LAG_WAIT_MS_MAX => {}
+            Some(_) => self.end_wait(),
+        }
+    }
+
+    /// Returns whether a replica is too far behind, and whether it is making progress.
+    fn judge(&mut self, replica: Lagging, now: Millis) -> (bool, bool) {
+        let peer = self.peers.entry(replica.member).or_insert(Peer::NEW);
+        if let Some((at, round_trip_ms)) = replica.progress {
+            peer.progressed_at = peer.progressed_at.max(Some(at));
+            peer.round_trips_ms[1] = peer.round_trips_ms[1].min(round_trip_ms);
+        }
+        let is_behind = replica.lacks_since.is_some_and(|made_at| match self.waits_since {
+            Some(since) => made_at <= since,
+            None => now.since(made_at).saturating_sub(peer.round_trip_ms()) > LAG_MS_MAX,
+        });
+        peer.is_awaited |= is_behind;
+        (is_behind, peer.is_progressing(now))
+    }
+
+    fn end_wait(&mut self) {
+        self.waits_since = None;
+        for peer in self.peers.values_mut() {
+            // Only here can an estimate rise, so a queue is never taken for distance.
+            if !peer.is_awaited && peer.round_trips_ms[1] < u64::MAX {
+                peer.round_trips_ms = [peer.round_trips_ms[1], u64::MAX];
+            }
+        }
+    }
+}

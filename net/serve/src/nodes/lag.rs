@@ -1,0 +1,118 @@
+//! This file tells all lanes of a node what the lanes with primaries know about their replicas.
+//!
+//! While any lane `is_lagging`, the writes of the node's clients are parked, and that lane reads no requests of other
+//! nodes. The reads of the node's clients go on.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use ringlane_base::Millis;
+use ringlane_cluster_core::lane::LAG_WAIT_MS_MAX;
+use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
+use ringlane_cluster_core::replication::Replica;
+
+use crate::clients::parked::Reason;
+use crate::lane::state::LaneState;
+
+/// How long writes run after a wait that has reached its limit.
+const OPEN_MS: u64 = 10;
+
+/// Every lane reads this in each turn, and it rarely changes.
+#[derive(Default)]
+#[repr(align(128))]
+pub struct SharedLag {
+    lagging_lanes: AtomicUsize,
+    has_only_outdated_replicas: AtomicBool,
+}
+
+impl SharedLag {
+    /// See `Replica::has_only_outdated_replicas`.
+    pub fn has_only_outdated_replicas(&self) -> bool {
+        self.has_only_outdated_replicas.load(Ordering::Relaxed)
+    }
+}
+
+/// What one lane knows, as of its last `exchange`.
+#[derive(Default)]
+pub struct LaneLag {
+    is_lagging: bool,
+    waits_since: Option<Millis>,
+    /// When a wait last reached its limit.
+    overdue_at: Option<Millis>,
+}
+
+impl LaneLag {
+    /// Whether the replicas of this lane lag.
+    #[inline]
+    pub fn is_lagging(&self) -> bool {
+        self.is_lagging
+    }
+
+    /// Whether those of any lane of the node do.
+    #[inline]
+    pub fn do_writes_wait(&self) -> bool {
+        self.waits_since.is_some()
+    }
+
+    /// Takes whether any lane lags, and returns whether a wait has ended. The waits of several lanes can overlap without
+    /// end, so they are limited here too.
+    #[inline]
+    fn follow(&mut self, lags: bool, now: Millis) -> bool {
+        let Some(since) = self.waits_since else {
+            let begins = lags && self.overdue_at.is_none_or(|at| now.since(at) >= OPEN_MS);
+            self.waits_since = begins.then_some(now);
+            return false;
+        };
+        if lags && now.since(since) < LAG_WAIT_MS_MAX {
+            return false;
+        }
+        (self.waits_since, self.overdue_at) = (None, lags.then_some(now));
+        true
+    }
+}
+
+/// Publishes this lane's state and reads that of the others. It runs before the commands of a turn, and after replication.
+#[inline]
+pub fn exchange(state: &mut LaneState) {
+    let replicas = state.cluster.nodes.as_ref().and_then(|nodes| nodes.replicas());
+    let (Some(replicas), Some(cluster_state)) = (replicas, &state.shared.cluster_state) else {
+        return;
+    };
+    let (own, shared) = (&mut state.cluster.lag, cluster_state.lag());
+    if state.lane == STREAM_LANE {
+        let are_outdated =
+            replicas.replica(STREAM_ROW).is_some_and(Replica::has_only_outdated_replicas);
+        if are_outdated != shared.has_only_outdated_replicas() {
+            shared.has_only_outdated_replicas.store(are_outdated, Ordering::Relaxed);
+        }
+    }
+    if std::mem::replace(&mut own.is_lagging, replicas.is_lagging()) != own.is_lagging {
+        if own.is_lagging {
+            shared.lagging_lanes.fetch_add(1, Ordering::AcqRel);
+            state.metrics.stats.lag_waits += 1;
+        } else {
+            shared.lagging_lanes.fetch_sub(1, Ordering::AcqRel);
+            state.shared.lanes_except(state.lane).for_each(|other| state.shared.wake(other));
+        }
+    }
+    let now = state.store.now().steady;
+    let lags = shared.lagging_lanes.load(Ordering::Acquire) > 0;
+    if own.follow(lags, now) {
+        state.unpark_all(Reason::Lag);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_get_a_turn_although_some_lane_always_lags() {
+        let mut lag = LaneLag::default();
+        let mut runs = |ms| {
+            lag.follow(true, Millis(ms));
+            !lag.do_writes_wait()
+        };
+        let open: Vec<u64> = (0..2 * LAG_WAIT_MS_MAX).filter(|ms| runs(*ms)).collect();
+        assert_eq!(open, (LAG_WAIT_MS_MAX..LAG_WAIT_MS_MAX + OPEN_MS).collect::<Vec<_>>());
+    }
+}

@@ -1,0 +1,40 @@
+"""Tests that a write which could not be kept is refused before it evicts anything."""
+
+import os
+
+import pytest
+import redis
+
+from support.nodes import Cluster, connect
+from support.server import Server
+
+MB = 1 << 20
+
+
+def fill(client):
+    for first in range(0, 800, 20):
+        client.mset(dict.fromkeys(range(first, first + 20), os.urandom(100_000)))
+
+
+def assert_refused(client, *commands):
+    for command in commands:
+        with pytest.raises(redis.OutOfMemoryError):
+            client.execute_command(*command)
+        assert client.dbsize() == 800
+
+
+@pytest.mark.parametrize("lanes", [1, 2])
+def test_a_standalone_server_refuses_it(lanes):
+    with Server(maxmemory="200mb", lanes=lanes) as server, connect(server.port, None) as client:
+        fill(client)
+        assert_refused(client, ("SET", "large", bytes(150 * MB)), ("SETRANGE", "large", 190 * MB, "x"))
+        assert client.set("large", bytes(60 * MB)) and client.strlen("large") == 60 * MB
+
+
+@pytest.mark.parametrize("layout", ["spread", pytest.param("single", marks=pytest.mark.long)])
+def test_every_node_of_a_cluster_refuses_it(tmp_path, layout):
+    with Cluster(tmp_path, layout=layout, copies=2, maxmemory="200mb") as cluster:
+        cluster.start_all()
+        fill(connect(cluster.ports[0]))
+        for port in cluster.ports:
+            assert_refused(connect(port), ("SET", "large", bytes(60 * MB)))
