@@ -4,6 +4,9 @@ use std::ops::Range;
 
 use ringlane_perf::zipf::Random;
 
+/// A failure may undo the writes of so long before it. That is ten times the promise, because replicas may get no CPU here.
+const AT_RISK_NS: u64 = 1_000_000_000;
+
 /// Something that is done to a cluster, planned work included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Fault {
@@ -32,6 +35,8 @@ pub enum Fault {
     Wipe,
     /// Kill all nodes at once, and start them from their journals
     KillAll,
+    /// Freeze the other nodes until a primary has outrun them, and kill it while they catch up
+    StallAndKill,
     /// Freeze any node with SIGSTOP, and let it continue
     Pause,
     /// The same for the Raft leader
@@ -62,8 +67,14 @@ impl Fault {
         has_journal: bool,
         random: &mut Random,
     ) -> Vec<Self> {
-        let mut faults =
-            vec![Self::KillLeader, Self::Wipe, Self::Pause, Self::Throttle, Self::ScaleDown];
+        let mut faults = vec![
+            Self::KillLeader,
+            Self::Wipe,
+            Self::StallAndKill,
+            Self::Pause,
+            Self::Throttle,
+            Self::ScaleDown,
+        ];
         faults.extend(has_journal.then_some(Self::KillAll));
         if has_network {
             let cuts = [[Self::CutLink, Self::CutNodeOneWay], [Self::CutLinkOneWay, Self::CutNode]];
@@ -108,6 +119,7 @@ impl Fault {
             Self::KillReplica => "kill -9 of a replica",
             Self::Wipe => "kill -9, directory lost",
             Self::KillAll => "kill -9 of all nodes",
+            Self::StallAndKill => "kill -9 after a stall",
             Self::Pause | Self::PauseFollower => "paused",
             Self::PauseLeader => "Raft leader paused",
             Self::PausePrimary => "primary paused",
@@ -160,6 +172,15 @@ impl Event {
         };
         self.fault.name().to_owned() + &self.victims.iter().map(victim).collect::<String>()
     }
+}
+
+/// The times in which no `async` write may be lost: those of planned work, except just before a failure.
+pub fn calm_times(events: &[Event]) -> Vec<Range<u64>> {
+    let runs = events.chunk_by(|one, next| one.fault.is_planned() == next.fault.is_planned());
+    let calm = |run: &[Event]| {
+        run[0].during.start..run[run.len() - 1].during.end.saturating_sub(AT_RISK_NS)
+    };
+    runs.filter(|run| run[0].fault.is_planned()).map(calm).collect()
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::{
 pub use ringlane_cluster_sim::Level;
 use ringlane_cluster_sim::linear::{self, Operation};
 
-use crate::{failures::Failure, locks::LockHistory, outages::Wait};
+use crate::{failures::Failure, locks::LockHistory, outages::Wait, queues::QueueHistory};
 
 /// A key, of the level at which all its writes are made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,6 +45,7 @@ pub struct History {
     /// Answers that no server may give.
     pub nonsense: Vec<String>,
     pub locks: LockHistory,
+    pub queues: QueueHistory,
 }
 
 impl History {
@@ -53,6 +54,7 @@ impl History {
         self.waits.extend(other.waits);
         self.nonsense.extend(other.nonsense);
         self.locks.add(other.locks);
+        self.queues.add(other.queues);
         self.failures.extend(other.failures);
     }
 

@@ -26,7 +26,11 @@ pub const WHOLE_MAX: Duration = Duration::from_secs(60);
 /// A throttled node runs for the first of these times, and then stands still for the second.
 const THROTTLE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(75));
 const THROTTLE_PERIODS: u32 = 50;
+/// A stall is longer than writes wait for replicas, and shorter than a lease.
+const STALL: Duration = Duration::from_millis(1800);
+const REPAIR_MS_MAX: u64 = 2000;
 const COPIES: u64 = 3;
+const PIPELINE: u64 = 32;
 const LOOK: Duration = Duration::from_millis(100);
 
 /// The nodes among which a fault chooses its victim.
@@ -131,6 +135,7 @@ impl<'a> FaultInjector<'a> {
             Fault::KillPrimary => self.kill(event, Target::Primary),
             Fault::KillReplica => self.kill(event, Target::Replica),
             Fault::KillAll => self.kill_all(),
+            Fault::StallAndKill => self.stall_and_kill(event),
             Fault::Pause => self.pause(event, Target::Any),
             Fault::PauseLeader => self.pause(event, Target::Leader),
             Fault::PauseFollower => self.pause(event, Target::Follower),
@@ -145,7 +150,6 @@ impl<'a> FaultInjector<'a> {
     }
 
     fn fill(&mut self) -> Result<()> {
-        const PIPELINE: u64 = 32;
         self.say("the nodes are filled");
         let running = self.cluster.running();
         // Less than this fits, because `maxmemory` also covers the process itself.
@@ -235,6 +239,33 @@ impl<'a> FaultInjector<'a> {
         let lost = before.member_at(&endpoint);
         let lost = lost.with_context(|| format!("{endpoint} was in no cluster"))?;
         self.ask_others(node, &["remove", &lost.node])
+    }
+
+    fn stall_and_kill(&mut self, event: &mut Event) -> Result<()> {
+        let node = self.aim(event, Target::Primary)?;
+        let (others, owners) = (self.others(node), self.cluster.owners()?);
+        let keys = (0..u16::MAX).map(|key| format!("filler:{key}"));
+        let (mut requests, value) = (Vec::new(), vec![b'v'; FILLER_BYTES]);
+        let endpoint = self.cluster.endpoints()[node];
+        let is_own = |key: &String| owners.endpoints[owners.of(key.as_bytes())] == endpoint;
+        for key in keys.filter(is_own).take(PIPELINE as usize) {
+            push_command(&[b"SET", key.as_bytes(), &value, b"EX", b"100000"], &mut requests);
+        }
+        let mut client = self.cluster.client(node, STALL)?;
+        self.say(&format!("nodes {others:?} stall"));
+        others.iter().try_for_each(|other| self.cluster.pause(*other))?;
+        let until = Instant::now() + STALL;
+        // The primary may lose its lease, which ends the stall early.
+        while Instant::now() < until
+            && client.send(&requests).is_ok()
+            && (0..PIPELINE).all(|_| client.read().is_ok())
+        {}
+        others.iter().try_for_each(|other| self.cluster.resume(*other))?;
+        let repair = Duration::from_millis(self.random.below(REPAIR_MS_MAX));
+        self.sleep(repair)?;
+        self.cluster.kill(node)?;
+        self.say(&format!("node {node} is killed, and starts again"));
+        self.cluster.start(node)
     }
 
     /// It names no victims, so that the reported outage is the whole one.

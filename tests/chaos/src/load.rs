@@ -15,7 +15,7 @@ use crate::{
     cache,
     connection::{Caller, Connection, Progress},
     history::{History, Level},
-    locks,
+    locks, queues,
     recorder::Recorder,
 };
 
@@ -24,7 +24,7 @@ pub const PATIENCE: Duration = Duration::from_secs(6);
 /// A client counts as served after this many successes in a row. Together, those of a node use all its links.
 const SUCCESSES_MIN: u32 = 10;
 /// Each node gets one client of each kind.
-const KINDS: [Kind; 9] = [
+const KINDS: [Kind; 11] = [
     Kind::Recorder(Level::Async),
     Kind::Recorder(Level::Quorum),
     Kind::Recorder(Level::Strong),
@@ -33,6 +33,8 @@ const KINDS: [Kind; 9] = [
     Kind::Reader("replica"),
     Kind::Reader("causal"),
     Kind::Locks,
+    Kind::Producer,
+    Kind::Worker,
     Kind::Ping,
 ];
 
@@ -47,6 +49,8 @@ pub enum Kind {
     /// It only reads, with this argument of `CLIENT READS`.
     Reader(&'static str),
     Locks,
+    Producer,
+    Worker,
     /// It only sends PING, which every node answers itself.
     Ping,
 }
@@ -59,6 +63,8 @@ impl Kind {
             | Self::StrongEach
             | Self::Cache
             | Self::Locks
+            | Self::Producer
+            | Self::Worker
             | Self::Ping => None,
             Self::Recorder(level) => Some(format!("CLIENT CONSISTENCY {}", level.name())),
             Self::Reader(reads) => Some(format!("CLIENT READS {reads}")),
@@ -76,14 +82,15 @@ impl Kind {
 
     /// Whether it repeats a request until it is served, and records its waits.
     fn is_timed(self) -> bool {
-        !matches!(self, Self::Locks | Self::Ping)
+        !matches!(self, Self::Locks | Self::Producer | Self::Worker | Self::Ping)
     }
 
     /// The time between two of its requests.
     fn pause(self) -> Duration {
         Duration::from_millis(match self {
             Self::Recorder(_) | Self::StrongEach => 5,
-            Self::Cache | Self::Reader(_) | Self::Locks | Self::Ping => 10,
+            Self::Cache | Self::Reader(_) | Self::Locks | Self::Producer | Self::Ping => 10,
+            Self::Worker => 2,
         })
     }
 }
@@ -95,6 +102,8 @@ impl fmt::Display for Kind {
             Self::Cache => out.write_str("cache client"),
             Self::Reader(reads) => write!(out, "client with {reads} reads"),
             Self::Locks => out.write_str("lock client"),
+            Self::Producer => out.write_str("producer"),
+            Self::Worker => out.write_str("worker"),
             Self::Ping => out.write_str("client that is never relayed"),
         }
     }
@@ -205,6 +214,8 @@ fn work(mut connection: Connection, round: u32, mut random: Random) -> History {
             Kind::Cache => cache::read_or_write(&mut connection, &mut random),
             Kind::Reader(_) => cache::read(&mut connection, &mut random),
             Kind::Locks => locks::take_and_release(&mut connection, &mut random),
+            Kind::Producer => queues::push(&mut connection),
+            Kind::Worker => queues::pop(&mut connection, &mut random),
             Kind::Ping => cache::ping(&mut connection),
         }
         thread::sleep(kind.pause());

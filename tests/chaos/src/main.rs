@@ -30,6 +30,7 @@ mod locks;
 mod network;
 mod nodes;
 mod outages;
+mod queues;
 mod recorder;
 mod rounds;
 mod status;

@@ -1,16 +1,17 @@
 //! This module runs rounds and collects their results. A round loads the cluster, injects one fault after another,
 //! waits for recovery, and checks that no replica is missing, no acknowledged write is lost, and planned work has caused
-//! no error.
+//! no error and cost no job.
 //!
 //! Planned work begins and ends with a whole cluster that serves every client. It is therefore not blamed for the fault
 //! before it, and the fault after it hides nothing.
 
 use std::{
     collections::BTreeMap,
+    ops::Range,
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use ringlane_perf::{
     latency::human_us,
     table::{Table, median},
@@ -18,7 +19,7 @@ use ringlane_perf::{
 
 use crate::{
     failures,
-    faults::{Event, Fault},
+    faults::{Event, Fault, calm_times},
     history::{History, Level, line},
     injector::{FaultInjector, WHOLE_MAX},
     load::{Clients, Clock, Load, PATIENCE},
@@ -52,6 +53,7 @@ pub struct Findings {
     errors: BTreeMap<(Fault, Level, String), u64>,
     whole_after: Duration,
     tokens: usize,
+    jobs: usize,
     lacks_locks: bool,
 }
 
@@ -80,13 +82,14 @@ impl Findings {
         let whole = struck.and_then(|()| recover(injector, &load, true));
         // What clients saw is reported even if the cluster has not recovered.
         let mut history = load.stop()?;
+        let calm = calm_times(&events);
         events.last_mut().expect("a round begins with an event").during.end = clock.now();
         for event in events {
             self.add_event(event, &history, regulars, clock);
         }
         self.add_counts(&history);
         self.whole_after = self.whole_after.max(whole?);
-        self.check(injector, &mut history)?;
+        self.check(injector, &mut history, &calm)?;
         if let Some(fault) = history.locks.fault() {
             bail!(fault);
         }
@@ -123,19 +126,33 @@ impl Findings {
     }
 
     /// Checks the remaining data against the acknowledged writes.
-    fn check(&mut self, injector: &FaultInjector<'_>, history: &mut History) -> Result<()> {
+    fn check(
+        &mut self,
+        injector: &FaultInjector<'_>,
+        history: &mut History,
+        calm: &[Range<u64>],
+    ) -> Result<()> {
         if let Some(nonsense) = history.nonsense.first() {
             bail!("{} wrong answers, first: {nonsense}", history.nonsense.len());
         }
         let keys = history.written();
-        let client = injector.cluster.client(injector.cluster.running()[0], PATIENCE)?;
+        let mut client = injector.cluster.client(injector.cluster.running()[0], PATIENCE)?;
+        history.queues.add_queued(&mut client, injector.clock.now())?;
+        for calm in calm {
+            self.jobs +=
+                history.queues.check(calm).map_err(|it| anyhow!("in planned work, {it}"))?;
+        }
         let held = recorder::final_read(client, keys.into_iter(), injector.clock, history)?;
         let mut broken = Vec::new();
         for level in Level::ALL {
-            let lost = history.lost(level, &held);
+            let mut lost = history.lost(level, &held);
             *self.lost.entry(level).or_default() += lost.len();
             // No two nodes have lost their data at once.
-            if level != Level::Async && !lost.is_empty() {
+            lost.retain(|write| {
+                let is_calm = |at| calm.iter().any(|it| it.contains(&at));
+                level != Level::Async || write.operation.answered_at.is_some_and(is_calm)
+            });
+            if !lost.is_empty() {
                 let lines = lost.iter().map(|write| format!("{}\n{}", write.key, line(write)));
                 let shown: Vec<String> = lines.take(LOST_SHOWN).collect();
                 let (count, name) = (lost.len(), level.name());
@@ -186,9 +203,10 @@ impl Findings {
             tokens => format!("clients received {tokens} fencing tokens\n"),
         };
         format!(
-            "{}\n{}\n{locks}fully replicated at most {:.1?} after the last fault",
+            "{}\n{}\n{locks}planned work delivered {} jobs exactly once\nfully replicated at most {:.1?} after the last fault",
             faults.markdown(),
             writes.markdown(),
+            self.jobs,
             self.whole_after
         )
     }
