@@ -91,6 +91,22 @@ groups:
         annotations:
           summary: "Some shards are under-replicated."
           description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneLostShards
+        expr: ringlane_cluster_shards_lost >= 1
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Some shards have lost their keys, because none of their replicas was left."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneLag
+        expr: ringlane_lag_seconds >= 1000
+        for: 5s
+        labels:
+          severity: warning
+        annotations:
+          summary: "A replica lags behind this node, so a failover could lose writes; the value is the lag in milliseconds."
+          description: "{{ $labels.instance }}: {{ $value }}"
       - alert: RinglaneNodes
         expr: ringlane_cluster_nodes_missing >= 1
         for: 30s

@@ -501,7 +501,7 @@ mod tests {
             ("doctor --ready", "! unknown option '--ready'; `ringlane --help` lists the options"),
             (
                 "cluster apply --copies 2 --dry-run",
-                "Apply(Apply { is_dry_run: true, changes_layout: false }) :copies=2",
+                "Apply(Apply { is_dry_run: true, changes_layout: false, changes_password: false }) :copies=2",
             ),
             ("cluster -p 7000 apply", "! put the options after `cluster apply`"),
             ("ping --user default on nopass", ":user=default on nopass"),

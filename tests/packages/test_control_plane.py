@@ -685,7 +685,9 @@ def test_a_manifest_applies_over_the_released_one(
     assert not lost(pods.client(**login))
 
 
-def test_the_password_is_rotated_as_the_manual_says(release: Release, namespace: Namespace, pods: Pods) -> None:
+def test_the_password_is_rotated_as_the_manual_says(
+    release: Release, namespace: Namespace, pods: Pods
+) -> None:
     def values(password: str) -> Values:
         namespace.add_secret(password, {"password": password, "cluster-password": "nodes"})
         return CLUSTER | {"auth": {"existingSecret": password}}

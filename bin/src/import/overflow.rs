@@ -14,6 +14,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long the target may refuse every key. A cluster node gives back the room of a burst within eight seconds.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
+/// How long the mode outlasts the restore. A cache would otherwise evict keys for buffers that are about to be freed.
+const LINGER: Duration = Duration::from_secs(2);
+
 pub struct Overflow {
     /// It is taken at the first OOM.
     target: Option<Address>,
@@ -37,5 +40,13 @@ impl Overflow {
         }
         std::thread::sleep(PAUSE);
         self.progressed_at.elapsed() < STALL_MAX
+    }
+}
+
+impl Drop for Overflow {
+    fn drop(&mut self) {
+        if self.mode.is_some() {
+            std::thread::sleep(LINGER);
+        }
     }
 }

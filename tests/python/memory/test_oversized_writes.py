@@ -5,7 +5,9 @@ import os
 import pytest
 import redis
 
-from support.nodes import Cluster, connect
+from support.doctor import ringlane
+from support.importing import url
+from support.nodes import PASSWORD, Cluster, connect
 from support.server import Server
 
 MB = 1 << 20
@@ -38,3 +40,16 @@ def test_every_node_of_a_cluster_refuses_it(tmp_path, layout):
         fill(connect(cluster.ports[0]))
         for port in cluster.ports:
             assert_refused(connect(port), ("SET", "large", bytes(60 * MB)))
+
+
+@pytest.mark.long
+def test_a_collection_that_has_grown_beyond_that_size_is_restored(tmp_path):
+    with Cluster(tmp_path, layout="single", maxmemory="200mb") as cluster:
+        cluster.start_all()
+        client, address = connect(cluster.ports[0]), url(cluster.ports[0], PASSWORD)
+        for _ in range(450):
+            client.rpush("queue", os.urandom(100_000))
+        assert ringlane("backup", "--from", address, "--to", tmp_path / "backup").returncode == 0
+        assert ringlane("import", "--from", tmp_path / "backup", "--to", address, "--flush").returncode == 0
+        cluster.wait_until_replicated(cluster.ports[0])
+        assert client.llen("queue") == 450

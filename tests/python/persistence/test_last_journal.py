@@ -34,7 +34,9 @@ def journals(cluster):
     return [cluster.settings["dir"] / f"cluster-{port}" / "journal" for port in cluster.ports]
 
 
-@pytest.mark.parametrize("pattern", ["*/journal/*.journal", pytest.param("*/journal", marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "pattern", ["*/journal/*.journal", pytest.param("*/journal", marks=pytest.mark.long)]
+)
 def test_unreadable_journals_are_awaited_and_one_repaired_node_heals_the_others(cluster, tmp_path, pattern):
     cluster.kill_all()
     paths = sorted(tmp_path.glob(pattern))
@@ -45,6 +47,7 @@ def test_unreadable_journals_are_awaited_and_one_repaired_node_heals_the_others(
     until(lambda: cluster.page().count("which cannot load its journal") == 3)
     until(lambda: "Permission denied" in cluster.page())
     assert cluster.status()["health"] == "DOWN" and sorted(tmp_path.glob(pattern)) == paths
+    assert "no memory" not in cluster.page()
     assert "cannot load its journal" in ringlane("ping", "--ready", "-p", port, "-a", PASSWORD).stderr
     cluster.stop(port)
     for path in paths:

@@ -78,14 +78,15 @@ impl Node {
         let mut warnings = self.own_warnings();
         warnings.extend(obstacles.broken_links.iter().map(|link| broken_link(*link, table)));
         let full = obstacles.replicas_max.iter().filter(|(node, most)| {
-            whole < total && (is_full(**node) || replicas(**node) >= **most)
+            whole < total
+                && !self.is_loading(**node)
+                && (is_full(**node) || replicas(**node) >= **most)
         });
         warnings.extend(full.map(|(node, _)| format!("{} {IS_FULL}", address(*node))));
         let refusing = usages.filter(|_| served == total).into_iter().flat_map(Usages::running_out);
         warnings.extend(refusing.map(|node| format!("{} {REFUSES_WRITES}", address(node))));
         warnings.extend(self.startup_warning().map(str::to_owned));
         let lost = table.lost_shards().len();
-        warnings.extend((lost > 0).then(|| format!("{lost} of {total} {HAVE_LOST_KEYS}")));
         let old_nodes = self.old_nodes(PROTOCOL_NEWEST);
         let mut status = Status {
             answered_by: name(self.me()),
@@ -112,17 +113,23 @@ impl Node {
         };
         super::zones::describe(&zones::exposures(table, &who_votes, is_there), &mut status);
         self.describe_reports(&mut status);
-        status.health = Some(status.judge());
-        status
+        Status { health: Some(status.judge()), ..status }
     }
 
     /// Adds what the nodes have reported about themselves.
     fn describe_reports(&self, status: &mut Status) {
+        let ShardsStatus { lost, total, .. } = status.shards;
+        status.warnings.extend((lost > 0).then(|| format!("{lost} of {total} {HAVE_LOST_KEYS}")));
         self.describe_journals(status);
         self.describe_lag(status);
         self.describe_unapplied(status);
         self.describe_load(status);
         self.describe_origins(status);
+    }
+
+    /// Such a node reports no room, however much it has.
+    fn is_loading(&self, node: NodeId) -> bool {
+        self.control.recovery().is_some_and(|it| it.is_loading(node))
     }
 
     /// The warnings that this node has logged lately, and those about an adoption or a recovery.

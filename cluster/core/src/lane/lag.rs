@@ -15,8 +15,12 @@ use crate::rules::{Rule, holds};
 
 const LAG_MS_MAX: u64 = 50;
 
-/// Writes do not wait for a replica that has acknowledged nothing for this long.
+/// Writes do not wait for a replica that has acknowledged nothing for this long, unless its acknowledgements have
+/// lately been that far apart, as with long values on a slow link.
 const PROGRESS_MS_MAX: u64 = 100;
+
+/// Any more of a round trip is taken for the time that a long value needs.
+const ROUND_TRIP_MS_MAX: u64 = 100;
 
 /// The time between two checks. While writes wait, each message of a peer causes one too.
 const CHECK_MS: u64 = 10;
@@ -35,6 +39,8 @@ pub(super) struct LagLimit {
 #[derive(Clone, Debug)]
 struct Peer {
     progressed_at: Option<Millis>,
+    /// The longest of the last waits for its next acknowledgement.
+    pause_ms: u64,
     /// The shortest time from a write to its acknowledgement, before and after a wait has last emptied the link.
     round_trips_ms: [u64; 2],
     /// At the last check it lacked a write from before the present wait.
@@ -43,14 +49,23 @@ struct Peer {
 
 impl Peer {
     const NEW: Self =
-        Self { progressed_at: None, round_trips_ms: [0, u64::MAX], is_awaited: false };
+        Self { progressed_at: None, pause_ms: 0, round_trips_ms: [0, u64::MAX], is_awaited: false };
 
     fn round_trip_ms(&self) -> u64 {
-        self.round_trips_ms[0].min(self.round_trips_ms[1])
+        self.round_trips_ms[0].min(self.round_trips_ms[1]).min(ROUND_TRIP_MS_MAX)
+    }
+
+    fn note_progress(&mut self, at: Millis, round_trip_ms: u64) {
+        self.round_trips_ms[1] = self.round_trips_ms[1].min(round_trip_ms);
+        if Some(at) > self.progressed_at {
+            let since_ms = self.progressed_at.replace(at).map_or(u64::MAX, |it| at.since(it));
+            self.pause_ms = since_ms.min(round_trip_ms).max(self.pause_ms - self.pause_ms / 8);
+        }
     }
 
     fn is_progressing(&self, now: Millis) -> bool {
-        self.progressed_at.is_some_and(|at| now.since(at) < PROGRESS_MS_MAX)
+        let patience_ms = self.pause_ms.saturating_mul(2).clamp(PROGRESS_MS_MAX, LAG_WAIT_MS_MAX);
+        self.progressed_at.is_some_and(|at| now.since(at) < patience_ms)
             || !holds(Rule::WaitOnlyForProgress)
     }
 }
@@ -115,9 +130,9 @@ impl LagLimit {
     fn judge(&mut self, replica: Lagging, now: Millis) -> (bool, bool) {
         let peer = self.peers.entry(replica.member).or_insert(Peer::NEW);
         if let Some((at, round_trip_ms)) = replica.progress {
-            peer.progressed_at = peer.progressed_at.max(Some(at));
-            peer.round_trips_ms[1] = peer.round_trips_ms[1].min(round_trip_ms);
+            peer.note_progress(at, round_trip_ms);
         }
+        peer.progressed_at = peer.progressed_at.max(replica.reported_at);
         let is_behind = replica.lacks_since.is_some_and(|made_at| match self.waits_since {
             Some(since) => made_at <= since,
             None => now.since(made_at).saturating_sub(peer.round_trip_ms()) > LAG_MS_MAX,

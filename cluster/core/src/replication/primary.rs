@@ -120,6 +120,8 @@ struct Other<P> {
     got: u64,
     /// When it acknowledged that group, until `take_lag` has passed it on.
     got_at: Option<Millis>,
+    /// When it last reported, even if only on a duplicate.
+    reported_at: Option<Millis>,
     disk: RemoteDisk,
     /// It was sent everything up to here.
     sent: u64,
@@ -250,6 +252,7 @@ impl<P: Payload> Primary<P> {
                     sync: SyncNumber::default(),
                     got: 0,
                     got_at: None,
+                    reported_at: None,
                     disk: RemoteDisk::default(),
                     sent: 0,
                     since: None,
@@ -477,6 +480,7 @@ impl<P: Payload> Primary<P> {
         }
         if matches!(other.progress, Progress::Streaming) {
             other.disk.note(disk, have.last.number);
+            other.reported_at = Some(now);
             if other.got > before.1 {
                 other.got_at = Some(now);
             }

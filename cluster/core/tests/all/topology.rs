@@ -175,7 +175,7 @@ fn format_version_1_opens() {
     assert_eq!(hex(&entry.to_bytes()), ENTRY);
     assert_eq!(Topology::from_bytes(&unhex(TABLE)), Ok(table));
     assert_eq!(Entry::from_bytes(&unhex(ENTRY)), Ok(entry));
-    assert_eq!(Entry::from_bytes(&[8, 0]), Err(Malformed::OtherFormatVersion(8)));
+    assert_eq!(Entry::from_bytes(&[9, 0]), Err(Malformed::OtherFormatVersion(9)));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use ringlane_cluster_core::settings::Copies;
 use ringlane_cluster_core::zones::Zone;
 use ringlane_cluster_core::{NodeId, Shard};
 
-use super::journal::SHARDS;
+use super::journal::{Journal, SHARDS};
 use super::world::World;
 
 const FAULTS: usize = 30;
@@ -33,7 +33,7 @@ pub enum Scenario {
     UnsyncedSurvivor,
     /// Some nodes restart with less memory, so that their loads leave keys out.
     PartialLoad,
-    /// One node cannot read its journal. Later none can for two starts, until some journals are repaired.
+    /// One node cannot read its journal. Later none can, then one loses it, and at last some are repaired.
     UnreadableJournals,
 }
 
@@ -278,15 +278,18 @@ impl World {
     }
 
     fn fail_to_read_journals(&mut self) -> Result<(), String> {
-        for unreadable in [1, 3, 3, self.rng.usize(..3)] {
+        for unreadable in [1, 3, 2, self.rng.usize(..2)] {
             self.write_rate = 0;
             self.run(6000)?;
             self.cut_all_power();
             for (at, machine) in self.machines.iter_mut().enumerate() {
                 machine.journal.is_unreadable = at < unreadable;
             }
+            if unreadable == 2 {
+                self.machines[2].journal = Journal::default();
+            }
             self.start_all();
-            if unreadable < 3 { self.settle() } else { self.run(LOADING_MS_MAX + 5000) }?;
+            if unreadable < 2 { self.settle() } else { self.run(LOADING_MS_MAX + 5000) }?;
             if !self.promises.has_all() {
                 return Err(format!("cold with {unreadable} unreadable journals"));
             }

@@ -22,6 +22,8 @@ const POOL_BYTES: usize = 8 << 20;
 pub enum Scenario {
     /// Clients write more than the links carry. In half of the runs one replica is frozen.
     Overload,
+    /// The links deliver only every 200 ms, as a slow one does with long values.
+    RareDeliveries,
     /// One replica freezes, and later the other, while the links have room.
     Freeze,
     /// Both replicas stall for longer than the backlog lasts, and the primary is lost during their repair.
@@ -31,8 +33,13 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    pub const ALL: [Self; 4] =
-        [Self::Overload, Self::Freeze, Self::StallAndLoss, Self::StallWhenFull];
+    pub const ALL: [Self; 5] = [
+        Self::Overload,
+        Self::RareDeliveries,
+        Self::Freeze,
+        Self::StallAndLoss,
+        Self::StallWhenFull,
+    ];
 }
 
 /// Runs a seed, without one of the rules if one is named.
@@ -40,6 +47,9 @@ pub fn run(scenario: Scenario, seed: u64, without: Option<Rule>) -> Result<(), S
     let layout = Layout::ALL[seed as usize % 2];
     run_without(without, || match scenario {
         Scenario::Overload => overload(World::new(seed, layout, LARGE_LOG_BYTES, None)?),
+        Scenario::RareDeliveries => {
+            deliver_rarely(World::new(seed, layout, LARGE_LOG_BYTES, None)?)
+        }
         Scenario::Freeze => freeze(World::new(seed, layout, 8 * SMALL_LOG_BYTES, None)?),
         Scenario::StallAndLoss => stall_and_loss(World::new(seed, layout, SMALL_LOG_BYTES, None)?),
         Scenario::StallWhenFull => {
@@ -75,6 +85,21 @@ fn overload(mut world: World) -> Result<(), String> {
         }
         _ => Ok(()),
     }
+}
+
+fn deliver_rarely(mut world: World) -> Result<(), String> {
+    const PAUSE_MS: u64 = 200;
+    (world.delivery_ms, world.link_bytes_per_ms, world.writes_per_ms) =
+        (PAUSE_MS, VALUE_BYTES / 2, 2);
+    for _ in 0..40 {
+        world.run(PAUSE_MS);
+        // A few writes pass after each second of a wait, so their number is bounded, but not their age.
+        let lost = world.written() - world.count_held(REPLICAS[0], world.written());
+        if (lost / world.writes_per_ms) as u64 > LOST_MS_MAX + PAUSE_MS {
+            return Err(format!("lost: a failover would cost {lost} writes"));
+        }
+    }
+    Ok(())
 }
 
 fn freeze(mut world: World) -> Result<(), String> {

@@ -41,6 +41,8 @@ pub struct World {
     pub writes_per_ms: usize,
     pub link_bytes_per_ms: usize,
     pub latency_ms: u64,
+    /// The replicas receive only at multiples of this time.
+    pub delivery_ms: u64,
     /// The number of changes to the table.
     pub changes: usize,
     changes_read: [usize; NODES],
@@ -85,6 +87,7 @@ impl World {
             writes_per_ms: 0,
             link_bytes_per_ms: 100 * VALUE_BYTES,
             latency_ms: 0,
+            delivery_ms: 1,
             changes: 0,
             changes_read: [0; NODES],
             table,
@@ -266,7 +269,8 @@ impl World {
                 self.step(node, lane, |stream, context| stream.read_table(&table, context));
             }
         }
-        for sender in 0..NODES {
+        let receives = node == PRIMARY || now.0.is_multiple_of(self.delivery_ms);
+        for sender in (0..NODES).filter(|_| receives) {
             let batches = &mut self.links[node][sender].batches;
             let arrived: Vec<_> =
                 batches.drain(..batches.partition_point(|it| it.0 <= now)).collect();

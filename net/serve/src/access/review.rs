@@ -11,7 +11,6 @@ use ringlane_pubsub::Subscriptions;
 use crate::access::{check, login};
 use crate::clients::connection::{Connection, Phase};
 use crate::lane::state::LaneState;
-use crate::wait::cancel;
 
 /// Subscriptions that are checked between two looks at the clock.
 const SUBSCRIPTIONS_A_STEP: usize = 16;
@@ -108,5 +107,5 @@ fn review_blocked(state: &mut LaneState, id: ConnectionId) {
     {
         command.refuse(error);
     }
-    cancel::unblock(state, id);
+    state.interrupt_blocked(id);
 }

@@ -61,7 +61,6 @@ use crate::offload::disk_jobs::DiskJobs;
 use crate::offload::offloads::Offloads;
 use crate::regions::state::LaneRegions;
 use crate::shared::state::Shared;
-use crate::wait::cancel;
 use crate::wait::key_watchers::KeyWatchers;
 use crate::wait::marks::Watches;
 
@@ -604,7 +603,7 @@ impl LaneState {
             }
             connection.phase = Phase::Draining;
             connection.mark_dirty(&mut self.clients.dirty);
-            cancel::begin(self, id);
+            self.cancel_blocked(id);
         }
     }
 
@@ -654,7 +653,7 @@ impl LaneState {
             connection.early_bytes += reply.len_of(stretch) - reply.plain(stretch).len();
         }
         let waited = connection.blocked.is_some();
-        if waited && let Some(other) = cancel::replacement(connection, reply.plain(stretch)) {
+        if waited && let Some(other) = connection.reply_for_unblocked(reply.plain(stretch)) {
             connection.replies.fill_place(sequence, &other, other.whole());
         } else {
             connection.replies.fill_place(sequence, reply, stretch);

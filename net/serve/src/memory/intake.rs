@@ -32,8 +32,8 @@ const DISCARD_CHECKS_MAX: usize = 256;
 /// Bytes of an unfinished command beyond which its connection counts as one that sends long values.
 const LONG_BYTES_MIN: usize = 64 << 10;
 
-/// A cluster node holds a value this many times while it forwards, stores and replicates it.
-const HELD_TIMES: u64 = 4;
+/// A cluster node holds a value up to this many times while it forwards, stores and replicates it.
+const HELD_TIMES: u64 = 5;
 
 /// Skips the rest of an unfinished command that announces too long an argument. It is answered with OOM.
 #[inline(never)]
@@ -49,6 +49,7 @@ fn is_oversized(state: &LaneState, bytes: usize) -> bool {
     live.maxmemory.is_some_and(|limit| {
         bytes as u64 > limit / HELD_TIMES
             && live.policy != Policy::NoEviction
+            && !state.store.import_mode()
             && !controller::counts_keys_alone(memory, usize::try_from(limit).unwrap_or(usize::MAX))
             && (state.cluster.nodes.is_some() || bytes > controller::room_for_argument(memory))
     })

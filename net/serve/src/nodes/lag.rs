@@ -7,11 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::lane::LAG_WAIT_MS_MAX;
-use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
-use ringlane_cluster_core::replication::Replica;
-
-use crate::clients::parked::Reason;
-use crate::lane::state::LaneState;
 
 /// How long writes run after a wait that has reached its limit.
 const OPEN_MS: u64 = 10;
@@ -29,9 +24,21 @@ impl SharedLag {
     pub fn has_only_outdated_replicas(&self) -> bool {
         self.has_only_outdated_replicas.load(Ordering::Relaxed)
     }
+
+    #[inline]
+    pub fn set_only_outdated_replicas(&self, has_only_those: bool) {
+        if has_only_those != self.has_only_outdated_replicas() {
+            self.has_only_outdated_replicas.store(has_only_those, Ordering::Relaxed);
+        }
+    }
+
+    #[inline]
+    pub fn is_any_lagging(&self) -> bool {
+        self.lagging_lanes.load(Ordering::Acquire) > 0
+    }
 }
 
-/// What one lane knows, as of its last `exchange`.
+/// What one lane knows, as of its last `exchange_lag`.
 #[derive(Default)]
 pub struct LaneLag {
     is_lagging: bool,
@@ -53,10 +60,21 @@ impl LaneLag {
         self.waits_since.is_some()
     }
 
+    /// Publishes whether the replicas of this lane lag, and returns whether that has changed.
+    #[inline]
+    pub fn publish(&mut self, is_lagging: bool, shared: &SharedLag) -> bool {
+        match (std::mem::replace(&mut self.is_lagging, is_lagging), is_lagging) {
+            (false, true) => shared.lagging_lanes.fetch_add(1, Ordering::AcqRel),
+            (true, false) => shared.lagging_lanes.fetch_sub(1, Ordering::AcqRel),
+            (false, false) | (true, true) => return false,
+        };
+        true
+    }
+
     /// Takes whether any lane lags, and returns whether a wait has ended. The waits of several lanes can overlap without
     /// end, so they are limited here too.
     #[inline]
-    fn follow(&mut self, lags: bool, now: Millis) -> bool {
+    pub fn follow(&mut self, lags: bool, now: Millis) -> bool {
         let Some(since) = self.waits_since else {
             let begins = lags && self.overdue_at.is_none_or(|at| now.since(at) >= OPEN_MS);
             self.waits_since = begins.then_some(now);
@@ -67,37 +85,6 @@ impl LaneLag {
         }
         (self.waits_since, self.overdue_at) = (None, lags.then_some(now));
         true
-    }
-}
-
-/// Publishes this lane's state and reads that of the others. It runs before the commands of a turn, and after replication.
-#[inline]
-pub fn exchange(state: &mut LaneState) {
-    let replicas = state.cluster.nodes.as_ref().and_then(|nodes| nodes.replicas());
-    let (Some(replicas), Some(cluster_state)) = (replicas, &state.shared.cluster_state) else {
-        return;
-    };
-    let (own, shared) = (&mut state.cluster.lag, cluster_state.lag());
-    if state.lane == STREAM_LANE {
-        let are_outdated =
-            replicas.replica(STREAM_ROW).is_some_and(Replica::has_only_outdated_replicas);
-        if are_outdated != shared.has_only_outdated_replicas() {
-            shared.has_only_outdated_replicas.store(are_outdated, Ordering::Relaxed);
-        }
-    }
-    if std::mem::replace(&mut own.is_lagging, replicas.is_lagging()) != own.is_lagging {
-        if own.is_lagging {
-            shared.lagging_lanes.fetch_add(1, Ordering::AcqRel);
-            state.metrics.stats.lag_waits += 1;
-        } else {
-            shared.lagging_lanes.fetch_sub(1, Ordering::AcqRel);
-            state.shared.lanes_except(state.lane).for_each(|other| state.shared.wake(other));
-        }
-    }
-    let now = state.store.now().steady;
-    let lags = shared.lagging_lanes.load(Ordering::Acquire) > 0;
-    if own.follow(lags, now) {
-        state.unpark_all(Reason::Lag);
     }
 }
 

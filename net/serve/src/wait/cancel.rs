@@ -21,44 +21,48 @@ pub fn close_blocked(state: &mut LaneState, id: ConnectionId) {
     }
 }
 
-/// Cancels the blocked command of a connection that has just begun to drain, if there is one.
-pub fn begin(state: &mut LaneState, id: ConnectionId) {
-    if let Some(connection) = state.clients.connections.get(id).filter(|it| waits_for_keys(it)) {
-        // The time limit of draining counts from the last activity.
-        connection.session.active_ms = state.store.now().steady.0;
-        unblock(state, id);
+impl LaneState {
+    /// Cancels the blocked command of a connection that has just begun to drain, if there is one.
+    pub fn cancel_blocked(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.clients.connections.get(id).filter(|it| waits_for_keys(it)) {
+            // The time limit of draining counts from the last activity.
+            connection.session.active_ms = self.store.now().steady.0;
+            self.interrupt_blocked(id);
+        }
     }
-}
 
-/// Ends a blocked command that is cancelled, or that its user may no longer run.
-pub fn unblock(state: &mut LaneState, id: ConnectionId) {
-    if state.unblock_connection(id, Unblock::Error) {
-        state.watchers.blocked.unblocking.push(id);
-    }
-}
-
-/// Repeats that on each tick, because the first request misses a command that is between two nodes.
-pub fn repeat(state: &mut LaneState) {
-    for id in std::mem::take(&mut state.watchers.blocked.unblocking) {
-        let connection = state.clients.connections.get(id);
-        if connection.is_some_and(|it| is_cancelled(it) || it.session.blocked_refusal().is_some()) {
-            unblock(state, id);
+    /// Ends a blocked command that is cancelled, or that its user may no longer run.
+    pub fn interrupt_blocked(&mut self, id: ConnectionId) {
+        if self.unblock_connection(id, Unblock::Error) {
+            self.watchers.blocked.unblocking.push(id);
         }
     }
 }
 
-/// What the client gets instead of the error UNBLOCKED, if `unblock` has caused that.
-#[cold]
-pub fn replacement(connection: &Connection, reply: &[u8]) -> Option<ReplyBuffer> {
-    if !reply.starts_with(b"-UNBLOCKED") {
-        return None;
+impl Connection {
+    /// What the client gets instead of the error UNBLOCKED, if `interrupt_blocked` has caused that.
+    #[cold]
+    pub fn reply_for_unblocked(&self, reply: &[u8]) -> Option<ReplyBuffer> {
+        if !reply.starts_with(b"-UNBLOCKED") {
+            return None;
+        }
+        let mut replacement = ReplyBuffer::default();
+        if !is_cancelled(self) {
+            let error = self.session.blocked_refusal()?;
+            RespReply::new(&mut replacement, self.session.version).error_line(error);
+        }
+        Some(replacement)
     }
-    let mut replacement = ReplyBuffer::default();
-    if !is_cancelled(connection) {
-        let error = connection.session.blocked_refusal()?;
-        RespReply::new(&mut replacement, connection.session.version).error_line(error);
+}
+
+/// Repeats `interrupt_blocked` on each tick, because the first request misses a command that is between two nodes.
+pub fn repeat(state: &mut LaneState) {
+    for id in std::mem::take(&mut state.watchers.blocked.unblocking) {
+        let connection = state.clients.connections.get(id);
+        if connection.is_some_and(|it| is_cancelled(it) || it.session.blocked_refusal().is_some()) {
+            state.interrupt_blocked(id);
+        }
     }
-    Some(replacement)
 }
 
 pub(super) fn is_cancelled(connection: &Connection) -> bool {

@@ -23,6 +23,8 @@ pub struct Lagging {
     pub lacks_since: Option<Millis>,
     /// If it has acknowledged more since the last call: when it did, and how old that write was then.
     pub progress: Option<(Millis, u64)>,
+    /// When it last answered a message. On a slow link, it may be busy with duplicates.
+    pub reported_at: Option<Millis>,
 }
 
 #[derive(Clone, Debug)]
@@ -100,6 +102,7 @@ impl<P: Payload> Replica<P> {
                 let times = got_at.zip(write_times.time_of(other.got));
                 take(Lagging {
                     member: other.member,
+                    reported_at: other.reported_at,
                     lacks_since: write_times.time_of(other.got + 1),
                     progress: times.map(|(got_at, made_at)| (got_at, got_at.since(made_at))),
                 });

@@ -150,7 +150,8 @@ impl LaneState {
             return;
         }
         let reply = std::mem::take(&mut connection.replies.output);
-        if let Some(caller) = connection.caller.take() {
+        let is_cancelled = reply.is_empty() && connection.phase != Phase::Open;
+        if let Some(caller) = connection.caller.take().filter(|_| !is_cancelled) {
             // The channel has room, and a thread that has gone wants no answer.
             let _ = caller.try_send(reply);
         }

@@ -6,9 +6,11 @@
 //! | `routing.rs` | a new table; work that is sent, held or returned |
 //! | `peers.rs` | messages to and from peers; links that open, close or fail |
 //! | `replication.rs` | steps of replication, acknowledgements and WAIT |
+//! | `lag.rs` | replicas that begin or cease to lag |
 //! | `leaving.rs` | the end of this node, of which its peers are told |
 //! | `revoked.rs` | new users, who may forbid requests that have been sent |
 
+mod lag;
 pub mod leaving;
 mod peers;
 mod replication;

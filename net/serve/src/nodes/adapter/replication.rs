@@ -18,8 +18,8 @@ use crate::caching::policy::writes_through;
 use crate::caching::write_waits::WriteWait;
 use crate::clients::parked::{Reason, Wait};
 use crate::lane::state::{LaneCluster, LaneState};
+use crate::nodes::adapter::lag::exchange_lag;
 use crate::nodes::compression::COMPRESSED_VERSION;
-use crate::nodes::lag;
 use crate::nodes::replication::Parts;
 use crate::nodes::required_acks::{Finished, NO_REPLICAS};
 use crate::offload::offloads::Offload;
@@ -31,7 +31,7 @@ impl LaneState {
     pub fn flush_replication(&mut self) {
         if self.cluster.nodes.is_some() {
             self.end_replication_turn();
-            lag::exchange(self);
+            exchange_lag(self);
             waits::end_turn(self);
             end_reads_turn(self);
         }

@@ -20,13 +20,14 @@ use crate::access::check;
 use crate::clients::connection::Phase;
 use crate::documents::barrier;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
+use crate::nodes::adapter::lag::exchange_lag;
 use crate::nodes::everywhere::{self, Withdrawn};
 use crate::nodes::outputs::Output;
 use crate::nodes::replication::Parts;
 use crate::nodes::routing::Router;
 use crate::nodes::table::Table;
 use crate::nodes::work::{self, Work};
-use crate::nodes::{held, lag, replication};
+use crate::nodes::{held, replication};
 use crate::shared::directory;
 use crate::shared::state::Shared;
 use crate::wait::queues::Departed;
@@ -41,7 +42,7 @@ impl LaneState {
     pub fn look_at_table(&mut self) {
         if self.cluster.nodes.is_some() {
             self.follow_cluster_state();
-            lag::exchange(self);
+            exchange_lag(self);
         }
     }
 
