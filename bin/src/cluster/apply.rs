@@ -67,7 +67,8 @@ impl Apply {
         let configured = Seeds::configured(settings);
         if configured.is_empty() && !(self.changes_password && configured.has_password()) {
             return Err(
-                "the settings have no class, user, copies or layout: name the node's settings file"
+                "the settings have no class, user, copies or layout: name the node's settings file, or add \
+                 --change-password to apply requirepass"
                     .to_owned(),
             );
         }

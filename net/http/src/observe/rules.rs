@@ -39,6 +39,8 @@ fn query(measure: Measure) -> String {
     };
     let now = |row: &str| name_of(row).expect("the name is that of a row").0.into_owned();
     match measure {
+        // Prometheus has such a field in seconds.
+        Measure::Now(row) if row.ends_with("_ms") => format!("{} * 1000", now(row)),
         Measure::Now(row) => now(row),
         Measure::CertificateExpiry => now("tls_certificate_expiry_seconds"),
         Measure::Rate(row) => over("rate", row),

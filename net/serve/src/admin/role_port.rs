@@ -168,6 +168,7 @@ impl RoleReport {
         match (name, &self.run_id, &self.replication_id) {
             ("role", ..) => self.write_replication(&mut line),
             ("connected_slaves" | "slave", ..) => {}
+            ("lag_ms", ..) if matches!(self.side, Side::Replica { .. }) => {}
             ("master_repl_offset", ..) => line(name, &self.offset.unwrap_or(0)),
             ("tcp_port", ..) => line(name, &self.port),
             ("run_id", Some(id), _) | ("master_replid", _, Some(id)) => line(name, id),

@@ -100,7 +100,7 @@ groups:
           summary: "Some shards have lost their keys, because none of their replicas was left."
           description: "{{ $labels.instance }}: {{ $value }}"
       - alert: RinglaneLag
-        expr: ringlane_lag_seconds >= 1000
+        expr: ringlane_lag_seconds * 1000 >= 1000
         for: 5s
         labels:
           severity: warning
