@@ -269,7 +269,8 @@ impl Cluster {
     /// The main port of each slot's primary.
     pub fn owners(&self) -> Result<Owners> {
         let password = Some(PASSWORD.to_owned());
-        Owners::fetch(&Target { password, ..Target::new(self.nodes[0].address) }, END_MAX)
+        let node = *self.running().first().context("no node is running")?;
+        Owners::fetch(&Target { password, ..Target::new(self.nodes[node].address) }, END_MAX)
     }
 
     /// `ringlane cluster`, as a person would use it, about the node with this number.

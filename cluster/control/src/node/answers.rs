@@ -76,7 +76,7 @@ impl Node {
             self.generation.as_ref().is_some_and(|generation| generation.leader_term.is_some());
         match question {
             Question::Found if self.record.cluster.is_some() => {
-                send_reply(answer, &Err(IN_CLUSTER.to_owned()))
+                send_reply(answer, &Err(IN_CLUSTER.to_owned()));
             }
             Question::Found => self.ask_before_bootstrap(answer),
             Question::Takeover => return self.request_takeover(answer).await,

@@ -158,12 +158,7 @@ impl LaneState {
         if self.budget.limits_set != Some(limits) {
             let before = self.budget.limits_set.replace(limits).and_then(|limits| limits.bytes_max);
             self.store.set_limits(limits);
-            let is_serving = budget.is_some() && !self.shared.disk.is_loading();
-            self.store.set_whole_limit(if is_serving {
-                Some(self.shared.memory.budget())
-            } else {
-                limit
-            });
+            self.store.set_whole_limit(limit.map(|it| self.room_for_one_value(it)));
             wants_upkeep |=
                 !is_shared && bytes_max.is_some_and(|it| before.is_none_or(|before| it < before));
         }
@@ -171,6 +166,12 @@ impl LaneState {
             || (self.cluster.stream.is_on() && !self.budget.pacer.refused().is_empty());
         self.shared.memory.set_full(self.lane, is_full);
         wants_upkeep
+    }
+
+    /// A larger value would be evicted after all other keys. A load goes by `maxmemory` itself.
+    fn room_for_one_value(&self, maxmemory: usize) -> usize {
+        let budget = self.shared.memory.budget();
+        if budget == 0 || self.shared.disk.is_loading() { maxmemory } else { budget }
     }
 
     /// Gives the buffers their parts of the budget, and returns that of the store.
