@@ -22,6 +22,7 @@ pub mod gather;
 pub mod held;
 pub mod lookahead;
 pub mod openings;
+mod oversized;
 mod overtaking;
 pub mod pause;
 pub mod plain;

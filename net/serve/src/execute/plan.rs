@@ -17,9 +17,9 @@ use crate::execute::batch::{
 };
 use crate::execute::call::Target;
 use crate::execute::openings::{Known, Openings};
+use crate::execute::oversized::discard_if_oversized;
 use crate::execute::unfinished::{Cut, Unfinished};
 use crate::lane::state::LaneState;
-use crate::memory::intake::discard_if_oversized;
 use crate::multi::bulk_commands::{KEYS_AT_ONCE_MAX, is_long};
 
 /// Longer fields and members are not fetched ahead: hashing them takes longer than waiting for

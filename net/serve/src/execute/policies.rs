@@ -18,9 +18,9 @@ use ringlane_store::Store;
 use crate::caching::policy::{class_level, writes_through};
 use crate::execute::call::{Call, Target};
 use crate::lane::state::LaneState;
-use crate::nodes::lag::SharedLag;
 use crate::nodes::required_acks::{NO_REPLICAS, OUTDATED_REPLICAS};
 use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::lag::SharedLag;
 use crate::shared::state::{LaneLine, Shared, full_classes};
 
 #[inline]

@@ -1,13 +1,11 @@
 //! This module bounds the memory of commands that are still arriving: those that are incomplete, that wait to run, or
 //! whose large arguments are on their way to other lanes. When these exceed their share of `maxmemory`, only one
 //! connection at a time is read from, so that thousands of partial values cannot exhaust the memory. Every connection
-//! gets its turn, however large its value. Commands are refused here only when the node's account is exhausted, or if
-//! a value could not be kept.
+//! gets its turn, however large its value. Commands are refused here only when the node's account is exhausted.
 
 use ringlane_io::ring::{Brings, ConnectionId, RECEIVE_BUFFER_BYTES, Ring};
-use ringlane_memory::controller;
-use ringlane_resp::{BLOB_BYTES_MIN, Parser};
-use ringlane_store::{Policy, Store};
+use ringlane_resp::BLOB_BYTES_MIN;
+use ringlane_store::Store;
 
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::parked::{Reason, Wait};
@@ -31,29 +29,6 @@ const DISCARD_CHECKS_MAX: usize = 256;
 
 /// Bytes of an unfinished command beyond which its connection counts as one that sends long values.
 const LONG_BYTES_MIN: usize = 64 << 10;
-
-/// A cluster node holds a value up to this many times while it forwards, stores and replicates it.
-const HELD_TIMES: u64 = 5;
-
-/// Skips the rest of an unfinished command that announces too long an argument. It is answered with OOM.
-#[inline(never)]
-pub fn discard_if_oversized(state: &LaneState, parser: &mut Parser) {
-    if parser.arriving_blob_bytes().is_some_and(|bytes| is_oversized(state, bytes)) {
-        parser.discard();
-    }
-}
-
-/// Whether an argument of this length would only evict other keys, and then be refused or evicted itself.
-fn is_oversized(state: &LaneState, bytes: usize) -> bool {
-    let (live, memory) = (&state.config.live, &state.shared.memory);
-    live.maxmemory.is_some_and(|limit| {
-        bytes as u64 > limit / HELD_TIMES
-            && live.policy != Policy::NoEviction
-            && !state.store.import_mode()
-            && !controller::counts_keys_alone(memory, usize::try_from(limit).unwrap_or(usize::MAX))
-            && (state.cluster.nodes.is_some() || bytes > controller::room_for_argument(memory))
-    })
-}
 
 /// Frees the long commands that are still arriving on some of the lane's connections. The rest of their bytes is skipped,
 /// and they are answered with OOM.

@@ -27,7 +27,6 @@
 //! | `transport.rs` | sends and receives messages over the links to peers |
 //! | `peers.rs` | the numbers of the peers |
 //! | `connectivity.rs` | decides when the links to one peer open and close |
-//! | `lag.rs` | the wait of writes while replicas lag |
 //! | `message_gaps.rs` | the nodes that may have missed published messages |
 //! | `in_flight.rs` | the responses that one peer owes, and what happens if it is lost |
 //! | `sent.rs` | the unanswered requests among those |
@@ -65,7 +64,6 @@ mod everywhere;
 mod fixtures;
 pub mod held;
 mod in_flight;
-pub mod lag;
 pub mod link;
 mod message_gaps;
 mod notes;

@@ -13,9 +13,9 @@ use ringlane_cluster_core::documents::DocumentChange;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 use ringlane_io::clock;
 
-use crate::nodes::lag::SharedLag;
 use crate::shared::directory::Directory;
 use crate::shared::documents::SharedDocuments;
+use crate::shared::lag::SharedLag;
 use crate::shared::stream_queues::StreamQueues;
 
 /// A lane that has had no turn for so long is taken for stuck.

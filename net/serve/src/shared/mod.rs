@@ -15,6 +15,7 @@ pub mod directory;
 pub mod documents;
 pub mod http_numbers;
 pub mod inbox;
+pub mod lag;
 pub mod origins;
 pub mod redirect;
 pub mod refused_reply;
