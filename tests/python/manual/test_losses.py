@@ -212,14 +212,15 @@ def test_a_full_server_refuses_writes_and_takes_its_own_backup(tmp_path, text, c
 
 
 @pytest.mark.long
-def test_a_restart_of_a_full_sharded_cache_keeps_99_percent(tmp_path):
-    with Recipe(tmp_path, SHARDED, 3) as recipe:
+@pytest.mark.parametrize(("arguments", "count"), [(SMALL, 40_000), ((), 200_000)], ids=["200mb", "1gb"])
+def test_a_restart_of_a_full_sharded_cache_keeps_99_percent(tmp_path, arguments, count):
+    with Recipe(tmp_path, SHARDED, 3, *arguments) as recipe:
         recipe.start_all()
-        assert len(write(connect(recipe.ports[0]), names("page", 200_000))) == 200_000
+        assert len(write(connect(recipe.ports[0]), names("page", count))) == count
         for port in recipe.ports:
             before = connect(port).dbsize()
             restart(recipe, port)
-            assert 0.99 * before <= connect(port).dbsize() < 200_000
+            assert 0.99 * before <= connect(port).dbsize() < count
 
 
 def test_two_failed_nodes_cost_only_their_own_keys_which_is_reported_until_it_is_cleared(tmp_path):
