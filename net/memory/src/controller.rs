@@ -114,7 +114,7 @@ struct Reading {
     free: usize,
 }
 
-/// Starts the thread that shares the memory. It ends with the server.
+/// Starts the thread that shares the memory. It begins after `measure_empty`, and ends with the server.
 ///
 /// # Errors
 /// The thread could not be started.
@@ -133,6 +133,10 @@ fn keep(node: &dyn Node, maxmemory: &dyn Fn() -> Option<u64>) {
     let memory = node.memory();
     let (mut before, mut reading, mut overdraft) = (0, None, Overdraft::default());
     let (mut headroom, mut loaded_at) = (node.is_cluster().then(Headroom::default), None);
+    // Until then, a small limit would seem to leave no room for keys.
+    while memory.empty.get().is_none() && !node.has_stopped() {
+        std::thread::park_timeout(CHECK_INTERVAL_SHORT);
+    }
     while !node.has_stopped() {
         let measurement = memory.account().begin_measurement();
         let setting = maxmemory();

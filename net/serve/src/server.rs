@@ -320,6 +320,9 @@ fn choose_paths(start: &StartSettings, directory: PathBuf, shared: &mut Shared) 
 fn follow_settings(shared: &Arc<Shared>, settings: &Settings) {
     let limit = settings.live().maxmemory;
     controller::share(&shared.memory, limit);
+    // The lanes have settled their accounts without a limit so far.
+    shared.ledger_version.store(u64::MAX, Ordering::Release);
+    shared.ring_doorbells();
     controller::warn_if_too_small(&shared.memory, limit);
     settings.on_change({
         let shared = Arc::clone(shared);
@@ -595,12 +598,10 @@ pub(crate) fn mailboxes(lanes: usize) -> Vec<Vec<Option<Peer>>> {
         .collect()
 }
 
-/// Divides `maxmemory` among the lanes, which must happen before the first key can come, and starts its controller.
 fn start_memory_controller(
     shared: &Arc<Shared>,
     settings: &Arc<Settings>,
 ) -> Result<(), StartError> {
-    controller::share(&shared.memory, settings.live().maxmemory);
     let settings = Arc::clone(settings);
     controller::start(Arc::clone(shared), move || {
         let live = settings.live();
