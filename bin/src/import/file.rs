@@ -219,7 +219,7 @@ impl<'a> Transfer<'a> {
         };
         prepare(import, &mut target)?;
         if is_restore {
-            target.retry_when_full(Overflow::new(import.target()?));
+            target.retry_when_full(Overflow::new(import.target()?, import.flush));
         }
         if import.keep_existing {
             target.keep_existing();

@@ -2,12 +2,15 @@
 //! import itself takes memory: buffers, the backlog for replicas, and the room that a node keeps after a burst.
 //!
 //! At the first OOM the target is put into `import-mode`, which allows a little more memory. Refused keys are sent again
-//! for as long as some of them get in.
+//! for as long as some of them get in. A cache never answers OOM, so for it the mode begins before a large value, whose
+//! buffers would evict many keys.
 
 use std::time::{Duration, Instant};
 
 use super::mode::ImportMode;
 use crate::address::Address;
+
+const LARGE_VALUE_BYTES: usize = 4 << 20;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -18,23 +21,36 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 const LINGER: Duration = Duration::from_secs(2);
 
 pub struct Overflow {
-    /// It is taken at the first OOM.
+    /// It is taken when the mode begins.
     target: Option<Address>,
+    /// Otherwise the target may have to evict its older keys.
+    was_emptied: bool,
     mode: Option<ImportMode>,
     progressed_at: Instant,
 }
 
 impl Overflow {
-    pub fn new(target: Address) -> Self {
-        Self { target: Some(target), mode: None, progressed_at: Instant::now() }
+    pub fn new(target: Address, was_emptied: bool) -> Self {
+        Self { target: Some(target), was_emptied, mode: None, progressed_at: Instant::now() }
     }
 
-    /// Waits before refused keys are sent again. Returns false if that has been in vain for too long.
-    pub fn wait_for_room(&mut self, has_progressed: bool) -> bool {
+    /// Notes the size of a command that is about to be sent.
+    pub fn prepare_for(&mut self, bytes: usize) {
+        if bytes >= LARGE_VALUE_BYTES && self.was_emptied {
+            self.begin_mode();
+        }
+    }
+
+    fn begin_mode(&mut self) {
         if let Some(target) = self.target.take() {
             // Without the right to run CONFIG SET, waiting may still be enough.
             self.mode = ImportMode::begin(target).ok();
         }
+    }
+
+    /// Waits before refused keys are sent again. Returns false if that has been in vain for too long.
+    pub fn wait_for_room(&mut self, has_progressed: bool) -> bool {
+        self.begin_mode();
         if has_progressed {
             self.progressed_at = Instant::now();
         }

@@ -158,6 +158,9 @@ impl Target {
         let start = self.unsent.bytes.len();
         encode(&mut self.unsent.bytes, words).map_err(|reason| refusal(words, &reason))?;
         self.unsent.starts.push(start);
+        if let Some(overflow) = &mut self.overflow {
+            overflow.prepare_for(self.unsent.bytes.len() - start);
+        }
         if let Some(witnesses) = &mut self.witnesses {
             witnesses.note(self.database, words);
         }

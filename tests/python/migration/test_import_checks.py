@@ -78,6 +78,21 @@ def test_data_that_cannot_fit_is_refused_before_the_flush(tmp_path):
             assert client.keys() == [b"old"]
 
 
+@pytest.mark.long
+def test_a_cache_evicts_nothing_for_restoring_a_large_value_unless_it_is_too_small(tmp_path):
+    with Server(dir=tmp_path, maxmemory="150mb") as server, redis.Redis(port=server.port) as client:
+        for batch in range(250):
+            client.rpush("queue", *(os.urandom(5000) for _ in range(36)))
+            client.mset({f"{batch}:{number}": os.urandom(2000) for number in range(100)})
+        assert client.save() and client.dbsize() == 25_001
+        assert run_import(tmp_path / "dump.rdb", server, "--flush").returncode == 0
+        assert (client.dbsize(), client.llen("queue")) == (25_001, 9000)
+        assert client.ltrim("queue", 0, 999) and client.save() and client.config_set("maxmemory", "32mb")
+        done = run_import(tmp_path / "dump.rdb", server, "--flush")
+        assert done.returncode == 0 and 0 < client.dbsize() < 25_001, done.stderr
+        assert client.config_get("import-mode") == {"import-mode": "no"}
+
+
 @pytest.mark.parametrize("program", PEERS)
 def test_a_stream_that_could_crash_the_target_arrives_whole_or_is_named(tmp_path, program):
     with Server() as server, source(tmp_path, program=program) as peer:
