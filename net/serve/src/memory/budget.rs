@@ -19,6 +19,7 @@ use ringlane_store::{Budget, Limits};
 use crate::lane::state::{
     LaneBudget, LaneClients, LaneCluster, LaneConfig, LaneExchange, LaneState,
 };
+use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::state::Shared;
 
 /// A store with its own budget claims memory in advance for a value that takes one part in this many of the budget.
@@ -192,6 +193,7 @@ impl LaneState {
     /// have to act. True if the store should give free memory back.
     fn update_account(&mut self, buffers: usize, has_limit: bool) -> bool {
         let Self {
+            config: LaneConfig { live, .. },
             clients: LaneClients { intake, .. },
             cluster: LaneCluster { nodes, .. },
             budget: LaneBudget { pacer, ledger_version, .. },
@@ -206,6 +208,7 @@ impl LaneState {
             return false;
         }
         let pool = if has_limit { shared.memory.budget().min(NO_LIMIT) } else { NO_LIMIT };
+        let pool = pool + handover_allowance(live, shared);
         let mut ledger = shared.ledger.lock().unwrap_or_else(PoisonError::into_inner);
         let before = ledger.version();
         ledger.note_answered(lane.index(), intake.take_answered(), intake.forwarded());
@@ -282,6 +285,14 @@ impl LaneState {
             self.apply_budget_while(bytes, 0);
         }
     }
+}
+
+/// Under `evict-on-shutdown no`, a handover may use half of the margin, so that a full cache evicts nothing for its
+/// buffers. The lanes add that themselves, because the next measurement would come too late.
+fn handover_allowance(live: &LiveSettings, shared: &Shared) -> usize {
+    let applies = !live.evicts_on_shutdown
+        && shared.cluster_state.as_ref().is_some_and(SharedClusterState::may_be_in_handover);
+    live.maxmemory.filter(|_| applies).map_or(0, |limit| Share::Margin.of(limit) / 2)
 }
 
 fn shares_memory(cluster: &LaneCluster, live: &LiveSettings, shared: &Shared) -> bool {

@@ -21,6 +21,9 @@ use crate::shared::stream_queues::StreamQueues;
 /// A lane that has had no turn for so long is taken for stuck.
 const TURN_MS_MAX: u64 = 1000;
 
+/// The buffers of a handover are freed within this time of its last change of the shard table.
+const HANDOVER_LINGERS_MS: u64 = 5000;
+
 type Bell = Arc<dyn Fn() + Send + Sync>;
 
 /// The state of one lane, for the control plane.
@@ -58,6 +61,8 @@ pub struct SharedClusterState {
     newest: Mutex<Option<Arc<Directory>>>,
     /// Of the published table, so that lanes need not lock to see that there is none.
     version: AtomicU64,
+    /// When it was published, by the clock that counts from the start of the machine.
+    published_at: AtomicU64,
     writes_until: AtomicU64,
     lanes: Vec<LaneStatus>,
     /// The value of `notify-keyspace-events`, if a client has set it for all nodes.
@@ -89,6 +94,7 @@ impl SharedClusterState {
         Self {
             newest: Mutex::default(),
             version: AtomicU64::new(0),
+            published_at: AtomicU64::new(0),
             writes_until: AtomicU64::new(0),
             lanes: (0..lanes).map(|_| LaneStatus::default()).collect(),
             keyspace_events: Mutex::default(),
@@ -120,6 +126,7 @@ impl SharedClusterState {
 
     pub fn publish(&self, table: Arc<Published>) {
         let version = table.version;
+        self.published_at.store(clock::since_boot().0, Ordering::Relaxed);
         self.documents.follow(&table);
         self.confirm_users(self.writes_until());
         *lock(&self.newest) = Some(Arc::new(Directory::new(table)));
@@ -216,6 +223,12 @@ impl SharedClusterState {
     #[inline]
     pub fn stream_queues(&self) -> &StreamQueues {
         &self.stream_queues
+    }
+
+    /// Whether this node is about to stop, or the shard table has just changed.
+    pub fn may_be_in_handover(&self) -> bool {
+        let published_at = Millis(self.published_at.load(Ordering::Relaxed));
+        self.resigns() || clock::since_boot().since(published_at) < HANDOVER_LINGERS_MS
     }
 
     #[inline]
