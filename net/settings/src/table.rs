@@ -552,7 +552,7 @@ settings! {
     Appenddirname "appenddirname" Persistence Start Text, Fixed("appendonlydir"),
         "Names the directory in `dir` that holds the append-only files of Redis 7 or later, or of Valkey. It is loaded like `appendfilename`";
     DamagedFiles "damaged-files" Persistence Start Choice(|| vec!["auto", "set-aside", "stop"]), Fixed(AUTO),
-        "Selects what happens at startup if a file is damaged, unreadable or too new. With `set-aside` the server keeps the file, raises an alert and starts empty. With `stop` it refuses to start. `auto` means `stop` for the journal of a standalone server, and `set-aside` otherwise, but a cluster node leaves an unreadable or too new journal in place until other nodes have all its shards";
+        "Selects what happens at startup if a file is damaged, unreadable or too new. With `set-aside` the server keeps the file, raises an alert and starts empty. With `stop` it refuses to start. `auto` means `stop` for the journal of a standalone server, and `set-aside` otherwise, but a cluster node leaves an unreadable or too new journal in place while a shard lists it as in sync";
 
     Replicaof "replicaof" Migration Start Kind::Primary, Fixed(""),
         "Makes a standalone server a read-only replica of the Redis or Valkey at this host and port, which replaces all its keys. The command REPLICAOF changes it while the server runs. It cannot be combined with `join`";

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// still in the stage of loading. Returns false if it was told to stop.
 pub(super) fn wait_until_needless(server: &Server, reason: &str) -> bool {
     let text = format!(
-        "{reason}. The journal stays in place, and this node takes no replicas, until other nodes have all its shards. \
+        "{reason}. The journal stays in place, and this node takes no replicas, while a shard lists it as in sync. \
          Remove the cause and restart the node, or give up its keys with `damaged-files set-aside`."
     );
     let disk = server.disk();

@@ -41,7 +41,7 @@ pub enum Reason {
     /// Its next command is a write, and the cold file or compression is behind. `cold/adapter.rs` unparks it, at the
     /// latest `WRITE_DELAY_MS_MAX` after the first such write.
     ColdFile,
-    /// Its next command is a write, and replicas lag. `nodes/lag.rs` unparks it, at the latest after `LAG_WAIT_MS_MAX`.
+    /// Its next command is a write, and replicas lag. `nodes/adapter/lag.rs` unparks it, at the latest after `LAG_WAIT_MS_MAX`.
     Lag,
     /// Its next command needs a primary, or something that a starting node lacks. `lane/turn/role_check.rs` unparks it, at the
     /// latest after `Nodes::wait_ms_max`. A connection that is relayed leaves the queue, and keeps this reason.
