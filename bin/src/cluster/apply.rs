@@ -93,6 +93,8 @@ impl Apply {
         let mut differences = configured.differences(&cluster);
         if differences.password.take_if(|_| !self.changes_password).is_some() {
             crate::print(OTHER_PASSWORD)?;
+        } else if self.changes_password && differences.password.is_none() {
+            differences.password = configured.password_among_others(&cluster);
         }
         let lines = describe(&differences);
         if lines.is_empty() {

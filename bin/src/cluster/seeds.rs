@@ -97,6 +97,13 @@ impl Seeds {
         self.password.is_some()
     }
 
+    /// The configured password, if the cluster's default user has others beside it.
+    pub fn password_among_others(&self, cluster: &Self) -> Option<Vec<u8>> {
+        let passwords =
+            cluster.users.get(DEFAULT_USER)?.iter().filter(|rule| rule.starts_with(b"#"));
+        self.password.clone().filter(|_| passwords.count() > 1)
+    }
+
     pub fn differences(&self, cluster: &Self) -> Differences {
         let values = |configured: &Option<String>, in_cluster: &Option<String>| {
             let (configured, in_cluster) = configured.clone().zip(in_cluster.clone())?;

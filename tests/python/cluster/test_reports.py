@@ -21,9 +21,15 @@ def test_the_lag_of_a_frozen_replica_is_shown_and_stalls_nobody(tmp_path, layout
         assert not any(it["lag-ms"] for it in nodes)
         with cluster.frozen(*others):
             began = time.monotonic()
-            until(lambda: client.mset(dict.fromkeys(keys, 1)) and "alert lag" in cluster.logs())
+
+            def is_shown():
+                assert client.mset(dict.fromkeys(keys, 1))
+                return "ms behind" in cluster_command(primary, "status").stdout
+
+            until(is_shown)
             assert 1000 < client.info("replication")["lag_ms"] < 1000 * (time.monotonic() - began) + 100
-            assert "ms behind" in cluster_command(primary, "status").stdout
+            # This comes last, because the node may have lost its majority by then.
+            until(lambda: "alert lag" in cluster.logs())
         until(lambda: client.info("replication")["lag_ms"] == 0 and cluster.status()["health"] == "OK")
 
 
@@ -88,3 +94,7 @@ def test_a_password_that_is_not_in_force_is_reported_and_applied_on_request(tmp_
             with pytest.raises(redis.AuthenticationError):
                 connect(it, "other")
         until(lambda: not is_reported())
+        connect(port).execute_command("ACL SETUSER default >other")
+        apply("--change-password")
+        with pytest.raises(redis.AuthenticationError):
+            connect(port, "other")
