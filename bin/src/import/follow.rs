@@ -153,6 +153,11 @@ impl Follows for Followers<'_> {
 
 /// Checks the target against what it was sent, because the source cannot be read for this reason.
 fn check_witnesses(followers: Vec<Follower>, reason: &str) -> Verdict {
+    if followers.iter().any(Follower::has_lost_all_witnesses) {
+        return Verdict::Unknown(format!(
+            "{reason}, and its last commands have left no sample of the copied keys"
+        ));
+    }
     for mut follower in followers {
         match follower.missing_witness() {
             Ok(None) => {}

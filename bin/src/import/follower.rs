@@ -95,6 +95,10 @@ impl Follower {
         self.target.missing_witness()
     }
 
+    pub fn has_lost_all_witnesses(&self) -> bool {
+        self.target.has_lost_all_witnesses()
+    }
+
     /// Follows over one connection, until that fails or the import is stopped. Everything that has arrived is applied.
     /// It may be called again after `Failure::Source` and `Failure::Unconfirmed`.
     pub fn follow(

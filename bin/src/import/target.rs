@@ -149,6 +149,10 @@ impl Target {
         Ok(None)
     }
 
+    pub fn has_lost_all_witnesses(&self) -> bool {
+        self.witnesses.as_ref().is_some_and(Witnesses::are_all_lost)
+    }
+
     pub fn kept(&self) -> u64 {
         self.kept.unwrap_or(0)
     }

@@ -23,6 +23,8 @@ pub struct Witnesses {
     /// A key is in the sample if its hash ends with so many zero bits.
     zero_bits: u32,
     hasher: RandomState,
+    /// A key has been written, so an empty sample does not stand for an empty source.
+    has_seen_key: bool,
 }
 
 impl Witnesses {
@@ -30,6 +32,7 @@ impl Witnesses {
         let [name, arguments @ ..] = words else { return };
         let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
         if let Some(key) = arguments.first().filter(|_| CREATING.into_iter().any(is)) {
+            self.has_seen_key = true;
             self.add(database, key);
         } else if SWEEPING.into_iter().any(is) {
             self.clear();
@@ -46,6 +49,10 @@ impl Witnesses {
     pub fn clear(&mut self) {
         self.keys.clear();
         self.zero_bits = 0;
+    }
+
+    pub fn are_all_lost(&self) -> bool {
+        self.has_seen_key && self.keys.is_empty()
     }
 
     /// The keys with their databases, ordered by those.
@@ -89,6 +96,15 @@ mod tests {
             ("SET a 1,flushdb,SET b 1", "b"),
         ] {
             assert_eq!(after(commands.split(',').map(str::to_owned)).join(" "), keys);
+        }
+    }
+
+    #[test]
+    fn a_sweep_leaves_nothing_to_check() {
+        let mut witnesses = Witnesses::default();
+        for (name, are_lost) in [("PING", false), ("SET", false), ("SWAPDB", true)] {
+            witnesses.note(0, &[name.as_bytes(), b"0", b"1"]);
+            assert_eq!(witnesses.are_all_lost(), are_lost, "{name}");
         }
     }
 
