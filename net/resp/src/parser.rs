@@ -262,6 +262,15 @@ impl Parser {
         Some(spill.growing.len() + self.progress.number as usize)
     }
 
+    /// Whether the command of such an argument has this name.
+    pub fn is_arriving(&self, name: &[u8]) -> bool {
+        let (Some(spill), Some(&Arg::Kept { start, end })) = (&self.spill, self.args.first())
+        else {
+            return false;
+        };
+        spill.kept[start as usize..end as usize].eq_ignore_ascii_case(name)
+    }
+
     /// Gives up the unfinished command and frees its memory. Later calls of `parse` skip the rest of it, and end with
     /// `Step::Discarded`. Returns false if the parser is not within the arguments of a command, or skips them already.
     pub fn discard(&mut self) -> bool {

@@ -53,3 +53,4 @@ def test_a_collection_that_has_grown_beyond_that_size_is_restored(tmp_path):
         assert ringlane("import", "--from", tmp_path / "backup", "--to", address, "--flush").returncode == 0
         cluster.wait_until_replicated(cluster.ports[0])
         assert client.llen("queue") == 450
+        assert client.restore("queue", 0, client.dump("queue"), replace=True)

@@ -12,19 +12,21 @@ const HELD_TIMES: u64 = 5;
 /// Skips the rest of an unfinished command that announces too long an argument. It is answered with OOM.
 #[inline(never)]
 pub fn discard_if_oversized(state: &LaneState, parser: &mut Parser) {
-    if parser.arriving_blob_bytes().is_some_and(|bytes| is_oversized(state, bytes)) {
+    if parser.arriving_blob_bytes().is_some_and(|bytes| is_oversized(state, bytes, parser)) {
         parser.discard();
     }
 }
 
 /// Whether an argument of this length would only evict other keys, and then be refused or evicted itself.
-fn is_oversized(state: &LaneState, bytes: usize) -> bool {
+fn is_oversized(state: &LaneState, bytes: usize, parser: &Parser) -> bool {
+    // A collection may have grown to that size in another cluster, or in this one.
+    let is_held_often = || state.cluster.nodes.is_some() && !parser.is_arriving(b"restore");
     let (live, memory) = (&state.config.live, &state.shared.memory);
     live.maxmemory.is_some_and(|limit| {
         bytes as u64 > limit / HELD_TIMES
             && live.policy != Policy::NoEviction
             && !state.store.import_mode()
             && !controller::counts_keys_alone(memory, usize::try_from(limit).unwrap_or(usize::MAX))
-            && (state.cluster.nodes.is_some() || bytes > controller::room_for_argument(memory))
+            && (is_held_often() || bytes > controller::room_for_argument(memory))
     })
 }
