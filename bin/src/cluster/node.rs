@@ -172,7 +172,9 @@ impl Node {
     /// nevertheless, that is recorded as the node's failure.
     pub fn hand_over(&self, deadline: Instant) {
         if !self.wait_for_others(deadline) {
-            tracing::info!("no other node stays to take over, so the keys stay in the journals");
+            tracing::warn!(
+                "all other nodes are stopping or cannot be reached, so this one exits without a handover, and its keys stay in its journal"
+            );
             return;
         }
         let shards = self.leadership.last_replicas();
