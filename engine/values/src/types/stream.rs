@@ -87,6 +87,8 @@ struct Block {
     count: u32,
     /// Entries that were here and are gone: the block fills up by them too, as in Redis.
     gone: u32,
+    /// What all those entries would take in Redis. Blocks end where its do, so that approximate trimming leaves as many.
+    listpack_bytes: u32,
     /// The greatest id that was ever in it.
     last: StreamId,
 }
@@ -314,7 +316,10 @@ impl StreamLog {
             block.bytes.shrink_to_fit();
             self.bytes += block.heap();
         }
-        let mut block = Block { bytes: Vec::new(), count: 0, gone: 0, last: id };
+        let listpack_bytes = fields.iter().step_by(2).fold(LISTPACK_HEADER_BYTES, |sum, name| {
+            sum.saturating_add(listpack_size(Item::of(name)))
+        });
+        let mut block = Block { bytes: Vec::new(), count: 0, gone: 0, listpack_bytes, last: id };
         pack::write(Item::Integer(fields.len() as i64 / 2), &mut block.bytes);
         for name in fields.iter().step_by(2) {
             pack::write(Item::of(name), &mut block.bytes);
@@ -437,11 +442,37 @@ pub(super) fn group_key_bytes(name: &[u8]) -> usize {
     heap_bytes(name.len()) + tree_bytes(size_of::<Box<[u8]>>() + size_of::<Group>())
 }
 
+/// The bytes of Redis's block besides its entries and their common names, and those of an entry besides its id and fields.
+const LISTPACK_HEADER_BYTES: u32 = 15;
+const LISTPACK_ENTRY_BYTES: u32 = 4;
+
+/// The size of an element in a listpack, with its trailing length.
+fn listpack_size(item: Item<'_>) -> u32 {
+    let encoded = match item {
+        Item::Integer(0..128) => 1,
+        Item::Integer(-4096..4096) => 2,
+        Item::Integer(value) => [16, 24, 32]
+            .into_iter()
+            .find(|bits| matches!(value >> (bits - 1), 0 | -1))
+            .map_or(9, |bits| 1 + bits / 8),
+        Item::Text(text) => {
+            text.len() as u32
+                + match text.len() {
+                    0..64 => 1,
+                    64..4096 => 2,
+                    _ => 5,
+                }
+        }
+    };
+    encoded + encoded.ilog2() / 7 + 1
+}
+
 fn has_room(block: &Block, size: usize, limits: &PackLimits) -> bool {
     let most = |limit: usize, most: usize| if limit == 0 { most } else { limit.min(most) };
     let bytes_max = most(limits.stream_node_max_bytes, BLOCK_BYTES_MAX);
     let entries_max = most(limits.stream_node_max_entries, BLOCK_ENTRIES_MAX);
-    block.bytes.len() + size < bytes_max && ((block.count + block.gone) as usize) < entries_max
+    block.bytes.len().max(block.listpack_bytes as usize) + size < bytes_max
+        && ((block.count + block.gone) as usize) < entries_max
 }
 
 /// Appends an entry to its block, which names fields already. `fields`: name, value, name, ….
@@ -461,8 +492,16 @@ fn push_entry(block: &mut Block, base: StreamId, id: StreamId, fields: &[&[u8]])
         pack::write(Item::Integer(integer as i64), &mut block.bytes);
     }
     let skipped = usize::from(same);
-    for field in fields.iter().skip(skipped).step_by(1 + skipped) {
-        pack::write(Item::of(field), &mut block.bytes);
+    let integers =
+        [own, ms, id.seq.wrapping_sub(base.seq)].map(|it| listpack_size(Item::Integer(it as i64)));
+    block.listpack_bytes = integers[skipped..]
+        .iter()
+        .sum::<u32>()
+        .saturating_add(block.listpack_bytes)
+        .saturating_add(LISTPACK_ENTRY_BYTES);
+    for item in fields.iter().skip(skipped).step_by(1 + skipped).map(|field| Item::of(field)) {
+        pack::write(item, &mut block.bytes);
+        block.listpack_bytes = block.listpack_bytes.saturating_add(listpack_size(item));
     }
     block.count += 1;
     block.last = id;
