@@ -1,5 +1,6 @@
 //! This file makes snapshots: when the setting `save` or a client asks for one, and when the server stops.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use crate::start::journal_note::JournalNote;
 
 /// After a failure, the setting `save` begins no save for this long.
 const RETRY_MS: u64 = 5000;
+const CANCELLED: &str = "The save was cancelled.";
 
 /// The reply to SYNC is sent in parts of this size, and the client has this long to take each.
 const PART_BYTES: u64 = 256 << 10;
@@ -123,6 +125,10 @@ impl Saving {
         {
             self.end(output, server);
         }
+        if std::mem::take(&mut server.disk().status().cancels_save) {
+            // The copy of the lanes has to end before another snapshot begins.
+            return self.cancel_save(server);
+        }
         if !may_begin || self.current.is_some() {
             return;
         }
@@ -215,6 +221,23 @@ impl Saving {
         }
     }
 
+    /// Carries out BGSAVE CANCEL. It does not wait for a second pass, because this thread also writes the journal.
+    fn cancel_save(&mut self, server: &Server) {
+        let (disk, is_file) = (server.disk(), |it: &Snapshot| matches!(it, Snapshot::File(_)));
+        self.retry_at = server.now().steady.plus(RETRY_MS);
+        if let Some((Snapshot::File(_), Pass::Second { .. })) = &self.current {
+            return disk.spool.is_cancelled.store(true, Ordering::Relaxed);
+        }
+        let current = self.current.take_if(|(target, _)| is_file(target));
+        let mut status = disk.status();
+        let (waiting, others): (VecDeque<_>, _) = status.snapshots.drain(..).partition(is_file);
+        status.snapshots = others;
+        drop(status);
+        for target in current.map(|it| it.0).into_iter().chain(waiting) {
+            refuse(target, CANCELLED, server);
+        }
+    }
+
     /// Saves a standalone server whose keys no longer change.
     pub fn save_stores(&self, server: &Server) -> Result<(), String> {
         let (path, options) = (&server.paths.rdb, self.options(server));
@@ -271,6 +294,9 @@ impl Saving {
 
     fn end(&mut self, output: Output, server: &Server) {
         if let Some((target, pass)) = self.current.take() {
+            if server.disk().spool.is_cancelled.swap(false, Ordering::Relaxed) && output.is_err() {
+                return refuse(target, CANCELLED, server);
+            }
             self.report(
                 target,
                 if let Pass::Second { copy, .. } = pass { copy } else { 0 },

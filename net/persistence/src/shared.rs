@@ -174,6 +174,8 @@ pub struct Status {
     pub orders: Orders,
     /// The snapshots that have not begun.
     pub snapshots: VecDeque<Snapshot>,
+    /// A client has sent BGSAVE CANCEL.
+    pub cancels_save: bool,
     pub downloads: usize,
     pub saves: Runs,
     /// Setting `since` asks for a rewrite.
@@ -210,6 +212,7 @@ impl Status {
         let is_free = self.saves.since.is_none();
         if is_free {
             self.saves.since = Some(now);
+            self.cancels_save = false;
             self.snapshots.push_back(Snapshot::File(waiter));
         }
         is_free

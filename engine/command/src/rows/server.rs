@@ -61,7 +61,7 @@ commands! { SERVER;
     "bgrewriteaof" Exactly(1) Neither None Single => Serve(On::BgRewriteAof), ""
         [ADMIN NOSCRIPT NO_ASYNC_LOADING] [] [] []
         Server "1.0.0" "O(1)" "Rewrites the journal in the background.";
-    "bgsave" AtLeast(1) Neither None Single => Serve(On::BgSave), "[SCHEDULE]"
+    "bgsave" AtLeast(1) Neither None Single => Serve(On::BgSave), "[SCHEDULE | CANCEL]"
         [ADMIN NOSCRIPT NO_ASYNC_LOADING] [] [] []
         Server "1.0.0" "O(1)" "Saves an RDB file in the background.";
     "config" AtLeast(2) Neither None Single => Serve(On::Config), "subcommand [argument ...]"

@@ -31,8 +31,11 @@ pub fn save(state: &mut LaneState, id: ConnectionId, spec: &'static CommandSpec)
     Ok(Step::Done)
 }
 
-/// `BGSAVE [SCHEDULE]`. With or without the option, the save waits for a rewrite in progress.
+/// `BGSAVE [SCHEDULE | CANCEL]`. With or without SCHEDULE, the save waits for a rewrite in progress.
 pub fn background_save(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
+    if args.len() == 2 && parse::is(&args[1], "cancel") {
+        return cancel_save(state, id);
+    }
     if args.len() > 2 || args.get(1).is_some_and(|word| !parse::is(word, "schedule")) {
         return Err(CommandError::Syntax);
     }
@@ -41,6 +44,19 @@ pub fn background_save(state: &mut LaneState, id: ConnectionId, args: Args<'_>) 
     }
     state.shared.disk.wake_thread();
     done(state, id, |reply| reply.simple("Background saving started"))
+}
+
+fn cancel_save(state: &mut LaneState, id: ConnectionId) -> Served {
+    let mut status = state.shared.disk.status();
+    if status.saves.since.is_none() {
+        return Err(CommandError::Fixed(
+            "ERR Background saving is currently not in progress or scheduled",
+        ));
+    }
+    status.cancels_save = true;
+    drop(status);
+    state.shared.disk.wake_thread();
+    done(state, id, |reply| reply.simple("Background saving cancelled"))
 }
 
 /// `LASTSAVE`. Before the first save it is the time of the start, as in Redis.
