@@ -23,7 +23,7 @@ pub const HOT_COPY_MS: u64 = 1000;
 pub struct HotCopy {
     pub key: OwnedKey,
     pub value: Bytes,
-    pub(crate) class: Option<ClassIndex>,
+    pub class: Option<ClassIndex>,
     pub(crate) has_tags: bool,
     /// On the steady clock.
     pub(crate) end: Millis,

@@ -552,12 +552,12 @@ pub(crate) fn why_absent(name: &str) -> Option<&'static str> {
 
 const SINGLE: &str = "With the default `advertise`, the main port refuses it, so that clients which probe for a cluster find a \
      standalone server. Lane ports answer it.";
-const NO_SNAPSHOT: &str = "It is not atomic with keys in several slots, except inside MULTI \
-     or a script ([limits.md](limits.md#atomicity)).";
+const NO_SNAPSHOT: &str = "With keys in several slots, it is not atomic in the layout `spread`, or with more than 256 keys \
+     ([limits.md](limits.md#atomicity)).";
 const SCRIPTS: &str = "While a script runs, other clients are served or wait for its slots, instead of getting BUSY. A script that \
-     has not written is aborted after `script-time-limit`. TIME advances and keys expire while it runs. PUBLISH \
+     has not written is aborted after `script-time-limit`. TIME advances while it runs. PUBLISH \
      counts only the subscribers that the script's lane knows of, which for a channel in another lane's slot are \
-     the pattern subscribers. A script cannot call INFO, SLOWLOG, PUBSUB, CLUSTER, ACL, MODULE, or MEMORY other \
+     the pattern subscribers. A script cannot call SLOWLOG, CLUSTER, ACL, MODULE, or MEMORY other \
      than MEMORY USAGE. `os.clock` is not available. In the layout `spread`, or with `script-allow-undeclared-keys no`, a \
      script may use only the keys in KEYS and other keys of their slots.";
 const FLUSHES: &str = "SYNC and ASYNC behave alike: the keys disappear at once, and their memory is freed incrementally. A tracking \
@@ -757,7 +757,10 @@ const DIFFERENT: &[(&str, &str)] = &[
     ("save", "Only its own client waits."),
     ("replconf", "It accepts only what `redis-cli --rdb` sends."),
     ("replicaof", "It follows Redis or Valkey, for moving in. A cluster refuses it."),
-    ("shutdown", "The save follows the last reply. If it fails, the process exits with status 1."),
+    (
+        "shutdown",
+        "The save follows the last reply. If it fails, the process exits with status 1. SAFE is never refused: a cluster node hands over first, even with NOW.",
+    ),
     (
         "sync",
         "The connection is closed after the RDB file. The user needs the right to read all keys.",

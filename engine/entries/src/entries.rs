@@ -150,6 +150,12 @@ impl Entries {
         self.wheels.advance(now);
     }
 
+    /// Sets the time that commands see, without moving the timers. Returns the time to put back.
+    #[inline]
+    pub fn replace_now(&mut self, now: Now) -> Now {
+        std::mem::replace(&mut self.now, now)
+    }
+
     pub fn set_loading(&mut self, is_loading: bool) {
         self.is_loading = is_loading;
     }

@@ -71,12 +71,12 @@ impl LaneScripts {
         self.run(context, callback, &function.name, (function.flags, read_only))
     }
 
-    /// Whether there is such a function, and it touches no keys but those that it is given.
-    pub(crate) fn function_names_all(&self, name: &[u8]) -> bool {
+    /// Whether there is a function of this name, in a library with such a text.
+    pub(crate) fn is_library_of(&self, name: &[u8], is_such: fn(&[u8]) -> bool) -> bool {
         let (_, libraries) = self.registry.libraries();
         let is_it = |entry: &FunctionEntry| entry.name.eq_ignore_ascii_case(name);
         let library = libraries.iter().find(|library| library.functions.iter().any(is_it));
-        library.is_some_and(|library| functions_name_all_keys(&library.text))
+        library.is_some_and(|library| is_such(&library.text))
     }
 
     /// Loads what has come, forgets what has gone. `wanted` is about to be called.

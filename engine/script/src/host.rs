@@ -17,17 +17,18 @@ use ringlane_command::{
 };
 use ringlane_store::{Key, Reads, Store};
 
+use crate::allowance::Loan;
 use crate::flags::{self, ScriptFlags};
 use crate::isolation::Isolation;
-use crate::named::names_all_keys;
-use crate::registry::{Kept, Registry, Script, sha1_hex};
+use crate::named::{functions_name_all_keys, names_all_keys};
+use crate::registry::{Kept, Registry, Script, mentions_publish, sha1_hex};
 use crate::rights::Rights;
 use crate::run::{
     HeavyCall, Listeners, Observed, Published, READ_ONLY_REPLICA, Reach, ReadKey, Run, RunState,
     StoreKind, Watcher,
 };
 use crate::tape::Tape;
-use crate::undeclared_keys::{AllFree, Needs, OnScratch, Permission, SlotAccess};
+use crate::undeclared_keys::{AllFree, Needs, OnScratch, Permission, SlotAccess, Touched};
 use crate::update::ScriptUpdate;
 use crate::vm::{Failure, Function, Outcome, Style, Vm};
 use crate::watch::{Clocks, TimeLimits, Watch};
@@ -38,6 +39,8 @@ pub struct ScriptLimits {
     pub time: TimeLimits,
     /// Bytes that a lane's interpreter may hold. 0: no limit.
     pub memory_bytes_max: usize,
+    /// Whether a script that needs more may use the `Allowance`.
+    pub may_borrow: bool,
     /// `script-allow-undeclared-keys`.
     pub undeclared: bool,
 }
@@ -81,10 +84,10 @@ impl PausedScript {
         self.state.heavy.as_ref()
     }
 
-    /// The slots that it has touched on its lane without a lock, ascending; None: all there are.
-    pub fn touched(&self) -> Option<&[Slot]> {
-        let reach = &self.state.reach;
-        if reach.whole_lane { None } else { Some(&reach.slots) }
+    /// Takes the undeclared slots that it has touched on its lane since the last call. None stands for all, and comes
+    /// once.
+    pub fn take_touched(&mut self) -> Option<Vec<Slot>> {
+        self.state.reach.touched.take_new()
     }
 
     /// The script continues on a scratch store, and the caller holds its permit.
@@ -202,6 +205,7 @@ impl LaneScripts {
             limits: ScriptLimits {
                 time: TimeLimits::default(),
                 memory_bytes_max: 0,
+                may_borrow: false,
                 undeclared: false,
             },
             place: StoreKind::Lane,
@@ -349,6 +353,18 @@ impl LaneScripts {
         self.limits.undeclared && !self.names_all(source)
     }
 
+    /// Whether such a script, or the library of such a function, mentions PUBLISH.
+    pub fn may_publish(&self, source: &[u8]) -> bool {
+        let compiled =
+            <[u8; 40]>::try_from(source).ok().and_then(|sha1| self.interpreter.by_sha1.get(&sha1));
+        let known = compiled
+            .map(|it| it.script.may_publish)
+            .or_else(|| Some(self.registry.find_by_name(source)?.may_publish));
+        known.unwrap_or_else(|| {
+            mentions_publish(source) || self.is_library_of(source, mentions_publish)
+        })
+    }
+
     fn names_all(&self, source: &[u8]) -> bool {
         let Interpreter { by_text, by_sha1, .. } = &*self.interpreter;
         let by_text = by_text.get(&by_text.hasher().hash_one(source));
@@ -359,7 +375,7 @@ impl LaneScripts {
             let compiled = by_sha1.get(&script.sha1);
             return compiled.map_or_else(|| names_all_keys(&script.text), |it| it.names_all);
         }
-        names_all_keys(source) || self.function_names_all(source)
+        names_all_keys(source) || self.is_library_of(source, functions_name_all_keys)
     }
 
     /// Whether scripts have published messages since they were taken last.
@@ -600,7 +616,11 @@ impl LaneScripts {
         let limits = self.limits;
         let clocks = self.clocks;
         self.interpreter.vm.get_or_insert_with(|| {
-            Vm::new(Watch::new(clocks, limits.time), limits.memory_bytes_max)
+            Vm::new(
+                Watch::new(clocks, limits.time),
+                limits,
+                Loan::new(Arc::clone(&self.registry.allowance)),
+            )
         })
     }
 
@@ -849,7 +869,7 @@ impl LaneScripts {
             slots: smallvec::SmallVec::new(),
             alone: self.slot_access.is_alone(),
             uses_undeclared_keys: self.limits.undeclared && can_lock_more && !names_all,
-            whole_lane: false,
+            touched: Touched::default(),
         };
         match (self.place, routed) {
             (StoreKind::Lane, Some(only)) if keys.len() == 1 => reach.slots.push(only.slot),
@@ -907,7 +927,7 @@ impl LaneScripts {
 impl Interpreter {
     fn set_limits(&mut self, limits: ScriptLimits) {
         if let Some(vm) = &mut self.vm {
-            vm.set_limits(limits.time, limits.memory_bytes_max);
+            vm.set_limits(limits);
         }
     }
 }

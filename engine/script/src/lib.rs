@@ -22,6 +22,7 @@
 //! The unsafe code around Lua is in `engine/script/src/vm`. Its stack frames own nothing that a Lua error could skip
 //! dropping.
 
+mod allowance;
 pub mod codec;
 pub mod host;
 pub mod registry;
@@ -49,7 +50,10 @@ pub use isolation::IDLE_USERS_MAX;
 pub use no_writes::writes_nothing;
 pub use registry::{Registry, sha1_hex};
 pub use rights::{DENIALS_MAX, Rights, check_formed_keys};
-pub use run::{HeavyCall, Listeners, Observed, READS_MAX, StoreKind, Watcher, call_offloaded};
+pub use run::{
+    HeavyCall, Listeners, Observed, PUBLISHED_MAX, Published, READS_MAX, StoreKind, Watcher,
+    call_offloaded,
+};
 pub use tape::Tape;
 pub use undeclared_keys::{AllFree, Needs, OnScratch, SlotAccess};
 pub use watch::{Clocks, TimeLimits};

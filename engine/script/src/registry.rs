@@ -9,6 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use bytes::Bytes;
 use sha1::{Digest, Sha1};
 
+use crate::allowance::Allowance;
 use crate::catalogue::LibraryCatalogue;
 use crate::library::Library;
 use crate::update::{ScriptUpdate, Stamp};
@@ -49,12 +50,19 @@ pub fn sha1_hex(text: &[u8]) -> [u8; 40] {
 pub struct Script {
     pub sha1: [u8; 40],
     pub text: Box<[u8]>,
+    /// See `mentions_publish`.
+    pub may_publish: bool,
     /// By SCRIPT LOAD: stays until SCRIPT FLUSH.
     loaded: AtomicBool,
     /// `Registry::age` when it was last used.
     used: AtomicU64,
     /// It is no longer known: what a lane compiled of it must go.
     gone: AtomicBool,
+}
+
+/// Whether a text has the word PUBLISH in any letter case.
+pub(crate) fn mentions_publish(text: &[u8]) -> bool {
+    text.windows(7).any(|word| word[0] | 0x20 == b'p' && word.eq_ignore_ascii_case(b"publish"))
 }
 
 impl Script {
@@ -66,6 +74,7 @@ impl Script {
 /// The scripts and libraries of a server.
 #[derive(Debug, Default)]
 pub struct Registry {
+    pub allowance: Arc<Allowance>,
     books: RwLock<Books>,
     /// Counts scripts that came. Between two arrivals, all uses are equally recent.
     age: AtomicU64,
@@ -171,6 +180,7 @@ impl Registry {
             text: text.into(),
             loaded: AtomicBool::new(loaded),
             used: AtomicU64::new(age),
+            may_publish: mentions_publish(text),
             gone: AtomicBool::new(false),
         });
         if !loaded {

@@ -23,7 +23,7 @@ use smallvec::SmallVec;
 use crate::listing::Listing;
 use crate::rights::Rights;
 use crate::tape::Tape;
-use crate::undeclared_keys::{Needs, OnScratch, Permission, SlotAccess};
+use crate::undeclared_keys::{Needs, OnScratch, Permission, SlotAccess, Touched};
 use crate::watch::Clocks;
 
 /// Arguments of a command that a script calls.
@@ -47,10 +47,9 @@ pub struct Reach {
     pub slots: SmallVec<[Slot; 8]>,
     /// Whether the lane owns all slots there are.
     pub alone: bool,
-    /// Any key there is: `slots` are those that it has touched so far.
+    /// It may touch any key.
     pub uses_undeclared_keys: bool,
-    /// It has touched all slots of the lane.
-    pub whole_lane: bool,
+    pub touched: Touched,
 }
 
 /// A message that a script has published.
@@ -99,7 +98,7 @@ impl Default for Observed {
 }
 
 /// How many messages of scripts may wait to be sent, of one turn of a lane.
-const PUBLISHED_MAX: usize = 10_000;
+pub const PUBLISHED_MAX: usize = 10_000;
 
 /// The most calls that are recorded for a script that may have to restart. Further calls are counted twice.
 const CALLS_NOTED_MAX: usize = 10_000;
@@ -333,7 +332,7 @@ impl Run<'_> {
             }
             Runs::Serve(command) => {
                 let outcome = self.serve(command, spec, args, reply, clocks);
-                if outcome.is_ok() {
+                if matches!(outcome, Ok(()) | Err(CommandError::Offload)) {
                     self.show(slices);
                 }
                 Ok(outcome)
@@ -496,7 +495,7 @@ impl Run<'_> {
     fn serve(
         &mut self,
         command: ServeCommand,
-        spec: &CommandSpec,
+        spec: &'static CommandSpec,
         args: Args<'_>,
         reply: &mut Tape,
         clocks: Clocks,
@@ -517,6 +516,10 @@ impl Run<'_> {
                 self.publish(channel, payload, sharded)?;
                 let count = self.listeners.map_or(0, |them| them.count(channel, sharded));
                 reply.integer(i64::from(count));
+            }
+            // The script waits until the lanes have answered.
+            (ServeCommand::Info | ServeCommand::Pubsub, _) if self.listeners.is_some() => {
+                return self.wait_for(Needs::Time, spec, args);
             }
             (ServeCommand::Select, [number]) => {
                 self.state.database = parse::database(number, self.limits.databases)?;

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use ringlane_base::{Database, Slot};
+use ringlane_base::{Database, SLOT_COUNT, Slot};
 use ringlane_command::cold::meets_stub;
 use ringlane_command::{Access, Args, CommandError, CommandSpec, FormedKeys, Merge, Run as Runs};
 
@@ -65,6 +65,38 @@ impl SlotAccess for AllFree {
     }
 
     fn give_back_permit(&self) {}
+}
+
+/// The slots that a script has touched on its lane, besides those of its declared keys.
+#[derive(Debug, Default)]
+pub struct Touched {
+    /// A bit for each slot. It is empty until the first.
+    bits: Vec<u64>,
+    /// Those that the lane has not been told to hold yet.
+    new: Vec<Slot>,
+    has_all: bool,
+    are_all_held: bool,
+}
+
+impl Touched {
+    fn contains(&self, slot: Slot) -> bool {
+        self.has_all
+            || self
+                .bits
+                .get(slot.index() / 64)
+                .is_some_and(|word| word >> (slot.index() % 64) & 1 == 1)
+    }
+
+    fn add(&mut self, slot: Slot) {
+        self.bits.resize(SLOT_COUNT / 64, 0);
+        self.bits[slot.index() / 64] |= 1 << (slot.index() % 64);
+        self.new.push(slot);
+    }
+
+    pub(crate) fn take_new(&mut self) -> Option<Vec<Slot>> {
+        let new = std::mem::take(&mut self.new);
+        (std::mem::replace(&mut self.are_all_held, self.has_all) == self.has_all).then_some(new)
+    }
 }
 
 /// Whether a run holds the permit.
@@ -195,19 +227,16 @@ impl Run<'_> {
     ) -> Option<Needs> {
         let reach = &mut self.state.reach;
         if everything {
-            reach.whole_lane |= reach.alone && self.slot_access.is_all_free();
-            return if reach.whole_lane { None } else { Some(Needs::Everything) };
+            reach.touched.has_all |= reach.alone && self.slot_access.is_all_free();
+            return if reach.touched.has_all { None } else { Some(Needs::Everything) };
         }
         for index in spec.keys_of(args) {
             let slot = Slot::of(&args[index]);
-            if reach.whole_lane {
-                break;
-            }
-            if let Err(at) = reach.slots.binary_search(&slot) {
+            if !reach.touched.contains(slot) && reach.slots.binary_search(&slot).is_err() {
                 if !self.slot_access.is_free(slot) {
                     return Some(Needs::Keys(self.keys_of(spec, args)));
                 }
-                reach.slots.insert(at, slot);
+                reach.touched.add(slot);
             }
         }
         None

@@ -96,6 +96,13 @@ impl Store {
         self.plain_buffer.release();
     }
 
+    /// Sets the time for the commands of a transaction or script that began in an earlier turn. Returns the time to put
+    /// back.
+    #[inline]
+    pub fn replace_now(&mut self, now: Now) -> Now {
+        self.entries.replace_now(now)
+    }
+
     /// Pins the slot, because its values are in use elsewhere and their changes are still to come. Until `unpin`, none
     /// of its entries is evicted, and an expired one is removed only when it is accessed.
     pub fn pin(&mut self, slot: Slot) {

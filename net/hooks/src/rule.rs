@@ -5,12 +5,34 @@
 ringlane_base::planted_rules! {
     can_be_left_out_if(feature = "testing");
     pub enum Rule {
-        /// A lane's share of a transaction does not lock the slots that the transaction holds.
-        ShareUsesHeldSlots,
-        /// A request that finds its slot held again keeps its place in the queue.
-        KeepPlaceInQueue,
-        /// Requests that wait for different slots go on in the order in which they arrived.
-        ResumeInArrivalOrder,
+        /// A lane runs the blocks of all senders in the order of their sequence numbers.
+        LowestNumberFirst,
+        /// It stops while a block is announced but missing.
+        AwaitAnnouncedBlocks,
+        /// The parts of a command for the lane's own keys wait for their number too.
+        OwnPartsInOwnBlock,
+        /// A local command runs at once only if its connection is owed no reply, ...
+        LocalCommandIsOwedNothing,
+        /// ... and if the lane has run all numbers that were drawn before its input arrived, and no other in part.
+        LocalCommandAwaitsHorizon,
+        /// A command that waits for one slot takes its place at all its slots.
+        JoinAllQueues,
+        /// A command does not claim keys of a slot for which others wait.
+        PassNoWaiter,
+        /// A command that holds other slots while it waits ends the reservation for a blocked command.
+        EndReservation,
+        /// A blocked command that uses keys of two slots does not run ahead of the requests for either.
+        MoveKeepsOrder,
+        /// An MGET or EXISTS that has met the script with the permit runs again under claims.
+        RepeatRead,
+        /// A GET does not share the request of one that came before a write to its key.
+        WriteEndsSharing,
+        /// A transaction posts its messages before the next command can use its keys.
+        PublishWithRelease,
+        /// The lane that orders messages puts its own behind the blocks that it has not run.
+        PublishInOwnBlock,
+        /// Keys expire by one time throughout a transaction or script.
+        OneTime,
         /// A postponed command with a large argument is encoded again, since the input no longer has
         /// that argument.
         EncodePostponedCommand,
@@ -22,8 +44,6 @@ ringlane_base::planted_rules! {
         PublishThroughOneLane,
         /// A connection is read even while its client does not read the replies.
         ReadBesideUnreadReplies,
-        /// No hot copy answers a connection that has an unanswered command for the same slot.
-        CopyKeepsOwnOrder,
         /// An invalidation starts again if a lane's shards or their epochs change while it runs.
         RestartInvalidation,
         /// An invalidation is answered only when the replicas have it.
@@ -44,11 +64,10 @@ ringlane_base::planted_rules! {
         WholeSlotWaitsForClaims,
         /// Only a few commands claim keys of a slot before it has been free again.
         FewCommandsJoin,
-        /// A command that was refused gives back the later lanes before it waits.
-        GiveBackLaterLanes,
-        /// It forgets the entries that it had from those lanes.
+        /// A command that has given way forgets the entries that it had.
         ReadAgain,
-        /// A command gives back everything when it meets a slot that is held with the permit.
+        /// A command that waits for a slot of the script with the permit gives back everything if that script has to
+        /// wait.
         GiveWayToPermit,
         /// Pairs are written with the release, not with the grant.
         WriteAtRelease,

@@ -2,10 +2,8 @@
 //! `locks` shows as held to everything else until the last of them has left. A key is known by its hash alone, so keys
 //! with one hash, and the namesakes of a key in other databases, only wait for each other.
 //!
-//! A command that names all its keys, up to 255, *claims* them, and asks all its lanes at once. Up to four commands on
-//! different keys share a slot. Everything else sees that slot as locked until its last claim has ended. Other commands
-//! lock whole slots, lane by lane and on each lane in ascending order. The keys of a claimed or locked slot neither
-//! expire nor are evicted.
+//! A command that names all its keys, up to 255, *claims* them. Other commands lock whole slots. The keys of a claimed or
+//! locked slot neither expire nor are evicted.
 
 use hashbrown::HashTable;
 use ringlane_base::{KeyHash, Slot};
@@ -14,8 +12,8 @@ use ringlane_hooks::threshold::Threshold;
 use ringlane_message::slots::keys::Listed;
 use smallvec::SmallVec;
 
-/// The commands that may claim keys of a slot before it has been free again. This bounds how many of them pass a request
-/// that waits for the slot.
+/// The commands that may claim keys of a slot before it has been free again. Saves, full syncs and invalidations wait
+/// for that moment.
 pub const CLAIMANTS_MAX: Threshold = Threshold::new(4, 2).with_salt(29);
 
 struct Claimed {

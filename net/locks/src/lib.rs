@@ -3,24 +3,24 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `locks.rs`, `claims.rs` | the held slots and claimed keys of one lane, and what waits for them; start here |
-//! | `slot_acquire.rs`, `contention.rs` | how one command asks several lanes |
-//! | `order.rs`, `permit.rs` | the lock order, and the one exception to it |
+//! | `locks.rs`, `held.rs`, `claims.rs` | the held slots and claimed keys of one lane, and what waits for them; start here |
+//! | `slot_acquire.rs`, `groups.rs` | how one command asks several lanes |
+//! | `permit.rs` | the one exception to the order |
 //!
-//! A command that waits while it holds slots takes them lane by lane, and on each lane in ascending order, so there is no
-//! deadlock. One command at a time has the permit and may lock in any order; a command that meets one of its slots
-//! releases all of its own. Requests resume in the order of their arrival, and one that has to wait again keeps its place.
+//! A command asks all its lanes under one sequence number, and joins the queues of all its slots at once. The queues
+//! therefore agree on the order, and there is no deadlock. Only the script with the permit may ask again while it holds
+//! slots.
 
 mod claims;
-mod contention;
+mod groups;
+mod held;
 mod locks;
-mod order;
 mod permit;
 mod slot_acquire;
 
 pub use claims::CLAIMANTS_MAX;
-pub use contention::Contention;
-pub use locks::{Acquired, Arrival, Held, Locks, WIDE_SLOTS_MIN, Waiter};
-pub use order::{by_lane, slots_by_lane};
+pub use groups::{by_lane, slots_by_lane};
+pub use held::Held;
+pub use locks::{Locks, Resumed, Slots, Waiter};
 pub use permit::{Holding, Permit};
 pub use slot_acquire::{Next, SlotAcquire};

@@ -92,6 +92,10 @@ pub trait Node: Send + Sync + 'static {
     /// Whether no lane has had traffic for a while.
     fn is_at_rest(&self) -> bool;
     fn has_stopped(&self) -> bool;
+    /// What scripts have borrowed. It does not count against `maxmemory`, so that no key is evicted for it.
+    fn lent_to_scripts(&self) -> usize;
+    /// Takes the bytes that the process leaves of the machine, apart from those loans.
+    fn set_unused_memory(&self, bytes: usize);
     /// Has a lane take a turn.
     fn wake(&self, lane: LaneId);
 }
@@ -146,7 +150,14 @@ fn keep(node: &dyn Node, maxmemory: &dyn Fn() -> Option<u64>) {
         let is_disk_busy =
             node.is_saving() || loaded_at.is_some_and(|at| at.elapsed() < LOAD_LINGERS);
         let disk = Disk { is_loading: node.is_loading(), is_busy: is_disk_busy };
-        let resident = measure(memory, setting, disk, &mut reading, headroom.as_mut());
+        let lent = node.lent_to_scripts();
+        let resident = measure(memory, (setting, lent), disk, &mut reading, headroom.as_mut());
+        let used = if setting.is_some() {
+            resident
+        } else {
+            resident_bytes().unwrap_or(0).saturating_sub(lent)
+        };
+        node.set_unused_memory(memory.empty.get().map_or(0, |it| it.machine.saturating_sub(used)));
         let limit = setting.map_or(usize::MAX, |limit| whole(memory, bytes(limit)));
         // Without our allocator, the server is a part of another program.
         let grant = setting.filter(|_| allocator().is_some()).map_or(Grant::UNLIMITED, |setting| {
@@ -187,10 +198,10 @@ fn bytes(bytes: u64) -> usize {
 }
 
 /// Performs one measurement: returns unused pages if the limit is near, and then divides the memory among the lanes. Returns
-/// the resident bytes. It may take milliseconds. Only a cluster node has a headroom.
+/// the resident bytes without those `lent` to scripts. It may take milliseconds. Only a cluster node has a headroom.
 fn measure(
     memory: &NodeMemory,
-    limit: Option<u64>,
+    (limit, lent): (Option<u64>, usize),
     disk: Disk,
     reading: &mut Option<Reading>,
     headroom: Option<&mut Headroom>,
@@ -203,6 +214,7 @@ fn measure(
     let limit = bytes_max;
     let bytes_max = whole(memory, limit);
     let (resident, free) = find(memory, bytes_max, disk.is_loading, reading);
+    let resident = resident.saturating_sub(lent);
     let mut needed = resident.saturating_sub(free);
     if let Some(headroom) = headroom {
         let buffers: usize = memory.lanes.iter().map(|it| it.buffers.load(Ordering::Relaxed)).sum();
@@ -566,9 +578,9 @@ mod tests {
         memory.lanes[1].buffers.store(0, Ordering::Relaxed);
         share_rest(&memory, 8000, resident, false);
         assert_eq!(budgets(), [1000, 1000]);
-        assert!(measure(&memory, Some(1 << 60), Disk::default(), &mut None, None) > 0);
+        assert!(measure(&memory, (Some(1 << 60), 0), Disk::default(), &mut None, None) > 0);
         assert!(budgets().iter().sum::<usize>() > 1 << 59);
-        measure(&memory, None, Disk::default(), &mut None, None);
+        measure(&memory, (None, 0), Disk::default(), &mut None, None);
         assert_eq!(budgets(), [0, 0]);
     }
 }

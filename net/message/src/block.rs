@@ -28,6 +28,7 @@ use ringlane_store::{Traces, prefetch_for_writing, prefetch_value};
 use crate::exec_options::{ExecOptions, Slices};
 use crate::lane_message::LaneMessage;
 use crate::parcel::{Request, ReturnTo};
+use crate::sequence::SequenceNumber;
 
 /// A block with this many bytes of records takes no more.
 const RECORD_BYTES_MAX: Threshold = Threshold::new(32 << 10, 300).with_salt(30);
@@ -190,6 +191,8 @@ pub struct Block {
     records: ReplyBuffer,
     messages: VecDeque<LaneMessage>,
     requests: u32,
+    /// It is 0 until the turn that has filled the block ends.
+    pub number: SequenceNumber,
 }
 
 impl Block {

@@ -9,6 +9,8 @@ use ringlane_store::regions::RoundId;
 
 use crate::ask::{Answer, Finish};
 use crate::exec_options::ExecOptions;
+use crate::parcel::Parcel;
+use crate::returns::Whose;
 use crate::scan::Scan;
 use crate::under_way::UnderWay;
 use crate::waits::WatchId;
@@ -22,7 +24,10 @@ pub enum Kind<L> {
         replies: ReplyBuffer,
         stretches: Vec<Option<Stretch>>,
         whole: Option<Box<Spread>>,
+        repeatable: Option<Repeatable>,
     },
+    /// The reply to one GET, which stands for several.
+    Shared(SharedRead),
     /// Answers of lanes to a question; the command that asked finishes the reply.
     Answers { answers: Vec<Vec<Answer>>, finish: Finish<L>, args: Vec<Vec<u8>> },
     /// Slices of a SCAN, which goes from lane to lane.
@@ -34,6 +39,19 @@ pub enum Kind<L> {
     Then(Box<Spread>),
     /// Confirmations of lanes that they watch keys for the client.
     Watched(WatchId),
+}
+
+/// A read of several keys, which runs again under claims if its parts may have seen half of a script.
+pub struct Repeatable {
+    pub command: Box<Parcel>,
+    pub has_met_permit: bool,
+}
+
+/// The GETs of a hot key that share one request.
+pub struct SharedRead {
+    pub places: Vec<(ConnectionId, u32)>,
+    pub class: Option<usize>,
+    pub reply: ReplyBuffer,
 }
 
 /// What makes one reply out of those of several lanes.
@@ -71,6 +89,8 @@ pub enum Recipient {
     Place { connection: ConnectionId, sequence: u32, barrier: bool },
     /// A command or transaction under locks, one of whose commands is on whole databases.
     Step { coordinator: u32 },
+    /// A paused script that has called a command about the server.
+    Script(Whose),
     /// The store's broadcast of invalidations, which wants the greatest of the parts.
     Round(RoundId),
     /// The command has begun anew or timed out: what is still to come of it is not wanted.
@@ -106,6 +126,7 @@ impl<L> Gather<L> {
                 replies.append(reply, stretch);
                 *place = Some(Stretch { from, to: replies.mark() });
             }
+            Kind::Shared(read) => read.reply.append(reply, stretch),
             Kind::Scan(scan) => {
                 // It has one part, which may come in several slices.
                 if !scan.take(reply, stretch) {

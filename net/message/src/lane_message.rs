@@ -195,6 +195,10 @@ pub enum LaneMessage {
     },
     /// This command of the receiver has the permit now.
     Permit(Holder),
+    /// The script with the permit has to wait for a further slot, so the commands that wait for its slots must give way.
+    MakeWay,
+    /// A script may have taken slots out of order between two parts of the receiver's gather. None stands for any gather.
+    MetPermit(Option<u32>),
     /// Notes about Pub/Sub, MONITOR and tracking.
     Notes(Vec<Note>),
     /// Passes between a lane and the carrier of its channel to a lane of another node.

@@ -6,7 +6,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `mailer`, `block`, `mailbox`, `pool` | the transport and its buffers; start here |
+//! | `mailer`, `block`, `mailbox`, `sequence`, `pool` | the transport, its order and its buffers; start here |
 //! | `lane_message`, `wire` | the list of all messages, and the encoding of the parts that other nodes get |
 //! | `parcel`, `exec_options` | commands that travel or wait, and their replies |
 //! | `slots`, `waits`, `ask`, `carried` | messages about locks, waiting clients, the whole server and shared links |
@@ -36,6 +36,7 @@ pub mod pool;
 pub mod relays;
 pub mod returns;
 pub mod scan;
+pub mod sequence;
 pub mod slots;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

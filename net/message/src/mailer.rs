@@ -1,10 +1,14 @@
 //! The mailer collects this lane's messages to other lanes. A lane of this node gets one block in a turn. The messages for
 //! a lane of another node wait here until the end of the turn, when its link takes them.
+//!
+//! Where commands are ordered (`sequence`), a lane also sends a block to itself. The answers to its own requests need no
+//! order, and wait for `take_own` instead.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringlane_base::LaneId;
+use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::reply_buffer::ReplyBuffer;
 
@@ -12,11 +16,12 @@ use crate::block::{self, Block, OpenBlock};
 use crate::lane_message::LaneMessage;
 use crate::mailbox::{Receiver, Sender};
 use crate::notes::{NOTES_PER_MESSAGE_MAX, Note};
-use crate::parcel::{Parcel, Request};
+use crate::parcel::{Parcel, Request, ReturnTo};
 use crate::pool::Pool;
 use crate::relays::Relays;
+use crate::sequence::{Counter, SequenceNumber};
 
-/// The capacity of a mailbox between two lanes, in blocks. While it is full, the sender goes on filling its next block.
+/// The capacity of a mailbox between two lanes, in blocks. While it is full, the sender keeps its next blocks.
 pub const MAILBOX_BLOCKS_MAX: usize = 8;
 /// Requests in one parcel; the next opens another. As many as a batch: a lane looks at the time
 /// between two parcels.
@@ -26,7 +31,7 @@ const PARCEL_BYTES_MAX: Threshold = Threshold::new(1 << 20, 60).with_salt(31);
 /// The size with which a new buffer begins.
 const FIRST_BUFFER_BYTES: usize = 1024;
 
-/// The ends of this lane's mailboxes, one pair for each other lane.
+/// The ends of this lane's mailboxes, one pair for each lane, including itself if there are several.
 pub struct Peer {
     pub sender: Sender<Block>,
     pub receiver: Receiver<Block>,
@@ -69,6 +74,24 @@ impl Pending {
             + usize::from(!self.open.is_empty() || self.parcel.is_some())
     }
 
+    /// Whether something has been added since the last sequence number.
+    #[inline]
+    fn lacks_number(&self) -> bool {
+        !self.open.is_empty()
+            || self.parcel.is_some()
+            || self.full.as_ref().and_then(|full| full.back()).is_some_and(|it| it.number == 0)
+    }
+
+    /// Closes and numbers the new blocks that have to wait for space.
+    #[cold]
+    fn keep_as(&mut self, number: SequenceNumber) {
+        if !self.block().is_empty() {
+            self.close_full_block();
+        }
+        let newest_first = self.full.iter_mut().flat_map(|full| full.iter_mut().rev());
+        newest_first.take_while(|it| it.number == 0).for_each(|it| it.number = number);
+    }
+
     #[inline]
     fn take_block(&mut self) -> Option<Block> {
         self.block();
@@ -87,11 +110,22 @@ pub struct Mailer {
     /// The number of this node's lanes. The lanes of other nodes are numbered after them.
     lanes: usize,
     pending: Vec<Pending>,
+    /// What waits for `take_own`.
+    own: Pending,
+    /// Whether this lane's requests to itself get sequence numbers.
+    is_ordered: bool,
+    /// Whether it has run all blocks up to a horizon that it loaded after its input arrived, and no later one in part.
+    is_current: bool,
+    /// The number of the last block that it has sent to itself, until it has run that.
+    own_number: Option<SequenceNumber>,
+    numbers_drawn: u64,
+    /// Counts the requests and messages that are added by other means than `forward`.
+    others_added: u64,
     /// The lanes for which something waits: those of this node, and those of other nodes.
     recipients: [Vec<LaneId>; 2],
     buffers: Pool<ReplyBuffer>,
     parcels: Pool<Box<Parcel>>,
-    /// Messages that cause pushes have been posted since the last watermark.
+    /// Relays have been passed on in this turn.
     tells: bool,
     parcels_sent: u64,
     requests_sent: u64,
@@ -107,6 +141,12 @@ impl Mailer {
             me,
             lanes,
             pending: (0..lanes).map(|_| Pending::default()).collect(),
+            own: Pending::default(),
+            is_ordered: false,
+            is_current: true,
+            own_number: None,
+            numbers_drawn: 0,
+            others_added: 0,
             recipients: Default::default(),
             buffers: Pool::default(),
             parcels: Pool::default(),
@@ -123,6 +163,51 @@ impl Mailer {
         if lanes > self.pending.len() {
             self.pending.resize_with(lanes, Pending::default);
         }
+    }
+
+    /// Commands are ordered on a server with several lanes, unless its layout is `spread`.
+    pub fn set_ordered(&mut self, is_ordered: bool) {
+        self.is_ordered = is_ordered;
+    }
+
+    #[inline(always)]
+    pub fn is_ordered(&self) -> bool {
+        self.is_ordered
+    }
+
+    /// Notes that the lane has run all blocks up to the number `reached`.
+    #[inline]
+    pub fn set_progress(&mut self, reached: SequenceNumber, is_current: bool) {
+        self.own_number.take_if(|number| *number <= reached);
+        self.is_current = is_current;
+    }
+
+    /// A command on this lane's keys runs at once if its connection is owed fewer replies than this. Otherwise it goes
+    /// into the lane's own block.
+    #[inline(always)]
+    pub fn owed_limit(&self) -> usize {
+        if !self.is_ordered || (self.is_current && !rule::holds(Rule::LocalCommandIsOwedNothing)) {
+            usize::MAX
+        } else {
+            usize::from(self.is_current)
+        }
+    }
+
+    /// Whether something that this lane does now could overtake its own block, or the blocks of others.
+    #[inline]
+    pub fn is_behind(&self) -> bool {
+        self.is_ordered
+            && (!self.is_current || self.own_number.is_some() || self.has_messages(self.me))
+    }
+
+    pub fn numbers_drawn(&self) -> u64 {
+        self.numbers_drawn
+    }
+
+    /// A number that stays the same while the open blocks get only answers, and the plain commands of `forward`.
+    #[inline]
+    pub fn plain_run(&self) -> u64 {
+        self.numbers_drawn + self.others_added
     }
 
     /// Whether anything waits for a lane.
@@ -195,9 +280,10 @@ impl Mailer {
         self.local_recipients().iter().map(|to| self.pending[to.index()].blocks()).sum()
     }
 
-    /// Adds a request for a lane. Requests for this lane itself wait until `take_own`.
+    /// Adds a request for a lane. Requests for this lane itself that are not ordered wait until `take_own`.
     #[inline]
     pub fn request(&mut self, to: LaneId, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
+        self.others_added += 1;
         if !(blobs.is_empty() && self.add_record(to, &request, request.name, args)) {
             self.add_to_parcel(to, request, args, blobs);
         }
@@ -215,16 +301,29 @@ impl Mailer {
     fn add_record(&mut self, to: LaneId, request: &Request, name: &[u8], args: &[&[u8]]) -> bool {
         let is_record = to.index() < self.lanes && block::fits_record(request, args);
         if is_record {
-            self.records_for(to).add_request(request, name, args);
+            self.records(to, self.skips_order(to, request)).add_request(request, name, args);
             self.count_request(to);
         }
         is_record
     }
 
+    #[inline(always)]
+    fn skips_order(&self, to: LaneId, request: &Request) -> bool {
+        let is_part = matches!(request.return_to, ReturnTo::Part { .. });
+        to == self.me
+            && (!self.is_ordered
+                || request.at_replica.is_some()
+                || (is_part && !rule::holds(Rule::OwnPartsInOwnBlock)))
+    }
+
     #[inline]
     fn add_to_parcel(&mut self, to: LaneId, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
-        self.list(to);
-        let pending = &mut self.pending[to.index()];
+        let pending = if self.skips_order(to, &request) {
+            &mut self.own
+        } else {
+            self.list(to);
+            &mut self.pending[to.index()]
+        };
         if pending.parcel.as_ref().is_some_and(|parcel| is_full(parcel)) {
             pending.block();
         }
@@ -239,34 +338,47 @@ impl Mailer {
         self.requests_sent += u64::from(to != self.me);
     }
 
-    /// The block that takes the next record for a lane of this node.
+    /// The block that takes the next answer for a lane of this node.
     #[inline(always)]
-    pub fn records_for(&mut self, to: LaneId) -> &mut OpenBlock {
-        self.list(to);
-        let block = self.pending[to.index()].block();
+    pub fn answers_for(&mut self, to: LaneId) -> &mut OpenBlock {
+        self.records(to, to == self.me)
+    }
+
+    #[inline(always)]
+    fn records(&mut self, to: LaneId, skips_order: bool) -> &mut OpenBlock {
+        let pending = if skips_order {
+            &mut self.own
+        } else {
+            self.list(to);
+            &mut self.pending[to.index()]
+        };
+        let block = pending.block();
         if block.lacks_buffer() {
             block.give_buffer(fresh_buffer(&mut self.buffers));
         }
         block
     }
 
-    /// Takes the next block of requests and answers that this lane has addressed to itself.
+    /// Takes the next block of requests and answers that this lane has addressed to itself, and that need no order.
     #[inline]
     pub fn take_own(&mut self) -> Option<Block> {
-        self.pending[self.me.index()].take_block()
+        self.own.take_block()
     }
 
     /// Adds a message behind everything that waits for a lane.
     #[inline]
     pub fn post(&mut self, to: LaneId, message: LaneMessage) {
-        debug_assert_ne!(to, self.me, "a lane does not post to itself");
+        debug_assert!(
+            to != self.me || self.is_ordered,
+            "a lane posts to itself only for the order"
+        );
         self.list(to);
+        self.others_added += 1;
         self.pending[to.index()].block().add_message(message);
     }
 
     /// Posts a note. It joins the previous note's message, unless another message was posted in between.
     pub fn post_note(&mut self, to: LaneId, note: Note) {
-        self.tells = true;
         match self.last_notes(to) {
             Some(notes) if notes.len() < NOTES_PER_MESSAGE_MAX => notes.push(note),
             Some(_) | None => self.post(to, LaneMessage::Notes(vec![note])),
@@ -292,25 +404,15 @@ impl Mailer {
         if let Some(LaneMessage::Notes(notes)) = last { Some(notes) } else { None }
     }
 
-    /// Records that messages or relays of this turn cause pushes, so that watermarks must be published before they
-    /// leave.
+    /// Records that this turn passes relays on.
     pub fn note_tells(&mut self) {
         self.tells = true;
     }
 
-    /// Returns whether this turn must publish watermarks, and resets the flag.
+    /// Returns whether this turn has passed relays on, and resets the flag.
     #[inline]
     pub fn take_tells(&mut self) -> bool {
         std::mem::take(&mut self.tells)
-    }
-
-    /// Publishes the watermarks of the blocks that wait for the lanes of this node.
-    pub fn publish_watermarks(&self, peers: &mut [Option<Peer>]) {
-        for to in self.local_recipients() {
-            if let Some(peer) = &mut peers[to.index()] {
-                peer.sender.watermark(self.pending[to.index()].blocks());
-            }
-        }
     }
 
     /// Posts an answered parcel as it is.
@@ -360,27 +462,55 @@ impl Mailer {
         (self.buffers, self.parcels) = Default::default();
     }
 
-    /// Moves the blocks that wait for the lanes of this node into their mailboxes, as far as they fit. `sent_to` is called
-    /// for each lane that gets one.
-    pub fn deliver(&mut self, peers: &mut [Option<Peer>], mut sent_to: impl FnMut(LaneId)) {
+    /// Gives the new blocks for the lanes of this node one sequence number, and moves all that wait into their
+    /// mailboxes, as far as they fit. `sent_to` is called for each other lane that gets one.
+    pub fn deliver(
+        &mut self,
+        peers: &mut [Option<Peer>],
+        counter: &Counter,
+        mut sent_to: impl FnMut(LaneId),
+    ) {
+        let number = self.announce(peers, counter);
         for at in (0..self.local_recipients().len()).rev() {
             let to = self.local_recipients()[at];
-            let sender = &mut peers[to.index()].as_mut().expect("it is another lane").sender;
-            let (pending, before) = (&mut self.pending[to.index()], self.parcels_sent);
+            let (sender, pending, mut pushed) =
+                (sender_to(peers, to), &mut self.pending[to.index()], 0);
             while pending.blocks() > 0 && sender.has_room() {
-                let block = pending.take_block().expect("one waits");
+                let mut block = pending.take_block().expect("one waits");
+                if block.number == 0 {
+                    block.number = number;
+                }
                 assert!(sender.push(block).is_ok(), "there is room");
-                self.parcels_sent += 1;
+                pushed += 1;
             }
             if pending.blocks() == 0 {
                 self.unlist(to);
             } else {
+                pending.keep_as(number);
                 self.mailboxes_full += 1;
             }
-            if self.parcels_sent > before {
+            if pushed > 0 && to != self.me {
+                self.parcels_sent += pushed;
                 sent_to(to);
             }
         }
+    }
+
+    /// Publishes the watermarks of the new blocks, and then draws their number. Returns 0 if there are none.
+    #[inline]
+    fn announce(&mut self, peers: &mut [Option<Peer>], counter: &Counter) -> SequenceNumber {
+        let (mut has_any, mut has_own) = (false, false);
+        for &to in self.local_recipients() {
+            let pending = &self.pending[to.index()];
+            if pending.lacks_number() {
+                sender_to(peers, to).watermark(pending.blocks());
+                (has_any, has_own) = (true, has_own || to == self.me);
+            }
+        }
+        let number = if has_any { counter.draw() } else { 0 };
+        self.numbers_drawn += u64::from(has_any);
+        self.own_number = has_own.then_some(number).or(self.own_number);
+        number
     }
 
     /// Whether `deliver` or a link could take something now.
@@ -394,7 +524,7 @@ impl Mailer {
     #[inline(always)]
     fn list(&mut self, to: LaneId) {
         let listed_at = &mut self.pending[to.index()].listed_at;
-        if listed_at.is_none() && to != self.me {
+        if listed_at.is_none() {
             let recipients = &mut self.recipients[usize::from(to.index() >= self.lanes)];
             *listed_at = Some(recipients.len() as u16);
             recipients.push(to);
@@ -411,6 +541,11 @@ impl Mailer {
             self.pending[moved.index()].listed_at = Some(at);
         }
     }
+}
+
+#[inline]
+fn sender_to(peers: &mut [Option<Peer>], to: LaneId) -> &mut Sender<Block> {
+    &mut peers[to.index()].as_mut().expect("each recipient has a mailbox").sender
 }
 
 /// Whether a parcel takes no further request.

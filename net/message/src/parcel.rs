@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ringlane_access::UserId;
-use ringlane_base::{ClientId, Database, LaneId, Millis, Shard, Slot};
+use ringlane_base::{ClientId, Database, LaneId, Millis, Now, Shard, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::Epoch;
@@ -287,6 +287,8 @@ pub struct Parcel {
     pub cold_bytes: usize,
     /// For a share of a transaction, this lane's part of the replies to the earlier shares.
     pub earlier_reply_bytes: usize,
+    /// For a share, the time of its transaction.
+    pub now: Option<Now>,
 }
 
 impl Parcel {
@@ -433,7 +435,7 @@ impl Parcel {
 
     /// Empties the parcel for the next batch.
     pub fn clear(&mut self) {
-        (self.held_since, self.left_ms, self.required_acks) = (None, None, None);
+        (self.held_since, self.left_ms, self.required_acks, self.now) = (None, None, None, None);
         (self.cold_bytes, self.earlier_reply_bytes, self.has_waited) = (0, 0, false);
         self.clear_requests();
         self.replies.clear();

@@ -1,11 +1,11 @@
 //! This module defines the messages that lock slots and claim keys. A command that needs exclusive access to keys of
 //! other lanes requests them and their values, and later returns both. `locks` decides which command gets a slot, and
-//! `slot_acquire` decides the order of the requests.
+//! `slot_acquire` decides what a command asks for.
 
 pub mod keys;
 
 use bytes::Bytes;
-use ringlane_base::{Database, LaneId, SLOT_COUNT, Slot};
+use ringlane_base::{Database, LaneId, Now, SLOT_COUNT, Slot};
 use ringlane_cluster_copies::stream::StreamTicket;
 use ringlane_io::ring::ConnectionId;
 use ringlane_store::{Detail, Effects, Exported, Stamp, Traces};
@@ -69,14 +69,14 @@ impl SlotSet {
     }
 }
 
-/// How a lane is to answer a request for its slots.
+/// What a command asks of a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// Once all are taken; meanwhile those that were free are kept.
-    Wait,
-    /// At once: all are taken, or none.
-    Try,
-    /// Once all are free at one moment, or have not been for a long time; none is taken.
+    /// To take the slots, after the commands that have asked earlier.
+    Take,
+    /// The same for the script with the permit, which holds other slots already.
+    TakeLate,
+    /// To answer once all slots are free at one moment, or have not been for a long time. None is taken.
     Look,
 }
 
@@ -84,9 +84,8 @@ pub enum Ask {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     Taken,
-    /// No slot is taken. The answer to `Ask::Try`, and to `Ask::Wait` where a slot is held with the
-    /// permit.
-    NotFree,
+    /// No slot is taken, and the command must give back those of other lanes, for the script with the permit.
+    GaveWay,
     /// All slots are free. The answer to `Ask::Look`.
     Free,
 }
@@ -111,8 +110,7 @@ pub struct LockRequest {
     /// wanted.
     pub slots: Vec<Slot>,
     pub keys: KeyList,
-    /// The command needs only its `keys`, and claims them if it can do so at once. The lane fills in `slots` if it has to
-    /// wait.
+    /// The command needs only its `keys`, and claims them instead of `slots`.
     pub claims: bool,
     /// Once the slots are held, the grant says whether one of this client's marks was touched.
     pub watch: Option<WatchId>,
@@ -120,6 +118,8 @@ pub struct LockRequest {
     pub waiter: Option<Number>,
     /// The command has the permit, and keeps the slots that it gets to its end.
     pub has_permit: bool,
+    /// The time of a transaction or script that has begun to run. Its keys expire by that.
+    pub now: Option<Now>,
 }
 
 impl LockRequest {
@@ -129,13 +129,14 @@ impl LockRequest {
         Self {
             holder,
             group: 0,
-            ask: Ask::Wait,
+            ask: Ask::Take,
             slots: Vec::new(),
             keys,
             claims: false,
             watch: None,
             waiter: None,
             has_permit: false,
+            now: None,
         }
     }
 }
@@ -155,6 +156,8 @@ pub struct Grant {
     pub listens: Detail,
     /// The command's stamps must be greater than this one.
     pub clock: Stamp,
+    /// The time by which the lane has left out expired keys.
+    pub now: Now,
     /// The number and the length of the cold values among the entries.
     pub cold_values: u64,
     pub cold_bytes: usize,
@@ -175,6 +178,7 @@ impl Grant {
             behind: false,
             listens: Detail::Nothing,
             clock: Stamp(0),
+            now: Now::default(),
             cold_values: 0,
             cold_bytes: 0,
             is_refused: false,
@@ -188,7 +192,7 @@ pub struct Release {
     pub slots: Vec<Slot>,
     /// The keys of the commands. Those that were checked out have their new states.
     pub keys: KeyList,
-    /// Frees the `keys` of a command with `LockRequest::claims`, or the slots that it has got instead.
+    /// Frees the `keys` of a command with `LockRequest::claims`.
     pub ends_claims: bool,
     /// Set if the pairs among the `keys` are to be written, to the traces of their client.
     pub writes_pairs: Option<Traces>,
@@ -216,6 +220,8 @@ pub struct LookUp {
     pub coordinator: u32,
     pub database: Database,
     pub traces: Traces,
+    /// See `LockRequest::now`.
+    pub now: Option<Now>,
     pub asked: Vec<Asked>,
     /// Values found so far, for the first of `asked`.
     pub found: Vec<Option<Bytes>>,

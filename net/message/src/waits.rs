@@ -94,6 +94,8 @@ pub struct Waits {
     pub number: Number,
     /// Whether that lane must also be notified when one of the keys is removed.
     pub needs_keys: bool,
+    /// Whether the command takes from one of its keys, and leaves the others alone.
+    pub is_pop: bool,
     pub keys: Vec<Named>,
 }
 

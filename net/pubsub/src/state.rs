@@ -190,7 +190,7 @@ impl PubSub {
         for change in &changes {
             self.subscribers.remove(change.kind, &change.name, id);
         }
-        for (lane, changes) in self.register_locally(changes) {
+        for (lane, changes) in self.register_locally(changes, mailer) {
             mailer.post_note(lane, Note::Register { changes, ticket: None });
         }
     }
@@ -206,7 +206,7 @@ impl PubSub {
     ) -> Option<Confirmation> {
         let ended = changes.iter().filter(|change| !change.comes).cloned().collect();
         let confirmation = Confirmation { connection, reply, ended };
-        let remote = self.register_locally(changes);
+        let remote = self.register_locally(changes, mailer);
         if remote.is_empty() && !must_follow_queue(&confirmation, &self.delivery) {
             return Some(confirmation);
         }
@@ -253,10 +253,17 @@ impl PubSub {
         }
     }
 
-    /// Records the changes that this lane is responsible for, and returns those for other lanes.
-    fn register_locally(&mut self, changes: Vec<Change>) -> Vec<(LaneId, Vec<Change>)> {
+    /// Records the changes that this lane is responsible for, and returns those that have to be posted. Its own are
+    /// among those if they could pass a message that waits in its own block.
+    fn register_locally(
+        &mut self,
+        changes: Vec<Change>,
+        mailer: &Mailer,
+    ) -> Vec<(LaneId, Vec<Change>)> {
         let mut by_lane = self.placement.by_lane(changes);
-        self.record(self.lane, &std::mem::take(&mut by_lane[self.lane.index()]));
+        if !mailer.is_behind() {
+            self.record(self.lane, &std::mem::take(&mut by_lane[self.lane.index()]));
+        }
         let remote = by_lane.into_iter().enumerate().filter(|(_, changes)| !changes.is_empty());
         remote.map(|(lane, changes)| (LaneId(lane as u16), changes)).collect()
     }

@@ -160,6 +160,8 @@ pub struct LiveSettings {
     pub script_instructions: u64,
     /// Bytes of a lane's Lua values.
     pub script_memory_bytes: usize,
+    /// That limit has been configured.
+    pub is_script_memory_strict: bool,
     pub script_allow_undeclared_keys: bool,
     pub client_query_buffer_bytes: usize,
     /// None: every command runs on its lane.
@@ -605,6 +607,7 @@ impl LiveSettings {
             script_instructions: values.integer(Id::ScriptInstructionLimit) as u64,
             script_memory_bytes: usize::try_from(values.bytes(Id::ScriptMemoryLimit))
                 .unwrap_or(usize::MAX),
+            is_script_memory_strict: values.is_script_memory_given,
             script_allow_undeclared_keys: values.flag(Id::ScriptAllowUndeclaredKeys),
             proto_max_bulk_bytes: values.bytes(Id::ProtoMaxBulkLen) as usize,
             client_query_buffer_bytes: values.bytes(Id::ClientQueryBufferLimit) as usize,

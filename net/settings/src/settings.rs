@@ -34,6 +34,7 @@ pub(crate) struct Values {
     pub definitions: Definitions,
     pub users: UserTable,
     pub test_switch: TestValues,
+    pub is_script_memory_given: bool,
 }
 
 impl Values {
@@ -47,6 +48,7 @@ impl Values {
             definitions: Definitions::default(),
             users: UserTable::default(),
             test_switch: TestValues::default(),
+            is_script_memory_given: false,
         }
     }
 
@@ -62,6 +64,7 @@ impl Values {
     pub(crate) fn put(&mut self, row: &Row, text: &str, machine: &Machine) -> Result<(), Invalid> {
         let value = row.kind.parse(text, machine, Some(self.of_row(row)))?;
         self.rows[row.position] = value;
+        self.is_script_memory_given |= row.position == Id::ScriptMemoryLimit as usize;
         Ok(())
     }
 

@@ -253,7 +253,7 @@ settings! {
     LanePortBase "lane-port-base" Lanes Start Integer { min: 0, max: 65535 }, Fixed("0"),
         "Sets the port of the first lane, and the other lanes use the ports that follow. 0 starts at `port` + 1000, or lets the system choose if `port` is 0 or one of those ports is unavailable";
     HotCopies "hot-copies" Lanes Live Flag, Fixed("yes"),
-        "Lets each lane keep short-lived copies of frequently read strings from other lanes of this node, so that one hot key does not overload its lane";
+        "Lets the reads of a frequently read string share lookups, or in the layout `spread` use short-lived copies on other lanes, so that one hot key does not overload its lane";
     Advertise "advertise" Lanes Live Choice(|| vec!["auto", "lanes", "node", "off"]), Fixed("auto"),
         "Selects how the server presents itself at the main port. With `auto` it appears as a standalone server, but gives cluster clients each lane as a primary with its own port. With `lanes` every client sees that cluster. With `node` clients see a cluster in which each node is one primary. With `off` the CLUSTER commands are refused";
 
@@ -298,7 +298,7 @@ settings! {
     ForgetAfter "forget-after" Cluster Live Integer { min: 0, max: SECONDS_MAX }, Fixed("600"),
         "Removes a node from the cluster after it has been down for this many seconds, if at least three other nodes remain and it does not hold the last replica of a shard. 0 disables this. Like `failure-timeout`, it applies to the whole cluster";
     EvictOnShutdown "evict-on-shutdown" Cluster Live Flag, Fixed("yes"),
-        "With `copies 2` in the layout `spread`, lets the other nodes evict keys to make room for the replicas of a node that shuts down. With `no`, replicas that do not fit are not copied, so `quorum`, `strong`, locks and invalidations fail for their shards until the node is back. The Raft leader's value applies";
+        "With `copies 2` in the layout `spread`, lets the other nodes evict keys to make room for the replicas of a node that shuts down. With `no`, replicas that do not fit are not copied, so `quorum`, `strong`, locks and invalidations fail for their shards until the node is back. Give all nodes the same value";
     BalanceLoad "balance-load" Cluster Live Flag, Fixed("no"),
         "Lets the Raft leader hand primaries to in-sync replicas in the layout `spread`, to even out a lasting imbalance of load. No data is copied, but each handover flushes client-side caches. Turning it off hands these primaries back. Like `failure-timeout`, it applies to the whole cluster";
 
@@ -352,7 +352,7 @@ settings! {
     ListCompressDepth "list-compress-depth" Types Live CappedInteger { min: 0, max: PACKED_MAX }, Fixed("0"),
         "Has no effect, because lists are never compressed. In Redis it sets how many blocks at each end of a list stay uncompressed";
     StreamNodeMaxBytes "stream-node-max-bytes" Types Live CappedMemory { min: 0, max: MB }, Fixed("4096"),
-        "Sets the maximum size of one block of a stream. 0 means no limit";
+        "Sets the maximum size of one block of a stream, counted as in Redis. 0 means no limit";
     StreamNodeMaxEntries "stream-node-max-entries" Types Live CappedInteger { min: 0, max: PACKED_MAX }, Fixed("100"),
         "Sets the maximum number of entries in one block of a stream. 0 means no limit";
     HllSparseMaxBytes "hll-sparse-max-bytes" Types Live CappedMemory { min: 0, max: 16_000 }, Fixed("3000"),
@@ -380,7 +380,7 @@ settings! {
     ScriptInstructionLimit "script-instruction-limit" Scripts Live Integer { min: 0, max: i64::MAX }, Fixed("0"),
         "Aborts a script or function with an error after this many Lua instructions, counted in steps of 10000. 0 means no limit";
     ScriptMemoryLimit "script-memory-limit" Scripts Live Memory { min: MB, max: u64::MAX }, Fixed("64mb"),
-        "Limits the memory of one Lua interpreter, including its compiled scripts. A script that needs more fails. Each lane has one interpreter, plus one for each paused script";
+        "Limits the memory of one Lua interpreter, including its compiled scripts. If it is set, a script that needs more fails. Otherwise scripts may together borrow half of the memory that the server leaves of its machine or container, and an eighth before they write. Each lane has one interpreter, plus one for each paused script";
     ScriptAllowUndeclaredKeys "script-allow-undeclared-keys" Scripts Live Flag, Fixed("yes"),
         "Allows scripts to use any key and to call commands on whole databases, as in Redis. With `no`, and always in the layout `spread`, a script may use only the keys in KEYS and other keys of their slots";
 

@@ -4,6 +4,18 @@ use serde::Serialize;
 
 use crate::schedule::Tally;
 
+/// The time for which an access has the cache line of the lanes' counter to itself. Two cores cannot show it.
+const COUNTER_ACCESS_NS: f64 = 100.0;
+
+/// A turn loads the counter, which misses only if some lane draws numbers.
+fn counter_ns(lane: &Tally) -> f64 {
+    if lane.sequence_numbers == 0 {
+        0.0
+    } else {
+        (lane.turns + lane.sequence_numbers) as f64 * COUNTER_ACCESS_NS
+    }
+}
+
 /// What lanes in memory have spent on one request.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Costs {
@@ -11,6 +23,7 @@ pub struct Costs {
     pub turns: f64,
     pub sends: f64,
     pub parcels: f64,
+    pub sequence_numbers: f64,
     pub wake_ups: f64,
     pub hot_copy_hits: f64,
     /// The busiest lane's part of `cpu_ns`, from 1 / lanes to 1.
@@ -27,6 +40,7 @@ impl Costs {
             turns: per_request(|it| it.turns),
             sends: per_request(|it| it.sends),
             parcels: per_request(|it| it.parcels),
+            sequence_numbers: per_request(|it| it.sequence_numbers),
             wake_ups: per_request(|it| it.wake_ups),
             hot_copy_hits: per_request(|it| it.hot_copy_hits),
             busiest_share: busiest_ns as f64 / sum(|it| it.cpu_ns),
@@ -49,15 +63,18 @@ impl Kernel {
         Self { send_ns: (server_cpu_ns - in_memory.cpu_ns).max(0.0) / in_memory.sends, wake_up_ns }
     }
 
-    /// The lanes serve requests until the busiest of them has used up its core.
+    /// The lanes serve requests until the busiest of them has used up its core, or their counter is always in use.
     pub fn project(&self, lanes: &[Tally]) -> Projection {
         let requests = lanes.iter().map(|it| it.requests).sum::<u64>() as f64;
         let busy_ns = lanes.iter().map(|it| {
-            it.cpu_ns as f64 + it.sends as f64 * self.send_ns + it.wake_ups as f64 * self.wake_up_ns
+            it.cpu_ns as f64
+                + it.sends as f64 * self.send_ns
+                + it.wake_ups as f64 * self.wake_up_ns
+                + counter_ns(it)
         });
         Projection {
             cpu_ns: busy_ns.clone().sum::<f64>() / requests,
-            per_second: requests * 1e9 / busy_ns.fold(0.0, f64::max),
+            per_second: requests * 1e9 / busy_ns.fold(lanes.iter().map(counter_ns).sum(), f64::max),
         }
     }
 }

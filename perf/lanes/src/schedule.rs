@@ -39,6 +39,8 @@ pub struct Tally {
     pub sends: u64,
     /// The entries that it has pushed into mailboxes.
     pub parcels: u64,
+    /// The numbers that it has drawn from the counter that all lanes share.
+    pub sequence_numbers: u64,
     /// The wake-ups that it has received from other lanes.
     pub wake_ups: u64,
     pub hot_copy_hits: u64,
@@ -168,6 +170,7 @@ impl Core<'_> {
         tally.cpu_ns += cpu_ns;
         tally.turns += 1;
         tally.parcels += after.parcels - before.parcels;
+        tally.sequence_numbers += after.sequence_numbers - before.sequence_numbers;
         tally.hot_copy_hits += after.hot_copy_hits - before.hot_copy_hits;
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use ringlane_base::Slot;
+use ringlane_entries::Reads;
 use ringlane_entries::rule::{Rule, holds};
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::{Entries, Key, Value};
@@ -17,12 +18,14 @@ use crate::{Caching, Host};
 const MARGIN_MS: u64 = 20;
 
 impl Caching {
-    /// Counts a hit on a copy that another lane has lent to this one.
+    /// Counts reads of a key of this class that were answered without a lookup.
     #[inline]
-    pub fn count_hot_copy_hit(&mut self, entries: &mut Entries, copy: &HotCopy) {
-        entries.stats_mut().reads.hits += 1;
-        if let Some(counts) = copy.class.and_then(|class| self.counts.get_mut(class)) {
-            counts.hits += 1;
+    pub fn count_hot_reads(&mut self, entries: &mut Entries, class: Option<usize>, reads: Reads) {
+        entries.stats_mut().reads.hits += reads.hits;
+        entries.stats_mut().reads.misses += reads.misses;
+        if let Some(counts) = class.and_then(|class| self.counts.get_mut(class)) {
+            counts.hits += reads.hits;
+            counts.misses += reads.misses;
         }
     }
 

@@ -7,6 +7,7 @@ use std::ptr;
 use mlua_sys::{self as ffi, lua_State, lua_getallocf};
 
 use super::blocks::Blocks;
+use crate::allowance::Loan;
 use crate::watch::INSTRUCTIONS_PER_LOOK;
 
 /// What a state holds and may hold.
@@ -15,6 +16,8 @@ pub struct Memory {
     pub used: usize,
     /// Bytes. 0: no limit.
     limit: usize,
+    /// What it may use beyond that.
+    pub loan: Loan,
     /// Bytes in use beyond which everything that is garbage goes. Lua collects by itself, but at a pace
     /// that it takes from how often memory is asked for, not from how much: with large strings what is
     /// garbage would reach the limit long before.
@@ -47,8 +50,9 @@ impl Memory {
     }
 
     /// Without a limit.
-    pub fn new() -> Self {
+    pub fn new(loan: Loan) -> Self {
         Self {
+            loan,
             blocks: Blocks::new(),
             used: 0,
             limit: 0,
@@ -74,6 +78,7 @@ impl Memory {
     /// used, which small ones never do.
     pub fn has_garbage(&self) -> bool {
         self.used > 2 * self.kept + GARBAGE_BYTES_MIN
+            || self.loan.bytes() > self.kept.saturating_sub(self.limit)
     }
 
     /// Frees the blocks that are kept for reuse. Returns whether a collection is likely to free more.
@@ -93,14 +98,16 @@ impl Memory {
     }
 
     /// What is in use is needed, if only by the script that runs: the next collection comes when half of what is
-    /// left is used.
+    /// left is used, or sooner if a loan would let the use more than double.
     fn collected(&mut self, between_scripts: bool) {
         if between_scripts || self.used < self.kept {
             self.kept = self.used;
         }
         if self.limit > 0 {
-            let left = self.limit.saturating_sub(self.used);
-            self.collect_beyond = (self.used + left / 2).max(self.limit / 2);
+            self.loan.shrink_to(self.used.saturating_sub(self.limit));
+            let left = self.limit.saturating_add(self.loan.ceiling()).saturating_sub(self.used);
+            self.collect_beyond =
+                (self.used + (left / 2).min(self.used.max(self.limit / 2))).max(self.limit / 2);
         }
     }
 }
@@ -163,7 +170,7 @@ pub unsafe fn wants_collection(state: *mut lua_State) -> bool {
 
 /// # Safety
 /// A live state, made with `allocate`.
-unsafe fn memory_of(state: *mut lua_State) -> *mut Memory {
+pub unsafe fn memory_of(state: *mut lua_State) -> *mut Memory {
     let mut memory = ptr::null_mut();
     // SAFETY: what Lua hands back is what `lua_newstate` was given.
     unsafe { lua_getallocf(state, &raw mut memory) };
@@ -211,7 +218,11 @@ pub unsafe extern "C" fn allocate(
     let old = if block.is_null() { 0 } else { old };
     let used = memory.used - old + new;
     let grows = new > old;
-    if grows && memory.limit > 0 && used > memory.limit {
+    if grows
+        && memory.limit > 0
+        && used.saturating_sub(memory.limit) > memory.loan.bytes()
+        && !memory.loan.grow_to(used - memory.limit)
+    {
         return ptr::null_mut();
     }
     // SAFETY: `new` is not zero; a block that there is was made with `old` bytes.

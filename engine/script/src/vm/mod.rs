@@ -23,10 +23,12 @@ use std::ptr;
 use mlua_sys::{self as ffi, lua_State};
 use ringlane_command::{CommandError, Reply};
 
+use crate::allowance::Loan;
 use crate::codec::{Scratch, json};
+use crate::host::ScriptLimits;
 use crate::run::Run;
 use crate::tape::{Item, Tape};
-use crate::watch::{TimeLimits, Watch};
+use crate::watch::Watch;
 pub use fiber::STACK_BYTES;
 use fiber::{Fibers, Leave, Stop};
 use inputs::{Inputs, push_texts};
@@ -63,6 +65,7 @@ pub struct Bridge {
     random: u64,
     /// Bytes of texts that a script may return, or hand to a library, at once.
     bytes_max: usize,
+    limits: ScriptLimits,
     references: References,
 }
 
@@ -137,6 +140,16 @@ fn items_max(bytes_max: usize) -> usize {
 }
 
 impl Bridge {
+    /// Sets all bounds on the memory of the script that is running.
+    #[inline]
+    fn set_bounds(&mut self, memory: &mut Memory, has_written: bool) {
+        if self.limits.may_borrow {
+            memory.loan.open(has_written);
+        }
+        self.bytes_max = self.limits.memory_bytes_max.saturating_add(memory.loan.ceiling());
+        self.scratch.items_max = items_max(self.bytes_max);
+    }
+
     /// Keeps the words of a refusal.
     fn say(&mut self, error: &CommandError) {
         self.message.clear();
@@ -206,7 +219,8 @@ const NO_MEMORY: &str = "ERR Script needs more memory than script-memory-limit a
 
 impl Vm {
     /// A state with everything that scripts may use. `watch` bounds them in time.
-    pub fn new(watch: Watch, memory_bytes_max: usize) -> Self {
+    pub fn new(watch: Watch, limits: ScriptLimits, loan: Loan) -> Self {
+        let memory_bytes_max = limits.memory_bytes_max;
         let mut bridge = Box::new(Bridge {
             run: ptr::null_mut(),
             leave: ptr::null(),
@@ -223,10 +237,11 @@ impl Vm {
             watch,
             random: base::RANDOM_START,
             bytes_max: memory_bytes_max,
+            limits,
             references: References::default(),
         });
         // What Lua itself needs is not held against the scripts.
-        let mut memory = Box::new(Memory::new());
+        let mut memory = Box::new(Memory::new(loan));
         // SAFETY: the account and the bridge stay where they are and outlive the state; errors of
         // Lua are caught by `lua_cpcall`.
         let state = unsafe {
@@ -285,11 +300,17 @@ impl Vm {
     }
 
     /// New limits, also for a script that is paused.
-    pub fn set_limits(&mut self, limits: TimeLimits, memory_bytes_max: usize) {
-        self.bridge.watch.set_limits(limits);
-        self.bridge.bytes_max = memory_bytes_max;
-        self.bridge.scratch.items_max = items_max(memory_bytes_max);
-        self.memory.set_limit(allocator_limit(memory_bytes_max));
+    pub fn set_limits(&mut self, limits: ScriptLimits) {
+        self.bridge.watch.set_limits(limits.time);
+        self.bridge.limits = limits;
+        self.memory.set_limit(allocator_limit(limits.memory_bytes_max));
+        self.restore_bounds();
+    }
+
+    fn restore_bounds(&mut self) {
+        self.memory.loan.close();
+        self.bridge.bytes_max = self.bridge.limits.memory_bytes_max;
+        self.bridge.scratch.items_max = items_max(self.bridge.bytes_max);
     }
 
     /// What the script is told that must end, if it must.
@@ -370,6 +391,7 @@ impl Vm {
         self.bridge.ended_with_error_of_command = false;
         self.make_room_for(keys.iter().chain(arguments).map(|text| text.len()).sum());
         self.begin_watch(true);
+        self.bridge.set_bounds(&mut self.memory, false);
         let (state, runner) = (self.state, self.bridge.references.runner);
         let memory = &raw const *self.memory;
         let bridge = ptr::from_mut(&mut *self.bridge);
@@ -430,12 +452,14 @@ impl Vm {
             self.bridge.watch.note_written();
         }
         self.bridge.watch.resume();
+        self.bridge.set_bounds(&mut self.memory, run.state.wrote);
         self.bridge.run = ptr::from_mut(run).cast::<Run<'static>>();
         let stop = self.fibers.resume();
         self.stopped(stop)
     }
 
     fn stopped(&mut self, stop: Stop) -> Outcome {
+        self.restore_bounds();
         self.bridge.run = ptr::null_mut();
         // In the middle of a slice it may be on its way into Lua. Otherwise a long value on it would live on,
         // whatever becomes of its key.

@@ -428,10 +428,15 @@ unsafe fn perform(bridge: &mut Bridge) -> Performed {
     // SAFETY: the run lives until `Vm::run` returns, and takes no part in what Lua holds.
     let run = unsafe { &mut *bridge.run };
     bridge.reply.clear();
+    let had_written = run.state.wrote;
     let outcome = run.call(&slices, &mut bridge.reply, bridge.watch.clocks());
     drop(slices);
     if run.state.wrote {
         bridge.watch.note_written();
+    }
+    if run.state.wrote && !had_written {
+        // SAFETY: the state lives, and Lua does not allocate meanwhile.
+        bridge.set_bounds(unsafe { &mut *super::memory::memory_of(bridge.main) }, true);
     }
     match outcome {
         Ok(()) => Performed::Answered,

@@ -442,11 +442,21 @@ mod tests {
     use crate::watch::{Clocks, TimeLimits, Watch};
 
     /// Whether Lua's registry has room for another field depends on the number of functions.
+    fn vm_with(watch: Watch, memory_bytes_max: usize) -> Vm {
+        let limits = crate::ScriptLimits {
+            time: crate::TimeLimits::default(),
+            memory_bytes_max,
+            may_borrow: false,
+            undeclared: false,
+        };
+        Vm::new(watch, limits, crate::allowance::Loan::new(std::sync::Arc::default()))
+    }
+
     #[test]
     fn releasing_a_function_takes_no_memory() {
         let clocks = Clocks { cpu_ns: || 0, wall_us: || 0, ticks: || 0, log: |_, _| {} };
         for others in 0..40 {
-            let mut vm = Vm::new(Watch::new(clocks, TimeLimits::default()), 1 << 20);
+            let mut vm = vm_with(Watch::new(clocks, TimeLimits::default()), 1 << 20);
             let mut compile = || vm.compile(b"return 1", c"script", Style::Script).ok();
             assert!((0..others).all(|_| compile().is_some()));
             let function = compile().expect("it compiles");
@@ -459,7 +469,7 @@ mod tests {
     #[test]
     fn texts_that_the_compiler_cannot_count_are_refused() {
         let clocks = Clocks { cpu_ns: || 0, wall_us: || 0, ticks: || 0, log: |_, _| {} };
-        let mut vm = Vm::new(Watch::new(clocks, TimeLimits::default()), 0);
+        let mut vm = vm_with(Watch::new(clocks, TimeLimits::default()), 0);
         // It is never read, so it takes no memory.
         let text = vec![0; SOURCE_BYTES_MAX + 1];
         let failure = vm.compile(&text, c"@text", Style::Script).expect_err("it is too long");

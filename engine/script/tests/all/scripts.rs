@@ -835,3 +835,30 @@ fn what_scripts_have_left_goes_under_a_limit_that_was_lowered() {
         }
     }
 }
+
+#[test]
+fn a_script_that_has_written_borrows_more_memory_but_not_without_end() {
+    let registry = std::sync::Arc::<ringlane_script::Registry>::default();
+    registry.allowance.set_unused_memory(32 << 20);
+    let mut lane = Lane::sharing(registry.clone());
+    lane.scripts.set_limits(ScriptLimits {
+        memory_bytes_max: 1 << 20,
+        may_borrow: true,
+        ..support::limits()
+    });
+    let script = "redis.call(ARGV[1], KEYS[1]) local all = {} for n = 1, ARGV[2] * 10 do all[n] = string.rep('x', 1e5 + n) end return 1";
+    for (command, megabytes, fits) in
+        [("GET", "3", true), ("INCR", "12", true), ("GET", "12", false), ("INCR", "1e9", false)]
+    {
+        let answer = lane.eval(script, &["key"], &[command, megabytes]);
+        assert!(
+            answer.contains(if fits { ":1" } else { "script-memory-limit" })
+                && (answer == ":1") == fits,
+            "{command} {megabytes}: {answer}"
+        );
+        while lane.scripts.has_garbage() {
+            lane.scripts.collect_some();
+        }
+        assert_eq!(registry.allowance.lent(), 0);
+    }
+}

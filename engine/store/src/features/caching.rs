@@ -10,6 +10,7 @@ use ringlane_caching::{
     Caching, ClassCounts, Event, HotCopy, LeaseEnd, LeaseTerms, Lookup, PatternWalk, Refused,
     Undelivered,
 };
+use ringlane_entries::Reads;
 use ringlane_entries::classes::ClassIndex;
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::metadata::{Annotations, Intent, Stamp};
@@ -127,8 +128,8 @@ impl Store {
     }
 
     #[inline]
-    pub fn count_hot_copy_hit(&mut self, copy: &HotCopy) {
-        self.caching.count_hot_copy_hit(&mut self.entries, copy);
+    pub fn count_hot_reads(&mut self, class: Option<usize>, reads: Reads) {
+        self.caching.count_hot_reads(&mut self.entries, class, reads);
     }
 
     #[inline]

@@ -442,7 +442,8 @@ pub(super) fn group_key_bytes(name: &[u8]) -> usize {
     heap_bytes(name.len()) + tree_bytes(size_of::<Box<[u8]>>() + size_of::<Group>())
 }
 
-/// The bytes of Redis's block besides its entries and their common names, and those of an entry besides its id and fields.
+/// The bytes of Redis's block besides its entries and their common names, and those of an entry besides its id and
+/// fields.
 const LISTPACK_HEADER_BYTES: u32 = 15;
 const LISTPACK_ENTRY_BYTES: u32 = 4;
 

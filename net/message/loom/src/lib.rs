@@ -6,3 +6,6 @@ pub mod mailbox;
 
 #[path = "../../src/relays.rs"]
 pub mod relays;
+
+#[path = "../../src/sequence.rs"]
+pub mod sequence;

@@ -6,11 +6,13 @@
 use std::fmt::Write;
 
 use ringlane_command::{Args, Reply};
+use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::ask::{Answers, Question, reports};
-use ringlane_metrics::report;
+use ringlane_message::ask::{Answers, Finish, Question, reports};
+use ringlane_metrics::report::{self, LaneReport};
 use ringlane_metrics::value::Value;
 use ringlane_session::reply::RespReply;
+use ringlane_settings::Advertise;
 
 use super::role_port::RoleReport;
 use super::{cluster, symfony};
@@ -28,8 +30,25 @@ pub fn info(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     // The next command on a connection that HTTP requests share may come from another client.
     session.knows_single =
         session.speaks_for.is_none() && !cluster::is_found(advertise, session.port_kind);
-    let histograms = sections(args.from(1)).any(|(_, section)| section.each == Each::Duration);
-    Ok(Step::Ask(Question::Report { histograms }, finish))
+    Ok(Step::Ask(question(args.from(1)), finish))
+}
+
+pub(super) fn question_of_script(words: &[&[u8]]) -> (Question, Finish<LaneState>) {
+    (question(&words[1..]), |state, answers, reply| {
+        let lanes = reports(answers.by_lane);
+        reply.verbatim(&text_of(
+            state,
+            &lanes,
+            (PortKind::Main, state.config.live.advertise, None),
+            answers.args,
+        ));
+    })
+}
+
+fn question(asked: &[&[u8]]) -> Question {
+    Question::Report {
+        histograms: sections(asked).any(|(_, section)| section.each == Each::Duration),
+    }
 }
 
 /// The sections with these names, each once, in the table's order, with their places in the table.
@@ -51,13 +70,22 @@ fn finish(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>
         (connection.session.port_kind, connection.session.advertise(state.config.live.advertise));
     let lanes = reports(answers.by_lane);
     let role = RoleReport::tell(state, answers.connection, &lanes);
-    let told = report::scope(&lanes, port_kind, state.lane);
+    reply.verbatim(&text_of(state, &lanes, (port_kind, advertise, role.as_ref()), answers.args));
+}
+
+fn text_of(
+    state: &LaneState,
+    lanes: &[LaneReport],
+    (port_kind, advertise, role): (PortKind, Advertise, Option<&RoleReport>),
+    args: &[Vec<u8>],
+) -> String {
+    let told = report::scope(lanes, port_kind, state.lane);
     let is_cluster = cluster::is_found(advertise, port_kind);
     let server = (&*state.shared, &*state.config.settings, &*state.config.live);
-    let facts = Facts::new(server, state.store.now(), is_cluster, (&lanes, told));
+    let facts = Facts::new(server, state.store.now(), is_cluster, (lanes, told));
     let mut text = String::new();
     let alone = state.shared.cluster_state.is_none();
-    for (at, section) in sections(answers.args.get(1..).unwrap_or_default()) {
+    for (at, section) in sections(args.get(1..).unwrap_or_default()) {
         if alone && section.shown == Shown::AllInCluster {
             continue;
         }
@@ -65,12 +93,12 @@ fn finish(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>
         write!(text, "{empty}# {}\r\n", section.title).expect("writing to a string");
         for line in facts.lines(at) {
             match section.each {
-                Each::Server => write_fields(&mut text, &line, role.as_ref()),
+                Each::Server => write_fields(&mut text, &line, role),
                 each => write_line(&mut text, each, &line),
             }
         }
     }
-    reply.verbatim(&text);
+    text
 }
 
 /// A line for each field: `used_memory:916200`.

@@ -23,6 +23,7 @@ pub mod renames;
 pub mod replica;
 mod role_port;
 pub mod script;
+mod script_calls;
 pub mod server;
 mod slot_stats;
 pub mod slowlog;

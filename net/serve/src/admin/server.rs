@@ -74,14 +74,14 @@ enum Ending {
 fn parse_shutdown(args: Args<'_>) -> Result<Ending, CommandError> {
     let has = |word| args.from(1).iter().any(|arg| parse::is(arg, word));
     let known = |arg: &&[u8]| {
-        ["save", "nosave", "now", "force", "abort"].iter().any(|word| parse::is(arg, word))
+        ["save", "nosave", "now", "force", "safe", "abort"].iter().any(|word| parse::is(arg, word))
     };
-    let begins = ["save", "nosave", "now", "force"].iter().any(|word| has(word));
+    let begins = ["save", "nosave", "now", "force", "safe"].iter().any(|word| has(word));
     if !args.from(1).iter().all(known) || (has("save") && has("nosave")) || (has("abort") && begins)
     {
         return Err(CommandError::Syntax);
     }
-    Ok(match (has("abort"), has("now")) {
+    Ok(match (has("abort"), has("now") && !has("safe")) {
         (true, _) => Ending::Abort,
         (false, true) => Ending::AtOnce,
         (false, false) => Ending::Begin,

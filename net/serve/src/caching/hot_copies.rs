@@ -1,4 +1,5 @@
 //! This file finds the hot keys among the reads that a lane forwards, and holds the copies that their lanes lend it.
+//! Copies are used only in the layout `spread`, because they miss the writes that wait in mailboxes (`shared_reads`).
 
 use std::sync::Arc;
 
@@ -8,6 +9,8 @@ use ringlane_hooks::threshold::Threshold;
 use ringlane_store::{
     HOT_COPIES_BYTES_MAX, HOT_COPIES_MAX, HOT_COPY_BYTES_MAX, HOT_COPY_MS, HotCopy, Key,
 };
+
+use crate::caching::shared_reads::SharedReads;
 
 /// One in this many forwarded reads is sampled, on average.
 const READS_A_SAMPLE: Threshold = Threshold::new(64, 1);
@@ -34,13 +37,35 @@ pub enum Read<'a> {
 }
 
 #[derive(Default)]
-pub struct HotCopies {
-    copies: HashTable<Borrowed>,
-    bytes: usize,
+pub struct Sampler {
     /// The hashes of keys, each with its number of samples.
     samples: HashTable<(u64, usize)>,
     reads_to_skip: usize,
     random: u64,
+}
+
+impl Sampler {
+    /// Counts a forwarded read.
+    #[inline]
+    pub fn has_become_hot(&mut self, key: &Key<'_>) -> bool {
+        if let Some(left) = self.reads_to_skip.checked_sub(1) {
+            self.reads_to_skip = left;
+            return false;
+        }
+        // A fixed distance could fall into step with a client's loop.
+        self.random += 1;
+        self.reads_to_skip =
+            fastrand::Rng::with_seed(self.random).usize(..2 * READS_A_SAMPLE.get() - 1);
+        key.bytes.len() <= HOT_COPY_BYTES_MAX && sample(&mut self.samples, key.hash.0)
+    }
+}
+
+#[derive(Default)]
+pub struct HotCopies {
+    pub shared: SharedReads,
+    copies: HashTable<Borrowed>,
+    bytes: usize,
+    pub sampler: Sampler,
     period_end: Millis,
 }
 
@@ -60,19 +85,7 @@ impl HotCopies {
             self.bytes -= ended.copy.bytes();
             return if ended.hits >= RENEWAL_HITS_MIN { Read::Borrow } else { Read::Forward };
         }
-        if let Some(left) = self.reads_to_skip.checked_sub(1) {
-            self.reads_to_skip = left;
-            return Read::Forward;
-        }
-        // A fixed distance could fall into step with a client's loop.
-        self.random += 1;
-        self.reads_to_skip =
-            fastrand::Rng::with_seed(self.random).usize(..2 * READS_A_SAMPLE.get() - 1);
-        if key.bytes.len() <= HOT_COPY_BYTES_MAX && sample(&mut self.samples, hash) {
-            Read::Borrow
-        } else {
-            Read::Forward
-        }
+        if self.sampler.has_become_hot(key) { Read::Borrow } else { Read::Forward }
     }
 
     /// Keeps a copy, unless there are too many.
@@ -92,7 +105,8 @@ impl HotCopies {
         if now < self.period_end {
             return false;
         }
-        (self.period_end, self.samples) = (now.plus(HOT_COPY_MS), HashTable::new());
+        (self.period_end, self.sampler.samples) = (now.plus(HOT_COPY_MS), HashTable::new());
+        self.shared.forget_cool_keys();
         self.copies.retain(|it| it.copy.is_valid(now));
         self.bytes = self.copies.iter().map(|it| it.copy.bytes()).sum();
         true

@@ -26,6 +26,7 @@ pub mod jobs;
 pub mod policy;
 mod refused_job;
 mod refused_writes;
+pub mod shared_reads;
 mod shares;
 pub mod state;
 pub mod write_waits;

@@ -144,6 +144,8 @@ pub struct Connection {
     pub is_redirect_target: bool,
     /// The client has published to other nodes. From another lane, its next messages could overtake those on their way.
     pub has_published: bool,
+    /// It has sent a script since it was last seen to be owed no reply.
+    pub may_be_owed_script: bool,
     /// Set once the client is relayed to the primary.
     pub upstream: Option<Box<Upstream>>,
 }
@@ -185,6 +187,7 @@ impl Connection {
             tracking: None,
             is_redirect_target: false,
             has_published: false,
+            may_be_owed_script: false,
             upstream: None,
         }
     }

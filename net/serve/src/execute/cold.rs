@@ -6,7 +6,7 @@
 
 use ringlane_base::LaneId;
 use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
-use ringlane_command::{Args, CommandSpec, Flags, Merge, Run, ServeCommand};
+use ringlane_command::{Args, Flags, Merge};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
 use ringlane_io::reply_buffer::ReplyBuffer;
@@ -102,8 +102,10 @@ pub(super) fn queue_request(
     } else {
         return false;
     };
-    // A lane's own parcel is never cut, so the parts of an MGET wait here when there is no time to decompress them.
+    // An unordered parcel of the lane itself is never cut, so the parts of an MGET wait here when there is no time to
+    // decompress them.
     let lacks_time = from == state.lane
+        && (!state.exchange.mailer.is_ordered() || request.at_replica.is_some())
         && request.spec.merge == Merge::Ordered
         && state.store.is_compression_time_over();
     let waits =
@@ -158,7 +160,7 @@ fn is_held_up(
         tasks.held_slot_of(request.spec, &words)
     });
     if let Some(slot) = locked.flatten() {
-        tasks.locks.park(slot, Waiter::Queue(id), None);
+        tasks.locks.park([slot][..].into(), Waiter::Queue(id));
     } else if request.spec.runs_script() && lacks_interpreter(tasks) {
         fetches.wait_for_interpreter(id);
     } else {
@@ -174,7 +176,7 @@ fn run(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
         return state.turn_away(from, Work::Request(parcel));
     }
     (parcel.is_fetched, parcel.has_waited) = (true, true);
-    state.run_requests(from, parcel, 0);
+    state.run_parcel(from, parcel);
 }
 
 fn refuse(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
@@ -184,31 +186,6 @@ fn refuse(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
     state.metrics.stats.rejected(spec.id);
     state.metrics.stats.note_error(TOO_MUCH_COLD_DATA.to_string().as_bytes());
     state.deliver(from, parcel);
-}
-
-/// Whether a command without keys could tell that an earlier one of its connection still waits for the disk.
-pub(super) fn may_overtake_fetch(state: &LaneState, spec: &CommandSpec) -> bool {
-    let may_fetch = state.store.may_fetch();
-    match spec.run {
-        Run::Store(_) => may_fetch && spec.is_about_scripts(),
-        // Another node may have a cold file even if this one has none.
-        Run::Serve(ServeCommand::Wait | ServeCommand::Watch) => {
-            may_fetch || state.cluster.is_spread
-        }
-        Run::Serve(
-            ServeCommand::Ping
-            | ServeCommand::Echo
-            | ServeCommand::Multi
-            | ServeCommand::Select
-            | ServeCommand::Region
-            | ServeCommand::With,
-        ) => false,
-        // Between lanes, messages and writes have no order, and a pipeline of messages must not wait for itself.
-        Run::Serve(ServeCommand::Publish | ServeCommand::Spublish) => {
-            state.is_alone() && !state.storage.fetches.queues().is_empty()
-        }
-        Run::Serve(_) => may_fetch,
-    }
 }
 
 /// Parks the connection if its command is a write that has to wait until the cold file has caught up.

@@ -41,6 +41,7 @@ use crate::execute::overtaking::{has_several_slots, may_be_overtaken};
 use crate::execute::plain::BatchRun;
 use crate::execute::records;
 use crate::execute::refusals::refuse_discarded;
+use crate::execute::repeated_reads;
 use crate::execute::replica_reads;
 use crate::execute::run::{run_here, run_part};
 use crate::execute::served::{Step, session};
@@ -63,6 +64,7 @@ impl LaneState {
         let (mut run, mut next) = (BatchRun::new(batch, unfinished, ring), 0);
         loop {
             next = self.run_plain(&mut run, next);
+
             if next == batch.commands.len() {
                 self.end_run();
                 return run.taken();
@@ -307,7 +309,7 @@ impl LaneState {
         }
         let connection = self.clients.connections.running(call.connection);
         let alone = alone(connection, call, options);
-        self.park_or_run(Waiter::Request(self.lane, alone), None);
+        self.park_or_run(Waiter::Request(self.lane, alone));
         if call.spec.flags.contains(Flags::BLOCKING) {
             Dispatched::Done
         } else {
@@ -481,6 +483,7 @@ impl LaneState {
         let keys = args.len() - first;
         let to = self.clients.reserve(id, false);
         let gather = self.exchange.begin_gather(to, merge, options.version, keys);
+        repeated_reads::keep(self, gather, call, options);
         for (part, key) in args.from(first).iter().enumerate() {
             let words = &[&args[1], key][2 - first..];
             let key_of = self.store.key(options.database, key);
@@ -525,7 +528,9 @@ impl LaneState {
         for (part, lane) in lanes.into_iter().enumerate() {
             let return_to = ReturnTo::Part { gather, part: part as u32 };
             let request = Request::new(return_to, spec, None, options);
-            if lane == self.lane {
+            if lane == self.lane
+                && (!self.exchange.mailer.is_ordered() || options.at_replica.is_some())
+            {
                 self.run_parcel(self.lane, Parcel::of_one(request, args));
             } else {
                 self.exchange.mailer.request(lane, request, args.from(1), args.blobs());
@@ -584,12 +589,18 @@ impl LaneState {
 
     /// Runs the requests of a parcel on this lane's store and sends or delivers the answers.
     pub fn run_parcel(&mut self, from: LaneId, parcel: Box<Parcel>) {
-        self.run_requests(from, parcel, 0);
+        self.run_requests(from, parcel, 0, from != self.lane);
     }
 
-    /// Runs the requests of a parcel from `next` on. If another lane's parcel exceeds the time budget of a batch, the
-    /// rest is kept until the next turn, and further messages from that lane wait for it.
-    pub(super) fn run_requests(&mut self, from: LaneId, mut parcel: Box<Parcel>, next: usize) {
+    /// Runs the requests of a parcel from `next` on. If it exceeds the time budget of a batch and `may_cut`, the rest is
+    /// kept for later, and further messages wait for it.
+    pub fn run_requests(
+        &mut self,
+        from: LaneId,
+        mut parcel: Box<Parcel>,
+        next: usize,
+        may_cut: bool,
+    ) {
         if std::mem::take(&mut parcel.has_waited) && waiting::refuse(self, from, &mut parcel) {
             return self.return_answers(from, parcel);
         }
@@ -599,7 +610,7 @@ impl LaneState {
         let begun = clock::ticks();
         let mut ticks = begun;
         while requests.next < parcel.requests.len()
-            && (from == self.lane || ticks.wrapping_sub(begun) <= self.config.batch_ticks)
+            && (!may_cut || ticks.wrapping_sub(begun) <= self.config.batch_ticks)
         {
             if !(forwarded::is_open(self)
                 && forwarded::run_alike(self, from, &mut requests, &mut ticks))
@@ -648,7 +659,12 @@ impl LaneState {
             ReturnTo::Part { gather, .. } => {
                 match self.exchange.gathers.find(gather).map(|it| it.to) {
                     Some(Recipient::Place { connection, .. }) => connection,
-                    Some(Recipient::Step { .. } | Recipient::Round(_) | Recipient::Nobody)
+                    Some(
+                        Recipient::Step { .. }
+                        | Recipient::Script(_)
+                        | Recipient::Round(_)
+                        | Recipient::Nobody,
+                    )
                     | None => {
                         return;
                     }
@@ -670,7 +686,7 @@ impl LaneState {
     pub fn finish_cut_parcel(&mut self, from: LaneId) -> bool {
         if let Some(at) = self.exchange.cut_parcels.iter().position(|(of, ..)| *of == from) {
             let (from, parcel, next) = self.exchange.cut_parcels.remove(at);
-            self.run_requests(from, parcel, next);
+            self.run_requests(from, parcel, next, true);
         }
         !self.exchange.has_cut_parcel(from)
     }
@@ -735,7 +751,7 @@ impl LaneState {
     /// Parks a request whose slot is held.
     #[cold]
     fn park_copy(&mut self, from: LaneId, request: &Request, args: Args<'_>) {
-        self.park_or_run(Waiter::Request(from, Parcel::of_one(*request, args)), None);
+        self.park_or_run(Waiter::Request(from, Parcel::of_one(*request, args)));
     }
 
     /// Sends an answered parcel to the lane whose requests it had.
@@ -948,11 +964,23 @@ fn alone(connection: &mut Connection, call: &Call<'_>, options: ExecOptions) -> 
     Parcel::of_one(Request::new(return_to, call.spec, call.routed, options), call.args)
 }
 
-/// Runs a command whose keys are of this lane.
+/// Runs a command whose keys are of this lane, or puts it into the lane's own block if it could overtake another.
 #[inline]
 fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> Dispatched {
     let Call { spec, args, .. } = *call;
-    if spec.flags.intersects(Flags::BLOCKING | Flags::LONG_POLL)
+    let owed = state.clients.connections.running(call.connection).replies.places_waiting();
+    if owed >= state.exchange.mailer.owed_limit()
+        && options.at_replica.is_none()
+        && (call.routed.is_some() || spec.runs_script())
+    {
+        state.forward(call, state.lane, options);
+        let is_in_parts = spec.merge.is_by_key() && has_several_slots(spec, args);
+        if is_in_parts || spec.flags.contains(Flags::BLOCKING) {
+            Dispatched::Done
+        } else {
+            Dispatched::Deferred
+        }
+    } else if spec.flags.intersects(Flags::BLOCKING | Flags::LONG_POLL)
         || options.level != Level::Async
         || writes_through(state.store.classes(), spec, args, options.database)
         || (LaneChecks::of(state).has_locks && state.tasks.touches_held_slot(spec, args))

@@ -95,8 +95,8 @@ pub(super) fn run_alike<'a>(
         let (costs, slots) = (&state.shared.slot_costs, slots[..count].iter().copied());
         state.metrics.stats.slot_sampler().sample_run(costs, taken, slots);
     }
-    // The parts of the client's own lane run within the time that is taken there.
-    if !(is_part(last) && from == state.lane) {
+    // Unordered parts of the client's own lane run within the time that is taken there.
+    if !is_part(last) || from != state.lane || state.exchange.mailer.is_ordered() {
         count_run(state, from, (last, &words[(count - 1) % 2]), (count as u64, taken));
     }
     state.end_access();

@@ -7,16 +7,22 @@ use ringlane_command::{Args, Merge, Reply};
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::ask::{Answer, Answers};
-use ringlane_message::gather::{Gather, Kind, Merger, Recipient, Spread};
+use ringlane_message::gather::{Gather, Kind, Merger, Recipient, SharedRead, Spread};
 use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::merge::{greatest_integer, merge_replies};
+use ringlane_message::returns::Whose;
 use ringlane_resp::Version;
 use ringlane_session::reply::RespReply;
+use ringlane_store::Reads;
 
 use crate::clients::parked::Reason;
+use crate::execute::repeated_reads;
 use crate::lane::state::{LaneClients, LaneCluster, LaneExchange, LaneState};
 use crate::shared::state::Shared;
 use crate::shared::{refused_reply, region_reply};
+
+/// Stands for the connection in the answers for a script.
+const NO_CONNECTION: ConnectionId = ConnectionId { index: u32::MAX, generation: 0 };
 
 impl LaneState {
     /// Takes a lane's answer to a question. If it is only a slice, the lane is asked to go on.
@@ -51,17 +57,20 @@ impl LaneState {
             }
             return;
         }
-        let gather = self.exchange.gathers.remove(index);
+        let mut gather = self.exchange.gathers.remove(index);
+        if repeated_reads::repeat(self, &mut gather) {
+            return;
+        }
         let mut out = self.exchange.mailer.fresh_buffer();
         let from = out.mark();
         match gather.kind {
-            Kind::Replies { merge: Merger::RegionStatus, replies, stretches, whole: _ } => {
+            Kind::Replies { merge: Merger::RegionStatus, replies, stretches, .. } => {
                 let parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
                 let (regions, status) = (&self.config.live.regions, &self.shared.region_status);
                 let mut reply = RespReply::new(&mut out, gather.version);
                 region_reply::write((&replies, &parts), regions, status, &mut reply);
             }
-            Kind::Replies { merge: Merger::RefusedWrites, replies, stretches, whole: _ } => {
+            Kind::Replies { merge: Merger::RefusedWrites, replies, stretches, .. } => {
                 let parts = stretches.into_iter().flatten();
                 refused_reply::write(
                     &replies,
@@ -69,7 +78,7 @@ impl LaneState {
                     &mut RespReply::new(&mut out, gather.version),
                 );
             }
-            Kind::Replies { merge: Merger::Row(merge), replies, stretches, whole: _ } => {
+            Kind::Replies { merge: Merger::Row(merge), replies, stretches, .. } => {
                 let mut parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
                 if merge == Merge::Pick {
                     let weights = key_counts(&self.cluster, &self.shared, parts.len());
@@ -84,10 +93,13 @@ impl LaneState {
                 }
                 self.exchange.mailer.recycle_buffer(replies);
             }
+            Kind::Shared(read) => answer_shared_read(self, read),
             Kind::Scan(scan) => scan.write(gather.version, &mut out),
             Kind::Answers { answers, finish, args } => {
-                let Recipient::Place { connection, .. } = gather.to else {
-                    unreachable!("questions are asked for connections")
+                let connection = if let Recipient::Place { connection, .. } = gather.to {
+                    connection
+                } else {
+                    NO_CONNECTION
                 };
                 let answers = answers.into_iter().flatten().collect();
                 let answers = Answers { connection, args: &args, by_lane: answers };
@@ -128,6 +140,12 @@ impl LaneState {
                 }
             }
             Recipient::Step { coordinator } => self.on_step(coordinator, reply, stretch),
+            Recipient::Script(Whose::Offload(index)) => {
+                self.tasks.offloads.answer_call(index, reply, stretch);
+            }
+            Recipient::Script(Whose::Coordinator(index)) => {
+                self.tasks.coordinators.answer_call(index, reply, stretch);
+            }
             Recipient::Round(round) => {
                 self.storage.caching.on_round_reply(
                     round,
@@ -162,9 +180,29 @@ impl LaneExchange {
         parts: usize,
     ) -> u32 {
         let (merge, replies) = (merge.into(), self.mailer.fresh_buffer());
-        let kind = Kind::Replies { merge, replies, stretches: vec![None; parts], whole: None };
+        let kind = Kind::Replies {
+            merge,
+            replies,
+            stretches: vec![None; parts],
+            whole: None,
+            repeatable: None,
+        };
         self.gathers.insert(Gather { to, version, remaining: parts, kind })
     }
+}
+
+/// Gives the reply of one GET to all that have shared it. The lane of the key has counted one of them as a hit or miss.
+fn answer_shared_read(state: &mut LaneState, SharedRead { places, class, reply }: SharedRead) {
+    let (others, is_miss) =
+        (places.len() as u64 - 1, matches!(&reply.bytes[..], b"$-1\r\n" | b"_\r\n"));
+    let reads =
+        if is_miss { Reads { hits: 0, misses: others } } else { Reads { hits: others, misses: 0 } };
+    state.store.count_hot_reads(class, reads);
+    state.metrics.stats.hot_copy_hits += others;
+    for (connection, sequence) in places {
+        state.fill_place(connection, sequence, &reply, reply.whole());
+    }
+    state.exchange.mailer.recycle_buffer(reply);
 }
 
 /// The weight of each lane in a random choice. The key counts of lanes on other nodes are unknown here.

@@ -30,6 +30,7 @@ pub mod plan;
 mod policies;
 pub mod records;
 pub mod refusals;
+pub mod repeated_reads;
 pub mod replica_reads;
 pub mod rights;
 mod role_check;

@@ -6,7 +6,6 @@ use ringlane_hooks::rule::{self, Rule};
 
 use crate::caching::policy::overtakes_read;
 use crate::execute::call::{Admission, Call, Stop, Target};
-use crate::execute::cold;
 use crate::lane::state::{LaneState, LaneTasks};
 
 /// Parks the connection if its command could overtake an earlier one that has not been answered.
@@ -15,7 +14,13 @@ pub(super) fn keep_order(state: &mut LaneState, call: &Call<'_>) -> Admission {
     let Call { connection: id, spec, target, args, .. } = *call;
     let connection = state.clients.connections.running(id);
     let is_owed = connection.replies.places_waiting() > 0;
-    if overtakes_read(state.store.classes(), spec, args, (&mut connection.late_reads, is_owed))
+    connection.may_be_owed_script &= is_owed;
+    // The messages of a script leave from the lane that runs it.
+    let follows_script = connection.may_be_owed_script
+        && (spec.flags.contains(Flags::PUBLISHES) || state.tasks.may_publish(spec, args));
+    connection.may_be_owed_script |= spec.runs_script() && !state.cluster.is_spread;
+    if follows_script
+        || overtakes_read(state.store.classes(), spec, args, (&mut connection.late_reads, is_owed))
         || is_owed && may_overtake(state, spec, target, args)
     {
         state.clients.connections.running(id).await_replies();
@@ -49,10 +54,34 @@ fn may_overtake(state: &LaneState, spec: &CommandSpec, target: Target, args: Arg
                             | ServeCommand::WaitAof
                     )
                 )
-                || cold::may_overtake_fetch(state, spec)
+                || depends_on_earlier(state, spec)
                 || state.tasks.allows_undeclared_keys(spec, args)
                 || spec.formed_keys(args.len(), |at| args.from(at)[0]) == FormedKeys::Any
         }
+    }
+}
+
+/// Whether a command without keys could tell that an earlier one of its connection still waits for its turn or for the
+/// disk.
+fn depends_on_earlier(state: &LaneState, spec: &CommandSpec) -> bool {
+    let may_wait = state.exchange.mailer.is_ordered() || state.store.may_fetch();
+    match spec.run {
+        Run::Store(_) => may_wait && spec.is_about_scripts(),
+        // Another node may have a cold file even if this one has none.
+        Run::Serve(ServeCommand::Wait | ServeCommand::Watch) => may_wait || state.cluster.is_spread,
+        Run::Serve(
+            ServeCommand::Ping
+            | ServeCommand::Echo
+            | ServeCommand::Multi
+            | ServeCommand::Select
+            | ServeCommand::Region
+            | ServeCommand::With,
+        ) => false,
+        // A pipeline of messages must not wait for itself.
+        Run::Serve(ServeCommand::Publish | ServeCommand::Spublish) => {
+            state.is_alone() && !state.storage.fetches.queues().is_empty()
+        }
+        Run::Serve(_) => may_wait,
     }
 }
 

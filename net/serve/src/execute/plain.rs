@@ -7,22 +7,25 @@ use ringlane_base::{LaneId, Shard};
 use ringlane_cluster_copies::Level;
 use ringlane_command::cold::{ValueUse, value_use};
 use ringlane_command::{Args, CommandSpec, Flags, Reply, RoutedKey};
-use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
 use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::{ConnectionId, Ring};
 use ringlane_message::exec_options::{ExecOptions, Outcome};
+use ringlane_message::gather::{Gather, Gathers, Kind, Recipient, SharedRead};
 use ringlane_message::mailer::Mailer;
 use ringlane_message::notes::Note;
 use ringlane_message::parcel::{Request, ReturnTo};
 use ringlane_message::waits::QueueId;
 use ringlane_session::DataUse;
 use ringlane_session::reply::RespReply;
-use ringlane_store::{Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key, Store, Traces};
+use ringlane_store::{
+    Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key, Reads, Store, Traces,
+};
 
 use crate::access::{check, login};
 use crate::caching::hot_copies::{HotCopies, Read};
 use crate::caching::policy::{bit_of, class_level, overtakes_read, writes_through};
+use crate::caching::shared_reads::Sharing;
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::long_reads::LongReads;
 use crate::clients::role_port;
@@ -212,7 +215,10 @@ impl LaneState {
             store,
             connection,
             stats: &mut self.metrics.stats,
+            owed_limit: self.exchange.mailer.owed_limit(),
+            lane: self.lane,
             mailer: &mut self.exchange.mailer,
+            gathers: &mut self.exchange.gathers,
             key_watchers: &self.watchers.key_watchers,
             options,
             batch,
@@ -246,17 +252,14 @@ impl LaneState {
             let slow_ticks = (here > 0 && ticks >= watch_ticks).then_some(ticks);
             if slow_ticks.is_some() || run.taken() > batch_ticks || end == End::Interrupted {
                 interrupted = Some(Interrupted { command: &rest[done - 1], spec, slow_ticks });
-                break;
             }
-            if end == End::NeedsMore {
+            if interrupted.is_some() || end == End::NeedsMore {
                 break;
             }
         }
         store.set_traces(Traces::default());
         connection.session.commands += (next - from) as u64;
-        if let Some(interrupted) = interrupted {
-            self.apply_side_effects(run, &interrupted);
-        }
+        interrupted.inspect(|it| self.apply_side_effects(run, it));
         next - from
     }
 
@@ -347,7 +350,7 @@ struct Client<'a> {
     /// Set if the client reads from replicas.
     router: Option<Router<'a>>,
     copies: &'a mut HotCopies,
-    /// The lanes below this number may lend hot copies to the client.
+    /// The lanes below this number may lend hot copies to the client, or answer its shared reads.
     lenders: usize,
     /// Whether `needs_dispatch` has to look at each command.
     has_checks: bool,
@@ -356,6 +359,10 @@ struct Client<'a> {
     connection: &'a mut Connection,
     stats: &'a mut LaneStats,
     mailer: &'a mut Mailer,
+    gathers: &'a mut Gathers<LaneState>,
+    lane: LaneId,
+    /// See `Mailer::owed_limit`.
+    owed_limit: usize,
     key_watchers: &'a KeyWatchers,
     options: &'a ExecOptions,
     batch: &'a Batch,
@@ -393,7 +400,9 @@ impl<'a> Client<'a> {
             if self.has_checks && needs_dispatch(store.classes(), command, words, connection) {
                 return before(End::NeedsMore);
             }
-            let mut target = *target;
+            let is_diverted =
+                *target == Target::Here && connection.replies.places_waiting() >= self.owed_limit;
+            let mut target = if is_diverted { Target::Lane(self.lane) } else { *target };
             if let (Some(router), Some(key)) = (&mut self.router, routed) {
                 match router.place_plain(connection, spec, (key.slot, words[1]), store.classes()) {
                     Placement::Usual => {}
@@ -417,7 +426,8 @@ impl<'a> Client<'a> {
                 Target::Here
                     if !(spec.flags.contains(Flags::DENYOOM) && store.refuses_writes()) => {}
                 Target::Lane(lane)
-                    if connection.session.port_kind != PortKind::Lane && lane != LaneId::NOBODY =>
+                    if (is_diverted || connection.session.port_kind != PortKind::Lane)
+                        && lane != LaneId::NOBODY =>
                 {
                     here += u64::from(self.copy_or_forward(lane, (spec, *routed), words));
                     let has_enough = here > 0 && self.connection.replies.len() >= self.longest;
@@ -426,9 +436,7 @@ impl<'a> Client<'a> {
                     }
                     continue;
                 }
-                Target::Here | Target::Lane(_) | Target::Several | Target::Slices => {
-                    return before(End::NeedsMore);
-                }
+                _ => return before(End::NeedsMore),
             }
             if let Some(routed) = routed.filter(|_| self.spread.is_some() && spec.may_replicate()) {
                 // WAIT asks for the replicas of these shards.
@@ -465,7 +473,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Forwards a command, unless a hot copy answers it. Returns true in that case.
+    /// Forwards a command, unless a hot copy or a shared read answers it. Returns true in that case.
     #[inline(always)]
     fn copy_or_forward(
         &mut self,
@@ -478,10 +486,17 @@ impl<'a> Client<'a> {
             && let Some(RoutedKey { slot, hash, .. }) = routed
         {
             let key = Key { bytes: words[1], slot, hash, database: self.options.database };
-            if read_copy((self.copies, self.store, self.mailer), self.connection, lane, &key) {
+            if self.spread.is_none() {
+                if self.share_read(lane, spec, &key) {
+                    return true;
+                }
+            } else if read_copy((self.copies, self.store, self.mailer), self.connection, lane, &key)
+            {
                 self.stats.hot_copy_hits += 1;
                 return true;
             }
+        } else if let Some(key) = routed {
+            self.copies.shared.close(key.hash);
         }
         forward(
             self.mailer,
@@ -492,6 +507,50 @@ impl<'a> Client<'a> {
             words,
         );
         false
+    }
+
+    /// Returns true if a GET has become part of a shared read.
+    #[inline]
+    fn share_read(&mut self, lane: LaneId, spec: &'static CommandSpec, key: &Key<'_>) -> bool {
+        let Self { copies, store, connection, mailer, gathers, options, .. } = self;
+        let open = match copies.shared.read(key, options, mailer.plain_run()) {
+            Sharing::Repeated(open) => open,
+            Sharing::First => return false,
+            Sharing::NotHot => {
+                if copies.sampler.has_become_hot(key) {
+                    copies.shared.add(key);
+                }
+                return false;
+            }
+        };
+        if open.is_none() {
+            let class = store.classes().find(key.bytes);
+            // A read that waits for a lease, an origin or the disk needs its own request.
+            if store.may_fetch()
+                || class.is_some_and(|(_, it)| it.origin.is_some() || it.lease_ms > 0)
+            {
+                return false;
+            }
+            let read = SharedRead {
+                places: Vec::new(),
+                class: class.map(|it| it.0),
+                reply: mailer.fresh_buffer(),
+            };
+            let gather = gathers.insert(Gather {
+                to: Recipient::Nobody,
+                version: options.version,
+                remaining: 1,
+                kind: Kind::Shared(read),
+            });
+            let routed = Some(RoutedKey::new(1, key.slot, key.hash));
+            let request = Request::new(ReturnTo::Part { gather, part: 0 }, spec, routed, **options);
+            mailer.forward(lane, request.sent_by(connection.id), &[request.name, key.bytes]);
+            *open = Some(gather);
+        }
+        if let Some(Kind::Shared(read)) = open.map(|it| &mut gathers.get(it).kind) {
+            read.places.push((connection.id, connection.replies.reserve_place()));
+        }
+        true
     }
 }
 
@@ -593,11 +652,7 @@ fn needs_dispatch(
 
 #[inline]
 fn busy_slots(connection: &Connection) -> u64 {
-    if connection.replies.places_waiting() == 0 || !rule::holds(Rule::CopyKeepsOwnOrder) {
-        0
-    } else {
-        connection.busy_slots
-    }
+    if connection.replies.places_waiting() == 0 { 0 } else { connection.busy_slots }
 }
 
 /// Answers a GET for another lane's key from a hot copy, unless that could overtake an earlier command of its connection.
@@ -610,7 +665,7 @@ fn read_copy(
 ) -> bool {
     match copies.read(key, store.now().steady) {
         Read::Copy(copy) if busy_slots(connection) & bit_of(key.slot) == 0 => {
-            store.count_hot_copy_hit(copy);
+            store.count_hot_reads(copy.class, Reads { hits: 1, misses: 0 });
             let out = connection.replies.reply_target();
             let mark = out.mark();
             let mut reply = RespReply::new(out, connection.session.version);

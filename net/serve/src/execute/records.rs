@@ -52,7 +52,7 @@ impl<'a> Requests<'a> for Reading<'a> {
         to: ReturnTo,
         write: impl FnOnce(&mut ReplyBuffer) -> bool,
     ) -> bool {
-        let is_answered = mailer.records_for(self.from).add_answer(to, write);
+        let is_answered = mailer.answers_for(self.from).add_answer(to, write);
         if is_answered {
             self.pass();
         }
@@ -81,8 +81,8 @@ pub fn deliver_answers(state: &mut LaneState, block: &Block, cursor: &mut Cursor
     }
 }
 
-/// Runs the requests that this lane has addressed to itself, and delivers their answers.
-pub(super) fn run_own(state: &mut LaneState) {
+/// Runs the lane's requests to itself that need no order, and delivers the answers to all its own.
+pub fn run_own(state: &mut LaneState) {
     let (from, mut lookahead) = (state.lane, std::mem::take(&mut state.exchange.own_lookahead));
     while let Some(mut block) = state.exchange.mailer.take_own() {
         let (mut cursor, mut ticks) = (Cursor::default(), clock::ticks());
@@ -97,7 +97,7 @@ pub(super) fn run_own(state: &mut LaneState) {
                 Next::Answer => deliver_answers(state, &block, &mut cursor),
                 Next::Message => {
                     let LaneMessage::Requests(parcel) = block.take_message(&mut cursor) else {
-                        unreachable!("a lane posts no messages to itself");
+                        unreachable!("messages to the lane itself are ordered");
                     };
                     state.run_parcel(from, parcel);
                 }
@@ -122,5 +122,6 @@ fn run_in_parcel(state: &mut LaneState, reading: &mut Reading<'_>) {
         parcel.push(request.named(words[0]), &words[1..], &[]);
         reading.pass();
     }
-    state.run_parcel(from, parcel);
+    let may_cut = reading.block.number > 0;
+    state.run_requests(from, parcel, 0, may_cut);
 }

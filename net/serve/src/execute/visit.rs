@@ -4,7 +4,7 @@
 //! change, errors and timings, key watchers and client tracking. `run` executes the command in between.
 
 use bytes::Bytes;
-use ringlane_base::LaneId;
+use ringlane_base::{LaneId, Now};
 use ringlane_command::lookups::look_up;
 use ringlane_command::{Args, CommandSpec, HandlerLimits};
 use ringlane_io::clock;
@@ -101,16 +101,27 @@ impl LaneState {
         let user = carried_user(self, visit.from, visit.options.user);
         let ran = run(&mut self.store, &mut Host { scripts: &mut self.tasks.scripts, user }, out);
         let begun = std::mem::replace(ticks, clock::ticks());
+        self.end_visit(visit, ran, (out, from), ticks.wrapping_sub(begun));
+        ran
+    }
+
+    /// Ends what `enter` has begun, for a command that took these ticks.
+    #[inline]
+    pub fn end_visit(
+        &mut self,
+        visit: &Visit<'_>,
+        ran: Outcome,
+        reply: (&ReplyBuffer, Mark),
+        ticks: u64,
+    ) {
         if ran == Outcome::Offload {
-            leave_unanswered(&mut self.watchers.tracking, &mut self.store);
-            return ran;
+            return leave_unanswered(&mut self.watchers.tracking, &mut self.store);
         }
         if let (Some(_), Counted::Whole(request)) = (visit.options.user, visit.counted) {
             report_denials(self, visit.from, request.return_to.connection());
         }
-        self.count_run(visit, ran, (out, from), ticks.wrapping_sub(begun));
+        self.count_run(visit, ran, reply, ticks);
         self.leave(visit);
-        ran
     }
 
     /// Counts a command that has been answered, on whichever store it has run. Its answer begins at
@@ -132,8 +143,8 @@ impl LaneState {
             Counted::Part => {
                 let (costs, args) = (&self.shared.slot_costs, visit.args.from(0));
                 self.metrics.stats.slot_sampler().count(costs, visit.spec, ticks, args);
-                // The parts of the client's own lane run within the time that is taken there.
-                if visit.from != self.lane {
+                // Unordered parts of the client's own lane run within the time that is taken there.
+                if visit.from != self.lane || self.exchange.mailer.is_ordered() {
                     self.metrics.stats.add_time(visit.spec, ticks);
                 }
             }
@@ -146,7 +157,7 @@ impl LaneState {
 
     /// Prepares the store for a command. A check whether this lane may write at all belongs here.
     #[inline]
-    fn enter(&mut self, visit: &Visit<'_>) {
+    pub fn enter(&mut self, visit: &Visit<'_>) {
         if !self.watchers.key_watchers.is_held() {
             self.store.begin_command();
         }
@@ -207,12 +218,12 @@ impl LaneState {
     /// Looks up a key for a command whose patterns name it.
     pub fn look_for(
         &mut self,
-        traces: Traces,
+        (traces, now): (Traces, Option<Now>),
         key: &Key<'_>,
         field: Option<&[u8]>,
     ) -> Option<Bytes> {
         self.store.set_traces(traces);
-        let found = look_up(&mut self.store, key, field);
+        let found = self.at_time(now, |state| look_up(&mut state.store, key, field));
         self.end_access(); // The key may have been found to have expired.
         found
     }

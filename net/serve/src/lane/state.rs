@@ -12,6 +12,7 @@ use std::sync::{Arc, Once};
 use ringlane_base::{LaneId, Now, Owners, SLOT_COUNT, Shard, Slot};
 use ringlane_cluster_copies::stream::Stream;
 use ringlane_command::{CommandError, HandlerLimits};
+use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::clock;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
@@ -173,8 +174,10 @@ pub(crate) struct LaneExchange {
     pub own_scans: VecDeque<u32>,
     /// Reused for the keys that this lane owns of a command with several.
     pub own_lookahead: crate::execute::lookahead::Lookahead,
-    /// Relays that this lane has passed on since it last published its watermarks.
+    /// Relays that this lane has passed on since it last sent its blocks.
     pub relayed: Taken,
+    /// The lane has stopped within a sequence number, and perhaps between two parts of a command.
+    pub is_half_run: bool,
 }
 
 /// The commands that take more than one step, and the slots that they hold.
@@ -377,6 +380,7 @@ impl LaneState {
                 cut_parcels: Vec::new(),
                 own_lookahead: crate::execute::lookahead::Lookahead::default(),
                 relayed: Taken::default(),
+                is_half_run: false,
             },
             tasks: LaneTasks {
                 coordinators: Coordinators::default(),
@@ -460,6 +464,22 @@ impl LaneState {
         self.shared.lanes() == 1 && !self.cluster.is_spread
     }
 
+    /// Does some work of a transaction or script at the time of its beginning, if it has begun.
+    #[inline]
+    pub fn at_time<T>(&mut self, now: Option<Now>, work: impl FnOnce(&mut Self) -> T) -> T {
+        let now = now.filter(|_| rule::holds(Rule::OneTime)).unwrap_or(self.store.now());
+        let present = self.store.replace_now(now);
+        let result = work(self);
+        self.store.replace_now(present);
+        result
+    }
+
+    /// Whether work for this lane may begin at once, for a connection that is owed no reply. Otherwise it is posted.
+    #[inline]
+    pub fn may_begin_at(&self, lane: LaneId) -> bool {
+        lane == self.lane && self.exchange.mailer.owed_limit() > 0
+    }
+
     /// Takes over the settings and the layout if they have changed, and the memory that the controller allows.
     pub fn refresh_settings(&mut self) {
         // This comes first, so that the users below are at least as new as the permission.
@@ -470,6 +490,7 @@ impl LaneState {
             self.cluster.is_spread = is_spread;
             self.store.set_every_slot(self.is_alone());
             self.tasks.slot_access.set_alone(self.is_alone());
+            self.exchange.mailer.set_ordered(self.shared.lanes() > 1 && !is_spread);
             self.config.live_version = version;
             let before = std::mem::replace(&mut self.config.live, self.config.settings.live());
             if !Arc::ptr_eq(&before.users, &self.config.live.users) {
@@ -504,6 +525,7 @@ impl LaneState {
                     slice_ticks: self.config.slice_ticks(),
                 },
                 memory_bytes_max: self.config.live.script_memory_bytes,
+                may_borrow: !self.config.live.is_script_memory_strict,
                 undeclared: self.config.live.script_allow_undeclared_keys
                     && !self.cluster.is_spread,
             });

@@ -57,11 +57,13 @@ use crate::clients::role_port;
 use crate::disk::waits::HeldSend;
 use crate::documents::barrier;
 use crate::execute::batch::Batch;
+use crate::execute::repeated_reads;
 use crate::execute::unfinished::Unfinished;
 use crate::lane::state::LaneState;
 use crate::memory::budget;
 use crate::memory::connections::SMALL_BYTES;
 use crate::metrics::stats::TURN_US_MAX;
+use crate::multi::coordinator::slots;
 use crate::nodes::work::Work;
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::inbox::Message;
@@ -163,8 +165,9 @@ impl Lane {
         state: LaneState,
         ring: Ring,
         listeners: Listeners,
-        peers: Vec<Option<Peer>>,
+        mut peers: Vec<Option<Peer>>,
     ) -> std::io::Result<Self> {
+        blocks::add_own_mailbox(&mut peers, state.lane);
         let doorbell = Arc::new(rustix::event::eventfd(
             0,
             rustix::event::EventfdFlags::NONBLOCK | rustix::event::EventfdFlags::CLOEXEC,
@@ -370,12 +373,15 @@ impl Lane {
             self.free_receive_buffers();
             return self.read_links(false);
         }
-        // If clients receive pushes, messages are read first, so that a batch need not wait at the push barrier for
-        // messages that have already arrived.
-        let messages_first = self.state.watchers.has_push_clients();
+        self.note_input();
+        // Messages that have arrived would keep a batch from running at once, or hold it at the push barrier.
+        let has_push_clients = self.state.watchers.has_push_clients();
+        let messages_first = has_push_clients || self.state.exchange.mailer.is_ordered();
         loop {
             if messages_first {
                 self.read_messages();
+            }
+            if has_push_clients {
                 self.state.send_invalidations();
             }
             let batch_was_empty = self.is_stream_congested() || !self.run_batch();
@@ -611,7 +617,7 @@ impl Lane {
     /// Handles a message from a lane of this node or of another node.
     fn handle_message(&mut self, Envelope { from, message }: Envelope) {
         match message {
-            LaneMessage::Requests(parcel) => self.state.run_parcel(from, parcel),
+            LaneMessage::Requests(parcel) => self.state.run_requests(from, parcel, 0, true),
             LaneMessage::Answers(parcel) => self.state.on_answers(parcel),
             LaneMessage::Adopt(migrant) => self.adopt(migrant.socket, migrant.session),
             LaneMessage::Late(return_to) => self.state.expect_late(return_to),
@@ -624,18 +630,18 @@ impl Lane {
             LaneMessage::Unblock { connection, sequence, how } => {
                 self.state.on_unblock(from, connection, sequence, how);
             }
-            LaneMessage::Lock(request) => self.state.on_lock_request(from, request, 0),
+            LaneMessage::Lock(request) => self.state.on_lock_request(from, request),
+            LaneMessage::MakeWay => slots::make_way(&mut self.state),
+            LaneMessage::MetPermit(gather) => {
+                repeated_reads::mark(&mut self.state.exchange.gathers, gather);
+            }
             LaneMessage::Grant(grant) => self.state.on_grant(*grant),
             LaneMessage::Release(release) => self.state.on_release(*release),
             LaneMessage::Permit(holder) => self.state.take_permit(holder),
             LaneMessage::LookUp(asked) => self.state.on_look_up(from, asked),
             LaneMessage::LookedUp(asked) => self.state.on_looked_up(from, asked),
-            LaneMessage::RemoteTransaction(remote_transaction) => {
-                self.state.on_remote_transaction(from, remote_transaction);
-            }
-            LaneMessage::RemoteTransactionDone(remote_transaction) => {
-                self.state.remote_transaction_done(*remote_transaction);
-            }
+            LaneMessage::RemoteTransaction(sent) => self.state.on_remote_transaction(from, sent),
+            LaneMessage::RemoteTransactionDone(done) => self.state.remote_transaction_done(*done),
             LaneMessage::NotHome(parcel, returned) => {
                 self.state.on_not_home(Work::Request(parcel), returned);
             }

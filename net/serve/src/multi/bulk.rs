@@ -16,7 +16,7 @@ use ringlane_hooks::threshold::Threshold;
 use ringlane_io::clock;
 use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
-use ringlane_locks::{Next, SlotAcquire, WIDE_SLOTS_MIN, slots_by_lane};
+use ringlane_locks::{Next, SlotAcquire, slots_by_lane};
 use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
 use ringlane_message::merge::Merged;
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
@@ -37,6 +37,7 @@ use crate::multi::bulk_check::BulkCheck;
 use crate::multi::bulk_commands::{BulkCommand, SLICE_BYTES_MAX, Stage, Survey, step_of};
 use crate::multi::bulk_replies::has_piece;
 use crate::multi::coordinator::coordinators::Coordinator;
+use crate::multi::coordinator::slots;
 use crate::shared::state::full_classes;
 
 /// Keys of the first slice; later ones are as many as take about `SLICE_US`.
@@ -75,7 +76,8 @@ impl LaneState {
             survey: Survey::default(),
             slice_keys: SLICE_KEYS_FIRST.get(),
             groups: Vec::new(),
-            slot_acquire: SlotAcquire::new(0, false),
+            granted: Vec::new(),
+            slot_acquire: SlotAcquire::new(0, 0),
             parts: ReplyBuffer::default(),
             stretches: Vec::new(),
             remaining: 0,
@@ -203,7 +205,7 @@ impl LaneState {
         }
         bulk.groups = slots_by_lane(&self.cluster.owners, set.iter());
         let slots: usize = bulk.groups.iter().map(|(_, slots)| slots.len()).sum();
-        bulk.slot_acquire = SlotAcquire::new(bulk.groups.len(), slots >= WIDE_SLOTS_MIN.get());
+        bulk.slot_acquire = SlotAcquire::new(bulk.groups.len(), slots);
         bulk.stage = Stage::Waiting;
         self.tasks.bulk_commands.under_way.put(index, bulk);
         self.lock_for_bulk(index);
@@ -217,11 +219,11 @@ impl LaneState {
         release_or_end(self, index, bulk);
     }
 
-    /// Asks the next lane for its slots. When all have granted theirs, the pairs are written.
+    /// Asks the lanes for their slots. When all have granted theirs, the pairs are written.
     fn lock_for_bulk(&mut self, index: u32) {
         let bulk = self.tasks.bulk_commands.under_way.get(index);
-        let (group, ask) = match bulk.slot_acquire.next() {
-            Next::Ask(group, ask) => (group, ask),
+        let ask = match bulk.slot_acquire.next() {
+            Next::Ask(ask) => ask,
             Next::Permit
                 if self.shared.permit.take_or_wait((self.lane, Holder::BulkCommand(index))) =>
             {
@@ -233,15 +235,14 @@ impl LaneState {
                 return self.tasks.bulk_commands.due.push_back(index);
             }
         };
-        let (lane, slots) = &bulk.groups[group];
-        let (lane, slots) = (*lane, slots.clone());
         let has_permit = bulk.slot_acquire.has_permit();
-        let request = LockRequest::of_entries(Holder::BulkCommand(index), KeyList::default());
-        let request = LockRequest { ask, slots, has_permit, ..request };
-        if lane == self.lane {
-            self.on_lock_request(lane, Box::new(request), 0);
-        } else {
-            self.exchange.mailer.post(lane, LaneMessage::Lock(Box::new(request)));
+        for (group, (lane, slots)) in bulk.groups.clone().into_iter().enumerate() {
+            let request = LockRequest::of_entries(Holder::BulkCommand(index), KeyList::default());
+            slots::ask(
+                self,
+                lane,
+                Box::new(LockRequest { group, ask, slots, has_permit, ..request }),
+            );
         }
     }
 
@@ -252,12 +253,18 @@ impl LaneState {
     }
 
     /// Takes a lane's answer to a request for its slots.
-    pub fn on_bulk_grant(&mut self, index: u32, answer: Answer) {
+    pub fn on_bulk_grant(&mut self, index: u32, group: usize, answer: Answer) {
         let bulk = self.tasks.bulk_commands.under_way.get(index);
-        let back = bulk.slot_acquire.answered(answer);
-        let back = bulk.groups[back].to_vec();
-        self.give_back(back);
-        self.lock_for_bulk(index);
+        bulk.granted.extend((answer == Answer::Taken).then_some(group));
+        let (gives_way, awaits_answers) =
+            (bulk.slot_acquire.answered(answer), bulk.slot_acquire.awaits_answers());
+        if gives_way {
+            let back = bulk.granted.drain(..).map(|group| bulk.groups[group].clone()).collect();
+            self.give_back(back);
+        }
+        if !awaits_answers {
+            self.lock_for_bulk(index);
+        }
     }
 
     /// Sends one request a key, to the lane of each, with what belongs to the key.
@@ -266,6 +273,7 @@ impl LaneState {
         bulk.stretches.resize(slice.len(), None);
         let slots = slice.clone().map(|number| Slot::of(bulk.key(number)));
         self.note_written(bulk.connection, bulk.spec, slots);
+        let is_ordered = self.exchange.mailer.is_ordered() && bulk.options.at_replica.is_none();
         let mut local = Box::<Parcel>::default();
         for (part, number) in slice.enumerate() {
             let key = bulk.key(number);
@@ -277,7 +285,7 @@ impl LaneState {
             let lane = self.cluster.owners.lane_of(key_of.slot);
             let (mut args, mut blobs) = (Vec::new(), Vec::new());
             bulk.add_words(number, &mut args, &mut blobs);
-            if lane == self.lane {
+            if lane == self.lane && !is_ordered {
                 local.push(request, &args, &blobs);
             } else {
                 self.request(lane, request, &args, &blobs);
@@ -465,7 +473,7 @@ fn pack(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>, mut parts
     state.tasks.bulk_commands.under_way.put(index, bulk);
     let transaction = Box::new(RemoteTransaction::new(coordinator, None, parts));
     let lane = state.cluster.owners.lane_of(slot);
-    if lane == state.lane {
+    if state.may_begin_at(lane) {
         state.on_remote_transaction(lane, transaction);
     } else if state.cluster.is_spread {
         state.send_remote_transaction(lane, transaction);

@@ -40,7 +40,7 @@ pub(super) enum Stage {
     Merging(Box<Parcel>),
     /// The reply is complete.
     Answered,
-    /// Lane after lane is asked for the slots, or the owner of the only slot has the transaction.
+    /// The lanes have been asked for the slots, or the owner of the only slot has the transaction.
     Waiting,
     /// It holds all its slots, and can still be refused.
     Locked,
@@ -76,6 +76,8 @@ pub(super) struct BulkCommand {
     /// The slots that the command holds, ascending by lane.
     pub(super) groups: Vec<(LaneId, Vec<Slot>)>,
     pub(super) slot_acquire: SlotAcquire,
+    /// The groups whose slots it has got.
+    pub(super) granted: Vec<usize>,
     /// The answers of the present slice, and how many parts are still to come.
     pub(super) parts: ReplyBuffer,
     pub(super) stretches: Vec<Option<Stretch>>,

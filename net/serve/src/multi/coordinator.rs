@@ -37,7 +37,6 @@ use self::groups::Group;
 use self::scratch::Segment;
 use crate::access::waiting;
 use crate::clients::parked::Reason;
-use crate::cold::grant_holds::ColdGrant;
 use crate::execute::call::{Call, Dispatched, Target};
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
@@ -105,7 +104,7 @@ impl LaneState {
         } else if coordinator.heavy.is_none() {
             self.make_groups(&mut coordinator, watched);
         }
-        coordinator.begin_slot_acquire(&mut self.tasks.coordinators.contention);
+        coordinator.begin_slot_acquire();
         let index = self.tasks.coordinators.under_way.insert(coordinator);
         self.advance_coordinator(index);
     }
@@ -149,11 +148,22 @@ impl LaneState {
 
     /// Takes step after step, until the command must wait or has ended.
     fn advance_coordinator(&mut self, index: u32) {
+        // The commands that wait for its keys here go on only when it has posted its messages.
+        let defers = self.tasks.coordinators.under_way.get(index).serves
+            && rule::holds(Rule::PublishWithRelease)
+            && self.tasks.locks.begin_resuming();
+        self.take_steps(index);
+        if defers {
+            self.tasks.locks.end_resuming();
+            self.resume_lock_waiters();
+        }
+    }
+
+    fn take_steps(&mut self, index: u32) {
         let begun = clock::ticks();
         loop {
             let coordinator = self.tasks.coordinators.under_way.get(index);
-            let next =
-                if coordinator.touched { Next::Taken } else { coordinator.slot_acquire.next() };
+            let next = coordinator.slot_acquire.next();
             if next == Next::Permit {
                 if !self.shared.permit.take_or_wait((self.lane, Holder::Coordinator(index))) {
                     return;
@@ -161,7 +171,7 @@ impl LaneState {
                 coordinator.slot_acquire.permit();
                 continue;
             }
-            if let Next::Ask(_, ask) = next {
+            if let Next::Ask(ask) = next {
                 return ask_lanes(self, index, ask);
             }
             match self.take_turn(index) {
@@ -207,7 +217,7 @@ impl LaneState {
             || refuse_if_forbidden(self, coordinator)
             || refuse_if_full(self, coordinator)
         {
-            self.give_up(coordinator);
+            self.release(coordinator);
             return Progress::Ended;
         }
         if let Some(number) = coordinator.number.filter(|_| coordinator.steps_back()) {
@@ -219,6 +229,8 @@ impl LaneState {
             write_pairs(self, coordinator);
             return Progress::Ended;
         }
+        coordinator.note_time(self.store.now());
+        coordinator.has_begun = coordinator.heavy.as_ref().is_none_or(|it| it.survey.ended);
         if let Some(progress) = self.step_shares(index, coordinator) {
             return progress;
         }
@@ -269,17 +281,6 @@ impl LaneState {
         }
     }
 
-    /// Gives up because a watched key was touched, a right was lost or memory is full: locked slots become free,
-    /// unchanged, and lanes that were not asked yet forget their marks.
-    fn give_up(&mut self, coordinator: &mut Coordinator) {
-        let rest = coordinator.groups.split_off(coordinator.slot_acquire.taken().end);
-        self.release(coordinator);
-        let Some(watch) = coordinator.watch else { return };
-        for group in rest {
-            self.post_unwatch(group.lane, watch);
-        }
-    }
-
     /// Ends the client's marks, which the lanes have only looked at so far.
     fn end_watch(&mut self, coordinator: &Coordinator) {
         let Some(watch) = coordinator.watch else { return };
@@ -304,14 +305,14 @@ impl LaneState {
     pub fn release_to_wait(
         &mut self,
         coordinator: &mut Coordinator,
-        (number, needs_keys): (Number, bool),
+        (number, needs_keys, is_pop): (Number, bool, bool),
         keys: &[(Slot, Named)],
     ) {
         let steps_back = coordinator.steps_back();
         self.release_groups(coordinator, |state, lane| {
             let here = keys.iter().filter(|(slot, _)| state.cluster.owners.lane_of(*slot) == lane);
             let keys = here.map(|(_, key)| key.clone()).collect();
-            let waits = Waits { coordinator_lane: state.lane, number, needs_keys, keys };
+            let waits = Waits { coordinator_lane: state.lane, number, needs_keys, is_pop, keys };
             Some(if steps_back {
                 Attempted::SteppedBack(waits)
             } else {
@@ -450,44 +451,33 @@ enum Progress {
     Blocked,
 }
 
-/// Asks the lanes of the next round for their slots or keys.
+/// Asks all lanes of a command for their slots or keys.
 fn ask_lanes(state: &mut LaneState, index: u32, ask: Ask) {
-    let (coordinator, mut own) = (state.tasks.coordinators.under_way.get(index), None);
-    for group in coordinator.slot_acquire.begin_round() {
-        let (lane, request) = coordinator.lock_request(index, group, ask);
-        if lane == state.lane {
-            own = Some(request);
-        } else {
-            state.exchange.mailer.post(lane, LaneMessage::Lock(request));
-        }
-    }
-    // This comes last, because `on_grant` may follow at once.
-    if let Some(request) = own {
-        state.on_lock_request(state.lane, request, 0);
+    for group in 0..state.tasks.coordinators.under_way.get(index).groups.len() {
+        let (lane, request) =
+            state.tasks.coordinators.under_way.get(index).lock_request(index, group, ask);
+        slots::ask(state, lane, request);
     }
 }
 
 /// Fetches the entries of a group whose slots are locked. Returns false if they will come with a grant.
 fn fetch_entries(state: &mut LaneState, index: u32, group: usize) -> bool {
-    let Group { lane, keys, .. } = &mut state.tasks.coordinators.under_way.get(index).groups[group];
+    let coordinator = state.tasks.coordinators.under_way.get(index);
+    let (now, Group { lane, keys, .. }) =
+        (coordinator.fixed_time(), &mut coordinator.groups[group]);
     if keys.is_empty() {
         return true;
     }
     let (lane, mut keys) = (*lane, std::mem::take(keys));
-    if lane == state.lane && !ColdGrant::is_needed(&mut state.store, &keys) {
-        grants::export_entries(state, &mut keys);
+    if lane == state.lane && !grants::needs_disk(state, &keys, now) {
+        grants::export_entries(state, &mut keys, now);
         let coordinator = state.tasks.coordinators.under_way.get(index);
         coordinator.groups[group].keys = keys;
         coordinator.listens |= state.store.listening();
         return true;
     }
     let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
-    let request = Box::new(LockRequest { group, ..request });
-    if lane == state.lane {
-        state.on_lock_request(lane, request, 0);
-    } else {
-        state.exchange.mailer.post(lane, LaneMessage::Lock(request));
-    }
+    slots::ask(state, lane, Box::new(LockRequest { group, now, ..request }));
     false
 }
 

@@ -65,6 +65,7 @@ pub struct Transaction {
     needs_memory: bool,
     /// Some of the commands are about the connection or the server.
     pub(super) serves: bool,
+    pub(super) publishes: bool,
     pub(super) scripts: bool,
     /// How many keys the commands name.
     keys: usize,
@@ -90,6 +91,7 @@ impl Transaction {
             goes_through_all: false,
             needs_memory: false,
             serves: false,
+            publishes: false,
             scripts: false,
             keys: 0,
             wide: false,
@@ -151,6 +153,7 @@ impl Transaction {
         let Call { spec, target, routed, args, .. } = *call;
         self.keys += spec.keys_of(args).len();
         self.scripts |= spec.runs_script();
+        self.publishes |= spec.flags.contains(Flags::PUBLISHES);
         self.needs_memory |= spec.flags.contains(Flags::DENYOOM);
         match spec.run {
             Run::Serve(_) => self.serves = true,

@@ -45,7 +45,9 @@ impl LaneState {
                 self.scan_slice(gather);
             }
             // A step must not be answered before it has begun.
-            Recipient::Step { .. } => self.exchange.own_scans.push_back(gather),
+            Recipient::Step { .. } | Recipient::Script(_) => {
+                self.exchange.own_scans.push_back(gather);
+            }
         }
     }
 

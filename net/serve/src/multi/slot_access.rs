@@ -57,7 +57,8 @@ impl SlotAccess for LaneSlotAccess {
     }
 
     fn is_free(&self, slot: Slot) -> bool {
-        self.owners.borrow().lane_of(slot) == self.lane && !self.held.contains(slot)
+        self.held.note_late_take();
+        self.owners.borrow().lane_of(slot) == self.lane && self.held.is_free(slot)
     }
 
     fn is_all_free(&self) -> bool {

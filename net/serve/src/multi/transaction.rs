@@ -8,6 +8,7 @@ use bytes::Bytes;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, ServeCommand};
+use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
 use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
@@ -146,10 +147,7 @@ impl LaneState {
         // A change of whole databases enters the stream for all lanes, so it needs the locks of all.
         let locks_all = transaction.on_databases && self.cluster.stream.is_on();
         let lane_alone = (connection.session.port_kind == PortKind::Lane || alone) && !locks_all;
-        let lane = match lanes {
-            Lanes::One(lane) => lane,
-            Lanes::None | Lanes::Several => self.lane,
-        };
+        let lane = if let Lanes::One(lane) = lanes { lane } else { self.lane };
         let of_one_lane = lane_alone || lanes != Lanes::Several;
         let in_place = if transaction.on_databases {
             lane_alone && !transaction.goes_through_all && !self.cluster.stream.is_recording()
@@ -158,7 +156,7 @@ impl LaneState {
         };
         let has_undeclared_keys =
             transaction.scripts && self.tasks.any_allows_undeclared_keys(&transaction.commands);
-        let in_place = in_place && !has_undeclared_keys;
+        let in_place = in_place && !has_undeclared_keys && self.may_begin_at(self.lane);
         if in_place && !self.tasks.locks.any() && !transaction.serves && !transaction.is_heavy() {
             if watch.is_some_and(|watch| self.unwatch(watch)) {
                 self.metrics.stats.transactions_touched += 1;
@@ -181,7 +179,12 @@ impl LaneState {
         if has_undeclared_keys {
             coordinator.allow_undeclared_keys();
         }
+        // Its messages leave from this lane, so its keys must stay locked until then.
+        let publishes = transaction.publishes
+            && (lane != self.lane || transaction.scripts)
+            && rule::holds(Rule::PublishWithRelease);
         if transaction.on_databases
+            || publishes
             || !of_one_lane
             || coordinator.heavy.is_some()
             || has_undeclared_keys
@@ -191,7 +194,7 @@ impl LaneState {
         let commands = std::mem::take(&mut coordinator.commands);
         let coordinator = self.tasks.coordinators.under_way.insert(coordinator);
         let remote_transaction = Box::new(RemoteTransaction::new(coordinator, watch, commands));
-        if lane == self.lane {
+        if self.may_begin_at(lane) {
             self.on_remote_transaction(lane, remote_transaction);
         } else {
             self.exchange.mailer.post(lane, LaneMessage::RemoteTransaction(remote_transaction));
@@ -349,7 +352,7 @@ impl LaneState {
         {
             self.turn_away(from, Work::RemoteTransaction(remote_transaction));
         } else {
-            self.park_or_run(Waiter::RemoteTransaction(from, remote_transaction), None);
+            self.park_or_run(Waiter::RemoteTransaction(from, remote_transaction));
         }
     }
 
@@ -565,8 +568,13 @@ impl LaneState {
             stats.transactions_touched += u64::from(coordinator.touched);
             stats.transactions_executed += u64::from(!coordinator.touched);
         }
-        // The client has gone: commands about its connection mean nothing any more.
-        let Some(connection) = self.clients.connections.get(id) else { return };
+        let Some(connection) = self.clients.connections.get(id) else {
+            // The client has gone: commands about its connection mean nothing any more.
+            return coordinator
+                .published
+                .into_iter()
+                .for_each(|(_, it)| self.publish_for_script(it));
+        };
         let commands = &coordinator.commands.requests;
         let mut out = ReplyBuffer::default();
         let mut reply = RespReply::new(&mut out, connection.session.version);
@@ -597,7 +605,11 @@ impl LaneState {
         let Some(connection) = self.clients.connections.get(id) else { return };
         connection.replies.begin_group(sequence);
         let mut stretches = coordinator.stretches.iter();
-        for request in &coordinator.commands.requests {
+        let mut published = coordinator.published.iter().peekable();
+        for (position, request) in coordinator.commands.requests.iter().enumerate() {
+            while let Some((_, message)) = published.next_if(|(of, _)| *of == position) {
+                self.publish_for_script(message.clone());
+            }
             match request.spec.run {
                 Run::Store(_) => {
                     let stretch = stretches.next().expect("one for each command on data");
@@ -663,7 +675,7 @@ impl LaneState {
             }
         }
         if let [(lane, _)] = requests[..]
-            && lane == self.lane
+            && self.may_begin_at(lane)
             && !self.tasks.locks.any()
         {
             self.watch(watch, (lane, id), database, keys.iter().copied());
@@ -679,7 +691,7 @@ impl LaneState {
         for (lane, keys) in requests {
             let request =
                 Box::new(WatchRequest { gather, connection: id, id: watch, database, keys });
-            if lane == self.lane {
+            if lane == self.lane && !self.exchange.mailer.is_ordered() {
                 self.on_watch_request(lane, request);
             } else {
                 self.exchange.mailer.post(lane, LaneMessage::Watch(request));
@@ -690,7 +702,7 @@ impl LaneState {
     /// Watches keys of this lane for a client. If a command holds the slot of one, they are watched
     /// once it has made its changes.
     pub fn on_watch_request(&mut self, from: LaneId, request: Box<WatchRequest>) {
-        self.park_or_run(Waiter::Watch(from, request), None);
+        self.park_or_run(Waiter::Watch(from, request));
     }
 
     pub(super) fn watch_free_keys(&mut self, from: LaneId, request: &WatchRequest) {

@@ -117,7 +117,13 @@ mod tests {
         let (spec, options) = (parcel(&[(1, "DBSIZE")]).requests[0].spec, ExecOptions::default());
         let whole = Some(Box::new(Spread { to, spec, options, args: Vec::new(), since: None }));
         let (replies, stretches) = (ReplyBuffer::default(), vec![None; 2]);
-        let kind = Kind::Replies { merge: Merge::Single.into(), replies, stretches, whole };
+        let kind = Kind::Replies {
+            repeatable: None,
+            merge: Merge::Single.into(),
+            replies,
+            stretches,
+            whole,
+        };
         let mut gathers = Gathers::<()>::default();
         let gather = gathers.insert(Gather { to, version: Version::Resp2, remaining: 2, kind });
         let [first, second] = [0, 1].map(|part| {

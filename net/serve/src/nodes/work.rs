@@ -110,7 +110,9 @@ impl Work {
 pub fn client_of(recipient: Recipient) -> Option<ConnectionId> {
     match recipient {
         Recipient::Place { connection, .. } => Some(connection),
-        Recipient::Step { .. } | Recipient::Round(_) | Recipient::Nobody => None,
+        Recipient::Step { .. } | Recipient::Script(_) | Recipient::Round(_) | Recipient::Nobody => {
+            None
+        }
     }
 }
 

@@ -6,7 +6,6 @@
 use ringlane_base::{LaneId, Now};
 use ringlane_command::cold::{Availability, TOO_MUCH_COLD_DATA};
 use ringlane_command::{Args, CommandError, Flags, FormedKeys, Lookups, Run};
-use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
 use ringlane_io::reply_buffer::Stretch;
 use ringlane_io::ring::ConnectionId;
@@ -39,6 +38,8 @@ enum Slice {
     More,
     /// Cold values are being fetched.
     Fetches,
+    /// The lanes are being asked for the script's call.
+    Asks,
     /// The next command goes to the helpers.
     CheckedOut(Box<Order>),
     /// The script turns to keys of other lanes, or needs the permit.
@@ -52,6 +53,7 @@ impl LaneState {
     #[cold]
     pub fn begin_offload(&mut self, offload: Offload) {
         let mut offload = Box::new(offload);
+        offload.now = self.store.now();
         offload.script = self.tasks.scripts.take_paused().map(ScriptOffload::new);
         let commands = &offload.commands;
         let all = commands.requests.iter().any(|it| commands.formed_keys(it) == FormedKeys::Any);
@@ -95,6 +97,7 @@ impl LaneState {
                 self.tasks.offloads.under_way.put(index, offload);
                 self.tasks.offloads.due.push_back(index);
             }
+            Slice::Asks => self.tasks.offloads.under_way.put(index, offload),
             Slice::Fetches => {
                 self.storage
                     .fetches
@@ -118,7 +121,7 @@ impl LaneState {
         let writer = offload.commands.writer(offload.from);
         // A transaction was held to the memory limit at EXEC, as a whole.
         let slice = self.visit_as_one(writer, !offload.is_request(), |state| {
-            state.run_until(index, &mut offload)
+            state.at_time(Some(offload.now), |state| state.run_until(index, &mut offload))
         });
         self.continue_offload(index, offload, slice);
     }
@@ -206,27 +209,34 @@ impl LaneState {
         request: &Request,
     ) -> Outcome {
         let Offload { from, commands, replies, script: paused, .. } = offload;
-        let mut slices = Slices::new();
-        commands.slices(request, &mut slices);
-        let args = Args::new(&slices, &commands.blobs);
-        let visit = Visit::of(*from, request, args, self.config.handler_limits);
+        // A script may have thousands of slices, so until its end only its first key is listed, which names its shard.
+        let has_keys = commands.argument(request, 1) != b"0";
+        let key = if has_keys { commands.argument(request, 2) } else { b"" };
+        let first = [*request.name, b"", if has_keys { b"1" } else { b"0" }, key];
+        let visit = Visit::of(*from, request, Args::new(&first, &[]), self.config.handler_limits);
         let ExecOptions { version, limits, .. } = visit.options;
-        let mut begun = script.begun_unpaused();
-        self.visit_store(&visit, (replies, &mut begun), |store, host, out| {
-            let ran = script.resume(host.scripts, (store, limits), version, out);
-            ran.unwrap_or_else(|script| {
-                *paused = Some(script);
-                Outcome::Offload
-            })
-        })
+        let (begun, start) = (script.begun_unpaused(), replies.mark());
+        self.enter(&visit);
+        let ran =
+            script.resume(&mut self.tasks.scripts, (&mut self.store, limits), version, replies);
+        let ran = ran.unwrap_or_else(|script| {
+            *paused = Some(script);
+            Outcome::Offload
+        });
+        let mut slices = Slices::new();
+        if ran != Outcome::Offload {
+            commands.slices(request, &mut slices);
+        }
+        let visit = Visit { args: Args::new(&slices, &commands.blobs), ..visit };
+        self.end_visit(&visit, ran, (replies, start), clock::ticks().wrapping_sub(begun));
+        ran
     }
 
     /// Takes the slots that the script has touched since it was last paused.
     fn hold_touched(&mut self, offload: &mut Offload) {
-        let mut touched = offload.newly_touched(self.cluster.owners.slots_of(self.lane));
-        if offload.is_share() && rule::holds(Rule::ShareUsesHeldSlots) {
-            touched.retain(|slot| !self.tasks.locks.holds(*slot));
-        }
+        let mut touched = offload.take_touched(self.cluster.owners.slots_of(self.lane));
+        // A script touches no slot of another command, so those that are held are its own.
+        touched.retain(|slot| !self.tasks.locks.holds(*slot));
         if touched.is_empty() {
             return;
         }
@@ -237,7 +247,6 @@ impl LaneState {
             self.store.revoke_hot_copies_in(*slot);
         }
         offload.slots.extend(touched);
-        offload.slots.sort_unstable();
     }
 
     /// Decides how a paused script goes on: with its next slice, or once a helper has run the
@@ -258,6 +267,9 @@ impl LaneState {
             // name.
             script.on_answer(Err(CHANGED), 0);
             return Slice::More;
+        }
+        if self.ask_for_script(Whose::Offload(index), script) {
+            return Slice::Asks;
         }
         let own = offload.commands.requests[offload.next];
         let Some((mut order, commands)) =
@@ -341,7 +353,7 @@ impl LaneState {
                 return Ok(false);
             }
             let bytes = cold_bytes(&mut self.store, &key);
-            let found = self.look_for(request.traces, &key, field.map(|field| &field[..]));
+            let found = self.look_for((request.traces, None), &key, field.map(|field| &field[..]));
             lookups.push(found);
             lookups.count_cold(bytes, self.config.handler_limits);
         }
@@ -504,11 +516,9 @@ impl LaneState {
 impl LaneTasks {
     /// Begins this lane's share of a transaction, which holds all the slots itself.
     pub fn begin_share(&mut self, from: LaneId, remote_transaction: Box<RemoteTransaction>) {
-        let index = self.offloads.under_way.insert(Box::new(Offload::of_remote_transaction(
-            from,
-            remote_transaction,
-            0,
-        )));
+        let mut offload = Box::new(Offload::of_remote_transaction(from, remote_transaction, 0));
+        offload.now = offload.commands.now.take().expect("its transaction has begun");
+        let index = self.offloads.under_way.insert(offload);
         self.offloads.due.push_back(index);
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use ringlane_base::{LaneId, Slot};
+use ringlane_base::{LaneId, Now, Slot};
 use ringlane_command::{Flags, Lookups};
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
@@ -21,7 +21,7 @@ use crate::cold::grant_holds::export;
 use crate::cold::hold::Hold;
 use crate::execute::held::Held;
 use crate::offload::helpers::{OffloadHelpers, Order, Surroundings};
-use crate::offload::scripts::ScriptOffload;
+use crate::offload::scripts::{ScriptOffload, tape_of};
 
 /// Where the answer of an offloaded command goes.
 pub(super) enum Origin {
@@ -54,6 +54,8 @@ pub struct Offload {
     pub(super) lookups: Option<Box<Lookups>>,
     /// The cold values of the next commands.
     pub(super) hold: Hold,
+    /// The time at which it began to run, by which its keys expire.
+    pub now: Now,
 }
 
 impl Offload {
@@ -114,6 +116,7 @@ impl Offload {
             script: None,
             lookups: None,
             hold: Hold::default(),
+            now: Now::default(),
         }
     }
 
@@ -138,11 +141,6 @@ impl Offload {
         matches!(self.origin, Origin::Request)
     }
 
-    /// True for a lane's share of a large transaction, whose coordinator holds the slots.
-    pub(super) fn is_share(&self) -> bool {
-        matches!(&self.origin, Origin::RemoteTransaction(remote_transaction) if remote_transaction.share.is_some())
-    }
-
     /// The lane of the client.
     pub fn from(&self) -> LaneId {
         self.from
@@ -160,14 +158,10 @@ impl Offload {
         self.commands = commands;
     }
 
-    /// Free slots that the script has touched since it was last paused.
-    pub(super) fn newly_touched(&self, of_lane: impl Iterator<Item = Slot>) -> Vec<Slot> {
-        let Some(script) = &self.script else { return Vec::new() };
-        let is_new = |slot: &Slot| self.slots.binary_search(slot).is_err();
-        match script.paused.touched() {
-            Some(touched) => touched.iter().copied().filter(is_new).collect(),
-            None => of_lane.filter(is_new).collect(),
-        }
+    /// Takes the undeclared slots that the script has touched since it was last paused.
+    pub(super) fn take_touched(&mut self, of_lane: impl Iterator<Item = Slot>) -> Vec<Slot> {
+        let Some(script) = &mut self.script else { return Vec::new() };
+        script.paused.take_touched().unwrap_or_else(|| of_lane.collect())
     }
 
     pub(super) fn push_reply(&mut self, return_to: ReturnTo, reply: &ReplyBuffer) {
@@ -282,6 +276,13 @@ impl Offloads {
     /// Lets a command go on whose cold values have arrived.
     pub fn resume(&mut self, index: u32) {
         self.due.push_back(index);
+    }
+
+    /// Lets a script go on with the answer to its call.
+    pub fn answer_call(&mut self, index: u32, reply: &ReplyBuffer, stretch: Stretch) {
+        let script = self.under_way.get(index).script.as_mut().expect("it waits for this");
+        script.on_answer(Ok(tape_of(reply, stretch)), 0);
+        self.resume(index);
     }
 
     pub fn has_fetching_script(&self) -> bool {

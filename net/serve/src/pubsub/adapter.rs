@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandSpec};
+use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::flow::Publication;
@@ -12,6 +13,7 @@ use ringlane_message::notes::{Kind, Message, Note};
 use ringlane_message::parcel::ReturnTo;
 use ringlane_pubsub::{self, DELIVERIES_A_SLICE, Deferred, Encoded, PubSub, Sink, Update, monitor};
 use ringlane_resp::Version;
+use ringlane_script::Published;
 use ringlane_session::ReplyMode;
 use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
@@ -59,6 +61,14 @@ pub(super) fn post_to_other_nodes(
     for lane in nodes.filter(|it| !it.is_single()).into_iter().flat_map(Nodes::lanes_for_message) {
         mailer.post_note(lane, Note::Announce(message.clone()));
     }
+}
+
+/// Whether this lane orders a message itself, and no earlier message or write can still be on its way. The publisher is
+/// `owed` so many replies.
+pub(super) fn is_published_at_once(state: &LaneState, sequencer: LaneId, owed: usize) -> bool {
+    let mailer = &state.exchange.mailer;
+    let could_overtake = mailer.is_behind() || owed >= mailer.owed_limit();
+    sequencer == state.lane && !(could_overtake && rule::holds(Rule::PublishInOwnBlock))
 }
 
 /// Disconnects this lane's subscribers, because messages of another node may not have arrived. The lane that is told so by
@@ -204,20 +214,20 @@ impl LaneState {
             }
         }
         for published in self.tasks.scripts.take_published() {
-            let kind = if published.sharded { Kind::Shard } else { Kind::Channel };
-            let message = Message { kind, channel: published.channel, payload: published.payload };
-            post_to_other_nodes(
-                self.cluster.nodes.as_deref_mut(),
-                &message,
-                &mut self.exchange.mailer,
-            );
-            let sequencer = self.watchers.pubsub.sequencer_of(&message);
-            if sequencer == self.lane {
-                self.announce(&message);
-            } else {
-                self.exchange.mailer.post_note(sequencer, Note::Announce(message));
-                self.exchange.mailer.post_relay(sequencer, &self.shared.relays);
-            }
+            self.publish_for_script(published);
+        }
+    }
+
+    pub fn publish_for_script(&mut self, published: Published) {
+        let kind = if published.sharded { Kind::Shard } else { Kind::Channel };
+        let message = Message { kind, channel: published.channel, payload: published.payload };
+        post_to_other_nodes(self.cluster.nodes.as_deref_mut(), &message, &mut self.exchange.mailer);
+        let sequencer = self.watchers.pubsub.sequencer_of(&message);
+        if is_published_at_once(self, sequencer, 0) {
+            self.announce(&message);
+        } else {
+            self.exchange.mailer.post_note(sequencer, Note::Announce(message));
+            self.exchange.mailer.post_relay(sequencer, &self.shared.relays);
         }
     }
 

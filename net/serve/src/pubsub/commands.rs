@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringlane_command::{Args, CommandError, Reply};
 use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_message::ask::{Answer, Answers, Finish, Question};
 use ringlane_message::flow::Publication;
 use ringlane_message::notes::{Kind, Message, Note};
 use ringlane_message::parcel::ReturnTo;
@@ -14,7 +14,7 @@ use ringlane_session::reply::RespReply;
 use crate::clients::connection::Connections;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::lane::state::LaneState;
-use crate::pubsub::adapter::post_to_other_nodes;
+use crate::pubsub::adapter::{is_published_at_once, post_to_other_nodes};
 
 /// The longest channel name. Each name is matched against every pattern.
 const CHANNEL_BYTES_MAX: usize = 64 << 10;
@@ -97,10 +97,12 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
     state.publish_notices(); // Earlier notifications and messages from scripts must arrive first.
     post_to_other_nodes(state.cluster.nodes.as_deref_mut(), &message, &mut state.exchange.mailer);
     let sequencer = state.watchers.pubsub.sequencer_of(&message);
+    let owed = state.clients.connections.running(id).replies.places_waiting();
+    let is_at_once = is_published_at_once(state, sequencer, owed);
     let connection = state.clients.connections.get(id).expect("its command is running");
     connection.has_published |= state.cluster.is_spread;
     // A publisher that is also a subscriber must get its reply before the message, so it reserves a place first.
-    if sequencer == state.lane
+    if is_at_once
         && connection.listening.is_none()
         && let Some(receivers) =
             state.with_pubsub(|pubsub, mailer, sink| pubsub.try_publish(&message, mailer, sink))
@@ -110,7 +112,7 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
     let connection = state.clients.connections.get(id).expect("its command is running");
     let return_to =
         ReturnTo::Place { connection: id, sequence: connection.replies.reserve_place() };
-    if sequencer == state.lane {
+    if is_at_once {
         let publication = Publication { from: sequencer, message, return_to };
         if let Some(publication) = state.watchers.pubsub.flow().admit(publication) {
             state.publish_admitted(&publication);
@@ -126,8 +128,24 @@ fn is_on_lane_port(connections: &mut Connections, id: ConnectionId) -> bool {
     connections.get(id).is_some_and(|it| it.session.port_kind == PortKind::Lane)
 }
 
-/// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`.
-fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
+/// What the lanes are asked for a script's PUBSUB, and what makes the reply.
+pub fn question_of_script(words: &[&[u8]]) -> Result<(Question, Finish<LaneState>), CommandError> {
+    let name = words[1].to_ascii_lowercase();
+    let kind = if name.starts_with(b"shard") { Kind::Shard } else { Kind::Channel };
+    match name.strip_prefix(b"shard").unwrap_or(&name) {
+        b"channels" => Ok((question_of_channels(kind, Args::new(words, &[]))?, finish_channels)),
+        b"numsub" => Ok((
+            Question::Listeners { kind, names: words[2..].iter().map(|it| it.to_vec()).collect() },
+            finish_counts,
+        )),
+        b"numpat" => Ok((Question::Refresh, |state, _, reply| {
+            reply.integer(state.watchers.pubsub.registry().patterns() as i64);
+        })),
+        _ => Err(CommandError::Fixed("ERR 'pubsub|help' is not supported within scripts")),
+    }
+}
+
+fn question_of_channels(kind: Kind, args: Args<'_>) -> Result<Question, CommandError> {
     if args.len() > 3 {
         let name = ringlane_session::reply::quoted(&args[1]);
         return Err(CommandError::Text(format!(
@@ -138,8 +156,13 @@ fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>)
     if let Some(pattern) = &pattern {
         check_name(Kind::Pattern, pattern)?;
     }
+    Ok(Question::Channels { kind, pattern, until: usize::MAX })
+}
+
+/// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`.
+fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
     let is_lane_only = is_on_lane_port(&mut state.clients.connections, id);
-    let question = Question::Channels { kind, pattern, until: usize::MAX };
+    let question = question_of_channels(kind, args)?;
     let finish = match (is_lane_only, kind) {
         (false, _) => finish_channels,
         (true, Kind::Shard) => finish_lane_shard_channels,

@@ -1,7 +1,7 @@
 //! This file tells all lanes of a node what the lanes with primaries know about their replicas.
 //!
 //! While any lane `is_lagging`, the writes of the node's clients are parked, and that lane reads no requests of other
-//! nodes. The reads of the node's clients go on.
+//! nodes, including their reads. The reads of the node's own clients go on.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

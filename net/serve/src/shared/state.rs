@@ -13,6 +13,7 @@ use ringlane_locks::Permit;
 use ringlane_memory::NodeMemory;
 use ringlane_message::mailbox::Doze;
 use ringlane_message::relays::Relays;
+use ringlane_message::sequence::Counter;
 use ringlane_metrics::hotkeys::Session;
 use ringlane_metrics::slot_costs::SlotCosts;
 use ringlane_persistence::SharedDisk;
@@ -110,6 +111,8 @@ pub struct Shared {
     pub node_directory: Option<PathBuf>,
     /// The permit to keep slots while waiting for others. One command has it at a time.
     pub permit: Permit,
+    /// Numbers the blocks that the lanes send.
+    pub sequence: Counter,
     /// The I/O backend, as INFO reports it.
     pub way: &'static str,
     /// Why the server has fallen back to epoll, if it has.
@@ -202,6 +205,7 @@ impl Shared {
             cluster_state: None,
             node_directory: None,
             permit: Permit::default(),
+            sequence: Counter::default(),
             way: "",
             uring_error: String::new(),
             main_port,
@@ -382,6 +386,14 @@ impl ringlane_memory::controller::Node for Shared {
 
     fn is_at_rest(&self) -> bool {
         self.is_at_rest()
+    }
+
+    fn lent_to_scripts(&self) -> usize {
+        self.scripts.allowance.lent()
+    }
+
+    fn set_unused_memory(&self, bytes: usize) {
+        self.scripts.allowance.set_unused_memory(bytes);
     }
 
     fn has_stopped(&self) -> bool {

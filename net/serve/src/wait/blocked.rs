@@ -4,8 +4,7 @@
 //! about the elements that they take.
 //!
 //! A blocked command waits at the lane of its keys, behind those that came earlier. If its keys are on several lanes,
-//! it waits at its connection's lane and leaves a mark at each of the others. Requests for a key that has changed wait
-//! until the blocked commands ahead of them have been tried.
+//! it waits at its connection's lane and leaves a mark at each of the others. `wake_order` decides which runs next.
 
 use ringlane_base::{Database, LaneId, Millis, Slot};
 use ringlane_command::{Args, CommandError, Flags, HandlerLimits, Wait};
@@ -32,7 +31,7 @@ use crate::wait::attempt::{Attempt, run_waiting};
 use crate::wait::cancel::is_cancelled;
 use crate::wait::key_watchers::Watcher;
 use crate::wait::lease_tasks::{lease_update, queued_update};
-use crate::wait::queues::{Coordinated, Runner, Times, Waiter};
+use crate::wait::queues::{Coordinated, Runner, Times, Waiter, is_pop};
 
 /// Blocked commands that one slice ends because their time is over.
 pub const ENDED_A_SLICE: usize = 256;
@@ -307,7 +306,7 @@ impl LaneState {
         let keys: Vec<OwnedKey> = waits.keys.iter().map(own).collect();
         // It may still be there from its last attempt.
         self.dequeue(waits.number);
-        let runner = Runner::Coordinated(waits.coordinator_lane);
+        let runner = Runner::Coordinated { lane: waits.coordinator_lane, is_pop: waits.is_pop };
         let (times, needs_keys) = (Times::default(), waits.needs_keys);
         let since = self.store.clock();
         self.enqueue(waits.number, Waiter { runner, keys, times, needs_keys, since });
@@ -350,12 +349,13 @@ impl LaneState {
             command.expired
         });
         self.watchers.blocked.set_timer(times, number);
+        let is_pop = is_pop(commands.requests[0].spec);
         let commands = Some(commands);
         let command =
             Coordinated { connection, sequence, commands, lanes, times, needs_keys, expired };
         // This precedes freeing the slots, because a lane may then report a changed key at once.
         self.watchers.blocked.coordinated.insert(number, command);
-        self.release_to_wait(&mut coordinator, (number, needs_keys), &keys);
+        self.release_to_wait(&mut coordinator, (number, needs_keys, is_pop), &keys);
         if !here {
             self.unblock(number, Unblock::Gone);
         } else if self.clients.connections.get(connection).is_some_and(|it| is_cancelled(it)) {
@@ -461,11 +461,10 @@ impl LaneState {
             return self.unblock_coordinated(number, how);
         }
         if how == Unblock::Timeout
-            && self.store.has_values_to_fetch()
             && self.is_held(number)
             && let Some(waiter) = self.dequeue(number)
         {
-            // Its timer makes the last attempt when the values are readable.
+            // Its timer makes the last attempt when its keys can be used.
             let times = Times { until: Some(self.store.now().steady), again: None };
             return self.enqueue(number, Waiter { times, ..waiter });
         }
@@ -532,7 +531,7 @@ impl LaneState {
         let now = self.store.now().steady;
         let is_such = |waiter: &Waiter| match waiter.runner {
             Runner::Here(from, _) => waiter.keys.iter().any(|key| is_wanted(from, key.slot)),
-            Runner::Coordinated(_) => false,
+            Runner::Coordinated { .. } => false,
         };
         let waiters = self.watchers.blocked.waiters.iter().filter(|(_, waiter)| is_such(waiter));
         // In the order of their coming.
@@ -544,7 +543,7 @@ impl LaneState {
                 parcel.left_ms = waiter.times.until.map(|until| until.since(now));
                 Some((from, parcel))
             }
-            Runner::Coordinated(_) => None,
+            Runner::Coordinated { .. } => None,
         });
         taken.collect()
     }
@@ -595,7 +594,7 @@ impl LaneState {
         }
         if lane == LaneId::NOBODY {
             self.on_unblock_held(ReturnTo::Place { connection: id, sequence }, how);
-        } else if lane == self.lane {
+        } else if lane == self.lane && !self.exchange.mailer.is_behind() {
             self.on_unblock(lane, id, sequence, how);
         } else {
             self.exchange.mailer.post(lane, LaneMessage::Unblock { connection: id, sequence, how });

@@ -48,7 +48,8 @@ impl LeaseTasks {
         note: LeaseNote,
         mailer: &mut Mailer,
     ) {
-        if to == me {
+        // An order must not overtake the commands of its connection in the lane's own block.
+        if to == me && !(matches!(note, LeaseNote::Order(_)) && mailer.is_behind()) {
             self.push(LeaseTask::Note(note));
         } else {
             mailer.post(to, LaneMessage::Lease(Box::new(note)));

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use ringlane_base::{LaneId, Millis};
+use ringlane_base::{LaneId, Millis, Slot};
 use ringlane_command::Wait;
+use ringlane_command::{CommandSpec, Keys};
+use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::parcel::{Parcel, ReturnTo};
@@ -33,9 +35,28 @@ impl Waiter {
     pub fn coordinator_lane(&self) -> Option<LaneId> {
         match self.runner {
             Runner::Here(..) => None,
-            Runner::Coordinated(lane) => Some(lane),
+            Runner::Coordinated { lane, .. } => Some(lane),
         }
     }
+
+    /// Whether the requests for a changed key can wait until this command has tried. It then takes effect before them,
+    /// but after their connections' later commands for other slots, so it must leave those alone.
+    pub(super) fn may_pass_requests(&self) -> bool {
+        !rule::holds(Rule::MoveKeepsOrder)
+            || match &self.runner {
+                Runner::Here(_, parcel) => is_pop(parcel.requests[0].spec) || self.has_one_slot(),
+                Runner::Coordinated { is_pop, .. } => *is_pop,
+            }
+    }
+
+    pub(super) fn has_one_slot(&self) -> bool {
+        self.keys.iter().all(|key| key.slot == self.keys[0].slot)
+    }
+}
+
+/// See `Waits::is_pop`. The others move an element, or read several streams.
+pub(super) fn is_pop(spec: &CommandSpec) -> bool {
+    !matches!(spec.keys, Keys::FirstTwo | Keys::Streams)
 }
 
 /// Times at which a blocked command runs though no key has changed, by the steady clock.
@@ -71,7 +92,7 @@ pub(super) enum Runner {
     /// lane.
     Here(LaneId, Box<Parcel>),
     /// That lane runs it, since its keys are of several lanes, and must be told of changes.
-    Coordinated(LaneId),
+    Coordinated { lane: LaneId, is_pop: bool },
 }
 
 /// A blocked command over several lanes that this lane coordinates. It runs again when one of the lanes reports a
@@ -200,7 +221,7 @@ impl Blocked {
     pub(super) fn find(&self, from: LaneId, place: ReturnTo) -> Option<Number> {
         let is_it = |waiter: &Waiter| match &waiter.runner {
             Runner::Here(lane, parcel) => *lane == from && parcel.requests[0].return_to == place,
-            Runner::Coordinated(_) => false,
+            Runner::Coordinated { .. } => false,
         };
         let is_at_place = |command: &Coordinated| {
             let Coordinated { connection, sequence, .. } = *command;
@@ -242,6 +263,16 @@ impl Blocked {
     pub fn is_behind(&self, number: Number) -> bool {
         let keys = self.waiters.get(&number).map_or(&[][..], |waiter| &waiter.keys);
         keys.iter().any(|key| self.wake_orders.get(key).is_some_and(|walk| walk.told < number))
+    }
+
+    /// Whether this command may pass the requests of a slot, because a wake order there has not got past it.
+    pub fn is_woken_at(&self, number: Number, slot: Slot) -> bool {
+        let is_woken = |key: &OwnedKey| {
+            key.slot == slot && self.wake_orders.get(key).is_some_and(|it| it.told <= number)
+        };
+        self.waiters
+            .get(&number)
+            .is_some_and(|it| it.may_pass_requests() && it.keys.iter().any(is_woken))
     }
 
     /// Takes the wake orders that stand still at this command.

@@ -1,10 +1,12 @@
 //! This module decides which blocked command runs next when a key has changed: they try one after another, the oldest
 //! first. The order pauses at a command that another lane runs until that command has tried. The key's slot is reserved
-//! meanwhile, so that no later request takes the element. The commands themselves are in `blocked`.
+//! meanwhile, so that no later request takes the element, unless that would break the order of commands
+//! (`docs/decisions/order.md`). The commands themselves are in `blocked`.
 
+use ringlane_base::Slot;
 use ringlane_hooks::threshold::Threshold;
 use ringlane_locks::Locks;
-use ringlane_message::waits::Attempted;
+use ringlane_message::waits::{Attempted, Number};
 use ringlane_store::OwnedKey;
 
 use crate::lane::state::{LaneState, LaneWatchers};
@@ -70,7 +72,7 @@ impl LaneState {
                 return;
             };
             walk.told = number;
-            if self.is_held(number) {
+            if self.is_held(number) || would_pass_others(self, number, key.slot) {
                 // No other command overtakes it: it tries when its slots are free.
                 stop_at(&mut self.tasks.locks, &mut self.watchers, key, walk);
                 return self.watchers.blocked.deferred.push(key.clone());
@@ -133,5 +135,21 @@ impl LaneState {
 fn stop_at(locks: &mut Locks, watchers: &mut LaneWatchers, key: &OwnedKey, walk: WakeOrder) {
     if watchers.blocked.wake_orders.insert(key.clone(), walk).is_none() {
         locks.reserve(key.slot);
+    }
+    if !watchers.blocked.waiters[&walk.told].may_pass_requests() {
+        locks.end_reservation(key.slot);
+    }
+}
+
+/// Whether a command with several slots of this lane would run ahead of earlier commands, or between the parts of one.
+fn would_pass_others(state: &LaneState, number: Number, changed: Slot) -> bool {
+    let (waiter, locks) = (&state.watchers.blocked.waiters[&number], &state.tasks.locks);
+    let mut slots = waiter.keys.iter().map(|key| key.slot);
+    if waiter.coordinator_lane().is_some() {
+        false
+    } else if waiter.may_pass_requests() {
+        slots.any(|slot| slot != changed && locks.is_awaited(slot) && !locks.is_reserved(slot))
+    } else {
+        state.exchange.is_half_run || slots.any(|slot| locks.is_awaited(slot))
     }
 }

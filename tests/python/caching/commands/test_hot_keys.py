@@ -96,7 +96,14 @@ def test_some_reads_use_no_copies(deployment, call):
 
     keys = deployment.key_of_each_lane("sliding:")
     call.each(f"SET @ 1 PX {HOUR} SLIDING", keys)
-    assert hits(reader, keys) == 0
+    if deployment.kind == "spread":
+        assert hits(reader, keys) == 0
+    else:
+        # Unlike a copy, a shared lookup reaches the key, and renews its expiry.
+        until(lambda: max(call.each("PTTL @", keys)) < HOUR - 50)
+        ends = call.each("PEXPIRETIME @", keys)
+        hits(reader, keys)
+        assert min(call.each("PEXPIRETIME @", keys)) > min(ends) + 40
 
     reader("CONFIG SET hot-copies no")
     try:

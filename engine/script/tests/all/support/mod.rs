@@ -39,6 +39,7 @@ pub struct Lane {
 /// The usual limits, with which only a runaway script is stopped.
 pub fn limits() -> ScriptLimits {
     ScriptLimits {
+        may_borrow: false,
         time: TimeLimits { instructions: 20_000_000, ..TimeLimits::default() },
         memory_bytes_max: 64 << 20,
         undeclared: true,

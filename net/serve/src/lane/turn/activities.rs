@@ -135,6 +135,9 @@ activities! {
             due |lane| regions::is_due(&lane.state), slice |lane| regions::turn(&mut lane.state);
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve;
+        "locks" within 1 "check",
+            due |lane| lane.state.tasks.locks.has_freed(),
+            slice |lane| if lane.state.tasks.locks.has_freed() { lane.state.resume_lock_waiters() };
         // Lending may remove expired keys, and "copies" must number those changes before the grants leave.
         "grants" within (GRANTED_KEYS_MAX.usual()) "keys", due |lane| lane.state.tasks.coordinators.has_grants(),
             slice |lane| if lane.state.tasks.coordinators.has_grants() { send_grants(&mut lane.state) };

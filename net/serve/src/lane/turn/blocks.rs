@@ -1,20 +1,24 @@
-//! This module exchanges blocks with the other lanes of the node. A lane takes all blocks that have arrived before it reads
-//! the first, so that it can prefetch the keys of their requests together, however few each block has.
+//! This module exchanges blocks with the lanes of the node, and runs them in the order of their sequence numbers
+//! (`docs/decisions/order.md`). A lane takes all blocks that have arrived before it reads the first, so that it can
+//! prefetch the keys of their requests together, however few each block has.
 
 use std::collections::VecDeque;
 
 use ringlane_base::LaneId;
+use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::clock;
 use ringlane_message::block::{Block, Cursor, Next};
 use ringlane_message::lane_message::{Envelope, LaneMessage};
 use ringlane_message::mailbox;
-use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
+use ringlane_message::mailer::{MAILBOX_BLOCKS_MAX, Peer};
+use ringlane_message::sequence::{Frontier, SequenceNumber};
 use ringlane_store::prefetch;
 
 use super::Lane;
 use crate::execute::lookahead::Lookahead;
 use crate::execute::records::{self, Reading};
+use crate::execute::repeated_reads;
 
 /// No further block is prepared once the blocks before it have this many requests. They take longer than a batch may.
 const REQUESTS_AHEAD_MAX: Threshold = Threshold::new(2048, 8);
@@ -29,7 +33,7 @@ struct Arrived {
 
 /// The blocks that a lane has taken from its mailboxes and not read to their end.
 pub(super) struct Inbound {
-    /// In the order in which they were taken.
+    /// Ordered by number.
     arrived: VecDeque<Arrived>,
     /// How many of them each lane has sent.
     counts: Vec<u8>,
@@ -38,8 +42,17 @@ pub(super) struct Inbound {
     senders: Vec<LaneId>,
     /// The lanes that were sent a block in this turn.
     recipients: Vec<LaneId>,
-    /// The last call of `read_blocks` has continued a cut parcel.
-    has_continued: bool,
+    frontiers: Vec<Frontier>,
+    /// All blocks up to this number have been taken.
+    complete: SequenceNumber,
+    /// A block was announced but missing at the last look. Its sender wakes this lane when it pushes it.
+    is_stalled: bool,
+    /// The number and the sender of the last block that was begun.
+    running: (SequenceNumber, LaneId),
+    /// The horizon when this turn had received its input.
+    input_horizon: SequenceNumber,
+    /// `Locks::late_takes` when the lane last stopped reading.
+    late_takes: u64,
 }
 
 impl Inbound {
@@ -50,7 +63,12 @@ impl Inbound {
             lookahead: Lookahead::default(),
             senders: Vec::new(),
             recipients: Vec::new(),
-            has_continued: false,
+            frontiers: vec![Frontier::default(); lanes],
+            complete: 0,
+            is_stalled: false,
+            running: (0, LaneId(0)),
+            input_horizon: 0,
+            late_takes: 0,
         }
     }
 
@@ -58,84 +76,160 @@ impl Inbound {
     pub(super) fn count_of(&self, lane: usize) -> usize {
         usize::from(self.counts[lane])
     }
+
+    /// A stalled lane also runs the next number, whose blocks may be too many to take at once.
+    #[inline]
+    fn may_run(&self, arrived: &Arrived) -> bool {
+        arrived.block.number <= self.complete + u64::from(self.is_stalled)
+            || !rule::holds(Rule::AwaitAnnouncedBlocks)
+    }
+}
+
+/// Gives one of several lanes a mailbox to itself.
+pub(super) fn add_own_mailbox(peers: &mut [Option<Peer>], lane: LaneId) {
+    if peers.len() > 1 {
+        let (sender, receiver) = mailbox::channel(MAILBOX_BLOCKS_MAX);
+        peers[lane.index()] = Some(Peer { sender, receiver });
+    }
 }
 
 impl Lane {
-    /// Whether another lane has sent something that has not been read yet.
+    /// Whether a lane has sent something that can be taken or read.
     #[inline]
     pub(super) fn has_messages(&self) -> bool {
-        !self.inbound.arrived.is_empty()
-            || self.peers.iter().flatten().any(|peer| !peer.receiver.is_empty())
+        let inbound = &self.inbound;
+        let has_block = |(lane, peer): (usize, &Option<Peer>)| {
+            peer.as_ref().is_some_and(|it| !it.receiver.is_empty())
+                && inbound.count_of(lane) < OPEN_BLOCKS_MAX.get()
+        };
+        inbound.arrived.front().is_some_and(|first| !inbound.is_stalled || inbound.may_run(first))
+            || self.peers.iter().enumerate().any(has_block)
     }
 
-    /// Reads the blocks of other lanes for as long as a batch may take. While parcels of theirs are cut, every second
-    /// call continues the one that has waited longest instead.
+    pub(super) fn has_unread_blocks(&self) -> bool {
+        !self.inbound.arrived.is_empty() || self.has_messages()
+    }
+
+    /// Notes that this turn has received its input, which must see everything that was numbered before.
+    #[inline]
+    pub(super) fn note_input(&mut self) {
+        self.inbound.input_horizon = self.state.shared.sequence.horizon();
+    }
+
+    /// Reads blocks for as long as a batch may take.
     pub(super) fn read_blocks(&mut self) {
-        let mut cut = self.state.exchange.cut_parcels.iter().map(|(from, ..)| *from);
-        let cut = cut.find(|from| from.index() < self.peers.len());
-        self.inbound.has_continued = cut.is_some() && !self.inbound.has_continued;
-        self.take_blocks();
-        if let Some(from) = cut.filter(|_| self.inbound.has_continued) {
+        let horizon = self.state.shared.sequence.horizon();
+        let was_half_run = std::mem::take(&mut self.state.exchange.is_half_run);
+        if horizon > self.inbound.complete {
+            self.take_blocks(horizon);
+        }
+        self.state.exchange.mailer.set_progress(0, false);
+        if was_half_run && self.inbound.late_takes != self.state.tasks.locks.late_takes() {
+            repeated_reads::report(&mut self.state, self.inbound.running.1, None);
+        }
+        if let Some(from) = self.cut_parcel() {
             self.state.finish_cut_parcel(from);
         } else if !self.inbound.arrived.is_empty() {
             self.read_arrived();
         }
+        self.note_progress();
+        if was_half_run && self.state.tasks.locks.any() {
+            // Blocked commands may have waited for the end of that number.
+            self.state.resume_lock_waiters();
+        }
     }
 
-    fn take_blocks(&mut self) {
+    /// The lane of this node whose parcel has been begun and not finished.
+    #[inline]
+    fn cut_parcel(&self) -> Option<LaneId> {
+        self.state
+            .exchange
+            .cut_parcels
+            .iter()
+            .map(|(from, ..)| *from)
+            .find(|from| from.index() < self.peers.len())
+    }
+
+    fn note_progress(&mut self) {
+        let Inbound { complete, input_horizon, running: (running, _), .. } = self.inbound;
+        let reached =
+            self.inbound.arrived.front().map_or(complete, |it| complete.min(it.block.number - 1));
+        let is_half_run = running > reached || self.cut_parcel().is_some();
+        let is_current = (reached >= input_horizon && !is_half_run)
+            || !rule::holds(Rule::LocalCommandAwaitsHorizon);
+        self.state.exchange.mailer.set_progress(reached, is_current);
+        self.state.exchange.is_half_run = is_half_run;
+        self.inbound.late_takes = self.state.tasks.locks.late_takes();
+    }
+
+    fn take_blocks(&mut self, horizon: SequenceNumber) {
         let Self { peers, inbound, state, .. } = self;
         for peer in peers.iter().flatten() {
             let block = peer.receiver.next_address();
             prefetch(block);
             prefetch(block.wrapping_add(size_of::<Block>() - 1));
         }
+        inbound.complete = horizon;
         for (index, peer) in peers.iter_mut().enumerate() {
-            let Some(peer) = peer.as_mut().filter(|it| !it.receiver.is_empty()) else { continue };
-            let from = LaneId(index as u16);
-            if !peer.receiver.has_freed_space() {
+            let Some(Peer { receiver, .. }) = peer else { continue };
+            let (from, was_listed) = (LaneId(index as u16), receiver.has_freed_space());
+            let room = OPEN_BLOCKS_MAX.get() - inbound.count_of(index);
+            let frontier = inbound.frontiers[index].advance(receiver, horizon, room, |block| {
+                let number = block.number;
+                block.prefetch();
+                if from != state.lane {
+                    state.metrics.stats.parcels_received += 1;
+                    state.metrics.stats.requests_received += u64::from(block.requests());
+                }
+                inbound.counts[index] += 1;
+                let is_earlier = |it: &Arrived| {
+                    it.block.number <= number || !rule::holds(Rule::LowestNumberFirst)
+                };
+                let at = inbound.arrived.partition_point(is_earlier);
+                inbound.arrived.insert(at, Arrived { from, block, cursor: Cursor::default() });
+                number
+            });
+            inbound.complete = inbound.complete.min(frontier);
+            if !was_listed && receiver.has_freed_space() {
                 inbound.senders.push(from);
             }
-            while inbound.count_of(index) < OPEN_BLOCKS_MAX.get()
-                && let Some(block) = peer.receiver.pop()
-            {
-                block.prefetch();
-                state.metrics.stats.parcels_received += 1;
-                state.metrics.stats.requests_received += u64::from(block.requests());
-                inbound.counts[index] += 1;
-                inbound.arrived.push_back(Arrived { from, block, cursor: Cursor::default() });
-            }
         }
+        inbound.is_stalled = inbound.complete < horizon;
     }
 
     fn read_arrived(&mut self) {
         let mut arrived = std::mem::take(&mut self.inbound.arrived);
         let mut lookahead = std::mem::take(&mut self.inbound.lookahead);
         let mut prepared = 0;
-        for Arrived { from, block, cursor } in &arrived {
+        for Arrived { block, cursor, .. } in
+            arrived.iter().take_while(|it| self.inbound.may_run(it))
+        {
             if lookahead.len() >= REQUESTS_AHEAD_MAX.get() {
                 break;
             }
-            if !self.state.exchange.has_cut_parcel(*from) {
-                lookahead.add(block, cursor, &self.state.store);
-            }
+            lookahead.add(block, cursor, &self.state.store);
             prepared += 1;
         }
         let begun = clock::ticks();
-        let (mut ticks, mut at) = (begun, 0);
+        let mut ticks = begun;
         for _ in 0..prepared {
-            if ticks.wrapping_sub(begun) > self.state.config.batch_ticks {
+            if self.cut_parcel().is_some()
+                || ticks.wrapping_sub(begun) > self.state.config.batch_ticks
+            {
                 break;
             }
-            if self.read_block(&mut arrived[at], &mut lookahead, (begun, &mut ticks)) {
-                let Arrived { from, block, .. } = arrived.remove(at).expect("it was just read");
-                self.inbound.counts[from.index()] -= 1;
-                self.state.exchange.mailer.recycle_buffer(block.into_parts().0);
-            } else {
-                at += 1;
+            let first = &mut arrived[0];
+            self.inbound.running = (first.block.number, first.from);
+            if !self.read_block(first, &mut lookahead, (begun, &mut ticks)) {
+                break;
             }
+            let Arrived { from, block, .. } = arrived.pop_front().expect("it was just read");
+            self.inbound.counts[from.index()] -= 1;
+            self.state.exchange.mailer.recycle_buffer(block.into_parts().0);
         }
         lookahead.clear();
         (self.inbound.arrived, self.inbound.lookahead) = (arrived, lookahead);
+        records::run_own(&mut self.state);
     }
 
     /// Returns true at the end of the block. It stops earlier if the time is up, or a parcel of its lane has been cut.
@@ -162,7 +256,9 @@ impl Lane {
                 Next::Answer => records::deliver_answers(&mut self.state, block, cursor),
                 Next::Message => {
                     let message = block.take_message(cursor);
-                    if let LaneMessage::Requests(parcel) = &message {
+                    if let LaneMessage::Requests(parcel) = &message
+                        && from != self.state.lane
+                    {
                         self.state.metrics.stats.requests_received += parcel.requests.len() as u64;
                     }
                     self.handle_message(Envelope { from, message });
@@ -174,14 +270,16 @@ impl Lane {
 
     /// Posts this turn's blocks. It wakes the sleeping lanes that have got one, or that may be waiting for space.
     pub(super) fn send_blocks(&mut self) {
-        if self.state.exchange.mailer.take_tells() {
-            self.publish_watermarks();
-        }
         let Self { peers, inbound: Inbound { senders, recipients, .. }, state, ring, .. } = self;
-        if state.exchange.mailer.local_recipients().is_empty() && senders.is_empty() {
+        if !state.exchange.mailer.local_recipients().is_empty() {
+            state.exchange.mailer.deliver(peers, &state.shared.sequence, |to| recipients.push(to));
+        }
+        if state.exchange.mailer.take_tells() {
+            state.shared.relays.end(&mut state.exchange.relayed);
+        }
+        if recipients.is_empty() && senders.is_empty() {
             return;
         }
-        state.exchange.mailer.deliver(peers, |to| recipients.push(to));
         mailbox::fence_before_waking();
         let was_full = |from: &LaneId| {
             peers[from.index()].as_mut().is_some_and(|peer| peer.receiver.take_was_full())

@@ -82,6 +82,7 @@ impl LanePlan {
 pub struct Counts {
     /// Entries that it has pushed into the mailboxes of other lanes.
     pub parcels: u64,
+    pub sequence_numbers: u64,
     pub hot_copy_hits: u64,
 }
 
@@ -128,6 +129,7 @@ impl InMemoryLane {
         let state = &self.lane.state;
         Counts {
             parcels: state.exchange.mailer.parcels_sent(),
+            sequence_numbers: state.exchange.mailer.numbers_drawn(),
             hot_copy_hits: state.metrics.stats.hot_copy_hits,
         }
     }

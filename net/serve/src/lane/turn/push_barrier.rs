@@ -9,7 +9,7 @@
 //! through another lane:  count ─▶ … ─▶ that lane publishes its watermarks ─▶ uncount      (`relays`)
 //! ```
 //! No client learns of a change before the watermark is published, so a request that follows from that knowledge finds
-//! the watermark. Without such clients, lanes publish no watermarks and no input waits.
+//! the watermark. Without such clients, no input waits.
 //!
 //! A push (a message, an invalidation or a MONITOR line) never appears inside a reply. If a client sends a command
 //! after anyone could have known of a push, the reply follows that push (`docs/decisions/pushes.md`).
@@ -164,14 +164,6 @@ impl Lane {
                 self.arrivals.insert(passed, Arrival { has_passed_barrier: true, ..arrival });
             }
         }
-    }
-
-    /// Publishes the watermarks for this turn's messages, and counts relays as passed on. This must run before anything
-    /// of this turn leaves the lane.
-    #[cold]
-    pub(super) fn publish_watermarks(&mut self) {
-        self.state.exchange.mailer.publish_watermarks(&mut self.peers);
-        self.state.shared.relays.end(&mut self.state.exchange.relayed);
     }
 }
 

@@ -12,6 +12,7 @@ mod client;
 mod contention;
 mod history;
 mod model;
+mod order;
 mod replica;
 mod workload;
 mod world;
@@ -61,7 +62,8 @@ fn run(seed: u64, left_out: Option<Rule>) -> Result<Summary, String> {
 
 fn run_server(seed: u64, left_out: Option<Rule>, is_replicated: bool) -> Result<Summary, String> {
     let _seeded = Seeded::new(seed, left_out);
-    if Scenario::of(seed).is_some_and(|scenario| !scenario.has_tiny_thresholds(seed)) {
+    let is_usual = seed & workload::ORDER_SEED != 0 && seed.is_multiple_of(2);
+    if is_usual || Scenario::of(seed).is_some_and(|scenario| !scenario.has_tiny_thresholds(seed)) {
         threshold::drawn::from_seed(None);
     }
     catch_unwind(|| World::new(seed, is_replicated).run()).unwrap_or_else(|panic| {
@@ -160,21 +162,6 @@ fn assert_order_breaks(rule: Rule, variant: impl Fn(u64) -> u64) {
 }
 
 #[test]
-fn it_finds_a_share_that_locks_the_slots_of_its_transaction() {
-    assert_found(Rule::ShareUsesHeldSlots, "the caller has checked that the slot is free");
-}
-
-#[test]
-fn it_finds_a_request_that_loses_its_place_in_the_queue() {
-    assert_found(Rule::KeepPlaceInQueue, history::NO_ORDER);
-}
-
-#[test]
-fn it_finds_requests_that_resume_out_of_order() {
-    assert_found(Rule::ResumeInArrivalOrder, history::NO_ORDER);
-}
-
-#[test]
 fn it_finds_a_large_argument_that_is_parsed_twice() {
     assert_found(Rule::EncodePostponedCommand, "");
 }
@@ -185,12 +172,12 @@ fn it_finds_messages_that_are_reordered() {
 }
 
 #[test]
-fn hot_copies_match_the_model_unless_they_overtake_their_connection() {
+fn shared_reads_match_the_model_unless_they_pass_a_write() {
     let reading = |seed| seed | workload::FIRST_READING_SEED;
     for seed in seeds_of(0).map(reading) {
         run(seed, None).unwrap_or_else(|fault| panic!("RINGLANE_SEED={seed}: {fault}"));
     }
-    assert_order_breaks(Rule::CopyKeepsOwnOrder, reading);
+    assert_order_breaks(Rule::WriteEndsSharing, reading);
 }
 
 #[test]
@@ -230,4 +217,10 @@ fn cold_values_match_the_model() {
 #[test]
 fn it_finds_a_request_that_overtakes_a_fetch() {
     assert_order_breaks(Rule::QueueBehindFetch, cold_seed);
+}
+
+/// The sequence numbers keep its order in all other cases.
+#[test]
+fn it_finds_a_coordinated_command_that_overtakes_a_fetch() {
+    assert_order_breaks(Rule::AwaitEarlierReplies, |seed| Scenario::Plain.seed(seed) | COLD_SEED);
 }

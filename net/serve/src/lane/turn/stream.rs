@@ -74,7 +74,7 @@ impl Lane {
             && state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.awaiting_ack() == 0)
             && state.exchange.cut_parcels.is_empty()
             && state.exchange.mailer.is_empty()
-            && !self.has_messages()
+            && !self.has_unread_blocks()
     }
 
     /// Sends the output that a connection has just loaded, unless the replicas have to confirm it first.

@@ -93,7 +93,10 @@ impl Bench {
 
     /// Sends this lane a message from the other.
     fn post(&mut self, message: LaneMessage) {
-        assert!(self.other.sender.push(block_of(message)).is_ok(), "there is room");
+        let mut block = block_of(message);
+        self.other.sender.watermark(1);
+        block.number = self.lane.state.shared.sequence.draw();
+        assert!(self.other.sender.push(block).is_ok(), "there is room");
     }
 
     /// The next message that this lane has sent to the other.
@@ -890,6 +893,8 @@ fn a_long_chain_of_waiting_commands_runs_without_recursion() {
     let (id, _client) = bench.connect();
     let options = options(&bench);
     let state = &mut bench.lane.state;
+    // As on a server with one lane, where a lock request needs no turn.
+    state.exchange.mailer.set_ordered(false);
     let slot = ringlane_base::Slot::of(b"{2}k");
     state.tasks.locks.take(slot);
     let spec = ringlane_command::table::lookup(b"flushall").expect("a row");

@@ -17,7 +17,7 @@ pub const CACHING: &[Metric] = metrics! {
         "Acknowledged writes that will never reach their origins, because there was no room to keep them or a flush has removed them.";
     "origins_failing" Gauge Count Process(|it| (failing(&it.shared.origins).count() as u64).into()),
         "Origins that are not healthy, and whose last error is less than 90 seconds old.";
-    "hot_copy_hits" Counter Count Sum(|lane| lane.metrics.stats.hot_copy_hits), "Reads that a copy of a hot key has answered.";
+    "hot_copy_hits" Counter Count Sum(|lane| lane.metrics.stats.hot_copy_hits), "Reads of a hot key that a copy or a shared lookup has answered.";
 };
 
 pub const CLASSES: &[Metric] = metrics! {

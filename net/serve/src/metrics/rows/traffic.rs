@@ -254,8 +254,8 @@ pub const STATS: &[Metric] = metrics! {
     "transaction_slices" Counter Count Sum(|lane| lane.metrics.stats.transaction_slices),
         "Slices of transactions that were too long for one turn.";
     "slots_given_back" Counter Count Sum(|lane| lane.metrics.stats.slots_given_back),
-        "Number of times that a command released its locked slots to retry, because it needed others that were not \
-         free.";
+        "Number of times that a command released its locked slots to retry, because it gave way to a script with \
+         undeclared keys, or needed more slots.";
     "long_command_slices" Counter Count Sum(|lane| lane.metrics.stats.long_slices),
         "Slices of commands with very many keys.";
     "notices_dropped" Counter Count Sum(|lane| lane.metrics.stats.notices_dropped + lane.store.notices_dropped()),

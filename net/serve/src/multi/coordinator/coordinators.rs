@@ -4,12 +4,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-use ringlane_base::{Database, KeyHash, LaneId, Owners, SLOT_COUNT, Slot};
+use ringlane_base::{Database, KeyHash, LaneId, Now, Owners, SLOT_COUNT, Slot};
 use ringlane_command::cold::{ValueUse, value_use};
 use ringlane_command::{Args, CommandError, Flags, FormedKeys, Lookups, Run, Wait};
+use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
-use ringlane_locks::{Contention, Next, SlotAcquire, WIDE_SLOTS_MIN};
+use ringlane_locks::SlotAcquire;
 use ringlane_message::ask::RunningFunction;
 use ringlane_message::exec_options::{Mark, Slices};
 use ringlane_message::merge::Merged;
@@ -18,7 +19,7 @@ use ringlane_message::slots::keys::{KeyList, Need};
 use ringlane_message::slots::{Ask, Holder, LockRequest, SlotSet};
 use ringlane_message::under_way::UnderWay;
 use ringlane_message::waits::{Number, WatchId};
-use ringlane_script::{Needs, OnScratch, PausedScript};
+use ringlane_script::{Needs, OnScratch, PausedScript, Published};
 use ringlane_store::{Detail, Store};
 
 use crate::execute::counted::Counted;
@@ -36,6 +37,13 @@ pub struct Coordinator {
     pub is_transaction: bool,
     /// Some of the commands are about the connection or the server.
     pub serves: bool,
+    /// A read that has run in parts before, and was counted then.
+    pub is_repetition: bool,
+    /// The time by which its keys expire. It follows the grants, and is fixed once the commands begin to run.
+    pub(super) now: Now,
+    pub(super) has_begun: bool,
+    /// The messages of its scripts, each with the position of its command, if `serves` may put others between them.
+    pub published: Vec<(usize, Published)>,
     pub watch: Option<WatchId>,
     /// A key that the client watches was touched: nothing runs.
     pub touched: bool,
@@ -52,7 +60,7 @@ pub struct Coordinator {
     pub(super) offloaded: Option<usize>,
     /// One group a lane, ascending. Empty if the whole transaction runs on another lane.
     pub(super) groups: Vec<Group>,
-    /// Which groups are locked, and which is next.
+    /// What the groups are asked next.
     pub(super) slot_acquire: SlotAcquire,
     /// The command claims its keys, instead of locking whole slots.
     pub(super) claims: bool,
@@ -98,6 +106,9 @@ pub struct Coordinator {
 impl Coordinator {
     /// Adds the hits and misses of the scratch store to the lane's. Each cold value that was lent counts for one of the hits.
     pub(super) fn count_reads(&mut self, scratch: &Store, store: &mut Store) {
+        if self.is_repetition {
+            return;
+        }
         store.add_reads(scratch.reads());
         let lent: u64 = self.groups.iter_mut().map(|it| std::mem::take(&mut it.cold_values)).sum();
         store.add_cold_hits(lent.min(scratch.reads().hits));
@@ -110,6 +121,10 @@ impl Coordinator {
             commands,
             is_transaction: false,
             serves: false,
+            is_repetition: false,
+            now: Now::default(),
+            has_begun: false,
+            published: Vec::new(),
             watch: None,
             touched: false,
             checked_in: None,
@@ -118,7 +133,7 @@ impl Coordinator {
             widened: None,
             offloaded: None,
             groups: Vec::new(),
-            slot_acquire: SlotAcquire::new(0, false),
+            slot_acquire: SlotAcquire::new(0, 0),
             claims: false,
             writes_pairs: false,
             to_fetch: 0..0,
@@ -191,7 +206,7 @@ impl Coordinator {
     }
 
     /// The groups are known: their slots can be locked.
-    pub(super) fn begin_slot_acquire(&mut self, contention: &mut Contention) {
+    pub(super) fn begin_slot_acquire(&mut self) {
         if self.undeclared_keys.is_some() {
             let has_permit = self.slot_acquire.has_permit();
             self.slot_acquire = SlotAcquire::with_permit(self.groups.len());
@@ -200,17 +215,20 @@ impl Coordinator {
             }
             return;
         }
-        if self.claims && contention.asks_at_once() {
-            self.slot_acquire = SlotAcquire::at_once(self.groups.len());
-            return;
+        let slots = self.groups.iter().map(|group| group.slots.len()).sum();
+        self.slot_acquire = SlotAcquire::new(self.groups.len(), slots);
+    }
+
+    /// Notes the time of a lane that has keys of the command. None may have seen a later one than the command does.
+    pub(super) fn note_time(&mut self, now: Now) {
+        if (!self.has_begun || !rule::holds(Rule::OneTime)) && now.steady >= self.now.steady {
+            self.now = now;
         }
-        let slots: usize = self.groups.iter().map(|group| group.slots.len()).sum();
-        self.slot_acquire = SlotAcquire::new(self.groups.len(), slots >= WIDE_SLOTS_MIN.get());
-        if matches!(self.slot_acquire.next(), Next::Ask(_, Ask::Try)) {
-            // Its many slots may have to be given back, so the entries are fetched once all are locked.
-            self.groups.iter_mut().for_each(|group| group.keys = KeyList::default());
-            self.fetched = false;
-        }
+    }
+
+    /// See `LockRequest::now`.
+    pub(super) fn fixed_time(&self) -> Option<Now> {
+        self.has_begun.then_some(self.now)
     }
 
     /// The lane of a group, and the request for its slots.
@@ -224,8 +242,18 @@ impl Coordinator {
         let Group { lane, slots, keys, .. } = &mut self.groups[group];
         let (slots, keys) = (slots.clone(), std::mem::take(keys));
         let (holder, has_permit) = (Holder::Coordinator(index), self.slot_acquire.has_permit());
-        let request =
-            LockRequest { holder, group, ask, slots, keys, claims, watch, waiter, has_permit };
+        let request = LockRequest {
+            holder,
+            group,
+            ask,
+            slots,
+            keys,
+            claims,
+            watch,
+            waiter,
+            has_permit,
+            now: None,
+        };
         (*lane, Box::new(request))
     }
 
@@ -269,7 +297,7 @@ impl Coordinator {
     /// What to count of one of the commands when it has run. One that may wait was counted when it
     /// was taken up, since it may run many times.
     pub(super) fn counted<'a>(&self, request: &'a Request) -> Counted<'a> {
-        if self.may_wait() { Counted::Error } else { Counted::Whole(request) }
+        if self.may_wait() || self.is_repetition { Counted::Error } else { Counted::Whole(request) }
     }
 
     /// The lane of the client: another one if a script began there as an offloaded request.
@@ -290,7 +318,7 @@ pub struct Coordinators {
     pub(super) store: Option<Box<Store>>,
     /// The keys that have left a scratch store one by one since one was last flushed.
     pub(super) keys_removed: usize,
-    pub(super) contention: Contention,
+
     /// The requests of other lanes that have their slots and are still to be answered, and their keys.
     pub(super) granted: Vec<(LaneId, Box<LockRequest>)>,
     pub(super) granted_keys: Vec<(Slot, KeyHash)>,
@@ -332,6 +360,17 @@ impl Coordinators {
 
     pub fn client_of(&mut self, number: u32) -> Option<ConnectionId> {
         self.under_way.find(number).map(|coordinator| coordinator.connection)
+    }
+
+    /// Lets a script go on with the answer to its call.
+    pub fn answer_call(&mut self, index: u32, reply: &ReplyBuffer, stretch: Stretch) {
+        self.under_way
+            .get(index)
+            .scratch
+            .as_mut()
+            .expect("its script waits")
+            .answer_call(reply, stretch);
+        self.due.push_back(index);
     }
 
     /// The scripts that are paused.

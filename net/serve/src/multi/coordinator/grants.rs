@@ -2,7 +2,7 @@
 //! the cache misses of their keys overlap. Keys that are only overwritten are prefetched together when the first release
 //! with pairs arrives, because the lane's other work would push them out of the caches until then.
 
-use ringlane_base::{KeyHash, LaneId, Slot};
+use ringlane_base::{KeyHash, LaneId, Now, Slot};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_message::slots::keys::{KeyList, Need};
@@ -67,12 +67,19 @@ fn places(keys: &KeyList, is_such: fn(Need) -> bool) -> impl Iterator<Item = (Sl
     keys.listed().iter().filter(move |it| is_such(it.need)).map(|it| (it.slot, it.hash))
 }
 
+/// Whether some of these values have to be fetched first.
+pub(super) fn needs_disk(state: &mut LaneState, keys: &KeyList, now: Option<Now>) -> bool {
+    state.at_time(now, |state| ColdGrant::is_needed(&mut state.store, keys))
+}
+
 /// Sends the grant as soon as the cold values of its keys are readable.
 fn fetch_values(state: &mut LaneState, to: LaneId, mut request: LockRequest) {
-    if !ColdGrant::is_needed(&mut state.store, &request.keys) {
+    if !needs_disk(state, &request.keys, request.now) {
         return send_grant(state, to, request, ColdGrant::default());
     }
-    let cold = ColdGrant::begin(&mut state.store, &mut request.keys, state.config.handler_limits);
+    let cold = state.at_time(request.now, |it| {
+        ColdGrant::begin(&mut it.store, &mut request.keys, it.config.handler_limits)
+    });
     let ticket = cold.hold.awaited(&state.store);
     state.storage.fetches.wait(ticket, Fetcher::Grant(to, Box::new((request, cold))));
 }
@@ -83,7 +90,7 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
     let (cold_values, cold_bytes) = (hold.values(), hold.bytes());
     let touched = request.watch.is_some_and(|watch| state.is_watch_touched(watch, true));
     if !touched {
-        export_entries(state, &mut request.keys);
+        export_entries(state, &mut request.keys, request.now);
     }
     if !rule::holds(Rule::WriteAtRelease) {
         pairs::write(&mut state.store, &request.keys, Traces::default());
@@ -97,6 +104,7 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
         behind: request.waiter.is_some_and(|waiter| state.watchers.blocked.is_behind(waiter)),
         listens: state.store.listening(),
         clock: state.store.clock(),
+        now: state.store.now(),
         cold_values,
         cold_bytes,
         is_refused,
@@ -106,11 +114,13 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
 }
 
 /// Adds the entries that are needed to a list of this lane's keys.
-pub(super) fn export_entries(state: &mut LaneState, keys: &mut KeyList) {
-    for (key, listed) in keys.iter_mut().filter(|(_, it)| it.need != Need::Nothing) {
-        if rule::holds(Rule::ReadAgain) || !listed.has_entry() {
-            listed.lend(export(&mut state.store, &key, listed.check_out, listed.need));
+pub(super) fn export_entries(state: &mut LaneState, keys: &mut KeyList, now: Option<Now>) {
+    state.at_time(now, |state| {
+        for (key, listed) in keys.iter_mut().filter(|(_, it)| it.need != Need::Nothing) {
+            if rule::holds(Rule::ReadAgain) || !listed.has_entry() {
+                listed.lend(export(&mut state.store, &key, listed.check_out, listed.need));
+            }
         }
-    }
+    });
     state.notify_key_changes(); // Of keys that were found to have expired.
 }

@@ -123,15 +123,26 @@ impl LaneState {
                 lookups.push(if on_scratch {
                     look_up(scratch.store_mut(), &key, field.as_deref())
                 } else {
-                    self.look_for(request.traces, &key, field.as_deref())
+                    self.look_for(
+                        (request.traces, coordinator.fixed_time()),
+                        &key,
+                        field.as_deref(),
+                    )
                 });
                 continue;
             }
             lookups.push(None);
             let at = messages.iter().position(|(to, _)| *to == lane).unwrap_or_else(|| {
                 let (traces, asked, found) = (request.traces, Vec::new(), Vec::new());
-                let message =
-                    LookUp { coordinator: index, database, traces, asked, found, cold_bytes: 0 };
+                let message = LookUp {
+                    coordinator: index,
+                    database,
+                    traces,
+                    now: coordinator.fixed_time(),
+                    asked,
+                    found,
+                    cold_bytes: 0,
+                };
                 messages.push((lane, message));
                 messages.len() - 1
             });
@@ -156,14 +167,14 @@ impl LaneState {
     /// hold.
     pub fn on_look_up(&mut self, from: LaneId, mut message: Box<LookUp>) {
         let begun = clock::ticks();
-        let LookUp { database, traces, asked, found, cold_bytes: bytes, .. } = &mut *message;
+        let LookUp { database, traces, now, asked, found, cold_bytes: bytes, .. } = &mut *message;
         for Asked { name, field, .. } in asked {
             let key = self.store.key(*database, name);
             if is_on_disk(&mut self.store, &key) {
                 break;
             }
             *bytes += cold_bytes(&mut self.store, &key);
-            found.push(self.look_for(*traces, &key, field.as_deref()));
+            found.push(self.look_for((*traces, *now), &key, field.as_deref()));
             if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() {
                 break;
             }
@@ -208,9 +219,9 @@ impl LaneState {
         }
         self.metrics.stats.slots_given_back += 1;
         self.end_permit(&mut coordinator.slot_acquire);
-        coordinator.fetched = false;
+        (coordinator.fetched, coordinator.has_begun) = (false, false);
         self.make_groups(coordinator, &[]);
-        coordinator.begin_slot_acquire(&mut self.tasks.coordinators.contention);
+        coordinator.begin_slot_acquire();
     }
 }
 

@@ -78,6 +78,7 @@ impl LaneState {
         store.set_pack_limits(*self.store.pack_limits());
         store.set_write_policy(self.store.write_policy().clone());
         store.begin_turn(self.store.now());
+        store.replace_now(coordinator.now);
         store.listen(Listener::Replicas, coordinator.listens);
         store.set_notice_mask(self.store.notice_mask());
         let Range { start, end } = coordinator.segment();
@@ -97,6 +98,9 @@ impl LaneState {
             self.empty_scratch(coordinator)
         };
         scratch.store.raise_clock(self.store.clock());
+        if coordinator.serves {
+            self.publish_notices(); // So that only its own messages are held back.
+        }
         lay_out(coordinator, &mut scratch);
         let segment = if scratch.wants_more(coordinator) {
             Segment::Turns
@@ -158,7 +162,16 @@ impl LaneState {
                 self.leave_scratch(index, coordinator, scratch);
                 break Segment::Waits;
             }
-            match self.run_next_on_scratch(coordinator, scratch) {
+            let ran = self.run_next_on_scratch(coordinator, scratch);
+            if coordinator.serves {
+                let published = self.tasks.scripts.take_published().into_iter();
+                coordinator.published.extend(published.map(|it| (scratch.position, it)));
+                if coordinator.published.len() >= ringlane_script::PUBLISHED_MAX {
+                    // These pass the transaction's own PUBLISH commands, so that they do not pile up.
+                    coordinator.published.drain(..).for_each(|(_, it)| self.publish_for_script(it));
+                }
+            }
+            match ran {
                 OnScratch::Outcome(Outcome::Offload) => {
                     if let Some(paused) = self.tasks.scripts.take_paused() {
                         scratch.script = Some(ScriptOffload::new(paused));
@@ -194,36 +207,35 @@ impl LaneState {
         if !matches!(request.spec.run, Run::Store(_)) {
             return OnScratch::Outcome(Outcome::Fine);
         }
-        let looks_up = coordinator.looks_up(scratch.position, self.shared.lanes());
         let mut begun = clock::ticks();
+        let from = coordinator.replies.mark();
+        scratch.store.set_traces(request.traces);
+        // A script may be paused thousands of times, so its arguments are listed only at its beginning and its end.
+        let mut resumed = None;
+        if let Some(script) = scratch.script.take_if(|_| !coordinator.is_refused) {
+            begun = script.begun_unpaused();
+            resumed = self.resume_on_scratch(coordinator, scratch, script);
+            if resumed.is_none() {
+                return OnScratch::Outcome(Outcome::Offload);
+            }
+        }
+        let looks_up = coordinator.looks_up(scratch.position, self.shared.lanes());
         let mut slices = Slices::new();
         coordinator.commands.slices(&request, &mut slices);
         let args = Args::new(&slices, &coordinator.commands.blobs);
         let mut options = request.options(self.config.handler_limits);
-        let from = coordinator.replies.mark();
         let may_wait = coordinator.may_wait();
         let client_lane = coordinator.client_lane(self.lane);
         let user = carried_user(self, client_lane, request.user());
         let mut host = Host { scripts: &mut self.tasks.scripts, user };
         let (store, out) = (&mut scratch.store, &mut coordinator.replies);
-        store.set_traces(options.traces);
+
         let spec = request.spec;
         let ran = if coordinator.is_refused {
             RespReply::new(out, request.version).error_line(&TOO_MUCH_COLD_DATA);
             Outcome::Failed
-        } else if let Some(script) = scratch.script.take() {
-            begun = script.begun_unpaused();
-            if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
-                undeclared_keys.ready = false;
-            }
-            let within = (store.as_mut(), self.config.handler_limits);
-            match script.resume(host.scripts, within, request.version, out) {
-                Ok(ran) => ran,
-                Err(script) => {
-                    scratch.script = Some(script);
-                    return OnScratch::Outcome(Outcome::Offload);
-                }
-            }
+        } else if let Some(ran) = resumed {
+            ran
         } else if may_wait {
             let attempt = match coordinator.number {
                 _ if coordinator.expired => Attempt::Last,
@@ -262,6 +274,22 @@ impl LaneState {
         OnScratch::Outcome(ran)
     }
 
+    /// Runs the next slice of a script. Returns None if it is paused again.
+    fn resume_on_scratch(
+        &mut self,
+        coordinator: &mut Coordinator,
+        scratch: &mut Scratch,
+        script: ScriptOffload,
+    ) -> Option<Outcome> {
+        if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
+            undeclared_keys.ready = false;
+        }
+        let version = coordinator.commands.requests[scratch.position].version;
+        let within = (scratch.store.as_mut(), self.config.handler_limits);
+        let ran = script.resume(&mut self.tasks.scripts, within, version, &mut coordinator.replies);
+        ran.map_err(|script| scratch.script = Some(script)).ok()
+    }
+
     /// Keys that a script has read for a client that tracks.
     fn reads_of_script(
         &mut self,
@@ -282,11 +310,14 @@ impl LaneState {
     /// Leaves the present command for later: a script waits for its next slice, or for the command
     /// that it has called; any other command goes to the helpers.
     fn leave_scratch(&mut self, index: u32, coordinator: &mut Coordinator, scratch: &mut Scratch) {
-        let Some(script) = &scratch.script else {
+        let Some(script) = &mut scratch.script else {
             return self.order_on_scratch(index, coordinator, scratch);
         };
         let own = coordinator.commands.requests[scratch.position];
         let whose = Whose::Coordinator(index);
+        if self.ask_for_script(whose, script) {
+            return;
+        }
         let Some((mut order, commands)) = script.order(whose, &own, self.config.live.databases)
         else {
             return self.tasks.coordinators.due.push_back(index);

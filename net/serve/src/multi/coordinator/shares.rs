@@ -19,9 +19,7 @@ use ringlane_store::KEY_BYTES_MAX;
 
 use super::Progress;
 use crate::lane::state::LaneState;
-use crate::multi::coordinator::coordinators::{
-    Coordinator, Coordinators, Heavy, Partial, Share, ShareAnswer,
-};
+use crate::multi::coordinator::coordinators::{Coordinator, Heavy, Partial, Share, ShareAnswer};
 use crate::multi::coordinator::groups::Group;
 
 /// Keys whose slots are found in one slice.
@@ -62,12 +60,7 @@ impl LaneState {
         } else {
             self.survey_keys(coordinator, &mut heavy);
             if heavy.survey.ended {
-                ask_for_slots(
-                    &mut self.tasks.coordinators,
-                    &self.cluster.owners,
-                    coordinator,
-                    &heavy.survey.found,
-                );
+                ask_for_slots(&self.cluster.owners, coordinator, &heavy.survey.found);
                 Some(Progress::On)
             } else {
                 self.tasks.coordinators.due.push_back(index);
@@ -161,6 +154,7 @@ impl LaneState {
         heavy.cold_bytes = coordinator.cold_bytes / lanes;
         for (share, Share { lane, commands }) in heavy.shares.iter_mut().enumerate() {
             commands.cold_bytes = heavy.cold_bytes;
+            commands.now = coordinator.fixed_time();
             commands.earlier_reply_bytes = coordinator.replies.len() / lanes;
             let (lane, commands) = (*lane, std::mem::take(commands));
             let remote_transaction = RemoteTransaction {
@@ -301,15 +295,10 @@ impl LaneState {
 }
 
 /// Makes the groups out of the slots that were found. No value travels with them.
-fn ask_for_slots(
-    coordinators: &mut Coordinators,
-    owners: &Owners,
-    coordinator: &mut Coordinator,
-    found: &SlotSet,
-) {
+fn ask_for_slots(owners: &Owners, coordinator: &mut Coordinator, found: &SlotSet) {
     let groups = slots_by_lane(owners, found.iter()).into_iter();
     coordinator.groups = groups.map(|(lane, slots)| Group::new(lane, slots)).collect();
-    coordinator.begin_slot_acquire(&mut coordinators.contention);
+    coordinator.begin_slot_acquire();
 }
 
 fn add_all(owners: &Owners, lane: LaneId, found: &mut SlotSet) {

@@ -1,69 +1,72 @@
 //! This module handles both sides of slot locking. It answers other lanes' requests for this lane's slots, takes their
 //! answers, and resumes waiting commands when slots become free. `locks` records which slots are held, and
-//! `slot_acquire` decides the order of the requests.
+//! `slot_acquire` decides what a command asks for.
 
-use ringlane_base::{LaneId, Slot};
+use ringlane_base::{LaneId, Shard, Slot};
 use ringlane_command::FormedKeys;
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
-use ringlane_locks::{Acquired, Arrival, Holding, Locks, Next, SlotAcquire, Waiter};
-use ringlane_message::exec_options::Slices;
+use ringlane_locks::{Holding, Locks, Next, Resumed, SlotAcquire, Slots, Waiter};
 use ringlane_message::lane_message::LaneMessage;
-use ringlane_message::parcel::Parcel;
+use ringlane_message::parcel::{Parcel, ReturnTo};
 use ringlane_message::slots::{Answer, Ask, Grant, Holder, LockRequest, Release};
-use ringlane_settings::LiveSettings;
 use ringlane_store::{ClassUses, Store};
 use smallvec::SmallVec;
 
 use crate::execute::cold::run_queue;
-use crate::lane::state::{LaneState, LaneTasks};
+use crate::execute::repeated_reads;
+use crate::lane::state::LaneState;
 use crate::multi::coordinator::{grants, pairs};
 use crate::regions::adapter as regions;
-use crate::wait::marks::Watches;
 
 /// The slots of the keys that one command has claimed.
 type ClaimedSlots = SmallVec<[Slot; 16]>;
 
+/// Sends a lock request. Where commands are not ordered, they have only their own lane.
+pub fn ask(state: &mut LaneState, lane: LaneId, request: Box<LockRequest>) {
+    if lane == state.lane && !state.exchange.mailer.is_ordered() {
+        state.on_lock_request(lane, request);
+    } else {
+        state.exchange.mailer.post(lane, LaneMessage::Lock(request));
+    }
+}
+
+/// Lets the script with the permit pass the commands that wait for its slots here, because it may be waiting for theirs.
+pub fn make_way(state: &mut LaneState) {
+    for (from, request) in state.tasks.locks.make_way() {
+        state.post_grant(from, Grant::to(*request, Answer::GaveWay));
+    }
+    state.resume_lock_waiters();
+}
+
 impl LaneState {
-    /// Another lane, or this one, asks for slots of this lane, from `next` on.
-    pub fn on_lock_request(&mut self, from: LaneId, mut request: Box<LockRequest>, next: usize) {
-        if request.claims && next == 0 {
-            // The writes to an origin all change the outbox of their slot.
-            let may_join = !self.store.classes().uses(ClassUses::ORIGIN_WRITES);
-            let may_claim = request.ask != Ask::Look && !request.has_permit;
-            if may_claim && self.tasks.locks.try_claim(&request.keys, may_join) {
-                // Pinning revokes the hot copies. The stream holds the slots only during the release.
-                request.keys.slots().for_each(|slot| self.store.pin(slot));
-                return grants::answer(self, from, request);
+    /// Another lane, or this one, asks for slots of this lane.
+    pub fn on_lock_request(&mut self, from: LaneId, request: Box<LockRequest>) {
+        // The writes to an origin all change the outbox of their slot.
+        let may_share = !self.store.classes().uses(ClassUses::ORIGIN_WRITES);
+        let (is_late, waiter) = (request.ask == Ask::TakeLate, request.waiter);
+        let is_woken_at =
+            |slot| waiter.is_some_and(|it| self.watchers.blocked.is_woken_at(it, slot));
+        if let Some(request) = self.tasks.locks.acquire(from, request, may_share, is_woken_at) {
+            self.grant(from, request);
+        } else if is_late && rule::holds(Rule::GiveWayToPermit) {
+            // Every command that is ahead of this request reaches its lanes before these messages do.
+            for lane in self.shared.lanes_except(self.lane) {
+                self.exchange.mailer.post(lane, LaneMessage::MakeWay);
             }
-            if request.ask == Ask::Try {
-                return self.post_grant(from, Grant::to(*request, Answer::NotFree));
-            }
-            request.slots = request.keys.slots().collect();
-        }
-        match request.ask {
-            Ask::Try if self.tasks.locks.try_acquire(&request.slots) => self.grant(from, request),
-            Ask::Try => self.post_grant(from, Grant::to(*request, Answer::NotFree)),
-            Ask::Wait | Ask::Look => {
-                let acquired = self.tasks.locks.acquire(from, request, next);
-                self.on_acquired(from, acquired);
-            }
+            make_way(self);
+        } else if self.tasks.locks.has_freed() {
+            self.resume_lock_waiters();
         }
     }
 
-    fn on_acquired(&mut self, from: LaneId, acquired: Acquired) {
-        match acquired {
-            Acquired::Taken(request) => self.grant(from, request),
-            Acquired::Waits => {}
-            Acquired::GivesWay(request) => {
-                self.post_grant(from, Grant::to(*request, Answer::NotFree));
-                self.resume_lock_waiters(); // Commands that have waited for its slots here.
-            }
-        }
-    }
-
-    /// Grants whole slots to a command, or tells it that they are all free.
+    /// Grants a command its slots or keys, or tells it that they are all free.
     fn grant(&mut self, from: LaneId, request: Box<LockRequest>) {
+        if request.claims {
+            // Pinning revokes the hot copies. The stream holds the slots only during the release.
+            request.keys.slots().for_each(|slot| self.store.pin(slot));
+            return grants::answer(self, from, request);
+        }
         let LockRequest { holder, ask, ref slots, .. } = *request;
         if ask == Ask::Look {
             return self.post_grant(from, Grant::to(*request, Answer::Free));
@@ -93,7 +96,9 @@ impl LaneState {
         self.store.raise_clock(grant.clock);
         let index = match grant.holder {
             Holder::Coordinator(index) => index,
-            Holder::BulkCommand(index) => return self.on_bulk_grant(index, grant.answer),
+            Holder::BulkCommand(index) => {
+                return self.on_bulk_grant(index, grant.group, grant.answer);
+            }
         };
         if self.tasks.on_turn_grant(index, &mut grant) {
             return self.advance_coordinator(index);
@@ -103,6 +108,7 @@ impl LaneState {
         (group.keys, group.is_granted) = (grant.keys, grant.answer == Answer::Taken);
         group.cold_values += grant.cold_values;
         coordinator.behind |= grant.behind;
+        coordinator.note_time(grant.now);
         coordinator.listens |= grant.listens;
         coordinator.touched |= grant.touched;
         coordinator.is_refused |= grant.is_refused;
@@ -114,28 +120,25 @@ impl LaneState {
         }
         let acquire = &mut coordinator.slot_acquire;
         if let Next::Ask(..) = acquire.next() {
-            let has_asked_all = acquire.asks_all();
-            if !acquire.answered_by(grant.group, grant.answer) {
-                return;
-            }
-            let lacks_lanes = acquire.next() != Next::Taken;
-            if has_asked_all {
-                self.tasks.coordinators.contention.note_attempt(lacks_lanes);
-            }
-            if lacks_lanes && (rule::holds(Rule::GiveBackLaterLanes) || !has_asked_all) {
+            let (gives_way, awaits_answers) =
+                (acquire.answered(grant.answer), acquire.awaits_answers());
+            if gives_way {
                 self.give_way(index);
+            }
+            if awaits_answers {
+                return;
             }
         }
         self.advance_coordinator(index);
     }
 
-    /// Frees what lanes have granted but the command may not keep while it waits, and returns their entries unchanged.
+    /// Frees what lanes have granted so far, and returns their entries unchanged.
     fn give_way(&mut self, index: u32) {
         let coordinator = self.tasks.coordinators.under_way.get(index);
-        let (kept, ends_claims) = (coordinator.slot_acquire.taken().end, coordinator.claims);
-        coordinator.behind &= kept > 0;
-        let later = coordinator.groups[kept..].iter_mut().filter(|group| group.is_granted);
-        let releases = later.map(|group| {
+        let ends_claims = coordinator.claims;
+        coordinator.behind = false;
+        let granted = coordinator.groups.iter_mut().filter(|group| group.is_granted);
+        let releases = granted.map(|group| {
             (group.is_granted, group.cold_values) = (false, 0);
             let (slots, keys) = (group.slots.clone(), group.keys.split_off_entries());
             (group.lane, Release { slots, keys, ends_claims, ..Release::default() })
@@ -249,12 +252,14 @@ impl LaneState {
             return;
         }
         loop {
-            if let Some((arrival, waiter)) = self.tasks.locks.next_freed() {
-                self.park_or_run(waiter, Some(arrival));
-            } else if let Some((from, request)) = self.tasks.locks.next_that_gave_way() {
-                self.post_grant(from, Grant::to(*request, Answer::NotFree));
-            } else if let Some((from, acquired)) = self.tasks.locks.next_wide() {
-                self.on_acquired(from, acquired);
+            if let Some(Resumed { waiter, has_met_permit }) = self.tasks.locks.next_freed() {
+                if has_met_permit
+                    && let Waiter::Request(from, parcel) = &waiter
+                    && let ReturnTo::Part { gather, .. } = parcel.requests[0].return_to
+                {
+                    repeated_reads::report(self, *from, Some(gather));
+                }
+                self.park_or_run(waiter);
             } else {
                 self.serve_deferred();
                 if !self.tasks.locks.has_freed() {
@@ -265,17 +270,22 @@ impl LaneState {
         self.tasks.locks.end_resuming();
     }
 
-    /// Runs a request, or queues it if one of its slots is closed. `arrival` is set if it has waited.
-    pub fn park_or_run(&mut self, mut waiter: Waiter, arrival: Option<Arrival>) {
-        if let Some(slot) =
-            closed_slot_of(&self.tasks, &self.watchers.watches, &self.config.live, &waiter)
+    /// Runs a request, or queues it if one of its slots is closed.
+    pub fn park_or_run(&mut self, mut waiter: Waiter) {
+        if self.tasks.locks.any()
+            && let slots = slots_of(self, &waiter)
+            && slots.iter().any(|slot| self.tasks.locks.is_closed(*slot))
         {
             match &mut waiter {
                 Waiter::Request(_, parcel) => parcel.has_waited = true,
                 Waiter::RemoteTransaction(_, it) => it.commands.has_waited = true,
-                Waiter::Watch(..) | Waiter::Queue(_) | Waiter::Lock { .. } => {}
+                Waiter::Watch(..) | Waiter::Queue(_) | Waiter::Lock(..) => {}
             }
-            return self.tasks.locks.park(slot, waiter, arrival);
+            self.tasks.locks.park(slots, waiter);
+            if self.tasks.locks.has_freed() {
+                self.resume_lock_waiters();
+            }
+            return;
         }
         match waiter {
             Waiter::Request(from, parcel) => self.run_parcel(from, parcel),
@@ -284,58 +294,44 @@ impl LaneState {
             }
             Waiter::Watch(from, request) => self.watch_free_keys(from, &request),
             Waiter::Queue(id) => run_queue(self, id, clock::ticks()),
-            Waiter::Lock { from, request, next } => self.on_lock_request(from, request, next + 1),
+            Waiter::Lock(from, request) => self.grant(from, request),
         }
     }
 }
 
-/// The first slot that a request has to wait for.
-fn closed_slot_of(
-    tasks: &LaneTasks,
-    watches: &Watches,
-    live: &LiveSettings,
-    waiter: &Waiter,
-) -> Option<Slot> {
-    if !tasks.locks.any() {
-        return None;
-    }
-    let is_closed = |slot: &Slot| tasks.locks.is_closed(*slot);
+/// The slots that a request has to wait for, in ascending order.
+fn slots_of(state: &LaneState, waiter: &Waiter) -> Slots {
+    let mut slots = Slots::new();
     match waiter {
-        Waiter::Request(_, parcel) => {
-            let request = &parcel.requests[0];
-            let mut slices = Slices::new();
-            parcel.slices(request, &mut slices);
-            tasks.held_slot_of(request.spec, &slices)
+        Waiter::Request(_, parcel) => add_slots(state, parcel, &mut slots),
+        Waiter::RemoteTransaction(_, transaction) => {
+            let watched =
+                transaction.watch.map_or(&[][..], |watch| state.watchers.watches.keys_of(watch));
+            slots.extend(watched.iter().map(|key| key.slot));
+            add_slots(state, &transaction.commands, &mut slots);
         }
-        Waiter::RemoteTransaction(_, remote_transaction) => {
-            let keys = remote_transaction.watch.map_or(&[][..], |watch| watches.keys_of(watch));
-            let closed = keys.iter().map(|key| key.slot).find(is_closed);
-            closed.or_else(|| held_slot(&tasks.locks, live, &remote_transaction.commands))
-        }
-        Waiter::Watch(_, request) => request.keys.iter().map(|key| Slot::of(key)).find(is_closed),
-        // The one holds the slot that it has waited for, and the other checks its slots itself.
-        Waiter::Lock { .. } | Waiter::Queue(_) => None,
+        Waiter::Watch(_, request) => slots.extend(request.keys.iter().map(|key| Slot::of(key))),
+        // The one has its slots, and the other checks them itself.
+        Waiter::Lock(..) | Waiter::Queue(_) => {}
     }
+    slots.sort_unstable();
+    slots.dedup();
+    slots
 }
 
-/// The first slot that is closed to requests, among those of these commands.
-fn held_slot(locks: &Locks, live: &LiveSettings, commands: &Parcel) -> Option<Slot> {
+fn add_slots(state: &LaneState, commands: &Parcel, slots: &mut Slots) {
     for request in &commands.requests {
-        if request.only_slot().is_some_and(|slot| !locks.is_closed(slot)) {
-            continue;
-        }
         if commands.formed_keys(request) == FormedKeys::Any {
-            return locks.first_closed();
+            *slots = Shard::all().flat_map(Shard::slots).collect();
+            return;
         }
-        let mut held = None;
-        commands.visit_keys(request, live.databases, &mut |_, key| {
-            held = held.or(Some(Slot::of(key)).filter(|slot| locks.is_closed(*slot)));
-        });
-        if held.is_some() {
-            return held;
+        match request.only_slot() {
+            Some(slot) => slots.push(slot),
+            None => commands.visit_keys(request, state.config.live.databases, &mut |_, key| {
+                slots.push(Slot::of(key));
+            }),
         }
     }
-    None
 }
 
 /// Stores the values and pairs of a release, and records its effects. Returns whether the coordinator has already

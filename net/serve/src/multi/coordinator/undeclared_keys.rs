@@ -12,7 +12,6 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_locks::{SlotAcquire, by_lane};
 use ringlane_message::exec_options::{ExecOptions, Slices, user_for};
 use ringlane_message::gather::Recipient;
-use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::parcel::{Named, Parcel, Request, ReturnTo};
 use ringlane_message::scan;
 use ringlane_message::slots::keys::{KeyList, Need};
@@ -20,14 +19,14 @@ use ringlane_message::slots::{Ask, Grant, Holder, LockRequest, Release};
 use ringlane_script::{HeavyCall, LaneScripts, Needs};
 use ringlane_store::{Detail, Listener, Store};
 
-use crate::cold::grant_holds::ColdGrant;
 use crate::execute::counted::Counted;
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
 use crate::lane::state::{LaneState, LaneTasks};
 use crate::multi::coordinator::coordinators::{Coordinator, Coordinators, Scratch, Turn};
-use crate::multi::coordinator::grants::export_entries;
+use crate::multi::coordinator::grants::{export_entries, needs_disk};
 use crate::multi::coordinator::groups::{Group, group_of_lane};
+use crate::multi::coordinator::slots::ask;
 use crate::offload::offloads::Offload;
 
 /// Beyond this many keys, the scratch store returns all of them before it takes more. This many can be returned within
@@ -60,7 +59,8 @@ impl LaneState {
         script.paused.move_to_scratch();
         self.tasks.locks.keep(&slots);
         coordinator.groups.push(Group::new(self.lane, slots));
-        coordinator.slot_acquire = SlotAcquire::all_taken(1);
+        coordinator.slot_acquire = SlotAcquire::all_taken();
+        (coordinator.now, coordinator.has_begun) = (offload.now, true);
         coordinator.fetched = true;
         coordinator.listens = self.store.listening();
         coordinator.note_keys_on_scratch(std::iter::empty());
@@ -161,14 +161,15 @@ impl LaneState {
     /// Asks the next lane for keys and slots that the script needs. False: the lane will answer.
     /// None: nothing is needed.
     pub(super) fn take_turn(&mut self, index: u32) -> Option<bool> {
-        let undeclared_keys =
-            self.tasks.coordinators.under_way.get(index).undeclared_keys.as_mut()?;
+        let coordinator = self.tasks.coordinators.under_way.get(index);
+        let (now, undeclared_keys) =
+            (coordinator.fixed_time(), coordinator.undeclared_keys.as_mut()?);
         let mut turn = undeclared_keys.turns.pop_front()?;
         let (lane, slots, mut keys) =
             (turn.lane, turn.slots.clone(), std::mem::take(&mut turn.keys));
         undeclared_keys.asked = Some(turn);
         if lane == self.lane
-            && !ColdGrant::is_needed(&mut self.store, &keys)
+            && !needs_disk(self, &keys, now)
             && self.tasks.locks.try_acquire(&slots)
         {
             // At once, and not by way of a grant: a script may turn to thousands of keys, one after
@@ -178,17 +179,16 @@ impl LaneState {
             for slot in &slots {
                 self.store.pin(*slot);
             }
-            export_entries(self, &mut keys);
+            export_entries(self, &mut keys, now);
             arrive(&mut self.tasks.coordinators, index, keys, (self.store.listening(), 0));
             return Some(true);
         }
         let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
-        let request = Box::new(LockRequest { ask: Ask::Wait, slots, has_permit: true, ..request });
-        if lane == self.lane {
-            self.on_lock_request(lane, request, 0);
-        } else {
-            self.exchange.mailer.post(lane, LaneMessage::Lock(request));
-        }
+        ask(
+            self,
+            lane,
+            Box::new(LockRequest { ask: Ask::TakeLate, slots, has_permit: true, now, ..request }),
+        );
         Some(false)
     }
 
@@ -258,6 +258,11 @@ impl LaneTasks {
     pub fn allows_undeclared_keys(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
         spec.runs_script()
             && args.get(1).is_some_and(|source| self.scripts.allows_undeclared_keys(source))
+    }
+
+    /// Whether this command runs a script that may publish messages.
+    pub fn may_publish(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
+        spec.runs_script() && args.get(1).is_some_and(|source| self.scripts.may_publish(source))
     }
 
     /// Takes the lanes' answer to a script's call. False: no script has called.

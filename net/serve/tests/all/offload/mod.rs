@@ -587,8 +587,7 @@ fn a_full_store_refuses_what_would_need_memory() {
 
 /// Commands that want very many slots while others of the last lane are held again and again.
 #[test]
-fn a_command_with_very_many_slots_releases_them_to_retry_and_finishes() {
-    const ROUNDS_MAX: usize = 300;
+fn commands_with_very_many_slots_finish_without_giving_any_back() {
     let server = Running::with(4, &[]);
     let mut client = server.client();
     // `d` is of the last lane.
@@ -600,7 +599,7 @@ fn a_command_with_very_many_slots_releases_them_to_retry_and_finishes() {
     }
     let pair = |number: usize| vec![member(number), "v".to_owned()];
     let wide = many(&["MSET"], ELEMENTS, pair);
-    for round in 0.. {
+    for _ in 0..5 {
         client.send_command(&["SORT", "d", "ALPHA"]);
         others[0].send_command(&["FLUSHDB"]);
         others[1].send_command(&["SWAPDB", "6", "7"]);
@@ -614,10 +613,7 @@ fn a_command_with_very_many_slots_releases_them_to_retry_and_finishes() {
             assert_eq!(others[3].reply(), expected);
         }
         assert!(client.reply().starts_with(&format!("*{ELEMENTS}\r\n")));
-        if info(&mut client, "slots_given_back") >= 10 {
-            break;
-        }
-        assert!(round < ROUNDS_MAX, "no command ever released its slots");
     }
+    assert_eq!(info(&mut client, "slots_given_back"), 0);
     assert_eq!(info(&mut client, "requests_waiting_for_slots"), 0);
 }

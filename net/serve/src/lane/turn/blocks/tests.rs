@@ -33,8 +33,8 @@ fn a_lane_may_sleep_at_a_full_mailbox_and_is_woken_when_there_is_room() {
         sender.state.exchange.mailer.post(LaneId(1), LaneMessage::Late(NOBODY));
         turn(sender);
     }
-    // The last five messages share a block.
-    assert_eq!(sender.state.exchange.mailer.waiting(), 1);
+    // A block that has its number never grows.
+    assert_eq!(sender.state.exchange.mailer.waiting(), 5);
     assert!(!sender.can_send());
     shared.lines[0].doze.prepare_sleep();
 
@@ -47,7 +47,7 @@ fn a_lane_may_sleep_at_a_full_mailbox_and_is_woken_when_there_is_room() {
 }
 
 #[test]
-fn the_cut_parcels_of_all_lanes_go_on_in_turn() {
+fn nothing_passes_a_cut_parcel() {
     let mut node = node(4);
     let owners = &node.lanes[0].state.cluster.owners;
     let mut keys = (0..).map(|number: u32| number.to_string());
@@ -63,8 +63,13 @@ fn the_cut_parcels_of_all_lanes_go_on_in_turn() {
     let owner = &mut node.lanes[0];
     // Every request takes longer than a batch may.
     owner.state.config.batch_ticks = 0;
-    (0..60).for_each(|_| turn(owner));
-    let done: Vec<usize> =
-        owner.state.exchange.cut_parcels.iter().map(|(.., next)| *next).collect();
-    assert!(done.len() == 3 && done.iter().all(|done| *done >= 5), "{done:?}");
+    let mut begun = Vec::new();
+    for _ in 0..1000 {
+        turn(owner);
+        let cut = &owner.state.exchange.cut_parcels;
+        assert!(cut.len() <= 1);
+        begun.extend(cut.iter().map(|(from, ..)| from.0));
+    }
+    begun.dedup();
+    assert!(begun == [1, 2, 3] && owner.state.exchange.cut_parcels.is_empty(), "{begun:?}");
 }

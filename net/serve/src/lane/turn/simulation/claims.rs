@@ -14,7 +14,7 @@ const REPLICA_DIFFERS: &str = "the replica differs";
 const SEEDS_MIN: usize = 84;
 
 /// The scenarios share a third of the seeds of one part, since these seeds take longer. Some have a replica, cold
-/// values or hot copies.
+/// values or shared reads.
 #[test]
 fn contending_commands_match_the_model() {
     let (mut rounds, mut undecided) = (0, 0);
@@ -61,18 +61,17 @@ rules! {
     it_finds_a_request_that_passes_a_claim: RequestsWaitForClaims in Plain => NO_ORDER;
     it_finds_a_whole_slot_that_passes_a_claim: WholeSlotWaitsForClaims in WholeSlots => NO_ORDER;
     it_finds_claims_that_keep_passing_a_request: FewCommandsJoin in Plain => PASSED;
-    it_finds_a_command_that_waits_with_later_lanes: GiveBackLaterLanes in Plain => "waits for ever";
-    it_finds_an_entry_that_is_not_read_again: ReadAgain in Plain => NO_ORDER;
+    it_finds_a_claim_that_passes_a_waiter: PassNoWaiter in Plain => "waits for ever";
+    it_finds_an_entry_that_is_not_read_again: ReadAgain in WholeSlots => NO_ORDER;
     it_finds_a_deadlock_with_the_permit: GiveWayToPermit in WholeSlots => "waits for ever";
-    it_finds_pairs_that_are_written_early: WriteAtRelease in Plain => NO_ORDER;
+    it_finds_pairs_that_are_written_early: WriteAtRelease in WholeSlots => NO_ORDER;
     it_finds_a_release_that_is_refused: ReleaseIsNeverRefused in Full => NO_ORDER;
     it_finds_half_a_command_in_the_stream: OneTicket in Plain with replica => NO_ORDER;
-    it_finds_a_command_that_passes_its_pipeline: AwaitEarlierReplies in Plain => NO_ORDER;
     it_finds_pairs_that_leave_a_cache_stale: PushesFromPairs in Tracking => NO_ORDER;
 }
 
 /// Fails unless a race passes with the rule, and shows a fault with this text without it.
-fn assert_race_needs(rule: Rule, race: fn(World) -> Result<(), String>, text: &str) {
+pub(super) fn assert_race_needs(rule: Rule, race: fn(World) -> Result<(), String>, text: &str) {
     let run = |left_out| {
         let _seeded = Seeded::new(0, left_out);
         threshold::drawn::from_seed(None);

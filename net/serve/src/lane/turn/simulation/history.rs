@@ -2,9 +2,11 @@
 //! replies in some order in which
 //!
 //! - a request that was answered before another was sent comes first,
-//! - the requests of one connection for one key keep their order, and
-//! - each request is one step. MGET, DEL, EXISTS and WATCH over several slots are one step for each key, as
-//!   `docs/limits.md` says.
+//! - the requests of one connection keep their order,
+//! - transactions with a common key come in the order of their messages, and
+//! - each request is one step.
+//!
+//! `Guarantee` has the exceptions of `docs/limits.md`.
 //!
 //! A request whose client disconnected before the reply may or may not have run. The search is that
 //! of Wing and Gong, with a record of the states that it has visited.
@@ -17,6 +19,7 @@ use ringlane_base::Slot;
 use ringlane_resp::Value;
 
 use super::model::{Call, Model, Request, Word, Words, key_positions};
+use crate::multi::bulk_commands::KEYS_AT_ONCE_MAX;
 
 pub const NO_ORDER: &str = "no order of these requests explains their replies";
 /// States after which the search gives up.
@@ -29,6 +32,29 @@ pub struct Event {
     pub request: Request,
     pub sent_at: u64,
     pub reply: Option<(u64, Value)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Guarantee {
+    /// Only bulk commands are one step for each key.
+    OneServer,
+    /// As `OneServer`, but a reply that its client has missed may have been OOM, and later requests may still have run.
+    ShortOfMemory,
+    /// As `ByKey`, but an MGET or EXISTS is one step if it was answered before its connection sent anything else.
+    BesideUndeclaredKeys,
+    /// A pipeline keeps its order for each key. MGET, DEL, EXISTS and WATCH over several slots are one step for each key.
+    ByKey,
+}
+
+impl Guarantee {
+    pub fn of(events: &[Event]) -> Self {
+        let takes_slots_late = |call: &Call| matches!(call, Call::Script { commands, declared, .. } if *declared < usize::MAX || commands.iter().any(is_on_all_keys));
+        if events.iter().flat_map(|it| it.request.calls()).any(takes_slots_late) {
+            Self::BesideUndeclaredKeys
+        } else {
+            Self::OneServer
+        }
+    }
 }
 
 /// What a step must answer.
@@ -66,13 +92,19 @@ struct Search<'a> {
     /// For each step, those that must come before it.
     before: Vec<Steps>,
     answered: Steps,
+    may_be_refused: Steps,
     visited: HashSet<u64>,
 }
 
 /// Returns the model after the round, or None if the search gave up. The events of each connection
-/// must be in their order.
-pub fn check(model: &Model, events: &[Event]) -> Result<Option<Model>, String> {
-    let mut search = Search::new(events);
+/// must be in their order. `messages` are those that a subscriber has received.
+pub fn check(
+    model: &Model,
+    events: &[Event],
+    guarantee: Guarantee,
+    messages: &[Word],
+) -> Result<Option<Model>, String> {
+    let mut search = Search::new(events, guarantee, messages);
     match search.from(State { done: 0, model: model.clone(), sums: BTreeMap::new() }) {
         None if search.visited.len() < STATES_MAX => {
             Err(format!("{NO_ORDER}\nbefore: {model:?}\n{}", describe(events)))
@@ -102,9 +134,9 @@ pub fn show(reply: &Value) -> String {
 }
 
 impl<'a> Search<'a> {
-    fn new(events: &'a [Event]) -> Self {
+    fn new(events: &'a [Event], guarantee: Guarantee, messages: &[Word]) -> Self {
         let mut steps: Vec<Step> =
-            (0..events.len()).flat_map(|at| steps_of(at, &events[at])).collect();
+            (0..events.len()).flat_map(|at| steps_of(at, events, guarantee)).collect();
         steps.retain(|step| !step.only_reads || events[step.event].reply.is_some());
         // The order of the replies is the best guess, so it is tried first.
         steps.sort_by_key(|step| events[step.event].reply.as_ref().map_or(u64::MAX, |(at, _)| *at));
@@ -112,10 +144,18 @@ impl<'a> Search<'a> {
         let those = |is: &dyn Fn(&Step) -> bool| -> Steps {
             steps.iter().enumerate().filter(|(_, step)| is(step)).map(|(at, _)| 1 << at).sum()
         };
-        let before =
-            steps.iter().map(|late| those(&|early| precedes(events, early, late))).collect();
+        let before = steps
+            .iter()
+            .map(|late| {
+                those(&|early| {
+                    precedes(events, early, late, guarantee)
+                        || is_heard_before(&early.request, &late.request, messages)
+                })
+            })
+            .collect();
         let answered = those(&|step| events[step.event].reply.is_some());
-        Self { events, steps, before, answered, visited: HashSet::new() }
+        let may_be_refused = if guarantee == Guarantee::ShortOfMemory { !answered } else { 0 };
+        Self { events, steps, before, answered, may_be_refused, visited: HashSet::new() }
     }
 
     fn from(&mut self, state: State) -> Option<Model> {
@@ -135,7 +175,13 @@ impl<'a> Search<'a> {
         if let Some(after) = reads.into_iter().find_map(|at| self.take(&state, at)) {
             return self.from(after);
         }
-        writes.into_iter().find_map(|at| self.from(self.take(&state, at)?))
+        writes.into_iter().find_map(|at| {
+            self.from(self.take(&state, at)?).or_else(|| {
+                let refused = (self.may_be_refused >> at & 1 == 1)
+                    .then(|| State { done: state.done | 1 << at, ..state.clone() });
+                self.from(refused?)
+            })
+        })
     }
 
     /// The state after a step, if its reply fits.
@@ -160,21 +206,60 @@ impl<'a> Search<'a> {
     }
 }
 
-fn precedes(events: &[Event], early: &Step, late: &Step) -> bool {
+fn precedes(events: &[Event], early: &Step, late: &Step, guarantee: Guarantee) -> bool {
     let (first, second) = (&events[early.event], &events[late.event]);
     let share_a_key = match (&early.keys, &late.keys) {
         (Some(one), Some(other)) => !one.is_disjoint(other),
         _ => true,
     };
     first.reply.as_ref().is_some_and(|(at, _)| *at < second.sent_at)
-        || first.connection == second.connection && early.event < late.event && share_a_key
+        || first.connection == second.connection
+            && early.event < late.event
+            && (share_a_key
+                || (matches!(guarantee, Guarantee::OneServer | Guarantee::ShortOfMemory)
+                    && first.reply.is_some()))
 }
 
-fn steps_of(at: usize, event: &Event) -> Vec<Step> {
+/// Whether two requests have a common key, and a message of the first has arrived before one of the second.
+fn is_heard_before(early: &Request, late: &Request, messages: &[Word]) -> bool {
+    let heard_at = |request: &Request| {
+        request.published().find_map(|payload| messages.iter().position(|it| it == payload))
+    };
+    let keys = |request: &Request| keys_of(request.calls().iter().flat_map(Call::commands));
+    heard_at(early).zip(heard_at(late)).is_some_and(|(first, second)| first < second)
+        && !keys(early).is_disjoint(&keys(late))
+}
+
+fn keys_of<'a>(commands: impl IntoIterator<Item = &'a Words>) -> BTreeSet<Word> {
+    commands
+        .into_iter()
+        .flat_map(|words| key_positions(words).into_iter().map(|at| words[at].clone()))
+        .collect()
+}
+
+fn is_on_all_keys(words: &Words) -> bool {
+    matches!(&*words[0], "FLUSHDB" | "DBSIZE" | "SORT")
+}
+
+fn steps_of(at: usize, events: &[Event], guarantee: Guarantee) -> Vec<Step> {
+    let event = &events[at];
+    let next = events.get(at + 1).filter(|it| it.connection == event.connection);
+    let is_last =
+        event.reply.as_ref().is_some_and(|(at, _)| next.is_none_or(|it| it.sent_at > *at));
+    let is_atomic = |words: &Words| {
+        words.len() - 1 <= KEYS_AT_ONCE_MAX.get()
+            && match guarantee {
+                Guarantee::OneServer | Guarantee::ShortOfMemory => true,
+                Guarantee::BesideUndeclaredKeys => {
+                    is_last && matches!(&*words[0], "MGET" | "EXISTS")
+                }
+                Guarantee::ByKey => false,
+            }
+    };
     let reply = event.reply.as_ref().map(|(_, reply)| reply);
     let whole = || reply.cloned().map_or(Expected::Anything, Expected::Reply);
     let words = match &event.request {
-        Request::Single(Call::Command(words)) if is_one_step_a_key(words) => words,
+        Request::Single(Call::Command(words)) if runs_in_parts(words) && !is_atomic(words) => words,
         request => return vec![step(at, request.clone(), whole())],
     };
     let part = |(position, key): (usize, &Word)| {
@@ -190,25 +275,20 @@ fn steps_of(at: usize, event: &Event) -> Vec<Step> {
     words[1..].iter().enumerate().map(part).collect()
 }
 
-fn is_one_step_a_key(words: &Words) -> bool {
+fn runs_in_parts(words: &Words) -> bool {
     let slots: BTreeSet<Slot> = words[1..].iter().map(|key| Slot::of(key.as_bytes())).collect();
     matches!(&*words[0], "MGET" | "DEL" | "EXISTS" | "WATCH") && slots.len() > 1
 }
 
 fn step(event: usize, request: Request, expected: Expected) -> Step {
     let commands = match &request {
-        Request::Single(Call::Command(words)) => std::slice::from_ref(words),
-        Request::Single(Call::Script { commands, .. }) => commands,
+        Request::Single(call) => call.commands(),
         Request::Transaction(_) => {
             return Step { event, request, keys: None, expected, only_reads: false };
         }
     };
     let names = || commands.iter().map(|words| &*words[0]);
-    let on_all_keys = names().any(|name| matches!(name, "FLUSHDB" | "DBSIZE" | "SORT"));
-    let keys = commands
-        .iter()
-        .flat_map(|words| key_positions(words).into_iter().map(|at| words[at].clone()));
-    let keys = (!on_all_keys).then(|| keys.collect());
+    let keys = (!commands.iter().any(is_on_all_keys)).then(|| keys_of(commands));
     let reads = ["GET", "MGET", "EXISTS", "LRANGE", "SORT", "DBSIZE", "ECHO", "PUBLISH"];
     let only_reads =
         names().all(|name| reads.contains(&name)) && !matches!(expected, Expected::PartOf(_));
@@ -223,7 +303,9 @@ fn it_allows_what_clients_may_see_and_nothing_else() {
         sent_at,
         reply: reply.map(|reply| (at, Value::Integer(reply))),
     };
-    let passes = |events: &[Event]| check(&Model::default(), events).is_ok();
+    let passes_under =
+        |guarantee, events: &[Event]| check(&Model::default(), events, guarantee, &[]).is_ok();
+    let passes = |events: &[Event]| passes_under(Guarantee::OneServer, events);
     let push = |connection, times, length| event(connection, "RPUSH l x", times, length);
     assert!(passes(&[push(0, (0, 9), Some(2)), push(1, (1, 9), Some(1))]), "they overlap");
     assert!(
@@ -240,6 +322,12 @@ fn it_allows_what_clients_may_see_and_nothing_else() {
     for (keys, may_see_half) in [("{a}1 {b}2", true), ("{a}1 {a}2", false)] {
         let write = event(0, &format!("MSETNX {} v", keys.replace(' ', " v ")), (0, 9), Some(1));
         let read = event(1, &format!("EXISTS {keys}"), (0, 9), Some(1));
-        assert_eq!(passes(&[write, read]), may_see_half);
+        let events = [write, read];
+        assert_eq!(passes_under(Guarantee::ByKey, &events), may_see_half);
+        assert!(!passes(&events));
     }
+    let crossed =
+        [(0, "RPUSH a x", 1), (0, "RPUSH b x", 1), (1, "EXISTS b", 1), (1, "EXISTS a", 0)]
+            .map(|(client, line, reply)| event(client, line, (0, 9), Some(reply)));
+    assert!(passes_under(Guarantee::ByKey, &crossed) && !passes(&crossed));
 }

@@ -32,6 +32,33 @@ pub enum Request {
     Transaction(Vec<Call>),
 }
 
+impl Call {
+    pub fn commands(&self) -> &[Words] {
+        match self {
+            Self::Command(words) => std::slice::from_ref(words),
+            Self::Script { commands, .. } => commands,
+        }
+    }
+}
+
+impl Request {
+    pub fn calls(&self) -> &[Call] {
+        match self {
+            Self::Single(call) => std::slice::from_ref(call),
+            Self::Transaction(calls) => calls,
+        }
+    }
+
+    /// The payloads that it publishes.
+    pub fn published(&self) -> impl Iterator<Item = &Word> {
+        self.calls()
+            .iter()
+            .flat_map(Call::commands)
+            .filter(|words| &*words[0] == "PUBLISH")
+            .map(|words| &words[2])
+    }
+}
+
 impl fmt::Display for Request {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let line = |words: &Words| {

@@ -12,6 +12,9 @@ pub const FIRST_READING_SEED: u64 = 1 << 32;
 /// The seeds with this bit use `Workload::favour_one_slot`.
 pub const ONE_SLOT_SEED: u64 = 1 << 34;
 
+/// The seeds with this bit use `Workload::favour_order`.
+pub const ORDER_SEED: u64 = 1 << 31;
+
 pub const CHANNELS: [&str; 3] = ["foo", "bar", "baz"];
 /// Requests of one client in a round, and keys of a request: `history` takes 128 steps.
 const REQUESTS_MAX: usize = 8;
@@ -107,7 +110,7 @@ impl Workload {
         }
     }
 
-    /// Makes half of the requests GETs in some seeds, so that lanes lend each other copies.
+    /// Makes half of the requests GETs in some seeds, so that they share requests.
     pub fn favour_reads(mut self, seed: u64) -> Self {
         if seed & FIRST_READING_SEED != 0 {
             self.kinds.extend([Kind::StringKey; 8]);
@@ -122,6 +125,34 @@ impl Workload {
             let count = self.kinds.len();
             self.kinds.extend([Kind::ManyKeys, Kind::SetMany].into_iter().cycle().take(count));
             self.has_long_commands = true;
+        }
+        self
+    }
+
+    /// Gives some seeds only the requests that show one kind of wrong order.
+    pub fn favour_order(mut self, seed: u64) -> Self {
+        use Kind::{
+            Blocking, Get, ListKey, ManyKeys, Publish, Push, Script, SetMany, StringKey,
+            Transaction, TwoKeys,
+        };
+        if seed & ORDER_SEED != 0 {
+            self.kinds = match seed % 5 {
+                0 => vec![Get, StringKey, StringKey, ManyKeys],
+                1 => vec![StringKey, StringKey, ManyKeys, SetMany, Transaction],
+                2 => vec![
+                    Blocking,
+                    Blocking,
+                    Push,
+                    Push,
+                    ListKey,
+                    ListKey,
+                    ListKey,
+                    TwoKeys,
+                    Transaction,
+                ],
+                3 => vec![Transaction, Transaction, Publish, Publish, Push],
+                _ => vec![Script, Script, SetMany, ManyKeys, ManyKeys],
+            };
         }
         self
     }
@@ -152,7 +183,7 @@ impl Workload {
             if !self.kinds.contains(&Kind::Get) || self.random.bool() {
                 return contention.pipeline();
             }
-            // Repeated reads make lanes lend each other copies.
+            // Repeated reads share requests.
             let (key, _) = two_of(&mut self.random, &self.strings);
             let get = Request::Single(Call::Command(words(&format!("GET {key}"))));
             return vec![get; REQUESTS_MAX];

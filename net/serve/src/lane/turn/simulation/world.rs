@@ -1,5 +1,6 @@
 //! This module holds the lanes, the helper and the clients of one seed, and schedules their moves.
 
+mod expiry;
 mod races;
 mod scenarios;
 
@@ -21,10 +22,10 @@ use ringlane_io::ring::TICK_MS;
 
 use super::client::Client;
 use super::contention::Scenario;
-use super::history::{self, Event};
+use super::history::{self, Event, Guarantee};
 use super::model::{Call, Model, Request, SUBSCRIBERS, Word, key_positions};
 use super::replica;
-use super::workload::{CHANNELS, Workload, words};
+use super::workload::{CHANNELS, ORDER_SEED, Workload, words};
 use crate::lane::turn::harness::{
     Node, Nodes, Setup, add_cold_file, connect, left_behind, rests_now,
 };
@@ -82,6 +83,8 @@ pub struct World {
     orders: flume::Receiver<Box<Order>>,
     workload: Workload,
     scenario: Option<Scenario>,
+    /// All clients take part, and write long fragments.
+    is_busy: bool,
     /// How often the tracking client has checked its cache in this round.
     cache_checks: usize,
     /// Each kind of move, as often as its weight says.
@@ -142,8 +145,10 @@ impl World {
             workload: Workload::new(random.fork())
                 .favour_reads(seed)
                 .favour_one_slot(seed)
+                .favour_order(seed)
                 .contend(seed),
             scenario,
+            is_busy: scenario.is_some() || seed & ORDER_SEED != 0,
             cache_checks: 0,
             random,
             cluster,
@@ -162,13 +167,8 @@ impl World {
         let has_scenario = self.scenario.is_some();
         if has_scenario {
             self.add_tracker();
-        }
-        for _ in (0..SUBSCRIBERS).filter(|_| !has_scenario) {
-            let mut subscriber = self.connect();
-            for name in CHANNELS {
-                subscriber.queue(command(&format!("SUBSCRIBE {name}")));
-            }
-            self.subscribers.push(subscriber);
+        } else {
+            self.add_subscribers();
         }
         self.come_to_rest()?;
         let (mut model, mut summary, mut trace) =
@@ -181,13 +181,25 @@ impl World {
             if has_scenario {
                 self.complete_events(&mut events);
             }
+            let messages = self.check_messages(&events)?;
+            // Waits for cold values, evictions and the search for a pattern have no sequence number.
+            let is_ordered = self.disks.is_empty()
+                && !matches!(self.scenario, Some(Scenario::Eviction | Scenario::Invalidation));
+            let guarantee = match self.scenario {
+                _ if !is_ordered => Guarantee::ByKey,
+                Some(Scenario::Full) => Guarantee::ShortOfMemory,
+                _ => Guarantee::of(&events),
+            };
+            let mut after = history::check(&model, &events, guarantee, &messages)?;
             if self.replica_round.is_some_and(|round| round <= summary.rounds) {
                 self.add_replica_states(&mut events)?;
+                // The stream has an order of its own.
+                after = history::check(&model, &events, Guarantee::ByKey, &[])?;
             }
             history::describe(&events).hash(&mut trace);
-            self.check_messages(&events)?;
+
             summary.rounds += 1;
-            match history::check(&model, &events)? {
+            match after {
                 Some(after) => model = after,
                 None => summary.undecided += 1,
             }
@@ -205,6 +217,16 @@ impl World {
         summary.cold_hits =
             self.cluster.nodes[0].lanes.iter().map(|lane| lane.state.store.stats().cold.hits).sum();
         Ok(Summary { trace: trace.finish(), ..summary })
+    }
+
+    fn add_subscribers(&mut self) {
+        for _ in 0..SUBSCRIBERS {
+            let mut subscriber = self.connect();
+            for name in CHANNELS {
+                subscriber.queue(command(&format!("SUBSCRIBE {name}")));
+            }
+            self.subscribers.push(subscriber);
+        }
     }
 
     /// Adds some states of the replica to a round, as reads that began before it. The last must equal the primary's.
@@ -268,8 +290,7 @@ impl World {
         if self.scenario == Some(Scenario::Tracking) {
             self.fill_cache()?;
         }
-        let wanted =
-            if self.scenario.is_some() { CLIENTS_MAX } else { self.random.usize(2..=CLIENTS_MAX) };
+        let wanted = if self.is_busy { CLIENTS_MAX } else { self.random.usize(2..=CLIENTS_MAX) };
         while self.clients.len() < wanted {
             let client = self.connect();
             self.clients.push(client);
@@ -399,7 +420,7 @@ impl World {
                     return Ok(has_read);
                 } else {
                     // Contention needs many commands at a time.
-                    let least = if self.scenario.is_some() { 3 } else { 0 };
+                    let least = if self.is_busy { 3 } else { 0 };
                     let bytes_max = [4, 50, 50, 200, 20_000][self.random.usize(least..5)];
                     return self.clients[at].write(self.random.usize(1..=bytes_max), self.now);
                 }
@@ -465,7 +486,7 @@ impl World {
 
     /// All subscribers must have the same messages: each that was answered, and those of one
     /// connection in their order.
-    fn check_messages(&mut self, events: &[Event]) -> Result<(), String> {
+    fn check_messages(&mut self, events: &[Event]) -> Result<Vec<Word>, String> {
         let heard: Vec<Vec<Word>> =
             self.subscribers.iter_mut().map(|it| std::mem::take(&mut it.messages)).collect();
         let fault = || Err(format!("wrong messages\n{heard:?}\n{}", history::describe(events)));
@@ -475,7 +496,7 @@ impl World {
         let (mut last, mut found) = (None, 0);
         for event in events {
             let has_run = event.reply.as_ref().is_some_and(|(_, reply)| *reply != Value::Null);
-            for payload in published(&event.request) {
+            for payload in event.request.published() {
                 let Some(at) = heard[0].iter().position(|it| it == payload) else {
                     if has_run {
                         return fault();
@@ -490,22 +511,10 @@ impl World {
                 (last, found) = (Some((event.connection, at)), found + 1);
             }
         }
-        if found == heard[0].len() { Ok(()) } else { fault() }
+        if found == heard[0].len() { Ok(heard[0].clone()) } else { fault() }
     }
 }
 
 fn command(line: &str) -> Request {
     Request::Single(Call::Command(words(line)))
-}
-
-/// The payloads that a request publishes.
-fn published(request: &Request) -> impl Iterator<Item = &Word> {
-    let calls = match request {
-        Request::Single(call) => std::slice::from_ref(call),
-        Request::Transaction(calls) => calls,
-    };
-    calls.iter().filter_map(|call| match call {
-        Call::Command(words) if &*words[0] == "PUBLISH" => words.last(),
-        Call::Command(_) | Call::Script { .. } => None,
-    })
 }

@@ -4,6 +4,7 @@
 use ringlane_base::Slot;
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
+use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
 use ringlane_message::slots::Release;
 
 use super::{World, command};
@@ -112,6 +113,62 @@ impl World {
         })
     }
 
+    /// A client has seen the later write of a pipeline, while the earlier one still waits for space in a mailbox.
+    pub fn read_behind_full_mailbox(mut self) -> Result<(), String> {
+        self.send("GET {a}s1")?;
+        for line in
+            ["GET {a}s1"; MAILBOX_BLOCKS_MAX].into_iter().chain(["SET {a}s0 data", "SET {b}s0 job"])
+        {
+            self.send_from(0, command(line))?;
+        }
+        self.send("GET {b}s0")?;
+        self.clients[1].read(self.now)?;
+        self.send_at_last(command("GET {a}s0"))?;
+        self.check_history()
+    }
+
+    /// A write to two slots of one lane waits for one of them, and then both are read.
+    pub fn read_beside_waiting_write(mut self) -> Result<(), String> {
+        let slot = Slot::of(b"b");
+        self.state(FIRST).tasks.locks.take(slot);
+        self.send("MSET {b}s0 x {f}s0 x")?;
+        self.send("MGET {b}s0 {f}s0 {a}s0")?;
+        self.state(FIRST).on_release(Release { slots: vec![slot], ..Release::default() });
+        self.check_history()
+    }
+
+    /// A pipeline wakes a move between two lanes, and looks for the element in both lists.
+    pub fn read_around_move(mut self) -> Result<(), String> {
+        self.send("BLMOVE {a}l {b}l LEFT RIGHT 0")?;
+        self.come_to_rest()?;
+        self.send("RPUSH {a}l x")?;
+        for line in ["LRANGE {a}l 0 -1", "LRANGE {b}l 0 -1"] {
+            self.send_from(1, command(line))?;
+        }
+        self.check_history()
+    }
+
+    /// A transaction of the lane that orders messages runs between the release of another and that one's message.
+    pub fn publish_behind_release(mut self) -> Result<(), String> {
+        self.add_subscribers();
+        self.send("GET {b}s0")?;
+        self.come_to_rest()?;
+        self.send_at_last(transaction(["APPEND {b}s0 1", "PUBLISH foo 1"]))?;
+        self.send_from(0, transaction(["APPEND {b}s0 2", "PUBLISH foo 2"]))?;
+        self.check_history()
+    }
+
+    /// Has a new client of the last lane send a request, which that lane works on.
+    fn send_at_last(&mut self, request: Request) -> Result<(), String> {
+        let mut client = self.connect_to(self.last());
+        self.now += 1;
+        client.queue(request);
+        client.write(usize::MAX, self.now)?;
+        self.clients.push(client);
+        self.turns(self.last());
+        Ok(())
+    }
+
     /// Makes some moves while a transaction has the value of `{b}s1` and waits for the last lane.
     fn beside_waiting_transaction(
         mut self,
@@ -171,7 +228,9 @@ impl World {
         self.come_to_rest()?;
         let snapshot = self.ask(self.workload.snapshot())?;
         self.events.extend(self.clients.iter_mut().flat_map(Client::take_events).chain([snapshot]));
-        history::check(&Model::default(), &self.events).map(drop)
+        let messages = self.subscribers.first().map_or(&[][..], |it| &it.messages);
+        history::check(&Model::default(), &self.events, history::Guarantee::OneServer, messages)
+            .map(drop)
     }
 
     fn compare_replica(&mut self) -> Result<(), String> {

@@ -1,9 +1,8 @@
-//! This module defines the lock order: lane by lane, and by ascending slot number within a lane. Every command that
-//! waits while it holds slots follows this order, so no two can deadlock, whichever slots the lanes own.
+//! This module divides the slots of a command among their lanes.
 
 use ringlane_base::{LaneId, Owners, Slot};
 
-/// Sorts items by their slots into groups, one a lane, in the order in which slots are taken:
+/// Sorts items by their slots into groups, one a lane, in ascending order:
 /// `begin` makes a group, `add` adds an item to it.
 pub fn by_lane<T, G>(
     owners: &Owners,

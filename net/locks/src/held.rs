@@ -1,0 +1,69 @@
+//! This file holds the part of a lane's locks that a running script can see.
+
+use std::cell::Cell;
+
+use ringlane_base::Slot;
+use ringlane_message::slots::{SlotSet, WORDS};
+
+/// One bit for each slot, since a command with very many keys has nearly all of them.
+pub(crate) struct SlotBits([Cell<u64>; WORDS]);
+
+impl Default for SlotBits {
+    fn default() -> Self {
+        Self([const { Cell::new(0) }; WORDS])
+    }
+}
+
+impl SlotBits {
+    #[inline]
+    pub fn contains(&self, slot: Slot) -> bool {
+        self.0[slot.index() / 64].get() >> (slot.index() % 64) & 1 == 1
+    }
+
+    pub fn set(&self, slot: Slot, is_set: bool) {
+        let (word, bit) = (&self.0[slot.index() / 64], 1 << (slot.index() % 64));
+        word.set(if is_set { word.get() | bit } else { word.get() & !bit });
+    }
+}
+
+#[derive(Default)]
+pub struct Held {
+    pub(crate) locked: SlotBits,
+    /// The slots whose next user still waits for another slot.
+    pub(crate) occupied: SlotBits,
+    late_takes: Cell<u64>,
+}
+
+impl Held {
+    #[inline]
+    pub fn contains(&self, slot: Slot) -> bool {
+        self.locked.contains(slot)
+    }
+
+    /// Whether a slot is neither held nor occupied.
+    #[inline]
+    pub fn is_free(&self, slot: Slot) -> bool {
+        !self.contains(slot) && !self.occupied.contains(slot)
+    }
+
+    pub fn to_set(&self) -> SlotSet {
+        SlotSet::of_words(|word| self.locked.0[word].get())
+    }
+
+    /// The first held slot.
+    pub fn first(&self) -> Option<Slot> {
+        let (word, bits) = self.locked.0.iter().enumerate().find(|(_, bits)| bits.get() != 0)?;
+        Slot::new((word * 64) as u16 + bits.get().trailing_zeros() as u16)
+    }
+
+    /// Notes that a script may have used a slot out of order.
+    #[inline]
+    pub fn note_late_take(&self) {
+        self.late_takes.set(self.late_takes.get() + 1);
+    }
+
+    #[inline]
+    pub(crate) fn late_takes(&self) -> u64 {
+        self.late_takes.get()
+    }
+}
