@@ -221,10 +221,8 @@ impl AddressSpace {
             tracing::warn!("{limit}, so these settings were lowered: {}", lowered.join(", "));
         }
         // Scripts do not borrow beyond a limit that has been set.
-        let script_bytes = settings.live().script_memory_bytes.to_string();
-        settings
-            .set(&[("script-memory-limit", &script_bytes)])
-            .expect("the setting has this value");
+        let current = settings.live().script_memory_bytes.to_string();
+        settings.set(&[("script-memory-limit", &current)]).expect("the setting has this value");
         interpreters as usize
     }
 }
