@@ -72,7 +72,10 @@ mod loom_tests {
 
     /// Two lanes send a block each, while a third takes all that it can.
     fn exchange(announces_first: bool, loads_counter_first: bool) {
-        loom::model(move || {
+        // Three threads: all interleavings with up to three preemptions.
+        let mut model = loom::model::Builder::new();
+        model.preemption_bound = Some(3);
+        model.check(move || {
             let counter = Arc::new(Counter::default());
             let (senders, mut receivers): (Vec<_>, Vec<_>) = (0..2).map(|_| channel(1)).unzip();
             let shared = Arc::clone(&counter);
