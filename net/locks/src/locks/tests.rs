@@ -155,3 +155,35 @@ fn those_that_wait_for_the_script_with_the_permit_give_up_their_other_slots() {
     assert_eq!([release(&mut locks, &[]), release(&mut locks, &[3, 4, 5])], [[1], [3]]);
     assert!(!locks.any() && locks.waiting() == 0);
 }
+
+#[test]
+fn the_script_with_the_permit_never_gives_way() {
+    let mut locks = Locks::default();
+    let script = |slots| LockRequest { has_permit: true, ..whole(slots) };
+    // The release of the permit's last holder is still on its way.
+    assert!(gets(&mut locks, 1, script(&[5])) && !gets(&mut locks, 2, script(&[4, 5])));
+    assert!(locks.make_way().is_empty());
+    assert_eq!(release(&mut locks, &[5]), [2]);
+    assert!(locks.holds(slot(4)) && locks.holds(slot(5)));
+}
+
+#[test]
+fn claims_exclude_whole_slots_and_commands_that_may_not_share() {
+    for (request, may_share) in [(whole(&[5]), true), (claim(2), false)] {
+        let mut locks = Locks::default();
+        assert!(gets(&mut locks, 1, claim(1)));
+        assert!(locks.acquire(LaneId(2), Box::new(request), may_share, |_| false).is_none());
+        assert!(locks.end_claims(slot(5), claim(1).keys.listed()));
+        assert_eq!(release(&mut locks, &[]), [2]);
+    }
+    let mut locks = Locks::default();
+    assert!(gets(&mut locks, 1, whole(&[5])) && !gets(&mut locks, 2, claim(1)));
+}
+
+#[test]
+fn a_failed_attempt_takes_no_slot() {
+    let mut locks = Locks::default();
+    locks.take(slot(6));
+    assert!(!locks.try_acquire(&[slot(4), slot(6)]));
+    assert!(!locks.holds(slot(4)) && locks.holds(slot(6)));
+}
