@@ -34,7 +34,8 @@ def test_every_path_counts_once_for_each_key(lanes):
     pairs = [word for key in keys for word in (key, 1)]
     with Server(lanes=lanes, hot_copies="no") as server, redis.Redis(port=server.port) as client:
         for commands, named in [
-            ([("SET", key, 1) for key in keys], keys),
+            # Some of these pipelines begin on the connection's own lane, whichever that is.
+            *[([("SET", key, 1) for key in keys[at:] + keys[:at]], keys) for at in range(len(keys))],
             ([("GET", key) for key in keys * 3], keys * 3),
             ([("MGET", *keys)], keys),
             ([("MSET", *pairs)], keys),

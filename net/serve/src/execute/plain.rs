@@ -115,7 +115,7 @@ enum End {
 struct Alike {
     /// How many have run or are forwarded.
     done: usize,
-    /// How many of them have run.
+    /// Which of them have run, with a bit for each.
     here: u64,
     end: End,
 }
@@ -429,7 +429,7 @@ impl<'a> Client<'a> {
                     if (is_diverted || connection.session.port_kind != PortKind::Lane)
                         && lane != LaneId::NOBODY =>
                 {
-                    here += u64::from(self.copy_or_forward(lane, (spec, *routed), words));
+                    here |= u64::from(self.copy_or_forward(lane, (spec, *routed), words)) << done;
                     let has_enough = here > 0 && self.connection.replies.len() >= self.longest;
                     if has_enough || (is_long_read && self.connection.note_long_read()) {
                         return behind(here);
@@ -450,7 +450,7 @@ impl<'a> Client<'a> {
                 Outcome::Offload => return before(End::NeedsMore),
             }
             connection.replies.reply_written(mark);
-            here += 1;
+            here |= 1 << done;
             if connection.replies.len() >= self.longest || self.key_watchers.is_touched(store) {
                 return behind(here);
             }
@@ -458,7 +458,7 @@ impl<'a> Client<'a> {
         Alike { done: commands.len(), here, end: End::OfAlike }
     }
 
-    /// Counts commands that were timed together. `here` of them have run on this lane.
+    /// Counts commands that were timed together. `here` has a bit for each that has run on this lane.
     #[inline(always)]
     fn count(
         &mut self,
@@ -467,7 +467,7 @@ impl<'a> Client<'a> {
         (commands, here): (&[Planned], u64),
         (ticks, keeps_latency): (u64, bool),
     ) {
-        self.stats.count(spec, here, ticks, keeps_latency);
+        self.stats.count(spec, here.count_ones().into(), ticks, keeps_latency);
         if self.stats.slot_sampler().is_due(ticks) {
             sample_slots(self.stats, shared, (commands, here), ticks);
         }
@@ -562,10 +562,9 @@ fn sample_slots(
     (commands, here): (&[Planned], u64),
     ticks: u64,
 ) {
-    let slots = commands.iter().map(|command| {
-        let Action::Command { target, routed, .. } = command.action else { return None };
-        let has_run = matches!(target, Target::Here) || here == commands.len() as u64;
-        routed.filter(|_| has_run).map(|key| key.slot)
+    let slots = commands.iter().enumerate().map(|(at, command)| {
+        let Action::Command { routed, .. } = command.action else { return None };
+        routed.filter(|_| here & 1 << at != 0).map(|key| key.slot)
     });
     stats.slot_sampler().sample_run(&shared.slot_costs, ticks, slots);
 }
