@@ -27,7 +27,8 @@ pub const AGAIN_MS: u64 = 100;
 const SILENT_MS: u64 = 1000;
 
 /// A change of less than the room divided by `ROOM_DIVISOR` is slight. The room of an idle node changes slightly all the
-/// time. With at least this much room, only primaries that send changes are told of that, and only every `SLIGHT_MS`.
+/// time, so unless it is nearly full, only primaries that send changes are told of that. With at least this much room,
+/// they are told only every `SLIGHT_MS`.
 const AMPLE_ROOM_BYTES: u64 = 64 << 20;
 const ROOM_DIVISOR: u64 = 64;
 const SLIGHT_MS: u64 = 1000;
@@ -376,9 +377,8 @@ impl Primary {
             Demand { room: sent.room, ..demand } != sent || (demand.room == 0) != (sent.room == 0);
         let is_unanswered = self.supply.is_none_or(|supply| supply.done != demand.laps);
         let is_slight = demand.room.abs_diff(sent.room) < demand.room / ROOM_DIVISOR;
-        let is_ample = !demand.is_nearly_full && demand.room >= AMPLE_ROOM_BYTES;
-        let is_room_due = if is_slight && is_ample {
-            self.has_sent_changes && now.since(at) >= SLIGHT_MS
+        let is_room_due = if is_slight && !demand.is_nearly_full {
+            self.has_sent_changes && (demand.room < AMPLE_ROOM_BYTES || now.since(at) >= SLIGHT_MS)
         } else {
             self.has_spoken || (!is_slight && now.since(at) >= PROBE_MS)
         };
@@ -487,6 +487,16 @@ mod tests {
                 is_due,
                 "{after} {after_ms}"
             );
+        }
+    }
+
+    #[test]
+    fn the_answer_to_a_demand_causes_no_further_one_unless_the_node_is_nearly_full() {
+        for is_nearly_full in [false, true] {
+            let demand = |room| Demand { room, is_nearly_full, ..Demand::default() };
+            let (sent, supply) = (Some((demand(10_000_000), Millis(0))), Some(Supply::default()));
+            let primary = Primary { supply, sent, has_spoken: true, ..Primary::default() };
+            assert_eq!(primary.is_due(demand(9_999_000), Millis(1)), is_nearly_full);
         }
     }
 
