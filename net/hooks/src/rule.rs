@@ -33,6 +33,8 @@ ringlane_base::planted_rules! {
         PublishInOwnBlock,
         /// Keys expire by one time throughout a transaction or script.
         OneTime,
+        /// A block runs at the time of its sequence number.
+        TimeOfNumber,
         /// A postponed command with a large argument is encoded again, since the input no longer has
         /// that argument.
         EncodePostponedCommand,

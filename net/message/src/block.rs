@@ -16,7 +16,7 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 
 use ringlane_access::UserId;
-use ringlane_base::{Database, KeyHash, Slot};
+use ringlane_base::{Database, KeyHash, Millis, Slot};
 use ringlane_cluster_core::Epoch;
 use ringlane_command::{Flags, Keys, RoutedKey, table};
 use ringlane_hooks::threshold::Threshold;
@@ -193,6 +193,8 @@ pub struct Block {
     requests: u32,
     /// It is 0 until the turn that has filled the block ends.
     pub number: SequenceNumber,
+    /// When that number was drawn, by the steady clock.
+    pub time: Millis,
 }
 
 impl Block {

@@ -7,9 +7,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ringlane_base::LaneId;
+use ringlane_base::{LaneId, Millis};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
+use ringlane_io::clock;
 use ringlane_io::reply_buffer::ReplyBuffer;
 
 use crate::block::{self, Block, OpenBlock};
@@ -30,6 +31,8 @@ pub const PARCEL_REQUESTS_MAX: usize = 128;
 const PARCEL_BYTES_MAX: Threshold = Threshold::new(1 << 20, 60).with_salt(31);
 /// The size with which a new buffer begins.
 const FIRST_BUFFER_BYTES: usize = 1024;
+/// A number is drawn again if the clock has moved meanwhile, so that no later number has an earlier time.
+const DRAWS_MAX: usize = 3;
 
 /// The ends of this lane's mailboxes, one pair for each lane, including itself if there are several.
 pub struct Peer {
@@ -84,12 +87,12 @@ impl Pending {
 
     /// Closes and numbers the new blocks that have to wait for space.
     #[cold]
-    fn keep_as(&mut self, number: SequenceNumber) {
+    fn keep_as(&mut self, drawn: (SequenceNumber, Millis)) {
         if !self.block().is_empty() {
             self.close_full_block();
         }
         let newest_first = self.full.iter_mut().flat_map(|full| full.iter_mut().rev());
-        newest_first.take_while(|it| it.number == 0).for_each(|it| it.number = number);
+        newest_first.take_while(|it| it.number == 0).for_each(|it| (it.number, it.time) = drawn);
     }
 
     #[inline]
@@ -467,10 +470,10 @@ impl Mailer {
     pub fn deliver(
         &mut self,
         peers: &mut [Option<Peer>],
-        counter: &Counter,
+        (counter, turn_time): (&Counter, Millis),
         mut sent_to: impl FnMut(LaneId),
     ) {
-        let number = self.announce(peers, counter);
+        let drawn = self.announce(peers, counter, turn_time);
         for at in (0..self.local_recipients().len()).rev() {
             let to = self.local_recipients()[at];
             let (sender, pending, mut pushed) =
@@ -478,7 +481,7 @@ impl Mailer {
             while pending.blocks() > 0 && sender.has_room() {
                 let mut block = pending.take_block().expect("one waits");
                 if block.number == 0 {
-                    block.number = number;
+                    (block.number, block.time) = drawn;
                 }
                 assert!(sender.push(block).is_ok(), "there is room");
                 pushed += 1;
@@ -486,7 +489,7 @@ impl Mailer {
             if pending.blocks() == 0 {
                 self.unlist(to);
             } else {
-                pending.keep_as(number);
+                pending.keep_as(drawn);
                 self.mailboxes_full += 1;
             }
             if pushed > 0 && to != self.me {
@@ -496,9 +499,15 @@ impl Mailer {
         }
     }
 
-    /// Publishes the watermarks of the new blocks, and then draws their number. Returns 0 if there are none.
+    /// Publishes the watermarks of the new blocks, and then draws their number. Returns it with the time of the
+    /// draw, or 0 if there are no blocks. `time` is an earlier reading of the steady clock.
     #[inline]
-    fn announce(&mut self, peers: &mut [Option<Peer>], counter: &Counter) -> SequenceNumber {
+    fn announce(
+        &mut self,
+        peers: &mut [Option<Peer>],
+        counter: &Counter,
+        mut time: Millis,
+    ) -> (SequenceNumber, Millis) {
         let (mut has_any, mut has_own) = (false, false);
         for &to in self.local_recipients() {
             let pending = &self.pending[to.index()];
@@ -507,10 +516,16 @@ impl Mailer {
                 (has_any, has_own) = (true, has_own || to == self.me);
             }
         }
-        let number = if has_any { counter.draw() } else { 0 };
-        self.numbers_drawn += u64::from(has_any);
+        let mut number = 0;
+        for _ in (0..DRAWS_MAX).take_while(|_| has_any) {
+            number = counter.draw();
+            self.numbers_drawn += 1;
+            if !self.is_ordered || std::mem::replace(&mut time, clock::now().steady) == time {
+                break;
+            }
+        }
         self.own_number = has_own.then_some(number).or(self.own_number);
-        number
+        (number, time)
     }
 
     /// Whether `deliver` or a link could take something now.

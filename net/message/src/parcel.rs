@@ -287,7 +287,7 @@ pub struct Parcel {
     pub cold_bytes: usize,
     /// For a share of a transaction, this lane's part of the replies to the earlier shares.
     pub earlier_reply_bytes: usize,
-    /// For a share, the time of its transaction.
+    /// For a share, the time of its transaction. For a part that waits for a slot, that of its command.
     pub now: Option<Now>,
 }
 

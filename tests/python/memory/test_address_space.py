@@ -102,3 +102,12 @@ def test_settings_that_cannot_fit_name_a_limit_under_which_they_do(option):
         connect(server.port, None) as client,
     ):
         assert setting(client, "maxmemory") == 1024 * MB
+
+
+def test_a_script_borrows_no_memory():
+    script = "redis.call('INCR', 'runs') local t = {} for i = 1, 90 do t[i] = string.rep('x', 2^20 + i) end"
+    with (
+        limited("-v", 4000, lanes=1) as server,
+        pytest.raises(redis.ResponseError, match="script-memory-limit"),
+    ):
+        connect(server.port, None).eval(script, 0)

@@ -2,6 +2,7 @@
 
 import contextlib
 import random
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -159,3 +160,36 @@ def test_scripts_can_ask_about_the_server_and_its_channels(server):
             assert call("PUBSUB", "NUMPAT") == 0
             with pytest.raises(redis.ResponseError, match="wrong number"):
                 call("PUBSUB", "CHANNELS", "a", "b")
+
+
+def test_monitor_shows_what_a_script_asks_about_the_server(server):
+    client = server()
+    with server().monitor() as monitor:
+        client.eval("redis.call('INFO', 'keyspace') redis.call('GET', KEYS[1])", 1, "last")
+        calls = (it["command"] for it in monitor.listen() if it["client_type"] == "lua")
+        assert next(calls) == "INFO keyspace"
+
+
+def test_a_transaction_delivers_more_messages_than_it_holds_back(server):
+    script = "for n = ARGV[1], ARGV[1] + 3999 do redis.call('PUBLISH', 'many', n) end"
+    with server().pubsub() as subscriber:
+        subscriber.subscribe("many")
+        assert subscriber.get_message(timeout=60)["type"] == "subscribe"
+        transaction = server().pipeline()
+        for number, key in enumerate(KEYS[:3]):
+            transaction.eval(script, 1, key, 4000 * number)
+        transaction.publish("many", 12_000).execute()
+        assert all(int(subscriber.get_message(timeout=60)["data"]) == it for it in range(12_001))
+
+
+def test_a_read_that_waits_for_a_script_sees_one_time(server):
+    script = (
+        "local last = ARGV[1] + 10 repeat local t = redis.call('TIME') until t[1] * 1e3 + t[2] / 1e3 > last"
+    )
+    client, deadline = server(), round(time.time() * 1000) + 200
+    for key in KEYS:
+        client.set(key, 1, pxat=deadline)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(server().eval, script, 1, KEYS[0], deadline)
+        while found := client.exists(*KEYS):
+            assert found == len(KEYS)

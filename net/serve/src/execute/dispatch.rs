@@ -588,8 +588,9 @@ impl LaneState {
     }
 
     /// Runs the requests of a parcel on this lane's store and sends or delivers the answers.
-    pub fn run_parcel(&mut self, from: LaneId, parcel: Box<Parcel>) {
-        self.run_requests(from, parcel, 0, from != self.lane);
+    pub fn run_parcel(&mut self, from: LaneId, mut parcel: Box<Parcel>) {
+        self.exchange.command_time.advance(self.store.now().steady);
+        self.at_time(parcel.now.take(), |it| it.run_requests(from, parcel, 0, from != it.lane));
     }
 
     /// Runs the requests of a parcel from `next` on. If it exceeds the time budget of a batch and `may_cut`, the rest is

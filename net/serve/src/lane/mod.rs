@@ -5,6 +5,7 @@
 //! is a row in `lane/turn/activities.rs`. That table drives the lane's loop and decides whether the lane may sleep.
 
 pub mod clients;
+pub mod command_time;
 mod core_share;
 mod notes;
 pub mod state;

@@ -47,6 +47,7 @@ use crate::cold::writers::Writers;
 use crate::disk::state::LaneDisk;
 use crate::documents::waits::DocumentWaits;
 use crate::execute::openings::Openings;
+use crate::lane::command_time::CommandTime;
 use crate::memory::connections::{ClientMemory, Intake};
 use crate::metrics::stats::LaneStats;
 use crate::multi::bulk_commands::BulkCommands;
@@ -178,6 +179,7 @@ pub(crate) struct LaneExchange {
     pub relayed: Taken,
     /// The lane has stopped within a sequence number, and perhaps between two parts of a command.
     pub is_half_run: bool,
+    pub command_time: CommandTime,
 }
 
 /// The commands that take more than one step, and the slots that they hold.
@@ -381,6 +383,7 @@ impl LaneState {
                 own_lookahead: crate::execute::lookahead::Lookahead::default(),
                 relayed: Taken::default(),
                 is_half_run: false,
+                command_time: CommandTime::default(),
             },
             tasks: LaneTasks {
                 coordinators: Coordinators::default(),

@@ -37,7 +37,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringlane_hooks::threshold::Threshold;
-use ringlane_io::clock::{self, WorkClock};
+use ringlane_io::clock::WorkClock;
 use ringlane_io::listeners::{Listener, Listeners, PortKind};
 use ringlane_io::ring::{Completion, ConnectionId, Ring, Token};
 use ringlane_io::shortcut::Courier;
@@ -234,7 +234,7 @@ impl Lane {
     /// Runs a slice of each activity that is due between turns, until the time is up.
     pub fn upkeep(&mut self) {
         self.clock.begin();
-        self.state.store.begin_turn(clock::now());
+        self.set_time();
         for _ in BETWEEN_TURNS {
             let row = &BETWEEN_TURNS[self.next_upkeep];
             self.next_upkeep = (self.next_upkeep + 1) % BETWEEN_TURNS.len();
@@ -283,7 +283,10 @@ impl Lane {
     fn work_on_store(&mut self) {
         let begun = self.clock.wall_us();
         let (expired, evicted) = self.state.gone();
-        self.store_is_due = self.state.store.work(Budget { units: UPKEEP_UNITS }).more;
+        // A key stays until the blocks from before its deadline have run.
+        let now = self.state.exchange.command_time.get(self.state.store.now());
+        self.store_is_due =
+            self.state.at_time(Some(now), |it| it.store.work(Budget { units: UPKEEP_UNITS }).more);
         let took = Duration::from_micros(self.clock.wall_us() - begun);
         self.state.note_upkeep((expired, evicted), took);
         self.state.notify_key_changes();
@@ -304,7 +307,7 @@ impl Lane {
             self.state.shared.lines[self.state.lane.index()].doze.awake();
         }
         self.clock.begin();
-        self.state.store.begin_turn(clock::now());
+        self.set_time();
         self.state.metrics.stats.turns += 1;
         self.reap();
         self.follow_account();

@@ -110,6 +110,24 @@ impl Lane {
         !self.inbound.arrived.is_empty() || self.has_messages()
     }
 
+    /// Gives the store the present time. Its timers stay behind while blocks of an earlier time may still have to run.
+    #[inline]
+    pub(super) fn set_time(&mut self) {
+        let (now, Self { state, inbound, .. }) = (clock::now(), self);
+        let exchange = &mut state.exchange;
+        exchange.command_time.limit(now.steady);
+        if !exchange.mailer.is_ordered()
+            || !rule::holds(Rule::TimeOfNumber)
+            || (inbound.arrived.is_empty()
+                && !exchange.is_half_run
+                && state.shared.sequence.horizon() == inbound.complete)
+        {
+            exchange.command_time.advance(now.steady);
+        }
+        state.store.begin_turn(exchange.command_time.get(now));
+        state.store.replace_now(now);
+    }
+
     /// Notes that this turn has received its input, which must see everything that was numbered before.
     #[inline]
     pub(super) fn note_input(&mut self) {
@@ -127,16 +145,27 @@ impl Lane {
         if was_half_run && self.inbound.late_takes != self.state.tasks.locks.late_takes() {
             repeated_reads::report(&mut self.state, self.inbound.running.1, None);
         }
+        let present = self.state.store.now();
         if let Some(from) = self.cut_parcel() {
+            self.use_command_time();
             self.state.finish_cut_parcel(from);
         } else if !self.inbound.arrived.is_empty() {
             self.read_arrived();
+        }
+        if self.state.store.now().steady < present.steady {
+            self.state.store.replace_now(present);
         }
         self.note_progress();
         if was_half_run && self.state.tasks.locks.any() {
             // Blocked commands may have waited for the end of that number.
             self.state.resume_lock_waiters();
         }
+    }
+
+    #[inline]
+    fn use_command_time(&mut self) {
+        let now = self.state.exchange.command_time.get(self.state.store.now());
+        self.state.store.replace_now(now);
     }
 
     /// The lane of this node whose parcel has been begun and not finished.
@@ -157,6 +186,9 @@ impl Lane {
         let is_half_run = running > reached || self.cut_parcel().is_some();
         let is_current = (reached >= input_horizon && !is_half_run)
             || !rule::holds(Rule::LocalCommandAwaitsHorizon);
+        if is_current {
+            self.state.exchange.command_time.advance(self.state.store.now().steady);
+        }
         self.state.exchange.mailer.set_progress(reached, is_current);
         self.state.exchange.is_half_run = is_half_run;
         self.inbound.late_takes = self.state.tasks.locks.late_takes();
@@ -220,6 +252,8 @@ impl Lane {
             }
             let first = &mut arrived[0];
             self.inbound.running = (first.block.number, first.from);
+            self.state.exchange.command_time.advance(first.block.time);
+            self.use_command_time();
             if !self.read_block(first, &mut lookahead, (begun, &mut ticks)) {
                 break;
             }
@@ -272,7 +306,8 @@ impl Lane {
     pub(super) fn send_blocks(&mut self) {
         let Self { peers, inbound: Inbound { senders, recipients, .. }, state, ring, .. } = self;
         if !state.exchange.mailer.local_recipients().is_empty() {
-            state.exchange.mailer.deliver(peers, &state.shared.sequence, |to| recipients.push(to));
+            let order = (&state.shared.sequence, state.store.now().steady);
+            state.exchange.mailer.deliver(peers, order, |to| recipients.push(to));
         }
         if state.exchange.mailer.take_tells() {
             state.shared.relays.end(&mut state.exchange.relayed);

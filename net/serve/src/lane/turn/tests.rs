@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ringlane_base::{HashSeed, LaneId, Now};
 use ringlane_command::{Args, CommandError};
+use ringlane_io::clock;
 use ringlane_io::reply_buffer::Stretch;
 use ringlane_io::ring::{RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS};
 use ringlane_memory::{Grant, Standing, controller};

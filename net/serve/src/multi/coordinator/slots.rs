@@ -248,6 +248,7 @@ impl LaneState {
     /// Runs commands and requests whose slots are free now. Those that become free through one of
     /// them have their turn after it, not within it: thousands may wait for each other.
     pub fn resume_lock_waiters(&mut self) {
+        self.exchange.command_time.advance(self.store.now().steady);
         if !self.tasks.locks.begin_resuming() {
             return;
         }
@@ -277,7 +278,14 @@ impl LaneState {
             && slots.iter().any(|slot| self.tasks.locks.is_closed(*slot))
         {
             match &mut waiter {
-                Waiter::Request(_, parcel) => parcel.has_waited = true,
+                Waiter::Request(_, parcel) => {
+                    parcel.has_waited = true;
+                    if self.exchange.mailer.is_ordered()
+                        && matches!(parcel.requests[0].return_to, ReturnTo::Part { .. })
+                    {
+                        parcel.now.get_or_insert(self.store.now());
+                    }
+                }
                 Waiter::RemoteTransaction(_, it) => it.commands.has_waited = true,
                 Waiter::Watch(..) | Waiter::Queue(_) | Waiter::Lock(..) => {}
             }

@@ -80,3 +80,17 @@ fn no_key_expires_within_a_transaction_or_script() {
     }
     assert!((0..10).any(|seed| run(seed, Some(Rule::OneTime)).is_err()));
 }
+
+#[test]
+fn keys_with_one_deadline_expire_together() {
+    let run = |seed, left_out| {
+        let _seeded = Seeded::new(seed, left_out);
+        // With a tiny threshold, EXISTS would run key by key.
+        ringlane_hooks::threshold::drawn::from_seed(None);
+        World::new(seed, false).read_around_deadline()
+    };
+    for seed in seeds_of(0) {
+        run(seed, None).unwrap_or_else(|fault| panic!("RINGLANE_SEED={seed}: {fault}"));
+    }
+    assert!((0..100).any(|seed| run(seed, Some(Rule::TimeOfNumber)).is_err()));
+}

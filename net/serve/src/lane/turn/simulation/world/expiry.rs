@@ -61,4 +61,38 @@ impl World {
         }
         Ok(())
     }
+
+    /// Reads keys with one deadline while the clock moves between all steps. None may outlive another.
+    pub fn read_around_deadline(mut self) -> Result<(), String> {
+        const KEYS: [&str; 4] = ["a", "b", "c", "d"];
+        let mut client = self.connect();
+        let deadline = clock::now().wall.plus(self.random.u64(50..200)).0;
+        for key in KEYS {
+            client.queue(command(&format!("SET {key} 1 PXAT {deadline}")));
+        }
+        let (is_pipeline, mut has_expired) = (self.random.bool(), false);
+        for _ in 0..MOVES_MAX {
+            if client.is_done() {
+                for event in client.take_events() {
+                    let Some((_, Value::Integer(found))) = event.reply else { continue };
+                    if found != 0 && (has_expired || (!is_pipeline && found != 4)) {
+                        return Err(format!("{} has found {found}", event.request));
+                    }
+                    has_expired = found == 0;
+                }
+                if has_expired {
+                    return Ok(());
+                }
+                for keys in KEYS.chunks(if is_pipeline { 1 } else { KEYS.len() }) {
+                    client.queue(command(&format!("EXISTS {}", keys.join(" "))));
+                }
+            }
+            client.write(usize::MAX, 0)?;
+            client.read(0)?;
+            clock::simulated::pass(1);
+            let next = self.moves[self.random.usize(..self.moves.len())];
+            self.make(next)?;
+        }
+        Err("the keys never expire".to_owned())
+    }
 }
