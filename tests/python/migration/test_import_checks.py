@@ -69,7 +69,7 @@ def test_without_the_right_to_read_the_target_is_checked_against_what_it_was_sen
 
 def test_data_that_cannot_fit_is_refused_before_the_flush(tmp_path):
     with Server(dir=tmp_path) as large, Server(maxmemory="8mb", maxmemory_policy="noeviction") as small:
-        origin, client = redis.Redis(port=large.port), redis.Redis(port=small.port)
+        origin, client = redis.Redis(port=large.port, socket_timeout=None), redis.Redis(port=small.port)
         origin.mset({number: os.urandom(1 << 20) for number in range(50)})
         assert origin.save() and client.set("old", 1)
         for place, *flags in [(tmp_path / "dump.rdb",), (url(large.port), "--follow")]:
