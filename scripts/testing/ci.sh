@@ -86,15 +86,16 @@ stage_libraries() {
 stage_lint() {
     need shellcheck:shellcheck
     from_pypi lint ruff==0.17.7 mypy==2.5.0 && from_npm tests/clients/node || return 1
-    local python=(tests/{libraries,packages,python,upgrade} clients/python packaging) bin=$tools/lint/bin
+    local python=(tests/{libraries,packages,python,upgrade} clients/python packaging perf/programs) bin=$tools/lint/bin
     shellcheck --external-sources --check-sourced --source-path=scripts --severity=warning \
         .ci/run scripts/{chaos,cluster,package,release,run,soak,test,testing/rust{c,doc}} \
-        perf/{http,scaling} packaging/root packaging/debian/p* &&
+        perf/{applications,http,scaling} packaging/root packaging/debian/p* &&
         "$bin/ruff" check "${python[@]}" &&
         "$bin/ruff" format --check "${python[@]}" &&
         "$bin/mypy" --strict --cache-dir "$target/mypy" packaging &&
+        "$bin/mypy" --strict --cache-dir "$target/mypy" --ignore-missing-imports perf/programs &&
         tests/clients/node/node_modules/.bin/oxlint --deny-warnings \
-            tests/clients/{node,browser} tests/libraries clients/typescript net/http/console
+            tests/clients/{node,browser} tests/libraries clients/typescript net/http/console perf/programs
 }
 
 # Packages made of the binary that all tests run against, installed where they will live.

@@ -23,8 +23,9 @@ const BEGIN: &str = "<!-- perf/report writes from here -->\n";
 const END: &str = "\n<!-- perf/report writes up to here -->\n";
 
 /// Titles in the order of the page.
-const TOOLS: [(&str, &str); 19] = [
+const TOOLS: [(&str, &str); 20] = [
     ("compare", "Speed compared with other servers"),
+    ("compare-latency", "Latency from idle to saturation"),
     ("scaling", "Many lanes, projected"),
     ("compare-scaling", "Many lanes compared with Valkey's I/O threads"),
     ("compare-replicated", "Three nodes compared with Valkey"),

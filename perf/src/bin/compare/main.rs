@@ -5,6 +5,7 @@ mod capacity;
 mod delay;
 mod features;
 mod figures;
+mod latency;
 mod persistence;
 mod ratios;
 mod regions;
@@ -99,17 +100,25 @@ struct Options {
         "scenario", "commands", "starts", "replicated", "caching", "persistence", "security", "regions", "capacity",
         "before", "operations", "reads", "distribution", "key_size", "value_size",
     ])]
+    #[arg(group = "plotted")]
     scaling: bool,
-    /// The numbers of lanes and I/O threads of --scaling
-    #[arg(long, value_delimiter = ',', value_name = "NUMBERS", requires = "scaling")]
+    /// Measure the latency at rising rates, as perf/latency does [default: 1 and 8 lanes, 1 second, 100000 keys]
+    #[arg(long, group = "plotted", conflicts_with_all = [
+        "scenario", "commands", "starts", "replicated", "caching", "persistence", "security", "regions", "capacity",
+        "before", "operations",
+    ])]
+    latency: bool,
+    /// The numbers of lanes and I/O threads of --scaling, or of lanes of --latency
+    #[arg(long, value_delimiter = ',', value_name = "NUMBERS", requires = "plotted")]
+    #[arg(default_value_if("latency", "true", "1,8"))]
     #[arg(default_value = "1,2,4,8,16,32,64", value_parser = clap::value_parser!(u16).range(1..=128))]
     lanes: Vec<u16>,
     /// The loads of --scaling
     #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES", requires = "scaling")]
     #[arg(default_value = Load::USUAL)]
     loads: Vec<Load>,
-    /// Write a plot of --scaling
-    #[arg(long, value_name = "FILE", requires = "scaling")]
+    /// Write a plot of --scaling or --latency
+    #[arg(long, value_name = "FILE", requires = "plotted")]
     svg: Option<PathBuf>,
     /// Only this feature of --capacity
     #[arg(long, value_enum, requires = "capacity")]
@@ -127,7 +136,7 @@ struct Options {
     /// Seconds to measure per server, scenario and round
     #[arg(long, default_value_t = 4.0, conflicts_with = "operations")]
     #[arg(default_value_if("security", "true", "0.5"), default_value_if("capacity", "true", "1"))]
-    #[arg(default_value_if("scaling", "true", "2"))]
+    #[arg(default_value_if("scaling", "true", "2"), default_value_if("latency", "true", "1"))]
     seconds: f64,
     /// Operations to measure, instead of seconds
     #[arg(long)]
@@ -136,7 +145,8 @@ struct Options {
     #[arg(long, default_value_t = 2_000_000, default_value_if("persistence", "true", "10000000"))]
     #[arg(
         default_value_if("security", "true", "500000"),
-        default_value_if("scaling", "true", "500000")
+        default_value_if("scaling", "true", "500000"),
+        default_value_if("latency", "true", "100000")
     )]
     keys: u64,
     #[command(flatten)]
@@ -257,6 +267,9 @@ fn run() -> Result<()> {
     signals::catch()?;
     if options.scaling {
         return scaling::run(&options);
+    }
+    if options.latency {
+        return latency::run(&options);
     }
     let scenarios = if options.scenario.is_empty() && options.commands.is_empty() {
         Scenario::ALL.to_vec()
