@@ -18,6 +18,7 @@ use ringlane_command::{
 use ringlane_store::{Key, Reads, Store};
 
 use crate::allowance::Loan;
+use crate::direct_calls::LaneStores;
 use crate::flags::{self, ScriptFlags};
 use crate::isolation::Isolation;
 use crate::named::{functions_name_all_keys, names_all_keys};
@@ -473,6 +474,7 @@ impl LaneScripts {
         mut paused: Box<PausedScript>,
         answer: Option<(Result<Tape, CommandError>, u64)>,
         (store, limits): (&mut Store, HandlerLimits),
+        lane_stores: Option<&mut dyn LaneStores>,
         reply: &mut dyn Reply,
     ) -> Result<(), CommandError> {
         std::mem::swap(&mut self.interpreter, &mut paused.interpreter);
@@ -491,6 +493,8 @@ impl LaneScripts {
             observed: self.observed,
             slot_access: &*self.slot_access,
             on_scratch: self.on_scratch.as_ref(),
+            lane_stores: lane_stores.map(|it| it as _),
+            direct_call: None,
             is_full: self.is_full,
             state,
         };
@@ -547,7 +551,7 @@ impl LaneScripts {
             paused.kill();
             let anew = Err(CommandError::Fixed("ERR the script is being restarted"));
             let answer = paused.heavy().map(|_| (anew, 0));
-            let ended = self.resume(paused, answer, (store, limits), &mut Tape::default());
+            let ended = self.resume(paused, answer, (store, limits), None, &mut Tape::default());
             debug_assert!(ended.is_err(), "it was killed");
             next = self.paused.take();
         }
@@ -838,6 +842,8 @@ impl LaneScripts {
             observed: self.observed,
             slot_access: &*self.slot_access,
             on_scratch: self.on_scratch.as_ref(),
+            lane_stores: None,
+            direct_call: None,
             is_full: self.is_full,
             state,
         };

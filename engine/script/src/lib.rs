@@ -33,6 +33,7 @@ pub mod vm;
 pub mod watch;
 
 mod catalogue;
+mod direct_calls;
 mod flags;
 mod functions;
 mod isolation;
@@ -45,6 +46,7 @@ mod pattern;
 mod rights;
 mod update;
 
+pub use direct_calls::LaneStores;
 pub use host::{LaneScripts, PAUSED_MAX, PausedScript, ScriptLimits, limit_paused};
 pub use isolation::IDLE_USERS_MAX;
 pub use no_writes::writes_nothing;

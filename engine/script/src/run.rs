@@ -20,6 +20,7 @@ use ringlane_command::{
 use ringlane_store::{Key, Reads, Store};
 use smallvec::SmallVec;
 
+use crate::direct_calls::{DirectCall, LaneStores};
 use crate::listing::Listing;
 use crate::rights::Rights;
 use crate::tape::Tape;
@@ -172,6 +173,9 @@ pub struct Run<'a> {
     pub slot_access: &'a dyn SlotAccess,
     /// The contents of the scratch store, if a script with undeclared keys runs on one.
     pub on_scratch: Option<&'a OnScratch>,
+    /// The stores on which such a script may run its calls directly, and where the present call does.
+    pub lane_stores: Option<&'a mut dyn LaneStores>,
+    pub direct_call: Option<DirectCall>,
     /// Lanes whose values are on the scratch store have no memory for more.
     pub is_full: bool,
     pub state: RunState,
@@ -401,6 +405,9 @@ impl Run<'_> {
         routed: Option<RoutedKey>,
         reply: &mut Tape,
     ) -> Result<(), CommandError> {
+        if let Some(call) = self.direct_call {
+            return self.call_directly(call, (spec, handler), (args, routed), reply);
+        }
         let (database, limits) = (self.state.database, self.limits);
         let many_keys = spec.merge.is_by_key() && args.len() > limits.elements_at_once_max;
         if many_keys
@@ -561,11 +568,11 @@ pub fn call_offloaded(
 }
 
 /// What handlers of called commands are given.
-struct Handling<'a> {
-    store: &'a mut Store,
-    database: Database,
-    limits: HandlerLimits,
-    lookups: Option<&'a mut Lookups>,
+pub(crate) struct Handling<'a> {
+    pub store: &'a mut Store,
+    pub database: Database,
+    pub limits: HandlerLimits,
+    pub lookups: Option<&'a mut Lookups>,
 }
 
 impl Handling<'_> {
@@ -582,7 +589,7 @@ impl Handling<'_> {
     }
 
     #[inline]
-    fn context<'a>(
+    pub(crate) fn context<'a>(
         &'a mut self,
         (args, routed): (Args<'a>, Option<RoutedKey>),
         reply: &'a mut Tape,

@@ -258,15 +258,24 @@ impl Run<'_> {
     ) -> Option<Needs> {
         let on_scratch =
             self.on_scratch.expect("a script with undeclared keys knows its scratch store");
+        self.direct_call = None;
         if spec.is_on_databases() || (everything && !on_scratch.has_all_slots) {
             return Some(Needs::Everything);
         }
-        let mut keys = self.keys_of(spec, args);
-        if keys.iter().all(|(database, key)| on_scratch.contains(*database, key))
+        let mut has_all = true;
+        spec.visit_keys(args, self.state.database, self.limits.databases, &mut |database, key| {
+            has_all = has_all && on_scratch.contains(database, key);
+        });
+        if has_all
             && !(on_scratch.has_stubs && meets_stub(self.store, spec, args, self.state.database))
         {
             return None;
         }
+        self.direct_call = self.plan_direct_call(spec, args, on_scratch);
+        if self.direct_call.is_some() {
+            return None;
+        }
+        let mut keys = self.keys_of(spec, args);
         if let (Some(listing), Some(last)) = (&mut self.state.listing, keys.last()) {
             keys.extend(listing.keys_behind(last));
         }

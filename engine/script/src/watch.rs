@@ -152,7 +152,8 @@ impl Watch {
 
     /// The script goes on.
     pub fn resume(&mut self) {
-        self.begun_ns = Some((self.clocks.cpu_ns)());
+        // The CPU clock takes a system call, and no time limit ends a script that has written.
+        self.begun_ns = (!self.wrote).then(self.clocks.cpu_ns);
         self.slice_begun = Some((self.clocks.ticks)());
     }
 

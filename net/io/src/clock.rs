@@ -95,6 +95,12 @@ impl WorkClock {
         }
     }
 
+    /// A stretch begins on another thread, where `cpu_us` has no meaning.
+    #[inline]
+    pub fn begin_without_cpu_time(&mut self) {
+        self.began = ticks();
+    }
+
     /// Microseconds since the stretch began.
     #[inline]
     pub fn wall_us(&self) -> u64 {

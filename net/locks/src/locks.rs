@@ -186,6 +186,19 @@ impl Locks {
         self.held.late_takes()
     }
 
+    /// Whether a release could start a script. Many waiters are not searched.
+    #[inline]
+    pub fn may_resume_script(&self) -> bool {
+        const SEARCHED_MAX: usize = 32;
+        self.waiting.len() > SEARCHED_MAX
+            || self.waiting.values().any(|it| match &it.waiter {
+                Waiter::Request(_, parcel) => parcel.has_script(),
+                Waiter::RemoteTransaction(_, transaction) => transaction.commands.has_script(),
+                Waiter::Queue(_) => true,
+                Waiter::Watch(..) | Waiter::Lock(..) => false,
+            })
+    }
+
     /// Requests and commands that wait.
     pub fn waiting(&self) -> usize {
         self.waiting.len() + self.looking.len()

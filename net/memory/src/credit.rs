@@ -37,6 +37,18 @@ impl Credit {
         self.left_for_short = self.left_for_short.saturating_sub(bytes);
     }
 
+    /// Goes on from the total of another thread, which runs the lane from now on. Returns the last one that was charged.
+    #[inline]
+    pub fn replace_reading(&mut self, taken: usize) -> usize {
+        std::mem::replace(&mut self.taken, taken)
+    }
+
+    /// Leaves out bytes that this thread has allocated on the credit of another lane.
+    #[inline]
+    pub fn exempt(&mut self, bytes: usize) {
+        self.taken = self.taken.wrapping_add(bytes);
+    }
+
     /// Charges what the lane has allocated since the last call; `taken` is its total. Returns true if that closes the
     /// credit. The keeper then wakes the lane after its next measurement.
     #[inline]

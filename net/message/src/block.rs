@@ -204,6 +204,13 @@ impl Block {
         self.requests
     }
 
+    /// Whether a guest should read it. Mere answers lead to replies, which only the owner can send.
+    #[inline]
+    pub fn suits_guest(&self) -> bool {
+        (self.requests > 0 || !self.messages.is_empty())
+            && self.messages.iter().all(LaneMessage::suits_guest)
+    }
+
     /// Begins to load the block into the processor's cache.
     #[inline]
     pub fn prefetch(&self) {

@@ -8,6 +8,7 @@ use ringlane_cluster_core::documents::Document;
 use ringlane_command::slow::SlowCommand;
 use ringlane_io::ring::ConnectionId;
 use ringlane_io::socket::Socket;
+use ringlane_resp::Parser;
 use ringlane_session::Session;
 
 use crate::ask::{Answer, Question};
@@ -21,6 +22,8 @@ use crate::waits::{LeaseNote, Number, Unblock, WatchId, WatchRequest};
 pub struct Migrant {
     pub socket: Socket,
     pub session: Session,
+    /// The input that has not run, and how far it has been parsed.
+    pub input: (Vec<u8>, Parser),
 }
 
 /// A transaction whose keys are all of one lane, or one lane's share of a larger one. Travels
@@ -203,6 +206,25 @@ pub enum LaneMessage {
     Notes(Vec<Note>),
     /// Passes between a lane and the carrier of its channel to a lane of another node.
     Carried(Box<Carried>),
+}
+
+impl LaneMessage {
+    /// Whether it only concerns the receiver's keys, and neither its connections nor its scripts.
+    pub fn suits_guest(&self) -> bool {
+        matches!(self, Self::Requests(parcel) if !parcel.has_script())
+            || matches!(self, Self::RemoteTransaction(it) if !it.commands.has_script())
+            || matches!(
+                self,
+                Self::Lock(_)
+                    | Self::Release(_)
+                    | Self::LookUp(_)
+                    | Self::Watch(_)
+                    | Self::Unwatch(_)
+                    | Self::Forget(_)
+                    | Self::Unblock { .. }
+                    | Self::MakeWay
+            )
+    }
 }
 
 /// A message and the lane that sent it.

@@ -27,6 +27,7 @@ pub mod flow;
 pub mod gather;
 pub mod lane_counts;
 pub mod lane_message;
+pub mod loan;
 pub mod mailbox;
 pub mod mailer;
 pub mod merge;

@@ -292,6 +292,10 @@ pub struct Parcel {
 }
 
 impl Parcel {
+    pub fn has_script(&self) -> bool {
+        self.requests.iter().any(|it| it.spec.runs_script())
+    }
+
     /// A parcel with this request alone.
     pub fn of_one(request: Request, args: Args<'_>) -> Box<Self> {
         let mut parcel = Box::<Self>::default();

@@ -262,6 +262,38 @@ impl Parser {
         Some(spill.growing.len() + self.progress.number as usize)
     }
 
+    /// Lets `read` append up to the given number of bytes to that argument, which first gets room for `reserved` bytes in
+    /// all. The caller must have no unparsed input. Returns how many bytes were appended.
+    pub fn fill_blob(
+        &mut self,
+        limits: &Limits,
+        reserved: usize,
+        read: impl FnOnce(&mut Vec<u8>, usize),
+    ) -> usize {
+        let Some((length, spill)) = self.arriving_blob_bytes().zip(self.spill.as_mut()) else {
+            return 0;
+        };
+        let (mut larger, before) = (Vec::new(), spill.growing.len());
+        // A reallocation would also copy the capacity that is not in use.
+        if spill.growing.capacity() < reserved.min(length)
+            && larger.try_reserve_exact(reserved.min(length)).is_ok()
+        {
+            larger.extend_from_slice(&spill.growing);
+            spill.growing = larger;
+        }
+        read(
+            &mut spill.growing,
+            (length - before).min(limits.command_bytes_max.saturating_sub(spill.taken)),
+        );
+        let added = spill.growing.len() - before;
+        spill.taken += added;
+        self.progress.number -= added as u64;
+        if self.progress.number == 0 {
+            self.progress.state = State::BlobEnd;
+        }
+        added
+    }
+
     /// Whether the command of such an argument has this name.
     pub fn is_arriving(&self, name: &[u8]) -> bool {
         let (Some(spill), Some(&Arg::Kept { start, end })) = (&self.spill, self.args.first())

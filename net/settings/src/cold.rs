@@ -29,13 +29,15 @@ impl ColdSettings {
     }
 }
 
-/// The test switch. It applies compression or cold storage to strings that are normally too small for them.
+/// The test switch. It applies mechanisms where the server would not choose them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TestValues {
     /// Strings are compressed without a class, even if that saves nothing.
     pub compressed: bool,
     /// Strings are spilled after each command.
     pub cold: bool,
+    /// Lanes take guest turns at any load, and connections do not gather.
+    pub guests: bool,
 }
 
 impl TestValues {
@@ -49,6 +51,7 @@ impl TestValues {
             match word {
                 "compressed" => switch.compressed = true,
                 "cold" => switch.cold = true,
+                "guests" => switch.guests = true,
                 _ => return None,
             }
         }
@@ -86,7 +89,7 @@ mod tests {
     #[test]
     fn the_test_switch_needs_no_setting() {
         let both = start("lanes 3", "compressed,cold").unwrap();
-        assert_eq!(both.test_values, TestValues { compressed: true, cold: true });
+        assert_eq!(both.test_values, TestValues { compressed: true, cold: true, guests: false });
         assert_eq!(both.cold.unwrap().bytes, 3 * TEST_FILE_BYTES);
         assert_eq!(start("", "compressed").unwrap().cold, None);
         assert!(start("", "warm").unwrap_err().to_string().contains(TestValues::VARIABLE));

@@ -180,6 +180,7 @@ pub struct LiveSettings {
     pub outbox_bytes_max: Option<u64>,
     /// Whether lanes keep copies of the hot keys of other lanes.
     pub hot_copies: bool,
+    pub consolidates_lanes: bool,
     /// When small collections become large ones.
     pub pack_limits: PackLimits,
     /// `hll-sparse-max-bytes`.
@@ -622,6 +623,7 @@ impl LiveSettings {
             region_ready_timeout_seconds: values.integer(Id::RegionReadyTimeout) as u64,
             outbox_bytes_max: Some(values.bytes(Id::OutboxMax)).filter(|bytes| *bytes > 0),
             hot_copies: values.flag(Id::HotCopies),
+            consolidates_lanes: values.flag(Id::ConsolidateLanes),
             pack_limits: pack_limits(values),
             hll_sparse_max_bytes: values.bytes(Id::HllSparseMaxBytes) as usize,
             default_reads: values.choice(Id::DefaultReads).to_owned(),

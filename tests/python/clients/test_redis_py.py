@@ -225,13 +225,14 @@ def test_threads_of_one_pool(server):
 
 
 @pytest.mark.standalone
-def test_connections_are_spread_over_the_lanes(server):
-    clients = [redis.Redis(port=server.port) for _ in range(40)]
-    for client in clients:
-        client.ping()
-    counts = [lane["connections"] for lane in lanes(clients[0])]
-    for client in clients:
-        client.close()
+def test_connections_are_spread_over_the_lanes():
+    with Server(consolidate_lanes="no") as server:
+        clients = [redis.Redis(port=server.port) for _ in range(40)]
+        for client in clients:
+            client.ping()
+        counts = [lane["connections"] for lane in lanes(clients[0])]
+        for client in clients:
+            client.close()
     assert sum(counts) >= 40
     assert max(counts) - min(counts) <= 4, counts
 

@@ -239,7 +239,7 @@ def test_a_connection_moves_to_another_lane_with_half_a_record(server, identity,
     def lane_of_each():
         return {it["id"]: it["lane"] for it in client.client_list()}
 
-    with contextlib.ExitStack() as stack:
+    with configured(client, "consolidate-lanes", "no"), contextlib.ExitStack() as stack:
         context, wires = identity.client_context(), {}
         for _ in range(20):
             wire = stack.enter_context(Wire(server.tls_port, context))

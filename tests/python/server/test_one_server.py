@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 
+from support.cold import switch
 from support.nodes import Cluster, connect
 from support.server import Server
 
@@ -19,8 +20,9 @@ DEPTH = 10
 @contextlib.contextmanager
 def serving(kind, directory):
     """Yields a function that connects a new client."""
-    if kind == "standalone":
-        with Server(lanes=8) as server:
+    if kind in ("standalone", "guests"):
+        # The switch keeps the clients on different lanes.
+        with Server(lanes=8, environment=switch(kind) if kind == "guests" else None) as server:
             yield lambda: redis.Redis(port=server.port)
     else:
         with Cluster(directory, layout=kind, lanes=4) as cluster:
@@ -28,7 +30,9 @@ def serving(kind, directory):
             yield lambda: connect(cluster.ports[0])
 
 
-@pytest.fixture(scope="module", params=["standalone", pytest.param("single", marks=pytest.mark.long)])
+@pytest.fixture(
+    scope="module", params=["standalone", "guests", pytest.param("single", marks=pytest.mark.long)]
+)
 def server(request, tmp_path_factory):
     with serving(request.param, tmp_path_factory.mktemp("nodes")) as open_client:
         yield open_client

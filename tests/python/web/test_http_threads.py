@@ -191,6 +191,7 @@ def test_short_and_long_replies_keep_their_order(server, client):
 
 
 def test_a_connection_that_moves_to_another_lane_runs_each_command_once(server, client):
+    client.config_set("consolidate-lanes", "no")
     webs = connections(server, 5 * LANES)[::LANES]
     for web in webs:
         block(web, "list")

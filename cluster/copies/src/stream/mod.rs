@@ -143,6 +143,11 @@ impl Stream {
         }));
     }
 
+    #[inline]
+    pub fn has_confirmed(&self) -> bool {
+        !self.confirmed.is_empty()
+    }
+
     /// Returns the id of a `confirm`, and whether it has succeeded.
     pub fn take_confirmed(&mut self) -> Option<(u64, bool)> {
         self.confirmed.pop()
@@ -460,6 +465,7 @@ impl Stream {
         let Context { store, pacer, outputs, replicas, .. } = context;
         match message {
             ToLane::Apply { group, positions, may_lack } => {
+                replicas.heard += 1;
                 replicas.rounds.note_change(STREAM_ROW);
                 if store.follow_whole(&group.bytes, &positions, group.made_at).is_err() && !may_lack
                 {

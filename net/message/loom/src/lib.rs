@@ -9,3 +9,6 @@ pub mod relays;
 
 #[path = "../../src/sequence.rs"]
 pub mod sequence;
+
+#[path = "../../src/loan.rs"]
+pub mod loan;

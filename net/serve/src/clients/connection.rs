@@ -3,13 +3,16 @@
 
 use std::os::fd::{AsRawFd, RawFd};
 
+use ringlane_base::Millis;
 use ringlane_cluster_copies::Level;
 use ringlane_command::{CommandSpec, Flags, Run};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
+use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::{ConnectionId, GENERATION_MASK, RECEIVE_BUFFER_BYTES};
 use ringlane_io::socket::{Socket, Tls};
+use ringlane_message::lane_message::Migrant;
 use ringlane_pubsub::Subscriptions;
 use ringlane_session::{DataUse, Session};
 use ringlane_tracking::Tracking;
@@ -144,6 +147,8 @@ pub struct Connection {
     pub is_redirect_target: bool,
     /// The client has published to other nodes. From another lane, its next messages could overtake those on their way.
     pub has_published: bool,
+    /// It has tried to leave this lane before a command that binds it.
+    pub was_dispersed: bool,
     /// It has sent a script since it was last seen to be owed no reply.
     pub may_be_owed_script: bool,
     /// Set once the client is relayed to the primary.
@@ -187,6 +192,7 @@ impl Connection {
             tracking: None,
             is_redirect_target: false,
             has_published: false,
+            was_dispersed: false,
             may_be_owed_script: false,
             upstream: None,
         }
@@ -285,14 +291,8 @@ impl Connection {
     }
 
     /// Whether another node relays the client over a trunk, which belongs to this lane.
-    fn is_on_channel(&self) -> bool {
+    pub fn is_on_channel(&self) -> bool {
         self.socket.as_ref().is_some_and(Socket::is_channel)
-    }
-
-    /// The socket and the session, to be served by another lane. Not within a transaction.
-    pub fn into_parts(self) -> (Socket, Session) {
-        debug_assert!(self.transaction.is_none(), "a connection in a transaction does not move");
-        (self.socket.expect("a connection without a socket is never quiet"), self.session)
     }
 
     /// Whether so much input waits for its turn that no more is to be read. An unfinished command
@@ -462,19 +462,51 @@ impl Connection {
         self.long_reads.last_place() == Some(place)
     }
 
-    /// True if the connection may move to another lane now.
-    pub fn is_quiet(&self) -> bool {
-        self.has_nothing_pending() && !self.is_on_channel() && !self.has_published
+    /// Whether nothing ties the connection to its lane.
+    pub fn may_move(&self, now: Millis) -> bool {
+        self.session.port_kind == PortKind::Main
+            && self.socket.is_some()
+            && !self.is_bound()
+            && !self.is_on_channel()
+            && !self.has_published
+            && !self.leases.may_hold(now)
+            && self.upstream.is_none()
+            && self.transaction.is_none()
+            && self.session.watched.is_empty()
+            && !self.parked.is_queued()
+    }
+
+    /// Whether its replies will have left soon, and its input can go along to another lane.
+    pub fn may_pause_to_move(&self) -> bool {
+        const INPUT_BYTES_MAX: usize = 1 << 20;
+        self.phase == Phase::Open
+            && self.blocked.is_none()
+            && !self.parked.has(Reason::Pause)
+            && self.session.speaks_for.is_none()
+            && !self.input.ended
+            && self.input.len() <= INPUT_BYTES_MAX
+            && !self.waits_for_its_reader()
+    }
+
+    /// Whether all commands that have begun have been answered.
+    pub fn is_answered(&self) -> bool {
+        !self.parked.has(Reason::Command)
+            && self.replies.is_empty()
+            && self.pending_send.send_state == SendState::Completed
+    }
+
+    /// What another lane needs to serve a connection that `may_move` and `is_answered`.
+    pub fn into_migrant(self) -> Migrant {
+        let socket = self.socket.expect("it may move");
+        Migrant { socket, session: self.session, input: self.input.into_parts() }
     }
 
     pub fn has_nothing_pending(&self) -> bool {
         self.phase == Phase::Open
             && self.input.parser.is_idle()
             && self.input.is_empty()
-            && !self.parked.has(Reason::Command)
             && !self.lists.contains(Lists::READY)
-            && self.replies.is_empty()
-            && self.pending_send.send_state == SendState::Completed
+            && self.is_answered()
             && !self.input.ended
     }
 

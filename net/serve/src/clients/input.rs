@@ -30,6 +30,8 @@ pub struct Input {
     pub received_turn: u64,
     /// Receives in a row that did not fill a buffer.
     pub calm_receives: u8,
+    /// The next so many receives take one buffer each, because a long value may follow.
+    pub single_receives: u8,
     /// Bytes of memory that unexecuted input took when last counted; see `intake`.
     pub arriving: usize,
     /// The number of this client's arrivals that wait at the push barrier (see `push_barrier`).
@@ -56,6 +58,16 @@ impl Input {
     #[inline]
     pub fn is_backlog_full(&self) -> bool {
         self.backlog_bytes >= BACKLOG_BYTES_MAX.get()
+    }
+
+    /// All bytes that wait, and the parser that has begun with them.
+    pub fn into_parts(mut self) -> (Vec<u8>, Parser) {
+        self.bytes.drain(..self.start);
+        for piece in self.backlog {
+            self.bytes.extend(piece);
+        }
+        self.bytes.shrink_to_fit();
+        (self.bytes, self.parser)
     }
 
     /// Adds bytes that have arrived.

@@ -114,6 +114,11 @@ impl Reasons {
         self.0 & Self::STOP_COMMANDS.0 != 0
     }
 
+    /// Whether the connection is in one of the queues of `Parked`.
+    pub fn is_queued(self) -> bool {
+        self.0.trailing_zeros() < QUEUES as u32
+    }
+
     /// Whether the client waits for the server, so that the setting `timeout` does not close it.
     pub fn suspends_timeout(self) -> bool {
         self.0 & Self::SUSPEND_TIMEOUT.0 != 0

@@ -37,6 +37,13 @@ pub fn begin_turn(state: &mut LaneState) {
     }
 }
 
+/// Whether the lane knows the newest orders and settings, and waits for nothing from the disk thread.
+#[inline]
+pub fn is_steady(state: &LaneState) -> bool {
+    let versions = (state.shared.disk.version(), state.config.settings.version());
+    state.storage.disk.versions == Some(versions) && !state.storage.disk.is_waiting
+}
+
 #[cold]
 fn read_orders(state: &mut LaneState) {
     state.refresh_settings();

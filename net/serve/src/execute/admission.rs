@@ -8,7 +8,10 @@
 //! The fast path (`plain`) skips these tables. It must hand over every command that a row could stop, so a new condition on
 //! the client or the lane also needs a field in `checks`.
 
-use ringlane_command::{CommandError, Flags};
+use std::sync::atomic::Ordering;
+
+use ringlane_base::LaneId;
+use ringlane_command::{CommandError, Flags, Run};
 use ringlane_io::listeners::PortKind;
 use ringlane_message::exec_options::{ExecOptions, user_for};
 
@@ -79,7 +82,31 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
             => check_role(state, call, false);
         // `Reason::Replies`
         !is_queued => keep_order(state, call);
+        // A move to another lane
+        matches!(call.spec.run, Run::Serve(_)) && state.light_load.gathers() => disperse(state, call);
     }
+}
+
+/// Moves a connection off a crowded lane before a command binds it there, where a later load could not spread it.
+fn disperse(state: &mut LaneState, call: &Call<'_>) -> Admission {
+    const CROWD: usize = 16;
+    if !matches!(call.spec.name, "subscribe" | "psubscribe" | "ssubscribe" | "client|tracking") {
+        return Ok(());
+    }
+    let connection = state.clients.connections.running(call.connection);
+    let to = LaneId((connection.session.id % state.shared.lanes() as u64) as u16);
+    let count =
+        |lane: LaneId| state.shared.lines[lane.index()].main_connections.load(Ordering::Relaxed);
+    if count(state.lane) <= count(to) + CROWD
+        || !connection.may_move(state.store.now().steady)
+        || !connection.may_pause_to_move()
+        || std::mem::replace(&mut connection.was_dispersed, true)
+    {
+        return Ok(());
+    }
+    connection.leaving_for = Some(to);
+    state.clients.leaving.push(call.connection);
+    Err(Stop::Parked)
 }
 
 /// Decides whether a command may run or be queued, and adds its user and its consistency level to the options.

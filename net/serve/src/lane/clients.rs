@@ -1,9 +1,8 @@
-//! This module manages the lifecycle of connections. It admits them, balances them over the lanes, pauses them when too
+//! This module manages the lifecycle of connections. It admits them, pauses them when too
 //! much input or output is pending, and closes them when they exceed a limit or are idle.
 
 use std::sync::atomic::Ordering;
 
-use ringlane_base::LaneId;
 use ringlane_command::{Flags, table};
 use ringlane_io::address::Address;
 use ringlane_io::listeners::{self, PortKind};
@@ -30,12 +29,6 @@ pub const BUFFERS_KEPT_MS: u64 = 1000;
 const DRAINING_MS_MAX: u64 = 10_000;
 /// Milliseconds that a connection may wait for its client to read, while the client waits for it.
 pub const STALL_MS_MAX: u64 = 10_000;
-/// Lanes whose numbers of connections differ by no more than this are even.
-const UNEVENNESS_MAX: usize = 2;
-/// Connections that one tick hands over at most, and places of the table among which it looks for
-/// them.
-pub const HANDED_OVER_A_TICK: usize = 64;
-const HANDOVERS_LOOKED_AT: usize = 1024;
 
 const PROTECTED: &str = "-DENIED Ringlane is running in protected mode because no password is set. \
     In this mode connections are only accepted from the loopback interface. To accept others: set \
@@ -103,68 +96,6 @@ impl LaneState {
         login::begin(&mut session, certificate_name);
         session.reader = default_reader(&self.config.live);
         Some(session)
-    }
-
-    /// The lane with the fewest main-port connections. This lane wins a tie.
-    pub fn lane_with_fewest(&self) -> LaneId {
-        let count = |lane: usize| self.shared.lines[lane].main_connections.load(Ordering::Relaxed);
-        let mut best = self.lane;
-        for lane in 0..self.shared.lanes() {
-            if count(lane) < count(best.index()) {
-                best = LaneId(lane as u16);
-            }
-        }
-        best
-    }
-
-    /// Hands over quiet connections while some lane has clearly fewer than this one. Several lanes
-    /// may find the same one empty and overfill it; that lane then spreads the surplus itself.
-    /// Looks at some connections, from `from` on; returns where to go on.
-    pub fn even_out(&mut self, from: usize, ring: &mut Ring) -> usize {
-        if self.shared.lanes() == 1 {
-            return 0;
-        }
-        let counts: Vec<usize> = self
-            .shared
-            .lines
-            .iter()
-            .map(|line| line.main_connections.load(Ordering::Relaxed))
-            .collect();
-        let Handover { mut surplus, mut room } = Handover::of(self.lane.index(), &counts);
-        surplus = surplus.min(HANDED_OVER_A_TICK);
-        let places = self.clients.connections.places();
-        let until = (from + HANDOVERS_LOOKED_AT).min(places);
-        for index in from..until {
-            if surplus == 0 {
-                return from;
-            }
-            let Some(connection) = self.clients.connections.at(index) else { continue };
-            if let Some(to) = connection.leaving_for {
-                // An earlier tick has chosen it, and the counts do not show that yet.
-                room[to.index()] = room[to.index()].saturating_sub(1);
-                surplus -= 1;
-                continue;
-            }
-            let movable = connection.is_quiet()
-                && connection.session.port_kind == PortKind::Main
-                && !connection.is_bound()
-                && !connection.leases.may_hold(self.store.now().steady)
-                && connection.upstream.is_none()
-                && connection.transaction.is_none()
-                && connection.session.watched.is_empty()
-                && connection.receiving;
-            if !movable {
-                continue;
-            }
-            let Some(to) = room.iter().position(|room| *room > 0) else { break };
-            room[to] -= 1;
-            surplus -= 1;
-            let id = connection.id;
-            ring.cancel_receive(id);
-            let connection = self.clients.connections.get(id).expect("just seen");
-            connection.leaving_for = Some(LaneId(to as u16));
-        }
-        if until == places { 0 } else { until }
     }
 
     /// Whether the output of a connection has passed `client-output-buffer-limit`, or the small
@@ -318,69 +249,4 @@ fn is_overdue(
             && !connection.session.is_own_import
     };
     idle_ms > u64::from(seconds) * 1000 && connections.get(id).is_some_and(waits)
-}
-
-/// How many connections a lane is to give away, and how many each lane has room for.
-struct Handover {
-    surplus: usize,
-    room: Vec<usize>,
-}
-
-impl Handover {
-    /// The connections that the lane `mine` hands over, if the lanes have so many.
-    fn of(mine: usize, counts: &[usize]) -> Self {
-        let fewest = counts.iter().copied().min().unwrap_or(0);
-        if counts[mine] <= fewest + UNEVENNESS_MAX {
-            return Self { surplus: 0, room: Vec::new() };
-        }
-        let all: usize = counts.iter().sum();
-        // Where the share is no whole number, givers keep the smaller and takers fill up to the larger.
-        let (kept, filled) = (all / counts.len(), all.div_ceil(counts.len()));
-        let room = counts.iter().map(|count| filled.saturating_sub(*count)).collect();
-        Self { surplus: counts[mine].saturating_sub(kept), room }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// All lanes look at the same counts and hand over at once, as they do when their ticks meet.
-    fn tick(counts: &[usize]) -> Vec<usize> {
-        let mut after = counts.to_vec();
-        for mine in 0..counts.len() {
-            let Handover { mut surplus, room } = Handover::of(mine, counts);
-            for (to, room) in room.into_iter().enumerate() {
-                let given = room.min(surplus);
-                surplus -= given;
-                after[mine] -= given;
-                after[to] += given;
-            }
-        }
-        after
-    }
-
-    #[test]
-    fn lanes_become_even_and_rest() {
-        const TICKS_MAX: usize = 4;
-        for start in [
-            &[10, 10, 0, 0][..],
-            &[6, 6, 6, 6, 6, 6, 6, 2],
-            &[5, 5, 5, 5, 5, 5, 5, 1],
-            &[6, 6, 6, 2],
-            &[0, 0, 0, 40],
-            &[7, 3],
-            &[1000, 1, 999, 0, 500],
-        ] {
-            let mut counts = start.to_vec();
-            for _ in 0..TICKS_MAX {
-                counts = tick(&counts);
-            }
-            let (most, fewest) = (counts.iter().max(), counts.iter().min());
-            let apart = most.expect("lanes") - fewest.expect("lanes");
-            assert!(apart <= UNEVENNESS_MAX, "{start:?} became {counts:?}");
-            assert_eq!(tick(&counts), counts, "{start:?} does not rest");
-            assert_eq!(counts.iter().sum::<usize>(), start.iter().sum());
-        }
-    }
 }

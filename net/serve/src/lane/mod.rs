@@ -7,6 +7,7 @@
 pub mod clients;
 pub mod command_time;
 mod core_share;
+pub mod light_load;
 mod notes;
 pub mod state;
 pub mod thread;

@@ -1,9 +1,10 @@
 //! `LaneState` combines the parts of a lane's state that the other modules own. It makes no system calls for
 //! connections: `dirty`, `closing` and its other lists record what the turn has to ask of the kernel.
 //!
-//! Only the lane that owns a slot touches its entries. `Store` is not `Sync`, its functions are never `async`, and no
+//! Only the thread that has a lane touches its entries. `Store` is not `Sync`, its functions are never `async`, and no
 //! borrow of a lane lives across an `.await`.
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
@@ -48,6 +49,7 @@ use crate::disk::state::LaneDisk;
 use crate::documents::waits::DocumentWaits;
 use crate::execute::openings::Openings;
 use crate::lane::command_time::CommandTime;
+use crate::lane::light_load::LightLoad;
 use crate::memory::connections::{ClientMemory, Intake};
 use crate::metrics::stats::LaneStats;
 use crate::multi::bulk_commands::BulkCommands;
@@ -115,6 +117,7 @@ pub(crate) struct LaneState {
     pub storage: LaneStorage,
     pub budget: LaneBudget,
     pub metrics: LaneMetrics,
+    pub light_load: LightLoad,
 }
 
 /// The settings as this lane has last read them, and what it derives from them.
@@ -180,6 +183,8 @@ pub(crate) struct LaneExchange {
     /// The lane has stopped within a sequence number, and perhaps between two parts of a command.
     pub is_half_run: bool,
     pub command_time: CommandTime,
+    /// Finds the state of a borrowed lane, if a script may use its store now.
+    pub open_lent_lane: fn(&mut dyn Any) -> Option<&mut LaneState>,
 }
 
 /// The commands that take more than one step, and the slots that they hold.
@@ -384,6 +389,7 @@ impl LaneState {
                 relayed: Taken::default(),
                 is_half_run: false,
                 command_time: CommandTime::default(),
+                open_lent_lane: |_| None,
             },
             tasks: LaneTasks {
                 coordinators: Coordinators::default(),
@@ -442,6 +448,7 @@ impl LaneState {
                 counts_hot_keys: false,
                 sampler: Sampler::default(),
             },
+            light_load: LightLoad::default(),
             lane,
             store,
             shared,
@@ -552,6 +559,7 @@ impl LaneState {
             self.store.set_notice_mask(self.config.live.notify_keyspace_events);
             self.watchers.tracking.set_limit(self.config.live.tracking_table_keys_max);
         }
+        self.light_load.configure(&self.config.live, self.exchange.mailer.is_ordered());
         self.refresh_monitors();
         self.budget.limits_set = None;
         self.apply_budget();

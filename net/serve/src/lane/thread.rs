@@ -21,6 +21,7 @@ use ringlane_settings::Settings;
 use tracing::warn;
 
 use crate::lane::core_share;
+use crate::lane::light_load::{LightLoad, Mode};
 use crate::lane::state::LaneState;
 use crate::lane::turn::Lane;
 use crate::offload::backer::Backer;
@@ -199,6 +200,9 @@ impl ThreadSetup {
         state.tasks.offloads = Offloads::new(Some(plan.offloads));
         state.store.share_sampling(state.shared.lanes());
         state.budget.backer = Some(plan.backer);
+        let is_forced = state.config.settings.start().test_values.guests;
+        state.light_load =
+            LightLoad::new(if is_forced { Mode::ForcedGuests } else { Mode::ByLoad });
         if let Some(nodes) = &mut state.cluster.nodes {
             nodes.allow_delays();
         }

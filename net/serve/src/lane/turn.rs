@@ -8,11 +8,14 @@ mod channels;
 #[cfg(test)]
 mod cluster_tests;
 mod disk;
+mod guests;
 #[cfg(any(test, fuzzing))]
 mod harness;
 pub mod in_memory;
 mod inbox;
 mod links;
+mod long_values;
+mod moves;
 mod push_barrier;
 mod relay;
 mod rest;
@@ -72,7 +75,9 @@ use crate::wait::queues::Departed;
 use crate::wait::{cancel, leases};
 use activities::{BETWEEN_TURNS, EACH_TICK};
 use blocks::Inbound;
+use guests::{Guests, OwnRing};
 use links::LinkSends;
+use moves::Moves;
 use push_barrier::PushBarrier;
 use relay::Relays;
 use rest::Rest;
@@ -107,7 +112,9 @@ const ALL_CALLED: u32 = (1 << EACH_TICK.len()) - 1;
 /// A lane: its state and its ring.
 pub struct Lane {
     pub state: LaneState,
-    ring: Ring,
+    ring: OwnRing,
+    guests: Guests,
+    moves: Moves,
     listeners: Listeners,
     peers: Vec<Option<Peer>>,
     inbound: Inbound,
@@ -151,9 +158,8 @@ pub struct Lane {
     /// Listeners that stopped accepting because descriptors ran out. Each tick retries them.
     resting_listeners: Vec<u32>,
     draining: bool,
-    /// Places of connections at which the next looks begin.
+    /// The place of the connection at which the next check begins.
     next_idle_check: usize,
-    next_spread: usize,
 }
 
 impl Lane {
@@ -176,7 +182,9 @@ impl Lane {
         let own = &shared.lines[state.lane.index()];
         let mut lane = Self {
             state,
-            ring,
+            ring: OwnRing::new(ring),
+            guests: Guests::new(Arc::clone(&shared)),
+            moves: Moves::default(),
             listeners,
             inbound: Inbound::new(peers.len()),
             peers,
@@ -209,17 +217,14 @@ impl Lane {
             resting_listeners: Vec::new(),
             draining: false,
             next_idle_check: 0,
-            next_spread: 0,
         };
         assert!(own.waker.set(lane.ring.waker()).is_ok(), "a lane begins once");
         lane.ring.listen_doorbell(doorbell.as_raw_fd());
         assert!(own.doorbell.set(doorbell).is_ok(), "a lane begins once");
         for listener_index in 0..lane.listeners.listeners.len() {
-            lane.ring.accept(
-                listener_index as u32,
-                lane.listeners.listeners[listener_index].socket.as_raw_fd(),
-            );
+            lane.begin_accepting(listener_index as u32);
         }
+        lane.state.exchange.open_lent_lane = Self::open_for_script;
         lane.state.refresh_settings();
         let memory = lane.state.shared.memory.lane(lane.state.lane);
         memory.publish_store(&lane.state.store.memory(), lane.state.store.reserved_bytes());
@@ -297,19 +302,24 @@ impl Lane {
     /// # Errors
     /// A failure of the ring itself, after which the lane cannot go on.
     pub fn turn(&mut self) -> std::io::Result<bool> {
-        let wait = self.prepare_to_wait();
-        if self.rest.is_on() {
-            self.enter_at_rest(wait)?;
-        } else {
-            self.ring.enter(wait)?;
-        }
-        if wait {
-            self.state.shared.lines[self.state.lane.index()].doze.awake();
+        let enters = !self.may_skip_kernel();
+        if enters {
+            let wait = self.prepare_to_wait();
+            if self.rest.is_on() {
+                self.enter_at_rest(wait)?;
+            } else {
+                self.enter(wait)?;
+            }
+            if wait {
+                self.state.shared.lines[self.state.lane.index()].doze.awake();
+            }
         }
         self.clock.begin();
         self.set_time();
         self.state.metrics.stats.turns += 1;
-        self.reap();
+        if enters {
+            self.reap();
+        }
         self.follow_account();
         if self.state.metrics.stats.turns.is_multiple_of(TURNS_A_REFRESH) {
             self.state.refresh_settings();
@@ -318,13 +328,16 @@ impl Lane {
             self.work_on_called();
         }
         self.work_on_turn();
+        if self.has_backlog() {
+            self.state.light_load.note_backlog(self.clock.wall_us());
+        }
         self.note_turn();
         Ok(self.state.shared.running() != Running::Stopped)
     }
 
     /// Decides whether this turn may sleep: no work is due, and no lane has posted anything since
     /// the others were told that they must wake this one.
-    fn prepare_to_wait(&mut self) -> bool {
+    fn prepare_to_sleep(&mut self) -> bool {
         if self.called != 0 || self.is_turn_due() || self.is_upkeep_due() {
             return false;
         }
@@ -344,11 +357,20 @@ impl Lane {
             line.doze.awake();
             return false;
         }
-        if !self.link_sends.has_alarm && self.state.cluster.regions.needs_alarm(&self.state.store) {
+        true
+    }
+
+    /// The same for the owner, which may have to set an alarm.
+    fn prepare_to_wait(&mut self) -> bool {
+        let waits = self.prepare_to_sleep();
+        if waits
+            && !self.link_sends.has_alarm
+            && self.state.cluster.regions.needs_alarm(&self.state.store)
+        {
             self.link_sends.has_alarm = true;
             self.ring.set_alarm();
         }
-        true
+        waits
     }
 
     /// Counts what sockets and other lanes have brought so far.
@@ -480,6 +502,18 @@ impl Lane {
         }
     }
 
+    /// The kernel prefers the lane that has listened first. Connections gather on the first lane, so the others begin a
+    /// tick later.
+    fn begin_accepting(&mut self, listener_index: u32) {
+        let is_shared =
+            self.listeners.listeners[listener_index as usize].port_kind == PortKind::Main;
+        if is_shared && self.state.light_load.is_by_load() && self.state.lane.index() > 0 {
+            self.resting_listeners.push(listener_index);
+        } else {
+            self.accept_on(listener_index);
+        }
+    }
+
     fn accept_on(&mut self, listener_index: u32) {
         let listener: &Listener = &self.listeners.listeners[listener_index as usize];
         self.ring.accept(listener_index, listener.socket.as_raw_fd());
@@ -500,23 +534,12 @@ impl Lane {
         self.place_connection(socket, session);
     }
 
-    /// Serves a new connection here or, if it is of the main port, on the lane that has fewest.
-    fn place_connection(&mut self, socket: Socket, session: Session) {
-        if session.port_kind == PortKind::Main {
-            let to = self.state.lane_with_fewest();
-            let line = &self.state.shared.lines[to.index()];
-            line.main_connections.fetch_add(1, Ordering::Relaxed);
-            if to != self.state.lane {
-                let migrant = Box::new(Migrant { socket, session });
-                self.state.exchange.mailer.post(to, LaneMessage::Adopt(migrant));
-                return;
-            }
-        }
-        self.adopt(socket, session);
+    /// Serves a connection from now on.
+    fn adopt(&mut self, socket: Socket, session: Session) {
+        self.adopt_migrant(Migrant { socket, session, input: Default::default() });
     }
 
-    /// Serves a connection from now on.
-    fn adopt(&mut self, socket: Socket, mut session: Session) {
+    fn adopt_migrant(&mut self, Migrant { socket, mut session, input }: Migrant) {
         // The role may have changed while the connection was on its way from another lane.
         let is_stopping =
             self.state.shared.cluster_state.as_ref().is_some_and(SharedClusterState::resigns);
@@ -527,8 +550,11 @@ impl Lane {
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.connections.fetch_add(1, Ordering::Relaxed);
         let connection = self.state.clients.connections.get(id).expect("just inserted");
+        (connection.input.bytes, connection.input.parser) = input;
         connection.receiving = true;
         self.ring.register_socket(id, descriptor);
+        self.state.clients.count_input(id);
+        self.state.mark_ready(id);
         self.state.clients.receive(id, &mut self.ring);
         self.take_early_input(id);
         login::refresh(&mut self.state, id);
@@ -622,7 +648,7 @@ impl Lane {
         match message {
             LaneMessage::Requests(parcel) => self.state.run_requests(from, parcel, 0, true),
             LaneMessage::Answers(parcel) => self.state.on_answers(parcel),
-            LaneMessage::Adopt(migrant) => self.adopt(migrant.socket, migrant.session),
+            LaneMessage::Adopt(migrant) => self.adopt_migrant(*migrant),
             LaneMessage::Late(return_to) => self.state.expect_late(return_to),
             LaneMessage::Lease(note) => leases::on_note(&mut self.state, from, *note),
             LaneMessage::Slow { connection, commands } => {
@@ -794,11 +820,12 @@ impl Lane {
             let connections = &mut self.state.clients.connections;
             resume.sort_by_key(|id| connections.get(*id).map_or(0, |it| it.input.received_turn));
         }
+        let mut turn_bytes = long_values::TURN_BYTES_MAX;
         for id in resume {
-            self.resume(id);
+            self.resume(id, &mut turn_bytes);
         }
         for id in std::mem::take(&mut self.state.clients.leaving) {
-            self.leave(id);
+            self.leave(id, true);
         }
         let closing = &mut self.state.clients.closing;
         let rest = closing.split_off(CLOSED_A_TURN.min(closing.len()));
@@ -807,7 +834,7 @@ impl Lane {
         }
     }
 
-    fn resume(&mut self, id: ConnectionId) {
+    fn resume(&mut self, id: ConnectionId, turn_bytes: &mut usize) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         if connection.phase == Phase::Closing {
             return self.state.clients.closing.push(id);
@@ -845,39 +872,11 @@ impl Lane {
             return;
         }
         connection.parked.remove(Reason::InputFull);
-        connection.receiving = true;
-        self.state.clients.receive(id, &mut self.ring);
-    }
-
-    /// Hands a quiet connection to another lane, once the kernel has let go of it.
-    fn leave(&mut self, id: ConnectionId) {
-        let Some(connection) = self.state.clients.connections.get(id) else { return };
-        let Some(to) = connection.leaving_for else { return };
-        if connection.receiving {
-            return; // The cancellation is under way; its completion brings us back.
-        }
-        let has_bytes = self.has_arrivals_of(id);
-        let Some(connection) = self.state.clients.connections.get(id) else { return };
-        connection.leaving_for = None;
-        if has_bytes || !connection.is_quiet() {
-            // The connection stays. Bytes that came while it was to leave have not been executed:
-            // they are due now.
-            self.state.mark_ready(id);
+        if self.read_long_value(id, turn_bytes) {
             return self.state.clients.resume.push(id);
         }
-        let connection = self.state.clients.connections.remove(id).expect("just looked up");
-        self.ring.forget_socket(id);
-        self.state.clients.forget_input(&connection);
-        let (socket, session) = connection.into_parts();
-        let lines = &self.state.shared.lines;
-        lines[self.state.lane.index()].main_connections.fetch_sub(1, Ordering::Relaxed);
-        lines[self.state.lane.index()].connections.fetch_sub(1, Ordering::Relaxed);
-        lines[to.index()].main_connections.fetch_add(1, Ordering::Relaxed);
-        self.state.metrics.stats.handed_over += 1;
-        self.state
-            .exchange
-            .mailer
-            .post(to, LaneMessage::Adopt(Box::new(Migrant { socket, session })));
+        self.state.clients.connections.running(id).receiving = true;
+        self.state.clients.receive(id, &mut self.ring);
     }
 
     /// Ends receiving and sending, then drops the connection when the kernel has let go of both.
@@ -928,11 +927,6 @@ impl Lane {
         for listener_index in std::mem::take(&mut self.resting_listeners) {
             self.accept_on(listener_index);
         }
-        false
-    }
-
-    fn spread_connections(&mut self) -> bool {
-        self.next_spread = self.state.even_out(self.next_spread, &mut self.ring);
         false
     }
 

@@ -81,7 +81,7 @@ impl ClientMemory {
 
 /// The one connection that may pass the limit of `Intake`. Times are in milliseconds, by the steady
 /// clock.
-pub(super) struct Guest {
+pub(super) struct Admitted {
     pub(super) id: ConnectionId,
     pub(super) since: u64,
     /// When it last made progress, and how many bytes it had received by then.
@@ -100,7 +100,7 @@ pub struct Intake {
     /// The bytes that have left `forwarded` since `take_answered` was last called.
     pub(super) answered: usize,
     pub(super) limit: usize,
-    pub(super) guest: Option<Guest>,
+    pub(super) admitted: Option<Admitted>,
     /// The place of the connection that was last checked for a command to discard.
     pub(super) next_check: usize,
 }
@@ -144,12 +144,17 @@ impl Intake {
         self.bytes > self.limit / 2
     }
 
+    /// Whether room would not be tight with so many more bytes.
+    pub fn has_ample_room_for(&self, bytes: usize) -> bool {
+        self.bytes + bytes <= self.limit / 2
+    }
+
     /// Bytes on their way to other lanes.
     pub fn forwarded(&self) -> usize {
         self.forwarded
     }
 
-    pub(super) fn is_guest(&self, id: ConnectionId) -> bool {
-        self.guest.as_ref().is_some_and(|guest| guest.id == id && !guest.done)
+    pub(super) fn is_admitted(&self, id: ConnectionId) -> bool {
+        self.admitted.as_ref().is_some_and(|admitted| admitted.id == id && !admitted.done)
     }
 }

@@ -10,7 +10,7 @@ use ringlane_store::Store;
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::parked::{Reason, Wait};
 use crate::lane::state::{LaneClients, LaneState};
-use crate::memory::connections::{Guest, SMALL_BYTES};
+use crate::memory::connections::{Admitted, SMALL_BYTES};
 
 /// While others wait, the one connection that may exceed the limit must receive this many bytes ...
 const PROGRESS_BYTES: usize = 64 << 10;
@@ -74,8 +74,8 @@ impl LaneClients {
         self.client_memory.count(connection);
         let before = std::mem::replace(&mut connection.input.arriving, now);
         self.intake.changed(before, now);
-        if let Some(guest) = &mut self.intake.guest {
-            guest.done |= guest.id == id && now < before;
+        if let Some(admitted) = &mut self.intake.admitted {
+            admitted.done |= admitted.id == id && now < before;
         }
         let owed = connection.replies.places_waiting() > 0;
         let forwarded = if owed { 0 } else { std::mem::take(&mut connection.forwarded) };
@@ -104,7 +104,9 @@ impl LaneClients {
         let is_long = connection.input.arriving >= LONG_BYTES_MIN;
         let brings = if is_long { Brings::LongValues } else { Brings::Usual };
         let might_be_much = crowded && connection.input.calm_receives < CALM_RECEIVES;
-        if might_be_much || self.intake.is_tight() || self.client_memory.is_over() {
+        let is_single = connection.input.single_receives > 0;
+        connection.input.single_receives -= u8::from(is_single);
+        if is_single || might_be_much || self.intake.is_tight() || self.client_memory.is_over() {
             ring.receive_one(id, socket, brings);
         } else {
             ring.receive(id, socket, brings);
@@ -130,7 +132,7 @@ impl LaneClients {
     /// limit and it is not this connection's turn.
     #[inline]
     pub fn park_if_intake_is_full(&mut self, id: ConnectionId, ring: &mut Ring) {
-        if self.intake.bytes <= self.intake.limit || self.intake.is_guest(id) {
+        if self.intake.bytes <= self.intake.limit || self.intake.is_admitted(id) {
             return;
         }
         let Some(connection) = self.connections.get(id) else { return };
@@ -154,18 +156,18 @@ impl LaneClients {
             // Large arguments are on their way: the other lanes will answer, whatever clients do.
             return false;
         }
-        let Some(guest) = &mut self.intake.guest else { return true };
-        let Some(connection) = self.connections.get(guest.id) else { return true };
+        let Some(admitted) = &mut self.intake.admitted else { return true };
+        let Some(connection) = self.connections.get(admitted.id) else { return true };
         let rests = connection.phase != Phase::Open || connection.input_is_full();
-        if guest.done || connection.input.arriving == 0 || rests {
+        if admitted.done || connection.input.arriving == 0 || rests {
             return true;
         }
-        if connection.input.arriving >= guest.brought + PROGRESS_BYTES {
-            guest.seen = now;
-            guest.brought = connection.input.arriving;
+        if connection.input.arriving >= admitted.brought + PROGRESS_BYTES {
+            admitted.seen = now;
+            admitted.brought = connection.input.arriving;
         }
-        now.saturating_sub(guest.seen) >= WINDOW_MS
-            || now.saturating_sub(guest.since) >= TURN_MS_MAX
+        now.saturating_sub(admitted.seen) >= WINDOW_MS
+            || now.saturating_sub(admitted.since) >= TURN_MS_MAX
     }
 
     /// Resumes the connections that now fit within the limit, or whose turn has come.
@@ -187,11 +189,12 @@ impl LaneClients {
             }
             if is_full {
                 let brought = connection.input.arriving;
-                self.intake.guest = Some(Guest { id, since: now, seen: now, brought, done: false });
+                self.intake.admitted =
+                    Some(Admitted { id, since: now, seen: now, brought, done: false });
                 return;
             }
             room -= NEXT_BYTES;
         }
-        self.intake.guest = None;
+        self.intake.admitted = None;
     }
 }

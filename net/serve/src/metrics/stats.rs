@@ -92,6 +92,14 @@ pub struct Counters {
     pub looks_awaited: u64,
     /// Connections handed to other lanes.
     pub handed_over: u64,
+    /// How often the lane has woken another.
+    pub wake_ups: u64,
+    /// Its turns that other lanes have run.
+    pub guest_turns: u64,
+    /// Its visits that have ended in a wake-up, by reason.
+    pub guests_not_lent: u64,
+    pub guests_without_time: u64,
+    pub guests_needing_owner: u64,
     /// EXECs that ran, and those that did not because a watched key was touched.
     pub transactions_executed: u64,
     pub transactions_touched: u64,

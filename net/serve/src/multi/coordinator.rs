@@ -6,6 +6,7 @@
 //! slots locked.
 
 pub mod coordinators;
+mod direct_calls;
 pub mod grants;
 mod groups;
 mod lookups;

@@ -172,7 +172,7 @@ impl Replication {
         stream: &mut Stream,
         (transport, table): (&mut Transport, &Table),
         cluster_state: &SharedClusterState,
-        wake: impl Fn(LaneId),
+        mut wake: impl FnMut(LaneId),
     ) -> bool {
         for (to, message) in stream.take_messages() {
             cluster_state.stream_queues().push(to, (table.version(), message));

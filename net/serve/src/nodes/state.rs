@@ -28,6 +28,7 @@ use crate::nodes::table::Table;
 use crate::nodes::transport::{Traffic, Transport};
 use crate::nodes::usage::UsageReporter;
 use crate::nodes::users::NewerUsers;
+use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::state::Shared;
 
 /// A lane's state in a cluster. Each part keeps its own fields private, and `adapter` connects the parts.
@@ -131,6 +132,14 @@ impl Nodes {
     /// Whether the next turn has to compute the owners or route held work.
     pub fn is_due(&self) -> bool {
         self.table.is_stale() || self.held.is_due()
+    }
+
+    /// Whether the lane has the newest table, and no work waits to be routed.
+    #[inline]
+    pub fn is_steady(&self, shared: &SharedClusterState) -> bool {
+        shared.newer_than(self.table.version()).is_none()
+            && !shared.resigns()
+            && self.held.count() == 0
     }
 
     /// Lets replication delay what nobody waits for. This needs a lane that runs in real time.

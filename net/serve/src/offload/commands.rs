@@ -217,8 +217,13 @@ impl LaneState {
         let ExecOptions { version, limits, .. } = visit.options;
         let (begun, start) = (script.begun_unpaused(), replies.mark());
         self.enter(&visit);
-        let ran =
-            script.resume(&mut self.tasks.scripts, (&mut self.store, limits), version, replies);
+        let ran = script.resume(
+            &mut self.tasks.scripts,
+            (&mut self.store, limits),
+            None,
+            version,
+            replies,
+        );
         let ran = ran.unwrap_or_else(|script| {
             *paused = Some(script);
             Outcome::Offload

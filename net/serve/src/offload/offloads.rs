@@ -249,6 +249,11 @@ pub struct Offloads {
 }
 
 impl Offloads {
+    #[inline]
+    pub fn has_held_back(&self) -> bool {
+        !self.held_back.is_empty()
+    }
+
     /// Without helpers every command runs on its lane.
     pub fn new(helpers: Option<OffloadHelpers>) -> Self {
         Self {

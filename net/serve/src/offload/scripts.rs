@@ -10,7 +10,7 @@ use ringlane_message::parcel::{Named, Parcel, Request};
 use ringlane_message::returns::Whose;
 use ringlane_resp::Version;
 use ringlane_resp::reply::Value;
-use ringlane_script::{LaneScripts, PausedScript, Tape};
+use ringlane_script::{LaneScripts, LaneStores, PausedScript, Tape};
 use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 
@@ -62,6 +62,7 @@ impl ScriptOffload {
         self,
         scripts: &mut LaneScripts,
         (store, limits): (&mut Store, HandlerLimits),
+        lane_stores: Option<&mut dyn LaneStores>,
         version: Version,
         out: &mut ReplyBuffer,
     ) -> Result<Outcome, Self> {
@@ -69,7 +70,7 @@ impl ScriptOffload {
         let resumed = clock::ticks();
         let before = out.mark();
         let mut reply = RespReply::new(out, version);
-        match scripts.resume(paused, answer, (store, limits), &mut reply) {
+        match scripts.resume(paused, answer, (store, limits), lane_stores, &mut reply) {
             Ok(()) => Ok(Outcome::Fine),
             Err(error) => {
                 out.truncate(before);

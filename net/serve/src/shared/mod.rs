@@ -6,13 +6,15 @@
 //! in the layout `single` the queues of the stream. It also locks the queue and the health of an origin and, in each
 //! tick while a class has a share, the sizes of the classes. With a journal or during a save, it locks the queue to the
 //! disk thread once a turn. In a region, it locks the queues of its sessions. It locks the queue of the cold files when
-//! it has jobs, and the dictionaries when it has samples or one is new.
+//! it has jobs, and the dictionaries when it has samples or one is new. A guest locks the lane that it borrows, and so
+//! does that lane when it wakes up.
 
 pub mod alerts;
 pub mod cluster_state;
 pub mod denials;
 pub mod directory;
 pub mod documents;
+pub mod gathering;
 pub mod http_numbers;
 pub mod inbox;
 pub mod lag;

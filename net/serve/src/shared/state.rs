@@ -11,6 +11,7 @@ use ringlane_disk::cold::ColdFile;
 use ringlane_io::ring::Waker;
 use ringlane_locks::Permit;
 use ringlane_memory::NodeMemory;
+use ringlane_message::loan::Loan;
 use ringlane_message::mailbox::Doze;
 use ringlane_message::relays::Relays;
 use ringlane_message::sequence::Counter;
@@ -24,6 +25,7 @@ use ringlane_tracking::TrackingCounts;
 use crate::shared::alerts::SharedAlerts;
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::denials::Denials;
+use crate::shared::gathering::Gathering;
 use crate::shared::http_numbers::HttpNumbers;
 use crate::shared::inbox::{Inbox, Message};
 use crate::shared::origins::OriginQueue;
@@ -37,6 +39,8 @@ pub struct LaneLine {
     /// For waking the lane, as soon as it runs.
     pub waker: OnceLock<Waker>,
     pub doze: Doze,
+    /// Offers the lane to guests while it sleeps.
+    pub loan: Loan,
     /// An eventfd by which other threads wake this lane. It is set once the lane runs.
     pub doorbell: OnceLock<Arc<OwnedFd>>,
     pub inbox: Inbox,
@@ -113,6 +117,7 @@ pub struct Shared {
     pub permit: Permit,
     /// Numbers the blocks that the lanes send.
     pub sequence: Counter,
+    pub gathering: Gathering,
     /// The I/O backend, as INFO reports it.
     pub way: &'static str,
     /// Why the server has fallen back to epoll, if it has.
@@ -206,6 +211,7 @@ impl Shared {
             node_directory: None,
             permit: Permit::default(),
             sequence: Counter::default(),
+            gathering: Gathering::default(),
             way: "",
             uring_error: String::new(),
             main_port,

@@ -159,6 +159,7 @@ def test_the_clients_of_an_http_connection_are_not_the_holder(deployment, call, 
 
 
 def test_a_holder_stays_on_its_lane(standalone):
+    standalone.connect()("CONFIG SET consolidate-lanes no")
     callers = [standalone.connect() for _ in range(48)]
     lanes = [it("CLIENT INFO").split()[-1] for it in callers]
     crowd = [it for it, lane in zip(callers, lanes, strict=True) if lane == lanes[0]]

@@ -20,7 +20,9 @@ use ringlane_script::vm::GARBAGE_KIBIBYTES;
 use ringlane_store::{Budget, COLD_JOBS_MAX, NOTICES_MAX};
 use ringlane_tracking::{INVALIDATIONS_A_SLICE, KEYS_A_SLICE};
 
+use super::guests::VISITS_US_MAX;
 use super::inbox::MESSAGES_A_SLICE;
+use super::moves::HANDED_OVER_A_TICK;
 use super::{CLOSED_A_TURN, LISTENERS_A_TURN_MAX, Lane, TURN_BUDGET_US, UPKEEP_UNITS};
 use crate::access::review;
 use crate::admin::client::CONNECTIONS_A_SLICE;
@@ -30,7 +32,7 @@ use crate::cold::adapter as cold;
 use crate::disk::adapter as disk;
 use crate::documents::barrier;
 use crate::execute::stale_reads;
-use crate::lane::clients::{HANDED_OVER_A_TICK, IDLE_CHECKS_A_TICK};
+use crate::lane::clients::IDLE_CHECKS_A_TICK;
 use crate::lane::state::SLICE_US;
 use crate::memory::budget::{self, EVICTION_UNITS};
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
@@ -63,12 +65,19 @@ pub(super) struct Upkeep {
     pub(super) slice: fn(&mut Lane),
 }
 
+macro_rules! first {
+    ($first:expr $(, $second:expr)?) => {
+        $first
+    };
+}
+
 /// Rows: `"name" within BOUND "unit", due (is it?), slice (do one)`. The activities of each turn
-/// are written out as one straight line of calls, since every request pays for them.
+/// are written out as one straight line of calls, since every request pays for them. One that needs the ring says
+/// with `guest` what a guest does instead. A guest wakes the lane if any row is still due.
 macro_rules! activities {
     (
         each turn { $($turn:literal within $turn_most:tt $turn_unit:literal,
-            due $turn_due:expr, slice $turn_slice:expr;)* }
+            due $turn_due:expr, slice $turn_slice:expr $(, guest $guest:expr)?;)* }
         each tick { $($tick:literal within $tick_most:tt $tick_unit:literal, slice $tick_slice:expr;)* }
         between turns { $($name:literal within $most:tt $unit:literal, due $due:expr, slice $slice:expr;)* }
     ) => {
@@ -93,6 +102,12 @@ macro_rules! activities {
                 $(($turn_slice as fn(&mut Self))(self);)*
             }
 
+            /// The same on the thread of a guest.
+            #[inline]
+            pub(super) fn work_as_guest(&mut self) {
+                $((first!($($guest,)? $turn_slice) as fn(&mut Self))(self);)*
+            }
+
             /// Whether a turn has left something for the next.
             #[inline]
             pub(super) fn is_turn_due(&self) -> bool {
@@ -113,6 +128,9 @@ fn never(_: &Lane) -> bool {
     false
 }
 
+/// `guest` of an activity that only the owner runs.
+fn skip(_: &mut Lane) {}
+
 activities! {
     each turn {
         "disk_orders" within 1 "check", due never, slice |lane| disk::begin_turn(&mut lane.state);
@@ -127,14 +145,15 @@ activities! {
                 stale_reads::begin_turn(&mut lane.state);
             };
         "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
-        "gate" within 1 "check per waiting connection", due Lane::is_role_review_due, slice Lane::follow_role;
+        "gate" within 1 "check per waiting connection", due Lane::is_role_review_due, slice Lane::follow_role, guest skip;
         "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state.tasks, &lane.state.storage, &lane.state.store),
             slice |lane| if lane.state.store.encodes_values() { cold::resume(&mut lane.state) };
         // The requests get what this leaves of the turn, and at least one batch.
         "regions" within STEP_US "microseconds",
             due |lane| regions::is_due(&lane.state), slice |lane| regions::turn(&mut lane.state);
         // Commands of connections, and messages from other lanes.
-        "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve;
+        "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve,
+            guest Lane::serve_as_guest;
         "locks" within 1 "check",
             due |lane| lane.state.tasks.locks.has_freed(),
             slice |lane| if lane.state.tasks.locks.has_freed() { lane.state.resume_lock_waiters() };
@@ -178,17 +197,21 @@ activities! {
         "memory" within 1 "check", due |lane| lane.state.budget.pacer.must_update_account(), slice Lane::enforce_memory_limit;
         "demands" within 1 "message per lane", due never, slice |lane| lane.state.exchange_demands();
         "letters" within MAILBOX_BLOCKS_MAX "blocks per lane", due Lane::can_send, slice Lane::send_blocks;
-        "links" within 1 "send per link", due Lane::has_link_output, slice Lane::drive_links;
-        "relays" within 1 "send per relay", due |lane| !lane.relays.due.is_empty(), slice Lane::drive_relays;
+        "links" within 1 "send per link", due Lane::has_link_output, slice Lane::drive_links, guest skip;
+        "relays" within 1 "send per relay", due |lane| !lane.relays.due.is_empty(), slice Lane::drive_relays, guest skip;
         "replies" within LISTENERS_A_TURN_MAX "subscribed connections",
-            due Lane::has_replies, slice Lane::send_replies;
+            due Lane::has_replies, slice Lane::send_replies, guest skip;
         "disk_waits" within 1 "check per waiting connection",
             due never,
-            slice |lane| if lane.state.storage.disk.is_active() { lane.end_disk_turn() };
+            slice |lane| if lane.state.storage.disk.is_active() { lane.end_disk_turn() },
+            guest |lane| if lane.state.storage.disk.is_active() { disk::end_turn(&mut lane.state) };
         "shortcuts" within 1 "wake-up per HTTP thread",
             due |lane| !lane.couriers.is_empty(), slice Lane::wake_couriers;
         "connections" within CLOSED_A_TURN "closing connections",
-            due Lane::has_changing_connections, slice Lane::close_connections;
+            due Lane::has_changing_connections, slice Lane::close_connections, guest skip;
+        // A guest takes over what the lane owes.
+        "sleepers" within VISITS_US_MAX "microseconds", due |lane| lane.state.light_load.owes() && !lane.is_lent(),
+            slice |lane| if lane.state.light_load.owes() { lane.visit_sleepers() }, guest skip;
     }
     each tick {
         // The first, since a doorbell calls it by itself: `READ_INBOX`.

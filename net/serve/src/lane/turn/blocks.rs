@@ -134,6 +134,20 @@ impl Lane {
         self.inbound.input_horizon = self.state.shared.sequence.horizon();
     }
 
+    /// Whether a number has been drawn since the lane last looked for blocks.
+    #[inline]
+    pub(super) fn has_new_numbers(&self) -> bool {
+        self.state.shared.sequence.horizon() > self.inbound.complete
+    }
+
+    /// Whether the lane has run all blocks that have been announced to it.
+    pub(super) fn has_run_all_blocks(&self) -> bool {
+        let mut receivers = self.peers.iter().flatten().map(|it| &it.receiver);
+        self.inbound.arrived.is_empty()
+            && !self.state.exchange.is_half_run
+            && receivers.all(|it| it.has_taken(it.watermark()))
+    }
+
     /// Reads blocks for as long as a batch may take.
     pub(super) fn read_blocks(&mut self) {
         let horizon = self.state.shared.sequence.horizon();
@@ -236,7 +250,9 @@ impl Lane {
         for Arrived { block, cursor, .. } in
             arrived.iter().take_while(|it| self.inbound.may_run(it))
         {
-            if lookahead.len() >= REQUESTS_AHEAD_MAX.get() {
+            if lookahead.len() >= REQUESTS_AHEAD_MAX.get()
+                || (self.is_lent() && !block.suits_guest())
+            {
                 break;
             }
             lookahead.add(block, cursor, &self.state.store);
@@ -302,9 +318,9 @@ impl Lane {
         }
     }
 
-    /// Posts this turn's blocks. It wakes the sleeping lanes that have got one, or that may be waiting for space.
+    /// Posts this turn's blocks. The sleeping lanes that have got one, or may be waiting for space, get a turn.
     pub(super) fn send_blocks(&mut self) {
-        let Self { peers, inbound: Inbound { senders, recipients, .. }, state, ring, .. } = self;
+        let Self { peers, inbound: Inbound { senders, recipients, .. }, state, .. } = self;
         if !state.exchange.mailer.local_recipients().is_empty() {
             let order = (&state.shared.sequence, state.store.now().steady);
             state.exchange.mailer.deliver(peers, order, |to| recipients.push(to));
@@ -319,12 +335,10 @@ impl Lane {
         let was_full = |from: &LaneId| {
             peers[from.index()].as_mut().is_some_and(|peer| peer.receiver.take_was_full())
         };
-        for lane in recipients.drain(..).chain(senders.drain(..).filter(was_full)) {
-            let line = &state.shared.lines[lane.index()];
-            if line.doze.take_sleeper()
-                && let Some(waker) = line.waker.get()
-            {
-                ring.wake_lane(waker);
+        recipients.extend(senders.drain(..).filter(was_full));
+        while let Some(lane) = self.inbound.recipients.pop() {
+            if self.state.shared.lines[lane.index()].doze.take_sleeper() {
+                self.owe_or_wake(lane);
             }
         }
     }

@@ -24,7 +24,7 @@ impl Lane {
     pub(super) fn is_role_review_due(&self) -> bool {
         self.state.cluster.role_check.has_new_waits()
             || self.dials.has_opened()
-            || self.ring.channels().has_probe_ended()
+            || (!self.is_lent() && self.ring.channels().has_probe_ended())
     }
 
     /// Runs in each turn before any command.

@@ -25,7 +25,7 @@ use ringlane_hooks::threshold;
 use ringlane_io::clock;
 
 use self::contention::Scenario;
-use self::world::{COLD_SEED, Summary, World};
+use self::world::{COLD_SEED, GUEST_SEED, Summary, World};
 
 const SEEDS: u64 = 280;
 /// One of this many seeds must fail when a rule is left out.
@@ -99,6 +99,18 @@ fn check_part(part: u64, is_replicated: bool) {
         undecided <= 1 + rounds / 25,
         "{undecided} of {rounds} histories were too hard to check"
     );
+}
+
+#[test]
+fn guest_turns_and_direct_calls_match_the_model() {
+    let mut guest_turns = 0;
+    for number in seeds_of(0) {
+        let seed = number | GUEST_SEED | if number % 3 == 0 { 0 } else { workload::ORDER_SEED };
+        let summary = run_server(seed, None, number % 7 == 0);
+        guest_turns +=
+            summary.unwrap_or_else(|fault| panic!("RINGLANE_SEED={number}: {fault}")).guest_turns;
+    }
+    assert!(guest_turns > 0);
 }
 
 #[test]

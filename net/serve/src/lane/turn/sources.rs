@@ -5,7 +5,7 @@ use ringlane_io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
 use ringlane_memory::Standing;
 use ringlane_store::thread_taken;
 
-use super::Lane;
+use super::{Lane, long_values};
 use crate::clients::connection::{Connection, Lists};
 use crate::clients::parked::{Reason, Wait};
 use crate::execute::batch::{InputBytes, Source};
@@ -96,6 +96,10 @@ impl Lane {
         if !self.push_barrier.is_empty() {
             self.catch_up();
         }
+        if self.arrivals.is_empty() && self.state.clients.ready.is_empty() {
+            self.state.end_run();
+            return false;
+        }
         self.tls.begin_batch();
         let mut batch = std::mem::take(&mut self.batch);
         batch.limit(self.transit_room());
@@ -146,6 +150,9 @@ impl Lane {
                 continue;
             }
             connection.session.active_ms = self.state.store.now().steady.0;
+            if length == RECEIVE_BUFFER_BYTES && long_values::begins(connection) {
+                self.ring.cancel_receive(id);
+            }
             let credit = &self.state.budget.credit;
             let lacks_credit = credit.is_closed()
                 && (credit.stops_short_commands() || !is_short(connection, length));
@@ -156,6 +163,10 @@ impl Lane {
                     self.deferred.push_back(Arrival { has_passed_barrier: true, ..arrival });
                     continue;
                 }
+            }
+            if connection.leaving_for.is_some() && !connection.receiving {
+                // Its move may have waited for these bytes.
+                self.state.clients.leaving.push(id);
             }
             self.state.clients.client_memory.tell(connection);
             let waits = !connection.input.is_empty()

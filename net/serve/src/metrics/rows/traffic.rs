@@ -262,6 +262,15 @@ pub const STATS: &[Metric] = metrics! {
         "Keyspace notifications dropped because their subscribers had fallen behind.";
     "monitor_lines_dropped" Counter Count Sum(|lane| lane.metrics.stats.monitor_lines_dropped),
         "MONITOR lines dropped because their clients had fallen behind.";
+    "lane_wakeups" Counter Count Sum(|lane| lane.metrics.stats.wake_ups), "Times that a lane has woken another lane's thread.";
+    "guest_turns" Counter Count Sum(|lane| lane.metrics.stats.guest_turns),
+        "Turns of sleeping lanes that other lanes have run (`consolidate-lanes`).";
+    "guest_refusals_unavailable" Counter Count Sum(|lane| lane.metrics.stats.guests_not_lent),
+        "Wake-ups in place of a guest turn, because the lane was busy, had long been idle, or had another guest.";
+    "guest_refusals_time" Counter Count Sum(|lane| lane.metrics.stats.guests_without_time),
+        "Wake-ups in place of a guest turn, because turns took too long.";
+    "guest_refusals_owner" Counter Count Sum(|lane| lane.metrics.stats.guests_needing_owner),
+        "Wake-ups for work that a guest cannot do, such as sending replies or running scripts.";
     "connections_handed_over" Counter Count Sum(|lane| lane.metrics.stats.handed_over),
         "Connections moved to a lane with fewer connections.";
     "transactions_executed" Counter Count Sum(|lane| lane.metrics.stats.transactions_executed),

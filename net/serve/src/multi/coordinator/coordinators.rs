@@ -443,6 +443,8 @@ pub struct UndeclaredKeys {
     pub(super) asked: Option<Turn>,
     /// Everything that the script needs is on the scratch store.
     pub(super) ready: bool,
+    /// A script has been resumed with access to the stores of the lanes, so its present call could not run there.
+    pub(super) has_tried_directly: bool,
     /// The lanes run a command on whole databases that the script has called.
     pub(super) on_lanes: bool,
     /// The offloaded request that the script began as, which is answered as one.

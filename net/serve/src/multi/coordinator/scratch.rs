@@ -23,6 +23,7 @@ use ringlane_store::{
 };
 use smallvec::SmallVec;
 
+use super::direct_calls::{self, Caller};
 use super::groups::{add_effects, group_of};
 use super::lookups::CheckedClient;
 use crate::execute::rights::{carried_user, report_denials};
@@ -193,6 +194,9 @@ impl LaneState {
             (&mut coordinator.undeclared_keys, self.tasks.scripts.take_scratch())
         {
             undeclared_keys.on_scratch = on_scratch;
+            // Direct calls may have taken the last slots, and changed keys of this lane.
+            undeclared_keys.hold(&[]);
+            self.notify_key_changes();
         }
         segment
     }
@@ -284,9 +288,23 @@ impl LaneState {
         if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
             undeclared_keys.ready = false;
         }
-        let version = coordinator.commands.requests[scratch.position].version;
+        let Request { version, traces, .. } = coordinator.commands.requests[scratch.position];
+        let Coordinator { undeclared_keys, groups, replies, now, .. } = coordinator;
         let within = (scratch.store.as_mut(), self.config.handler_limits);
-        let ran = script.resume(&mut self.tasks.scripts, within, version, &mut coordinator.replies);
+        let ran = match undeclared_keys.as_deref_mut().filter(|_| direct_calls::are_possible(self))
+        {
+            Some(keys) => {
+                keys.has_tried_directly = true;
+                direct_calls::run(
+                    self,
+                    Caller { groups, keys, now: *now, traces },
+                    |scripts, stores| {
+                        script.resume(scripts, within, Some(stores), version, replies)
+                    },
+                )
+            }
+            None => script.resume(&mut self.tasks.scripts, within, None, version, replies),
+        };
         ran.map_err(|script| scratch.script = Some(script)).ok()
     }
 

@@ -24,6 +24,7 @@ use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
 use crate::lane::state::{LaneState, LaneTasks};
 use crate::multi::coordinator::coordinators::{Coordinator, Coordinators, Scratch, Turn};
+use crate::multi::coordinator::direct_calls;
 use crate::multi::coordinator::grants::{export_entries, needs_disk};
 use crate::multi::coordinator::groups::{Group, group_of_lane};
 use crate::multi::coordinator::slots::ask;
@@ -90,6 +91,11 @@ impl LaneState {
         match &call.needs {
             Needs::Time | Needs::Permit | Needs::Values => {
                 unreachable!("it lacks none of these here")
+            }
+            Needs::Keys(_)
+                if !undeclared_keys.has_tried_directly && direct_calls::are_possible(self) =>
+            {
+                undeclared_keys.ready = true;
             }
             Needs::Keys(keys) => {
                 let on_scratch = &undeclared_keys.on_scratch;
@@ -170,15 +176,16 @@ impl LaneState {
         undeclared_keys.asked = Some(turn);
         if lane == self.lane
             && !needs_disk(self, &keys, now)
-            && self.tasks.locks.try_acquire(&slots)
+            && direct_calls::take_late(
+                &slots,
+                &mut self.store,
+                &mut self.tasks.locks,
+                &mut self.cluster.stream,
+            )
         {
             // At once, and not by way of a grant: a script may turn to thousands of keys, one after
             // the other.
-            self.tasks.locks.keep(&slots);
-            self.cluster.stream.hold(&slots, false, &mut self.store);
-            for slot in &slots {
-                self.store.pin(*slot);
-            }
+
             export_entries(self, &mut keys, now);
             arrive(&mut self.tasks.coordinators, index, keys, (self.store.listening(), 0));
             return Some(true);

@@ -3,9 +3,11 @@
 mod waits;
 
 use std::borrow::Cow;
+use std::sync::atomic::Ordering;
 
 use ringlane_base::{LaneId, Shard, Slot};
 use ringlane_cluster_copies::Replicas;
+use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_command::{Args, CommandError, Flags};
 use ringlane_io::clock;
@@ -104,7 +106,17 @@ impl LaneState {
                 &mut self.cluster.stream,
                 (&mut nodes.transport, &nodes.table),
                 cluster_state,
-                |lane| self.shared.wake_if_asleep(lane),
+                |lane| {
+                    let line = &self.shared.lines[lane.index()];
+                    if !self.light_load.allows_guests()
+                        || lane == STREAM_LANE
+                        || line.is_resting.load(Ordering::Relaxed)
+                    {
+                        self.shared.wake_if_asleep(lane);
+                    } else if line.doze.sender_should_wake() {
+                        self.light_load.owe(lane);
+                    }
+                },
             )
         {
             self.update_owners();

@@ -57,8 +57,11 @@ impl Running {
         all.extend(
             std::env::var(TestValues::VARIABLE).map(|it| (TestValues::VARIABLE.to_owned(), it)),
         );
-        let (variables, arguments) =
+        let (mut variables, arguments): (Vec<_>, _) =
             all.into_iter().partition(|(name, _)| name == TestValues::VARIABLE);
+        // These tests are about clients on different lanes.
+        let switch = format!("guests,{}", variables.first().map_or("", |(_, text)| text));
+        variables = vec![(TestValues::VARIABLE.to_owned(), switch)];
         let sources = Sources { variables, arguments, ..sources };
         let settings = Arc::new(Settings::load(machine, &sources).expect("settings are right"));
         let server = start(&settings).expect("the server starts");

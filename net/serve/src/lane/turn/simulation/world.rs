@@ -1,6 +1,7 @@
 //! This module holds the lanes, the helper and the clients of one seed, and schedules their moves.
 
 mod expiry;
+mod guests;
 mod races;
 mod scenarios;
 
@@ -34,6 +35,8 @@ use crate::shared::state::Shared;
 
 /// In the seeds with this bit, every string is cold, and the disk completes its jobs late and in any order.
 pub const COLD_SEED: u64 = 1 << 33;
+/// In the seeds with this bit, lanes run the turns of sleeping lanes, and scripts use their stores.
+pub const GUEST_SEED: u64 = 1 << 30;
 const ROUNDS: usize = 4;
 const CLIENTS_MAX: usize = 5;
 
@@ -53,6 +56,7 @@ pub struct Summary {
     pub undecided: usize,
     /// The values that clients have got from the disk.
     pub cold_hits: u64,
+    pub guest_turns: u64,
     /// A hash of all requests and replies, with their times.
     pub trace: u64,
 }
@@ -120,6 +124,9 @@ impl World {
         let cold_lanes = node.lanes.iter_mut().filter(|_| seed & COLD_SEED != 0);
         let disks: Vec<TestDisk> =
             cold_lanes.map(|lane| add_cold_file(lane, random.u64(..))).collect();
+        if seed & GUEST_SEED != 0 {
+            node.lanes.iter_mut().for_each(guests::force);
+        }
         let worker = OffloadWorker::new(&node.shared, 1);
         let cluster = if is_replicated {
             let setup = Setup { lanes: random.u16(1..=3), ..setup };
@@ -216,6 +223,11 @@ impl World {
         }
         summary.cold_hits =
             self.cluster.nodes[0].lanes.iter().map(|lane| lane.state.store.stats().cold.hits).sum();
+        summary.guest_turns = self.cluster.nodes[0]
+            .lanes
+            .iter()
+            .map(|lane| lane.state.metrics.stats.guest_turns)
+            .sum();
         Ok(Summary { trace: trace.finish(), ..summary })
     }
 
@@ -399,7 +411,11 @@ impl World {
     fn make(&mut self, next: Move) -> Result<bool, String> {
         match next {
             Move::Turn(lane) => {
-                self.turn(lane);
+                if self.cluster.nodes[0].lanes[lane].state.light_load.is_on() {
+                    self.turn_among_sleepers(lane)?;
+                } else {
+                    self.turn(lane);
+                }
                 self.check_claimants(lane)?;
             }
             Move::Disturb(lane) => self.disturb(lane),

@@ -1,0 +1,105 @@
+//! Runs the calls of a script on the stores that own their keys, which saves fetching them to its scratch store.
+
+use ringlane_base::Slot;
+use ringlane_command::spec::Handler;
+use ringlane_command::{Args, CommandError, CommandSpec, Keys, Merge, Reply, RoutedKey};
+use ringlane_store::Store;
+
+use crate::run::{Handling, Run};
+use crate::tape::{Item, Tape};
+use crate::undeclared_keys::{Needs, OnScratch};
+
+/// The stores of the lanes, during one slice of a script that has the permit.
+pub trait LaneStores {
+    /// Locks a slot for the script. Returns false if the slot or its store is not available now.
+    fn hold(&mut self, slot: Slot) -> bool;
+
+    /// The store of a slot for which `hold` has returned true.
+    fn store_of(&mut self, slot: Slot) -> &mut Store;
+}
+
+/// Where a call runs.
+#[derive(Clone, Copy)]
+pub enum DirectCall {
+    /// On the store of this slot, which has all its keys.
+    Whole(Slot),
+    /// Once for each key, wherever that is.
+    ByKey,
+}
+
+impl Run<'_> {
+    /// Locks the slots of a call. Returns None if it has to run on the scratch store.
+    pub(crate) fn plan_direct_call(
+        &mut self,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        on_scratch: &OnScratch,
+    ) -> Option<DirectCall> {
+        let (stores, selected, limits) =
+            (self.lane_stores.as_mut()?, self.state.database, self.limits);
+        if spec.formed_keys.is_some() || on_scratch.has_stubs || spec.is_given_much(args, limits) {
+            return None;
+        }
+        if spec.merge.is_by_key() {
+            let mut others = args.from(1).iter().filter(|key| !on_scratch.contains(selected, key));
+            let fits = spec.keys == Keys::All && args.len() <= limits.elements_at_once_max;
+            return (fits && others.all(|key| stores.hold(Slot::of(key))))
+                .then_some(DirectCall::ByKey);
+        }
+        let (mut first, mut fits) = (None, true);
+        spec.visit_keys(args, selected, limits.databases, &mut |database, key| {
+            let slot = Slot::of(key);
+            fits &= *first.get_or_insert(slot) == slot && !on_scratch.contains(database, key);
+        });
+        first.filter(|slot| fits && stores.hold(*slot)).map(DirectCall::Whole)
+    }
+
+    pub(crate) fn call_directly(
+        &mut self,
+        call: DirectCall,
+        (spec, handler): (&'static CommandSpec, Handler),
+        (args, routed): (Args<'_>, Option<RoutedKey>),
+        reply: &mut Tape,
+    ) -> Result<(), CommandError> {
+        let (database, limits) = (self.state.database, self.limits);
+        let (stores, on_scratch) =
+            self.lane_stores.as_mut().zip(self.on_scratch).expect("the call was planned");
+        if let DirectCall::Whole(slot) = call {
+            let store = stores.store_of(slot);
+            let reads = store.reads();
+            let outcome = handler(
+                &mut Handling { store, database, limits, lookups: None }
+                    .context((args, routed), reply),
+            );
+            if outcome != Err(CommandError::Offload) {
+                return outcome;
+            }
+            // Helper threads take their values from the scratch store.
+            store.set_reads(reads);
+            return self.wait_for(Needs::Keys(self.keys_of(spec, args)), spec, args);
+        }
+        let (keys, mut sum) = (args.from(1), 0);
+        if spec.merge == Merge::Ordered {
+            reply.array(keys.len());
+        }
+        for key in keys {
+            let store = if on_scratch.contains(database, key) {
+                &mut *self.store
+            } else {
+                stores.store_of(Slot::of(key))
+            };
+            let mut handling =
+                Handling { store, database, limits: limits.unbounded(), lookups: None };
+            handler(&mut handling.context((Args::new(&[&args[0], key], &[]), None), reply))?;
+            if spec.merge == Merge::Sum
+                && let Some(Item::Integer(count)) = reply.items.pop()
+            {
+                sum += count;
+            }
+        }
+        if spec.merge == Merge::Sum {
+            reply.integer(sum);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,160 @@
+//! This module measures the load of a lane's thread, and decides from it whether the lane takes part in guest turns and
+//! gathers connections (`docs/decisions/light-load.md`). `turn/guests.rs` and `turn/moves.rs` act on that.
+
+use std::collections::VecDeque;
+
+use ringlane_base::LaneId;
+use ringlane_io::ring::TICK_MS;
+use ringlane_settings::LiveSettings;
+
+use crate::shared::gathering::{CALM_PERCENT, Gathering};
+
+/// A thread is saturated from this percentage of a core on. It then counts as busy until it is below `CALM_PERCENT`.
+const SATURATED_PERCENT: u64 = 90;
+
+/// It is also saturated if turns that left requests waiting have taken this percentage of the time, because it may
+/// share its core.
+const BACKLOG_PERCENT: u64 = 50;
+
+/// Ticks that other threads ask for come early, and say too little.
+const SAMPLE_US_MIN: u64 = TICK_MS * 800;
+
+/// How often the first lane checks whether fewer lanes would do.
+const REVIEW_US: u64 = 5_000_000;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// The lane has no thread of its own.
+    #[default]
+    Off,
+    ByLoad,
+    /// For tests: guests come at any load, and connections stay on all lanes.
+    ForcedGuests,
+}
+
+#[derive(Default)]
+pub struct LightLoad {
+    mode: Mode,
+    is_on: bool,
+    is_busy: bool,
+    /// The sleeping lanes to which this one owes a turn or a wake-up.
+    owed: VecDeque<LaneId>,
+    /// The time since the machine has booted, and the thread's CPU time, at the last sample.
+    sampled_us: (u64, u64),
+    /// Whether that sample was high, and how many lanes were in use after it.
+    was_high: bool,
+    lanes_in_use: usize,
+    backlog_us: u64,
+    reviewed_us: u64,
+}
+
+impl LightLoad {
+    pub fn new(mode: Mode) -> Self {
+        Self { mode, ..Self::default() }
+    }
+
+    /// Follows the settings and the layout.
+    pub fn configure(&mut self, live: &LiveSettings, is_ordered: bool) {
+        self.is_on = live.consolidates_lanes && is_ordered && self.mode != Mode::Off;
+    }
+
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    #[inline]
+    pub fn is_by_load(&self) -> bool {
+        self.mode == Mode::ByLoad
+    }
+
+    #[inline]
+    pub fn gathers(&self) -> bool {
+        self.is_on && self.is_by_load()
+    }
+
+    /// Whether the lane may be a guest, or have one.
+    #[inline]
+    pub fn allows_guests(&self) -> bool {
+        self.is_on && !self.is_busy
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.is_on && self.is_busy
+    }
+
+    /// Notes that this lane has found another asleep, so that no other thread will wake it.
+    #[inline]
+    pub fn owe(&mut self, lane: LaneId) {
+        self.owed.push_back(lane);
+    }
+
+    #[inline]
+    pub fn owes(&self) -> bool {
+        !self.owed.is_empty()
+    }
+
+    #[inline]
+    pub fn take_owed(&mut self) -> Option<LaneId> {
+        self.owed.pop_front()
+    }
+
+    /// Notes a turn that has left requests waiting.
+    #[inline]
+    pub fn note_backlog(&mut self, turn_us: u64) {
+        self.backlog_us += turn_us;
+    }
+
+    /// Takes a reading of the clocks. From the second high sample in a row on, each doubles the lanes in use.
+    pub fn sample(&mut self, (now_us, cpu_us): (u64, u64), gathering: &Gathering, lanes: usize) {
+        let passed_us = now_us.saturating_sub(self.sampled_us.0);
+        if passed_us < SAMPLE_US_MIN {
+            return;
+        }
+        let used_us = cpu_us - std::mem::replace(&mut self.sampled_us, (now_us, cpu_us)).1;
+        gathering.add_cpu_time(used_us);
+        let [percent, backlog] =
+            [used_us, std::mem::take(&mut self.backlog_us)].map(|us| us * 100 / passed_us);
+        let is_high = percent >= SATURATED_PERCENT || backlog >= BACKLOG_PERCENT;
+        let is_saturated = std::mem::replace(&mut self.was_high, is_high) && is_high;
+        self.is_busy = is_saturated || (self.is_busy && percent >= CALM_PERCENT);
+        if is_saturated {
+            gathering.widen(lanes.min(2 * self.lanes_in_use));
+        }
+        self.lanes_in_use = gathering.lanes();
+    }
+
+    /// Returns the time since the last review if the next is due.
+    pub fn take_review(&mut self) -> Option<u64> {
+        let now_us = self.sampled_us.0;
+        (now_us - self.reviewed_us >= REVIEW_US)
+            .then(|| now_us - std::mem::replace(&mut self.reviewed_us, now_us))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lasting_saturation_doubles_the_lanes_with_each_tick() {
+        let (mut load, gathering, mut clocks) =
+            (LightLoad::new(Mode::ByLoad), Gathering::default(), (0, 0));
+        load.is_on = true;
+        for (percent, backlog, lanes, is_busy) in [
+            (100, 0, 1, false),
+            (89, 49, 1, false),
+            (90, 0, 1, false),
+            (90, 0, 2, true),
+            (40, 50, 4, true),
+            (100, 0, 6, true),
+            (60, 0, 6, true),
+            (59, 0, 6, false),
+        ] {
+            clocks = (clocks.0 + 100_000, clocks.1 + 1000 * percent);
+            load.note_backlog(1000 * backlog);
+            load.sample(clocks, &gathering, 6);
+            assert_eq!((gathering.lanes(), load.is_busy()), (lanes, is_busy), "at {clocks:?}");
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! This module reads the rest of a long value from its socket straight into the value's own memory, which saves a copy
+//! and a batch for each receive buffer. The kernel must not read that socket meanwhile, so a connection that has lately
+//! sent such a value gets one buffer at a time.
+
+use std::os::fd::RawFd;
+
+use ringlane_io::ring::ConnectionId;
+
+use super::Lane;
+use crate::clients::connection::Connection;
+use crate::lane::state::LaneState;
+
+/// A shorter value does not repay the system call.
+const VALUE_BYTES_MIN: usize = 48 << 10;
+
+/// The bytes that one turn reads in this way.
+pub(super) const TURN_BYTES_MAX: usize = 512 << 10;
+
+/// While memory is plentiful, this much of a value is allocated before it has arrived, but at most twice as much as
+/// the client has sent so far.
+const RESERVED_BYTES_MAX: usize = 2 << 20;
+
+/// A connection is read continuously again after so many buffers without a long value.
+const SINGLE_RECEIVES: u8 = 8;
+
+#[inline]
+fn is_arriving(connection: &Connection) -> bool {
+    connection.input.parser.arriving_blob_bytes().is_some_and(|it| it >= VALUE_BYTES_MIN)
+        && !connection.is_encrypted()
+        && !connection.is_on_channel()
+        && connection.session.speaks_for.is_none()
+}
+
+/// Follows the arrival of a buffer. Returns true if the connection's continuous receive has to be cancelled.
+#[inline]
+pub(super) fn begins(connection: &mut Connection) -> bool {
+    is_arriving(connection)
+        && std::mem::replace(&mut connection.input.single_receives, SINGLE_RECEIVES) == 0
+        && connection.receiving
+}
+
+/// Appends what has arrived, as far as it fits. The next receive reports an error or the end of the input.
+fn read_into(socket: RawFd, value: &mut Vec<u8>, bytes_max: usize) {
+    let room = value.spare_capacity_mut();
+    // SAFETY: the kernel writes only within the spare capacity, and returns how much of it is now initialised.
+    unsafe {
+        let read = libc::recv(
+            socket,
+            room.as_mut_ptr().cast(),
+            room.len().min(bytes_max),
+            libc::MSG_DONTWAIT,
+        );
+        value.set_len(value.len() + usize::try_from(read).unwrap_or(0));
+    }
+}
+
+impl Lane {
+    /// Reads for a connection that has no receive, within what is left of the turn's bytes. Returns true if it goes on
+    /// with that in the next turn.
+    pub(super) fn read_long_value(&mut self, id: ConnectionId, turn_bytes: &mut usize) -> bool {
+        let is_next =
+            |it: &mut Connection| is_arriving(it) && it.input.is_empty() && it.may_execute();
+        if !self.state.clients.connections.get(id).is_some_and(is_next) || self.has_arrivals_of(id)
+        {
+            return false;
+        }
+        let LaneState { clients, budget, metrics, config, store, .. } = &mut self.state;
+        if budget.credit.is_closed()
+            || budget.pacer.must_wait()
+            || clients.client_memory.is_frugal()
+        {
+            return false;
+        }
+        let connection = clients.connections.running(id);
+        let (socket, input) = (connection.socket(), &mut connection.input);
+        let trusted =
+            (connection.session.bytes_in as usize + 1).min(RESERVED_BYTES_MAX).next_power_of_two();
+        let reserved = input.parser.arriving_blob_bytes().unwrap_or(0).min(trusted);
+        if !clients.intake.has_ample_room_for(reserved) {
+            return false;
+        }
+        input.single_receives = SINGLE_RECEIVES;
+        if *turn_bytes > 0 {
+            let read = input.parser.fill_blob(&config.limits, reserved, |value, missing| {
+                read_into(socket, value, missing.min(*turn_bytes));
+            });
+            *turn_bytes -= read;
+            input.received_turn = metrics.stats.turns;
+            connection.session.active_ms = store.now().steady.0;
+            connection.session.bytes_in += read as u64;
+            metrics.stats.bytes_in += read as u64;
+            metrics.stats.reads += 1;
+            clients.count_input(id);
+        }
+        *turn_bytes == 0
+    }
+}

@@ -1,0 +1,160 @@
+//! This module lets a script on a scratch store run its calls on the stores that own their keys, without fetching them.
+//! That works for its own lane, and for lanes that sleep and have no mail. These stay borrowed for one slice of the
+//! script. Their slots stay locked until its end, like those of fetched keys.
+
+use ringlane_base::{LaneId, Now, Owners, Slot};
+use ringlane_cluster_copies::stream::Stream;
+use ringlane_locks::Locks;
+use ringlane_message::loan::Borrowed;
+use ringlane_script::{LaneScripts, LaneStores};
+use ringlane_store::{ClassUses, Store, Traces};
+
+use crate::lane::state::{LaneExchange, LaneState};
+use crate::multi::coordinator::coordinators::UndeclaredKeys;
+use crate::multi::coordinator::groups::{Group, group_of_lane};
+use crate::shared::state::Shared;
+
+/// Whether this lane's store needs nothing but the handlers. Invalidations and notifications would lose their order.
+pub(super) fn are_possible(state: &LaneState) -> bool {
+    state.light_load.is_on()
+        && !state.store.encodes_values()
+        && !state.store.is_passive()
+        && !state.store.classes().uses(ClassUses::REGIONS | ClassUses::ORIGIN_WRITES)
+        && state.store.notice_mask().is_empty()
+        && !state.shared.tracking.any()
+}
+
+/// What a script holds, and how its calls run.
+pub(super) struct Caller<'a> {
+    pub groups: &'a mut Vec<Group>,
+    pub keys: &'a mut UndeclaredKeys,
+    pub now: Now,
+    pub traces: Traces,
+}
+
+impl Caller<'_> {
+    /// Prepares a store for the calls. Returns what `leave` puts back.
+    fn enter(&self, store: &mut Store) -> (Now, bool) {
+        let before = (store.replace_now(self.now), store.passes_limit());
+        store.begin_command();
+        store.set_traces(self.traces);
+        // The scratch store has decided whether the script may write.
+        store.set_passes_limit(true);
+        before
+    }
+}
+
+fn leave(store: &mut Store, (now, passes_limit): (Now, bool)) {
+    store.replace_now(now);
+    store.set_traces(Traces::default());
+    store.set_passes_limit(passes_limit);
+}
+
+struct DirectCalls<'a> {
+    caller: Caller<'a>,
+    lane: LaneId,
+    own: (&'a mut Store, &'a mut Locks, &'a mut Stream),
+    owners: &'a Owners,
+    shared: &'a Shared,
+    exchange: &'a LaneExchange,
+    /// By the number of the lane.
+    borrowed: Vec<Option<Host<'a>>>,
+}
+
+struct Host<'a> {
+    state: Borrowed<'a, LaneState>,
+    before: (Now, bool),
+}
+
+/// Runs one slice of a script with access to the lanes' stores. The caller then notifies this lane's key watchers.
+pub(super) fn run<T>(
+    state: &mut LaneState,
+    caller: Caller<'_>,
+    slice: impl FnOnce(&mut LaneScripts, &mut dyn LaneStores) -> T,
+) -> T {
+    let LaneState { lane, shared, store, tasks, cluster, exchange, light_load, .. } = state;
+    let before = caller.enter(store);
+    let own = (store, &mut tasks.locks, &mut cluster.stream);
+    let borrowed = shared.lines.iter().map(|_| None).collect();
+    let mut calls = DirectCalls {
+        caller,
+        lane: *lane,
+        own,
+        owners: &cluster.owners,
+        shared,
+        exchange,
+        borrowed,
+    };
+    let result = slice(&mut tasks.scripts, &mut calls);
+    leave(calls.own.0, before);
+    for Host { mut state, before } in calls.borrowed.into_iter().flatten() {
+        leave(&mut state.store, before);
+        state.notify_key_changes();
+        // Its next turn accounts for the memory, and sends what the watchers have posted.
+        if shared.lines[state.lane.index()].doze.sender_should_wake() {
+            light_load.owe(state.lane);
+        }
+    }
+    result
+}
+
+impl<'a> DirectCalls<'a> {
+    fn borrow(&self, lane: LaneId) -> Option<Host<'a>> {
+        if self.exchange.mailer.has_messages(lane) {
+            return None;
+        }
+        let lent = self.shared.lines[lane.index()].loan.try_borrow()?;
+        let mut state =
+            lent.filter_map(self.exchange.open_lent_lane).filter(|it| are_possible(it))?;
+        Some(Host { before: self.caller.enter(&mut state.store), state })
+    }
+}
+
+impl LaneStores for DirectCalls<'_> {
+    fn hold(&mut self, slot: Slot) -> bool {
+        let lane = self.owners.lane_of(slot);
+        if lane != self.lane && self.borrowed.get(lane.index()).is_some_and(Option::is_none) {
+            self.borrowed[lane.index()] = self.borrow(lane);
+        }
+        let (store, locks, stream) = match self.borrowed.get_mut(lane.index()) {
+            Some(Some(host)) => {
+                let LaneState { store, tasks, cluster, .. } = &mut *host.state;
+                (store, &mut tasks.locks, &mut cluster.stream)
+            }
+            _ if lane == self.lane => (&mut *self.own.0, &mut *self.own.1, &mut *self.own.2),
+            _ => return false,
+        };
+        if self.caller.keys.held.contains(slot) {
+            return true;
+        }
+        let is_taken = take_late(&[slot], store, locks, stream);
+        if is_taken {
+            self.caller.keys.hold(&[slot]);
+            group_of_lane(self.caller.groups, lane).slots.push(slot);
+        }
+        is_taken
+    }
+
+    fn store_of(&mut self, slot: Slot) -> &mut Store {
+        let host = self.borrowed[self.owners.lane_of(slot).index()].as_mut();
+        host.map_or(self.own.0, |host| &mut host.state.store)
+    }
+}
+
+/// Locks slots for the script with the permit, unless another command holds or awaits one of them.
+pub(super) fn take_late(
+    slots: &[Slot],
+    store: &mut Store,
+    locks: &mut Locks,
+    stream: &mut Stream,
+) -> bool {
+    let are_taken = locks.try_acquire(slots);
+    if are_taken {
+        locks.keep(slots);
+        stream.hold(slots, false, store);
+        for slot in slots {
+            store.pin(*slot);
+        }
+    }
+    are_taken
+}
