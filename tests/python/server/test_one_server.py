@@ -93,6 +93,17 @@ def test_no_read_sees_half_of_an_mset_or_a_del(server):
     assert all(len(set(it)) == 1 for it in values)
 
 
+def test_a_single_mget_sees_no_half_of_a_script_with_an_undeclared_key(server):
+    script = "redis.call('INCR', KEYS[1]) for _ = 1, 20000 do end redis.call('DECR', ARGV[1])"
+    writer, reader = server(), server()
+    writer.mset(dict.fromkeys(KEYS, 0))
+    with ThreadPoolExecutor(1) as pool:
+        transfers = pool.submit(lambda: [writer.eval(script, 1, *random.sample(KEYS, 2)) for _ in range(300)])
+        while not transfers.done():
+            assert sum(map(int, reader.mget(KEYS))) == 0
+        transfers.result()
+
+
 def test_messages_arrive_in_the_order_of_their_writes(server):
     def transaction(name, *keys):
         def send(pipeline, number):

@@ -12,7 +12,10 @@ use crate::shared::gathering::{CALM_PERCENT, Gathering};
 /// A thread is saturated from this percentage of a core on. It then counts as busy until it is below `CALM_PERCENT`.
 const SATURATED_PERCENT: u64 = 90;
 
-/// It is also saturated if turns that left requests waiting have taken this percentage of the time, because it may
+/// A busy thread also waits for the lanes that it wakes, so it is saturated earlier.
+const BUSY_SATURATED_PERCENT: u64 = 80;
+
+/// Any thread is saturated if turns that left requests waiting have taken this percentage of the time, because it may
 /// share its core.
 const BACKLOG_PERCENT: u64 = 50;
 
@@ -115,7 +118,8 @@ impl LightLoad {
         gathering.add_cpu_time(used_us);
         let [percent, backlog] =
             [used_us, std::mem::take(&mut self.backlog_us)].map(|us| us * 100 / passed_us);
-        let is_high = percent >= SATURATED_PERCENT || backlog >= BACKLOG_PERCENT;
+        let high = if self.is_busy { BUSY_SATURATED_PERCENT } else { SATURATED_PERCENT };
+        let is_high = percent >= high || backlog >= BACKLOG_PERCENT;
         let is_saturated = std::mem::replace(&mut self.was_high, is_high) && is_high;
         self.is_busy = is_saturated || (self.is_busy && percent >= CALM_PERCENT);
         if is_saturated {
@@ -147,7 +151,7 @@ mod tests {
             (90, 0, 1, false),
             (90, 0, 2, true),
             (40, 50, 4, true),
-            (100, 0, 6, true),
+            (80, 0, 6, true),
             (60, 0, 6, true),
             (59, 0, 6, false),
         ] {

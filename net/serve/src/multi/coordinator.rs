@@ -334,6 +334,9 @@ impl LaneState {
         let groups = std::mem::take(&mut coordinator.groups);
         let parts = if rule::holds(Rule::OneTicket) { groups.len() } else { 0 };
         let ticket = self.cluster.stream.draw(parts, &mut self.store);
+        // A read may have run on a borrowed lane before the script did. Its part for this lane must still meet the locks.
+        let numbers_own = coordinator.undeclared_keys.as_ref().is_some_and(|it| it.has_borrowed)
+            && self.exchange.mailer.is_ordered();
         for Group { lane, slots, keys, effects, .. } in groups {
             let attempted = attempted(self, lane);
             let release = Release {
@@ -346,13 +349,18 @@ impl LaneState {
                 attempted,
                 ticket,
             };
-            self.post_release(lane, release);
+            self.send_release(lane, release, numbers_own);
         }
         self.end_permit(&mut coordinator.slot_acquire);
     }
 
     /// Sends a lane the changes to its keys, and the slots that it may free.
     pub fn post_release(&mut self, lane: LaneId, release: Release) {
+        self.send_release(lane, release, false);
+    }
+
+    /// With `numbers_own`, a release for this lane waits for its sequence number like the others.
+    fn send_release(&mut self, lane: LaneId, release: Release, numbers_own: bool) {
         let has_pairs = release.writes_pairs.is_some() && rule::holds(Rule::PushesFromPairs);
         if self.watchers.tracking.prefixes() > 0 {
             for key in release.effects.iter().flat_map(|effect| effect.keys()) {
@@ -362,7 +370,7 @@ impl LaneState {
                 self.watchers.tracking.notify_prefixes(key.database, key.bytes, release.writer);
             }
         }
-        if lane == self.lane {
+        if lane == self.lane && !numbers_own {
             self.on_release(release);
         } else if !release.slots.is_empty()
             || !release.keys.is_empty()
@@ -372,7 +380,7 @@ impl LaneState {
             // The lane of the keys knows which clients have read them.
             let tells = (has_pairs || !release.effects.is_empty()) && self.shared.tracking.any();
             self.exchange.mailer.post(lane, LaneMessage::Release(Box::new(release)));
-            if tells {
+            if tells && lane != self.lane {
                 self.exchange.mailer.post_relay(lane, &self.shared.relays);
             }
         }

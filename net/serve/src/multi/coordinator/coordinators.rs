@@ -429,6 +429,7 @@ impl Coordinator {
 
 /// State of a command or transaction whose scripts may touch any key.
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts about the script")]
 pub struct UndeclaredKeys {
     /// The keys on the scratch store, while no command runs there.
     pub(super) on_scratch: OnScratch,
@@ -445,6 +446,8 @@ pub struct UndeclaredKeys {
     pub(super) ready: bool,
     /// A script has been resumed with access to the stores of the lanes, so its present call could not run there.
     pub(super) has_tried_directly: bool,
+    /// It has used the store of another lane.
+    pub(super) has_borrowed: bool,
     /// The lanes run a command on whole databases that the script has called.
     pub(super) on_lanes: bool,
     /// The offloaded request that the script began as, which is answered as one.

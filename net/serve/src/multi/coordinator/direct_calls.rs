@@ -88,6 +88,7 @@ pub(super) fn run<T>(
     let result = slice(&mut tasks.scripts, &mut calls);
     leave(calls.own.0, before);
     for Host { mut state, before } in calls.borrowed.into_iter().flatten() {
+        calls.caller.keys.has_borrowed = true;
         leave(&mut state.store, before);
         state.notify_key_changes();
         // Its next turn accounts for the memory, and sends what the watchers have posted.
