@@ -38,10 +38,12 @@ impl World {
                 awake.turn().expect("the ring works");
             }
         });
+        // The end of a lag rings the doorbell, without regard to `Doze`.
+        sleepers.retain(|lane| !lane.state.cluster.lag.do_writes_wait());
         // A tick would hide that a guest has left work behind.
-        sleepers
-            .retain(|lane| lane.state.shared.lines[lane.state.lane.index()].doze.take_sleeper());
-        for lane in sleepers {
+        let sleeps_on =
+            |lane: &&mut Lane| lane.state.shared.lines[lane.state.lane.index()].doze.take_sleeper();
+        for lane in sleepers.into_iter().filter(sleeps_on) {
             let before = output_of(lane);
             lane.work_on_turn();
             if output_of(lane) != before {
