@@ -37,7 +37,7 @@ impl Credit {
         self.left_for_short = self.left_for_short.saturating_sub(bytes);
     }
 
-    /// Goes on from the total of another thread, which runs the lane from now on. Returns the last one that was charged.
+    /// Goes on from the total of the thread that now runs the lane. Returns the last total that was charged.
     #[inline]
     pub fn replace_reading(&mut self, taken: usize) -> usize {
         std::mem::replace(&mut self.taken, taken)

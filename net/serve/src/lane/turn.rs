@@ -155,7 +155,7 @@ pub struct Lane {
     /// The next activity to run in `EACH_TICK` and in `BETWEEN_TURNS`.
     next_called: usize,
     next_upkeep: usize,
-    /// Listeners that stopped accepting because descriptors ran out. Each tick retries them.
+    /// Listeners that begin to accept with the next tick, after the start or because descriptors ran out.
     resting_listeners: Vec<u32>,
     draining: bool,
     /// The place of the connection at which the next check begins.
@@ -922,7 +922,7 @@ impl Lane {
         }
     }
 
-    /// Resumes accepting on listeners that had run out of descriptors.
+    /// Begins to accept on the listeners that have waited for this tick.
     fn open_resting_listeners(&mut self) -> bool {
         for listener_index in std::mem::take(&mut self.resting_listeners) {
             self.accept_on(listener_index);
