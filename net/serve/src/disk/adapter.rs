@@ -6,7 +6,7 @@ use flume::TryRecvError;
 use ringlane_base::Shard;
 use ringlane_command::{Reply, table};
 use ringlane_io::reply_buffer::ReplyBuffer;
-use ringlane_persistence::{DiskLine, Position, Stage};
+use ringlane_persistence::{DiskLine, Position, Promise, Stage};
 use ringlane_resp::Version;
 use ringlane_session::reply::RespReply;
 use ringlane_store::{Store, TaskStatus};
@@ -17,6 +17,10 @@ use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState, LaneSto
 use crate::metrics::stats::LaneStats;
 use crate::nodes::replication::Parts;
 use crate::shared::state::Shared;
+
+/// A replica wakes the disk thread once for so many bytes or milliseconds. The thread's own tick takes what is left.
+const BATCH_BYTES_MAX: usize = 32 << 10;
+const BATCH_MS_MAX: u64 = 10;
 
 fn line(state: &LaneState) -> &DiskLine {
     &state.shared.disk.lines[state.lane.index()]
@@ -148,10 +152,20 @@ pub fn pass_changes(state: &mut LaneState) {
     }
     let version = state.storage.disk.versions.unwrap_or_default().0;
     if line(state).applied_orders.swap(version, Ordering::SeqCst) != version
-        || state.shared.disk.disk_queue.bytes() > 0
+        || (state.shared.disk.disk_queue.bytes() > 0 && !may_batch(state))
     {
+        state.storage.disk.woken_at = state.store.now().steady;
         state.shared.disk.wake_thread();
     }
+}
+
+/// Whether the queued items can wait for more. No reply depends on a replica's journal unless it is to be synced.
+fn may_batch(state: &LaneState) -> bool {
+    let disk = &state.storage.disk;
+    state.store.is_passive()
+        && disk.orders.promise == Promise::Written
+        && state.shared.disk.disk_queue.bytes() < BATCH_BYTES_MAX
+        && state.store.now().steady.since(disk.woken_at) < BATCH_MS_MAX
 }
 
 fn pass_records(state: &mut LaneState) {
@@ -234,6 +248,12 @@ pub fn end_turn(state: &mut LaneState) {
     answer_commands(state);
     send_downloads(state);
     let disk = &mut state.storage.disk;
+    if state.store.is_passive()
+        && !disk.waits.is_empty()
+        && state.shared.disk.disk_queue.bytes() > 0
+    {
+        state.shared.disk.wake_thread();
+    }
     disk.is_waiting = !disk.waits.is_empty()
         || disk.is_congested()
         || disk.orders.stage != Stage::Serving

@@ -36,6 +36,8 @@ pub struct LaneDisk {
     pub(super) is_replica: bool,
     /// The lane has set `DiskLine::waits`.
     pub(super) is_waiting: bool,
+    /// When the lane last woke the disk thread.
+    pub(super) woken_at: Millis,
     pub(super) task: Option<Task>,
     /// The task waits for another thread, which will wake the lane.
     pub(super) is_task_waiting: bool,
