@@ -164,6 +164,11 @@ impl Entries {
         self.set_pinned(self.slot_index(slot), false);
     }
 
+    /// Whether any key of which the store is the primary is outside the pinned slots.
+    pub fn has_unpinned_keys(&self) -> bool {
+        self.occupied.iter().zip(&self.pinned).any(|(occupied, pinned)| occupied & !pinned != 0)
+    }
+
     pub fn set_pinned(&mut self, slot_index: usize, pinned: bool) {
         let (word, bit) = (&mut self.pinned[slot_index / 64], 1 << (slot_index % 64));
         *word = if pinned { *word | bit } else { *word & !bit };

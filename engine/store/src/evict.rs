@@ -279,6 +279,10 @@ impl Store {
     }
 
     pub(crate) fn unpinned_victim(&mut self, policy: Policy) -> Option<Found> {
+        // A script may hold all keys, and would search them for each of its writes.
+        if self.context().passes_limit && !self.has_unpinned_keys() {
+            return None;
+        }
         for _ in 0..PINNED_TRIES_MAX {
             let found = self.victim(policy)?;
             if !self.is_pinned(found.slot()) {

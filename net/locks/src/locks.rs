@@ -110,6 +110,7 @@ pub struct Locks {
     closed_count: usize,
     /// Slots that are held with the permit.
     kept: Box<SlotSet>,
+    kept_slots: usize,
     waiting: BTreeMap<Arrival, Waiting>,
     /// The waiters that do not occupy a slot yet. No queue is empty.
     queues: SlotMap<VecDeque<(Arrival, AtReservation)>>,
@@ -230,10 +231,17 @@ impl Locks {
         are_vacant
     }
 
+    /// The number of slots that are held with the permit.
+    #[inline]
+    pub fn kept_slots(&self) -> usize {
+        self.kept_slots
+    }
+
     /// Marks these slots as held with the permit.
     pub fn keep(&mut self, slots: &[Slot]) {
         for slot in slots {
             debug_assert!(self.holds(*slot), "what is kept is held");
+            self.kept_slots += usize::from(!self.kept.contains(*slot));
             self.kept.add(*slot);
         }
     }
@@ -323,6 +331,7 @@ impl Locks {
         self.closed_count -= 1;
         if self.kept.contains(slot) {
             self.kept.remove(slot);
+            self.kept_slots -= 1;
             self.held.note_late_take();
         }
         self.hand_over(slot);

@@ -109,6 +109,14 @@ def test_a_crowd_spreads_before_it_is_bound_to_a_lane(client, connect, command):
     assert max(of_lanes(client, "front_connections")) <= 40
 
 
+def test_a_script_does_not_wait_for_the_eviction_of_its_own_keys(server, client):
+    client.config_set("maxmemory", "64mb")
+    script = "for n = 1, 20000 do redis.call('SET', n, ARGV[1]) end return 1"
+    with connect_to_node(server.port, None) as writer:
+        assert writer.eval(script, 0, "v" * 8000) == 1
+    until(lambda: client.dbsize() < 8400)
+
+
 def test_a_script_uses_the_stores_of_sleeping_lanes(client):
     script = """
         local names = {KEYS[1]}

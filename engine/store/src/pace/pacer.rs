@@ -101,6 +101,8 @@ pub struct Pacer {
     lag_laps: u64,
     /// Requests wait for a reason that the lane has found.
     is_held: bool,
+    /// Waiting would delay the only command that can make room.
+    is_waived: bool,
     refused: ShardSet,
     imports: Imports,
 }
@@ -347,7 +349,12 @@ impl Pacer {
     /// Whether requests have to wait, because the lane has added more than a holder has room for, or is held.
     #[inline]
     pub fn must_wait(&self) -> bool {
-        self.is_over() | self.is_held
+        (self.is_over() | self.is_held) && !self.is_waived
+    }
+
+    #[inline]
+    pub fn set_waived(&mut self, is_waived: bool) {
+        self.is_waived = is_waived;
     }
 
     #[inline]
@@ -390,6 +397,9 @@ impl Pacer {
     /// Whether `work` has something to do.
     #[inline]
     pub fn is_due(&self, store: &Store) -> bool {
+        if self.is_waived && !store.has_unpinned_keys() {
+            return false;
+        }
         if store.sectors.is_due() {
             return !store.do_hands_wait() || self.overdue_bytes(store) > 0;
         }

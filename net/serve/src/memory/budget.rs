@@ -29,6 +29,10 @@ const CLAIM_PART: usize = 16;
 /// The number of entries that the eviction hands may pass in one turn.
 pub const EVICTION_UNITS: u32 = 1000;
 
+/// Requests do not wait for memory while a script holds so many of the node's slots. Its keys cannot be evicted before
+/// it ends, and other writers soon wait for its slots anyway.
+const SCRIPT_SLOTS_MIN: usize = 512;
+
 /// The pool of a node without `maxmemory`.
 const NO_LIMIT: usize = usize::MAX / 8;
 
@@ -71,6 +75,10 @@ pub fn throttle(state: &mut LaneState) {
     let lags = do_replicas_lag(state);
     let reason = is_overdrawn.then_some(Reason::Memory).or(lags.then_some(Reason::Replicas));
     state.budget.pacer.set_held(state.budget.throttle.holds(reason, state.store.now().steady));
+    state
+        .budget
+        .pacer
+        .set_waived(state.tasks.locks.kept_slots() * state.shared.lanes() >= SCRIPT_SLOTS_MIN);
 }
 
 #[inline]
