@@ -250,3 +250,27 @@ impl Lane {
         (lane.admits_guest() && lane.has_run_all_blocks()).then_some(&mut lane.state)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::lane::light_load::{LightLoad, Mode};
+    use crate::lane::turn::harness::{Node, Setup};
+
+    #[test]
+    fn a_lane_is_woken_after_an_expensive_guest_turn_or_when_the_sender_is_late() {
+        let mut node = Node::new(&Setup { lanes: 2, settings: &[], has_helpers: false }, |_| {});
+        let [sender, host] = &mut node.lanes[..] else { unreachable!() };
+        sender.state.light_load = LightLoad::new(Mode::ByLoad);
+        for (was_expensive, late_us) in [(true, 0), (false, 2 * VISITS_US_MAX)] {
+            host.guests.was_expensive = was_expensive;
+            sender.clock.begin_without_cpu_time();
+            std::thread::sleep(Duration::from_micros(late_us));
+            let visited = host.lend(|_| sender.visit(&node.shared, LaneId(1)));
+            assert!(matches!(visited, Err(Refusal::Time)));
+            assert!(!host.guests.was_expensive, "the next guest may try again");
+        }
+    }
+}
