@@ -86,13 +86,32 @@ pub enum Question {
     SlotKeys(Slot, usize, Option<UserId>),
 }
 
+impl Question {
+    /// Whether connections must stay on their lanes until all have answered.
+    pub fn searches_connections(&self) -> bool {
+        matches!(self, Self::Clients(..) | Self::KillClients(..) | Self::FindClient(1..))
+    }
+}
+
 /// The answer to a `Question`. Long ones come in slices, each with the question for the next.
 pub enum Answer {
     Report(Box<LaneReport>),
-    Lines { lines: Bytes, rest: Option<Box<Question>> },
-    Killed { count: u64, rest: Option<Box<Question>> },
-    Names { names: Vec<Vec<u8>>, rest: Option<Box<Question>> },
-    SlotLengths { lengths: Vec<(Slot, u64)>, rest: Option<Box<Question>> },
+    Lines {
+        lines: Bytes,
+        rest: Option<Box<Question>>,
+    },
+    Killed {
+        count: u64,
+        rest: Option<Box<Question>>,
+    },
+    Names {
+        names: Vec<Vec<u8>>,
+        rest: Option<Box<Question>>,
+    },
+    SlotLengths {
+        lengths: Vec<(Slot, u64)>,
+        rest: Option<Box<Question>>,
+    },
     Count(u64),
     Counts(Vec<u64>),
     Client(Option<ConnectionId>),
@@ -103,6 +122,8 @@ pub enum Answer {
     Keys(Vec<Vec<u8>>),
     Kills(Kills),
     Function(Option<RunningFunction>),
+    /// The lane cannot answer yet.
+    AskAgain(Box<Question>),
     Done,
 }
 
@@ -124,6 +145,7 @@ impl Answer {
             | Self::HotKeys(_)
             | Self::Keys(_)
             | Self::Kills(_)
+            | Self::AskAgain(_)
             | Self::Function(_)
             | Self::Done => None,
         }

@@ -29,7 +29,12 @@ pub enum Kind<L> {
     /// The reply to one GET, which stands for several.
     Shared(SharedRead),
     /// Answers of lanes to a question; the command that asked finishes the reply.
-    Answers { answers: Vec<Vec<Answer>>, finish: Finish<L>, args: Vec<Vec<u8>> },
+    Answers {
+        answers: Vec<Vec<Answer>>,
+        finish: Finish<L>,
+        args: Vec<Vec<u8>>,
+        searches_connections: bool,
+    },
     /// Slices of a SCAN, which goes from lane to lane.
     Scan(Box<Scan>),
     /// Confirmations of other lanes or nodes that they know what the command with this answer has changed, or their

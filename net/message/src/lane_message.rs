@@ -24,6 +24,8 @@ pub struct Migrant {
     pub session: Session,
     /// The input that has not run, and how far it has been parsed.
     pub input: (Vec<u8>, Parser),
+    /// No lane has served it yet.
+    pub is_new: bool,
 }
 
 /// A transaction whose keys are all of one lane, or one lane's share of a larger one. Travels

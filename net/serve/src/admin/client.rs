@@ -62,8 +62,7 @@ pub fn is_printable_name(name: &[u8]) -> bool {
     name.len() <= NAME_BYTES_MAX && name.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
 
-/// The lines of `CLIENT LIST` for a slice of this lane's connections, from place `from` on. A
-/// connection that moves to another lane meanwhile may be listed twice or not at all.
+/// The lines of `CLIENT LIST` for a slice of this lane's connections, from place `from` on.
 pub fn lines(state: &LaneState, filter: &Filter, from: usize) -> Answer {
     let (now, places) = (state.store.now().steady, state.clients.connections.places());
     let until = places.min(from + CONNECTIONS_A_SLICE);

@@ -123,6 +123,9 @@ impl LaneState {
 
     /// Answers a question that a lane has put to all, this one included.
     pub fn answer_question(&mut self, question: &Question) -> Answer {
+        if question.searches_connections() && self.shared.census.has_moves() {
+            return Answer::AskAgain(Box::new(question.clone()));
+        }
         match question {
             Question::Report { histograms } => {
                 Answer::Report(Box::new(collect::report(self, *histograms)))

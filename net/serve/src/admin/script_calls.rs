@@ -33,8 +33,12 @@ impl LaneState {
         };
         let (lanes, args) =
             (self.shared.lanes(), call.args.iter().map(|arg| arg.to_vec()).collect());
-        let kind =
-            Kind::Answers { answers: (0..lanes).map(|_| Vec::new()).collect(), finish, args };
+        let kind = Kind::Answers {
+            answers: (0..lanes).map(|_| Vec::new()).collect(),
+            finish,
+            args,
+            searches_connections: false,
+        };
         let gather = self.exchange.gathers.insert(Gather {
             to: Recipient::Script(whose),
             version: Version::Resp3,

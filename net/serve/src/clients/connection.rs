@@ -498,7 +498,7 @@ impl Connection {
     /// What another lane needs to serve a connection that `may_move` and `is_answered`.
     pub fn into_migrant(self) -> Migrant {
         let socket = self.socket.expect("it may move");
-        Migrant { socket, session: self.session, input: self.input.into_parts() }
+        Migrant { socket, session: self.session, input: self.input.into_parts(), is_new: false }
     }
 
     pub fn has_nothing_pending(&self) -> bool {

@@ -562,11 +562,16 @@ impl LaneState {
                 };
                 let version = connection.session.version;
                 let lanes = self.shared.lanes();
+                let searches_connections = question.searches_connections();
+                if searches_connections {
+                    self.shared.census.begin_search();
+                }
                 let gather = Gather {
                     to: self.clients.reserve(id, true),
                     version,
                     remaining: lanes,
                     kind: Kind::Answers {
+                        searches_connections,
                         answers: (0..lanes).map(|_| Vec::new()).collect(),
                         finish,
                         args: args.from(0).iter().map(|arg| arg.to_vec()).collect(),

@@ -27,8 +27,13 @@ const NO_CONNECTION: ConnectionId = ConnectionId { index: u32::MAX, generation: 
 impl LaneState {
     /// Takes a lane's answer to a question. If it is only a slice, the lane is asked to go on.
     pub fn on_answer(&mut self, gather: u32, part: u32, mut answer: Answer) {
-        let rest = answer.take_rest();
-        self.exchange.gathers.get(gather).add_answer(part, answer, rest.is_none());
+        let rest = if let Answer::AskAgain(question) = answer {
+            Some(question)
+        } else {
+            let rest = answer.take_rest();
+            self.exchange.gathers.get(gather).add_answer(part, answer, rest.is_none());
+            rest
+        };
         let to = LaneId(part as u16);
         match rest {
             None => self.finish_gather(gather),
@@ -95,12 +100,11 @@ impl LaneState {
             }
             Kind::Shared(read) => answer_shared_read(self, read),
             Kind::Scan(scan) => scan.write(gather.version, &mut out),
-            Kind::Answers { answers, finish, args } => {
-                let connection = if let Recipient::Place { connection, .. } = gather.to {
-                    connection
-                } else {
-                    NO_CONNECTION
-                };
+            Kind::Answers { answers, finish, args, searches_connections } => {
+                if searches_connections {
+                    self.shared.census.end_search();
+                }
+                let connection = connection_of(gather.to);
                 let answers = answers.into_iter().flatten().collect();
                 let answers = Answers { connection, args: &args, by_lane: answers };
                 finish(self, answers, &mut RespReply::new(&mut out, gather.version));
@@ -189,6 +193,10 @@ impl LaneExchange {
         };
         self.gathers.insert(Gather { to, version, remaining: parts, kind })
     }
+}
+
+fn connection_of(to: Recipient) -> ConnectionId {
+    if let Recipient::Place { connection, .. } = to { connection } else { NO_CONNECTION }
 }
 
 /// Gives the reply of one GET to all that have shared it. The lane of the key has counted one of them as a hit or miss.

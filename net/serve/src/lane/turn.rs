@@ -536,10 +536,13 @@ impl Lane {
 
     /// Serves a connection from now on.
     fn adopt(&mut self, socket: Socket, session: Session) {
-        self.adopt_migrant(Migrant { socket, session, input: Default::default() });
+        self.adopt_migrant(Migrant { socket, session, input: Default::default(), is_new: true });
     }
 
-    fn adopt_migrant(&mut self, Migrant { socket, mut session, input }: Migrant) {
+    fn adopt_migrant(&mut self, Migrant { socket, mut session, input, is_new }: Migrant) {
+        if !is_new {
+            self.state.shared.census.end_move();
+        }
         // The role may have changed while the connection was on its way from another lane.
         let is_stopping =
             self.state.shared.cluster_state.as_ref().is_some_and(SharedClusterState::resigns);

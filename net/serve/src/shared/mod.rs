@@ -10,6 +10,7 @@
 //! does that lane when it wakes up.
 
 pub mod alerts;
+pub mod census;
 pub mod cluster_state;
 pub mod denials;
 pub mod directory;

@@ -23,6 +23,7 @@ use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, Store};
 use ringlane_tracking::TrackingCounts;
 
 use crate::shared::alerts::SharedAlerts;
+use crate::shared::census::Census;
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::denials::Denials;
 use crate::shared::gathering::Gathering;
@@ -118,6 +119,7 @@ pub struct Shared {
     /// Numbers the blocks that the lanes send.
     pub sequence: Counter,
     pub gathering: Gathering,
+    pub census: Census,
     /// The I/O backend, as INFO reports it.
     pub way: &'static str,
     /// Why the server has fallen back to epoll, if it has.
@@ -212,6 +214,7 @@ impl Shared {
             permit: Permit::default(),
             sequence: Counter::default(),
             gathering: Gathering::default(),
+            census: Census::default(),
             way: "",
             uring_error: String::new(),
             main_port,

@@ -74,7 +74,7 @@ impl Lane {
             to = fewest.map_or(to, |lane| LaneId(lane as u16));
             self.state.shared.lines[to.index()].main_connections.fetch_add(1, Ordering::Relaxed);
         }
-        let migrant = Migrant { socket, session, input: Default::default() };
+        let migrant = Migrant { socket, session, input: Default::default(), is_new: true };
         if to == self.state.lane {
             self.adopt_migrant(migrant);
         } else {
@@ -151,7 +151,7 @@ impl Lane {
     /// Takes the next step in the move of a connection. Returns true if it stays after all.
     pub(super) fn leave(&mut self, id: ConnectionId, may_wait: bool) -> bool {
         let has_arrivals = self.has_arrivals_of(id);
-        let LaneState { clients, light_load, store, .. } = &mut self.state;
+        let LaneState { clients, light_load, store, shared, .. } = &mut self.state;
         let Some(connection) = clients.connections.get(id) else { return false };
         let Some(to) = connection.leaving_for else { return false };
         if connection.receiving {
@@ -164,10 +164,11 @@ impl Lane {
             if !has_arrivals
                 && (connection.has_nothing_pending() || (may_pause && connection.is_answered()))
             {
-                self.hand_over(id, to);
-                return false;
-            }
-            if may_pause && may_wait {
+                if shared.census.try_begin_move() {
+                    self.hand_over(id, to);
+                    return false;
+                }
+            } else if may_pause && may_wait {
                 if !self.moves.waiting.contains(&id) {
                     self.moves.waiting.push(id);
                 }

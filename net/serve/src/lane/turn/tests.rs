@@ -10,6 +10,7 @@ use ringlane_io::clock;
 use ringlane_io::reply_buffer::Stretch;
 use ringlane_io::ring::{RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS};
 use ringlane_memory::{Grant, Standing, controller};
+use ringlane_message::ask::Answer;
 use ringlane_message::exec_options::ExecOptions;
 use ringlane_message::mailbox;
 use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
@@ -165,6 +166,36 @@ fn what_comes_while_a_connection_is_to_move_is_answered() {
     assert!(connection.leaving_for.is_none());
     client.write_all(b"PING\r\n").expect("a socket");
     bench.read(&mut client, b"+PONG\r\n");
+}
+
+#[test]
+fn client_kill_waits_for_a_moving_connection_and_lets_no_other_move() {
+    let mut bench = Bench::new(&[]);
+    let [(moving, _first), (staying, _second), (_, mut asking)] = [(); 3].map(|()| bench.connect());
+    let victim = bench.lane.state.clients.connections.running(moving).session.id;
+    let next_message = |bench: &mut Bench| {
+        let message = (0..TURNS_MAX).find_map(|_| {
+            bench.turn();
+            bench.receive()
+        });
+        message.expect("the lane sends a message")
+    };
+    bench.begin_to_move(moving);
+    let migrant = next_message(&mut bench);
+    write!(asking, "CLIENT KILL ID {victim}\r\n").expect("a socket");
+    let LaneMessage::Ask { gather, part, .. } = next_message(&mut bench) else {
+        panic!("the other lane is asked")
+    };
+    bench.begin_to_move(staying);
+    (0..10).for_each(|_| bench.turn());
+    assert!(bench.lane.state.clients.connections.get(staying).is_some());
+    bench.lane.state.on_answer(gather, part, Answer::Killed { count: 0, rest: None });
+    bench.post(migrant);
+    while bench.lane.state.shared.census.has_moves() {
+        bench.turn();
+    }
+    bench.lane.state.work_on_own_questions();
+    bench.read(&mut asking, b":1\r\n");
 }
 
 #[test]
