@@ -106,8 +106,8 @@ fn tokens(text: &[u8]) -> Option<Vec<Token<'_>>> {
                 Some(inner) => 2 + inner?.1,
                 None => rest.iter().position(|&it| it == b'\n').unwrap_or(rest.len()),
             },
-            b'[' if let Some(inner) = long_bracket(rest) => {
-                let (inner, length) = inner?;
+            b'[' if long_bracket(rest).is_some() => {
+                let (inner, length) = long_bracket(rest)??;
                 tokens.push(Text(inner));
                 length
             }

@@ -206,7 +206,8 @@ fn make_room_for_counter(store: &mut impl Host, key: &Key<'_>, content_bytes: us
 }
 
 fn keep_counter(store: &mut impl Host, key: &Key<'_>, counter: &Counter) {
-    let content = Content::Counter(&bytes_of(counter));
+    let bytes = bytes_of(counter);
+    let content = Content::Counter(&bytes);
     let state =
         State { subject: Subject::Counter, key: (*key).into(), dot: counter.dot(), content };
     keep_record(store, Shard::of(key.slot), &state);

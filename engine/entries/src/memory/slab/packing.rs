@@ -136,7 +136,7 @@ impl Slab {
     /// The cells of a page that were used and are free again.
     pub(super) fn freed_cells(&self, metadata: &Metadata, number: u32) -> Cells {
         let page = &metadata.pages[number as usize];
-        let (mut free, mut cell) = (Cells([0; _]), page.free);
+        let (mut free, mut cell) = (Cells([0; PAGE_BYTES / 16 / 64]), page.free);
         while cell != NONE_CELL {
             free.flip(cell.into());
             cell = self.next_free(number, page.class, cell);
