@@ -52,7 +52,8 @@ impl Way {
 
 /// Checks that the system lets this process use `io_uring`. A seccomp filter may allow only some of its three system calls.
 pub fn probe_uring() -> io::Result<()> {
-    let ring = io_uring::IoUring::new(2)?;
+    // An old kernel must fail here, and not later for its lack of locked memory.
+    let ring = uring::builder().build(2)?;
     ring.submitter().register_probe(&mut io_uring::Probe::new())?;
     ring.submit().map(drop)
 }

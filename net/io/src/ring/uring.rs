@@ -1,8 +1,10 @@
 //! This is the `io_uring` backend. Each lane has a private ring for submissions and completions, and buffer rings that
 //! provide the kernel with receive buffers.
 
-use std::io;
+use std::io::{self, Read};
 use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixStream;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering, fence};
 use std::time::Duration;
 
@@ -84,15 +86,17 @@ pub struct Uring {
     registered: Vec<bool>,
 }
 
+/// Has the options that need Linux 6.1.
+pub fn builder() -> io_uring::Builder {
+    let mut builder = IoUring::builder();
+    builder.setup_single_issuer().setup_defer_taskrun().setup_submit_all();
+    builder
+}
+
 impl Uring {
     /// Creates a ring that only the calling thread may use (`SINGLE_ISSUER`). It must not outlive these buffers.
     pub fn new(depth: Depth, buffers: &Buffers) -> io::Result<Self> {
-        let kernel = IoUring::builder()
-            .setup_single_issuer()
-            .setup_defer_taskrun()
-            .setup_submit_all()
-            .setup_cqsize(depth.completions)
-            .build(depth.submissions)?;
+        let kernel = builder().setup_cqsize(depth.completions).build(depth.submissions)?;
         let mut ring = Self {
             kernel,
             usual_buffers: BufferRing::new(Brings::Usual)?,
@@ -138,14 +142,28 @@ impl Uring {
         Ok(())
     }
 
-    /// Makes an empty table of files. If the kernel refuses one, every send goes by descriptor.
+    /// Makes an empty table of files. Without one, every send goes by descriptor.
     fn make_file_table(&mut self) {
+        static RELEASES_AT_ONCE: OnceLock<bool> = OnceLock::new();
         // As many as the process may open: the kernel allows no more.
         let open_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let places = open_max.unwrap_or(SOCKETS_MAX).min(SOCKETS_MAX);
-        if self.kernel.submitter().register_files_sparse(places as u32).is_ok() {
+        if self.kernel.submitter().register_files_sparse(places as u32).is_ok()
+            && *RELEASES_AT_ONCE.get_or_init(|| self.check_release().is_ok())
+        {
             self.registered = vec![false; places as usize];
         }
+    }
+
+    /// Fails if a socket stays open after it has left the table. On Linux 6.1 it does so for a second.
+    fn check_release(&self) -> io::Result<()> {
+        let (socket, mut peer) = UnixStream::pair()?;
+        for descriptor in [socket.as_raw_fd(), -1] {
+            self.kernel.submitter().register_files_update(0, &[descriptor])?;
+        }
+        drop(socket);
+        peer.set_nonblocking(true)?;
+        peer.read(&mut [0]).map(drop)
     }
 
     /// Has the kernel keep the socket in its table, which saves each send from looking its descriptor up: 2 to
