@@ -4,7 +4,7 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use ringlane_serve::{Allocator, AllocatorUsage};
 use ringlane_store::{CountingAllocator, DefragHooks, UsableSize};
@@ -26,6 +26,15 @@ const OPTIONS: &[u8] =
 // jemalloc documents under TUNING; the text ends in a zero byte and lives for ever.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 pub static MALLOC_CONF: Option<&'static c_char> = Some(unsafe { &*OPTIONS.as_ptr().cast() });
+
+/// Runs before jemalloc touches its first page, which it does before `main`.
+#[used]
+#[unsafe(link_section = ".init_array.00200")]
+static BEFORE_MAIN: extern "C" fn() = restrict_huge_pages;
+
+extern "C" fn restrict_huge_pages() {
+    ringlane_store::restrict_huge_pages();
+}
 
 /// The pseudo-index of jemalloc's `arena.<i>.purge` that means every arena (`MALLCTL_ARENAS_ALL`).
 const PURGE_ALL: &CStr = c"arena.4096.purge";
@@ -158,8 +167,12 @@ fn size_class(bytes: usize) -> usize {
 /// A page is worth defragmenting when more than this fraction of its cells is free.
 const SPARSE_PART: usize = 4;
 
-/// Larger allocations have pages of their own.
-const SHARED_PAGE_BYTES_MAX: usize = 14 << 10;
+/// Larger allocations have pages of their own. jemalloc is built for pages of 4 KiB on x86-64, and 64 KiB on Arm.
+static SHARED_PAGE_BYTES_MAX: LazyLock<usize> = LazyLock::new(|| {
+    // SAFETY: the documented type of this control.
+    let page_bytes = unsafe { tikv_jemalloc_ctl::raw::read::<usize>(b"arenas.page\0") };
+    page_bytes.map_or(0, |bytes| bytes * 7 / 2)
+});
 
 /// Whether much of the page that an allocation of so many bytes stands in is free.
 ///
@@ -181,7 +194,7 @@ unsafe fn is_sparse(pointer: *const u8, bytes: usize) -> bool {
         };
         (failed == 0 && length == name.len()).then_some(name)
     });
-    let Some(name) = name.filter(|_| bytes <= SHARED_PAGE_BYTES_MAX) else { return false };
+    let Some(name) = name.filter(|_| bytes <= *SHARED_PAGE_BYTES_MAX) else { return false };
     // Of the page: free cells, all cells, bytes. One cell for what has pages of its own.
     let mut page = [0usize; 3];
     let mut length = size_of_val(&page);
@@ -294,6 +307,17 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn defragmentation_covers_every_class_that_shares_pages() {
+        // SAFETY: the documented types of these controls.
+        let largest: usize = unsafe {
+            let classes: u32 = tikv_jemalloc_ctl::raw::read(b"arenas.nbins\0").unwrap();
+            let name = format!("arenas.bin.{}.size\0", classes - 1);
+            tikv_jemalloc_ctl::raw::read(name.as_bytes()).unwrap()
+        };
+        assert_eq!(*SHARED_PAGE_BYTES_MAX, largest);
     }
 
     #[test]

@@ -83,6 +83,7 @@ pub use ringlane_entries::classes::{
     CLASSES_MAX, ClassIndex, ClassSet, ClassUses, Classes, OUTBOX_PREFIX,
 };
 pub use ringlane_entries::memory::arena::Arena;
+pub use ringlane_entries::memory::huge_pages::restrict_huge_pages;
 pub use ringlane_entries::metadata::{
     Annotations, Attributes, CLASS_TAG_PREFIX, Intent, Marks, Metadata, Stamp, TAG_BYTES_MAX,
     TAGS_MAX, is_valid_tag,

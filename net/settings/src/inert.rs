@@ -172,7 +172,7 @@ inert! {
     "active-defrag-threshold-lower" Live Integer { min: 0, max: 1000 }, "10", "Memory is always defragmented near the memory limit";
     "active-defrag-threshold-upper" Live Integer { min: 0, max: 1000 }, "100", "Memory is always defragmented near the memory limit";
     "jemalloc-bg-thread" Live Flag, "yes", "A background thread always returns freed memory to the system";
-    "disable-thp" Start Flag, "yes", "The kernel decides whether to use transparent huge pages";
+    "disable-thp" Start Flag, "yes", "Ringlane always keeps transparent huge pages to the keys of large lanes";
     "list-max-ziplist-entries" Load Integer { min: 0, max: i64::MAX }, "512", "`list-max-listpack-size` replaces it";
     "list-max-ziplist-value" Load Integer { min: 0, max: i64::MAX }, "64", "`list-max-listpack-size` replaces it";
     "array-slice-size" Live Integer { min: 256, max: 65536 }, "4096", "Arrays are not supported";

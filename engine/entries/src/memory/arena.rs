@@ -10,6 +10,7 @@ use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::memory::classes::PAGE_BYTES;
+use crate::memory::huge_pages;
 use crate::memory::scarce::{LIMIT, Limit, Units};
 
 /// The stretch of addresses that a lane reserves: at least this much, at most what its slab can
@@ -202,8 +203,10 @@ impl Arena {
 
     /// Backs the region that begins with this page, by a huge page if there is one.
     fn back_region(&self, page: u32) {
-        self.advise(page, REGION_BYTES, libc::MADV_HUGEPAGE);
-        self.advise(page, REGION_BYTES, libc::MADV_POPULATE_WRITE);
+        huge_pages::allow_during(|| {
+            self.advise(page, REGION_BYTES, libc::MADV_HUGEPAGE);
+            self.advise(page, REGION_BYTES, libc::MADV_POPULATE_WRITE);
+        });
         // Or the kernel would fill up later what is given back of it.
         self.advise(page, REGION_BYTES, libc::MADV_NOHUGEPAGE);
     }

@@ -3,6 +3,7 @@
 //! | File | Contents |
 //! |---|---|
 //! | `arena.rs` | the address range that a lane's slab reserves |
+//! | `huge_pages.rs` | how the rest of the process is kept from using huge pages |
 //! | `scarce.rs` | how an arena is mapped where the system limits mappings |
 //! | `classes.rs` | the cell sizes of the slab |
 //! | `slab.rs` | the allocator for entries and small tables |
@@ -12,6 +13,7 @@ use ringlane_values::memory::prefetch;
 
 pub mod arena;
 pub mod classes;
+pub mod huge_pages;
 mod scarce;
 pub mod slab;
 

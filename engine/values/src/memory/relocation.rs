@@ -8,6 +8,8 @@ use std::sync::{Arc, OnceLock};
 const MOVED_UNITS: u32 = 2;
 /// Rebuilding a container costs one further unit for this many entries.
 const ENTRIES_PER_UNIT: usize = 8;
+/// Copying costs one further unit for this many bytes.
+const BYTES_PER_UNIT: usize = 16 << 10;
 /// A B-tree can only be moved by rebuilding it all at once, so larger ones are not moved.
 const TREE_ENTRIES_MAX: usize = 256;
 
@@ -61,7 +63,7 @@ impl Defragging {
             reallocate();
             (hooks.bypass_cache)(false);
             self.moved += 1;
-            cost += MOVED_UNITS + (entries / ENTRIES_PER_UNIT) as u32;
+            cost += MOVED_UNITS + (entries / ENTRIES_PER_UNIT + bytes / BYTES_PER_UNIT) as u32;
         }
         self.units = self.units.saturating_sub(cost);
     }
