@@ -78,7 +78,9 @@ def test_a_manifest_is_current(helm: Helm, name: str) -> None:
         "autoscaler": ["autoscaler"],
     }[name]
     only = [f"--show-only=templates/{it}.yaml" for it in templates]
-    text = helm("template", "ringlane", CHART, values / "common.yaml", values / f"{name}.yaml", *only)
+    files = [values / "common.yaml", values / f"{name}.yaml"]
+    # The manifests must suit the oldest version that the chart supports.
+    text = helm("template", "ringlane", CHART, "--kube-version=1.27.0", *files, *only)
     text = re.sub(r"\n\n+", "\n", re.sub(HELMS_LINES, "", text, flags=re.M)).removeprefix("---\n")
     header = "".join(re.findall(r"^#.*\n", (values / f"{name}.yaml").read_text(), re.M))
     source = (
@@ -207,9 +209,10 @@ def test_the_grace_period_follows_the_shutdown_timeout(helm: Helm) -> None:
     values = {"settings": {"shutdown-timeout": 600}, "persistence": {"saveSeconds": 30}}
     objects = helm.render(PRESETS["sharded"], values, {"settingsSecret": "settings"})
     assert variables(objects)["SHUTDOWN_TIMEOUT"] == "600"
-    assert pod(objects)["spec"]["terminationGracePeriodSeconds"] == 630
+    assert pod(objects)["spec"]["containers"][0]["lifecycle"] == {"preStop": {"sleep": {"seconds": 5}}}
+    assert pod(objects)["spec"]["terminationGracePeriodSeconds"] == 635
     (policy,) = one(objects, "HorizontalPodAutoscaler")["spec"]["behavior"]["scaleDown"]["policies"]
-    assert policy["periodSeconds"] > 630
+    assert policy["periodSeconds"] > 635
     assert "ConfigMap" not in {it["kind"] for it in objects}
 
 

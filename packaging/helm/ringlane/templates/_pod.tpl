@@ -50,6 +50,8 @@ resources:
 {{- define "ringlane.pod" -}}
 {{- $isCluster := include "ringlane.isCluster" . }}
 {{- $selector := include "ringlane.selector" . | fromYaml }}
+{{- $stopDelay := 0 }}
+{{- if and $isCluster (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}{{ $stopDelay = 5 }}{{ end }}
 {{- $toml := include "ringlane.toml" . }}
 {{- $tlsSecret := include "ringlane.tlsSecret" . }}
 {{- $data := eq .Values.workload "Deployment" | ternary "data" "node" }}
@@ -68,7 +70,7 @@ spec:
   {{- else }}
   # The server finishes writing to the disk before it exits.
   {{- end }}
-  terminationGracePeriodSeconds: {{ include "ringlane.gracePeriod" . }}
+  terminationGracePeriodSeconds: {{ include "ringlane.gracePeriod" . | add $stopDelay }}
   {{- include "ringlane.podCommon" . | nindent 2 }}
   {{- with .Values.serviceAccountName }}
   serviceAccountName: {{ quote . }}
@@ -108,6 +110,11 @@ spec:
         - {name: role, containerPort: 6380}
         - {name: sentinel, containerPort: 26379}
         {{- end }}
+      {{- with $stopDelay }}
+      # The Service sends new connections to a deleted pod for a moment.
+      lifecycle:
+        preStop: {sleep: {seconds: {{ . }}}}
+      {{- end }}
       # This probe passes while the data is loading, so a long start needs no startup probe.
       livenessProbe:
         exec: {command: [ringlane, ping]}
