@@ -1,6 +1,6 @@
 """Writes the container image as a file for `docker load`, `podman load` or `ctr images import`, without a daemon.
 
-    image.py ROOT FILE VERSION
+    image.py ROOT FILE VERSION ARCHITECTURE
 
 ROOT is the image's file system. The rest of the image (entry point, user, health check) is read from the last
 stage of the Dockerfile beside this file. The same input gives the same bytes; SOURCE_DATE_EPOCH is the time of all files.
@@ -14,14 +14,12 @@ import io
 import json
 import os
 import pathlib
-import platform
 import re
 import sys
 import tarfile
 import time
 from typing import Any
 
-ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 OCI = "application/vnd.oci.image"
 NANOSECONDS = 1_000_000_000
 
@@ -106,13 +104,13 @@ def path_of(descriptor: dict[str, Any]) -> str:
     return "blobs/" + digest.replace(":", "/")
 
 
-def write(root: pathlib.Path, file: pathlib.Path, version: str) -> None:
+def write(root: pathlib.Path, file: pathlib.Path, version: str, architecture: str) -> None:
     dockerfile = pathlib.Path(__file__).with_name("Dockerfile").read_text()
     layer = layer_of(root)
     created = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(epoch()))
     config = {
         "created": created,
-        "architecture": ARCHITECTURES[platform.machine()],
+        "architecture": architecture,
         "os": "linux",
         "config": settings_of(dockerfile) | {"Labels": {"org.opencontainers.image.version": version}},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
@@ -142,4 +140,4 @@ def write(root: pathlib.Path, file: pathlib.Path, version: str) -> None:
 
 
 if __name__ == "__main__":
-    write(pathlib.Path(sys.argv[1]), pathlib.Path(sys.argv[2]), sys.argv[3])
+    write(pathlib.Path(sys.argv[1]), pathlib.Path(sys.argv[2]), sys.argv[3], sys.argv[4])

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import html
 import json
+import os
 import pathlib
 import re
 import subprocess
@@ -58,8 +59,8 @@ def dependencies(edges: str) -> set[tuple[str, str]]:
 def crates() -> list[dict[str, Any]]:
     """The metadata of the third-party crates in the server."""
     used = dependencies("normal") | {it for it in dependencies("normal,build") if it[0] in SOURCE_CRATES}
-    host = output("rustc", "--print=host-tuple").strip()
-    metadata = output("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={host}")
+    target = os.environ.get("CARGO_BUILD_TARGET") or output("rustc", "--print=host-tuple").strip()
+    metadata = output("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={target}")
     packages = {(it["name"], it["version"]): it for it in json.loads(metadata)["packages"]}
     return [packages[key] for key in sorted(used) if packages[key]["source"]]
 

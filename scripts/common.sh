@@ -69,3 +69,22 @@ build_server() {
     cargo_at_root build --quiet --release --locked -p ringlane ||
         fail "the server could not be built; see the errors above"
 }
+
+# Zig is a C compiler and linker that knows the symbols of every version of glibc.
+install_zig() {
+    local wanted="ziglang==0.17.1 cargo-zigbuild==0.24.1" environment=$tools/zig
+    if [ "$(cat "$environment/installed" 2>/dev/null)" != "$wanted" ]; then
+        say "installing the linker for old versions of glibc"
+        python3 -m venv --clear "$environment"
+        # shellcheck disable=SC2086 # Two packages.
+        "$environment/bin/pip" install --quiet $wanted >&2
+        echo "$wanted" >"$environment/installed"
+    fi
+    PATH=$environment/bin:$PATH
+}
+
+# need_emulator MACHINE DEBIAN-ARCHITECTURE: installs what runs and strips the programs of another architecture.
+need_emulator() {
+    need "qemu-$1:qemu-user" "$1-linux-gnu-strip:binutils-${1/_/-}-linux-gnu"
+    [ -e "/usr/$1-linux-gnu/lib/libgcc_s.so.1" ] || need "no-such-command:libgcc-s1-$2-cross"
+}
