@@ -14,11 +14,9 @@ need_space() {
         fail "error: too little disk: the tests need $needed_gb GB for $target; it holds $held MB and $free MB are free"
 }
 
-# from_conda PACKAGE=VERSION PROGRAM [ARGUMENT]: puts a program from conda-forge on the PATH, if it runs with the
-# argument, which is --version by default. Fails without micromamba.
-# Each package gets an environment of its own, because Valkey and Redis exclude each other.
-from_conda() {
-    local environment=$tools/conda/${1/=/-} program=$2
+# conda_environment PACKAGE=VERSION...: installs packages from conda-forge into a directory named after the first.
+conda_environment() {
+    local environment=$tools/conda/${1/=/-}
     if [ ! -e "$environment/installed" ]; then
         command -v micromamba >/dev/null || return 1
         say "installing $1 from conda-forge"
@@ -27,9 +25,17 @@ from_conda() {
         mkdir -p "$tools/conda/home"
         cp ~/.condarc ~/.mambarc "$tools/conda/home" 2>/dev/null
         HOME=$tools/conda/home micromamba create --yes --log-level error --root-prefix "$tools/conda/home/root" --prefix "$environment" \
-            --override-channels --channel conda-forge "$1" >/dev/null || return 1
+            --override-channels --channel conda-forge "$@" >/dev/null || return 1
         touch "$environment/installed"
     fi
+}
+
+# from_conda PACKAGE=VERSION PROGRAM [ARGUMENT]: puts a program from conda-forge on the PATH, if it runs with the
+# argument, which is --version by default. Fails without micromamba.
+# Each package gets an environment of its own, because Valkey and Redis exclude each other.
+from_conda() {
+    local environment=$tools/conda/${1/=/-} program=$2
+    conda_environment "$1" || return 1
     mkdir -p "$tools/bin"
     "$environment/bin/$program" "${3:---version}" >/dev/null 2>&1 && ln -sf "$environment/bin/$program" "$tools/bin/"
 }
@@ -85,11 +91,13 @@ debian_source() {
     apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $release" 'Component: main' | sed -n 1p
 }
 
-# with_sid DIRECTORY: fetches the lists of Debian sid into the directory, and sets `sid` to the options that make apt use
+# with_suite SUITE DIRECTORY: fetches the lists of a Debian suite into the directory, and sets `suite` to the options that make apt use
 # them. apt checks the lists against Debian's keys, and each package against the lists. The system's own stay as they are.
-with_sid() {
+with_suite() {
+    local name=$1
+    shift
     mkdir -p "$1"/{lists/partial,sources.list.d} || return 1
-    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(debian_source) sid main" >"$1/sources.list"
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(debian_source) $name main" >"$1/sources.list"
     cat >"$1/apt.conf" <<END
 Dir::Etc::SourceList "$1/sources.list";
 Dir::Etc::SourceParts "$1/sources.list.d";
@@ -99,22 +107,22 @@ Dir::Cache "$1";
 APT::Default-Release "";
 #clear APT::Update;
 END
-    sid=(--config-file "$1/apt.conf")
-    apt-get "${sid[@]}" update -qq --error-on=any
+    suite=(--config-file "$1/apt.conf")
+    apt-get "${suite[@]}" update -qq --error-on=any
 }
 
 # unpack_go_library PACKAGE DIRECTORY: unpacks the version of a Go library that sid has today, with two levels of its
 # dependencies. The deeper levels are 200 MB that only its tools and plug-ins import.
 unpack_go_library() (
-    local scratch sid packages=("$1") file
+    local scratch suite packages=("$1") file
     scratch=$(mktemp -d) && cd "$scratch" || return 1
     trap 'rm -rf "$scratch"' EXIT
-    with_sid "$scratch" || return 1
+    with_suite sid "$scratch" || return 1
     for _ in 1 2; do
-        mapfile -t packages < <(apt-cache "${sid[@]}" depends --important "${packages[@]}" |
+        mapfile -t packages < <(apt-cache "${suite[@]}" depends --important "${packages[@]}" |
             sed -nE 's/^( +Depends: )?(golang-.*-dev)$/\2/p' | sort -u)
     done
-    apt-get "${sid[@]}" download -qq "${packages[@]}" && rm -rf "$2" || return 1
+    apt-get "${suite[@]}" download -qq "${packages[@]}" && rm -rf "$2" || return 1
     for file in *.deb; do dpkg-deb --extract "$file" "$2" || return 1; done
     dpkg-deb --field "$1"_*.deb Version >"$2/installed"
 )
