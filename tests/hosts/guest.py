@@ -36,8 +36,8 @@ class Guest:
         )
 
     @contextlib.contextmanager
-    def booted(self, kernel="6.1", cpus=2, systemd=False):
-        """Leaving the `with` cuts the power."""
+    def booted(self, kernel="6.1", cpus=2, systemd=False, own_clock=False):
+        """Leaving the `with` cuts the power. With `own_clock`, an instruction takes a nanosecond on any host."""
         options = "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 mitigations=off norandmaps init_on_alloc=0 "
         options += "systemd.wants=agent.service" if systemd else "init=/usr/local/bin/agent"
         ours, theirs = socket.socketpair()
@@ -45,7 +45,7 @@ class Guest:
         command = f"""qemu-system-x86_64 -accel tcg -cpu Westmere -smp {cpus} -m 3072 -nodefaults -nic none -display none
             -no-reboot -serial 'file:{self.console}' -chardev socket,id=agent,fd={theirs.fileno()} -serial chardev:agent
             -drive 'file={self.disk},format=raw,if=none,id=disk,cache=unsafe' -device nvme,drive=disk,serial=disk
-            -kernel '{GUESTS}/linux-{kernel}/vmlinuz' -append '{options}' """
+            -kernel '{GUESTS}/linux-{kernel}/vmlinuz' -append '{options}' {"-icount shift=0" if own_clock else ""}"""
         with theirs:
             self.process = subprocess.Popen(shlex.split(command), pass_fds=[theirs.fileno()])
         try:

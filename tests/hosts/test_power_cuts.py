@@ -9,7 +9,8 @@ def lost_writes(guest, layout, cuts):
     """Returns the number of promised writes that are missing from before each cut."""
     promised = []
     for policy, moment in [*cuts, ("always", "none")]:
-        with guest.booted():
+        # By the host's clock, emulated nodes are too slow to keep a Raft leader.
+        with guest.booted(cpus=1, own_clock=layout != "standalone"):
             command = f"python3 /usr/local/bin/power.py {layout} {policy} {moment} {' '.join(promised)}"
             result = json.loads(guest.run(f"{command} || ! tail -n 30 /run/log-*"))
         print(policy, moment, result)

@@ -22,7 +22,7 @@ EVERYSEC_SECONDS = 2
 
 
 def start(port):
-    options = f"--port {port} --bind 127.0.0.1 --dir /root --maxmemory 400mb --appendonly yes --appendfsync {policy}"
+    options = f"--port {port} --bind 127.0.0.1 --lanes 2 --dir /root --maxmemory 400mb --appendonly yes --appendfsync {policy}"
     if layout != "standalone":
         options += f" --layout {layout} --join " + ",".join(f"127.0.0.1:{it}" for it in ports)
     return subprocess.Popen(
