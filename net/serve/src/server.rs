@@ -525,7 +525,7 @@ fn start_threads(start: &StartSettings, maxmemory: Option<u64>) -> Result<Backen
         Io::Auto => match by_uring() {
             Err(reason @ StartError::Ring(_)) => {
                 info!(
-                    "serving by epoll, which costs a system call for each read and each send. {reason}"
+                    "serving by epoll, which costs a system call for each read and each send; {reason}"
                 );
                 Ok(Backend { uring_error: reason.to_string(), ..start_by(Way::Epoll)? })
             }
