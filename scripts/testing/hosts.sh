@@ -36,13 +36,13 @@ install_kernel() (
 
 # Writes the disk of a Debian 12.
 install_guest_disk() (
-    local tree=$guests/tree packages=systemd-sysv,udev,dbus,iproute2,procps,ca-certificates,openssl,redis-tools,python3-redis,busybox
-    [ "$(cat "$guests/installed" 2>/dev/null)" != "$packages" ] || return 0
+    local tree=$guests/tree contents=systemd-sysv,udev,dbus,iproute2,procps,ca-certificates,openssl,redis-tools,python3-redis,busybox
+    [ "$(cat "$guests/installed" 2>/dev/null)" != "$contents" ] || return 0
     rm -rf --one-file-system "$tree" "$guests/debian.ext4" &&
-        unshare --mount mmdebstrap --quiet --variant=apt --include="$packages" bookworm "$tree" "$(debian_source)" &&
+        unshare --mount mmdebstrap --quiet --variant=apt --include="$contents" bookworm "$tree" "$(debian_source)" &&
         chroot "$tree" useradd --create-home user &&
         echo guest >"$tree/etc/hostname" && echo '127.0.0.1 localhost guest' >"$tree/etc/hosts" && : >"$tree/etc/resolv.conf" &&
-        mkfs.ext4 -q -d "$tree" "$guests/debian.ext4" 12G && rm -rf --one-file-system "$tree" && echo "$packages" >"$guests/installed"
+        mkfs.ext4 -q -d "$tree" "$guests/debian.ext4" 12G && rm -rf --one-file-system "$tree" && echo "$contents" >"$guests/installed"
 )
 
 stage_hosts_build() {
