@@ -6,6 +6,7 @@ Each PROMISED is the number of writes of an earlier boot that must have survived
 """
 
 import contextlib
+import glob
 import json
 import os
 import signal
@@ -78,7 +79,7 @@ def write_until_the_moment():
     delay = 0 if policy == "always" else EVERYSEC_SECONDS
     until(lambda: len(acknowledged) > 100 and time.monotonic() > acknowledged[100] + delay)
     if moment == "rewrite":
-        until(lambda: [it.bgrewriteaof() for it in clients.values()] and any(rewrites()))
+        until(lambda: glob.glob("/root/**/*.partial", recursive=True) or not client.bgrewriteaof())
     if moment == "election":
         # The first thing that the others add to their Raft logs is a vote.
         votes = "stat --format=%s /root/cluster-*/log*"
