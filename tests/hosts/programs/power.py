@@ -23,7 +23,7 @@ EVERYSEC_SECONDS = 2
 
 
 def start(port):
-    options = f"--port {port} --bind 127.0.0.1 --lanes 2 --dir /root --maxmemory 400mb --appendonly yes --appendfsync {policy}"
+    options = f"--port {port} --bind 127.0.0.1 --lanes 2 --dir /srv --maxmemory 400mb --appendonly yes --appendfsync {policy}"
     if layout != "standalone":
         options += f" --layout {layout} --join " + ",".join(f"127.0.0.1:{it}" for it in ports)
     return subprocess.Popen(
@@ -79,10 +79,10 @@ def write_until_the_moment():
     delay = 0 if policy == "always" else EVERYSEC_SECONDS
     until(lambda: len(acknowledged) > 100 and time.monotonic() > acknowledged[100] + delay)
     if moment == "rewrite":
-        until(lambda: glob.glob("/root/**/*.partial", recursive=True) or not client.bgrewriteaof())
+        until(lambda: glob.glob("/srv/**/*.partial", recursive=True) or not client.bgrewriteaof())
     if moment == "election":
         # The first thing that the others add to their Raft logs is a vote.
-        votes = "stat --format=%s /root/cluster-*/log*"
+        votes = "stat --format=%s /srv/cluster-*/log*"
         before = subprocess.check_output(votes, shell=True)
         servers[victim].kill()
         until(lambda: subprocess.check_output(votes, shell=True) != before)
