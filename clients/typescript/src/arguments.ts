@@ -3,6 +3,8 @@ import type { Duration } from './types.js'
 
 export type Word = string | Buffer | number | bigint
 
+/** The server's limit for one key and for one INVALIDATE. */
+export const TAGS_MAX = 1024
 const UNITS_MS: Record<string, number> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 
 export function milliseconds (duration: Duration): number {
@@ -10,6 +12,11 @@ export function milliseconds (duration: Duration): number {
   const ms = Math.round(Number(count) * (UNITS_MS[unit] ?? NaN))
   if (Number.isNaN(ms)) throw new TypeError(`${duration} is not a duration, such as '500ms', '30s', '10m', '2h' or '7d'`)
   return ms
+}
+
+/** Refuses an array or another object, of which `Buffer.from` would make the same bytes for different keys. */
+export function checkKey (key: unknown): void {
+  if (typeof key !== 'string' && !(key instanceof Uint8Array || key instanceof String)) throw new TypeError('a key must be a string')
 }
 
 /** Refuses a lone string, which would pass for a list of its letters. */

@@ -1,49 +1,82 @@
 // The operations of a cache.
-import { type Word, escaped, listed, milliseconds, writeOptions } from './arguments.js'
-import { type Compute, Leases } from './leases.js'
+import { TAGS_MAX, type Word, checkKey, escaped, listed, milliseconds, writeOptions } from './arguments.js'
+import { fields } from './clients.js'
+import { type Compute, Fetch } from './fetch.js'
+import { OBJECT_TEXT, checkedKey, derivedKey } from './keys.js'
+import { Leases } from './leases.js'
 import { Sender, pause } from './sender.js'
-import type { Client, Duration, Invalidation, Options, Rate, RateLimit, Serializer, Settings, Versioned } from './types.js'
+import { OPTIONS, termsOf } from './terms.js'
+import type { Cached, Client, Duration, Invalidation, Options, Rate, RateLimit, Serializer, Settings, Stored, Versioned } from './types.js'
 import { LockBusyError, LockLostError } from './types.js'
+import { Ambiguity, optionsCheck } from './warnings.js'
 
-// The server's limit for one INVALIDATE.
-const TAGS_MAX = 1024
 const LOCK_TTL = '30s'
 const JSON_SERIALIZER: Serializer = { serialize: JSON.stringify, deserialize: data => JSON.parse(data.toString()) }
 
 /** Wraps a client of ioredis or node-redis. The rest of the application can go on using that client. */
-export class Cache {
+export class Cache<S extends Serializer | undefined = undefined> {
   readonly #sender: Sender
   readonly #leases: Leases
-  readonly #settings: Required<Settings>
+  readonly #lease: Duration | undefined
+  readonly #checkOptions: ReturnType<typeof optionsCheck>
+  readonly #rates: Ambiguity
+  readonly #objects: Ambiguity
 
-  constructor (client: Client, settings: Settings = {}) {
-    const { serializer = JSON_SERIALIZER, lease = '10s', timeout = '10s', fallback = true } = settings
+  constructor (client: Client, settings: Settings<S> = {}) {
+    const { serializer = JSON_SERIALIZER, lease, timeout = '10s', fallback = true } = settings
     const { onError = (error: Error) => process.emitWarning(error) } = settings
-    this.#settings = { serializer, lease, timeout, fallback, onError }
+    if ((settings as { prefix?: unknown }).prefix) throw new TypeError('a cache has no `prefix`; give its client a `keyPrefix`')
+    this.#checkOptions = optionsCheck(onError)
+    this.#checkOptions(settings, ['serializer', 'lease', 'timeout', 'fallback', 'onError'])
     this.#sender = new Sender(client, milliseconds(timeout))
-    this.#leases = new Leases(this.#sender, this.#settings)
+    this.#leases = new Leases(this.#sender, { serializer, fallback, onError })
+    this.#lease = lease
+    this.#rates = new Ambiguity('different rate limits share it; pass `separate: true`', onError)
+    this.#objects = new Ambiguity('all objects have this text; use a property, such as an id', onError)
+  }
+
+  /** Returns the key's value, or `undefined`. */
+  async get<T = unknown> (key: string): Promise<Stored<T, S> | undefined> {
+    const reply = this.#sender.sendFor<Buffer | null>('GET', key, [], { isOptional: this.#leases.policy.fallback })
+    return this.#leases.decode(key, await reply.catch(error => this.#leases.fallBack(error)))?.value as Stored<T, S> | undefined
+  }
+
+  /** Stores a value. Returns false if the cache is down. */
+  async set (key: string, value: unknown, options: { ttl?: Duration, tags?: readonly string[] } = {}): Promise<boolean> {
+    this.#checkOptions(options, ['ttl', 'tags'])
+    this.#checkKey(key)
+    const { ttlMs } = termsOf(options)
+    if (ttlMs === 0 || value === undefined) return this.invalidate({ keys: [key] }).then(() => true)
+    const words = [Buffer.from(this.#leases.policy.serializer.serialize(value)), ...writeOptions(ttlMs, options.tags)]
+    return await this.#sender.sendFor('SET', key, words).catch(error => this.#leases.fallBack(error)) !== null
   }
 
   /** Returns the key's value. Of all callers that miss it together, one computes it and the others wait. */
-  async getOrCompute<T> (key: string, compute: () => T | PromiseLike<T>, options: Options = {}): Promise<T> {
-    const values = await this.#leases.fetch<T>([key], async () => new Map([[key, await compute()]]), options)
-    return values.get(key) as T
+  async getOrCompute<T> (key: string, compute: () => T | PromiseLike<T>, options: NoInfer<Options<[key: string], T>> = {}): Promise<Stored<T, S>> {
+    const values = await this.#fetch<T>([key], async () => new Map([[key, await compute()]]), options)
+    return values.get(key) as Stored<T, S>
   }
 
   /** Does the same for many keys. `compute` gets the missing ones, and leaves out those without a value. */
-  getOrComputeMany<T> (keys: readonly string[], compute: Compute<T>, options: Options = {}): Promise<Map<string, T>> {
-    return this.#leases.fetch(keys, compute, options)
+  async getOrComputeMany<T> (
+    keys: readonly string[], compute: Compute<T>, options: NoInfer<Options<[key: string], T>> = {}
+  ): Promise<Map<string, Stored<T, S>>> {
+    return await this.#fetch(listed(keys), compute, options) as Map<string, Stored<T, S>>
   }
 
-  /** Caches the results of a function. `key`, and a function for `tags`, get its arguments. */
+  /** Caches the results of a function. `key`, and a function for `tags`, get its arguments. Without `key`, it is derived. */
   cached<A extends unknown[], T> (
     compute: (...args: A) => T | PromiseLike<T>,
-    { key, tags, ...options }: NoInfer<Options<A> & { key: (...args: A) => string }>
-  ): (...args: A) => Promise<T> {
-    return async (...args) => this.getOrCompute(key(...args), () => compute(...args), {
-      ...options,
+    options: NoInfer<Options<A, T> & { key?: (...args: A) => string, name?: string }> = {}
+  ): Cached<A, Stored<T, S>> {
+    this.#checkOptions(options, [...OPTIONS, 'key', 'name'])
+    const { key, name, tags, ...rest } = options
+    const keyOf = key === undefined ? derivedKey(compute, name) : checkedKey(key, this.#leases.policy.onError)
+    const call = async (...args: A): Promise<Stored<T, S>> => this.getOrCompute<T>(keyOf(...args), () => compute(...args), {
+      ...rest,
       tags: typeof tags === 'function' ? () => tags(...args) : tags
     })
+    return Object.assign(call, { invalidate: async (...args: A) => this.invalidate({ keys: [keyOf(...args)] }) })
   }
 
   /** Removes values from the cache, or rejects. It is safe to repeat. */
@@ -62,40 +95,46 @@ export class Cache {
   }
 
   /** Returns a value with the version that `setIfVersion` needs. */
-  async getVersioned<T = unknown> (key: string): Promise<Versioned<T>> {
+  async getVersioned<T = unknown> (key: string): Promise<Versioned<Stored<T, S>>> {
     const reply = await this.#sender.sendFor<object | null>('META', key, ['VALUE'])
     if (reply === null) return { value: undefined, version: 0n }
-    const flat: unknown[] = Array.isArray(reply) ? reply : Object.entries(reply).flat()
-    const field = (name: string): unknown => flat[flat.findIndex((it, at) => at % 2 === 0 && String(it) === name) + 1]
-    if (field('version') === null) throw new Error(`'${key}' has no version; create it with setIfVersion and the version 0`)
-    const value = this.#settings.serializer.deserialize(field('value') as Buffer) as T
-    return { value, version: BigInt(String(field('version'))) }
+    const entry = fields(reply)
+    if (entry.get('version') === null) throw new Error(`'${key}' has no version; create it with setIfVersion and the version 0`)
+    const value = this.#leases.policy.serializer.deserialize(entry.get('value') as Buffer) as Stored<T, S>
+    return { value, version: BigInt(String(entry.get('version'))) }
   }
 
   /** Writes a value if the key still has this version. Returns the new version, or null after a conflict. */
   async setIfVersion (
-    key: string, value: unknown, version: bigint, { ttl, tags }: { ttl?: Duration, tags?: readonly string[] } = {}
+    key: string, value: unknown, version: bigint, options: { ttl?: Duration, tags?: readonly string[] } = {}
   ): Promise<bigint | null> {
-    const options = writeOptions(ttl === undefined ? undefined : milliseconds(ttl), tags)
-    const data = Buffer.from(this.#settings.serializer.serialize(value))
-    const reply = await this.#sender.sendFor<Buffer | null>('SET', key, [data, 'IFVERSION', version, ...options])
+    this.#checkOptions(options, ['ttl', 'tags'])
+    const { ttlMs } = termsOf({ ttl: options.ttl })
+    if (ttlMs === 0) throw new TypeError('a versioned value needs a `ttl` above 0, or none for no expiry')
+    const data = Buffer.from(this.#leases.policy.serializer.serialize(value))
+    const reply = await this.#sender.sendFor<Buffer | null>('SET', key, [data, 'IFVERSION', version, ...writeOptions(ttlMs, options.tags)])
     return reply === null ? null : BigInt(String(reply))
   }
 
   /** Takes `cost` requests from the rate limit with this name, if they are allowed. */
-  async rateLimit (name: string, { limit, per, burst = limit, cost = 1 }: Rate): Promise<RateLimit> {
+  async rateLimit (name: string, { limit, per, burst = limit, cost = 1, separate }: Rate): Promise<RateLimit> {
     const perMs = milliseconds(per)
     // The command takes whole seconds.
     const rate = perMs % 1000 ? [limit * 1000, perMs] : [limit, perMs / 1000]
-    const reply = await this.#sender.sendFor<unknown[]>('CL.THROTTLE', `rate:${name}`, [burst - 1, ...rate, cost])
+    const key = separate ? `rate:${name}:${limit}/${perMs}/${burst}` : `rate:${name}`
+    this.#checkKey(key)
+    this.#rates.note(key, [limit, perMs, burst])
+    const reply = await this.#sender.sendFor<unknown[]>('CL.THROTTLE', key, [burst - 1, ...rate, cost])
     const [limited, , remaining, retryAfter, resetAfter] = reply.map(Number) as [number, number, number, number, number]
     return { allowed: !limited, remaining, retryAfter: retryAfter < 0 ? null : retryAfter, resetAfter }
   }
 
   /** Runs `work` with the fencing token of a lock, which lasts for at most `ttl`. `wait` is `ttl` by default. */
   async lock<T> (
-    name: string, work: (token: bigint) => T | PromiseLike<T>, { ttl = LOCK_TTL, wait = ttl }: { ttl?: Duration, wait?: Duration } = {}
+    name: string, work: (token: bigint) => T | PromiseLike<T>, options: { ttl?: Duration, wait?: Duration } = {}
   ): Promise<T> {
+    this.#checkOptions(options, ['ttl', 'wait'])
+    const { ttl = LOCK_TTL, wait = ttl } = options
     const token = await this.#acquire(name, milliseconds(ttl), milliseconds(wait))
     try {
       const result = await work(token)
@@ -113,6 +152,17 @@ export class Cache {
     throw new LockLostError(`the lock '${name}' expired or was removed while in use; raise \`ttl\`, or renew it`)
   }
 
+  #fetch<T> (keys: readonly string[], compute: Compute<T>, options: Options<[string], T>): Promise<Map<string, unknown>> {
+    this.#checkOptions(options, OPTIONS)
+    for (const key of keys) this.#checkKey(key)
+    return new Fetch(this.#leases, compute, termsOf(options, this.#lease)).run(keys)
+  }
+
+  #checkKey (key: string): void {
+    checkKey(key)
+    if (OBJECT_TEXT.test(key)) this.#objects.warn(key)
+  }
+
   async #acquire (name: string, ttlMs: number, waitMs: number): Promise<bigint> {
     const began = performance.now()
     const onLate = (token: unknown): unknown => token && this.#unlock(name, token as Buffer)
@@ -126,6 +176,6 @@ export class Cache {
   }
 
   async #unlock (name: string, token: Word): Promise<void> {
-    await this.#sender.sendFor('UNLOCK', `lock:${name}`, [token]).catch(this.#settings.onError)
+    await this.#sender.sendFor('UNLOCK', `lock:${name}`, [token]).catch(this.#leases.policy.onError)
   }
 }

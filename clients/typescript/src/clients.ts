@@ -6,6 +6,8 @@ type Bytes = string | Buffer
 export interface Adapter {
   /** The client's `keyPrefix`. Neither library adds it to commands that it does not know. */
   prefix: Buffer
+  /** Whether the client will not connect unless the application tells it to. */
+  isClosed: () => boolean
   /** Sends a command to the node of `key`, and returns a reply with Buffers. It calls `onSent` for each transmission. */
   call: (words: Bytes[], key: Buffer | undefined, onSent: () => void) => Promise<unknown>
 }
@@ -17,12 +19,14 @@ interface IoredisCommand {
 }
 
 interface Ioredis {
+  status: string
   options: { keyPrefix?: Bytes }
   callBuffer: (this: unknown, ...words: Bytes[]) => Promise<unknown>
   sendCommand: (command: IoredisCommand) => unknown
 }
 
 interface NodeRedis {
+  isOpen?: boolean
   _keyPrefix?: Bytes
   _execute: (isReadonly: boolean, run: (client: NodeRedis) => Promise<unknown>) => Promise<unknown>
   sendCommand: (...args: unknown[]) => Promise<unknown>
@@ -34,6 +38,12 @@ const RAW = { typeMapping: { ['$'.charCodeAt(0)]: Buffer, ['%'.charCodeAt(0)]: A
 export function adapt (client: Client): Adapter {
   if (typeof client?.sendCommand !== 'function') throw new TypeError('Cache needs a client of ioredis or node-redis')
   return 'callBuffer' in client ? ioredis(client as Ioredis) : nodeRedis(client as NodeRedis)
+}
+
+/** A map, which most clients return as an array. */
+export function fields (reply: object): Map<string, unknown> {
+  if (!Array.isArray(reply)) return new Map(Object.entries(reply))
+  return new Map(reply.flatMap((name, at) => at % 2 ? [] : [[String(name), reply[at + 1]]]))
 }
 
 function ioredis (client: Ioredis): Adapter {
@@ -52,7 +62,7 @@ function ioredis (client: Ioredis): Adapter {
     }
     return client.callBuffer.call({ options: {}, sendCommand }, ...words)
   }
-  return { prefix: Buffer.from(client.options.keyPrefix ?? ''), call }
+  return { prefix: Buffer.from(client.options.keyPrefix ?? ''), isClosed: () => client.status === 'end', call }
 }
 
 function nodeRedis (client: NodeRedis): Adapter {
@@ -65,5 +75,5 @@ function nodeRedis (client: NodeRedis): Adapter {
     // Only a Sentinel client repeats a command whose connection broke.
     return '_execute' in client ? client._execute(false, send) : send(client)
   }
-  return { prefix: Buffer.from(client._keyPrefix ?? ''), call }
+  return { prefix: Buffer.from(client._keyPrefix ?? ''), isClosed: () => client.isOpen === false, call }
 }

@@ -1,7 +1,8 @@
 // Sends commands within a time limit, and repeats them while the cache fails over.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Word } from './arguments.js'
+import { type Word, checkKey } from './arguments.js'
 import { type Adapter, adapt } from './clients.js'
+import { BRIEF_MS, Health } from './health.js'
 import { type Client, UnavailableError, UnknownOutcomeError } from './types.js'
 
 const PAUSE_MS_MIN = 5
@@ -12,10 +13,16 @@ const TIMER_MS_MAX = 2 ** 31 - 1
 const REPLY = /^[A-Z]{3,} /
 const PASSING_REPLY = /^(ASK|BUSY|CLUSTERDOWN|LOADING|MASTERDOWN|MOVED|NOREPLICAS|READONLY|TRYAGAIN|UNKNOWN) /
 
+/** The command was not sent, because the cache is known to be down. */
+export class SkippedError extends UnavailableError {}
+
+class NoReplyError extends Error {}
+
 export interface Request {
   /** The key by which a cluster client routes the command. */
   key?: Buffer
-  timeoutMs?: number
+  /** The caller can do without the command, so it is rarely sent while the cache is down. */
+  isOptional?: boolean
   /** Gets a reply that arrives after the time limit, as when the client has queued the command until it reconnects. */
   onLate?: (reply: unknown) => unknown
 }
@@ -26,16 +33,17 @@ export async function pause (began: number): Promise<void> {
 }
 
 export class Sender {
-  readonly timeoutMs: number
+  readonly #health: Health
   readonly #adapter: Adapter
 
   constructor (client: Client, timeoutMs: number) {
     this.#adapter = adapt(client)
-    this.timeoutMs = Math.min(timeoutMs, TIMER_MS_MAX)
+    this.#health = new Health(Math.min(timeoutMs, TIMER_MS_MAX))
   }
 
   /** The key as the server sees it. */
   key (name: string): Buffer {
+    checkKey(name)
     return Buffer.concat([this.#adapter.prefix, Buffer.from(name)])
   }
 
@@ -51,25 +59,41 @@ export class Sender {
     return this.send([command, key, ...rest], { key, ...request })
   }
 
-  /** Returns the reply. The only SET that this takes is one with IFVERSION. */
-  async send<T> (command: Word[], { key, timeoutMs = this.timeoutMs, onLate }: Request = {}): Promise<T> {
+  /** Returns the reply. */
+  async send<T> (command: Word[], { key, isOptional = false, onLate }: Request = {}): Promise<T> {
     const words = command.map(word => Buffer.isBuffer(word) ? word : String(word))
+    const health = this.#health
+    const { answers, isDown } = health
+    const timeoutMs = health.admit(isOptional)
+    if (timeoutMs === undefined) throw new SkippedError(`the cache is down, so ${words[0]} was not sent`)
     const began = performance.now()
     let isInDoubt = false
     for (;;) {
       let transmissions = 0
-      let reply
+      let attempt, reply
       try {
-        const attempt = this.#adapter.call(words, key, () => { transmissions++ })
-        reply = await within(began + timeoutMs - performance.now(), attempt, onLate)
+        attempt = this.#adapter.call(words, key, () => { transmissions++ })
+        reply = await within(began + timeoutMs - performance.now(), attempt)
       } catch (cause) {
-        const message = cause instanceof Error ? cause.message || cause.constructor.name : String(cause)
-        if (REPLY.test(message) && !PASSING_REPLY.test(message)) throw cause
+        const message = messageOf(cause)
+        if (isRefusal(message, words)) {
+          health.noteAnswer()
+          if (cause instanceof Error && message.startsWith('ERR unknown command')) cause.message += ' (the server is not Ringlane, which this package needs)'
+          throw cause
+        }
         isInDoubt ||= transmissions > 1 || !REPLY.test(message) || message.startsWith('UNKNOWN ')
-        await pause(began)
-        if (performance.now() - began < timeoutMs) continue
+        if (cause instanceof NoReplyError) {
+          if (isDown) health.unanswered.add(attempt)
+          health.noteTimeout(answers)
+          void this.#follow(attempt, words, onLate)
+        } else if (!(isDown && timeoutMs <= BRIEF_MS) && !this.#adapter.isClosed()) {
+          await pause(began)
+          if (performance.now() - began < timeoutMs) continue
+          health.noteTimeout(answers)
+        }
         throw new UnavailableError(`the cache did not confirm ${words[0]}: ${message}`, { cause })
       }
+      health.noteAnswer()
       // If the first transmission was applied, the second reports a conflict, and the caller would make its change twice.
       if (words[0] === 'SET' && reply === null && (isInDoubt || transmissions > 1)) {
         throw new UnknownOutcomeError(`the write of '${key}' may have been applied; read the key to find out`)
@@ -77,16 +101,34 @@ export class Sender {
       return reply as T
     }
   }
+
+  /** Awaits an attempt whose caller has left. If `onLate` fails, what the command has taken expires. */
+  async #follow (attempt: unknown, words: Word[], onLate: Request['onLate']): Promise<void> {
+    try {
+      const reply = await attempt
+      this.#health.noteAnswer()
+      await onLate?.(reply)
+    } catch (cause) {
+      this.#health.unanswered.delete(attempt)
+      if (isRefusal(messageOf(cause), words)) this.#health.noteAnswer()
+    }
+  }
+}
+
+function messageOf (cause: unknown): string {
+  return cause instanceof Error ? cause.message || cause.constructor.name : String(cause)
+}
+
+/** Whether repeating the command is useless. A cluster refuses the newer ones until all its nodes are upgraded. */
+function isRefusal (message: string, words: Word[]): boolean {
+  const isNewer = words[0] === 'LEASE.RENEW' || (words[0] === 'LEASE.GET' && words.at(-1) === 'AGAIN')
+  return (isNewer && message.includes('needs a cluster whose nodes')) || (REPLY.test(message) && !PASSING_REPLY.test(message))
 }
 
 /** Both clients can keep a command for as long as they have no connection. */
-function within (ms: number, attempt: Promise<unknown>, onLate?: Request['onLate']): Promise<unknown> {
+function within (ms: number, attempt: Promise<unknown>): Promise<unknown> {
   return new Promise((resolve, reject) => {
-    const timer = setTimeout(() => {
-      reject(new Error('there was no reply in time'))
-      // If that fails too, what the command has taken expires.
-      attempt.then(onLate).catch(() => {})
-    }, Math.max(ms, 1))
+    const timer = setTimeout(() => reject(new NoReplyError('there was no reply in time')), Math.max(ms, 1))
     attempt.then(resolve, reject).finally(() => clearTimeout(timer))
   })
 }

@@ -13,10 +13,31 @@ export interface Serializer {
   deserialize: (data: Buffer) => unknown
 }
 
-export interface Settings {
+/** What a `T` is after it has been written as JSON and read again. */
+export type Json<T> =
+  unknown extends T ? T
+    : T extends Plain | void ? T
+      : T extends { toJSON: (...args: never[]) => infer J } ? J
+        : T extends ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> ? Record<string, never>
+          : T extends readonly unknown[] ? { [K in keyof T]: Json<T[K]> }
+            : { [K in keyof T as unknown extends T[K] ? K : T[K] extends (...args: never[]) => unknown ? never : K]: Json<T[K]> }
+
+type Plain = string | number | boolean | null | undefined | readonly Plain[] | { readonly [name: string]: Plain }
+
+/** What a cache with the serializer `S` returns for a `T`. */
+export type Stored<T, S> = unknown extends S ? T : [S] extends [undefined] ? Json<T> : T
+
+/** A function whose results are cached. */
+export interface Cached<A extends unknown[], T> {
+  (...args: A): Promise<T>
+  /** Removes the result for these arguments, or rejects. */
+  invalidate: (...args: A) => Promise<void>
+}
+
+export interface Settings<S extends Serializer | undefined = Serializer> {
   /** JSON by default. */
-  serializer?: Serializer
-  /** The time that a computation may take, by default 10 seconds. */
+  serializer?: S
+  /** The time that a computation may take. By default, its lease is renewed for up to 5 minutes. */
   lease?: Duration
   /** How long a command is tried before the cache counts as down, by default 10 seconds. */
   timeout?: Duration
@@ -27,12 +48,18 @@ export interface Settings {
 }
 
 /** The options of a computed value. A function for `tags` gets the arguments `A`. */
-export interface Options<A extends unknown[] = [key: string]> {
+export interface Options<A extends unknown[] = [key: string], T = unknown> {
   ttl?: Duration
   /** For this long after `ttl`, one caller computes a new value while the others get the old one. */
   stale?: Duration
   tags?: readonly string[] | ((...args: A) => readonly string[])
+  /** Gives further tags for a computed value. */
+  resultTags?: (value: T) => readonly string[]
   lease?: Duration
+  /** Whether a caller whose refresh fails gets the stale value. */
+  staleOnError?: boolean
+  /** Whether the caller that refreshes a stale value gets it at once too. */
+  background?: boolean
 }
 
 export interface Invalidation {
@@ -55,6 +82,8 @@ export interface Rate {
   /** The requests that are allowed at once, by default `limit`. */
   burst?: number
   cost?: number
+  /** Whether the rate is part of the key, so that one name can have several limits. */
+  separate?: boolean
 }
 
 /** The answer of a rate limit. Times are in seconds. */

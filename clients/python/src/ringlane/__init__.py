@@ -1,7 +1,8 @@
-"""Caching patterns of the Ringlane server, on top of a redis-py client. `ringlane.django` has a Django backend."""
+"""Caching patterns of the Ringlane server, on top of redis-py or valkey-py. `ringlane.django` has a Django backend."""
 
 from ._caches import AsyncCache, Cache
 from ._types import (
+    Cached,
     Duration,
     Error,
     LockBusy,
@@ -16,6 +17,7 @@ from ._types import (
 __all__ = [
     "AsyncCache",
     "Cache",
+    "Cached",
     "Duration",
     "Error",
     "LockBusy",

@@ -8,6 +8,8 @@ from ._types import Duration
 
 Word = str | bytes | int
 
+# The server's limit for one key and for one INVALIDATE.
+TAGS_MAX = 1024
 UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 

@@ -1,146 +1,128 @@
-"""Gets values, and computes the missing ones under leases.
+"""The commands that take, renew, fill and end leases, also with a server that lacks the newer ones."""
 
-A caller never waits at the server, but asks again after a pause. A waiting command would occupy a connection, and
-enough of them would leave none for the holder's value.
-"""
-
-import logging
+import contextlib
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Iterator
 from typing import Any
 
-from redis.exceptions import OutOfMemoryError
+from ._arguments import Word, write_options
+from ._classes import Classes
+from ._clients import fields, is_a
+from ._inheritance import Heir
+from ._sender import Sender, report
+from ._terms import Terms
+from ._types import Unavailable
+from ._warnings import log
 
-from ._arguments import Word, listed, milliseconds, write_options
-from ._sender import Sender, settled
-from ._types import Duration, Serializer, Unavailable
+# A computation that hangs loses its lease after this time.
+RENEWAL_SECONDS_MAX = 300
+RENEWALS_PER_LEASE = 3
+# How long AGAIN is left out after a server has refused it.
+OLDER_SERVER_SECONDS = 60
 
-log = logging.getLogger("ringlane")
-
-# A caller waits this many leases for the values of others, so it outlasts a holder that has died.
-WAIT_LEASES_MAX = 3
-# How long a caller tries a cache that is known to be down.
-PROBE_SECONDS = 1.0
-
-Compute = Callable[[list[str]], Mapping[str, Any] | Awaitable[Mapping[str, Any]]]
-
-
-class Terms:
-    """The checked `Options` of one call."""
-
-    def __init__(
-        self,
-        default_lease: Duration,
-        *,
-        ttl: Duration | None = None,
-        stale: Duration | None = None,
-        tags: Iterable[str] | Callable[[str], Iterable[str]] = (),
-        lease: Duration | None = None,
-    ) -> None:
-        self.lease_ms = milliseconds(default_lease if lease is None else lease)
-        self._stale_ms = None if stale is None else milliseconds(stale)
-        self._ttl_ms = None if ttl is None else milliseconds(ttl) + (self._stale_ms or 0)
-        self._tags = tags if callable(tags) else listed(tags)
-
-    def of_get(self) -> list[Word]:
-        words: list[Word] = [self.lease_ms, "WAIT", 0]
-        return words if self._stale_ms is None else [*words, "STALE", self._stale_ms]
-
-    def of_set(self, key: str) -> list[Word]:
-        return write_options(self._ttl_ms, self._tags(key) if callable(self._tags) else self._tags)
-
-
-class Health:
-    """What the callers of one cache know about whether it is down."""
-
-    def __init__(self) -> None:
-        self.answered_at = 0.0
-        # While the cache is down, the time before which no caller tries it.
-        self.probe_at: float | None = None
+Tokens = dict[str, bytes]
 
 
 class Leases:
-    def __init__(self, sender: Sender, serializer: Serializer, prefix: str, fallback: bool) -> None:
-        self._sender = sender
-        self._serializer = serializer
+    def __init__(self, sender: Sender, prefix: str, fallback: bool) -> None:
+        self.sender = sender
+        self.fallback = fallback
+        self.classes = Classes()
         self._prefix = prefix
-        self._fallback = fallback
-        self.health = Health()
+        self._older_until = 0.0
 
-    async def fetch(self, keys: list[str], compute: Compute, terms: Terms) -> dict[str, Any]:
-        """Never waits while it holds a lease, so callers with overlapping keys cannot deadlock."""
-        values: dict[str, Any] = {}
-        began, pending = time.monotonic(), list(dict.fromkeys(keys))
-        while pending:
-            may_wait = time.monotonic() - began < WAIT_LEASES_MAX * terms.lease_ms / 1000
-            replies = dict(zip(pending, await self._look_up(pending, terms), strict=True))
-            tokens = {key: it[2] for key, it in replies.items() if isinstance(it, list) and it[2]}
-            missing, pending = [], []
-            try:
-                for key, reply in replies.items():
-                    if key in tokens or (self._fallback and isinstance(reply, Unavailable)):
-                        missing.append(key)
-                    elif isinstance(reply, Exception):
-                        raise reply
-                    elif reply[1] is not None:
-                        values[key] = self._serializer.loads(reply[1])
-                    else:
-                        (pending if reply[0] == b"busy" and may_wait else missing).append(key)
-                if missing:
-                    values |= await self._fill(missing, compute, tokens, terms)
-            finally:
-                # A lease that cannot be ended runs out.
-                await self._sender.send_all(
-                    [("LEASE.END", self._prefix + key, tokens[key]) for key in tokens]
-                )
-            if pending:
-                await self._sender.pause(began)
-        return {key: values[key] for key in keys if key in values}
-
-    async def _look_up(self, keys: list[str], terms: Terms) -> list[Any]:
-        began, rest_seconds, is_down = time.monotonic(), self._sender.timeout_seconds, False
-        if self.health.probe_at is not None:
-            if began < self.health.probe_at:
-                return [Unavailable("the cache is down")] * len(keys)
-            self.health.probe_at, is_down = began + rest_seconds, True
-        commands = [("LEASE.GET", self._prefix + key, *terms.of_get()) for key in keys]
-        replies = await self._sender.send_all(commands, min(PROBE_SECONDS, rest_seconds) if is_down else None)
-        outages = [reply for reply in replies if isinstance(reply, Unavailable)]
-        if len(outages) < len(replies):
-            self.health.answered_at, self.health.probe_at = time.monotonic(), None
-        # If other keys were served meanwhile, only a part of the cache is down.
-        elif self._fallback and self.health.answered_at < began:
-            self.health.probe_at = time.monotonic() + rest_seconds
-        if outages and self._fallback:
-            log.warning("computing without the cache, because %s", outages[0])
+    async def look_up(self, keys: list[str], terms: Terms, *, again: bool) -> dict[str, Any]:
+        """Returns the reply to LEASE.GET, or the exception, for each key."""
+        if terms.needs_classes:
+            await self.classes.update(self.sender, self._prefix + keys[0])
+        again = again and time.monotonic() >= self._older_until
+        commands = [self._get_command(key, terms, again) for key in keys]
+        replies = dict(
+            zip(keys, await self.sender.send_all(commands, is_optional=self.fallback), strict=True)
+        )
+        outage = None
+        for key, reply in replies.items():
+            if isinstance(reply, Unavailable):
+                outage = outage or reply
+            elif again and isinstance(reply, Exception):
+                # The caller asks once more, without the option. Any other error comes back then.
+                self._older_until = time.monotonic() + OLDER_SERVER_SECONDS
+                replies[key] = [b"refused", None, None]
+        if outage and self.fallback:
+            report(outage)
         return replies
 
-    async def _fill(
-        self, keys: list[str], compute: Compute, tokens: dict[str, bytes], terms: Terms
-    ) -> dict[str, Any]:
-        """Computes values and stores those that have a token. It removes the tokens that need no LEASE.END."""
-        began = time.monotonic()
-        computed = await settled(compute(list(keys)))
-        if tokens and time.monotonic() - began > terms.lease_ms / 1000:
+    @contextlib.contextmanager
+    def renewing(self, tokens: Tokens, terms: Terms) -> Iterator[None]:
+        held, lease_seconds = dict(tokens), terms.lease_ms / 1000
+        began = renewed_at = time.monotonic()
+
+        async def renew() -> bool:
+            nonlocal renewed_at
+            if time.monotonic() - began >= RENEWAL_SECONDS_MAX:
+                return False
+            commands = [("LEASE.RENEW", self._prefix + key, held[key], terms.lease_ms) for key in held]
+            for key, reply in zip(list(held), await self.sender.send_all(commands), strict=True):
+                if reply == 1:
+                    renewed_at = time.monotonic()
+                elif not isinstance(reply, Unavailable):
+                    del held[key]
+            return bool(held)
+
+        with contextlib.ExitStack() as stack:
+            if held and terms.renews:
+                stack.callback(self.sender.runner.repeat(lease_seconds / RENEWALS_PER_LEASE, renew))
+            yield
+        if tokens and time.monotonic() - renewed_at > lease_seconds:
             log.warning(
-                "%r is not cached, because its computation outlasted the lease; raise `lease`", keys[0]
+                "%r is not cached, because its computation outlasted the lease; raise `lease`", min(tokens)
             )
-        data = {key: self._dumps(computed[key]) for key in keys if key in computed}
-        # The caller that computes gets what later callers will get, such as a list for a tuple.
-        values = {key: self._serializer.loads(data[key]) for key in data}
-        held = [key for key in data if key in tokens]
-        commands = [
-            ("LEASE.SET", self._prefix + key, tokens[key], data[key], *terms.of_set(key)) for key in held
-        ]
-        for key, reply in zip(held, await self._sender.send_all(commands), strict=True):
-            if isinstance(reply, Unavailable | OutOfMemoryError):
+
+    async def store(
+        self, entries: dict[str, tuple[bytes, list[str]]], tokens: Tokens, terms: Terms
+    ) -> set[str]:
+        """Stores data with its tags, and returns the keys that took it. It removes the tokens that are used up."""
+        commands, stored = [], set()
+        for key, (data, tags) in entries.items():
+            ttl_ms, _ = terms.times_ms(self._prefix + key, self.classes)
+            commands.append(
+                ("LEASE.SET", self._prefix + key, tokens[key], data, *write_options(ttl_ms, tags))
+            )
+        for key, reply in zip(entries, await self.sender.send_all(commands), strict=True):
+            is_full = is_a(reply, "OutOfMemoryError")
+            if is_full or isinstance(reply, Unavailable):
                 log.warning("%r is not cached: %s", key, reply)
             elif isinstance(reply, Exception):
                 raise reply
-            if not isinstance(reply, OutOfMemoryError):
+            elif reply:
+                stored.add(key)
+            if not is_full:
                 del tokens[key]
-        return values
+        return stored
 
-    def _dumps(self, value: Any) -> bytes:
-        data = self._serializer.dumps(value)
-        return data.encode() if isinstance(data, str) else data
+    async def end(self, tokens: Tokens) -> None:
+        """A lease that cannot be ended runs out."""
+        if tokens:
+            await self.sender.send_all([("LEASE.END", self._prefix + key, tokens[key]) for key in tokens])
+
+    async def discard(self, keys: list[str]) -> None:
+        """Tries to remove entries, because only a missing or stale key has a lease."""
+        await self.sender.send_all([("INVALIDATE", "KEYS", self._prefix + key) for key in keys])
+
+    async def pass_on_tags(self, keys: list[str], terms: Terms, heir: Heir) -> None:
+        """Only the server knows the tags that a stored value has inherited or taken from its result."""
+        replies = await self.sender.send_all([("META", self._prefix + key) for key in keys], is_optional=True)
+        for key, reply in zip(keys, replies, strict=True):
+            if reply is None:
+                heir.is_outdated = True
+            elif isinstance(reply, Exception):
+                heir.inherit(terms.tags(key))
+            else:
+                heir.inherit(tag.decode(errors="replace") for tag in fields(reply)[b"tags"])
+
+    def _get_command(self, key: str, terms: Terms, again: bool) -> list[Word]:
+        words: list[Word] = ["LEASE.GET", self._prefix + key, terms.lease_ms, "WAIT", 0]
+        _, stale_ms = terms.times_ms(self._prefix + key, self.classes)
+        if stale_ms is not None:
+            words += ["STALE", stale_ms]
+        return [*words, "AGAIN"] if again else words

@@ -3,7 +3,12 @@
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, NamedTuple, Protocol, TypedDict
+from typing import Any, Concatenate, NamedTuple, ParamSpec, Protocol, Self, TypedDict, TypeVar, overload
+
+P = ParamSpec("P")
+Rest = ParamSpec("Rest")
+Result = TypeVar("Result", covariant=True)
+Done = TypeVar("Done", covariant=True)
 
 # Text such as "500ms", "30s", "10m", "2h" or "7d", a number of seconds, or a timedelta.
 Duration = str | float | timedelta
@@ -21,7 +26,7 @@ class Settings(TypedDict, total=False):
 
     serializer: Serializer
     prefix: str
-    lease: Duration
+    lease: Duration | None
     timeout: Duration
     fallback: bool
 
@@ -32,7 +37,27 @@ class Options(TypedDict, total=False):
     ttl: Duration | None
     stale: Duration | None
     tags: Iterable[str] | Callable[[str], Iterable[str]]
+    result_tags: Callable[[Any], Iterable[str]] | None
     lease: Duration | None
+    stale_on_error: bool
+    background: bool
+
+
+class Cached(Protocol[P, Result, Done]):
+    """A function whose results are cached."""
+
+    __name__: str
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Result: ...
+    def invalidate(self, *args: P.args, **kwargs: P.kwargs) -> Done:
+        """Removes the result for these arguments, or raises."""
+
+    @overload
+    def __get__(self, instance: None, owner: type, /) -> Self: ...
+    @overload
+    def __get__(
+        self: "Cached[Concatenate[Any, Rest], Result, Done]", instance: object, owner: type, /
+    ) -> Callable[Rest, Result]: ...
 
 
 class Versioned(NamedTuple):

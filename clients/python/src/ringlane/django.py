@@ -1,18 +1,23 @@
 """Django's Redis backend, with tags and a `get_or_set` that computes once."""
 
-from collections.abc import Hashable, Iterable
+import threading
+from collections.abc import Callable, Hashable, Iterable
 from functools import cached_property, lru_cache
 from typing import Any
 
-import redis
 from asgiref.sync import sync_to_async
+from django.conf import settings
 from django.core.cache.backends import redis as stock
 from django.core.cache.backends.base import DEFAULT_TIMEOUT
-from django.utils.module_loading import import_string
+from django.db import connections
 
 from ._arguments import listed, write_options
-from ._caches import Cache
-from ._leases import Health
+from ._caches import Cache, guarded
+from ._classes import Classes
+from ._django_client import Client
+from ._health import Health
+from ._runners import run
+from ._terms import MISSING, Terms
 from ._types import Duration
 
 __all__ = ["RinglaneCache"]
@@ -22,37 +27,23 @@ CONFIGURATIONS_MAX = 256
 
 
 @lru_cache(CONFIGURATIONS_MAX)
-def _health_of(*_configuration: Hashable) -> Health:
+def _knowledge_of(*_configuration: Hashable) -> tuple[Health, Classes]:
     """Outlives the backends, because Django makes one for each thread, and under ASGI for each request."""
-    return Health()
+    return Health(), Classes()
 
 
-class _Client(stock.RedisCacheClient):
-    """Uses the application's client if the option `client` names one. It is also the serializer of `Cache`."""
+def _closing_connections(compute: Callable[[], Any]) -> Callable[[], Any]:
+    """Django closes database connections after a request, and a refresh in the background belongs to none."""
+    caller = threading.current_thread()
 
-    _serializer: Any
+    def call() -> Any:
+        try:
+            return compute()
+        finally:
+            if threading.current_thread() is not caller and settings.configured:
+                connections.close_all()
 
-    def __init__(self, servers: list[str], client: Any = None, **options: Any) -> None:
-        super().__init__(servers, **options)
-        self._given = import_string(client) if isinstance(client, str) else client
-
-    def get_client(self, key: Any = None, *, write: bool = False) -> Any:
-        return super().get_client(key, write=write) if self._given is None else self._given
-
-    def get_many(self, keys: Iterable[Any]) -> dict[Any, Any]:
-        if not isinstance(self._given, redis.RedisCluster):
-            return super().get_many(keys)
-        names = list(keys)
-        pairs = zip(names, self._given.mget_nonatomic(names), strict=True)
-        return {key: self.loads(data) for key, data in pairs if data is not None}
-
-    def dumps(self, value: Any) -> bytes | str:
-        # Django leaves integers as they are, for INCR.
-        data: bytes | str | int = self._serializer.dumps(value)
-        return str(data) if isinstance(data, int) else data
-
-    def loads(self, data: bytes) -> Any:
-        return self._serializer.loads(data)
+    return call
 
 
 class RinglaneCache(stock.RedisCache):
@@ -66,17 +57,18 @@ class RinglaneCache(stock.RedisCache):
         self._settings = self._options.pop("ringlane", {})
 
     @cached_property
-    def _cache(self) -> _Client:
-        return _Client(self._servers, **self._options)
+    def _cache(self) -> Client:
+        client = Client(self._servers, self._settings, **self._options)
+        core = client.cache._core
+        core._sender.health, core._leases.classes = _knowledge_of(
+            tuple(self._servers), self._options.get("client"), frozenset(self._settings.items())
+        )
+        return client
 
     @cached_property
     def ringlane(self) -> Cache:
         """The `Cache` on this backend's client, for locks and rate limits. Its keys get no prefix."""
-        cache = Cache(self._cache.get_client(write=True), serializer=self._cache, **self._settings)
-        cache._core._leases.health = _health_of(
-            tuple(self._servers), self._options.get("client"), frozenset(self._settings.items())
-        )
-        return cache
+        return self._cache.cache
 
     def get_or_set(
         self,
@@ -87,13 +79,28 @@ class RinglaneCache(stock.RedisCache):
         *,
         tags: Iterable[str] = (),
         stale: Duration | None = None,
+        result_tags: Callable[[Any], Iterable[str]] | None = None,
+        stale_on_error: bool = False,
+        background: bool = False,
     ) -> Any:
-        ttl = self.get_backend_timeout(timeout)
-        if ttl == 0:
-            return super().get_or_set(key, default, timeout, version)
+        ttl, core = self.get_backend_timeout(timeout), self.ringlane._core
         compute = default if callable(default) else lambda: default
+        if ttl == 0:
+            value = self.get(key, MISSING, version)
+            return self.get(key, compute(), version) if value is MISSING else value
+        terms = Terms(
+            core._serializer,
+            core._lease,
+            ttl=ttl,
+            stale=stale,
+            tags=tags,
+            result_tags=result_tags,
+            stale_on_error=stale_on_error,
+            background=background,
+        )
+        terms.prefers_stored = True
         name = self.make_and_validate_key(key, version)
-        return self.ringlane.get_or_compute(name, compute, ttl=ttl, stale=stale, tags=tags)
+        return run(core._fetch_one(name, guarded(_closing_connections(compute)), terms))
 
     def add(
         self,
@@ -105,9 +112,11 @@ class RinglaneCache(stock.RedisCache):
         tags: Iterable[str] = (),
     ) -> bool:
         if self.get_backend_timeout(timeout) == 0:
-            return super().add(key, value, timeout, version)
+            if is_added := self.add(key, value, None, version):
+                self.delete(key, version)
+            return is_added
         command = self._set_command(key, value, timeout, version, tags)
-        return bool(self._cache.get_client(write=True).execute_command(*command, "NX"))
+        return bool(self._cache.write(*command, "NX"))
 
     def set(
         self,
@@ -135,8 +144,18 @@ class RinglaneCache(stock.RedisCache):
         pipeline, names = self._cache.get_client(write=True).pipeline(transaction=False), listed(tags)
         for key, value in data.items():
             pipeline.execute_command(*self._set_command(key, value, timeout, version, names))
-        pipeline.execute()
-        return []
+        return (
+            list(data)
+            if data and self._cache.perform("SET", pipeline.execute, otherwise=None) is None
+            else []
+        )
+
+    def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        version = self.version if version is None else version
+        value, tags = self._existing(key, version)
+        self._rewrite(key, value, version + delta, tags)
+        self.delete(key, version)
+        return version + delta
 
     def invalidate(
         self, *, keys: Iterable[str] = (), tags: Iterable[str] = (), version: int | None = None
@@ -158,12 +177,34 @@ class RinglaneCache(stock.RedisCache):
     async def aset_many(self, *args: Any, **kwargs: Any) -> list[Any]:
         return await sync_to_async(self.set_many)(*args, **kwargs)
 
+    async def aincr(self, key: Any, delta: int = 1, version: int | None = None) -> Any:
+        """Like Django's own and unlike `incr`, this takes any number and renews the timeout."""
+        value, tags = await sync_to_async(self._existing)(key, version)
+        await sync_to_async(self._rewrite)(key, value + delta, version, tags)
+        return value + delta
+
+    async def aincr_version(self, *args: Any, **kwargs: Any) -> int:
+        return await sync_to_async(self.incr_version)(*args, **kwargs)
+
     async def ainvalidate(self, **kwargs: Any) -> None:
         await sync_to_async(self.invalidate)(**kwargs)
+
+    def _existing(self, key: Any, version: int | None) -> tuple[Any, list[str]]:
+        value, tags = self._cache.get_with_tags(self.make_and_validate_key(key, version))
+        if value is MISSING:
+            raise ValueError(f"Key '{key}' not found")
+        return value, tags
+
+    def _rewrite(self, key: Any, value: Any, version: int | None, tags: list[str]) -> None:
+        """Unlike `set`, this raises while the cache is down."""
+        if self.get_backend_timeout() == 0:
+            self.delete(key, version)
+        else:
+            self._cache.write(*self._set_command(key, value, DEFAULT_TIMEOUT, version, tags))
 
     def _set_command(
         self, key: Any, value: Any, timeout: float | None, version: int | None, tags: Iterable[str]
     ) -> list[Any]:
         ttl = self.get_backend_timeout(timeout)
         options = write_options(None if ttl is None else int(ttl) * 1000, tags)
-        return ["SET", self.make_and_validate_key(key, version), self._cache.dumps(value), *options]
+        return ["SET", self.make_and_validate_key(key, version), self._cache.values.dumps(value), *options]

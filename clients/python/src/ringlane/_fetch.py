@@ -1,0 +1,149 @@
+"""One call that gets values, and computes the missing ones under leases.
+
+A caller never waits at the server, but asks again after a pause. A waiting command would occupy a connection, and
+enough of them would leave none for the holder's value.
+"""
+
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
+
+from ._inheritance import Heir, current_heir
+from ._leases import Leases, Tokens
+from ._runners import settled
+from ._terms import MISSING, Terms, decoded
+from ._types import Unavailable
+from ._warnings import log
+
+# A caller waits this many leases for the values of others, so it outlasts a holder that has died.
+WAIT_LEASES_MAX = 3
+
+Compute = Callable[[list[str]], Mapping[str, Any] | Awaitable[Mapping[str, Any]]]
+
+
+class Fetch:
+    def __init__(self, leases: Leases, compute: Compute, terms: Terms) -> None:
+        self._leases, self._compute, self._terms = leases, compute, terms
+        self._began = time.monotonic()
+        self._heir = current_heir()
+        self._found: dict[str, Any] = {}
+        self._computed: dict[str, Any] = {}
+        # The id of the one lease that this call waits for, by key.
+        self._awaited: dict[str, bytes] = {}
+        self._discarded: set[str] = set()
+
+    async def run(self, keys: list[str]) -> dict[str, Any]:
+        """Never waits while it holds a lease, so callers with overlapping keys cannot deadlock."""
+        pending, again = list(dict.fromkeys(keys)), False
+        while pending:
+            pending = await self._round(pending, again)
+            # The second request follows at once, because only its reply names the lease.
+            if pending and again:
+                await self._leases.sender.pause(self._began)
+            again = True
+        if self._heir and self._found:
+            await self._leases.pass_on_tags(list(self._found), self._terms, self._heir)
+        values = self._computed | self._found
+        return {key: values[key] for key in keys if key in values}
+
+    async def _round(self, keys: list[str], again: bool) -> list[str]:
+        """Returns the keys to ask for again."""
+        replies = await self._leases.look_up(keys, self._terms, again=again)
+        tokens = _tokens(replies)
+        missing: list[str] = []
+        pending: list[str] = []
+        undecodable: list[str] = []
+        try:
+            for key, reply in replies.items():
+                if isinstance(reply, Exception):
+                    if not (self._leases.fallback and isinstance(reply, Unavailable)):
+                        raise reply
+                    missing.append(key)
+                elif reply[0] in (b"busy", b"refused"):
+                    (pending if self._may_wait(key, reply[1]) else missing).append(key)
+                elif self._accept(key, reply[1]):
+                    if key in tokens and not self._terms.background:
+                        missing.append(key)
+                elif reply[0] == b"hit" and key not in self._discarded:
+                    undecodable.append(key)
+                else:
+                    missing.append(key)
+            if tokens and self._terms.background:
+                self._refresh_in_background(tokens)
+            if undecodable:
+                self._discarded.update(undecodable)
+                await self._leases.discard(undecodable)
+            if missing:
+                await self._fill(missing, tokens)
+        finally:
+            await self._leases.end(tokens)
+        return pending + undecodable
+
+    def _accept(self, key: str, data: bytes | None) -> bool:
+        if (value := decoded(self._terms.serializer, key, data)) is not MISSING:
+            self._found[key] = value
+        return value is not MISSING
+
+    def _may_wait(self, key: str, lease_id: bytes | None) -> bool:
+        if not self._terms.stores or (lease_id and self._awaited.setdefault(key, lease_id) != lease_id):
+            return False
+        return time.monotonic() - self._began < WAIT_LEASES_MAX * self._terms.lease_ms / 1000
+
+    def _refresh_in_background(self, tokens: Tokens) -> None:
+        """Takes the tokens of the stale values, unless too many refreshes are running."""
+        keys = [key for key in tokens if key in self._found]
+        taken, fetch = {key: tokens[key] for key in keys}, Fetch(self._leases, self._compute, self._terms)
+        fetch._heir = None
+
+        async def refresh() -> None:
+            try:
+                await fetch._fill(keys, taken)
+            except Exception:
+                log.warning("%r stays stale, because its refresh failed", keys[0], exc_info=True)
+            finally:
+                await self._leases.end(taken)
+
+        if keys and self._leases.sender.runner.refresh(refresh):
+            for key in keys:
+                del tokens[key]
+
+    async def _fill(self, keys: list[str], tokens: Tokens) -> None:
+        """Computes values and stores those that have a token. It removes the tokens that need no LEASE.END."""
+        terms, entries = self._terms, {}
+        try:
+            with self._leases.renewing(tokens, terms), Heir() as heir:
+                computed = await settled(self._compute(list(keys)))
+        except Exception:
+            if not (terms.stale_on_error and all(key in self._found for key in keys)):
+                raise
+            return log.warning("%r stays stale, because its refresh failed", keys[0], exc_info=True)
+        for key in keys:
+            self._found.pop(key, None)
+            if key not in computed:
+                continue
+            dumped = terms.serializer.dumps(computed[key])
+            data = dumped.encode() if isinstance(dumped, str) else dumped
+            # The caller that computes gets what later callers will get, such as a list for a tuple.
+            self._computed[key] = terms.serializer.loads(data)
+            tags = heir.added_to(terms.tags(key, computed[key]), key)
+            if self._heir:
+                self._heir.inherit(tags)
+                self._heir.is_outdated |= heir.is_outdated
+            if key in tokens and terms.stores and not heir.is_outdated:
+                entries[key] = data, tags
+        stored = await self._leases.store(entries, tokens, terms)
+        if terms.prefers_stored and not stored and self._leases.sender.health.probe_at is None:
+            await self._read_again(keys)
+
+    async def _read_again(self, keys: list[str]) -> None:
+        replies = await self._leases.look_up(keys, self._terms, again=True)
+        await self._leases.end(_tokens(replies))
+        for key, reply in replies.items():
+            if isinstance(reply, list) and reply[0] == b"hit":
+                self._accept(key, reply[1])
+            elif isinstance(reply, list) and reply[0] == b"refused":
+                await self._read_again([key])
+
+
+def _tokens(replies: dict[str, Any]) -> Tokens:
+    return {key: reply[2] for key, reply in replies.items() if isinstance(reply, list) and reply[2]}

@@ -1,0 +1,150 @@
+"""Makes the keys of a decorated function, from a template or from the function itself."""
+
+import dataclasses
+import datetime
+import decimal
+import enum
+import hashlib
+import inspect
+import json
+import pathlib
+import re
+import string
+import uuid
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from ._models import is_pydantic
+from ._warnings import Ambiguity
+
+ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+[>;]")
+FORMATTER = string.Formatter()
+# The text of these types is their whole value.
+TEXTUAL = (
+    int,
+    float,
+    datetime.date,
+    datetime.time,
+    datetime.timedelta,
+    decimal.Decimal,
+    uuid.UUID,
+    pathlib.PurePath,
+)
+
+
+class Template:
+    """A format string that refuses addresses, which Python reuses for other objects."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._parts = list(FORMATTER.parse(text))
+
+    def fill(self, arguments: Mapping[str, Any]) -> str:
+        filled = self._text.format_map(arguments)
+        if " at 0x" in filled:
+            self._fields(arguments)
+        return filled
+
+    def _fields(self, arguments: Mapping[str, Any]) -> list[tuple[str, type]]:
+        found = []
+        for _, name, form, conversion in self._parts:
+            if name is not None:
+                value = arguments[name] if name in arguments else FORMATTER.get_field(name, (), arguments)[0]
+                text = format(FORMATTER.convert_field(value, conversion), (form or "").format_map(arguments))
+                if ADDRESS.search(text) and not _is_text(value):
+                    raise TypeError(
+                        f"{{{name}}} in {self._text!r} is formatted as an address; name an attribute, such as {{{name}.id}}"
+                    )
+                found.append((text, type(value)))
+        return found
+
+
+class KeyTemplate(Template):
+    """Also warns if different arguments can give the same key."""
+
+    def __init__(self, text: str, signature: inspect.Signature, *, escape: bool) -> None:
+        super().__init__(text)
+        self._escape = escape
+        self._ambiguity = Ambiguity("other arguments can give it too; pass escape=True, or leave the key out")
+        # The text before each field, and after the last.
+        self._literals = [""]
+        for literal, name, _, _ in self._parts:
+            self._literals[-1] += literal
+            self._literals += [] if name is None else [""]
+        named = {re.split(r"[.\[]", name)[0] for _, name, _, _ in self._parts if name}
+        if omitted := [name for name in signature.parameters if name not in named]:
+            Ambiguity(f"calls that differ only in {', '.join(omitted)} share a value").warn(text)
+
+    def fill(self, arguments: Mapping[str, Any]) -> str:
+        key, kinds, is_ambiguous = self._literals[0], [], False
+        for (text, kind), literal in zip(self._fields(arguments), self._literals[1:], strict=True):
+            if self._escape:
+                text = re.sub(r"[\W_]", lambda it: "%" + it[0].encode().hex("%").upper(), text)
+            for separator in self._literals[1:-1]:
+                is_ambiguous |= separator in text
+            key += text + literal
+            kinds.append(kind)
+        if is_ambiguous:
+            self._ambiguity.warn(key)
+        self._ambiguity.note(key, kinds)
+        return key
+
+
+class DerivedKey:
+    """The name of a function, and a digest of the types and values of its arguments."""
+
+    def __init__(self, function: Callable[..., Any], name: str | None) -> None:
+        self._name = name or _name_of(function)
+
+    def fill(self, arguments: Mapping[str, Any]) -> str:
+        text = json.dumps([[name, _described(value)] for name, value in arguments.items()])
+        return f"{self._name}:{hashlib.sha256(text.encode()).hexdigest()[:32]}"
+
+
+def _name_of(function: Callable[..., Any]) -> str:
+    inner = inspect.unwrap(function, stop=inspect.ismethod)
+    if (
+        not inspect.isfunction(inner)
+        or inner.__name__ == "<lambda>"
+        or set(inner.__code__.co_freevars) - {"__class__"}
+    ):
+        raise TypeError("a lambda, closure or bound method shares its name with others; pass `name` or a key")
+    is_script = inner.__module__ in ("__main__", "__mp_main__")
+    return f"{pathlib.Path(inner.__code__.co_filename).stem if is_script else inner.__module__}.{inner.__qualname__}"
+
+
+def _described(value: Any) -> Any:
+    kind = type(value)
+    if value is None or kind in (bool, int, float, str):
+        return value
+    parts: Any
+    if isinstance(value, enum.Enum):
+        parts = _described(value.value)
+    elif isinstance(value, str):
+        parts = value
+    elif isinstance(value, bytes):
+        parts = value.hex()
+    elif isinstance(value, TEXTUAL):
+        parts = [str(value), str(getattr(value, "tzinfo", ""))]
+    elif isinstance(value, type):
+        parts = [value.__module__, value.__qualname__]
+    elif isinstance(value, list | tuple) or is_pydantic(kind):
+        parts = [_described(it) for it in value]
+    elif isinstance(value, set | frozenset):
+        parts = sorted(json.dumps(_described(it)) for it in value)
+    elif isinstance(value, dict):
+        # The `items` of a subclass, such as Django's QueryDict, may leave values out.
+        parts = [_described(it) for it in dict.items(value)]
+    elif dataclasses.is_dataclass(value):
+        parts = [_described(getattr(value, it.name)) for it in dataclasses.fields(value)]
+    else:
+        raise TypeError(f"no key can be derived from a {kind.__name__}; pass its id, or give `cached` a key")
+    return [f"{kind.__module__}.{kind.__qualname__}", parts]
+
+
+def _is_text(value: Any) -> bool:
+    """Whether all that looks like an address in this value is in its strings."""
+    if isinstance(value, list | tuple | set | frozenset | dict):
+        items = value.items() if isinstance(value, dict) else value
+        return all(_is_text(it) or not ADDRESS.search(repr(it)) for it in items)
+    return isinstance(value, str | bytes)

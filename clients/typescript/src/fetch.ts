@@ -1,0 +1,138 @@
+// One call that gets values, and computes the missing ones under leases.
+//
+// A caller never waits at the server, but asks again after a pause. A waiting command would hold up the replies of
+// everyone who shares its connection.
+import { Heir } from './inheritance.js'
+import type { Leases, Tokens } from './leases.js'
+import { pause } from './sender.js'
+import type { Terms } from './terms.js'
+import { UnavailableError } from './types.js'
+
+// A caller waits this many leases for the values of others, so it outlasts a holder that has died.
+const WAIT_LEASES_MAX = 3
+const REFRESHES_MAX = 32
+
+export type Compute<T> = (keys: string[]) => ReadonlyMap<string, T> | PromiseLike<ReadonlyMap<string, T>>
+
+export class Fetch {
+  readonly #leases: Leases
+  readonly #compute: Compute<unknown>
+  readonly #terms: Terms
+  readonly #began = performance.now()
+  readonly #found = new Map<string, unknown>()
+  readonly #computed = new Map<string, unknown>()
+  /** The id of the one lease that this call waits for, by key. */
+  readonly #awaited = new Map<string, string>()
+  readonly #discarded = new Set<string>()
+  #heir: Heir | undefined
+
+  constructor (leases: Leases, compute: Compute<unknown>, terms: Terms) {
+    this.#leases = leases
+    this.#compute = compute
+    this.#terms = terms
+  }
+
+  /** Never waits while it holds a lease, so callers with overlapping keys cannot deadlock. */
+  async run (keys: readonly string[]): Promise<Map<string, unknown>> {
+    const heir = this.#heir = Heir.current()
+    for (let pending = [...new Set(keys)], again = false; pending.length; again = true) {
+      pending = await this.#round(pending, again)
+      // The second request follows at once, because only its reply names the lease.
+      if (pending.length && again) await pause(this.#began)
+    }
+    if (heir) await Promise.all([...this.#found.keys()].map(key => this.#leases.passOnTags(key, this.#terms, heir)))
+    const values = new Map<string, unknown>()
+    for (const key of keys) {
+      const source = this.#found.has(key) ? this.#found : this.#computed
+      if (source.has(key)) values.set(key, source.get(key))
+    }
+    return values
+  }
+
+  /** Returns the keys to ask for again. */
+  async #round (keys: string[], again: boolean): Promise<string[]> {
+    const replies = await this.#leases.lookUp(keys, this.#terms, again)
+    const tokens: Tokens = new Map()
+    for (const [at, reply] of replies.entries()) if (Array.isArray(reply) && reply[2]) tokens.set(keys[at]!, reply[2])
+    const missing: string[] = []
+    const pending: string[] = []
+    const undecodable: string[] = []
+    try {
+      for (const [at, reply] of replies.entries()) {
+        const key = keys[at]!
+        if (this.#leases.policy.fallback && reply instanceof UnavailableError) missing.push(key)
+        else if (!Array.isArray(reply)) throw reply
+        else if (String(reply[0]) === 'busy') (this.#mayWait(key, reply[1]?.toString('hex')) ? pending : missing).push(key)
+        else if (!this.#accept(key, reply[1])) (String(reply[0]) === 'hit' && !this.#discarded.has(key) ? undecodable : missing).push(key)
+        else if (tokens.has(key) && !this.#terms.background) missing.push(key)
+      }
+      if (tokens.size && this.#terms.background) this.#refreshInBackground(tokens)
+      for (const key of undecodable) this.#discarded.add(key)
+      if (undecodable.length) await this.#leases.discard(undecodable)
+      if (missing.length) await this.#fill(missing, tokens)
+    } finally {
+      if (tokens.size) await this.#leases.end(tokens)
+    }
+    return [...pending, ...undecodable]
+  }
+
+  #accept (key: string, data: Buffer | null): boolean {
+    const entry = this.#leases.decode(key, data)
+    if (entry) this.#found.set(key, entry.value)
+    return entry !== null
+  }
+
+  #mayWait (key: string, leaseId: string | undefined): boolean {
+    if (leaseId && !this.#awaited.has(key)) this.#awaited.set(key, leaseId)
+    if (!this.#terms.stores || (leaseId && this.#awaited.get(key) !== leaseId)) return false
+    return performance.now() - this.#began < WAIT_LEASES_MAX * this.#terms.leaseMs
+  }
+
+  /** Takes the tokens of the stale values, unless too many refreshes are running. */
+  #refreshInBackground (tokens: Tokens): void {
+    const leases = this.#leases
+    const taken = new Map([...tokens].filter(([key]) => this.#found.has(key)))
+    const keys = [...taken.keys()]
+    if (!keys.length || leases.refreshes >= REFRESHES_MAX) return
+    for (const key of keys) tokens.delete(key)
+    leases.refreshes++
+    setImmediate(async () => {
+      // Not even an `onError` that throws may leave a rejection without a handler.
+      await new Fetch(leases, this.#compute, this.#terms).#fill(keys, taken).catch(cause => this.#reportStale(keys, cause)).catch(() => {})
+      await leases.end(taken)
+      leases.refreshes--
+    })
+  }
+
+  /** Computes values and stores those that have a token. It removes the tokens that need no LEASE.END. */
+  async #fill (keys: string[], tokens: Tokens): Promise<void> {
+    const { serializer, onError } = this.#leases.policy
+    const terms = this.#terms
+    const heir = new Heir()
+    let computed
+    try {
+      computed = await this.#leases.renewing(tokens, terms, () => heir.run(() => this.#compute([...keys])))
+    } catch (cause) {
+      if (terms.staleOnError && keys.every(key => this.#found.has(key))) return this.#reportStale(keys, cause)
+      throw cause
+    }
+    if (this.#heir && heir.isOutdated) this.#heir.isOutdated = true
+    const entries = []
+    for (const key of keys) {
+      this.#found.delete(key)
+      const value = computed.get(key)
+      if (value === undefined) continue
+      const data = Buffer.from(serializer.serialize(value))
+      // The caller that computes gets what later callers will get, such as a string for a Date.
+      this.#computed.set(key, serializer.deserialize(data))
+      const tags = heir.addedTo(terms.tags(key, value), key, onError)
+      this.#heir?.inherit(tags)
+      if (tokens.has(key) && terms.stores && !heir.isOutdated) entries.push({ key, data, tags })
+    }
+    await Promise.all(entries.map(entry => this.#leases.store(entry, tokens, terms)))
+  }
+
+  #reportStale (keys: string[], cause: unknown): void {
+    this.#leases.policy.onError(new Error(`'${keys[0]}' stays stale, because its refresh failed`, { cause }))
+  }
+}
