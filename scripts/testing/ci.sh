@@ -75,11 +75,15 @@ install_libraries() {
 # The client libraries, as users install them. Building the TypeScript package checks its types.
 stage_libraries() {
     install_libraries || return 1
-    local code=0
-    "$tools/libraries/bin/mypy" --strict --cache-dir "$target/mypy-libraries" clients/python/src || code=1
-    with_node tests/libraries || code=1
-    with_pytest libraries tests/libraries/requirements.txt tests/libraries || code=1
-    return $code
+    local pytest=(with_pytest libraries tests/libraries/requirements.txt tests/libraries)
+    # Both halves mostly wait. Unlike a background job, a pipeline ends with Ctrl-C.
+    (
+        code=0
+        "$tools/libraries/bin/mypy" --strict --cache-dir "$target/mypy-libraries" clients/python/src || code=1
+        with_node tests/libraries || code=1
+        "${pytest[@]}" test_cluster.py || code=1
+        exit $code
+    ) >&2 | "${pytest[@]}" --ignore test_cluster.py
 }
 
 # Lints shell, Python and JavaScript, and type-checks the Python that is not a test.

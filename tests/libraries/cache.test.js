@@ -70,7 +70,7 @@ for (const [kind, options] of VARIANTS) {
     const value = { day: new Date(0) }
     const keys = Array.from({ length: 20 }, (_, number) => `item:${number}`)
     const moved = await movedReplies()
-    await raw.call('CLASS', 'SET', 'items', `${prefix}item:`)
+    await raw.call('CLASS', 'SET', 'items', `${prefix}item:`, 'ttl-max', '2h')
     t.after(() => raw.call('CLASS', 'DEL', 'items'))
     for (const invalidation of [{ keys }, { tags: ['all'] }, { classes: ['items'] }, { patterns: ['item:*'] }]) {
       assert.deepEqual(await cache.getOrCompute(keys[0], () => value, { tags: ['all'] }), value)
@@ -81,6 +81,13 @@ for (const [kind, options] of VARIANTS) {
       await cache.invalidate(invalidation)
       assert.deepEqual(await raw.keys('*'), [])
     }
+
+    assert.ok(await cache.set('plain', value, { tags: ['all'] }))
+    assert.deepEqual(await cache.get('plain'), value)
+    const outer = compute => cache.getOrCompute(keys[0], compute, { ttl: '1h', stale: '1d' })
+    assert.deepEqual(await outer(() => cache.getOrCompute('plain', never)), await outer(never))
+    await cache.invalidate({ tags: ['all'] })
+    assert.deepEqual(await raw.keys('*'), [])
 
     assert.deepEqual(await cache.getVersioned('stock'), { value: undefined, version: 0n })
     const version = await cache.setIfVersion('stock', value, 0n, { ttl: '1h', tags: ['all'] })
@@ -199,6 +206,35 @@ check('a key without a version and a misspelt invalidation are refused', async t
   await raw.set('key', 1)
   await assert.rejects(cache.getVersioned('key'), /no version/)
   await assert.rejects(cache.invalidate({ tag: ['t'] }), TypeError)
+})
+
+check('mistakes of plain JavaScript are refused or reported', async t => {
+  const errors = []
+  const cache = await connect(t, undefined, { onError: error => errors.push(error.message) })
+  await assert.rejects(cache.getOrComputeMany(['a', ['user', 'ada']], never), TypeError)
+  await assert.rejects(cache.getOrCompute('a', never, '10m'), TypeError)
+  assert.throws(() => new Cache(raw, { prefix: 'shop:' }), /keyPrefix/)
+  assert.equal(await cache.getOrCompute(Buffer.from('a'), () => 1, { tll: '1m' }), await cache.get('a'))
+  assert.match(errors.join(), /'tll' is ignored/)
+})
+
+check('a derived key is stable', async t => {
+  const cache = await connect(t)
+  await cache.cached(function total () { return 1 })({ day: new Date(0) }, 7n)
+  assert.deepEqual(await raw.keys('*'), ['total.313b3bce3a10:91222b77678e552fc2cb20e2a98f8843'])
+})
+
+check('a renewal does not keep the process alive', async t => {
+  const cache = await connect(t, undefined, { lease: undefined })
+  const { mock } = t.mock.method(globalThis, 'setInterval')
+  assert.equal(await cache.getOrCompute('key', () => mock.calls[0].result.hasRef()), false)
+})
+
+check('a closed client is not tried again', async () => {
+  const { client, close, connected } = open('redis6-standalone', ports)
+  await connected
+  close()
+  await assert.rejects(new Cache(client, { timeout: '1h' }).invalidate({ tags: ['t'] }), /client is closed/)
 })
 
 /** Starts a proxy that closes the connection instead of passing the first reply to `word`. */

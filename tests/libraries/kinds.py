@@ -1,18 +1,39 @@
-"""Every kind of redis-py client behind one blocking interface, so that one test serves them all."""
+"""Every kind of redis-py and valkey-py client behind one blocking interface, so that one test serves them all."""
 
 import asyncio
 import contextlib
+import importlib
 import inspect
 import threading
+import time
 
-import redis
-import redis.asyncio
 import ringlane
+
+from support.cluster import PATIENCE_SECONDS
 
 HOST = "127.0.0.1"
 KINDS = [f"{io}-{mode}" for io in ("blocking", "asyncio") for mode in ("standalone", "sentinel", "cluster")]
 LOOP = asyncio.new_event_loop()
 threading.Thread(target=LOOP.run_forever, daemon=True).start()
+
+
+def never(*_):
+    raise AssertionError("the value was computed")
+
+
+def is_leased(raw, key):
+    state, _, token = raw.execute_command("LEASE.GET", key, 1000, "WAIT", 0)
+    if token:
+        raw.execute_command("LEASE.END", key, token)
+    return state == "busy"
+
+
+def until(is_so):
+    """Waits for something that is bound to come about within moments."""
+    end = time.monotonic() + PATIENCE_SECONDS
+    while not is_so():
+        assert time.monotonic() < end, "it did not come about"
+        time.sleep(0.005)
 
 
 def wait_for(result):
@@ -40,7 +61,9 @@ class Driven:
 
             awaitable.__signature__ = inspect.signature(function)
             cached = self.inner.cached(*args, **kwargs)(awaitable)
-            return lambda *args, **kwargs: wait_for(cached(*args, **kwargs))
+            call = lambda *args, **kwargs: wait_for(cached(*args, **kwargs))
+            call.invalidate = lambda *args: wait_for(cached.invalidate(*args))
+            return call
 
         return decorate
 
@@ -56,12 +79,13 @@ class Driven:
 @contextlib.contextmanager
 def connected(kind, port, sentinel_ports=(), client_options=None, **settings):
     """Gives a cache on a new client."""
-    io, mode = kind.split("-")
-    library, options = redis if io == "blocking" else redis.asyncio, client_options or {}
+    io, mode, name, *_ = *kind.split("-"), "redis"
+    library = importlib.import_module(name if io == "blocking" else f"{name}.asyncio")
+    options = client_options or {}
     if mode == "sentinel":
         client = library.Sentinel([(HOST, it) for it in sentinel_ports]).master_for("mymaster", **options)
     else:
-        client = (library.RedisCluster if mode == "cluster" else library.Redis)(
+        client = getattr(library, name.title() + ("Cluster" if mode == "cluster" else ""))(
             host=HOST, port=port, **options
         )
     if io == "blocking":

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import datetime
+import itertools
 import json
 import pickle
 import select
@@ -16,8 +17,8 @@ import redis
 import redis.asyncio
 import ringlane
 
-from kinds import HOST, KINDS, connected, wait_for
-from support.cluster import PATIENCE_SECONDS, free_port, until
+from kinds import HOST, KINDS, connected, is_leased, never, until, wait_for
+from support.cluster import PATIENCE_SECONDS, free_port
 from support.server import Server
 
 STANDALONE = ["blocking-standalone", "asyncio-standalone"]
@@ -28,17 +29,6 @@ REPLIES = {
     "RESP3-decoded": {"protocol": 3, "decode_responses": True},
 }
 PATIENT = {"lease": PATIENCE_SECONDS, "timeout": PATIENCE_SECONDS}
-
-
-def never(*_):
-    raise AssertionError("the value was computed")
-
-
-def is_leased(raw, key):
-    state, _, token = raw.execute_command("LEASE.GET", key, 1000, "WAIT", 0)
-    if token:
-        raw.execute_command("LEASE.END", key, token)
-    return state == "busy"
 
 
 @pytest.fixture
@@ -59,13 +49,15 @@ def cache(connect, kind):
     return connect(kind)
 
 
-@pytest.mark.parametrize("replies", REPLIES)
-@pytest.mark.parametrize("any_kind", KINDS)
+@pytest.mark.parametrize(
+    ("any_kind", "replies"),
+    [*itertools.product(KINDS, REPLIES), *((f"{it}-valkey", "default") for it in KINDS)],
+)
 def test_every_operation_works_with_every_client(connect, raw, any_kind, replies):
     # Pickles are not UTF-8, and this prefix is not its own glob pattern.
     cache = connect(any_kind, REPLIES[replies], serializer=pickle, prefix="[a]:")
     value, keys = {"day": datetime.date(2020, 1, 1)}, [f"item:{number}" for number in range(20)]
-    raw.execute_command("CLASS SET items [a]:item:")
+    raw.execute_command("CLASS SET items [a]:item: ttl-max 2h")
     for invalidation in [{"keys": keys}, {"tags": ["all"]}, {"classes": ["items"]}, {"patterns": ["item:*"]}]:
         assert cache.get_or_compute(keys[0], lambda: value, tags=["all"]) == value
         found = cache.get_or_compute_many(
@@ -75,6 +67,10 @@ def test_every_operation_works_with_every_client(connect, raw, any_kind, replies
         assert len(raw.keys(r"\[a\]:item:*")) == 20
         cache.invalidate(**invalidation)
         assert raw.keys() == []
+
+    assert cache.set("plain", value, ttl="1h", tags=["all"]) and cache.get("plain") == value
+    assert cache.get_or_compute(keys[0], lambda: 1, ttl="1h", stale="1d") == 1
+    assert 3600 < raw.ttl("[a]:item:0") <= 7200
 
     assert cache.get_versioned("stock") == (None, 0)
     first = cache.set_if_version("stock", value, 0, ttl="1h", tags=["all"])
@@ -93,6 +89,24 @@ def test_every_operation_works_with_every_client(connect, raw, any_kind, replies
     answers = [cache.rate_limit("ada", 2, "1d") for _ in range(3)]
     assert [(bool(it), it.remaining) for it in answers] == [(True, 1), (True, 0), (False, 0)]
     assert answers[0].retry_after is None and 40_000 < answers[2].retry_after <= 43_200
+
+
+@pytest.mark.parametrize("any_kind", KINDS)
+def test_every_client_renews_leases(connect, raw, any_kind, monkeypatch):
+    monkeypatch.setattr("ringlane._leases.RENEWALS_PER_LEASE", 1000)
+    cache = connect(any_kind, lease=None)
+    renewals = lambda: raw.info("commandstats").get("cmdstat_lease.renew", {}).get("calls", 0)
+
+    def slow(keys):
+        before = renewals()
+        until(lambda: renewals() > before + 4)
+        return dict.fromkeys(keys)
+
+    for keys in (["a"], ["b", "c"]):
+        cache.get_or_compute_many(
+            keys, slow if "blocking" in any_kind else lambda it: asyncio.to_thread(slow, it)
+        )
+    assert raw.exists("a", "b", "c") == 3
 
 
 def test_the_decorator_fills_its_key_and_tags_from_the_arguments(cache, raw):

@@ -11,7 +11,7 @@ import ringlane
 from django.core.cache.backends.redis import RedisCache
 from ringlane.django import RinglaneCache
 
-from kinds import HOST
+from kinds import HOST, wait_for
 from support.cluster import PATIENCE_SECONDS, free_port
 
 
@@ -92,7 +92,9 @@ def test_get_or_set_computes_while_the_cache_is_down():
 
 def test_the_backends_of_later_requests_know_that_the_cache_is_down(monkeypatch, server, raw):
     clock = types.SimpleNamespace(monotonic=lambda: 1.0)
-    monkeypatch.setattr("ringlane._leases.time", clock)
+    monkeypatch.setattr("ringlane._health.time", clock)
+    # An attempt that is counted must not be cut short on a slow machine.
+    monkeypatch.setattr("ringlane._sender.BRIEF_SECONDS", PATIENCE_SECONDS)
     down, attempts = f"redis://{HOST}:{free_port()}", []
 
     class Counting(redis.Connection):
@@ -112,3 +114,63 @@ def test_the_backends_of_later_requests_know_that_the_cache_is_down(monkeypatch,
         tries_the_cache(down, fallback=False)
     clock.monotonic = lambda: 2.0
     assert [tries_the_cache(down) for _ in range(2)] == [True, False]
+
+
+CALLS = [
+    ("get_many", []),
+    ("set_many", {}),
+    ("set", "a", 1.5),
+    ("aincr", "a"),
+    ("adecr", "a", 2),
+    ("add", "a", 1, 0),
+    ("aadd", "b", 1, 0),
+    ("get_or_set", "b", 5),
+    ("incr", "b"),
+    ("touch", "b", None),
+    ("incr_version", "b"),
+    ("has_key", "b"),
+    ("incr", "b"),
+    ("aincr", "b"),
+    ("decr_version", "b"),
+    ("adecr_version", "b", 1, 2),
+    ("aget_many", ["a", "b", "c"]),
+    ("delete", "a"),
+    ("get", "a", "default"),
+    ("delete_many", ["a", "b"]),
+    ("clear",),
+]
+
+
+def outcome(cache, method, *args):
+    try:
+        return wait_for(getattr(cache, method)(*args))
+    except ValueError as error:
+        return str(error)
+
+
+def test_every_method_returns_what_djangos_does(backend, server):
+    def outcomes(cache):
+        raced = cache.get_or_set("raced", lambda: cache.set("raced", "theirs") or "mine")
+        return [raced, *(outcome(cache, *call) for call in CALLS)]
+
+    assert outcomes(backend()) == outcomes(
+        RedisCache(f"redis://{HOST}:{server.port}", {"KEY_PREFIX": "shop"})
+    )
+
+
+def test_every_change_keeps_tags(backend, raw):
+    cache, methods = backend(), ["touch", "incr", "decr", "incr_version", "decr_version"]
+    for method in [*methods, *(f"a{it}" for it in methods)]:
+        cache.set(method, 1, tags=["a b"])
+        outcome(cache, method, method)
+    assert len(raw.keys()) == 10
+    cache.invalidate(tags=["a b"])
+    assert raw.keys() == []
+
+
+def test_removals_and_counters_raise_the_error_of_djangos_backend_while_the_cache_is_down():
+    cache = RinglaneCache(f"redis://{HOST}:{free_port()}", {})
+    assert cache.get_many(["a"]) == {} and not cache.has_key("a") and cache.set_many({"a": 1}) == ["a"]
+    for call in [("delete", "a"), ("add", "a", 1), ("incr", "a"), ("incr_version", "a"), ("clear",)]:
+        with pytest.raises(redis.ConnectionError):
+            outcome(cache, *call)

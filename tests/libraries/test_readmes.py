@@ -47,7 +47,13 @@ def test_a_python_example_prints_what_its_comments_say(server, raw, tmp_path, te
 def test_the_wheel_has_the_types_of_its_functions(tmp_path):
     # With --strict, mypy reports an `ignore` that no error needs.
     wrong = ["page('7')", "page(7) + 1", "cache.invalidate(tag=[])", "cache.get_or_compute('k', str, tll=1)"]
-    (tmp_path / "blocking.py").write_text(BLOCKING + "".join(f"{line}  # type: ignore\n" for line in wrong))
+    wrong += ["page.invalidate('7')", "Shop().price('7')"]
+    method = (
+        "class Shop:\n @cache.cached('{id}')\n def price(self, id: int) -> int: return id\nShop().price(7)\n"
+    )
+    (tmp_path / "blocking.py").write_text(
+        BLOCKING + method + "".join(f"{line}  # type: ignore\n" for line in wrong)
+    )
     (tmp_path / "awaiting.py").write_text(ASYNCIO)
     cache = f"--cache-dir={pathlib.Path(sys.prefix) / 'mypy'}"
     run(sys.executable, "-m", "mypy", "--strict", cache, "blocking.py", "awaiting.py", directory=tmp_path)
@@ -63,6 +69,14 @@ def test_the_typescript_example_has_types_and_prints_what_its_comments_say(serve
           new Cache(new Cluster([]), { serializer: v8 }), new Cache(createClient()),
           new Cache(createCluster({ rootNodes: [] })), new Cache(createSentinel({ name: '', sentinelRootNodes: [] }))
         ]
+        interface Tree { name: string, data: any, children?: Tree[] }
+        export const caches: () => Cache[] = clients
+        export const tree = (it: Tree): Promise<Tree> => cache.getOrCompute('key', () => it, { resultTags: it => [it.name] })
+        export const json = (): Promise<{ at: string }[]> => cache.getOrCompute('key', () => [{ at: new Date() }])
+        export const kept = (): Promise<Date> => new Cache(client, { serializer: v8 }).getOrCompute('key', () => new Date())
+        export const generic = <T,>(any: Cache, it: T): Promise<T> => any.getOrCompute('key', () => it)
+        // @ts-expect-error
+        export const date = (): Promise<Date> => cache.getOrCompute('key', () => new Date())
         // @ts-expect-error
         export const argument = () => page('7')
         // @ts-expect-error

@@ -1,0 +1,109 @@
+"""What `cached` does only in Python: models, escaped and derived keys, and plain functions under asyncio."""
+
+import dataclasses
+import datetime
+import decimal
+import json
+import threading
+from typing import Generic, TypeVar
+
+import pydantic
+import pytest
+from ringlane._warnings import KEYS_REMEMBERED_MAX, Ambiguity
+
+from kinds import connected, wait_for
+from support.cluster import PATIENCE_SECONDS
+
+T = TypeVar("T")
+
+
+class User(pydantic.BaseModel):
+    born: datetime.date = pydantic.Field(alias="Born")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Order:
+    prices: dict[int, decimal.Decimal]
+    user: User | None = None
+    parts: "tuple[Order, ...]" = ()
+
+
+@dataclasses.dataclass
+class Page(Generic[T]):
+    items: list[T]
+
+
+ADA = User(Born="1815-12-10")
+ORDER = Order({7: decimal.Decimal("1.10")}, ADA, (Order({}),))
+
+
+@pytest.fixture
+def cache(server, raw):
+    with connected(
+        "blocking-standalone", server.port, timeout=PATIENCE_SECONDS, lease=PATIENCE_SECONDS
+    ) as cache:
+        yield cache
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (User, ADA),
+        ("Order", ORDER),
+        (list[Order | User], [ADA, ORDER]),
+        (User | None, None),
+        (Page[User], Page([ADA])),
+    ],
+)
+def test_models_are_rebuilt_and_an_entry_of_another_shape_is_a_miss(cache, raw, hint, value):
+    values = [value]
+
+    def load() -> hint:
+        return values.pop()
+
+    raw.set("key", '{"former": 1}\n')
+    assert cache.cached("key")(load)() == cache.cached("key")(load)() == value
+    json.loads(raw.get("key"))
+
+
+@pytest.mark.parametrize("hint", [User, "Unknown", dict[str, datetime.date]])
+def test_plain_data_keeps_its_form_whatever_the_annotation(cache, raw, hint):
+    values = [{"born": "1815-12-10"}]
+
+    @cache.cached("key")
+    def load() -> hint:
+        return values.pop()
+
+    assert load() == load() == {"born": "1815-12-10"} and raw.get("key") == '{"born": "1815-12-10"}'
+
+
+def total(order, tax=0):
+    return tax
+
+
+def test_a_derived_key_is_stable(cache, raw):
+    cached = cache.cached()(total)
+    assert cached(ORDER) == cached(tax=0, order=ORDER) == 0
+    assert raw.keys() == ["test_functions.total:de9db780fe46aaaa6bbc163a455ecb7b"]
+
+
+def test_a_template_is_a_format_string_that_can_escape(cache, raw, caplog):
+    text = "{{x}}:{order.user.born:%Y}:{order.prices[7]!s:>{tax}}:{tax!r}"
+    cache.cached(text)(total)(ORDER, 6)
+    cache.cached("{order}:{tax}", escape=True)(total)("a:b", "%")
+    assert set(raw.keys()) == {text.format(order=ORDER, tax=6), "a%3Ab:%25"} and not caplog.text
+    with pytest.raises(TypeError, match="address"):
+        cache.cached("{tax}", tags=["{order}"])(total)([object()])
+
+
+def test_few_keys_are_remembered_for_warnings():
+    ambiguity = Ambiguity("")
+    for number in range(KEYS_REMEMBERED_MAX * 2):
+        ambiguity.note(str(number), 0)
+    assert len(ambiguity._meanings) <= KEYS_REMEMBERED_MAX
+
+
+def test_a_plain_function_does_not_block_the_event_loop(server, raw):
+    with connected("asyncio-standalone", server.port, timeout=PATIENCE_SECONDS) as cache:
+        of_loop = cache.get_or_compute("loop", threading.get_ident)
+        assert wait_for(cache.inner.cached("key")(lambda: threading.get_ident())()) != of_loop
