@@ -2,7 +2,7 @@
 //! the next option is its value. clap prints the help and parses the subcommands that take no settings.
 
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
@@ -14,6 +14,7 @@ use crate::cluster::apply::Apply;
 use crate::cluster::arguments as cluster;
 use crate::cluster::command::Asking;
 use crate::doctor::Doctor;
+use crate::help::{self, HELP};
 use crate::import::{Import, arguments as import};
 use crate::locator::Locator;
 use crate::manual::Manual;
@@ -157,6 +158,16 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
     {
         return with_clap(words);
     }
+    if visit.is_none()
+        && let Some(word) = words.first().and_then(|word| word.to_str())
+        && is_meant_as_subcommand(word)
+    {
+        return if word == HELP {
+            help_on(&words[1..])
+        } else {
+            Err(help::unknown_subcommand(&command(), word))
+        };
+    }
     let (mut given, mut locator) = (Given::default(), Locator::default());
     let (name, mut rest) = words.split_at(name_words.unwrap_or(0));
     while let Some((word, after)) = rest.split_first() {
@@ -169,6 +180,8 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
             && let Some(after) = locator.option(text, rest, &mut given.settings)?
         {
             rest = after;
+        } else if text == "-h" && name.is_empty() {
+            return help_on(&[]);
         } else if OTHERS.contains(&text) {
             let flag = if text == "-v" { OsString::from("-V") } else { word.clone() };
             return with_clap(name.iter().cloned().chain([flag]).collect());
@@ -189,6 +202,24 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
         }
         None => Request::Serve(given),
     })
+}
+
+/// Whether the first argument is a plain word that names no file.
+fn is_meant_as_subcommand(word: &str) -> bool {
+    let path = Path::new(word);
+    word.chars().all(char::is_alphanumeric) && (path.is_dir() || !path.exists())
+}
+
+/// Answers `ringlane help`, which may be followed by a subcommand.
+fn help_on(topic: &[OsString]) -> Result<Request, String> {
+    let program = command();
+    match topic.first().and_then(|word| word.to_str()) {
+        None | Some(HELP | "-h" | "--help") => Ok(Request::Print(help::summary(&program))),
+        Some(name) if program.find_subcommand(name).is_some() => {
+            with_clap(topic.iter().cloned().chain(["--help".into()]).collect())
+        }
+        Some(word) => Err(help::unknown_subcommand(&program, word)),
+    }
 }
 
 impl Given {
@@ -416,6 +447,12 @@ fn one_line(command: &str, error: &clap::Error) -> String {
         }
         ErrorKind::InvalidSubcommand => {
             let given = text(ContextKind::InvalidSubcommand).unwrap_or_default();
+            // clap puts the most similar name last.
+            if let Some(ContextValue::Strings(names)) = error.get(ContextKind::SuggestedSubcommand)
+                && let Some(nearest) = names.last()
+            {
+                return format!("unknown subcommand '{given}'; did you mean '{nearest}'?");
+            }
             format!("unknown subcommand '{given}'; see `{help}`")
         }
         ErrorKind::UnknownArgument => match text(ContextKind::SuggestedArg) {
@@ -572,6 +609,33 @@ mod tests {
         }
         for version in ["--version", "-v", "-V"] {
             assert!(parsed(version).starts_with("ringlane "), "{version}");
+        }
+    }
+
+    #[test]
+    fn the_short_help_is_one_screen_and_names_the_console() {
+        let help = parsed("help");
+        assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() <= 80), "{help}");
+        assert!(help.contains("/console") && help.contains("\n  doctor "), "{help}");
+        assert_eq!(parsed("-h"), help);
+        for topic in ["top", "ping", "cluster apply"] {
+            assert_eq!(parsed(&format!("help {topic}")), parsed(&format!("{topic} --help")));
+        }
+    }
+
+    #[test]
+    fn a_mistyped_subcommand_gets_a_suggestion() {
+        for (line, advice) in [
+            ("tpo -p 1", "did you mean 'top'?"),
+            ("clustr status", "did you mean 'cluster'?"),
+            ("cluster stauts", "did you mean 'status'?"),
+            ("PING", "did you mean 'ping'?"),
+            ("hlep", "did you mean 'help'?"),
+            ("help docter", "did you mean 'doctor'?"),
+            ("console", "see `ringlane help`"),
+        ] {
+            let error = parsed(line);
+            assert!(error.starts_with("! ") && error.ends_with(advice), "{line}: {error}");
         }
     }
 

@@ -16,6 +16,7 @@ mod cluster;
 mod columns;
 mod doctor;
 mod ending;
+mod help;
 mod import;
 mod info;
 mod lane_count;

@@ -12,7 +12,7 @@ use crate::remote::{TLS_HEADING, TlsArguments, tls_options, user_option};
 pub fn command(name: &'static str) -> Command {
     let number = |name, value, text| Arg::new(name).long(name).value_name(value).help(text);
     Command::new(name)
-        .about("Copy every key of a running Redis, Valkey or Ringlane, or of a file or a backup, into a server")
+        .about("Copy all keys from Redis, Valkey, Ringlane, a file or a backup")
         .after_help(
             "Keys keep their expiry. Between Ringlane servers they also keep their tags and sliding expiry, and \
              versioned keys get a new version. Writes to the source during the import may be missed. To avoid \

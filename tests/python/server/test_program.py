@@ -141,6 +141,13 @@ def test_systemd_is_notified(tmp_path):
         assert b"STOPPING=1" in manager.recv(4096)
 
 
+@pytest.mark.parametrize("name", ["clustr", "help"])
+def test_a_settings_file_may_be_named_like_a_subcommand(name, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / name).write_text("maxmemry 1gb\n")
+    assert "unknown setting 'maxmemry'" in fails(name)
+
+
 def test_help_version_and_reference():
     def output(argument):
         return subprocess.run([BINARY, argument], capture_output=True, text=True, check=True).stdout
