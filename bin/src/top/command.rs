@@ -1,4 +1,4 @@
-//! This module polls a server with INFO and redraws the page in place.
+//! This module polls a server and redraws the page in place.
 
 use std::io::{self, IsTerminal, Write};
 use std::thread;
@@ -8,6 +8,7 @@ use console::Term;
 use ringlane_client::{Connection, Error, bytes, elements, number};
 use ringlane_resp::Value;
 
+use super::contents::Contents;
 use super::screen::{Page, Slow, Step};
 use crate::address::Address;
 use crate::info::Info;
@@ -17,8 +18,10 @@ use crate::remote;
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// The time over which rates are measured when only one page is printed.
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
+/// The least time between two calls of PATTERNS, which costs the server far more than INFO.
+const CONTENTS_INTERVAL: Duration = Duration::from_secs(10);
 /// The page size when there is no terminal.
-const ROWS: usize = 60;
+const ROWS: usize = 80;
 const COLUMNS: usize = 100;
 /// To the top left of the terminal.
 const HOME: &str = "\x1b[H";
@@ -80,6 +83,10 @@ impl Top {
 
     /// Adds a sample of the server's current state to the page.
     fn sample(&self, connection: &mut Connection, page: &mut Page) -> Result<(), String> {
+        if page.contents_at.is_none_or(|at| at.elapsed() >= CONTENTS_INTERVAL) {
+            page.contents = self.contents();
+            page.contents_at = Some(Instant::now());
+        }
         let text = connection.info("everything").map_err(|error| self.describe(&error))?;
         page.add(Info::read(&text, Instant::now()));
         let mut listed = |words: &[&[u8]]| match connection.call(words).and_then(elements) {
@@ -91,6 +98,18 @@ impl Top {
         page.slow = slow.into_iter().filter_map(slow_command).collect();
         page.steps = steps(listed(&[b"MRC"])?);
         Ok(())
+    }
+
+    /// Asks for the key patterns and the largest keys. The command waits for other nodes, so it has a connection of its
+    /// own, whose failure leaves the rest of the page working.
+    fn contents(&self) -> Result<Contents, String> {
+        let words: [&[u8]; 1] = [b"PATTERNS"];
+        match self.connect()?.call(&words).and_then(Contents::read) {
+            Err(Error::Refused(text)) if text.starts_with("ERR unknown command") => {
+                Ok(Contents::default())
+            }
+            answer => answer.map_err(|error| error.to_string()),
+        }
     }
 }
 

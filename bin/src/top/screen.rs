@@ -1,12 +1,14 @@
 //! This module lays out the page of `ringlane top`: a line for each metric with its recent history, followed by lanes,
-//! commands and the slow log. It removes control characters from text that clients supplied, and truncates lines to
-//! fit.
+//! commands, key patterns, the largest keys and the slow log. It removes control characters from text that clients
+//! supplied, and truncates lines to fit.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
+use std::time::Instant;
 
 use console::truncate_str;
 
+use super::contents::{Contents, LargeKey, Pattern};
 use crate::info::Info;
 
 /// The number of samples in a metric's history.
@@ -16,6 +18,10 @@ const NAME: usize = 12;
 const VALUE: usize = 36;
 const LANES_MAX: usize = 16;
 const COMMANDS_MAX: usize = 6;
+const PATTERNS_MAX: usize = 10;
+const LARGEST_KEYS_MAX: usize = 5;
+/// In a low terminal, a list keeps its heading and its first row.
+const LIST_LINES_MIN: usize = 2;
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// What is known of a server.
@@ -26,6 +32,10 @@ pub struct Page {
     past: [VecDeque<f64>; 7],
     pub slow: Vec<Slow>,
     pub steps: Vec<Step>,
+    /// What the cache holds, or why that is unknown.
+    pub contents: Result<Contents, String>,
+    /// When the server was last asked for `contents`.
+    pub contents_at: Option<Instant>,
     /// The error that prevented the last update.
     pub error: Option<String>,
 }
@@ -118,6 +128,8 @@ impl Page {
             past,
             slow: Vec::new(),
             steps: Vec::new(),
+            contents: Ok(Contents::default()),
+            contents_at: None,
             error: None,
         }
     }
@@ -149,20 +161,19 @@ impl Page {
             let text = (row.text)(now, before);
             lines.push(format!("{:NAME$}{text:VALUE$}{}", row.name, drawn(past, room)));
         }
-        for part in [
+        lines.extend(spaced(&[
             cold(now, before),
             compression(now),
             memory(&self.steps),
             cluster(now),
-            lanes(now),
-            commands(now, before),
-            slow(&self.slow),
-        ] {
-            if !part.is_empty() {
-                lines.push(String::new());
-                lines.extend(part);
-            }
-        }
+        ]));
+        let (by_pattern, by_key) = match &self.contents {
+            Ok(contents) => (patterns(&contents.patterns), largest_keys(&contents.largest_keys)),
+            Err(reason) => (vec![format!("no key patterns: {reason}")], Vec::new()),
+        };
+        let mut lists = [lanes(now), commands(now, before), by_pattern, by_key, slow(&self.slow)];
+        shorten(&mut lists, rows.saturating_sub(lines.len()));
+        lines.extend(spaced(&lists));
         lines.truncate(rows);
         lines.iter().map(|line| truncate_str(&printable(line), columns, "…").into_owned()).collect()
     }
@@ -172,6 +183,21 @@ impl Page {
         let (days, hours, minutes) = (uptime / 86400, uptime / 3600 % 24, uptime / 60 % 60);
         let version = now.text("ringlane_version");
         format!("ringlane {version} at {}, up {days} d {hours} h {minutes} min", self.server)
+    }
+}
+
+/// The lines of all parts, with an empty line before each part.
+fn spaced(parts: &[Vec<String>]) -> Vec<String> {
+    let shown = parts.iter().filter(|part| !part.is_empty());
+    shown.flat_map(|part| std::iter::once(String::new()).chain(part.iter().cloned())).collect()
+}
+
+/// Takes rows from the longest lists, so that the first lists do not push the others off the screen.
+fn shorten(lists: &mut [Vec<String>], rows: usize) {
+    for _ in rows..spaced(lists).len() {
+        let long = lists.iter_mut().filter(|list| list.len() > LIST_LINES_MIN);
+        let Some(longest) = long.max_by_key(|list| list.len()) else { return };
+        longest.pop();
     }
 }
 
@@ -315,29 +341,48 @@ fn commands(now: &Info, before: &Info) -> Vec<String> {
             percentiles.replace(',', " ")
         )
     });
-    let lines: Vec<String> = lines.collect();
-    if lines.is_empty() {
-        lines
-    } else {
-        [
-            vec![
-                "commands by total time, with latency percentiles in µs since the start".to_owned(),
-            ],
-            lines,
-        ]
-        .concat()
-    }
+    headed("commands by total time, with latency percentiles in µs since the start", lines)
+}
+
+fn patterns(all: &[Pattern]) -> Vec<String> {
+    let share = |part: f64, whole: f64| {
+        if whole > 0.0 { format!("{:.1}%", part / whole * 100.0) } else { "-".to_owned() }
+    };
+    let lines = all.iter().take(PATTERNS_MAX).map(|pattern| {
+        format!(
+            "{:<3}{:>9}{:>8}{:>11}{:>9}{:>11}  {}",
+            pattern.database,
+            size(pattern.bytes),
+            count(pattern.keys),
+            share(pattern.hits, pattern.hits + pattern.misses),
+            count(pattern.evictions),
+            share(pattern.keys_without_expiry, pattern.keys),
+            pattern.glob
+        )
+    });
+    headed("db    memory    keys  hit ratio  evicted  no expiry  key patterns (estimated)", lines)
+}
+
+fn largest_keys(all: &[LargeKey]) -> Vec<String> {
+    let lines = all.iter().take(LARGEST_KEYS_MAX).map(|key| {
+        format!("{:<3}{:>9}{:>8}  {}", key.database, size(key.bytes), key.kind, key.name)
+    });
+    headed("db    memory    type  largest keys", lines)
 }
 
 fn slow(commands: &[Slow]) -> Vec<String> {
     let lines =
         commands.iter().map(|slow| format!("{:>10}  {}", time(slow.took_us as f64), slow.command));
-    let lines: Vec<String> = lines.collect();
-    if lines.is_empty() {
-        lines
-    } else {
-        [vec!["slow commands, newest first".to_owned()], lines].concat()
+    headed("slow commands, newest first", lines)
+}
+
+/// A list below its heading, or nothing if it is empty.
+fn headed(heading: &str, rows: impl Iterator<Item = String>) -> Vec<String> {
+    let mut lines: Vec<String> = rows.collect();
+    if !lines.is_empty() {
+        lines.insert(0, heading.to_owned());
     }
+    lines
 }
 
 fn grown(now: &Info, before: &Info, name: &str) -> String {
@@ -394,7 +439,7 @@ fn time(us: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use super::*;
 
@@ -445,6 +490,22 @@ mod tests {
         for part in ["disk full", "7 in memory", "3 on disk", "values 2.50×, class b 3.00×\n"] {
             assert!(text.contains(part), "{part}: {text}");
         }
+    }
+
+    #[test]
+    fn the_lists_share_a_low_terminal() {
+        let mut page = page();
+        let key = |database| LargeKey {
+            database,
+            name: "big".to_owned(),
+            kind: "set".to_owned(),
+            bytes: 1.0,
+        };
+        page.contents =
+            Ok(Contents { patterns: Vec::new(), largest_keys: (0..5).map(key).collect() });
+        page.slow = vec![Slow { took_us: 1, command: "KEYS *".to_owned() }];
+        let text = page.lines(23, 80).join("\n");
+        assert!(text.contains("big") && text.ends_with("KEYS *"), "{text}");
     }
 
     #[test]
