@@ -74,8 +74,8 @@ const NODE_COLUMNS = [
 ]
 
 export class Classes {
-  /** @param {import('./cluster.js').Cluster} cluster */
-  constructor (cluster) {
+  /** @param {import('./cluster.js').Cluster} cluster @param {import('./choice.js').DatabaseChoice} choice */
+  constructor (cluster, choice) {
     this.cluster = cluster
     this.classes = new Table('Classes', CLASS_COLUMNS, { rowsMax: ROWS_MAX, sortedBy: 0, empty: 'There is no class. Define one with CLASS SET or in the settings file.' })
     this.origins = new Table('Origins', ORIGIN_COLUMNS, { rowsMax: ROWS_MAX, sortedBy: 0, empty: 'The settings file has no origin.' })
@@ -88,7 +88,7 @@ export class Classes {
       new Panel('Origins', { hint: 'An origin is failing if the latest call failed, or if it refuses all loads or all writes' }, this.origins.node).node,
       this.writes,
       this.refused.node,
-      new Invalidate().node)
+      new Invalidate(choice).node)
   }
 
   async update () {

@@ -4,7 +4,7 @@ import { fromSpelled, readable, toLenientText, toText } from './bytes.js'
 import { element, write } from './elements.js'
 import { microseconds } from './forms.js'
 import { Panel } from './panel.js'
-import { Refusal, ask, run } from './server.js'
+import { Refusal, run } from './server.js'
 
 const LINES_MAX = 500
 const ANSWERS_MAX = 50
@@ -62,19 +62,18 @@ function lines (value) {
 }
 
 export class CommandLine {
-  constructor () {
+  /** @param {import('./choice.js').DatabaseChoice} choice */
+  constructor (choice) {
+    this.choice = choice
     this.input = element('input', { type: 'text', 'aria-label': 'Command', placeholder: 'GET user:7', autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off', keydown: (/** @type {KeyboardEvent} */ event) => this.recall(event) })
     this.answers = element('div', { class: 'answers', role: 'log' })
-    this.prompt = element('code', { class: 'prompt' }, 'db 0>')
-    const form = element('form', { class: 'search', submit: (/** @type {SubmitEvent} */ event) => { event.preventDefault(); this.run() } }, this.prompt, this.input, element('button', {}, 'Run'))
+    const form = element('form', { class: 'search', submit: (/** @type {SubmitEvent} */ event) => { event.preventDefault(); this.run() } }, choice.menu(), this.input, element('button', {}, 'Run'))
     this.panel = new Panel('Command', { hint: 'Commands run immediately, without confirmation' }, form, this.answers)
     this.node = element('div', { class: 'view' }, this.panel.node)
     /** @type {string[]} */
     this.earlier = []
     this.place = 0
     this.isWaiting = false
-    /** The database in which the next commands run. */
-    this.database = '0'
   }
 
   async run () {
@@ -89,7 +88,7 @@ export class CommandLine {
     this.input.value = ''
     const took = element('small')
     const answer = element('pre', {}, 'Waiting …')
-    this.answers.prepend(element('article', {}, element('header', {}, element('code', {}, `${this.prompt.textContent} ${readable(line, 300)}`), took), answer))
+    this.answers.prepend(element('article', {}, element('header', {}, element('code', {}, `db ${this.choice.current.number}> ${readable(line, 300)}`), took), answer))
     while (this.answers.childElementCount > ANSWERS_MAX) this.answers.lastElementChild?.remove()
     const begin = performance.now()
     this.isWaiting = true
@@ -106,25 +105,16 @@ export class CommandLine {
   }
 
   /**
-   * Runs a command in the database that SELECT has chosen before.
+   * Runs a command in the chosen database, which SELECT changes.
    * @param {Uint8Array[]} words
    */
   async ask (words) {
     const [first, second] = words.map(word => toLenientText(word).toUpperCase())
     const lasting = [first, `${first} ${second}`].find(name => FOR_CONNECTIONS.has(name))
     if (lasting) throw new Refusal(`${lasting} needs a persistent connection, which the console does not have: use redis-cli.`)
-    if (first === 'SELECT') {
-      const answer = await run(...words)
-      this.database = String(Number(second))
-      write(this.prompt, `db ${this.database}>`)
-      return answer
-    }
-    if (this.database === '0') return run(...words)
-    if (words.some(word => toText(word) === null)) throw new Refusal('The console can send binary arguments only to database 0: use redis-cli.')
-    // A restarted server may have fewer databases, and a pipeline continues after a failed SELECT.
-    await run('SELECT', this.database)
-    const [, answer] = await ask([['SELECT', this.database], words])
-    if (answer instanceof Refusal) throw answer
+    if (first !== 'SELECT') return this.choice.current.run(...words)
+    const answer = await run(...words)
+    this.choice.choose(Number(second))
     return answer
   }
 

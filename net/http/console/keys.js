@@ -4,7 +4,7 @@ import { fromSpelled, readableName, toBytes, toLenientText } from './bytes.js'
 import { element, write } from './elements.js'
 import { bytes, exact, span } from './forms.js'
 import { Panel } from './panel.js'
-import { Refusal, ask, denial, run } from './server.js'
+import { Refusal, denial } from './server.js'
 import { Table } from './table.js'
 import { look } from './values.js'
 
@@ -17,22 +17,25 @@ const COUNT = 1000
 
 const TYPES = ['string', 'hash', 'list', 'set', 'zset', 'stream']
 
+/** @typedef {import('./database.js').Database} Database */
 /** @typedef {{ key: Uint8Array, type: string }} Found */
 
 export class Keys {
-  constructor () {
+  /** @param {import('./choice.js').DatabaseChoice} choice */
+  constructor (choice) {
+    this.database = choice.current
     this.pattern = element('input', { type: 'search', id: 'pattern', placeholder: 'Key or pattern: user:*', 'aria-label': 'Key or pattern', autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off' })
     this.type = element('select', { 'aria-label': 'Type', change: () => this.search() },
       element('option', { value: '' }, 'any type'), ...TYPES.map(type => element('option', {}, type)))
     const form = element('form', { class: 'search', submit: (/** @type {SubmitEvent} */ event) => { event.preventDefault(); this.search() } },
-      this.pattern, this.type, element('button', {}, 'Find'))
+      choice.menu(), this.pattern, this.type, element('button', {}, 'Find'))
     this.table = new Table('Keys', [
       { title: 'Key', show: (/** @type {Found} */ { key }) => element('code', {}, readableName(key, 120)) },
       { title: 'Type', show: ({ type }) => type }
-    ], { rowsMax: KEYS_MAX, empty: 'No key matches.', open: ({ key }) => this.open(key) })
+    ], { rowsMax: KEYS_MAX, empty: 'No key in this database matches.', open: ({ key }) => this.open(key) })
     this.more = element('button', { type: 'button', hidden: true, click: () => this.list.during(() => this.next()) }, 'Find more')
-    this.list = new Panel('Keys', { id: 'found' }, form, this.table.node, this.more)
-    this.value = element('div', { class: 'value', tabindex: -1 }, element('p', { class: 'note' }, 'Select a key to see its value.'))
+    this.list = new Panel('Keys', { id: 'found' }, form, choice.pointer(), this.table.node, this.more)
+    this.value = element('div', { class: 'value', tabindex: -1 }, invitation())
     this.node = element('div', { class: 'view split' }, this.list.node, element('section', { class: 'panel', 'aria-label': 'Value' }, this.value))
     /** @type {Found[]} */
     this.found = []
@@ -40,15 +43,35 @@ export class Keys {
     this.isKnown = false
     /** The number of the latest search. Replies to earlier searches are dropped. */
     this.turn = 0
+    choice.watch(() => { if (choice.current !== this.database) this.enter(choice.current) })
+  }
+
+  /** Drops everything from the previous database, so that no change reaches a key of the same name. @param {Database} database */
+  enter (database) {
+    this.database = database
+    this.turn++
+    this.opened++
+    this.table.update([])
+    this.table.note.hidden = true
+    this.more.hidden = true
+    this.value.replaceChildren(invitation())
+    this.isKnown = false
+    if (this.node.isConnected) this.search()
   }
 
   async update () {
-    if (this.isKnown) return
-    this.isKnown = true
+    if (!this.isKnown) this.search()
+  }
+
+  /** @param {string} pattern */
+  find (pattern) {
+    this.pattern.value = pattern
+    this.type.value = ''
     this.search()
   }
 
   search () {
+    this.isKnown = true
     this.found = []
     this.cursor = '0'
     this.turn++
@@ -71,14 +94,14 @@ export class Keys {
       if (!isPattern) {
         this.more.hidden = true
         this.list.say('')
-        return this.table.update(this.found, this.found.length > 0 ? '' : `This key does not exist. Search for ${text}* to find keys with that prefix.`)
+        return this.table.update(this.found, this.found.length > 0 ? '' : `This key does not exist in this database. Search for ${text}* to find keys with that prefix.`)
       }
     }
     const wanted = this.found.length + KEYS_OF_PAGE
     let steps = 0
     do {
       const words = ['SCAN', this.cursor, 'COUNT', String(COUNT), ...text ? ['MATCH', text] : [], ...type ? ['TYPE', type] : []]
-      const [cursor, keys] = await run(...words)
+      const [cursor, keys] = await this.database.run(...words)
       if (turn !== this.turn) return
       this.cursor = toLenientText(cursor)
       const found = await this.withTypes(keys.slice(0, KEYS_MAX - this.found.length))
@@ -95,7 +118,7 @@ export class Keys {
   /** Looks the text up as a literal key, even if it contains pattern characters. @param {string} text @returns {Promise<Found[]>} */
   async named (text) {
     const key = fromSpelled(text)
-    const kind = toLenientText(await run('TYPE', key))
+    const kind = toLenientText(await this.database.run('TYPE', key))
     return kind !== 'none' && (!this.type.value || this.type.value === kind) ? [{ key, type: kind }] : []
   }
 
@@ -103,7 +126,7 @@ export class Keys {
   async withTypes (keys) {
     const known = new Set(this.found.map(({ key }) => key.join()))
     const fresh = keys.filter(key => !known.has(key.join()))
-    const types = fresh.length > 0 ? await ask(fresh.map(key => ['TYPE', key])) : []
+    const types = fresh.length > 0 ? await this.database.ask(fresh.map(key => ['TYPE', key])) : []
     return fresh.map((key, index) => ({ key, type: types[index] instanceof Refusal ? '?' : toLenientText(types[index]) }))
   }
 
@@ -111,10 +134,11 @@ export class Keys {
   async open (key) {
     const turn = ++this.opened
     try {
-      const found = await look(key)
+      const found = await look(this.database, key)
       if (turn !== this.opened) return
       this.show(key, found)
     } catch (error) {
+      if (turn !== this.opened) return
       this.value.replaceChildren(title(key), element('p', { class: 'fault', role: 'alert' }, error instanceof Error ? error.message : String(error)))
     }
     this.value.focus()
@@ -132,24 +156,30 @@ export class Keys {
       ['Type', found.type], ['Length', `${exact(found.length)} ${found.unit}`], ['Memory', bytes(found.size)],
       ['Expires', found.ttl >= 0 ? `in ${span(found.ttl / 1000)}` : 'never'], ['Encoding', found.encoding]
     ]
-    const change = element('button', { type: 'button', click: () => { change.remove(); this.value.append(changes(key, found, () => this.open(key))) } }, 'Change')
+    if (found.tags.length > 0) facts.push(['Tags', found.tags.map(tag => readableName(tag, 120)).join(', ')])
+    const { database } = this
+    const reload = () => { if (database === this.database) this.open(key) }
+    const change = element('button', { type: 'button', click: () => { change.remove(); this.value.append(changes(database, key, found, reload)) } }, 'Change')
     this.value.replaceChildren(
-      element('header', {}, title(key), element('button', { type: 'button', click: () => this.open(key) }, 'Reload'), change),
+      element('header', {}, title(key), element('button', { type: 'button', click: reload }, 'Reload'), change),
       element('dl', { class: 'facts' }, ...facts.map(([name, text]) => element('div', {}, element('dt', {}, name), element('dd', {}, text)))),
       found.note ? element('p', { class: 'note' }, found.note) : '', found.node)
   }
 }
+
+const invitation = () => element('p', { class: 'note' }, 'Select a key to see its value.')
 
 /** @param {Uint8Array} key */
 const title = key => element('h2', {}, element('code', {}, readableName(key, 300)))
 
 /**
  * The controls that change a key. Nothing changes until a button is clicked.
+ * @param {Database} database
  * @param {Uint8Array} key
  * @param {NonNullable<Awaited<ReturnType<typeof look>>>} found
  * @param {() => void} done
  */
-function changes (key, found, done) {
+function changes (database, key, found, done) {
   const fault = element('p', { class: 'fault', role: 'alert' })
   /** @param {() => Promise<string | void>} work */
   const trying = async work => {
@@ -163,11 +193,11 @@ function changes (key, found, done) {
   }
   const seconds = element('input', { type: 'number', min: 1, 'aria-label': 'Seconds', placeholder: 'seconds', value: found.ttl >= 0 ? Math.ceil(found.ttl / 1000) : null })
   const expire = async () => {
-    if (!seconds.value) await run('PERSIST', key)
-    else if (await run('EXPIRE', key, seconds.value) === 0) return 'The key no longer exists.'
+    if (!seconds.value) await database.run('PERSIST', key)
+    else if (await database.run('EXPIRE', key, seconds.value) === 0) return 'The key no longer exists.'
   }
   const remove = element('button', { type: 'button', class: 'danger', click: () => {
-    if (remove.dataset.sure) return trying(async () => { await run('DEL', key) })
+    if (remove.dataset.sure) return trying(async () => { await database.run('DEL', key) })
     remove.dataset.sure = 'yes'
     write(remove, 'Yes, delete it')
   } }, 'Delete')
@@ -181,7 +211,7 @@ function changes (key, found, done) {
     area.value = text
     const save = async () => {
       // Replace only the value that was shown, because another client may have changed it.
-      const answer = await run('SET', key, toBytes(area.value), 'KEEPTTL', 'IFEQ', toBytes(text))
+      const answer = await database.run('SET', key, toBytes(area.value), 'KEEPTTL', 'IFEQ', toBytes(text))
       if (answer === null) return 'Another client has changed the value. Reload it and try again.'
     }
     fields.prepend(element('form', { submit: (/** @type {SubmitEvent} */ event) => { event.preventDefault(); trying(save) } }, area, element('button', {}, 'Save value')))

@@ -2,6 +2,7 @@
 
 import { Alerts } from './alerts.js'
 import { toLenientText } from './bytes.js'
+import { DatabaseChoice } from './choice.js'
 import { Classes } from './classes.js'
 import { Clients } from './clients.js'
 import { Cluster } from './cluster.js'
@@ -16,7 +17,7 @@ import { Keys } from './keys.js'
 import { Lanes } from './lanes.js'
 import { Overview } from './overview.js'
 import { askForPassword } from './password.js'
-import { Prefixes } from './prefixes.js'
+import { Patterns } from './patterns.js'
 import { Regions } from './regions.js'
 import { Failure, Refusal, ask, denial } from './server.js'
 import { Settings } from './settings.js'
@@ -28,17 +29,26 @@ import { ColdValues, Compression, ResidentMemory } from './storage.js'
 const INTERVAL = 2000
 const READY = 'ready'
 
-const keys = new Keys()
+const choice = new DatabaseChoice()
+const keys = new Keys(choice)
 const cluster = new Cluster()
-/** @param {Uint8Array} key */
-const openKey = key => {
+/** @param {number} database @param {Uint8Array} key */
+const openKey = (database, key) => {
+  choice.choose(database)
   location.hash = 'keys'
   keys.open(key)
 }
+/** @param {number} database @param {string} pattern */
+const findKeys = (database, pattern) => {
+  choice.choose(database)
+  location.hash = 'keys'
+  keys.find(pattern)
+}
+const patterns = new Patterns({ find: findKeys, open: openKey })
 const overview = new Overview({
   cluster: cluster.line,
-  main: [new ColdValues(), new Compression(), new Regions(), new Lanes(), new ResidentMemory(), new Slow(8)],
-  aside: [new Curve(), new Prefixes(), new HotKeys(openKey)]
+  main: [patterns, new ColdValues(), new Compression(), new Regions(), new Lanes(), new ResidentMemory(), new Slow(8)],
+  aside: [new Curve(), patterns.largest, new HotKeys(async key => openKey(await choice.locate(key), key))]
 })
 
 /** @type {Record<string, { node: Node, update?: (info: Info, before: Info | null, past: import('./history.js').Past) => void | Promise<void> }>} */
@@ -49,8 +59,8 @@ const views = {
   clients: new Clients(),
   slow: new Slow(),
   settings: new Settings(),
-  command: new CommandLine(),
-  classes: new Classes(cluster)
+  command: new CommandLine(choice),
+  classes: new Classes(cluster, choice)
 }
 
 const alerts = new Alerts(cluster)
@@ -107,6 +117,7 @@ async function look () {
   const isNew = info !== null && info.text('run_id') !== now.text('run_id')
   before = isNew ? null : info
   info = now
+  choice.update(info)
   if (!isInfoDenied && (isNew || at - pastAt >= past.interval)) {
     pastAt = at
     past = await lastHour()

@@ -260,7 +260,8 @@ test('commands run in the database that was selected', async () => {
     await check('GET c:here', 'three')
     await check('SELECT 99', 'ERR DB index is out of range')
     await check('STRLEN c:here', '(integer) 5')
-    assert.equal(await page.locator('.prompt').textContent(), 'db 3>')
+    assert.equal(await page.getByLabel('Database').inputValue(), '3')
+    assert.equal(await page.locator('.answers code').first().textContent(), 'db 3> STRLEN c:here')
     await check('KEYS ""', '1) ""')
     for (const line of ['MULTI', 'subscribe news', 'client reply off']) {
       await type(line)
@@ -277,6 +278,77 @@ test('commands run in the database that was selected', async () => {
     await commands(server, [['SELECT', '3'], ['RPUSH', 'c:queue', 'job']])
     await page.locator('.answers pre', { hasText: '2) job' }).waitFor()
   })
+})
+
+test('key patterns and the largest keys cover all databases, and lead to their keys', async () => {
+  const own = await start()
+  const repeat = (length, command) => Array.from({ length }, (_, index) => command(index))
+  const [markup] = HOSTILE
+  await commands(own, [
+    ['SELECT', '1'], ...repeat(500, id => ['SET', `:1:product:${id}`, 'v', 'EX', '9000']),
+    ...repeat(20_000, id => ['GET', `:1:product:${id % 1000}`]),
+    ['SELECT', '2'], ...repeat(500, id => ['SET', `<b>:${id}`, 'v']),
+    ['SET', markup, 'x'.repeat(1 << 20), 'TAGS', '1', '<b>tag</b>'], ['SET', `[long]${'n'.repeat(2000)}`, 'x'.repeat(1 << 19)]
+  ])
+  await visit(async page => {
+    const row = (table, hasText) => page.locator(`table[aria-label="${table}"] tr.open`, { hasText }).first()
+    const products = row('Key patterns', ':1:product:*')
+    await products.waitFor()
+    const [, database, , keys, , ratio, evicted, lasting] = await products.locator('td').allTextContents()
+    assert.deepEqual([database, evicted, lasting], ['1', '0', '0%'])
+    assert.ok(Math.abs(keys - 500) < 150 && Math.abs(Number.parseFloat(ratio) - 50) < 25, `${keys} ${ratio}`)
+    assert.match(await row('Key patterns', '<b>:*').textContent(), /–0100%$/)
+    assert.equal(await page.locator('main img, main b').count(), 0)
+    await products.click()
+    await row('Keys', ':1:product:').waitFor()
+    await page.goBack()
+    await row('Largest keys', markup).click()
+    await page.locator('.value dd', { hasText: '<b>tag</b>' }).waitFor()
+    await page.goBack()
+    await row('Largest keys', '[long]').click()
+    await row('Keys', '[long]').waitFor()
+
+    await commands(own, [['ACL', 'SETUSER', 'default', 'resetkeys', '~app:*']])
+    await page.goto(`${own.url}/console`)
+    await page.locator('#patterns').getByText('need the right to read all keys').waitFor()
+    await page.locator('#lanes tbody tr').first().waitFor()
+  }, { at: own }).finally(() => own.stop())
+})
+
+test('keys are found, changed and invalidated in the chosen database only', async () => {
+  const own = await start()
+  await commands(own, [['SELECT', '1'], ['MSET', 'd:1', 'one', 'd:2', 'two'], ['EVAL', 'redis.call("SET", "d:\\255", "v")', '0']])
+  await visit(async page => {
+    const click = name => page.getByRole('button', { name, exact: true }).click()
+    await page.getByRole('link', { name: 'Keys' }).click()
+    await page.getByText('No key in this database matches.').waitFor()
+    await page.getByText('Other databases have keys: db 1 (3).').waitFor()
+    await commands(own, [['MSET', 'd:1', 'zero', 'd:2', 'zero']])
+    await page.getByLabel('Database').selectOption('1')
+    await page.locator('tr.open', { hasText: 'd:\\xff' }).click()
+    await page.getByText('binary arguments only to database 0').waitFor()
+    await page.locator('tr.open', { hasText: 'd:1' }).click()
+    await page.locator('.value pre', { hasText: 'one' }).waitFor()
+    for (const name of ['Change', 'Delete', 'Yes, delete it']) await click(name)
+    await page.getByText('The key no longer exists.').waitFor()
+    await page.getByLabel('Database').selectOption('0')
+    await page.getByText('Select a key to see its value.').waitFor()
+
+    await page.getByRole('link', { name: 'Classes' }).click()
+    await page.getByLabel('Invalidate by').selectOption('MATCH')
+    await page.getByLabel('Database').selectOption('1')
+    await page.getByLabel('What to invalidate').fill('d:*')
+    await click('Invalidate')
+    await page.getByText('Invalidate all keys that match d:* in database 1?').waitFor()
+    await click('Yes, invalidate')
+    await page.getByText('Invalidated 2 keys.').waitFor()
+    assert.deepEqual(await commands(own, [['SELECT', '1'], ['DBSIZE']]), ['OK', 0])
+
+    await commands(own, [['ACL', 'SETUSER', 'default', 'db=0']])
+    for (const name of ['Invalidate', 'Yes, invalidate']) await click(name)
+    await page.locator('[aria-label=Invalidate] .fault', { hasText: 'NOPERM' }).waitFor()
+    assert.deepEqual(await commands(own, [['DBSIZE']]), [2])
+  }, { at: own }).finally(() => own.stop())
 })
 
 test('the hottest keys are counted when asked for', async () => {
@@ -417,7 +489,7 @@ for (const [width, colorScheme] of [[360, 'dark'], [1280, 'light']]) {
         const link = await page.locator('#views [aria-current]').boundingBox()
         assert.ok(link.x >= 0 && link.x + link.width <= width, `the link of ${view} is cut`)
         if (view === 'overview') {
-          await page.locator('#prefixes tbody tr').first().waitFor()
+          await page.locator('#patterns tbody tr').first().waitFor()
           const cut = await page.evaluate(() => [...document.querySelectorAll('.table')].filter(one => one.scrollWidth > one.clientWidth).map(one => one.textContent))
           assert.deepEqual(cut, [])
         }
