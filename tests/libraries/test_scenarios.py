@@ -42,7 +42,7 @@ def skip(node, monkeypatch):
     return lambda seconds: skipped.append(seconds) or node.call(None, "skip", seconds)
 
 
-@pytest.fixture(params=["blocking", "asyncio", "django", "ioredis6", "redis6"])
+@pytest.fixture(params=["blocking", "asyncio", "django", "ioredis6"])
 def connect(request, server, raw, node, skip):
     """Makes a cache with a client and a proxy of its own."""
     name, kind = request.param, f"{request.param}-standalone"

@@ -24,7 +24,7 @@ Compute = Callable[[list[str]], Mapping[str, Any] | Awaitable[Mapping[str, Any]]
 class Fetch:
     def __init__(self, leases: Leases, compute: Compute, terms: Terms) -> None:
         self._leases, self._compute, self._terms = leases, compute, terms
-        self._began = time.monotonic()
+        self._began = self._asked_at = time.monotonic()
         self._heir = current_heir()
         self._found: dict[str, Any] = {}
         self._computed: dict[str, Any] = {}
@@ -48,6 +48,7 @@ class Fetch:
 
     async def _round(self, keys: list[str], again: bool) -> list[str]:
         """Returns the keys to ask for again."""
+        self._asked_at = time.monotonic()
         replies = await self._leases.look_up(keys, self._terms, again=again)
         tokens = _tokens(replies)
         missing: list[str] = []
@@ -111,7 +112,7 @@ class Fetch:
         """Computes values and stores those that have a token. It removes the tokens that need no LEASE.END."""
         terms, entries = self._terms, {}
         try:
-            with self._leases.renewing(tokens, terms), Heir() as heir:
+            with self._leases.renewing(tokens, terms, self._asked_at) as has_run_out, Heir() as heir:
                 computed = await settled(self._compute(list(keys)))
         except Exception:
             if not (terms.stale_on_error and all(key in self._found for key in keys)):
@@ -131,7 +132,12 @@ class Fetch:
                 self._heir.is_outdated |= heir.is_outdated
             if key in tokens and terms.stores and not heir.is_outdated:
                 entries[key] = data, tags
+        is_late = has_run_out()
         stored = await self._leases.store(entries, tokens, terms)
+        if is_late and (refused := entries.keys() - stored):
+            log.warning(
+                "%r is not cached, because its computation outlasted the lease; raise `lease`", min(refused)
+            )
         if terms.prefers_stored and not stored and self._leases.sender.health.probe_at is None:
             await self._read_again(keys)
 

@@ -2,7 +2,7 @@
 
 import contextlib
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from ._arguments import Word, write_options
@@ -53,9 +53,10 @@ class Leases:
         return replies
 
     @contextlib.contextmanager
-    def renewing(self, tokens: Tokens, terms: Terms) -> Iterator[None]:
+    def renewing(self, tokens: Tokens, terms: Terms, asked_at: float) -> Iterator[Callable[[], bool]]:
+        """Gives a function that tells whether the leases may have run out."""
         held, lease_seconds = dict(tokens), terms.lease_ms / 1000
-        began = renewed_at = time.monotonic()
+        began, renewed_at = time.monotonic(), asked_at
 
         async def renew() -> bool:
             nonlocal renewed_at
@@ -72,11 +73,8 @@ class Leases:
         with contextlib.ExitStack() as stack:
             if held and terms.renews:
                 stack.callback(self.sender.runner.repeat(lease_seconds / RENEWALS_PER_LEASE, renew))
-            yield
-        if tokens and time.monotonic() - renewed_at > lease_seconds:
-            log.warning(
-                "%r is not cached, because its computation outlasted the lease; raise `lease`", min(tokens)
-            )
+            # The server counts whole milliseconds.
+            yield lambda: time.monotonic() - renewed_at > lease_seconds - 0.001
 
     async def store(
         self, entries: dict[str, tuple[bytes, list[str]]], tokens: Tokens, terms: Terms
