@@ -11,11 +11,13 @@ use ringlane_entries::rule::{Rule, holds};
 use ringlane_entries::{Key, OwnedKey};
 use ringlane_values::types::member_hash;
 
+use crate::recent_tags::RecentTags;
+
 /// Beyond either limit, the oldest lease is dropped.
 pub const LEASES_MAX: usize = 65_536;
 const KEY_BYTES_MAX: usize = 16 << 20;
-/// The size of the table of recent invalidations. A collision costs one more computation of a value.
-const RECENT_TAGS: usize = 16_384;
+/// The size of the table of the tags of absent keys.
+const ABSENT_TAGS: usize = 16_384;
 
 /// Who computes the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,8 +85,8 @@ pub struct Leases {
     key_bytes: usize,
     /// The keys whose absence has been forgotten. The lane takes them in every turn.
     ended_absences: Vec<OwnedKey>,
-    /// When a tag with this hash was last invalidated. This and the next tables exist only while there are leases.
-    recent_tags: Vec<Stamp>,
+    /// This and the next tables exist only while there are leases.
+    recent_tags: RecentTags,
     /// Whether an absent key would have a tag with this hash.
     absent_tags: Vec<Absences>,
     /// In each shard, the leases up to this token are void.
@@ -169,18 +171,18 @@ impl Leases {
 
     /// Notes a tag that an absent key would have.
     pub fn note_absent_tag(&mut self, tag: &[u8], absences: Absences) {
-        self.absent_tags.resize(RECENT_TAGS, Absences::None);
-        let known = &mut self.absent_tags[member_hash(tag) as usize % RECENT_TAGS];
+        self.absent_tags.resize(ABSENT_TAGS, Absences::None);
+        let known = &mut self.absent_tags[member_hash(tag) as usize % ABSENT_TAGS];
         *known = absences.max(*known);
     }
 
     pub fn absent_tag(&self, tag: &[u8]) -> Absences {
-        self.absent_tags.get(member_hash(tag) as usize % RECENT_TAGS).copied().unwrap_or_default()
+        self.absent_tags.get(member_hash(tag) as usize % ABSENT_TAGS).copied().unwrap_or_default()
     }
 
     /// Returns and forgets what has been noted of a tag that is being invalidated.
     pub fn take_absent_tag(&mut self, tag: &[u8]) -> Absences {
-        let known = self.absent_tags.get_mut(member_hash(tag) as usize % RECENT_TAGS);
+        let known = self.absent_tags.get_mut(member_hash(tag) as usize % ABSENT_TAGS);
         known.map(std::mem::take).unwrap_or_default()
     }
 
@@ -207,14 +209,13 @@ impl Leases {
     /// Notes that a tag is invalidated. `clock` is at least as great as every token so far.
     pub fn note_invalidated(&mut self, tag: &[u8], clock: Stamp) {
         if !self.is_empty() {
-            self.recent_tags.resize(RECENT_TAGS, Stamp(0));
-            self.recent_tags[member_hash(tag) as usize % RECENT_TAGS] = clock;
+            self.recent_tags.note(tag, clock);
         }
     }
 
     /// Whether the tag may have been invalidated since this token was issued.
     pub fn is_invalidated_since(&self, tag: &[u8], token: Stamp) -> bool {
-        self.recent_tags.get(member_hash(tag) as usize % RECENT_TAGS).is_some_and(|at| *at >= token)
+        self.recent_tags.may_be_invalidated_since(tag, token)
     }
 
     /// Voids the leases of one shard, or of all.

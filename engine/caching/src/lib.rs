@@ -17,6 +17,7 @@ mod hot_copies;
 mod leases;
 mod operations;
 mod outbox;
+mod recent_tags;
 mod state;
 
 pub use host::Host;

@@ -225,6 +225,10 @@ bitflags! {
         const VALUE_SIZE = 1 << 50;
         /// It imports data, and waits for a lagging cold file instead of evicting keys.
         const IMPORTS = 1 << 51;
+        /// With `NEEDS_UPGRADE`, it needs node protocol 5.
+        const PROTOCOL_5 = 1 << 52;
+        /// A job in which each lane reports its key patterns.
+        const REPORTS_PATTERNS = 1 << 53;
     }
 }
 

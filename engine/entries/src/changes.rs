@@ -13,6 +13,7 @@ use crate::table::entry::{self, Draft, Header};
 use crate::table::found::handle_at;
 use crate::table::hashing::Hashing;
 use crate::table::slot_table::{Rehash, SegmentId};
+use crate::table::summary::Summary;
 use crate::table::trailer::Trailer;
 use crate::{
     Effect, Entries, Entry, Expiry, Found, Key, Name, NoticeClasses, OutOfMemory, Payload, Removal,
@@ -139,7 +140,9 @@ impl Entries {
         let entry = Entry::of(&self.slab, &handle);
         self.tags.count_entry(entry, 1, || weight_of(entry) as isize);
         let counted = Counted::of(entry);
-        self.slots[slot].segment_mut(segment_id).insert(hash, handle);
+        let segment = self.slots[slot].segment_mut(segment_id);
+        segment.insert(hash, handle);
+        segment.widen_summary(counted.summary());
         let is_own = self.count_in(slot, counted);
         self.occupied[slot / 64] |= u64::from(is_own) << (slot % 64);
         self.upkeep.stuck = false;
@@ -265,7 +268,20 @@ impl Entries {
         let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
         self.tags.count_entry(entry, 1, || weight_of(entry) as isize);
         let counted = Counted::of(entry);
+        self.widen_summary(found, counted.summary());
         self.count_in(found.slot(), counted);
+    }
+
+    #[inline]
+    fn widen_summary(&mut self, found: Found, more: Summary) {
+        self.slots[found.slot()].segment_mut(found.segment_id()).widen_summary(more);
+    }
+
+    /// Makes the summary of a segment exact, which reads all its entries. It must have some.
+    pub fn narrow_summary(&mut self, slot: usize, segment_id: SegmentId) {
+        let segment = self.slots[slot].segment_mut(segment_id);
+        let summaries = segment.table.iter().map(|it| Summary::of(Entry::of(&self.slab, it)));
+        segment.set_summary(summaries.fold(Summary::default(), Summary::union));
     }
 
     fn uncount(&mut self, found: Found) {
@@ -326,7 +342,8 @@ impl Entries {
         let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
         let (bits, weight) = (queue_bits(entry), weight_of(entry));
         self.tags.count_entry(entry, 0, || weight as isize - before as isize);
-
+        let summary = Summary::new(entry.header().physical(), weight);
+        self.widen_summary(found, summary);
         self.weight_changed(found.slot(), (bits, before), (bits, weight));
     }
 }

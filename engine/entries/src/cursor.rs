@@ -5,7 +5,7 @@
 
 use crate::memory::{TRACES_TOGETHER, ask_together};
 use crate::table::segment::Segment;
-use crate::table::slot_table::Position;
+use crate::table::slot_table::{Position, SegmentId};
 use crate::{Entries, Entry, Found};
 
 /// How far ahead of a cursor the memory of entries is prefetched.
@@ -120,10 +120,16 @@ impl Entries {
     }
 
     /// The same in this slot or else the next, unless the store has no more.
-    pub(crate) fn next_place(&self, (slot, cursor): (usize, Cursor)) -> Option<(usize, Cursor)> {
+    pub fn next_place(&self, (slot, cursor): (usize, Cursor)) -> Option<(usize, Cursor)> {
         let next =
             self.next_segment(slot, cursor).map_or((slot + 1, Cursor::default()), |it| (slot, it));
         (next.0 < self.slots.len()).then_some(next)
+    }
+
+    /// The segment of a cursor, unless its slot has no more.
+    pub fn segment_at(&self, place: (usize, Cursor)) -> Option<(SegmentId, &Segment)> {
+        let table = self.slots.get(place.0)?;
+        table.at(place.1.position).map(|id| (id, table.segment(id)))
     }
 
     /// The entries of a slot from the cursor on.

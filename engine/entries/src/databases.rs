@@ -3,6 +3,8 @@
 
 use ringlane_base::{Clock, Database, Due, Now};
 
+use crate::table::summary::DATABASE_BITS;
+
 const PHYSICAL_COUNT: usize = 256;
 
 /// How many logical databases there can be; the other half of the numbers is for flushed ones.
@@ -232,11 +234,11 @@ impl Databases {
     /// Whether `flush` has a number to give.
     #[inline]
     pub fn can_flush(&self) -> bool {
-        self.spare().is_some()
+        self.spares().next().is_some()
     }
 
-    fn spare(&self) -> Option<u8> {
-        (0..=u8::MAX).find(|&number| {
+    fn spares(&self) -> impl Iterator<Item = u8> {
+        (0..=u8::MAX).filter(|&number| {
             let index = usize::from(number);
             self.logical[index].is_none() && self.counts[index].keys == 0
         })
@@ -247,7 +249,12 @@ impl Databases {
         if self.counts(database).keys == 0 {
             return;
         }
-        let fresh = self.spare().expect("asked with `can_flush`");
+        // The database keeps its bit in the summaries of segments, if it can.
+        let bit = self.physical(database) % DATABASE_BITS;
+        let fresh = self
+            .spares()
+            .min_by_key(|it| it % DATABASE_BITS != bit)
+            .expect("asked with `can_flush`");
         let old = std::mem::replace(&mut self.physical[database.index()], fresh);
         self.logical[usize::from(fresh)] = Some(database);
         self.logical[usize::from(old)] = None;

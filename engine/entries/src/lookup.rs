@@ -63,7 +63,7 @@ impl Entries {
             if entry.is(physical, key.bytes) {
                 return Some((Found::new(slot, segment_id, bucket), entry));
             }
-        } else if !segment.closed {
+        } else if !segment.is_closed() {
             return None;
         }
         self.search(key)

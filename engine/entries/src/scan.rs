@@ -17,7 +17,7 @@ use crate::classes::is_outbox;
 use crate::expiry::has_only_due_fields;
 use crate::table::entry::Entry;
 use crate::table::segment::{FIELD_BITS, SEGMENT_BUCKETS_MAX, Segment};
-use crate::table::slot_table::Position;
+use crate::table::slot_table::{Position, SegmentId};
 
 const SLOT_BITS: u32 = SLOT_COUNT.ilog2();
 const BUCKET_BITS: u32 = SEGMENT_BUCKETS_MAX.ilog2();
@@ -32,6 +32,9 @@ const EMPTY_SLOTS_STEP: usize = 16;
 
 /// Buckets visited for each key asked for, before a call returns with fewer.
 const BUCKETS_PER_KEY: usize = 16;
+
+/// A database with less than this fraction of the entries may be absent from many segments.
+const RARE_PART: usize = 64;
 
 /// Buckets that a call may visit in any case.
 const BUCKETS_MIN: usize = 1024;
@@ -115,6 +118,12 @@ fn step_of(segment: &Segment) -> usize {
     segment.table.num_buckets().div_ceil(SEGMENT_BUCKETS_MAX)
 }
 
+#[inline]
+fn buckets_to_visit(segment: &Segment, physical: u8) -> usize {
+    let may_have_keys = !segment.table.is_empty() && segment.summary().may_have(physical);
+    if may_have_keys { segment.table.num_buckets() } else { 0 }
+}
+
 impl Entries {
     /// Shows about `count` keys of the database from the cursor on, and gives the cursor to go on
     /// from: 0 when this store has been seen through, or up to where `cursor_until` says. Begin with 0,
@@ -141,28 +150,29 @@ impl Entries {
         let end = end_of(cursor).unwrap_or(usize::MAX).saturating_sub(usize::from(self.first_slot));
         let end = end.min(self.slots.len());
         let shows_replicas = cursor & WITH_REPLICAS != 0;
+        let is_rare = self.databases.keys(database) < self.databases.entries() / RARE_PART;
         while slot < end {
             let is_replica = !self.shards.is_own(slot);
-            if is_replica && !shows_replicas {
-                (slot, position, generation) = (slot + 1, Position::default(), None);
-                continue;
-            }
-            let table = &self.slots[slot];
-            let Some(segment_id) = table.at(position) else {
+            let is_shown = !is_replica || shows_replicas;
+            let Some(segment_id) = self.slots[slot].at(position).filter(|_| is_shown) else {
                 (slot, position, generation) = (slot + 1, Position::default(), None);
                 continue;
             };
+            if is_rare && position.bucket == 0 {
+                left = left.saturating_sub(self.check_summary(slot, segment_id, physical));
+            }
+            let table = &self.slots[slot];
             let segment = table.segment(segment_id);
             if generation.take().is_some_and(|of| of != short(segment.generation)) {
                 position.bucket = 0;
             }
             let step = step_of(segment);
             let mut bucket = position.bucket as usize * step;
-            let buckets = if segment.table.is_empty() { 0 } else { segment.table.num_buckets() };
+            let buckets = buckets_to_visit(segment, physical);
             while bucket < buckets {
                 // A cursor can only stop between steps.
-                if bucket.is_multiple_of(step) && (shown >= count || left == 0) {
-                    let (slot, field) = (self.slot_at(slot), segment.start);
+                if bucket > 0 && bucket.is_multiple_of(step) && (shown >= count || left == 0) {
+                    let (slot, field) = (self.slot_at(slot), segment.start());
                     let hardened = position.hardened;
                     let (bucket, generation) = ((bucket / step) as u32, segment.generation);
                     return ScanCursor { slot, field, bucket, hardened, generation }.pack();
@@ -196,6 +206,15 @@ impl Entries {
             }
         }
         0
+    }
+
+    /// Lets this scan and later ones skip a segment that has lost its keys of the database. Returns the buckets read.
+    fn check_summary(&mut self, slot: usize, segment_id: SegmentId, physical: u8) -> usize {
+        let buckets = buckets_to_visit(self.slots[slot].segment(segment_id), physical);
+        if buckets > 0 {
+            self.narrow_summary(slot, segment_id);
+        }
+        buckets
     }
 
     /// A cursor that begins a segment: whatever its generation, it is seen from its first bucket.

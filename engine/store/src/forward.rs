@@ -11,11 +11,24 @@ use ringlane_values::TypeName;
 use ringlane_values::types::{Collection, PackLimits};
 
 use crate::Store;
+use crate::patterns::PatternTable;
 
 impl Store {
     #[inline]
     pub fn set_reads(&mut self, reads: Reads) {
+        if reads != self.reads() {
+            self.traffic.take_back(reads.hits + reads.misses);
+        }
         self.entries.set_reads(reads);
+    }
+
+    /// Takes the sampled reads of a scratch store, for `add_pattern_reads` of the store that it works for.
+    pub fn take_pattern_reads(&mut self) -> PatternTable {
+        std::mem::take(self.traffic.table())
+    }
+
+    pub fn add_pattern_reads(&mut self, reads: &PatternTable) {
+        self.traffic.add(reads);
     }
 
     #[inline]

@@ -10,6 +10,7 @@
 //! | `exported` | values on their way to another store |
 //! | `upkeep` | background work, done in bounded slices |
 //! | `pace`, `curve` | the coordination of eviction across lanes and nodes, and hit-ratio estimates |
+//! | `patterns` | the figures of key patterns, and the largest keys |
 //! | `replication` | replay on replicas, full syncs and the roles of shards |
 //! | `loading`, `import_mode` | loading a file, and importing another server |
 //!
@@ -27,7 +28,7 @@ mod marking;
 mod metadata;
 mod operations;
 mod pace;
-
+mod patterns;
 mod read;
 pub mod regions;
 mod remove;
@@ -48,6 +49,7 @@ pub use loading::spilling::Spilling;
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
+pub use patterns::{Census, Figures, LargeKey, PatternReport, PatternTable};
 pub use ringlane_caching::PatternWalk;
 pub use ringlane_caching::{ClassCounts, Event};
 pub use ringlane_caching::{

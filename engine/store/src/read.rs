@@ -15,6 +15,7 @@ use ringlane_entries::{Entry, Found, Key, NoticeClasses, Shape, Value};
 use ringlane_regions as regions;
 
 use crate::Store;
+use crate::patterns::Occurrence;
 
 impl Store {
     /// The value; a use, counted as a hit or a miss.
@@ -79,6 +80,17 @@ impl Store {
         } else {
             self.entries.stats_mut().reads.misses += 1;
             self.entries.notify(NoticeClasses::KEY_MISS, "keymiss", key);
+        }
+        self.sample_pattern(key, found);
+    }
+
+    /// Samples a read for its key's pattern. It must have been counted as a hit or a miss.
+    #[inline(always)]
+    pub(crate) fn sample_pattern(&mut self, key: &Key<'_>, found: bool) {
+        let occurrence = if found { Occurrence::Hit } else { Occurrence::Miss };
+        if self.traffic.is_sampled(occurrence) {
+            let reads = self.reads();
+            self.traffic.record(occurrence, key.database, key.bytes, reads.hits + reads.misses);
         }
     }
 

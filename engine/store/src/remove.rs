@@ -8,6 +8,7 @@ use ringlane_regions as regions;
 use ringlane_regions::{Rule, holds};
 
 use crate::Store;
+use crate::patterns::Occurrence;
 
 impl Store {
     /// Removes the key and returns whether it existed. `cause` appears in the effect and the statistics.
@@ -69,8 +70,20 @@ impl Store {
     pub(crate) fn take_found(&mut self, found: Found, cause: Removal) {
         self.caching.note_removal(&self.entries, found, cause);
         regions::note_region_removal(self, found, cause);
+        if cause == Removal::Evicted && !self.context().is_replaying {
+            self.sample_eviction(found);
+        }
         self.before_change(found);
         let handle = self.entries.take(found, cause);
         self.free_entry(handle);
+    }
+
+    fn sample_eviction(&mut self, found: Found) {
+        let entry = self.entries.entry(found);
+        if let Some(database) = self.database_table().logical(entry.header().physical())
+            && self.traffic.is_sampled(Occurrence::Eviction)
+        {
+            self.traffic.record(Occurrence::Eviction, database, entry.key(), 0);
+        }
     }
 }

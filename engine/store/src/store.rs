@@ -14,6 +14,7 @@ use crate::curve::Sampling;
 use crate::loading::Loading;
 use crate::marking::Marking;
 use crate::pace::state::Sectors;
+use crate::patterns::Traffic;
 use crate::replication::spills::Spills;
 use crate::{Options, Stats, WriteContext};
 
@@ -28,6 +29,7 @@ pub struct Store {
     pub(crate) syncs_begun: u64,
     pub(crate) sectors: Sectors,
     pub(crate) sampling: Sampling,
+    pub(crate) traffic: Traffic,
     /// The bits of the effect that was replayed last, if that was an `Effect::Usage`.
     pub(crate) next_usage: Option<u8>,
     pub(crate) spills: Spills,
@@ -60,6 +62,7 @@ impl Store {
             syncs_begun: 0,
             sectors: Sectors::default(),
             sampling: Sampling::default(),
+            traffic: Traffic::new(options.random_seed),
             next_usage: None,
             spills: Spills::default(),
             loading: Loading::default(),
@@ -133,6 +136,7 @@ impl Store {
 
     pub fn reset_stats(&mut self) {
         self.restart_counted();
+        self.traffic.reset();
         self.caching.reset_counts();
         self.regions.reset_counts();
         *self.entries.stats_mut() = Stats::default();
@@ -142,7 +146,7 @@ impl Store {
     pub fn repeating<R>(&mut self, run: impl FnOnce(&mut Self) -> R) -> R {
         let reads = self.reads();
         let result = self.with_context(WriteContext { is_repeating: true, ..self.context() }, run);
-        self.entries.set_reads(reads);
+        self.set_reads(reads);
         result
     }
 

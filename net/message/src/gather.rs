@@ -5,6 +5,7 @@ use ringlane_command::{Access, CommandSpec, Flags, Merge};
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_resp::Version;
+use ringlane_store::OwnedKey;
 use ringlane_store::regions::RoundId;
 
 use crate::ask::{Answer, Finish};
@@ -55,6 +56,7 @@ pub struct Repeatable {
 /// The GETs of a hot key that share one request.
 pub struct SharedRead {
     pub places: Vec<(ConnectionId, u32)>,
+    pub key: OwnedKey,
     pub class: Option<usize>,
     pub reply: ReplyBuffer,
 }
@@ -65,6 +67,7 @@ pub enum Merger {
     Row(Merge),
     RegionStatus,
     RefusedWrites,
+    Patterns,
 }
 
 impl From<Merge> for Merger {
@@ -79,6 +82,8 @@ impl From<&CommandSpec> for Merger {
     fn from(spec: &CommandSpec) -> Self {
         if spec.flags.contains(Flags::REPORTS_LINKS) {
             Self::RegionStatus
+        } else if spec.flags.contains(Flags::REPORTS_PATTERNS) {
+            Self::Patterns
         } else if spec.flags.contains(Flags::ON_REFUSED_WRITES) && spec.access != Access::Write {
             Self::RefusedWrites
         } else {

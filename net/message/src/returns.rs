@@ -32,6 +32,7 @@ pub struct Done {
     pub lookups: Option<Box<Lookups>>,
     /// How many of the keys that it looked for were there, and how many not.
     pub reads: Reads,
+    pub pattern_reads: ringlane_store::PatternTable,
     /// The checked-out keys, with their current values.
     pub back: Vec<(Named, Option<Exported>)>,
     /// The changes made, if a listener of the lane wants them.

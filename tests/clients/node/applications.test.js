@@ -56,6 +56,9 @@ async function useQueue (prefix) {
   const counts = await queue.getJobCounts('completed', 'failed', 'delayed', 'waiting')
   assert.equal(counts.failed, 0)
   assert.equal(counts.completed, 56)
+  const [, patterns] = await (await queue.client).call('PATTERNS')
+  const [,,,,, keys] = patterns.find(([,,, pattern]) => pattern === `${prefix}:mail:*`)
+  assert.equal(keys, 56, 'the jobs form one pattern')
   await queue.obliterate({ force: true })
   for (const end of [worker, events, flow, queue]) await end.close()
 }

@@ -197,7 +197,10 @@ def test_a_connection_that_moves_to_another_lane_runs_each_command_once(server, 
         block(web, "list")
     until(lambda: client.info()["blocked_clients"] == len(webs))
     # All begin on the first lane, but a tick may move them before their commands arrive.
-    assert sum(it["lane"] != "0" for it in proxies(client)) <= client.info("everything")["connections_handed_over"]
+    assert (
+        sum(it["lane"] != "0" for it in proxies(client))
+        <= client.info("everything")["connections_handed_over"]
+    )
     client.rpush("list", *range(len(webs)))
     assert {web.connection.getresponse().read() != b"" for web in webs} == {True}
     until(lambda: len({it["lane"] for it in proxies(client)}) > 1)

@@ -92,6 +92,28 @@ impl Caching {
         (!is_invalidated).then_some(lease)
     }
 
+    /// The token of the key's lease, unless that has ended.
+    pub fn lease_token(&self, entries: &Entries, key: &Key<'_>) -> Option<Stamp> {
+        self.valid_lease(entries, key).map(|it| it.token)
+    }
+
+    /// Lets a lease end `lease_ms` from now. Returns false if it was void.
+    pub fn renew_lease(
+        &mut self,
+        entries: &Entries,
+        key: &Key<'_>,
+        token: Stamp,
+        lease_ms: u64,
+    ) -> bool {
+        let is_held = self
+            .valid_lease(entries, key)
+            .is_some_and(|it| it.token == token && it.state == State::Held(Holder::Token));
+        if is_held && let Some(lease) = self.leases.remove(token) {
+            self.leases.insert(Lease { end: entries.now().steady.plus(lease_ms), ..lease });
+        }
+        is_held
+    }
+
     /// Whether a plain GET has been told that the key is missing, so that the next SET is taken for its fill.
     #[inline]
     pub fn awaits_plain_fill(&self, entries: &Entries, key: &Key<'_>) -> bool {

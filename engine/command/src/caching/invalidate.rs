@@ -21,6 +21,8 @@ pub enum Job {
     /// Apply invalidations that travel between regions.
     Round(Box<Round>),
     Refused(RefusedJob),
+    /// Report the key patterns.
+    Census,
     /// Wait until this version of the classes applies to all keys, and answer the count, or OK.
     Classes {
         version: u64,
@@ -31,7 +33,7 @@ pub enum Job {
 impl Job {
     /// Checks a client's command before it goes to the lanes.
     pub fn check_from_client(args: Args<'_>, classes: &Classes) -> Result<(), CommandError> {
-        if is(&args[1], "invalidate") {
+        if args.get(1).is_some_and(|it| is(it, "invalidate")) {
             return Err(CommandError::Fixed("ERR REGION INVALIDATE is internal: use INVALIDATE"));
         }
         Self::parse(args, classes).map(drop)
@@ -39,7 +41,9 @@ impl Job {
 
     /// Reads a command whose arity has been checked.
     pub fn parse(args: Args<'_>, classes: &Classes) -> Result<Self, CommandError> {
-        if let Some(job) = RefusedJob::parse(args)? {
+        if args.len() == 1 {
+            Ok(Self::Census)
+        } else if let Some(job) = RefusedJob::parse(args)? {
             Ok(Self::Refused(job))
         } else if is(&args[1], "tags") {
             check_tags(args.from(2))?;

@@ -3,11 +3,12 @@
 use ringlane_base::{Database, Millis};
 use ringlane_store::{
     ClassUses, Expiry, Holder, KEY_BYTES_MAX, Key, LEASE_MS_MAX, LeaseEnd, LeaseTerms, Lookup,
-    NoticeClasses,
+    NoticeClasses, Stamp,
 };
 
 use super::arguments::{check_annotations, durations, milliseconds, stamp, write_stamp};
 use crate::options::{self, Condition, SetOptions};
+use crate::parse::is;
 use crate::strings::conditional::allows;
 use crate::strings::{length_of, new_value, write_value};
 use crate::{CommandError, Context, Wait, Waiting};
@@ -142,11 +143,43 @@ fn refuse_load(context: &mut Context<'_>, key: &Key<'_>) -> Result<(), CommandEr
     Err(origin_error("the key is not cached, and a node without a Raft majority loads nothing"))
 }
 
-/// `LEASE.GET key lease-ms [WAIT ms] [STALE ms]`
+/// `LEASE.GET key lease-ms [WAIT ms] [STALE ms] [AGAIN]`
 pub fn get(context: &mut Context<'_>) -> Result<(), CommandError> {
+    let (options, is_again) = match context.args.from(3) {
+        [options @ .., last] if is(last, "again") => (options, true),
+        options => (options, false),
+    };
+    if !is_again {
+        return get_or_lease(context, options, false);
+    }
+    let Context { args, routed, database, limits, waiting, client, .. } = *context;
+    let reply = &mut *context.reply;
+    context.store.repeating(|store| {
+        let (scripts, lookups) = (None, None);
+        let mut context = Context {
+            store,
+            args,
+            routed,
+            database,
+            limits,
+            waiting,
+            client,
+            scripts,
+            lookups,
+            reply,
+        };
+        get_or_lease(&mut context, options, true)
+    })
+}
+
+fn get_or_lease(
+    context: &mut Context<'_>,
+    options: &[&[u8]],
+    names_lease: bool,
+) -> Result<(), CommandError> {
     let lease_ms = milliseconds("the lease", &context.args[2], 1..=LEASE_MS_MAX)?;
     let [wait_ms, stale_ms] =
-        durations(context.args.from(3), [("WAIT", LEASE_MS_MAX), ("STALE", i64::MAX as u64)])?;
+        durations(options, [("WAIT", LEASE_MS_MAX), ("STALE", i64::MAX as u64)])?;
     let (key, wait_ms) = (context.new_key(1)?, wait_ms.unwrap_or(lease_ms));
     let stale_ms =
         stale_ms.or_else(|| Some(context.store.classes().find(key.bytes)?.1.stale_ms)).unwrap_or(0);
@@ -184,7 +217,12 @@ pub fn get(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     context.reply.array(3);
     context.reply.bulk(state.as_bytes());
-    write_value(context.reply, context.store.get(&key))?;
+    if names_lease && state == "busy" {
+        // The identifier is not the token, so that no client mistakes the lease for its own.
+        write_stamp(context.reply, context.store.lease_token(&key).map(|it| Stamp(!it.0)));
+    } else {
+        write_value(context.reply, context.store.get(&key))?;
+    }
     write_stamp(context.reply, token);
     Ok(())
 }
@@ -210,6 +248,15 @@ pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
         context.notify(NoticeClasses::STRING, "set", &key);
     }
     context.reply.integer(is_stored.into());
+    Ok(())
+}
+
+/// `LEASE.RENEW key token lease-ms`
+pub fn renew(context: &mut Context<'_>) -> Result<(), CommandError> {
+    let (key, token) = (context.key(1), stamp("token", &context.args[2])?);
+    let lease_ms = milliseconds("the lease", &context.args[3], 1..=LEASE_MS_MAX)?;
+    let is_renewed = context.store.renew_lease(&key, token, lease_ms);
+    context.reply.integer(is_renewed.into());
     Ok(())
 }
 

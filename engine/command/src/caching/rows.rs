@@ -21,9 +21,14 @@ commands! { CACHING;
         [FAST NOSCRIPT NO_MULTI NEEDS_UPGRADE CACHE_ONLY NO_VALUE] [STRING] ["RW delete"] []
         String "1.0.0" "O(1)" "Gives up a lease, or reports that no value exists.";
     "lease.get" AtLeast(3) Read First Single => Store(leases::get),
-        "key lease-ms [WAIT milliseconds] [STALE milliseconds]"
+        "key lease-ms [WAIT milliseconds] [STALE milliseconds] [AGAIN]"
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE PRIMARY_ONLY AWAITS_FILL] [STRING] ["RO access"] []
         String "1.0.0" "O(1)" "Returns a value, or gives one caller the lease to compute it.",
+        needs WriteKey;
+    "lease.renew" Exactly(4) Read First Single => Store(leases::renew),
+        "key token lease-ms"
+        [FAST NOSCRIPT NO_MULTI NEEDS_UPGRADE PROTOCOL_5 PRIMARY_ONLY NO_VALUE] [STRING] ["RO access"] []
+        String "1.0.0" "O(1)" "Extends a lease that is held with this token.",
         needs WriteKey;
     "lease.set" AtLeast(4) Write First Single => Store(leases::set),
         "key token value [IFVERSION version] \
@@ -43,6 +48,11 @@ commands! { CACHING;
         "key [VALUE]"
         [FAST NEEDS_UPGRADE PRIMARY_ONLY] [KEYSPACE] ["RO access"] []
         Generic "1.0.0" "O(N) in the tags" "Returns the version, times, tags, class and node of a key.";
+    "patterns" Exactly(1) Neither None SpreadOk => Store(invalidate::refuse_job),
+        ""
+        [NOSCRIPT NO_MULTI NEEDS_UPGRADE PROTOCOL_5 JOB REPORTS_PATTERNS] [KEYSPACE DANGEROUS] [] []
+        Server "1.0.0" "O(N) in a sample of the keys" "Returns the size and the hits of each key pattern, and the largest keys.",
+        needs ReadAllKeys;
     "tag.add" AtLeast(3) Write First Single => Store(metadata::add_tags),
         "key tag [tag ...]"
         [DENYOOM NEEDS_UPGRADE CACHE_ONLY KEEPS_INTEGERS NO_VALUE] [KEYSPACE] ["RW update"] []

@@ -16,6 +16,7 @@ use crate::databases::Counts;
 use crate::eviction::{Queues, queue_bits, weight_of};
 use crate::expiry::is_fielded;
 use crate::table::entry::Entry;
+use crate::table::summary::Summary;
 
 /// A store's role for a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -104,6 +105,11 @@ pub struct Counted {
 }
 
 impl Counted {
+    #[inline]
+    pub fn summary(&self) -> Summary {
+        Summary::new(self.physical, self.weight)
+    }
+
     #[inline]
     pub fn of(entry: Entry<'_>) -> Self {
         let header = entry.header();

@@ -22,7 +22,7 @@ pub struct Directory {
 impl Directory {
     /// A directory of one segment, which must cover everything.
     pub fn of(segment: Segment) -> Self {
-        debug_assert!(segment.depth == 0 && segment.start == 0);
+        debug_assert!(segment.depth == 0 && segment.start() == 0);
         Self { depth: 0, index: vec![0], segments: vec![segment] }
     }
 
@@ -98,14 +98,16 @@ impl Directory {
         let memory = old.table.allocator().clone();
         old.prefetch_all(memory.slab());
         let (depth, generation) = (old.depth + 1, old.generation.wrapping_add(1));
-        let middle = old.start + (FIELD_COUNT >> depth);
+        let middle = old.start() + (FIELD_COUNT >> depth);
         let hashes: Vec<u64> = old.table.iter().map(&hash_of).collect();
         let upper_len = hashes.iter().filter(|&&hash| field_of(hash) >= middle).count();
-        let mut lower = Segment::new(&memory, old.start, depth, generation);
+        let mut lower = Segment::new(&memory, old.start(), depth, generation);
         let mut upper = Segment::new(&memory, middle, depth, generation);
         // One more than they have, since one is about to come.
         lower.reserve(hashes.len() - upper_len + 1);
         upper.reserve(upper_len + 1);
+        lower.set_summary(old.summary());
+        upper.set_summary(old.summary());
         for (handle, hash) in old.table.drain().zip(hashes.iter().copied()) {
             let half = if field_of(hash) >= middle { &mut upper } else { &mut lower };
             half.insert(hash, handle);
@@ -128,7 +130,7 @@ impl Directory {
     /// Points a segment's part of the index at its number.
     fn point(index: &mut [u32], depth: u32, segment: &Segment, number: u32) {
         let shift = FIELD_BITS - depth;
-        index[(segment.start >> shift) as usize..(segment.end() >> shift) as usize].fill(number);
+        index[(segment.start() >> shift) as usize..(segment.end() >> shift) as usize].fill(number);
     }
 
     /// Makes a sparse segment smaller, or one with its neighbour.
@@ -146,17 +148,17 @@ impl Directory {
         if segment.depth == 0 {
             return None;
         }
-        let other_number = self.at_field(segment.start ^ (FIELD_COUNT >> segment.depth));
+        let other_number = self.at_field(segment.start() ^ (FIELD_COUNT >> segment.depth));
         let other = self.segment(other_number);
         let fits = segment.table.len() + other.table.len() <= MERGE_ENTRIES_MAX;
-        if other.depth != segment.depth || other.closed || segment.closed || !fits {
+        if other.depth != segment.depth || other.is_closed() || segment.is_closed() || !fits {
             return None;
         }
-        Some(if segment.start < other.start { number } else { other_number })
+        Some(if segment.start() < other.start() { number } else { other_number })
     }
 
     fn merge(&mut self, lower: u32, hash_of: impl Fn(&Handle) -> u64) {
-        let start = self.segment(lower).start ^ (FIELD_COUNT >> self.segment(lower).depth);
+        let start = self.segment(lower).start() ^ (FIELD_COUNT >> self.segment(lower).depth);
         let upper = self.at_field(start);
         let [low, high] = self
             .segments
@@ -169,6 +171,7 @@ impl Directory {
         for handle in high.table.drain() {
             low.insert(hash_of(&handle), handle);
         }
+        low.widen_summary(high.summary());
         low.depth -= 1;
         low.generation = generation.wrapping_add(1);
         Self::point(&mut self.index, self.depth, low, lower);
@@ -190,6 +193,6 @@ impl Directory {
 
     /// Whether there is but one segment, and it is open.
     pub fn is_single(&self) -> bool {
-        self.segments.len() == 1 && !self.segments[0].closed
+        self.segments.len() == 1 && !self.segments[0].is_closed()
     }
 }

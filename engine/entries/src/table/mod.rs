@@ -21,4 +21,5 @@ pub mod hashing;
 pub mod segment;
 pub mod slot_table;
 pub mod stored;
+pub mod summary;
 pub mod trailer;

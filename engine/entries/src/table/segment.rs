@@ -12,6 +12,7 @@ use ringlane_values::memory::prefetch;
 use ringlane_values::memory::table_layout::{self, controls_offset};
 
 use crate::memory::slab::{Handle, Slab};
+use crate::table::summary::{Summary, WEIGHT_RANK_MAX};
 
 /// A segment splits rather than grow beyond this many buckets: so a growth moves at most 1792 entries, and the table
 /// fills a cell of the slab exactly.
@@ -94,17 +95,22 @@ unsafe impl Allocator for TableMemory {
     }
 }
 
+/// The bit of `Segment::state` for a closed segment.
+const CLOSED: u8 = !WEIGHT_RANK_MAX;
+
 pub type Table = HashTable<Handle, TableMemory>;
 
 /// One part of a slot table: the entries whose field begins with the same `depth` bits.
 pub struct Segment {
     pub table: Table,
     /// The first field value it covers.
-    pub start: u32,
+    start: u16,
     /// How many leading bits of the field its entries share.
     pub depth: u8,
-    /// Its entries live in the hardened directory: too many of them shared a hash.
-    pub closed: bool,
+    /// `CLOSED` and the weight of its summary, which share a byte so that a slot fits into a cache line.
+    state: u8,
+    /// The databases of its summary.
+    databases: u16,
     /// Changes whenever entries may have changed buckets.
     pub generation: u16,
 }
@@ -112,7 +118,38 @@ pub struct Segment {
 impl Segment {
     pub fn new(memory: &TableMemory, start: u32, depth: u8, generation: u16) -> Self {
         let table = Table::new_in(memory.clone());
-        Self { table, start, depth, closed: false, generation }
+        Self { table, start: start as u16, depth, state: 0, databases: 0, generation }
+    }
+
+    #[inline]
+    pub fn start(&self) -> u32 {
+        self.start.into()
+    }
+
+    /// Whether its entries live in the hardened directory, because too many of them shared a hash.
+    #[inline]
+    pub fn is_closed(&self) -> bool {
+        self.state & CLOSED != 0
+    }
+
+    pub fn close(&mut self) {
+        self.state |= CLOSED;
+    }
+
+    #[inline]
+    pub fn summary(&self) -> Summary {
+        Summary { databases: self.databases, weight_rank: self.state & !CLOSED }
+    }
+
+    #[inline]
+    pub fn set_summary(&mut self, summary: Summary) {
+        self.databases = summary.databases;
+        self.state = self.state & CLOSED | summary.weight_rank;
+    }
+
+    #[inline]
+    pub fn widen_summary(&mut self, more: Summary) {
+        self.set_summary(self.summary().union(more));
     }
 
     /// The empty segment that stands for those of all slots that have never had an entry.
@@ -125,7 +162,8 @@ impl Segment {
             table: Table::new_in(TableMemory { slab: None, controls: Cell::new(std::ptr::null()) }),
             start: 0,
             depth: 0,
-            closed: false,
+            state: 0,
+            databases: 0,
             generation: 0,
         });
         &UNUSED.0
@@ -153,7 +191,7 @@ impl Segment {
     /// The first field value behind it.
     #[inline]
     pub fn end(&self) -> u32 {
-        self.start + (FIELD_COUNT >> self.depth)
+        self.start() + (FIELD_COUNT >> self.depth)
     }
 
     /// Whether the next insertion would make the table move its entries.
@@ -179,6 +217,7 @@ impl Segment {
     pub fn shrink(&mut self, hash_of: impl Fn(&Handle) -> u64) {
         let len = self.table.len();
         if len == 0 {
+            self.set_summary(Summary::default());
             self.table = Table::new_in(self.table.allocator().clone());
             self.generation = self.generation.wrapping_add(1);
         } else {

@@ -200,7 +200,7 @@ impl SlotTable {
     pub fn segment_id(&self, hash: u64, hardened: impl FnOnce() -> u64) -> (SegmentId, u64) {
         let Some(wide) = self.wide() else { return (SegmentId::First, hash) };
         let number = wide.plain.find(hash);
-        if !wide.plain.segment(number).closed {
+        if !wide.plain.segment(number).is_closed() {
             return (SegmentId::Plain(number), hash);
         }
         let hash = hardened();
@@ -297,8 +297,10 @@ impl SlotTable {
         let Some(skewed) = wide.plain.grow(number, |handle| rehash.plain(handle)) else { return };
         let segment = wide.plain.segment_mut(skewed);
         let memory = segment.table.allocator().clone();
-        let empty = Segment::new(&memory, segment.start, segment.depth, segment.generation);
-        let mut old = std::mem::replace(segment, Segment { closed: true, ..empty });
+        let empty = Segment::new(&memory, segment.start(), segment.depth, segment.generation);
+        let mut old = std::mem::replace(segment, empty);
+        segment.close();
+        let summary = old.summary();
         let directory = wide.hardened.get_or_insert_with(|| Directory::empty(&memory));
         for handle in old.table.drain() {
             let hash = rehash.hardened(&handle);
@@ -308,6 +310,7 @@ impl SlotTable {
             }
             let number = directory.find(hash);
             directory.segment_mut(number).insert(hash, handle);
+            directory.segment_mut(number).widen_summary(summary);
         }
     }
 

@@ -128,5 +128,5 @@ pub(crate) struct Sampling {
     model: Option<Box<Model>>,
     counted: Counted,
     /// `Store::share_sampling`, or 0.
-    stores: usize,
+    pub(crate) stores: usize,
 }

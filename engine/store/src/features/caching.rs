@@ -128,8 +128,9 @@ impl Store {
     }
 
     #[inline]
-    pub fn count_hot_reads(&mut self, class: Option<usize>, reads: Reads) {
+    pub fn count_hot_reads(&mut self, key: &Key<'_>, class: Option<usize>, reads: Reads) {
         self.caching.count_hot_reads(&mut self.entries, class, reads);
+        (0..reads.hits + reads.misses).for_each(|read| self.sample_pattern(key, read < reads.hits));
     }
 
     #[inline]
@@ -230,6 +231,14 @@ impl Store {
 
     pub fn end_lease(&mut self, key: &Key<'_>, token: Stamp, how: LeaseEnd) -> bool {
         caching::end_lease(self, key, token, how)
+    }
+
+    pub fn renew_lease(&mut self, key: &Key<'_>, token: Stamp, lease_ms: u64) -> bool {
+        self.caching.renew_lease(&self.entries, key, token, lease_ms)
+    }
+
+    pub fn lease_token(&self, key: &Key<'_>) -> Option<Stamp> {
+        self.caching.lease_token(&self.entries, key)
     }
 
     pub fn lease_count(&self) -> usize {

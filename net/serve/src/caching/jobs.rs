@@ -19,7 +19,7 @@ use ringlane_message::slots::SlotSet;
 use ringlane_store::regions::{
     Announcement, JobProgress, PATTERN_BYTES_MAX, Pattern, RoundJob, Target,
 };
-use ringlane_store::{Invalidated, OwnedKey, PatternWalk, Store};
+use ringlane_store::{Census, Invalidated, OwnedKey, PatternWalk, Store};
 
 use crate::caching::refused_job::RefusedWalk;
 use crate::caching::refused_writes::RefusedWrites;
@@ -65,6 +65,7 @@ pub struct Running {
     is_announcing: bool,
     round: RoundJob,
     pub(super) refused: RefusedWalk,
+    pub(super) census: Option<Box<Census>>,
 }
 
 impl Running {
@@ -82,6 +83,11 @@ impl Running {
     ) -> JobProgress {
         match &self.job {
             Job::Refused(job) => return self.refused.step(job, list, store, locked),
+            Job::Census => {
+                if self.census.get_or_insert_with(|| Box::new(Census::new(store))).step(store) {
+                    return JobProgress::Done;
+                }
+            }
             Job::Tags(_) | Job::Classes { .. } if self.tags_done == 0 && store.is_marking() => {
                 return JobProgress::Waits;
             }
@@ -137,19 +143,23 @@ impl Running {
                 if !self.locked.is_empty() || !self.deferred.is_empty() {
                     return JobProgress::Waits;
                 }
-                self.is_announcing = self.announcement.is_some();
-                let progress =
-                    self.announcement.as_mut().map_or(JobProgress::Done, |it| it.step(store));
-                // The replicas receive a tombstone in a locked slot only when that is released.
-                if progress == JobProgress::More
-                    && let Some(slot) = Slot::new(0).filter(|it| locked.contains(*it))
-                {
-                    self.locked.add(slot);
-                }
-                return progress;
+                return self.announce(store, locked);
             }
         }
         JobProgress::More
+    }
+
+    /// Tells other regions of the job, if they must know.
+    fn announce(&mut self, store: &mut Store, locked: &SlotSet) -> JobProgress {
+        self.is_announcing = self.announcement.is_some();
+        let progress = self.announcement.as_mut().map_or(JobProgress::Done, |it| it.step(store));
+        // The replicas receive a tombstone in a locked slot only when that is released.
+        if progress == JobProgress::More
+            && let Some(slot) = Slot::new(0).filter(|it| locked.contains(*it))
+        {
+            self.locked.add(slot);
+        }
+        progress
     }
 
     fn on_release(&mut self, slots: &[Slot], store: &mut Store) {
@@ -193,7 +203,7 @@ impl Running {
     /// The reply, or None for OK.
     pub fn count(&self) -> Option<i64> {
         match self.job {
-            Job::Tags(_) => None,
+            Job::Tags(_) | Job::Census => None,
             Job::Pattern(_) => Some(self.walk.removed as i64),
             Job::Classes { count, .. } => count,
             Job::Refused(_) => Some(self.refused.changed()),
@@ -224,7 +234,7 @@ pub fn announcement(
             }
             Ok(store.announcement([target]))
         }
-        Job::Classes { .. } | Job::Round(_) | Job::Refused(_) => Ok(None),
+        Job::Classes { .. } | Job::Round(_) | Job::Refused(_) | Job::Census => Ok(None),
     }
 }
 
@@ -267,6 +277,7 @@ impl Jobs {
             is_announcing: false,
             round: RoundJob::default(),
             refused: RefusedWalk::default(),
+            census: None,
         });
     }
 

@@ -19,7 +19,7 @@ use crate::clients::parked::Reason;
 use crate::execute::repeated_reads;
 use crate::lane::state::{LaneClients, LaneCluster, LaneExchange, LaneState};
 use crate::shared::state::Shared;
-use crate::shared::{refused_reply, region_reply};
+use crate::shared::{patterns_reply, refused_reply, region_reply};
 
 /// Stands for the connection in the answers for a script.
 const NO_CONNECTION: ConnectionId = ConnectionId { index: u32::MAX, generation: 0 };
@@ -75,13 +75,13 @@ impl LaneState {
                 let mut reply = RespReply::new(&mut out, gather.version);
                 region_reply::write((&replies, &parts), regions, status, &mut reply);
             }
+            Kind::Replies { merge: Merger::Patterns, replies, stretches, .. } => {
+                let mut reply = RespReply::new(&mut out, gather.version);
+                patterns_reply::write(&replies, stretches.into_iter().flatten(), &mut reply);
+            }
             Kind::Replies { merge: Merger::RefusedWrites, replies, stretches, .. } => {
-                let parts = stretches.into_iter().flatten();
-                refused_reply::write(
-                    &replies,
-                    parts,
-                    &mut RespReply::new(&mut out, gather.version),
-                );
+                let mut reply = RespReply::new(&mut out, gather.version);
+                refused_reply::write(&replies, stretches.into_iter().flatten(), &mut reply);
             }
             Kind::Replies { merge: Merger::Row(merge), replies, stretches, .. } => {
                 let mut parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
@@ -200,12 +200,12 @@ fn connection_of(to: Recipient) -> ConnectionId {
 }
 
 /// Gives the reply of one GET to all that have shared it. The lane of the key has counted one of them as a hit or miss.
-fn answer_shared_read(state: &mut LaneState, SharedRead { places, class, reply }: SharedRead) {
+fn answer_shared_read(state: &mut LaneState, SharedRead { places, key, class, reply }: SharedRead) {
     let (others, is_miss) =
         (places.len() as u64 - 1, matches!(&reply.bytes[..], b"$-1\r\n" | b"_\r\n"));
     let reads =
         if is_miss { Reads { hits: 0, misses: others } } else { Reads { hits: others, misses: 0 } };
-    state.store.count_hot_reads(class, reads);
+    state.store.count_hot_reads(&key.as_key(), class, reads);
     state.metrics.stats.hot_copy_hits += others;
     for (connection, sequence) in places {
         state.fill_place(connection, sequence, &reply, reply.whole());

@@ -533,6 +533,7 @@ impl<'a> Client<'a> {
             }
             let read = SharedRead {
                 places: Vec::new(),
+                key: (*key).into(),
                 class: class.map(|it| it.0),
                 reply: mailer.fresh_buffer(),
             };
@@ -664,7 +665,7 @@ fn read_copy(
 ) -> bool {
     match copies.read(key, store.now().steady) {
         Read::Copy(copy) if busy_slots(connection) & bit_of(key.slot) == 0 => {
-            store.count_hot_reads(copy.class, Reads { hits: 1, misses: 0 });
+            store.count_hot_reads(key, copy.class, Reads { hits: 1, misses: 0 });
             let out = connection.replies.reply_target();
             let mark = out.mark();
             let mut reply = RespReply::new(out, connection.session.version);

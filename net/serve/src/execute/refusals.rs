@@ -207,7 +207,15 @@ impl LaneState {
 /// Whether a command could reach a node of an older protocol that does not know it.
 #[inline]
 pub fn awaits_upgrade(nodes: Option<&Nodes>, spec: &CommandSpec) -> bool {
-    let protocol = || if spec.flags.contains(Flags::ON_REFUSED_WRITES) { 4 } else { 3 };
+    let protocol = || {
+        if spec.flags.contains(Flags::PROTOCOL_5) {
+            5
+        } else if spec.flags.contains(Flags::ON_REFUSED_WRITES) {
+            4
+        } else {
+            3
+        }
+    };
     nodes.is_some_and(|it| spec.flags.contains(Flags::NEEDS_UPGRADE) && !it.speaks(protocol()))
 }
 

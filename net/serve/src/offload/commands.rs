@@ -421,6 +421,7 @@ impl LaneState {
         self.notify_key_changes_of(writer);
         self.store.add_notices(done.notices);
         self.store.add_reads(done.reads);
+        self.store.add_pattern_reads(&done.pattern_reads);
         if done.lookups.is_some() {
             offload.lookups = done.lookups;
             if offload.script.is_none() {

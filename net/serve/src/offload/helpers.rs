@@ -195,6 +195,7 @@ fn run(scratch: &mut Store, order: Order) -> Done {
     let Answered { ran, called, lookups } = outcome;
     // A command that has asked for further keys runs again, and its reads are counted then.
     let reads = if lookups.is_some() { Reads::default() } else { scratch.reads() };
+    scratch.set_reads(reads);
     if ran == Outcome::Fine {
         reply.cut_into_pieces(PIECE_BYTES);
     }
@@ -221,6 +222,7 @@ fn run(scratch: &mut Store, order: Order) -> Done {
         called,
         lookups,
         reads,
+        pattern_reads: scratch.take_pattern_reads(),
         back,
         effects,
         notices: scratch.take_notices(),

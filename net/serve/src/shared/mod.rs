@@ -20,6 +20,7 @@ pub mod http_numbers;
 pub mod inbox;
 pub mod lag;
 pub mod origins;
+pub mod patterns_reply;
 pub mod redirect;
 pub mod refused_reply;
 pub mod region_reply;

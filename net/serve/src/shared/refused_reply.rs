@@ -74,7 +74,8 @@ pub fn write(
     }
 }
 
-fn unwrap_part(replies: &ReplyBuffer, part: Stretch) -> Result<Vec<u8>, CommandError> {
+/// The content of a lane's bulk string, or its error.
+pub(super) fn unwrap_part(replies: &ReplyBuffer, part: Stretch) -> Result<Vec<u8>, CommandError> {
     let mut encoded = Vec::new();
     replies.copy_stretch(part, &mut encoded);
     match Value::parse(&encoded) {

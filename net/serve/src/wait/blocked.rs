@@ -30,7 +30,7 @@ use crate::offload::offloads::Offload;
 use crate::wait::attempt::{Attempt, run_waiting};
 use crate::wait::cancel::is_cancelled;
 use crate::wait::key_watchers::Watcher;
-use crate::wait::lease_tasks::{lease_update, queued_update};
+use crate::wait::lease_tasks::{has_outwaited_lease, lease_update, queued_update};
 use crate::wait::queues::{Coordinated, Runner, Times, Waiter, is_pop};
 
 /// Blocked commands that one slice ends because their time is over.
@@ -262,7 +262,8 @@ impl LaneState {
             let again = Some(self.store.now().steady.plus(POSTPONED_MS));
             Tried::Waits(parcel, Box::new(Wait { again, ..Wait::default() }))
         } else if parcel.requests[0].spec.flags.contains(Flags::AWAITS_FILL)
-            && self.watchers.blocked.has_departed(from, parcel.requests[0].return_to)
+            && (self.watchers.blocked.has_departed(from, parcel.requests[0].return_to)
+                || has_outwaited_lease(&self.store, &parcel, since))
         {
             self.attempt(from, parcel, Attempt::Last)
         } else {

@@ -88,6 +88,16 @@ pub(super) fn lease_update(
     Some(LeaseNote::Event(request.return_to, event))
 }
 
+/// Whether a plain GET that began to wait at `since` would now wait for a second computation. It gets a miss instead, or
+/// the callers of a computation that keeps failing would run one after another.
+pub(super) fn has_outwaited_lease(store: &Store, parcel: &Parcel, since: Stamp) -> bool {
+    let request = &parcel.requests[0];
+    may_take_lease(request.spec)
+        && store
+            .plain_lease(&store.key(request.database, parcel.argument(request, 0)))
+            .is_some_and(|(_, token, _)| token > since)
+}
+
 /// The update for a waiting read that has no `lease_update`. A plain read that waits for an origin gets none, because its
 /// value comes whatever its connection does.
 pub(super) fn queued_update(store: &Store, parcel: &Parcel) -> Option<LeaseNote> {

@@ -73,6 +73,49 @@ def test_a_lease_passes_to_one_waiter_at_a_time(deployment, call):
     until(lambda: call("LEASE.GET brief", HOUR)[0] == "miss")
 
 
+def test_only_a_valid_lease_is_renewed(call):
+    token = take(call)
+    assert (call("LEASE.RENEW k", int(token) + 1, 1), call("LEASE.RENEW k", token, HOUR)) == (0, 1)
+    call("INVALIDATE TAGS t")
+    assert (call("LEASE.RENEW k", token, HOUR), call(f"LEASE.SET k {token} v TAGS 1 t")) == (1, 0)
+    token = take(call)
+    assert call("LEASE.RENEW k", token, 1) == 1
+    until(lambda: call(f"LEASE.GET k {HOUR} WAIT 0")[0] == "miss")
+    assert call("LEASE.RENEW k", token, HOUR) == 0
+
+
+def test_asking_again_identifies_the_lease_and_counts_nothing(deployment, call):
+    call("CLASS SET all k")
+    token, again = take(call), f"LEASE.GET k {HOUR} WAIT 0 AGAIN"
+    first = call(again)
+    assert (first[0], first[2], call(again)) == ("busy", None, first)
+    call("LEASE.END k", token)
+    token = call(again)[2]
+    assert call(again)[1] not in (None, first[1])
+    call("LEASE.SET k", token, "v")
+    assert call(again) == ["hit", "v", None]
+    assert [deployment.class_total("all", it) for it in ("hits", "misses")] == [0, 1]
+
+
+def test_plain_gets_wait_for_one_computation_at_most(deployment, call):
+    call("CLASS SET page page: lease 1h")
+    assert call("GET page:failing") is None
+    waiters = [deployment.connect(node) for node in range(6)]
+    for waiter in waiters:
+        waiter.send("GET page:failing")
+    until(lambda: deployment.class_total("page", "misses") == 7)
+    call("DEL page:failing")
+    assert [it.read() for it in waiters] == [None] * 6
+
+
+def test_unrelated_invalidations_refuse_no_value(standalone):
+    call = standalone.connect()
+    tokens = [take(call, key) for key in KEYS]
+    call.each("INVALIDATE TAGS user:@", map(str, range(1000)))
+    for key, token in zip(KEYS, tokens, strict=True):
+        assert call("LEASE.SET", key, token, "v", "TAGS", 20, *(f"{key}:{it}" for it in range(20))) == 1
+
+
 def test_a_value_that_was_computed_before_a_change_is_refused(deployment, call):
     call("CLASS SET all key: tags of:{1}")
     other = deployment.connect()

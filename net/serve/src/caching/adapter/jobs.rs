@@ -15,6 +15,7 @@ use crate::caching::jobs::Running;
 use crate::lane::state::{LaneCluster, LaneState};
 use crate::nodes::outputs::Failure;
 use crate::nodes::work::Work;
+use crate::shared::refused_reply::Part;
 
 enum Status {
     More,
@@ -147,9 +148,10 @@ fn await_replicas(
 fn answer(state: &mut LaneState, job: Running, is_done: bool) {
     let (count, request, mut parcel) = (job.count(), job.parcel.requests[0], job.parcel);
     let mut reply = RespReply::new(&mut parcel.replies, request.version);
-    match (job.refused.part(), count) {
+    let report = job.census.map(|it| it.into_report().encode());
+    match (job.refused.part().map(Part::bytes).or(report.as_deref()), count) {
         _ if !is_done => reply.error(&Failure::Incomplete.error()),
-        (Some(part), _) => reply.bulk(part.bytes()),
+        (Some(part), _) => reply.bulk(part),
         (None, Some(count)) => reply.integer(count),
         (None, None) => reply.simple("OK"),
     }

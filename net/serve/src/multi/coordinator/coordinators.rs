@@ -105,11 +105,13 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// Adds the hits and misses of the scratch store to the lane's. Each cold value that was lent counts for one of the hits.
-    pub(super) fn count_reads(&mut self, scratch: &Store, store: &mut Store) {
+    pub(super) fn count_reads(&mut self, scratch: &mut Store, store: &mut Store) {
+        let pattern_reads = scratch.take_pattern_reads();
         if self.is_repetition {
             return;
         }
         store.add_reads(scratch.reads());
+        store.add_pattern_reads(&pattern_reads);
         let lent: u64 = self.groups.iter_mut().map(|it| std::mem::take(&mut it.cold_values)).sum();
         store.add_cold_hits(lent.min(scratch.reads().hits));
     }

@@ -377,6 +377,7 @@ impl LaneState {
         scratch.store.record_effects(&done.effects);
         self.store.add_notices(done.notices);
         self.store.add_reads(done.reads);
+        self.store.add_pattern_reads(&done.pattern_reads);
         if let Some(lookups) = done.lookups {
             if scratch.script.is_none() {
                 coordinator.commands = done.commands;
