@@ -7,6 +7,7 @@ use ringlane_base::Database;
 use ringlane_entries::classes::is_outbox;
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::eviction::weight_of;
+use ringlane_entries::table::segment::Segment;
 use ringlane_entries::table::summary::{DATABASE_BITS, Summary};
 use ringlane_entries::{Entries, Entry};
 
@@ -31,6 +32,8 @@ pub struct Census {
     byte_chance: f64,
     /// The samples that are not yet in the report.
     pending: Vec<(Database, Shape, Figures)>,
+    /// The keys that are patterns of their own and have been read, in order. They are looked up instead of sampled.
+    named: Vec<(Database, Vec<u8>)>,
     report: PatternReport,
     rng: fastrand::Rng,
 }
@@ -48,14 +51,30 @@ impl Census {
             keys[usize::from(table.physical(database) % DATABASE_BITS)] += table.keys(database);
         }
         let key_chance = share(samples, keys.iter().sum());
-        Self {
+        let mut census = Self {
             place: Some((0, Cursor::default())),
             key_chances: keys.map(|keys| key_chance.max(share(DATABASE_SAMPLES_MIN, keys))),
             byte_chance: share(samples / 2, store.eviction().bytes()),
             pending: Vec::new(),
             report: PatternReport::new(store.traffic.table().clone()),
+            named: store.traffic.table().single_keys(),
             rng: store.entries.rng().fork(),
+        };
+        for (database, name) in &census.named {
+            let key = store.key(*database, name);
+            let index = key.slot.index().wrapping_sub(store.first_slot().into());
+            let is_own = index < store.slot_count() && store.is_own(index);
+            if is_own
+                && let Some(found) = store.find(&key)
+                && !store.is_gone(store.entry(found))
+            {
+                let (entry, segment) =
+                    (store.entry(found), store.slots()[index].segment(found.segment_id()));
+                let bytes = (weight_of(entry) + table_share(segment)) as u64;
+                census.report.add_sample(*database, name, figures_of(entry, bytes, 1));
+            }
         }
+        census
     }
 
     /// Does a bounded step, and returns whether the report is complete.
@@ -107,7 +126,7 @@ impl Census {
             segment.prefetch_all(entries.slab());
         }
         let buckets = (self.rng.usize(..stride)..segment.table.num_buckets()).step_by(stride);
-        let table_bytes = segment.table.allocation_size() / segment.table.len();
+        let table_bytes = table_share(segment);
         let mut count = 0;
         for handle in buckets.filter_map(|it| segment.table.get_bucket(it)) {
             self.sample_entry(entries, Entry::of(entries.slab(), handle), stride, table_bytes);
@@ -119,7 +138,6 @@ impl Census {
         count
     }
 
-    /// `table_bytes` is the entry's share of its table, which MEMORY USAGE counts too.
     fn sample_entry(
         &mut self,
         entries: &Entries,
@@ -135,13 +153,26 @@ impl Census {
         let bytes = (weight_of(entry) + table_bytes) as u64;
         self.report.offer_key(database, entry.key(), entry.header().type_name(), bytes);
         let chance = self.chance(physical, weight_of(entry));
-        if self.rng.f64() < chance * stride as f64 {
+        let is_named = || {
+            self.named
+                .binary_search_by(|it| (it.0, &it.1[..]).cmp(&(database, entry.key())))
+                .is_ok()
+        };
+        if self.rng.f64() < chance * stride as f64 && !is_named() {
             // Rounding at random leaves the sums unbiased.
             let keys = (1.0 / chance + self.rng.f64()) as u64;
-            let keys_without_expiry = if entry.expiry().is_none() { keys } else { 0 };
-            let figures =
-                Figures { keys, keys_without_expiry, bytes: bytes * keys, ..Figures::default() };
-            self.pending.push((database, shape_of(entry.key()), figures));
+            self.pending.push((database, shape_of(entry.key()), figures_of(entry, bytes, keys)));
         }
     }
+}
+
+/// The bytes of a table for each of its entries, which MEMORY USAGE counts too.
+fn table_share(segment: &Segment) -> usize {
+    segment.table.allocation_size() / segment.table.len()
+}
+
+/// The figures of so many keys like this one.
+fn figures_of(entry: Entry<'_>, bytes: u64, keys: u64) -> Figures {
+    let keys_without_expiry = if entry.expiry().is_none() { keys } else { 0 };
+    Figures { keys, keys_without_expiry, bytes: bytes * keys, ..Figures::default() }
 }

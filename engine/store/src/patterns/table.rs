@@ -6,6 +6,7 @@ use ringlane_base::Database;
 use ringlane_base::wire::fields;
 
 use super::fold::fold;
+use super::shape::is_wildcard;
 
 /// A table with this many rows is folded to at most half of them, which is one for each possible database.
 pub(super) const ROWS_MAX: usize = 2 * crate::DATABASES_MAX as usize;
@@ -93,6 +94,12 @@ impl PatternTable {
         for row in &other.rows {
             self.add(row.database, &row.shape, row.figures);
         }
+    }
+
+    /// The shapes without a wildcard, in order.
+    pub(super) fn single_keys(&self) -> Vec<(Database, Vec<u8>)> {
+        let rows = self.rows.iter().filter(|it| !it.shape.iter().copied().any(is_wildcard));
+        rows.map(|it| (it.database, it.shape.clone())).collect()
     }
 
     fn fold(&mut self) {

@@ -94,6 +94,7 @@ fn a_sample_finds_rare_large_keys_and_small_databases() {
         let (database, pattern, bytes) = match number {
             ..5 => (0, "{queue}:report:*", 1 << 20),
             5..15 => (3, "query:*", 10),
+            15 => (0, "settings", 10),
             _ if number % 100 == 0 => (0, "page:*", 1 << rng.usize(6..15)),
             _ if number % 3 == 0 => (0, "{queue}:*", 20),
             _ => (0, "user:*:cart", 10),
@@ -109,6 +110,7 @@ fn a_sample_finds_rare_large_keys_and_small_databases() {
         let sums = truth.entry(pattern).or_default();
         *sums = (sums.0 + 1, sums.1 + object.bytes as u64);
     }
+    read(&mut store, "settings");
     let mut report = report(&mut store, 1 << 15);
     assert!(report.largest_keys()[..5].iter().all(|it| it.name.starts_with(b"{queue}:report:")));
     let found = by_glob(&mut report);
