@@ -211,11 +211,33 @@ check('a key without a version and a misspelt invalidation are refused', async t
 check('mistakes of plain JavaScript are refused or reported', async t => {
   const errors = []
   const cache = await connect(t, undefined, { onError: error => errors.push(error.message) })
-  await assert.rejects(cache.getOrComputeMany(['a', ['user', 'ada']], never), TypeError)
-  await assert.rejects(cache.getOrCompute('a', never, '10m'), TypeError)
-  assert.throws(() => new Cache(raw, { prefix: 'shop:' }), /keyPrefix/)
+  await assert.rejects(cache.getOrComputeMany([['user', 'ada'], ['user', 'bob']], never), TypeError)
+  const [shop, blog] = ['shop:', 'blog:'].map(prefix => new Cache(raw, { ...PATIENT, prefix, onError: () => {} }))
+  assert.deepEqual([await shop.getOrCompute('cart', () => 1), await blog.getOrCompute('post', () => 2)], [1, 2])
+  await assert.rejects(blog.getOrCompute('cart', never), /keyPrefix/)
   assert.equal(await cache.getOrCompute(Buffer.from('a'), () => 1, { tll: '1m' }), await cache.get('a'))
   assert.match(errors.join(), /'tll' is ignored/)
+})
+
+check('doubtful calls of the released package keep their keys and get a warning, even if onError throws', async t => {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {})
+  for (const [key, call, settings] of [
+    ['\0\x07', cache => cache.getOrCompute(['user', 7], () => 1)],
+    ['plain', cache => cache.getOrCompute('plain', () => 1), { prefix: 'shop:' }],
+    ['duration', cache => cache.getOrCompute('duration', () => 1, '1h')],
+    ['number', cache => cache.getOrCompute('number', () => 1, 600)],
+    ['[object Object]', cache => cache.cached(() => 1, { key: it => it.text })({ text: '[object Object]' })]
+  ]) {
+    mock.resetCalls()
+    await call(await connect(t, undefined, { ...settings, onError: assert.fail }))
+    assert.deepEqual([await raw.get(key), mock.callCount()], ['1', 1], key)
+  }
+  assert.ok(await raw.ttl('duration') > 0)
+})
+
+check('the keys can come from an iterator', async t => {
+  const cache = await connect(t)
+  assert.deepEqual(await cache.getOrComputeMany(['a'].values(), all(1)), all(1)(['a']))
 })
 
 check('a derived key is stable', async t => {

@@ -1,9 +1,11 @@
 """What `cached` does only in Python: models, escaped and derived keys, and plain functions under asyncio."""
 
+import asyncio
 import dataclasses
 import datetime
 import decimal
 import json
+import pathlib
 import threading
 from typing import Generic, TypeVar
 
@@ -106,4 +108,30 @@ def test_few_keys_are_remembered_for_warnings():
 def test_a_plain_function_does_not_block_the_event_loop(server, raw):
     with connected("asyncio-standalone", server.port, timeout=PATIENCE_SECONDS) as cache:
         of_loop = cache.get_or_compute("loop", threading.get_ident)
-        assert wait_for(cache.inner.cached("key")(lambda: threading.get_ident())()) != of_loop
+        assert wait_for(cache.inner.cached("key", thread=True)(lambda: threading.get_ident())()) != of_loop
+
+
+def test_a_plain_function_stays_on_the_loop_by_default(server, raw, caplog):
+    with connected("asyncio-standalone", server.port, timeout=PATIENCE_SECONDS) as cache:
+        assert wait_for(cache.inner.cached("task")(lambda: asyncio.create_task(asyncio.sleep(0, 1)))()) == 1
+        assert "thread=True" not in caplog.text
+        assert wait_for(cache.inner.cached("plain")(lambda: asyncio.get_running_loop().is_running())())
+        assert "thread=True" in caplog.text
+
+
+@pytest.mark.parametrize("io", ["blocking", "asyncio"])
+def test_a_function_goes_through_an_overridden_method(server, raw, io):
+    with connected(f"{io}-standalone", server.port, timeout=PATIENCE_SECONDS, lease="1h") as cache:
+        inner = getattr(cache, "inner", cache)
+        original = inner.get_or_compute
+        inner.get_or_compute = lambda key, compute, **options: original(f"tenant:{key}", compute, **options)
+        assert cache.cached("key")(lambda: 1)() == 1 and raw.keys() == ["tenant:key"]
+
+
+def test_text_that_looks_like_an_address_keeps_its_key(cache, raw):
+    text, cached = "<a at 0x1>", cache.cached("{order}")(total)
+    for value in (Page([text]), Order({text: 1}), pathlib.Path(text), ValueError(text)):
+        assert cached(value) == 0 and raw.exists(str(value))
+    for value in (Page([text, object()]), total):
+        with pytest.raises(TypeError, match="address"):
+            cached(value)

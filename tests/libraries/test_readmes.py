@@ -33,6 +33,41 @@ def promised(text):
 [MAIN] = examples("README.md", "python")
 BLOCKING, ASYNCIO, DJANGO = examples("clients/python/README.md", "python")
 [TYPESCRIPT] = examples("clients/typescript/README.md", "ts")
+# A cached function has to pass wherever a plain one does.
+MEMBERS = """
+from typing import Protocol, TypeVar
+T = TypeVar("T")
+class Priced(Protocol):
+    def price(self, id: int) -> int: ...
+class Base:
+    def price(self, id: int) -> int: return id
+class Shop(Base):
+    @cache.cached("{id}")
+    def price(self, id: int) -> int: return id
+    @classmethod
+    @cache.cached("{id}")
+    def of_class(cls, id: int) -> int: return id
+    @staticmethod
+    @cache.cached("{id}")
+    def static(id: int) -> int: return id
+    @staticmethod
+    @cache.cached("bare")
+    def bare() -> int: return 1
+    @staticmethod
+    @cache.cached("{it}")
+    def anything(it: object) -> int: return 1
+    @property
+    @cache.cached("size")
+    def size(self) -> int: return 1
+class Branch(Shop):
+    def price(self, id: int) -> int: return super().price(id)
+@cache.cached("{it}")
+def same(it: T) -> T: return it
+priced: Priced = Shop()
+Shop.price.invalidate(Shop(), Shop.anything(7) + Shop().anything(7))
+numbers: list[int] = [Shop.of_class(7), Shop().of_class(7), Shop.static(7), Shop().static(7), Shop().bare()]
+numbers = [Shop().size, Shop.price(Shop(), 7), Shop().price(id=7), same(7), len(page.__qualname__)]
+"""
 
 
 @pytest.mark.parametrize(
@@ -55,8 +90,9 @@ def test_the_wheel_has_the_types_of_its_functions(tmp_path):
         BLOCKING + method + "".join(f"{line}  # type: ignore\n" for line in wrong)
     )
     (tmp_path / "awaiting.py").write_text(ASYNCIO)
+    (tmp_path / "members.py").write_text(BLOCKING + MEMBERS)
     cache = f"--cache-dir={pathlib.Path(sys.prefix) / 'mypy'}"
-    run(sys.executable, "-m", "mypy", "--strict", cache, "blocking.py", "awaiting.py", directory=tmp_path)
+    run(sys.executable, "-m", "mypy", "--strict", cache, ".", directory=tmp_path)
 
 
 def test_the_typescript_example_has_types_and_prints_what_its_comments_say(server, raw, tmp_path):
@@ -71,12 +107,24 @@ def test_the_typescript_example_has_types_and_prints_what_its_comments_say(serve
         ]
         interface Tree { name: string, data: any, children?: Tree[] }
         export const caches: () => Cache[] = clients
-        export const tree = (it: Tree): Promise<Tree> => cache.getOrCompute('key', () => it, { resultTags: it => [it.name] })
-        export const json = (): Promise<{ at: string }[]> => cache.getOrCompute('key', () => [{ at: new Date() }])
+        class User { #id = 1; born = new Date(); id () { return this.#id } }
+        class Extended extends Cache {
+          override getOrCompute<T> (key: string, compute: () => T | PromiseLike<T>): Promise<T> { return super.getOrCompute(key, compute) }
+        }
+        export const instances: InstanceType<typeof Cache>[] = [cache, new Extended(client)]
+        export const same: Cache[] = instances
+        export const user = (): Promise<User> => cache.getOrCompute('key', () => new User())
+        export const wrap = <T,>(load: () => Promise<T>): () => Promise<T> => cache.cached(load, { key: () => 'key' })
+        export const many = <T,>(it: Map<string, T>): Promise<Map<string, T>> => cache.getOrComputeMany([], () => it)
+        export const versioned = async <T,>(): Promise<T | undefined> => (await cache.getVersioned<T>('key')).value
+        export const literal = (): Promise<{ pair: [1, 'a'] }> => cache.getOrCompute('key', () => ({ pair: [1, 'a'] }))
+        const exact = new Cache<'json'>(client)
+        export const tree = (it: Tree): Promise<Tree> => exact.getOrCompute('key', () => it, { resultTags: it => [it.name] })
+        export const json = (): Promise<{ at: string }[]> => exact.getOrCompute('key', () => [{ at: new Date() }])
         export const kept = (): Promise<Date> => new Cache(client, { serializer: v8 }).getOrCompute('key', () => new Date())
         export const generic = <T,>(any: Cache, it: T): Promise<T> => any.getOrCompute('key', () => it)
         // @ts-expect-error
-        export const date = (): Promise<Date> => cache.getOrCompute('key', () => new Date())
+        export const date = (): Promise<Date> => exact.getOrCompute('key', () => new Date())
         // @ts-expect-error
         export const argument = () => page('7')
         // @ts-expect-error

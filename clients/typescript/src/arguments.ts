@@ -14,9 +14,8 @@ export function milliseconds (duration: Duration): number {
   return ms
 }
 
-/** Refuses an array or another object, of which `Buffer.from` would make the same bytes for different keys. */
-export function checkKey (key: unknown): void {
-  if (typeof key !== 'string' && !(key instanceof Uint8Array || key instanceof String)) throw new TypeError('a key must be a string')
+export function isDuration (value: unknown): value is Duration {
+  return typeof value === 'string' && /^\d+(\.\d+)?(ms|s|m|h|d)$/.test(value)
 }
 
 /** Refuses a lone string, which would pass for a list of its letters. */

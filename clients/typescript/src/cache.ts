@@ -1,31 +1,32 @@
 // The operations of a cache.
-import { TAGS_MAX, type Word, checkKey, escaped, listed, milliseconds, writeOptions } from './arguments.js'
+import { TAGS_MAX, type Word, escaped, isDuration, listed, milliseconds, writeOptions } from './arguments.js'
 import { fields } from './clients.js'
 import { type Compute, Fetch } from './fetch.js'
 import { OBJECT_TEXT, checkedKey, derivedKey } from './keys.js'
 import { Leases } from './leases.js'
 import { Sender, pause } from './sender.js'
 import { OPTIONS, termsOf } from './terms.js'
-import type { Cached, Client, Duration, Invalidation, Options, Rate, RateLimit, Serializer, Settings, Stored, Versioned } from './types.js'
+import type { Cached, Client, Duration, Invalidation, Options, Rate, RateLimit, Serializer, Settings, Stored, Typing, Versioned } from './types.js'
 import { LockBusyError, LockLostError } from './types.js'
-import { Ambiguity, optionsCheck } from './warnings.js'
+import { Ambiguity, collisionCheck, optionsCheck } from './warnings.js'
 
 const LOCK_TTL = '30s'
 const JSON_SERIALIZER: Serializer = { serialize: JSON.stringify, deserialize: data => JSON.parse(data.toString()) }
 
 /** Wraps a client of ioredis or node-redis. The rest of the application can go on using that client. */
-export class Cache<S extends Serializer | undefined = undefined> {
+export class Cache<S extends Typing = 'computed'> {
   readonly #sender: Sender
   readonly #leases: Leases
   readonly #lease: Duration | undefined
   readonly #checkOptions: ReturnType<typeof optionsCheck>
+  readonly #checkCollision: ReturnType<typeof collisionCheck>
   readonly #rates: Ambiguity
   readonly #objects: Ambiguity
 
-  constructor (client: Client, settings: Settings<S> = {}) {
+  constructor (client: Client, settings: Settings = {}) {
     const { serializer = JSON_SERIALIZER, lease, timeout = '10s', fallback = true } = settings
     const { onError = (error: Error) => process.emitWarning(error) } = settings
-    if ((settings as { prefix?: unknown }).prefix) throw new TypeError('a cache has no `prefix`; give its client a `keyPrefix`')
+    this.#checkCollision = collisionCheck(client, (settings as { prefix?: unknown }).prefix, onError)
     this.#checkOptions = optionsCheck(onError)
     this.#checkOptions(settings, ['serializer', 'lease', 'timeout', 'fallback', 'onError'])
     this.#sender = new Sender(client, milliseconds(timeout))
@@ -37,6 +38,7 @@ export class Cache<S extends Serializer | undefined = undefined> {
 
   /** Returns the key's value, or `undefined`. */
   async get<T = unknown> (key: string): Promise<Stored<T, S> | undefined> {
+    this.#checkValueKey(key)
     const reply = this.#sender.sendFor<Buffer | null>('GET', key, [], { isOptional: this.#leases.policy.fallback })
     return this.#leases.decode(key, await reply.catch(error => this.#leases.fallBack(error)))?.value as Stored<T, S> | undefined
   }
@@ -44,7 +46,7 @@ export class Cache<S extends Serializer | undefined = undefined> {
   /** Stores a value. Returns false if the cache is down. */
   async set (key: string, value: unknown, options: { ttl?: Duration, tags?: readonly string[] } = {}): Promise<boolean> {
     this.#checkOptions(options, ['ttl', 'tags'])
-    this.#checkKey(key)
+    this.#checkValueKey(key)
     const { ttlMs } = termsOf(options)
     if (ttlMs === 0 || value === undefined) return this.invalidate({ keys: [key] }).then(() => true)
     const words = [Buffer.from(this.#leases.policy.serializer.serialize(value)), ...writeOptions(ttlMs, options.tags)]
@@ -61,7 +63,7 @@ export class Cache<S extends Serializer | undefined = undefined> {
   async getOrComputeMany<T> (
     keys: readonly string[], compute: Compute<T>, options: NoInfer<Options<[key: string], T>> = {}
   ): Promise<Map<string, Stored<T, S>>> {
-    return await this.#fetch(listed(keys), compute, options) as Map<string, Stored<T, S>>
+    return await this.#fetch([...listed(keys)], compute, options) as Map<string, Stored<T, S>>
   }
 
   /** Caches the results of a function. `key`, and a function for `tags`, get its arguments. Without `key`, it is derived. */
@@ -96,6 +98,7 @@ export class Cache<S extends Serializer | undefined = undefined> {
 
   /** Returns a value with the version that `setIfVersion` needs. */
   async getVersioned<T = unknown> (key: string): Promise<Versioned<Stored<T, S>>> {
+    this.#checkValueKey(key)
     const reply = await this.#sender.sendFor<object | null>('META', key, ['VALUE'])
     if (reply === null) return { value: undefined, version: 0n }
     const entry = fields(reply)
@@ -109,6 +112,7 @@ export class Cache<S extends Serializer | undefined = undefined> {
     key: string, value: unknown, version: bigint, options: { ttl?: Duration, tags?: readonly string[] } = {}
   ): Promise<bigint | null> {
     this.#checkOptions(options, ['ttl', 'tags'])
+    this.#checkValueKey(key)
     const { ttlMs } = termsOf({ ttl: options.ttl })
     if (ttlMs === 0) throw new TypeError('a versioned value needs a `ttl` above 0, or none for no expiry')
     const data = Buffer.from(this.#leases.policy.serializer.serialize(value))
@@ -154,12 +158,16 @@ export class Cache<S extends Serializer | undefined = undefined> {
 
   #fetch<T> (keys: readonly string[], compute: Compute<T>, options: Options<[string], T>): Promise<Map<string, unknown>> {
     this.#checkOptions(options, OPTIONS)
-    for (const key of keys) this.#checkKey(key)
-    return new Fetch(this.#leases, compute, termsOf(options, this.#lease)).run(keys)
+    for (const key of keys) this.#checkValueKey(key)
+    return new Fetch(this.#leases, compute, termsOf(isDuration(options) ? { ttl: options } : options, this.#lease)).run(keys)
+  }
+
+  #checkValueKey (key: string): void {
+    this.#checkKey(key)
+    this.#checkCollision(key)
   }
 
   #checkKey (key: string): void {
-    checkKey(key)
     if (OBJECT_TEXT.test(key)) this.#objects.warn(key)
   }
 

@@ -1,9 +1,12 @@
 // Makes the keys of a cached function, from its `key` or from the function itself.
 import { createHash } from 'node:crypto'
+import { inspect } from 'node:util'
 import { Ambiguity } from './warnings.js'
 
 /** What a template makes of an object without a text of its own. */
 export const OBJECT_TEXT = /\[object [A-Z]\w*\]/
+// A string within an argument, such as a user's input, may have that text too.
+const WITH_ALL_STRINGS = { depth: 8, maxArrayLength: null, maxStringLength: null }
 const TEXT_REMEMBERED_LENGTH_MAX = 256
 // The function that has each derived name. There is at most one entry for each function in the program's source.
 const owners = new Map<string, unknown>()
@@ -15,7 +18,7 @@ export function checkedKey<A extends unknown[]> (make: (...args: A) => string, o
     const key = make(...args)
     if (typeof key !== 'string') return key
     const texts = args.filter(it => typeof it === 'string')
-    if (OBJECT_TEXT.test(key) && !texts.some(it => OBJECT_TEXT.test(it))) {
+    if (OBJECT_TEXT.test(key) && !OBJECT_TEXT.test(inspect(args, WITH_ALL_STRINGS))) {
       throw new TypeError(`the key '${key}' is the same for all objects; use a property, such as an id`)
     }
     if (texts.length > 1 && texts.some(it => it.includes(':') && key.includes(it))) ambiguity.warn(key)

@@ -1,6 +1,6 @@
 // Sends commands within a time limit, and repeats them while the cache fails over.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Word, checkKey } from './arguments.js'
+import type { Word } from './arguments.js'
 import { type Adapter, adapt } from './clients.js'
 import { BRIEF_MS, Health } from './health.js'
 import { type Client, UnavailableError, UnknownOutcomeError } from './types.js'
@@ -43,7 +43,6 @@ export class Sender {
 
   /** The key as the server sees it. */
   key (name: string): Buffer {
-    checkKey(name)
     return Buffer.concat([this.#adapter.prefix, Buffer.from(name)])
   }
 

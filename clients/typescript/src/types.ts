@@ -24,8 +24,11 @@ export type Json<T> =
 
 type Plain = string | number | boolean | null | undefined | readonly Plain[] | { readonly [name: string]: Plain }
 
-/** What a cache with the serializer `S` returns for a `T`. */
-export type Stored<T, S> = unknown extends S ? T : [S] extends [undefined] ? Json<T> : T
+/** Whether the results of a cache have the types of their computations, or what JSON leaves of those. */
+export type Typing = 'computed' | 'json'
+
+/** What a cache with the typing `S` returns for a `T`. */
+export type Stored<T, S> = [S] extends ['json'] ? Json<T> : T
 
 /** A function whose results are cached. */
 export interface Cached<A extends unknown[], T> {
@@ -34,9 +37,9 @@ export interface Cached<A extends unknown[], T> {
   invalidate: (...args: A) => Promise<void>
 }
 
-export interface Settings<S extends Serializer | undefined = Serializer> {
+export interface Settings {
   /** JSON by default. */
-  serializer?: S
+  serializer?: Serializer
   /** The time that a computation may take. By default, its lease is renewed for up to 5 minutes. */
   lease?: Duration
   /** How long a command is tried before the cache counts as down, by default 10 seconds. */

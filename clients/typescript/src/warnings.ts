@@ -1,6 +1,8 @@
 // Warns of uses that work, but may not do what was meant.
 
 const KEYS_REMEMBERED_MAX = 1024
+// What was meant by the doubtful keys of each client.
+const meaningsByClient = new WeakMap<object, Map<string, string>>()
 
 /** Warns once if a key stands for different things. */
 export class Ambiguity {
@@ -24,7 +26,7 @@ export class Ambiguity {
   warn (key: string): void {
     if (this.#hasWarned) return
     this.#hasWarned = true
-    this.#onError(new Error(`the key '${key}' is ambiguous: ${this.#message}`))
+    warn(this.#onError, new Error(`the key '${key}' is ambiguous: ${this.#message}`))
   }
 }
 
@@ -32,11 +34,41 @@ export class Ambiguity {
 export function optionsCheck (onError: (error: Error) => void): (options: unknown, known: readonly string[]) => void {
   let hasWarned = false
   return (options, known) => {
-    if (typeof options !== 'object' || Array.isArray(options)) throw new TypeError(`expected an object with any of ${known.join(', ')}`)
-    for (const name in options) {
-      if (hasWarned || known.includes(name)) continue
-      hasWarned = true
-      onError(new TypeError(`the option '${name}' is ignored; the options are ${known.join(', ')}`))
+    if (hasWarned) return
+    const isObject = typeof options === 'object' && !Array.isArray(options)
+    const name = Object.keys(options ?? {}).find(it => !known.includes(it))
+    if (isObject && name === undefined) return
+    hasWarned = true
+    const mistake = isObject ? `the option '${name}' is ignored` : 'expected an object'
+    warn(onError, new TypeError(`${mistake}; the options are ${known.join(', ')}`))
+  }
+}
+
+/**
+ * Returns a check of keys from plain JavaScript. An array becomes one byte for each item, and a `prefix` is ignored.
+ * Both work until two keys that were meant to differ are the same, so only that is refused.
+ */
+export function collisionCheck (client: object, prefix: unknown, onError: (error: Error) => void): (key: string) => void {
+  const arrays = new Ambiguity('other arrays can give it too; use a string', onError)
+  return key => {
+    if (Array.isArray(key)) arrays.warn(key)
+    else if (!prefix) return
+    const meanings = meaningsByClient.get(client) ?? new Map<string, string>()
+    const bytes = Buffer.from(key).toString('latin1')
+    const meaning = `${prefix ?? ''}${key}`
+    if ((meanings.get(bytes) ?? meaning) !== meaning) {
+      throw new TypeError(`'${meaning}' would share the value of another key; use strings as keys, and the client's \`keyPrefix\``)
     }
+    if (meanings.size >= KEYS_REMEMBERED_MAX) meanings.clear()
+    meaningsByClient.set(client, meanings.set(bytes, meaning))
+  }
+}
+
+/** An `onError` that throws must not make a working call fail. */
+function warn (onError: (error: Error) => void, warning: Error): void {
+  try {
+    onError(warning)
+  } catch {
+    process.emitWarning(warning)
   }
 }

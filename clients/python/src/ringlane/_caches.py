@@ -12,6 +12,7 @@ from ._core import Core
 from ._functions import Function
 from ._runners import Stopped, run, settled
 from ._types import Cached, Duration, Options, Settings
+from ._warnings import log
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -44,6 +45,7 @@ class AsyncCache(Core):
         *,
         name: str | None = None,
         escape: bool = False,
+        thread: bool = False,
         **options: Unpack[Options],
     ) -> _AsyncDecorator:
         """Caches the results of a function. The key, if any, and the tags are format strings over its parameters."""
@@ -51,11 +53,12 @@ class AsyncCache(Core):
 
         def decorate(function: Callable[..., Any]) -> Any:
             calls = Function(self, function, options, key=key, name=name, escape=escape)
-            compute = _off_the_loop(function)
+            compute = _off_the_loop(function) if thread else _on_the_loop(function)
 
             @functools.wraps(function)
             async def wrapper(*args: Any, **kwargs: Any) -> Any:
-                return await calls.call(lambda: compute(*args, **kwargs), *args, **kwargs)
+                filled_key, filled = calls.fill(args, kwargs)
+                return await self.get_or_compute(filled_key, lambda: compute(*args, **kwargs), **filled)
 
             vars(wrapper)["invalidate"] = calls.invalidate
             return wrapper
@@ -126,11 +129,11 @@ class Cache:
 
         def decorate(function: Callable[P, T]) -> Cached[P, T, None]:
             calls = Function(self._core, function, options, key=key, name=name, escape=escape)
-            compute = guarded(function)
 
             @functools.wraps(function)
             def wrapper(*args: P.args, **kwargs: P.kwargs) -> Any:
-                return run(calls.call(lambda: compute(*args, **kwargs), *args, **kwargs))
+                filled_key, filled = calls.fill(args, kwargs)
+                return self.get_or_compute(filled_key, lambda: function(*args, **kwargs), **filled)
 
             vars(wrapper)["invalidate"] = lambda *args, **kwargs: run(calls.invalidate(*args, **kwargs))
             return cast(Cached[P, T, None], wrapper)
@@ -151,6 +154,21 @@ class Cache:
 def _check_key(key: object) -> None:
     if callable(key):
         raise TypeError("the key is a format string; write @cache.cached() to have it derived")
+
+
+def _on_the_loop(function: Callable[..., Any]) -> Callable[..., Any]:
+    """A plain function may need the loop or its thread, so one that blocks only gets a warning."""
+    has_warned = False
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        nonlocal has_warned
+        result = function(*args, **kwargs)
+        if not has_warned and not inspect.isawaitable(result):
+            has_warned = True
+            log.warning("%r blocks the event loop; pass thread=True", function)
+        return result
+
+    return call
 
 
 def _off_the_loop(function: Callable[..., Any]) -> Callable[..., Any]:

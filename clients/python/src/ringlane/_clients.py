@@ -93,14 +93,26 @@ class TooNew(Exception):
     """A cluster refuses the command until all its nodes are upgraded, so repeating it is useless."""
 
 
+def named(command: Command, error: Exception) -> Exception:
+    """The error itself, or a clearer one if the server lacks the command."""
+    text = str(error)
+    if command[0] == "LEASE.RENEW" or (command[0] == "LEASE.GET" and command[-1] == "AGAIN"):
+        # A cluster client repeats TRYAGAIN by itself, and then reports only that it has given up.
+        if "needs a cluster whose nodes" in text or "TTL exhausted" in text:
+            return TooNew(text)
+    elif text.startswith("unknown command") or "command doesn't exist in" in text:
+        return type(error)(f"the server is not Ringlane, which this package needs: {text}")
+    return error
+
+
 class Adapter:
     def __init__(self, client: BlockingClient | AsyncClient) -> None:
         self.is_async = is_client(client, is_async=True)
-        self._client: Any = client
+        self.client: Any = client
         self._is_cluster = is_cluster(client)
 
     async def pipeline(self, commands: Sequence[Command]) -> list[Any]:
-        pipeline = self._client.pipeline(transaction=False)
+        pipeline = self.client.pipeline(transaction=False)
         for command in commands:
             pipeline.execute_command(*command, **RAW)
         return list(await settled(pipeline.execute(raise_on_error=False)))
@@ -110,13 +122,8 @@ class Adapter:
         try:
             return await self._call(command, near)
         except Exception as error:
-            text = str(error)
-            if command[0] == "LEASE.RENEW" or (command[0] == "LEASE.GET" and command[-1] == "AGAIN"):
-                # A cluster client repeats TRYAGAIN by itself, and then reports only that it has given up.
-                if "needs a cluster whose nodes" in text or "TTL exhausted" in text:
-                    raise TooNew(text) from error
-            elif text.startswith("unknown command") or "command doesn't exist in" in text:
-                raise type(error)(f"the server is not Ringlane, which this package needs: {text}") from error
+            if (clearer := named(command, error)) is not error:
+                raise clearer from error
             raise
 
     async def _call(self, command: Command, near: Word | None) -> Any:
@@ -127,7 +134,7 @@ class Adapter:
         # A client that has connected before an upgrade does not know where LEASE.RENEW has its key.
         if is_once or command[0] == "LEASE.RENEW":
             near = command[1]
-        client = self._client
+        client = self.client
         if self._is_cluster and (near is not None or is_keyless):
             # A cluster client needs to be given the node for a command without keys, and then does not repeat it.
             if self.is_async:

@@ -8,7 +8,7 @@ from typing import Any, TypeVar, Unpack, cast, overload
 
 from ._arguments import TAGS_MAX, Word, escaped, listed, milliseconds, write_options
 from ._clients import Adapter, AsyncClient, BlockingClient, Command, fields
-from ._fetch import Fetch
+from ._fetch import Compute, Fetch
 from ._leases import Leases
 from ._runners import settled
 from ._sender import Sender, report
@@ -62,7 +62,7 @@ class Core:
     async def get_or_compute(self, key: str, compute: Callable[[], T], **options: Unpack[Options]) -> T: ...
     async def get_or_compute(self, key: str, compute: Callable[[], Any], **options: Unpack[Options]) -> Any:
         """Returns the key's value. Of all callers that miss it together, one computes it and the others wait."""
-        return await self._fetch_one(key, compute, Terms(self._serializer, self._lease, **options))
+        return (await self.get_or_compute_many([key], _for_many(key, compute), **options))[key]
 
     async def get_or_compute_many(
         self,
@@ -145,10 +145,7 @@ class Core:
             raise LockLost(f"the lock {name!r} expired or was removed while in use; raise `ttl`, or renew it")
 
     async def _fetch_one(self, key: str, compute: Callable[[], Any], terms: Terms) -> Any:
-        async def compute_one(_: list[str]) -> dict[str, Any]:
-            return {key: await settled(compute())}
-
-        return (await Fetch(self._leases, compute_one, terms).run([key]))[key]
+        return (await Fetch(self._leases, _for_many(key, compute), terms).run([key]))[key]
 
     async def _send_or_fall_back(self, *command: Word) -> Any:
         try:
@@ -180,3 +177,10 @@ class Core:
 
     def _lock_key(self, name: str) -> str:
         return f"{self._prefix}lock:{name}"
+
+
+def _for_many(key: str, compute: Callable[[], Any]) -> Compute:
+    async def compute_one(_: list[str]) -> dict[str, Any]:
+        return {key: await settled(compute())}
+
+    return compute_one

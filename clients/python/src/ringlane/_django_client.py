@@ -12,7 +12,7 @@ from django.core.cache.backends.redis import RedisCacheClient
 from django.utils.module_loading import import_string
 
 from ._caches import Cache
-from ._clients import fields, is_a, is_cluster
+from ._clients import Command, fields, is_a, is_cluster
 from ._runners import run
 from ._sender import report
 from ._terms import MISSING, decoded
@@ -41,7 +41,13 @@ class Client(RedisCacheClient):
         return super().get_client(key) if self._has_readers and not write else self._writer
 
     def perform(
-        self, name: str, call: Callable[[], Any], *, otherwise: Any = MISSING, reads: bool = False
+        self,
+        name: str,
+        call: Callable[[], Any],
+        *,
+        otherwise: Any = MISSING,
+        reads: bool = False,
+        command: Command | None = None,
     ) -> Any:
         """Makes one attempt, as Django does. With `fallback`, it returns `otherwise` while the cache is down."""
         core = self.cache._core
@@ -51,7 +57,11 @@ class Client(RedisCacheClient):
             return call()
 
         try:
-            return run(core._sender.perform(name, work, is_optional=falls_back and reads, repeats=False))
+            return run(
+                core._sender.perform(
+                    name, work, is_optional=falls_back and reads, repeats=False, command=command
+                )
+            )
         except Unavailable as outage:
             cause = outage.__cause__
             if falls_back:
@@ -62,7 +72,12 @@ class Client(RedisCacheClient):
             raise BackendUnavailable(*outage.args) from cause
 
     def get(self, key: Any, default: Any) -> Any:
-        data = self.perform("GET", lambda: self.get_client(key).get(key), otherwise=None, reads=True)
+        # A subclass of the client may have a `get` of its own.
+        is_plain = not self._has_readers and type(self._writer) is redis.Redis
+        command = ("GET", key) if is_plain else None
+        data = self.perform(
+            "GET", lambda: self.get_client(key).get(key), otherwise=None, reads=True, command=command
+        )
         value = decoded(self.values, key, data)
         return default if value is MISSING else value
 

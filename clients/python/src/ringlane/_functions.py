@@ -1,4 +1,4 @@
-"""Turns the calls of a decorated function into keys and terms."""
+"""Turns the calls of a decorated function into keys and options."""
 
 import functools
 import inspect
@@ -10,7 +10,6 @@ from ._arguments import listed
 from ._core import Core
 from ._keys import DerivedKey, KeyTemplate, Template
 from ._models import serializer_for
-from ._terms import Terms
 from ._types import Options, Serializer
 
 
@@ -33,12 +32,13 @@ class Function:
         tags = options.get("tags", ())
         self._tags = None if callable(tags) else [Template(tag) for tag in listed(tags)]
 
-    async def call(self, compute: Callable[[], Any], /, *args: Any, **kwargs: Any) -> Any:
+    def fill(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, Options]:
         arguments, options = self._arguments(args, kwargs), self._options.copy()
         if self._tags is not None:
             options["tags"] = [tag.fill(arguments) for tag in self._tags]
-        terms = Terms(self._serializer, self._core._lease, **options)
-        return await self._core._fetch_one(self._key.fill(arguments), compute, terms)
+        if self._serializer is not self._core._serializer:
+            options.setdefault("serializer", self._serializer)
+        return self._key.fill(arguments), options
 
     async def invalidate(self, /, *args: Any, **kwargs: Any) -> None:
         await self._core.invalidate(keys=[self._key.fill(self._arguments(args, kwargs))])

@@ -4,6 +4,7 @@ import dataclasses
 import datetime
 import decimal
 import enum
+import gc
 import hashlib
 import inspect
 import json
@@ -18,6 +19,8 @@ from ._models import is_pydantic
 from ._warnings import Ambiguity
 
 ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+[>;]")
+# How deep in an argument a string is looked for that only looks like an address.
+QUOTE_DEPTH_MAX = 8
 FORMATTER = string.Formatter()
 # The text of these types is their whole value.
 TEXTUAL = (
@@ -51,7 +54,7 @@ class Template:
             if name is not None:
                 value = arguments[name] if name in arguments else FORMATTER.get_field(name, (), arguments)[0]
                 text = format(FORMATTER.convert_field(value, conversion), (form or "").format_map(arguments))
-                if ADDRESS.search(text) and not _is_text(value):
+                if not all(_quotes(value, it) for it in ADDRESS.findall(text)):
                     raise TypeError(
                         f"{{{name}}} in {self._text!r} is formatted as an address; name an attribute, such as {{{name}.id}}"
                     )
@@ -142,9 +145,21 @@ def _described(value: Any) -> Any:
     return [f"{kind.__module__}.{kind.__qualname__}", parts]
 
 
-def _is_text(value: Any) -> bool:
-    """Whether all that looks like an address in this value is in its strings."""
-    if isinstance(value, list | tuple | set | frozenset | dict):
-        items = value.items() if isinstance(value, dict) else value
-        return all(_is_text(it) or not ADDRESS.search(repr(it)) for it in items)
-    return isinstance(value, str | bytes)
+def _quotes(value: Any, address: str) -> bool:
+    """Whether the address is only text in this value, such as a user's input."""
+    level, seen = [value], set()
+    for _ in range(QUOTE_DEPTH_MAX):
+        if any(f" at {id(it):#x}" == address[:-1] for it in level):
+            return False
+        if any(isinstance(it, str | bytes | pathlib.PurePath) and address in repr(it) for it in level):
+            return True
+        seen |= set(map(id, level))
+        level = list({id(part): part for it in level for part in _parts(it) if id(part) not in seen}.values())
+    return False
+
+
+def _parts(value: Any) -> list[Any]:
+    if isinstance(value, dict):
+        return [*value, *dict.values(value)]
+    # Classes and functions lead to the whole program.
+    return [] if callable(value) or inspect.ismodule(value) else gc.get_referents(value)

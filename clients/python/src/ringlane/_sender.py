@@ -8,6 +8,7 @@ from typing import Any
 
 from ._arguments import Word
 from ._clients import Adapter, Command, is_versioned, may_have_run, may_pass
+from ._direct import DirectRead
 from ._health import BRIEF_SECONDS, Health
 from ._runners import NoReply, OnLate, TaskRunner, ThreadRunner, Work
 from ._types import Unavailable, UnknownOutcome
@@ -57,7 +58,9 @@ class Sender:
                 raise
 
         on_late: OnLate = lambda reply: self._give_back([command], [reply])
-        reply = await self.perform(command[0], attempt, on_late, is_optional=is_optional, began=began)
+        reply = await self.perform(
+            command[0], attempt, on_late, is_optional=is_optional, began=began, command=command
+        )
         if is_in_doubt and reply is None and is_versioned(command):
             raise UnknownOutcome(
                 f"the write of {command[1]!r} may have been applied; read the key to find out"
@@ -103,8 +106,12 @@ class Sender:
         is_optional: bool = False,
         repeats: bool = True,
         began: float | None = None,
+        command: Command | None = None,
     ) -> Any:
-        """Returns the result of any use of the client. `on_late` gets one that comes after its caller has left."""
+        """Returns the result of any use of the client. `on_late` gets one that comes after its caller has left.
+
+        If `work` only sends one `command`, that may be sent without it.
+        """
         health, answers, was_down = self.health, self.health.answers, self.health.probe_at is not None
         seconds = health.admit(self._timeout_seconds, is_optional=is_optional)
         if seconds is None:
@@ -120,7 +127,7 @@ class Sender:
 
         while True:
             left = max(began + seconds - time.monotonic(), BRIEF_SECONDS) if seconds else ONLY_ATTEMPT_SECONDS
-            outcome = await self.runner.within(left, work, follow)
+            outcome = await self._runner_for(command).within(left, work, follow)
             if not may_pass(outcome):
                 health.note_answer()
                 if isinstance(outcome, Exception):
@@ -134,6 +141,11 @@ class Sender:
                 await self.pause(began)
                 continue
             raise Unavailable(f"the cache did not confirm {name!s}: {outcome}") from outcome
+
+    def _runner_for(self, command: Command | None) -> DirectRead | TaskRunner | ThreadRunner:
+        if command is None or self._adapter.is_async:
+            return self.runner
+        return DirectRead.prepare(self._adapter.client, command) or self.runner
 
     async def _give_back(self, commands: Sequence[Command], replies: list[Any]) -> None:
         """Ends the leases and locks that nobody will use. If that fails, they run out."""

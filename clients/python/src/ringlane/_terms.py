@@ -25,7 +25,7 @@ def decoded(serializer: Serializer, key: str, data: bytes | None) -> Any:
 class Terms:
     def __init__(
         self,
-        serializer: Serializer,
+        default_serializer: Serializer,
         default_lease: Duration | None,
         /,
         *,
@@ -36,9 +36,10 @@ class Terms:
         lease: Duration | None = None,
         stale_on_error: bool = False,
         background: bool = False,
+        serializer: Serializer | None = None,
     ) -> None:
         lease = default_lease if lease is None else lease
-        self.serializer = serializer
+        self.serializer = default_serializer if serializer is None else serializer
         self.renews = lease is None
         self.lease_ms = LEASE_MS if lease is None else milliseconds(lease)
         self.stale_on_error = stale_on_error

@@ -3,10 +3,12 @@
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import timedelta
+from types import CodeType
 from typing import Any, Concatenate, NamedTuple, ParamSpec, Protocol, Self, TypedDict, TypeVar, overload
 
 P = ParamSpec("P")
 Rest = ParamSpec("Rest")
+First = TypeVar("First")
 Result = TypeVar("Result", covariant=True)
 Done = TypeVar("Done", covariant=True)
 
@@ -41,23 +43,40 @@ class Options(TypedDict, total=False):
     lease: Duration | None
     stale_on_error: bool
     background: bool
+    serializer: Serializer
 
 
 class Cached(Protocol[P, Result, Done]):
     """A function whose results are cached."""
 
     __name__: str
+    __qualname__: str
+
+    @property
+    def __code__(self) -> CodeType: ...
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Result: ...
     def invalidate(self, *args: P.args, **kwargs: P.kwargs) -> Done:
         """Removes the result for these arguments, or raises."""
 
+    # Type checkers ignore `classmethod` and `staticmethod` here, so the first parameter has to tell the kind of
+    # method. In order: it tells nothing, it takes the class, there is no instance, it takes the instance, or neither.
+    @overload
+    def __get__(
+        self: Callable[Concatenate[First, Rest], Any], instance: First, owner: First, /
+    ) -> Callable[..., Result]: ...
+    @overload
+    def __get__(
+        self: Callable[Concatenate[First, Rest], Any], instance: object, owner: First, /
+    ) -> Callable[Rest, Result]: ...
     @overload
     def __get__(self, instance: None, owner: type, /) -> Self: ...
     @overload
     def __get__(
-        self: "Cached[Concatenate[Any, Rest], Result, Done]", instance: object, owner: type, /
+        self: Callable[Concatenate[First, Rest], Any], instance: First, owner: type, /
     ) -> Callable[Rest, Result]: ...
+    @overload
+    def __get__(self, instance: object, owner: type, /) -> Self: ...
 
 
 class Versioned(NamedTuple):
