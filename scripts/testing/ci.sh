@@ -99,7 +99,7 @@ stage_lint() {
         "$bin/mypy" --strict --cache-dir "$target/mypy" packaging &&
         "$bin/mypy" --strict --cache-dir "$target/mypy" --ignore-missing-imports perf/programs &&
         tests/clients/node/node_modules/.bin/oxlint --deny-warnings \
-            tests/clients/{node,browser} tests/libraries clients/typescript net/http/console perf/programs
+            tests/clients/{node,browser} tests/libraries clients/typescript net/http/console perf/programs tests/python/memcached
 }
 
 # Packages made of the binary that all tests run against, installed where they will live.

@@ -78,7 +78,10 @@ install_for_python_tests() {
     # The tests of origins start a database of their own. Debian keeps its programs off the PATH.
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
     [ -x /usr/sbin/pgbouncer ] || need pgbouncer:pgbouncer
-    # One example in docs/clients.md is for Node, and so are two clients in test_secured_clients.py.
+    # The tools bring the libraries that memcached needs.
+    need memccapable:libmemcached-tools
+    [ -x "$tools/debian/usr/bin/memcached" ] || unpack_debian memcached
+    # One example in docs/clients.md is for Node, and so are memjs and two clients in test_secured_clients.py.
     from_npm tests/clients/node
 }
 
@@ -91,13 +94,13 @@ debian_source() {
     apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $release" 'Component: main' | sed -n 1p
 }
 
-# with_suite SUITE DIRECTORY: fetches the lists of a Debian suite into the directory, and sets `suite` to the options that make apt use
+# with_suite SUITE DIRECTORY [deb-src]: fetches the lists of a Debian suite into the directory, and sets `suite` to the options that make apt use
 # them. apt checks the lists against Debian's keys, and each package against the lists. The system's own stay as they are.
 with_suite() {
     local name=$1
     shift
     mkdir -p "$1"/{lists/partial,sources.list.d} || return 1
-    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(debian_source) $name main" >"$1/sources.list"
+    echo "${2:-deb} [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(debian_source) $name main" >"$1/sources.list"
     cat >"$1/apt.conf" <<END
 Dir::Etc::SourceList "$1/sources.list";
 Dir::Etc::SourceParts "$1/sources.list.d";
@@ -126,6 +129,36 @@ unpack_go_library() (
     for file in *.deb; do dpkg-deb --extract "$file" "$2" || return 1; done
     dpkg-deb --field "$1"_*.deb Version >"$2/installed"
 )
+
+# Builds the memcached whose replies are the reference. Its source has the Perl tests, which need memcached-debug.
+install_reference_memcached() (
+    local version=1.6.45 scratch suite package
+    local source=$tools/memcached-$version
+    [ ! -e "$source/installed" ] || return 0
+    need autoreconf:autoconf automake:automake pkg-config:pkgconf xz:xz-utils
+    [ -e /usr/include/event.h ] || need no-such-command:libevent-dev
+    scratch=$(mktemp -d) && cd "$scratch" || return 1
+    trap 'rm -rf "$scratch"' EXIT
+    with_suite sid "$scratch" deb-src || return 1
+    package=$(apt-cache "${suite[@]}" showsrc memcached | sed -n "s/^Version: \($version-.*\)/memcached=\1/p" | tail -n 1)
+    [ -n "$package" ] || fail "error: Debian sid no longer has memcached $version; choose a new reference version"
+    say "building memcached $version"
+    apt-get "${suite[@]}" source -qq --download-only --tar-only "$package" && rm -rf "$source" && mkdir -p "$source" &&
+        tar -xf "memcached_$version".orig.tar.* --strip-components=1 -C "$source" && cd "$source" &&
+        autoreconf --install --warnings=none && ./configure --quiet --disable-docs --disable-coverage CFLAGS=-O0 &&
+        make --silent memcached memcached-debug && touch installed
+)
+
+# What only the long tests in tests/python/memcached start.
+install_for_memcached_tests() {
+    need php:php-cli ruby:ruby prove:perl
+    php -m | grep -qx memcached || need no-such-command:php-memcached
+    ruby -e 'require "dalli"' 2>/dev/null || need no-such-command:ruby-dalli
+    compgen -G '/usr/lib/*/sasl2/libplain.so' >/dev/null || need no-such-command:libsasl2-modules
+    # Ruby brings the YAML library that nutcracker needs.
+    [ -x "$tools/debian/usr/sbin/nutcracker" ] || unpack_debian nutcracker || return 1
+    install_reference_memcached
+}
 
 has_go() { from_conda go-nocgo=1.26.3 go version || command -v go >/dev/null; }
 

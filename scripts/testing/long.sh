@@ -14,6 +14,7 @@ memory_tests=(memory/test_memory_limit.py)
 footprint_tests=(memory/test_{{lane,save,restart,buffer}_memory,pages,address_space}.py)
 region_tests=(regions cluster/test_{scaling,zones,copies}.py)
 value_tests=(values)
+memcached_tests=(memcached)
 
 # long_python_tests ARGUMENT...: runs three files at a time, because most tests wait for timers.
 long_python_tests() {
@@ -164,6 +165,12 @@ stage_clients() {
     return $code
 }
 
+# memcached's own tests, and its clients. Some of those have short timeouts, so one test runs at a time.
+stage_memcached() {
+    [ -n "$(debian_source)" ] || { unavailable "memcached's tests come from Debian sid, and this machine has no Debian source" && return; }
+    install_for_memcached_tests && long_python_tests --numprocesses 0 "${memcached_tests[@]}"
+}
+
 # Kills a standalone server with a journal again and again, under load and during rewrites.
 # It also runs the long tests of persistence and migration.
 stage_restarts() {
@@ -175,7 +182,7 @@ stage_restarts() {
 
 stage_features() {
     local others=("${client_tests[@]}" "${restart_tests[@]}" "${memory_tests[@]}" "${footprint_tests[@]}")
-    others+=("${region_tests[@]}" "${value_tests[@]}")
+    others+=("${region_tests[@]}" "${value_tests[@]}" "${memcached_tests[@]}")
     install_redis_py_suite && long_python_tests "${others[@]/#/--ignore=}"
 }
 

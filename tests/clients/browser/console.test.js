@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import fs from 'node:fs/promises'
 import http from 'node:http'
+import net from 'node:net'
 import os from 'node:os'
 import path from 'node:path'
 import { after, before, test } from 'node:test'
@@ -364,6 +365,20 @@ test('the hottest keys are counted when asked for', async () => {
     await page.locator('table[aria-label=network] tr.open', { hasText: 'shop:' }).first().click()
     await page.locator('.value h2', { hasText: 'shop:' }).waitFor()
   }).finally(() => clients.end())
+})
+
+test('the clients view finds a memcached client', async t => {
+  const port = await freePort()
+  const at = await start({ 'memcached-port': port })
+  t.after(() => at.stop())
+  const client = net.connect(port, '127.0.0.1')
+  client.write('get greeting\r\n')
+  await once(client, 'data')
+  await visit(async page => {
+    await page.locator('#views a[href="#clients"]').click()
+    await page.getByLabel('Filter clients').fill('memcached')
+    await page.locator('tr', { hasText: `127.0.0.1:${client.localPort}` }).getByText('memcached').waitFor()
+  }, { at }).finally(() => client.destroy())
 })
 
 test('the classes view shows hit ratios and the health of origins', async t => {

@@ -24,7 +24,7 @@ export async function start (settings = {}) {
     once(readline.createInterface({ input: child.stdout }), 'line'),
     once(child, 'exit').then(([code]) => { throw new Error(`the server ended with ${code}`) })
   ])
-  const [, port, lanes, http] = line.match(/^ready port=(\d+) lane-ports=([\d,]+)(?: http-port=(\d+))?$/)
+  const [, port, lanes, http] = line.match(/^ready port=(\d+) lane-ports=([\d,]+)(?: http-port=(\d+))?(?: memcached-port=\d+)?$/)
   return {
     port: Number(port),
     lanePorts: lanes.split(',').map(Number),

@@ -37,6 +37,7 @@ class Cluster:
 
     With `tls`, an identity from certificates.py, each node also has a TLS port, which is
     `servers[port].tls_port`. With `tls_only` as well, `ports` are the TLS ports.
+    A free `memcached_port` or `memcached_tls_port` is kept too.
     """
 
     def __init__(self, directory, count=3, tls_only=False, **settings):
@@ -60,6 +61,9 @@ class Cluster:
         ports = {"port": 0, "tls_port": port} if self.tls_only else {"port": port}
         if settings.get("tls"):
             ports.setdefault("tls_port", port + 1)
+        for name, offset in (("memcached_port", 2), ("memcached_tls_port", 3)):
+            if settings.get(name) in (0, "auto"):
+                settings[name] = port + offset
         self.servers[port] = Server(binary=binary, **ports | settings).__enter__()
 
     def start_all(self, binary=BINARY):
@@ -75,6 +79,7 @@ class Cluster:
         servers = [self.servers[port] for port in ports]
         listening = [*ports, *(port + 10000 for port in ports)]
         listening += [port for it in servers for port in it.lane_ports]
+        listening += [port for it in servers for port in (it.memcached_port, it.memcached_tls_port) if port]
         for server in servers:
             server.expected_code = -signal.SIGKILL
             server.process.kill()

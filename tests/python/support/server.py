@@ -22,6 +22,7 @@ class Server:
     """Starts with the given settings (underscores for dashes); use it in a `with`.
 
     With `tls`, an identity from certificates.py, it has a TLS port, and no plain port unless `port` is given.
+    As with `port`, a `memcached_port` or `memcached_tls_port` of 0 asks for a free one.
     """
 
     def __init__(self, *arguments, binary=BINARY, environment=None, tls=None, prepare=None, **settings):
@@ -29,6 +30,9 @@ class Server:
             files = {"tls_cert_file": tls.cert, "tls_key_file": tls.key, "tls_ca_cert_file": tls.ca}
             settings = {"tls_port": free_port()} | files | settings
         settings = {"port": 0, "lanes": 2, "maxmemory": "256mb"} | settings
+        settings |= {
+            name: "auto" for name in ("memcached_port", "memcached_tls_port") if settings.get(name) == 0
+        }
         self.command = [binary, *arguments]
         for name, value in settings.items():
             self.command += [f"--{name.replace('_', '-')}", str(value)]
@@ -64,7 +68,8 @@ class Server:
         line = self.process.stdout.readline()
         match = re.fullmatch(
             r"ready port=(\d+) lane-ports=([\d,]*)(?: http-port=(\d+))?"
-            r"(?: tls-port=(\d+) tls-lane-ports=([\d,]+))?(?: unixsocket=.+)?\n",
+            r"(?: tls-port=(\d+) tls-lane-ports=([\d,]+))?"
+            r"(?: memcached-port=(\d+))?(?: memcached-tls-port=(\d+))?(?: unixsocket=.+)?\n",
             line,
         )
         if not match:
@@ -76,6 +81,8 @@ class Server:
         self.tls_port = int(match[4] or 0)
         self.tls_lane_ports = [int(port) for port in (match[5] or "").split(",") if port]
         self.http_port = int(match[3] or 0)
+        self.memcached_port = int(match[6] or 0)
+        self.memcached_tls_port = int(match[7] or 0)
         self.url = f"http://127.0.0.1:{match[3]}"
         return self
 
