@@ -152,6 +152,8 @@ def test_the_manual_names_only_values_that_exist() -> None:
         ("resources.limits.memory=512m", ["resources.limits.memory needs a unit"]),
         ("image.repository=registry.example:5000/ringlane:1.0", ["image.repository", "image.tag"]),
         ("service.port=8379", ["service.port must differ"]),
+        ("service.port=11211,memcached.enabled=true", ["service.port must differ"]),
+        ("settings.memcached-port=11211", ["/settings/memcached-port", "memcached.enabled"]),
         ("auth.usersSecret=a,settings.user.b=on", ["/settings/user", "auth.usersSecret"]),
         ("auth.usersSecret=a,metrics.podMonitor=true", ["/metrics/passwordFrom"]),
         ("auth.usersSecret=a,backup.schedule=@daily", ["/backup/passwordFrom", "/backup/upload"]),
@@ -282,6 +284,25 @@ def test_only_nodes_reach_the_node_port(helm: Helm) -> None:
     assert reachable({"cache-client": "true"}) == reachable(job["metadata"]["labels"]) == of_clients
     assert 16379 in reachable(pod(objects)["metadata"]["labels"])
     assert not reachable(pod(helm.render(release="other"))["metadata"]["labels"])
+
+
+@pytest.mark.parametrize(
+    ("preset", "name"), [("failover", "MEMCACHED_PORT"), ("secure", "MEMCACHED_TLS_PORT")]
+)
+def test_the_memcached_port_is_reachable(helm: Helm, preset: str, name: str) -> None:
+    objects = helm.render(PRESETS[preset], {"memcached": {"enabled": True}})
+    validate(objects)
+    assert [it for it in variables(objects).items() if "MEMCACHED" in it[0]] == [(name, "11211")]
+    assert {"name": "memcached", "containerPort": 11211} in server(objects)["ports"]
+    services = [it["spec"]["ports"] for it in objects if it["kind"] == "Service"]
+    assert [{"name": "memcached", "port": 11211} in ports for ports in services] == [True, True]
+    assert {"protocol": "TCP", "port": 11211} in one(objects, "NetworkPolicy")["spec"]["ingress"][1]["ports"]
+
+
+# With --reuse-values, a release of an earlier chart lacks the value.
+@pytest.mark.parametrize("values", [{}, {"memcached": None}])
+def test_the_memcached_port_is_closed_by_default(helm: Helm, values: Object) -> None:
+    assert not re.search(r"\b11211\b", json.dumps(helm.render(CLUSTER, values)))
 
 
 def test_long_names_fit_and_stay_apart(helm: Helm) -> None:

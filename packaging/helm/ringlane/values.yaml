@@ -94,6 +94,11 @@ sentinel:
   # Whether the Sentinel port, 26379, and the role port, 6380, are open.
   enabled: false
 
+# The port for memcached clients. They must log in like all others; docs/kubernetes.md says what to do if they cannot.
+memcached:
+  # Whether port 11211 is open. With a certificate, it accepts only TLS.
+  enabled: false
+
 # Objects for the Prometheus Operator.
 metrics:
   # Whether a PodMonitor scrapes each pod.

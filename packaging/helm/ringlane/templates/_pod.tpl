@@ -110,6 +110,9 @@ spec:
         - {name: role, containerPort: 6380}
         - {name: sentinel, containerPort: 26379}
         {{- end }}
+        {{- if (.Values.memcached).enabled }}
+        - {name: memcached, containerPort: 11211}
+        {{- end }}
       {{- with $stopDelay }}
       # The Service sends new connections to a deleted pod for a moment.
       lifecycle:

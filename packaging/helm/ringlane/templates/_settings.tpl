@@ -179,6 +179,9 @@ would print a million as 1e+06, which toJson does not.
 - {name: RINGLANE_SENTINEL_PORT, value: "26379"}
 - {name: RINGLANE_ROLE_PORT, value: "6380"}
 {{- end }}
+{{- if (.Values.memcached).enabled }}
+- {name: RINGLANE_MEMCACHED_{{ if include "ringlane.tlsSecret" . }}TLS_{{ end }}PORT, value: "11211"}
+{{- end }}
 {{- if .Values.cold.size }}
 - {name: RINGLANE_COLD_SIZE, value: {{ include "ringlane.coldMebibytes" . }}mb}
 - {name: RINGLANE_COLD_DIR, value: /cold}

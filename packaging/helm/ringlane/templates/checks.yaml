@@ -35,6 +35,8 @@
 {{- $port := int .Values.service.port }}
 {{- if or (eq $port 8379) (and .Values.sentinel.enabled (eq $port 26379)) }}
 {{- fail "service.port must differ from the Service's other ports, which are 8379 for HTTP and 26379 for Sentinel" }}
+{{- else if and (.Values.memcached).enabled (eq $port 11211) }}
+{{- fail "service.port must differ from 11211, which memcached.enabled uses" }}
 {{- end }}
 
 {{- if regexMatch "[mbB]$" (toString ((.Values.resources).limits).memory) }}

@@ -15,4 +15,7 @@ spec:
   ports:
     - {name: redis, port: 6379}
     - {name: node, port: 16379}
+    {{- if (.Values.memcached).enabled }}
+    - {name: memcached, port: 11211}
+    {{- end }}
 {{- end }}

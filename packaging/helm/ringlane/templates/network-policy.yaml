@@ -25,6 +25,9 @@ spec:
         - {protocol: TCP, port: 6380}
         - {protocol: TCP, port: 26379}
         {{- end }}
+        {{- if (.Values.memcached).enabled }}
+        - {protocol: TCP, port: 11211}
+        {{- end }}
       {{- with .Values.networkPolicy.clients }}
       from:
         {{- toYaml . | nindent 8 }}

@@ -37,3 +37,7 @@ spec:
     - name: sentinel
       port: 26379
     {{- end }}
+    {{- if (.Values.memcached).enabled }}
+    - name: memcached
+      port: 11211
+    {{- end }}
