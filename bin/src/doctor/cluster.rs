@@ -10,7 +10,7 @@ use super::survey::{Node, Survey};
 use crate::cluster::report;
 
 /// If these differ between nodes, the cluster behaves differently after a failover, or depending on the node.
-const SAME_ON_ALL_NODES: [&str; 15] = [
+const SAME_ON_ALL_NODES: [&str; 17] = [
     "maxmemory-policy",
     "evict-on-shutdown",
     "appendonly",
@@ -26,6 +26,8 @@ const SAME_ON_ALL_NODES: [&str; 15] = [
     "node-tls",
     "tls-auth-clients",
     "timeout",
+    "memcached-class",
+    "memcached-item-max",
 ];
 
 pub fn check(survey: &Survey, findings: &mut Findings) {

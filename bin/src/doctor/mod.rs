@@ -7,10 +7,12 @@
 //! | `node.rs` | checks one node |
 //! | `cluster.rs` | checks the status, and compares the nodes |
 //! | `queues.rs` | finds job queues, and checks that they are safe |
+//! | `memcached.rs` | checks the class of the memcached ports |
 //! | `findings.rs` | collects the findings, and formats them |
 
 mod cluster;
 mod findings;
+mod memcached;
 mod node;
 mod queues;
 mod survey;
@@ -82,6 +84,7 @@ fn examine(locator: &Locator, settings: &Settings) -> Result<Findings, String> {
         node::check(node, &mut findings);
     }
     queues::check(&survey, &mut session, &mut findings);
+    memcached::check(&survey, &mut session, &mut findings);
     Ok(findings)
 }
 

@@ -170,6 +170,7 @@ fn passwords(node: &Node) -> impl Iterator<Item = Finding> {
     // Protected mode refuses other hosts as long as `default` has no password.
     let is_protected = node.setting("protected-mode") == "yes" && open.contains(&"default");
     let wants_certificates = node.setting("port") == "0"
+        && !node.has_port("memcached-port")
         && node.setting("tls-port") != "0"
         && node.setting("tls-auth-clients") == "yes";
     let is_exposed = listens_widely && !is_protected && !wants_certificates;

@@ -68,6 +68,13 @@ pub fn check(survey: &Survey, session: &mut Session<'_>, findings: &mut Findings
                 format!("{evidence}, but there is no journal, so jobs are lost if {lost}.");
             findings.add(Some(&node.name), finding(Warning, problem, "Set appendonly yes."));
         }
+        if node.serves_memcached() && node.setting("memcached-class").is_empty() {
+            let problem = format!(
+                "{evidence}, and a memcached client's flush_all deletes the jobs in database 0."
+            );
+            let remedy = "Set memcached-class (docs/memcached.md).";
+            findings.add(Some(&node.name), finding(Warning, problem, remedy));
+        }
         let is_single = node.is_in_cluster() && node.setting("layout") == "single";
         if is_single && node.setting("cluster-close-when-down") == "no" {
             let problem = format!(

@@ -83,6 +83,15 @@ impl Node {
         self.config.contains_key(name)
     }
 
+    /// Whether the port that this setting names is enabled.
+    pub fn has_port(&self, name: &str) -> bool {
+        !matches!(self.setting(name), "" | "0")
+    }
+
+    pub fn serves_memcached(&self) -> bool {
+        self.has_port("memcached-port") || self.has_port("memcached-tls-port")
+    }
+
     pub fn is_in_cluster(&self) -> bool {
         !self.setting("join").is_empty() || self.info.number("cluster_nodes") > 1.0
     }

@@ -114,6 +114,29 @@ def test_users_without_a_password(settings, expected):
         assert verdicts("-p", server.port, "--requirepass", settings.get("requirepass", "")) == expected
 
 
+def test_the_memcached_port_needs_an_existing_class_beside_queues():
+    def severities():
+        return [it["severity"] for it in findings(*at(server.port)) if "memcached" in it["problem"]]
+
+    with Server(requirepass=PASSWORD, memcached_port=0) as server, connect(server.port) as client:
+        assert severities() == []
+        client.brpop("celery", 0.01)
+        assert severities() == ["warning"]
+        client.config_set("memcached-class", "items")
+        assert severities() == ["serious"]
+        client.execute_command("CLASS SET items mc:")
+        assert severities() == []
+
+
+@pytest.mark.parametrize(
+    ("port", "who"), [("memcached_port", "any process"), ("memcached_tls_port", "certificate")]
+)
+def test_a_plain_memcached_port_asks_for_no_certificate(identity, port, who):
+    with Server(tls=identity, **{port: 0}) as server:
+        [finding] = findings("-p", server.tls_port, *identity.cli_arguments())
+    assert who in finding["problem"]
+
+
 def in_namespaces(script, *arguments):
     """Runs a script with a network and mounts of its own."""
     command = ["unshare", "--map-root-user", "--net", "--mount", "--pid", "--fork"]
