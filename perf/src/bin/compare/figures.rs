@@ -97,6 +97,22 @@ impl Figure {
         Self("GET from memory, against Ringlane without `cold-size`, CPU ns", AtMost(1.1));
 }
 
+/// The figures of `--memcached`.
+impl Figure {
+    pub const ITEM_MEMORY: Self =
+        Self("an item with an expiry and flags, bytes beyond key and value", AtMost(0.7));
+    pub const ITEM_GET: Self = Self("get, no pipeline, CPU ns", AtMost(0.8));
+    pub const ITEM_SET: Self = Self("set, no pipeline, CPU ns", AtMost(0.8));
+    pub const ITEM_GET_PIPELINE: Self = Self("get, 16 deep, CPU ns", AtMost(0.7));
+    pub const ITEM_SET_PIPELINE: Self = Self("set, 16 deep, CPU ns", AtMost(0.7));
+    pub const ITEM_GET_MANY: Self = Self("get of 100 keys, CPU ns", AtMost(1.0));
+    pub const LIGHT_LOAD: [Self; 3] = [
+        Self("eight lanes or threads at light load, CPU ns", Goal::None),
+        Self("eight lanes or threads at light load, p50 in µs", Goal::None),
+        Self("eight lanes or threads at light load, p99 in µs", Goal::None),
+    ];
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Baseline,

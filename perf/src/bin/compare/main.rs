@@ -6,6 +6,7 @@ mod delay;
 mod features;
 mod figures;
 mod latency;
+mod memcached;
 mod persistence;
 mod ratios;
 mod regions;
@@ -108,6 +109,12 @@ struct Options {
         "before", "operations",
     ])]
     latency: bool,
+    /// Compare Ringlane's memcached port with memcached [default: 3 rounds, 1.5 seconds, 1000000 keys]
+    #[arg(long, conflicts_with_all = [
+        "scenario", "commands", "starts", "replicated", "caching", "persistence", "security", "regions", "capacity",
+        "plotted", "before", "operations", "reads", "distribution",
+    ])]
+    memcached: bool,
     /// The numbers of lanes and I/O threads of --scaling, or of lanes of --latency
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS", requires = "plotted")]
     #[arg(default_value_if("latency", "true", "1,8"))]
@@ -128,7 +135,7 @@ struct Options {
     part: Vec<security::Part>,
     /// Rounds for each start of the servers
     #[arg(long, default_value_t = 5, default_value_if("persistence", "true", "1"))]
-    #[arg(default_value_if("scaling", "true", "3"))]
+    #[arg(default_value_if("scaling", "true", "3"), default_value_if("memcached", "true", "3"))]
     rounds: usize,
     /// Start the servers this many times, alternating their order, because results differ between starts of one program
     #[arg(long, default_value_t = 1)]
@@ -137,6 +144,7 @@ struct Options {
     #[arg(long, default_value_t = 4.0, conflicts_with = "operations")]
     #[arg(default_value_if("security", "true", "0.5"), default_value_if("capacity", "true", "1"))]
     #[arg(default_value_if("scaling", "true", "2"), default_value_if("latency", "true", "1"))]
+    #[arg(default_value_if("memcached", "true", "1.5"))]
     seconds: f64,
     /// Operations to measure, instead of seconds
     #[arg(long)]
@@ -146,7 +154,8 @@ struct Options {
     #[arg(
         default_value_if("security", "true", "500000"),
         default_value_if("scaling", "true", "500000"),
-        default_value_if("latency", "true", "100000")
+        default_value_if("latency", "true", "100000"),
+        default_value_if("memcached", "true", "1000000")
     )]
     keys: u64,
     #[command(flatten)]
@@ -295,6 +304,9 @@ fn run() -> Result<()> {
     }
     if options.capacity {
         return capacity::run(&Comparison::new(&options, &server_cores, &load_cores)?);
+    }
+    if options.memcached {
+        return memcached::run(&Comparison::new(&options, &server_cores, &load_cores)?);
     }
     if options.persistence {
         return persistence::run(&options, &server_cores, &load_cores);
