@@ -264,8 +264,12 @@ fn announce(server: &Server, http: &Http, settings: &Settings) {
     let tls = server.tls_addresses().first().map_or(String::new(), |address| {
         format!(" tls-port={} tls-lane-ports={}", address.port(), list(server.tls_lane_ports()))
     });
+    let field = |name, port: Option<u16>| port.map_or(String::new(), |it| format!(" {name}={it}"));
+    let [plain_port, tls_port] = server.memcached_ports();
+    let memcached = field("memcached-port", plain_port) + &field("memcached-tls-port", tls_port);
     let socket = socket.map_or(String::new(), |path| format!(" unixsocket={path}"));
-    let _ = writeln!(output, "ready port={port} lane-ports={lane_ports}{http}{tls}{socket}")
-        .and_then(|()| output.flush());
+    let _ =
+        writeln!(output, "ready port={port} lane-ports={lane_ports}{http}{tls}{memcached}{socket}")
+            .and_then(|()| output.flush());
     systemd::notify(&format!("READY=1\nSTATUS=serving on {addresses}"));
 }

@@ -8,7 +8,7 @@ use ringlane_client::{Connection, Error, Pipeline, accepted, bytes, elements, nu
 use ringlane_resp::{Value, write_command};
 use ringlane_store::OUTBOX_PREFIX;
 
-use super::metadata::{Support, restore_options, sliding};
+use super::metadata::{Support, flags, restore_options, sliding};
 use super::sizes;
 
 /// A chunk ends with the key that makes it this large. The source is asked for about as much at a time.
@@ -145,6 +145,9 @@ impl Dumper {
         };
         let mut requests = Vec::new();
         for key in keys {
+            if self.support == Support::Yes {
+                write_command(&mut requests, &[b"META", key]);
+            }
             write_command(&mut requests, &[expiry, key]);
             write_command(&mut requests, &[b"DUMP", key]);
             if self.support == Support::Yes {
@@ -157,10 +160,15 @@ impl Dumper {
     /// Reads the replies about the next key.
     fn receive(&mut self) -> Result<Option<Content>, Error> {
         let mut next = || self.connection.read().and_then(accepted);
+        let flags_before = if self.support == Support::Yes { flags(&next()?) } else { 0 };
         let (expiry_ms, payload) = (restored_ttl(number(next()?)?), next()?);
         let meta = if self.support == Support::Yes { next()? } else { Value::Array(Vec::new()) };
         let exists = payload != Value::Null && !matches!(meta, Value::Null | Value::NullArray);
         let Some(expiry_ms) = expiry_ms.filter(|_| exists) else { return Ok(None) };
+        if flags(&meta) != flags_before {
+            // The key was replaced while it was read, and a value with the flags of another is worse than a miss.
+            return Ok(None);
+        }
         let metadata = restore_options(meta, expiry_ms > 0)?;
         Ok(Some(Content { expiry_ms, clock: self.clock, payload: bytes(payload)?, metadata }))
     }

@@ -1,4 +1,4 @@
-//! This module carries a key's tags, sliding expiry and versioning from one Ringlane to another. DUMP has Redis's
+//! This module carries a key's tags, flags, sliding expiry and versioning from one Ringlane to another. DUMP has Redis's
 //! format, which has no room for them, so they are read with META and written as options of RESTORE.
 
 use ringlane_client::{Connection, Error, bytes, elements, number};
@@ -37,6 +37,7 @@ impl Support {
 /// Converts a reply of META to options of RESTORE. `expires` says whether the key will be restored with a TTL.
 pub fn restore_options(meta: Value, expires: bool) -> Result<Vec<Vec<u8>>, Error> {
     let (mut sliding_ms, mut is_versioned, mut tags) = (0_i64, false, Vec::new());
+    let flags = flags(&meta);
     let mut fields = elements(meta)?.into_iter();
     while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
         if matches!(value, Value::Null | Value::NullArray) {
@@ -51,7 +52,17 @@ pub fn restore_options(meta: Value, expires: bool) -> Result<Vec<Vec<u8>>, Error
     }
     // The target assigns its own classes.
     tags.retain(|tag| !tag.starts_with(b"class:"));
-    Ok(options(if expires { sliding_ms } else { 0 }, is_versioned, tags))
+    Ok(options(if expires { sliding_ms } else { 0 }, is_versioned, flags, tags))
+}
+
+/// Finds the flags in a reply of META, which leaves out flags of 0.
+pub fn flags(meta: &Value) -> u32 {
+    let Value::Array(fields) = meta else { return 0 };
+    let found = fields.chunks(2).find_map(|field| match field {
+        [Value::Bulk(name), Value::Integer(flags)] if name[..] == *b"flags" => Some(*flags),
+        _ => None,
+    });
+    found.and_then(|flags| flags.try_into().ok()).unwrap_or(0)
 }
 
 /// A sliding expiry.
@@ -86,17 +97,21 @@ pub fn options_of(metadata: &Metadata, expires: bool) -> Vec<Vec<u8>> {
     options(
         sliding_ms.into(),
         metadata.stamp.is_some(),
+        metadata.attributes.flags,
         metadata.tags().map(<[u8]>::to_vec).collect(),
     )
 }
 
-fn options(sliding_ms: i64, is_versioned: bool, tags: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+fn options(sliding_ms: i64, is_versioned: bool, flags: u32, tags: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let mut options: Vec<Vec<u8>> = Vec::new();
     if sliding_ms > 0 {
         options.extend(["SLIDING".into(), sliding_ms.to_string().into()]);
     }
     if is_versioned {
         options.push("VERSIONED".into());
+    }
+    if flags != 0 {
+        options.extend(["FLAGS".into(), flags.to_string().into()]);
     }
     if !tags.is_empty() {
         options.extend(["TAGS".into(), tags.len().to_string().into()]);

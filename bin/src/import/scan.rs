@@ -270,7 +270,7 @@ impl Tally {
         for (count, what) in [
             (
                 self.stripped,
-                "lost their tags, sliding expiry or version because the target does not support them",
+                "lost their tags, flags, sliding expiry or version because the target does not support them",
             ),
             (self.kept, "already existed and were kept"),
             (self.gone, "disappeared before they could be read"),

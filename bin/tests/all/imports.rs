@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 45] = [
+const ALLOWED: [(&str, &[&str]); 46] = [
     ("engine/base", &[]),
     ("engine/values", &["base"]),
     ("engine/entries", &["base", "values"]),
@@ -24,6 +24,7 @@ const ALLOWED: [(&str, &[&str]); 45] = [
     ("net/files", &[]),
     ("net/disk", &["base", "files", "store", "command", "journal"]),
     ("net/resp", &[]),
+    ("net/memcached", &[]),
     ("net/client", &["resp", "tls"]),
     ("net/settings", &["base", "files", "store", "access", "tls"]),
     (
@@ -49,6 +50,7 @@ const ALLOWED: [(&str, &[&str]); 45] = [
             "pubsub",
             "tracking",
             "memory",
+            "memcached",
             "persistence",
             "resp",
             "settings",
@@ -69,6 +71,7 @@ const ALLOWED: [(&str, &[&str]); 45] = [
             "resp",
             "script",
             "settings",
+            "memcached",
             "store",
         ],
     ),

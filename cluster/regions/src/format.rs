@@ -9,8 +9,8 @@
 
 use ringlane_base::wire::{Malformed, Reader, Wire, choices, fields};
 use ringlane_base::{Millis, Shard, ShardSet};
-use ringlane_store::Stamp;
 use ringlane_store::regions::{Allowance, Dot, STATE_BYTES_MAX, VersionVector};
+use ringlane_store::{Stamp, Store};
 
 use crate::description::Description;
 use crate::output::SessionId;
@@ -20,6 +20,8 @@ pub const PLAIN_VERSION: u8 = 1;
 pub const COMPRESSED_VERSION: u8 = 2;
 /// The version of the first request of a receiver that can also read listings.
 pub const LISTING_VERSION: u8 = 3;
+/// The version of the first request of a receiver that can also read values with flags.
+pub const FLAGS_VERSION: u8 = 4;
 /// The longest request. A longer request or answer, also after decompression, restarts the session.
 pub const REQUEST_BYTES_MAX: usize = 128 << 10;
 /// An answer has one slice of states, of which the last may have any size.
@@ -210,9 +212,18 @@ pub fn decode<'a, H: Wire<'a>>(
 ) -> Result<(H, Reader<'a>), Malformed> {
     let mut reader = Reader::new(payload);
     match u8::read(&mut reader)? {
-        PLAIN_VERSION..=LISTING_VERSION if payload.len() > bytes_max => Err(Malformed::TooLong),
-        PLAIN_VERSION..=LISTING_VERSION => Ok((H::read(&mut reader)?, reader)),
+        PLAIN_VERSION..=FLAGS_VERSION if payload.len() > bytes_max => Err(Malformed::TooLong),
+        PLAIN_VERSION..=FLAGS_VERSION => Ok((H::read(&mut reader)?, reader)),
         other => Err(Malformed::OtherFormatVersion(other)),
+    }
+}
+
+/// The newest version whose contents all replicas of this store can read.
+pub fn newest_version(store: &Store) -> u8 {
+    match (store.summarizes(), store.accepts_flags()) {
+        (false, _) => COMPRESSED_VERSION,
+        (true, false) => LISTING_VERSION,
+        (true, true) => FLAGS_VERSION,
     }
 }
 

@@ -12,6 +12,7 @@ use crate::compression::Codec;
 use crate::description::{Description, Identity};
 use crate::failure::Failure;
 use crate::forgetting::{Forgetting, Reports};
+use crate::format::{FLAGS_VERSION, newest_version};
 use crate::output::{Output, Outputs, SessionId};
 use crate::receiver::Link;
 use crate::sender::Sender;
@@ -40,8 +41,8 @@ pub struct Regions<T> {
     /// The classes from which the description was made.
     classes: Classes,
     description: Description,
-    /// `Store::summarizes`, which decides the format of the sessions.
-    summarizes: bool,
+    /// The format version that the sessions have asked for.
+    version: u8,
     primaries: ShardSet,
     paused: ShardSet,
     sender: Sender<T>,
@@ -66,7 +67,7 @@ impl<T> Regions<T> {
             identity: Identity::default(),
             classes: Classes::default(),
             description: Description::default(),
-            summarizes: true,
+            version: FLAGS_VERSION,
             primaries: ShardSet::default(),
             paused: ShardSet::default(),
             sender: Sender::new(random.u64(..)),
@@ -190,7 +191,7 @@ impl<T> Regions<T> {
     /// Does one slice of work, which may write to the store.
     pub fn step(&mut self, store: &mut Store, now: Now) {
         self.refresh_description(store);
-        if mem::replace(&mut self.summarizes, store.summarizes()) != self.summarizes {
+        if mem::replace(&mut self.version, newest_version(store)) != self.version {
             self.links.iter_mut().for_each(|link| link.restart(&mut self.outputs));
         }
         if !self.primaries.is_empty() && store.take_refill_request() {

@@ -35,6 +35,7 @@ mod hyperloglog;
 pub mod keys;
 mod list;
 pub mod lookups;
+mod memcached;
 pub mod script;
 mod set;
 mod sorted;

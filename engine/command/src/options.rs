@@ -162,7 +162,12 @@ impl<'a> SetOptions<'a> {
             ));
         }
         let sliding_ms = self.is_sliding.then(|| self.sliding_ms()).transpose()?;
-        Ok(Some(Annotations { tags: self.tags.unwrap_or_default(), sliding_ms, is_versioned }))
+        Ok(Some(Annotations {
+            tags: self.tags.unwrap_or_default(),
+            sliding_ms,
+            is_versioned,
+            flags: None,
+        }))
     }
 
     fn sliding_ms(&self) -> Result<u32, CommandError> {

@@ -77,6 +77,7 @@ pub struct Entries {
     /// Some key has had a class, or has been an outbox.
     pub(crate) has_had_classes: bool,
     pub(crate) has_had_sliding: bool,
+    pub(crate) has_had_flags: bool,
     /// The number of cold entries in each slot. It is empty without a cold file.
     pub(crate) cold_counts: Vec<u32>,
 }
@@ -138,6 +139,7 @@ impl Entries {
             spared: 0,
             has_had_classes: false,
             has_had_sliding: false,
+            has_had_flags: false,
             cold_counts: Vec::new(),
 
             slab,

@@ -82,9 +82,11 @@ pub struct Incarnation(pub u32);
 
 /// This bit beside the marks says that an incarnation follows, both in an entry and in encoded attributes.
 pub(crate) const HAS_INCARNATION: u8 = 1 << 5;
+/// This bit says the same of flags. Version 0.2.0 refuses attributes that have it.
+pub(crate) const HAS_FLAGS: u8 = 1 << 6;
 
 bitflags! {
-    /// The two lowest bits and `HAS_INCARNATION` belong to the layout of an entry, and the two highest are free.
+    /// The two lowest bits, `HAS_INCARNATION` and `HAS_FLAGS` belong to the layout of an entry, and the highest is free.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Marks: u8 {
         /// The key is never evicted.
@@ -107,25 +109,42 @@ pub struct Attributes {
     pub sliding_ms: Option<u32>,
     /// The incarnation that wrote the value, if that is copied between regions.
     pub incarnation: Option<Incarnation>,
+    /// The number with which a memcached client notes how it has encoded the value. Flags of 0 take no room.
+    pub flags: u32,
+}
+
+impl Attributes {
+    /// The marks, and the bits that announce an incarnation and flags.
+    #[inline]
+    pub(crate) fn bits(&self) -> u8 {
+        self.marks.bits()
+            | self.incarnation.map_or(0, |_| HAS_INCARNATION)
+            | if self.flags == 0 { 0 } else { HAS_FLAGS }
+    }
 }
 
 impl Wire<'_> for Attributes {
     fn write(&self, out: &mut Vec<u8>) {
-        out.push(self.marks.bits() | self.incarnation.map_or(0, |_| HAS_INCARNATION));
+        out.push(self.bits());
         self.created.write(out);
         self.sliding_ms.write(out);
         if let Some(incarnation) = self.incarnation {
             incarnation.write(out);
+        }
+        if self.flags != 0 {
+            self.flags.write(out);
         }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         let bits = u8::read(from)?;
         Ok(Self {
-            marks: Marks::from_bits(bits & !HAS_INCARNATION).ok_or(Malformed::Meaningless)?,
+            marks: Marks::from_bits(bits & !(HAS_INCARNATION | HAS_FLAGS))
+                .ok_or(Malformed::Meaningless)?,
             created: Wire::read(from)?,
             sliding_ms: Wire::read(from)?,
             incarnation: (bits & HAS_INCARNATION != 0).then(|| Wire::read(from)).transpose()?,
+            flags: if bits & HAS_FLAGS == 0 { 0 } else { Wire::read(from)? },
         })
     }
 }
@@ -173,6 +192,17 @@ pub struct Annotations<'a> {
     pub tags: &'a [&'a [u8]],
     pub sliding_ms: Option<u32>,
     pub is_versioned: bool,
+    /// The key gets these flags. Otherwise it keeps its own only if the write keeps its expiry.
+    pub flags: Option<u32>,
+}
+
+impl Annotations<'_> {
+    /// The same for a write that replaces the value. The old flags describe the old value, so they never stay.
+    #[must_use]
+    #[inline]
+    pub fn for_new_value(self) -> Self {
+        Self { flags: self.flags.or(Some(0)), ..self }
+    }
 }
 
 /// Where the metadata of a written key comes from.
@@ -191,8 +221,12 @@ pub enum Intent<'a> {
 }
 
 impl Intent<'_> {
-    pub const PLAIN: Self =
-        Self::Annotated(Annotations { tags: &[], sliding_ms: None, is_versioned: false });
+    pub const PLAIN: Self = Self::Annotated(Annotations {
+        tags: &[],
+        sliding_ms: None,
+        is_versioned: false,
+        flags: None,
+    });
 }
 
 /// Identifies one write in a shard. Of two writes of a key, the one with the greater dot wins.

@@ -30,6 +30,8 @@ pub struct WritePolicy {
     pub(crate) region_addresses: Option<Arc<[(String, String)]>>,
     /// Every write gets a stamp.
     pub(crate) keeps_updated: bool,
+    /// Some node of the cluster may be unable to read flags.
+    pub(crate) refuses_flags: bool,
 
     /// The names and paths of the HTTP origins.
     pub(crate) url_paths: Option<Arc<[(String, UrlPath)]>>,
@@ -81,6 +83,22 @@ impl Entries {
 
     pub fn keeps_updated(&self) -> bool {
         self.policy.keeps_updated
+    }
+
+    pub fn set_accepts_flags(&mut self, accepts: bool) {
+        self.policy.refuses_flags = !accepts;
+    }
+
+    /// Whether a key may get flags, which a cluster allows from protocol 5 on.
+    #[inline]
+    pub fn accepts_flags(&self) -> bool {
+        !self.policy.refuses_flags
+    }
+
+    /// Whether any key of this store has had flags.
+    #[inline]
+    pub fn has_had_flags(&self) -> bool {
+        self.has_had_flags
     }
 
     pub fn set_node_name(&mut self, name: &str) {

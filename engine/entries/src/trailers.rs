@@ -47,6 +47,7 @@ impl Entries {
 
         self.tags.free_unused(2 * split_tags(tags).count());
         self.has_had_sliding |= attributes.sliding_ms.is_some();
+        self.has_had_flags |= attributes.flags != 0;
         self.has_had_classes |= attributes.marks.contains(Marks::KEPT);
         let records = split_tags(tags)
             .map(|name| self.tags.resolve(name, Shard::of(slot), &self.policy.classes));
@@ -173,6 +174,10 @@ impl Entries {
                 trailer,
                 self.tags.resolve_as(is_unversioned, name, Shard::of(key.slot), classes),
             );
+        }
+        if let Some(flags) = annotations.flags {
+            trailer.attributes.flags = flags;
+            self.has_had_flags |= flags != 0;
         }
         if annotations.sliding_ms.is_some() {
             (trailer.attributes.sliding_ms, self.has_had_sliding) = (annotations.sliding_ms, true);

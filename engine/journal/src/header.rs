@@ -8,8 +8,8 @@ use crate::Cause;
 pub const FILE_HEADER_BYTES: usize = 55;
 
 pub const SIGNATURE: &[u8] = b"RLJOURNL";
-/// Version 2 adds compressed frames.
-const VERSION: u8 = 2;
+/// Version 2 adds compressed frames, and version 3 the flags of keys.
+const VERSION: u8 = 3;
 
 /// A random number that tells a file's frames from whatever the disk held before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -101,6 +101,8 @@ pub struct CopiedValue<'a> {
     pub sliding_ms: Option<u32>,
     /// The tags other than that of the class, separated by commas.
     pub tags: &'a [u8],
+    /// `Content` encodes them, because they decide its tag.
+    pub flags: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +123,32 @@ impl Data<'_> {
     }
 }
 
-choices! { @implement [] Content<'a> { 0 Tombstone 1 Value(value) 2 Counter(bytes) } }
+impl<'a> Wire<'a> for Content<'a> {
+    #[inline]
+    fn write(&self, out: &mut Vec<u8>) {
+        match *self {
+            Self::Tombstone => out.push(0),
+            Self::Value(value) if value.flags == 0 => (1_u8, value).write(out),
+            Self::Counter(bytes) => (2_u8, bytes).write(out),
+            Self::Value(value) => (3_u8, (value.flags, value)).write(out),
+        }
+    }
+
+    #[inline]
+    fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
+        match u8::read(from)? {
+            0 => Ok(Self::Tombstone),
+            1 => Wire::read(from).map(Self::Value),
+            2 => Wire::read(from).map(Self::Counter),
+            3 => {
+                let (flags, value) = Wire::read(from)?;
+                Ok(Self::Value(CopiedValue { flags, ..value }))
+            }
+            _ => Err(Malformed::Meaningless),
+        }
+    }
+}
+
 choices! { @implement [] Data<'a> { 0 Text(text) 1 Integer(integer) 2 Collection(type_name, changes) } }
 
 impl<'a> Wire<'a> for State<'a> {
@@ -160,6 +187,7 @@ impl<'a> Wire<'a> for CopiedValue<'a> {
             expiry: Wire::read(from)?,
             sliding_ms: Wire::read(from)?,
             tags: Wire::read(from)?,
+            flags: 0,
         })
     }
 }

@@ -46,6 +46,7 @@ pub use loading::adapter::Unloadable;
 pub use loading::shards::{DatabaseChange, ShardWalk};
 pub use loading::shedding::{LoadPressure, Shedding};
 pub use loading::spilling::Spilling;
+pub use operations::items::Item;
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;

@@ -58,6 +58,19 @@ impl Store {
         self.find_live(key).map(|found| self.metadata_of(self.entry(found)))
     }
 
+    /// The key's flags, or 0 if there is no such key.
+    #[inline]
+    pub fn flags(&mut self, key: &Key<'_>) -> u32 {
+        if !self.has_had_flags() {
+            return 0;
+        }
+        self.find_live(key).map_or(0, |found| self.entry(found).extras().flags())
+    }
+
+    pub fn set_accepts_flags(&mut self, accepts: bool) {
+        self.entries.set_accepts_flags(accepts);
+    }
+
     /// Gives an entry this expiry and trailer. This evicts nothing and records no effect.
     pub(crate) fn rewrite(
         &mut self,
@@ -77,7 +90,7 @@ impl Store {
         }
     }
 
-    /// Adds tags, a sliding span or a first stamp to a key of any type. Returns how many tags are new.
+    /// Adds tags, flags, a sliding span or a first stamp to a key of any type. Returns how many tags are new.
     pub fn annotate(&mut self, key: &Key<'_>, annotations: Annotations<'_>) -> usize {
         let Some(found) = self.find_live(key) else { return 0 };
         let (expiry, before) = (self.entry(found).expiry(), self.entry(found).trailer());

@@ -24,11 +24,18 @@ pub enum PortKind {
     Lane,
 }
 
+/// How a port that accepts any key differs from the main port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpecialPort {
+    Role,
+    Memcached,
+}
+
 /// A listening socket. All lanes share those of the main port.
 #[derive(Clone)]
 pub struct Listener {
     pub port_kind: PortKind,
-    pub is_role_port: bool,
+    pub special: Option<SpecialPort>,
     pub socket: Arc<Socket>,
     pub address: Address,
     /// The file of a Unix socket.
@@ -73,7 +80,7 @@ impl Listener {
         let address = socket.local_addr()?.as_socket().expect("bound to an IP address");
         Ok(Self {
             port_kind,
-            is_role_port: false,
+            special: None,
             socket: Arc::new(socket),
             address: address.into(),
             file: None,
@@ -113,7 +120,7 @@ impl Listener {
         let file = Some(Arc::new(file));
         Ok(Self {
             port_kind: PortKind::Main,
-            is_role_port: false,
+            special: None,
             socket: Arc::new(socket),
             address,
             file,

@@ -5,6 +5,8 @@
 //! receive buffer ─▶ Tls::decrypt ─▶ input
 //! output ─▶ Tls::encrypt ─▶ records ─▶ one or more sends ─▶ on_sent reports the output as sent
 //! ```
+//!
+//! The output of a memcached client also differs from the bytes that are sent, so it takes the same path even without TLS.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
@@ -22,6 +24,7 @@ pub struct Socket {
     /// The descriptor by which the ring is told of it.
     raw: RawFd,
     tls: Option<Box<Tls>>,
+    speaks_memcached: bool,
 }
 
 /// The TLS state of one connection.
@@ -38,6 +41,8 @@ enum Cipher {
     Client(ringlane_tls::Cipher),
     /// Nodes send no `close_notify`, because they discard an incomplete frame or command anyway.
     Node(Box<dyn interface::Cipher>),
+    /// The bytes stay as they are.
+    Null,
 }
 
 impl<T: Into<OwnedFd>> From<T> for Socket {
@@ -57,7 +62,7 @@ impl Socket {
     }
 
     pub(crate) fn of_channel(raw: RawFd) -> Self {
-        Self { descriptor: None, raw, tls: None }
+        Self { descriptor: None, raw, tls: None, speaks_memcached: false }
     }
 
     #[inline]
@@ -66,13 +71,32 @@ impl Socket {
     }
 
     fn new(descriptor: OwnedFd, cipher: Option<Cipher>) -> Self {
-        let tls =
-            |cipher| Box::new(Tls { cipher, records: Vec::new(), sent: 0, plaintext_bytes: 0 });
-        Self { raw: descriptor.as_raw_fd(), descriptor: Some(descriptor), tls: cipher.map(tls) }
+        Self {
+            raw: descriptor.as_raw_fd(),
+            descriptor: Some(descriptor),
+            tls: cipher.map(Tls::new).map(Box::new),
+            speaks_memcached: false,
+        }
+    }
+
+    /// Marks a client of a memcached port, before anything is sent to it.
+    pub fn expect_memcached(&mut self) {
+        self.speaks_memcached = true;
+        self.tls.get_or_insert_with(|| Box::new(Tls::new(Cipher::Null)));
+    }
+
+    pub fn speaks_memcached(&self) -> bool {
+        self.speaks_memcached
     }
 
     #[inline]
     pub fn is_encrypted(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| !matches!(tls.cipher, Cipher::Null))
+    }
+
+    /// Whether the bytes on the socket are encrypted or translated.
+    #[inline]
+    pub fn is_encoded(&self) -> bool {
         self.tls.is_some()
     }
 
@@ -174,6 +198,10 @@ impl AsRawFd for Socket {
 }
 
 impl Tls {
+    fn new(cipher: Cipher) -> Self {
+        Self { cipher, records: Vec::new(), sent: 0, plaintext_bytes: 0 }
+    }
+
     /// Appends the plaintext of all records that are complete. Returns whether the peer has sent `close_notify`.
     ///
     /// # Errors
@@ -182,6 +210,10 @@ impl Tls {
         match &mut self.cipher {
             Cipher::Client(cipher) => Ok(cipher.decrypt(received, plaintext)? == Peer::Closed),
             Cipher::Node(cipher) => cipher.decrypt(received, plaintext).map(|()| false),
+            Cipher::Null => {
+                plaintext.extend_from_slice(received);
+                Ok(false)
+            }
         }
     }
 
@@ -199,6 +231,10 @@ impl Tls {
         let result = match &mut self.cipher {
             Cipher::Client(cipher) => cipher.encrypt(output, &mut self.records),
             Cipher::Node(cipher) => cipher.encrypt(output, &mut self.records),
+            Cipher::Null => {
+                self.records.extend_from_slice(output);
+                Ok(())
+            }
         };
         if result.is_err() {
             self.records.clear();
@@ -206,10 +242,19 @@ impl Tls {
         !self.records.is_empty()
     }
 
+    /// Encrypts the translation of so many bytes of output, which may be empty. The result is that of `encrypt`.
+    #[must_use]
+    pub fn encrypt_translated(&mut self, translated: &[u8], output_bytes: usize) -> bool {
+        let is_fine = translated.is_empty() || self.encrypt(translated);
+        self.plaintext_bytes = output_bytes;
+        is_fine
+    }
+
     fn memory_bytes(&self) -> usize {
         let cipher = match &self.cipher {
             Cipher::Client(cipher) => cipher.memory_bytes(),
             Cipher::Node(cipher) => cipher.memory_bytes(),
+            Cipher::Null => 0,
         };
         cipher + self.records.capacity()
     }

@@ -1,12 +1,12 @@
-//! This module opens the main port, the role port and the lane ports, with and without TLS. Lanes accept on the plain
-//! ports themselves. The handshake threads accept on the TLS ports, and pass finished connections to the lanes.
+//! This module opens the main port, the role port, the memcached port and the lane ports, with and without TLS. Lanes accept
+//! on the plain ports themselves. The handshake threads accept on the TLS ports, and pass finished connections to the lanes.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use ringlane_base::LaneId;
-use ringlane_io::listeners::{Listener, PortKind};
+use ringlane_io::listeners::{Listener, PortKind, SpecialPort};
 use ringlane_io::socket::Socket;
 use ringlane_settings::StartSettings;
 use ringlane_tls::{Accepted, Cipher, Listening, Service};
@@ -24,6 +24,7 @@ const LANE_PORTS_TRIES_MAX: usize = 32;
 pub struct Ports {
     main: Vec<Listener>,
     role: Vec<Listener>,
+    memcached: Vec<Listener>,
     lanes: Vec<Vec<Listener>>,
 }
 
@@ -58,10 +59,15 @@ impl Ports {
             base_setting: "tls-lane-port-base",
             is_base_given: start.tls_lane_ports_are_given,
         };
-        // The main ports and the role port come first, because lane ports can give way to them.
+        // The lane ports come last, because they can give way to the others.
         let (plain_main, tls_main) = (plain.open_main_port()?, tls.open_main_port()?);
-        let role =
-            open_role_port(start, if start.has_plain_ports { &plain_main } else { &tls_main })?;
+        let main = if start.has_plain_ports { &plain_main } else { &tls_main };
+        let open = |special, setting, port| open_special_port(start, main, special, setting, port);
+        let role = open(SpecialPort::Role, "role-port", start.role_port)?;
+        let memcached = (
+            open(SpecialPort::Memcached, "memcached-port", start.memcached_port)?,
+            open(SpecialPort::Memcached, "memcached-tls-port", start.memcached_tls_port)?,
+        );
         let (mut plain, mut tls) =
             (plain.add_lane_ports(plain_main)?, tls.add_lane_ports(tls_main)?);
         if start.has_plain_ports {
@@ -69,6 +75,7 @@ impl Ports {
         } else {
             tls.role = role;
         }
+        (plain.memcached, tls.memcached) = memcached;
         Ok((plain, tls))
     }
 
@@ -80,13 +87,17 @@ impl Ports {
         port_of(&self.main).unwrap_or(0)
     }
 
+    pub fn memcached_port(&self) -> Option<u16> {
+        port_of(&self.memcached)
+    }
+
     pub fn lane_ports(&self) -> Vec<u16> {
         self.lanes.iter().map(|listeners| port_of(listeners).unwrap_or(0)).collect()
     }
 
-    /// Returns the listeners of the main port, the role port and one lane's port.
+    /// Returns the listeners of the ports that all lanes share, and of one lane's port.
     pub fn listeners_of(&self, lane: usize) -> impl Iterator<Item = &Listener> {
-        self.main.iter().chain(&self.role).chain(&self.lanes[lane])
+        self.main.iter().chain(&self.role).chain(&self.memcached).chain(&self.lanes[lane])
     }
 
     /// Makes the handshake threads accept on these ports until the result is dropped.
@@ -94,12 +105,14 @@ impl Ports {
         let Some(handshakes) = &shared.handshakes else { return Ok(Vec::new()) };
         let lanes = (0..).map(|lane| Some(LaneId(lane))).zip(&self.lanes);
         let mut all = Vec::new();
-        for (lane, listeners) in lanes.chain([(None, &self.main), (None, &self.role)]) {
+        for (lane, listeners) in
+            lanes.chain([(None, &self.main), (None, &self.role), (None, &self.memcached)])
+        {
             for listener in listeners {
                 // The shared state owns the threads.
                 let shared = Arc::downgrade(shared);
-                let is_role_port = listener.is_role_port;
-                let deliver = move |accepted| pass_to_lane(&shared, lane, is_role_port, accepted);
+                let special = listener.special;
+                let deliver = move |accepted| pass_to_lane(&shared, lane, special, accepted);
                 let listen = |socket: socket2::Socket| {
                     handshakes.listen(socket.into(), Service::Resp, deliver)
                 };
@@ -149,7 +162,7 @@ impl Wanted<'_> {
                 Ok(_) | Err(_) => break,
             }
         }
-        Ok(Ports { main, role: Vec::new(), lanes: lanes? })
+        Ok(Ports { main, role: Vec::new(), memcached: Vec::new(), lanes: lanes? })
     }
 
     /// Opens a port for every lane at every address of the main port. With a base, the ports are consecutive from it.
@@ -185,35 +198,54 @@ impl Wanted<'_> {
     }
 }
 
-/// Opens the role port at every address of the main port.
-fn open_role_port(start: &StartSettings, main: &[Listener]) -> Result<Vec<Listener>, StartError> {
-    let Some(port) = start.role_port else { return Ok(Vec::new()) };
-    let open = |main: &Listener| {
-        let (port_kind, address) = (PortKind::Main, SocketAddr::new(main.address.ip(), port));
-        let mut listener =
-            Listener::open(port_kind, address, start.tcp_backlog).map_err(|source| {
-                StartError::Listen { setting: "role-port", port_kind, address, source }
-            })?;
-        listener.is_role_port = true;
-        Ok(listener)
-    };
-    main.iter().map(open).collect()
+/// Opens a port at every address of the main port, unless it is off.
+fn open_special_port(
+    start: &StartSettings,
+    main: &[Listener],
+    special: SpecialPort,
+    setting: &'static str,
+    port: Option<u16>,
+) -> Result<Vec<Listener>, StartError> {
+    let (mut listeners, port_kind) = (Vec::new(), PortKind::Main);
+    let Some(port) = port else { return Ok(listeners) };
+    if main.is_empty() && special == SpecialPort::Memcached {
+        let source =
+            io::Error::other("the server listens only on a Unix socket, so set `port` too");
+        return Err(StartError::Listen {
+            setting,
+            port_kind,
+            address: ([0; 4], port).into(),
+            source,
+        });
+    }
+    for main in main {
+        let address = SocketAddr::new(main.address.ip(), port_of(&listeners).unwrap_or(port));
+        let mut listener = Listener::open(port_kind, address, start.tcp_backlog)
+            .map_err(|source| StartError::Listen { setting, port_kind, address, source })?;
+        listener.special = Some(special);
+        listeners.push(listener);
+    }
+    Ok(listeners)
 }
 
-/// Passes a client to the lane whose port it has reached. For the main port and the role port, `lane` is None.
+/// Passes a client to the lane whose port it has reached. For a port that all lanes share, `lane` is None.
 fn pass_to_lane(
     shared: &Weak<Shared>,
     lane: Option<LaneId>,
-    is_role_port: bool,
+    special: Option<SpecialPort>,
     accepted: Accepted,
 ) {
     let (Some(shared), Ok(local)) = (shared.upgrade(), accepted.socket.local_addr()) else {
         return;
     };
+    let mut socket = Socket::of_client(accepted.socket.into(), Cipher::new(accepted.connection));
+    if special == Some(SpecialPort::Memcached) {
+        socket.expect_memcached();
+    }
     let client = TlsClient {
         port_kind: lane.map_or(PortKind::Main, |_| PortKind::Lane),
-        is_role_port,
-        socket: Socket::of_client(accepted.socket.into(), Cipher::new(accepted.connection)),
+        is_role_port: special == Some(SpecialPort::Role),
+        socket,
         ends: (accepted.peer.into(), local.into()),
         certificate_name: accepted.certificate_name,
         server_name: accepted.server_name,

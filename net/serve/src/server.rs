@@ -156,6 +156,7 @@ pub struct Server {
     lanes: Vec<LaneThread>,
     addresses: Vec<SocketAddr>,
     tls_addresses: Vec<SocketAddr>,
+    memcached_ports: [Option<u16>; 2],
     tls_listeners: Vec<Listening>,
     unix_socket: Option<PathBuf>,
     settings: Arc<Settings>,
@@ -293,14 +294,15 @@ pub fn start_unloaded(
     shared.set_startup_bytes(allocator().map_or(0, |allocator| (allocator.usage)().allocated));
     controller::measure_empty(&shared.memory, settings.machine().memory_bytes);
     follow_settings(&shared, settings);
-    let unix_socket = start.unix_socket.map(|socket| socket.path);
+
     Ok(Server {
         shared,
         lanes: threads,
         addresses: plain.addresses(),
         tls_addresses: tls.addresses(),
+        memcached_ports: [&plain, &tls].map(Ports::memcached_port),
         tls_listeners,
-        unix_socket,
+        unix_socket: start.unix_socket.map(|socket| socket.path),
         settings: Arc::clone(settings),
         paths,
         disk_thread: OnceLock::new(),
@@ -359,6 +361,11 @@ impl Server {
     /// The lane ports for TLS, in the order of the lanes. They are 0 without `tls-port`.
     pub fn tls_lane_ports(&self) -> &[u16] {
         &self.shared.tls_lane_ports
+    }
+
+    /// The plain memcached port and the one for TLS, where they are open.
+    pub fn memcached_ports(&self) -> [Option<u16>; 2] {
+        self.memcached_ports
     }
 
     /// The path of the Unix socket, if there is one.

@@ -11,6 +11,7 @@ use ringlane_cluster_core::NodeId;
 use ringlane_command::{Access, CommandError, CommandSpec, Flags, Run, ServeCommand};
 use ringlane_io::address::Address;
 use ringlane_io::listeners::PortKind;
+use ringlane_memcached::Translator;
 use ringlane_resp::Version;
 use ringlane_settings::Advertise;
 use ringlane_store::Traces;
@@ -98,6 +99,8 @@ pub struct Session {
     /// Set if the client has connected to a role port. Apart from its role, that is a main port.
     pub port_role: Option<PortRole>,
     pub relaying_replica: Option<Box<RelayingReplica>>,
+    /// Set if the client has connected to a memcached port of this node.
+    pub translator: Option<Box<Translator>>,
     /// The other end of the socket; see `client`.
     pub peer: Address,
     pub local: Address,
@@ -178,6 +181,7 @@ impl Session {
             port_kind,
             port_role: None,
             relaying_replica: None,
+            translator: None,
             peer,
             local,
             speaks_for: None,

@@ -98,6 +98,8 @@ pub struct LiveSettings {
     /// What all clients' buffers may take; see `clients_bytes_max`.
     pub maxmemory_clients: Bound,
     pub maxclients: usize,
+    pub memcached_item_bytes_max: usize,
+    pub memcached_class: Option<String>,
     /// Seconds. None: idle connections stay.
     pub timeout_seconds: Option<u32>,
     /// Seconds. None: no probes.
@@ -268,6 +270,9 @@ pub struct StartSettings {
     pub cluster: Option<ClusterSettings>,
     /// It speaks TLS unless `has_plain_ports`.
     pub role_port: Option<u16>,
+    /// These are 0 if the system is to choose them.
+    pub memcached_port: Option<u16>,
+    pub memcached_tls_port: Option<u16>,
     pub sentinel: Option<SentinelSettings>,
     /// Where relative paths begin.
     pub directory: PathBuf,
@@ -354,6 +359,14 @@ impl HttpPort {
             given => (given.parse().expect("the kind allows ports alone"), true),
         };
         (port > 0 || !port_is_given).then(|| Self { bind: bind.clone(), port, port_is_given })
+    }
+}
+
+/// A port that is None if it is disabled, and 0 if the system is to choose it.
+pub(crate) fn optional_port(values: &Values, id: Id) -> Option<u16> {
+    match values.text(id) {
+        AUTO => Some(0),
+        given => given.parse().ok().filter(|port| *port > 0),
     }
 }
 
@@ -555,6 +568,8 @@ impl LiveSettings {
             cold_read_timeout_ms: values.integer(Id::ColdReadTimeout) as u32,
             maxmemory_clients: values.bound(Id::MaxmemoryClients),
             maxclients: values.integer(Id::Maxclients) as usize,
+            memcached_item_bytes_max: values.bytes(Id::MemcachedItemMax) as usize,
+            memcached_class: text(Id::MemcachedClass),
             timeout_seconds: seconds(Id::Timeout),
             tcp_keepalive_seconds: seconds(Id::TcpKeepalive),
             requirepass: Secret::of(values),
@@ -719,6 +734,8 @@ impl StartSettings {
             test_values: values.test_switch,
             cluster: ClusterSettings::of(values),
             role_port: Some(values.integer(Id::RolePort) as u16).filter(|port| *port > 0),
+            memcached_port: optional_port(values, Id::MemcachedPort),
+            memcached_tls_port: optional_port(values, Id::MemcachedTlsPort),
             sentinel: SentinelSettings::of(values),
             directory: values.text(Id::Dir).into(),
             logfile: path(Id::Logfile),

@@ -213,6 +213,14 @@ settings! {
         "Sets the permissions of the Unix socket in octal, such as 770. With 0 the umask decides";
     Unixsocketgroup "unixsocketgroup" Network Start Text, Fixed(""),
         "Sets the group that owns the Unix socket, by name or number. If it is empty, the group of the process owns it";
+    MemcachedPort "memcached-port" Network Start Port, Fixed("0"),
+        "Sets the port for memcached's protocols, usually 11211, at the addresses of the main port. 0 disables it, and `auto` lets the system choose";
+    MemcachedTlsPort "memcached-tls-port" Network Start Port, Fixed("0"),
+        "Sets the port for memcached's protocols with TLS. 0 disables it, and `auto` lets the system choose";
+    MemcachedItemMax "memcached-item-max" Network Live Memory { min: 1024, max: 512 * MB }, Fixed("1mb"),
+        "Limits the size of a value that is written through a memcached port";
+    MemcachedClass "memcached-class" Network Live Text, Fixed(""),
+        "Names the class whose prefix the keys of the memcached ports get, and which `flush_all` invalidates. If it is empty, these ports use and flush all of database 0";
     TcpBacklog "tcp-backlog" Network Start Integer { min: 1, max: i32::MAX as i64 }, Fixed("511"),
         "Limits the connections that may wait to be accepted on each listening socket. The kernel caps it at net.core.somaxconn";
     TcpKeepalive "tcp-keepalive" Network Live CappedInteger { min: 0, max: SECONDS_MAX }, Fixed("300"),
@@ -406,7 +414,7 @@ settings! {
     TlsLanePortBase "tls-lane-port-base" Tls Start Integer { min: 0, max: 65535 }, Fixed("0"),
         "Sets the TLS port of the first lane, and the other lanes use the ports that follow. With 0 they follow the unencrypted lane ports, or take their place if `port` is 0";
     TlsCertFile "tls-cert-file" Tls Live Text, Fixed(""),
-        "Sets the PEM file with the server's certificate, followed by any intermediate certificates. Like the other TLS files, it is read only with `tls-port` or `http-tls`, and is read again on CONFIG SET and SIGHUP";
+        "Sets the PEM file with the server's certificate, followed by any intermediate certificates. Like the other TLS files, it is read only with `tls-port`, `memcached-tls-port` or `http-tls`, and is read again on CONFIG SET and SIGHUP";
     TlsKeyFile "tls-key-file" Tls Live Text, Fixed(""),
         "Sets the PEM file with the private key of `tls-cert-file`. The key must not be encrypted";
     TlsClientCertFile "tls-client-cert-file" Tls Live Text, Fixed(""),

@@ -3,6 +3,7 @@
 
 use ringlane_tls::{AuthClients, TlsOptions, UserField};
 
+use crate::live::optional_port;
 use crate::settings::Values;
 use crate::table::{Id, Row};
 
@@ -12,7 +13,9 @@ pub(crate) fn port(values: &Values) -> Option<u16> {
 
 /// Whether the server needs certificates.
 pub(crate) fn is_used(values: &Values) -> bool {
-    port(values).is_some() || values.flag(Id::HttpTls)
+    port(values).is_some()
+        || values.flag(Id::HttpTls)
+        || optional_port(values, Id::MemcachedTlsPort).is_some()
 }
 
 /// Whether `checked_options` depends on this setting.

@@ -7,7 +7,9 @@ import subprocess
 import sys
 import threading
 
+import pymemcache
 import pytest
+import redis
 
 from support.server import PATIENCE_SECONDS, ROOT, Server
 
@@ -114,3 +116,14 @@ def test_an_example_over_http(server, kind, text, tmp_path):
         line for line in done.stdout.splitlines() if '"error"' in line and "If-None-Match" not in line
     ]
     assert not unwanted, done.stdout
+
+
+def test_the_class_of_the_memcached_page_protects_other_keys(tmp_path):
+    (text,) = re.findall(r"^```toml\n(.*?)^```", (ROOT / "docs/memcached.md").read_text(), re.M | re.S)
+    (tmp_path / "ringlane.toml").write_text(text)
+    with Server(tmp_path / "ringlane.toml", memcached_port=0) as server:
+        items, keys = pymemcache.Client(("127.0.0.1", server.memcached_port)), redis.Redis(port=server.port)
+        assert items.set("greeting", "hello", noreply=False) and keys.rpush("jobs", "mail")
+        assert keys.get("mc:greeting") == b"hello"
+        assert items.flush_all(noreply=False)
+        assert (items.get("greeting"), keys.llen("jobs")) == (None, 1)

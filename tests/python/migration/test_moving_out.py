@@ -409,7 +409,7 @@ def test_renewed_sliding_expiries_arrive_and_the_import_renews_none(tmp_path, pr
             following.expect(IN_STEP)
             call(source.port, "GET", "read")
             following.finish()
-            assert ("lost tags, a sliding expiry or a version" in following.printed()) == bool(program)
+            assert ("lost tags, flags, a sliding expiry or a version" in following.printed()) == bool(program)
         for port in (source.port, target):
             assert call(port, "TTL", "unread") <= 1600 < call(port, "TTL", "read")
         if not program:

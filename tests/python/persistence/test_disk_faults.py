@@ -419,7 +419,7 @@ def test_a_damaged_journal_stops_the_start_and_names_the_remedies(instance, reme
 
 def test_a_journal_of_a_newer_version_stops_the_start(instance):
     file = write_journal(instance)
-    newer = file.read_bytes().replace(b"RLJOURNL\x02", b"RLJOURNL\x63", 1)
+    newer = file.read_bytes().replace(b"RLJOURNL\x03", b"RLJOURNL\x63", 1)
     file.write_bytes(newer)
     assert "version 99" in instance.refusal()
     assert file.read_bytes() == newer

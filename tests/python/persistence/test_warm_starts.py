@@ -15,7 +15,8 @@ from support.persistence import FORMATS, check_file, refused, rewrite
 from support.samples import content, fill
 from support.server import DATA
 
-SAMPLES = [("journal", 1), ("journal", 2), ("rdb", 1)]
+SAMPLES_WITH_FLAGS = [("journal", 3), ("rdb", 2)]
+SAMPLES = [("journal", 1), ("journal", 2), ("rdb", 1), *SAMPLES_WITH_FLAGS]
 # Nothing in a stored sample may expire.
 YEAR_2100 = 4_102_444_800_000
 SIZES = (3, 600)
@@ -132,6 +133,7 @@ def test_the_stored_sample_is_loaded(instance, kind, version, origin):
     sample = DATA / f"{kind}-{version}"
     if os.environ.get("RINGLANE_WRITE") and not sample.exists():
         write_everything(instance, kind)
+        instance.call("RESTORE flagged 0", instance.client.dump("dated1"), "FLAGS", 7)
         crash(instance, kind)
         sample.mkdir(parents=True)
         for file in journal_files(instance.directory) or [instance.rdb]:
@@ -141,6 +143,8 @@ def test_the_stored_sample_is_loaded(instance, kind, version, origin):
     assert {check_file(target / file.name).returncode for file in sample.iterdir()} == {0}
     assert kind == "rdb" or f"journal version {version}" in check_file(target).stdout
     check_everything(instance, origin)
+    if (kind, version) in SAMPLES_WITH_FLAGS:
+        assert instance.call("META flagged")["flags"] == 7
 
 
 def test_a_class_of_the_settings_file_takes_precedence(instance, kind, tmp_path):

@@ -135,7 +135,7 @@ impl fmt::Display for Counts {
         for (count, what) in [
             (
                 self.stripped,
-                "lost tags, a sliding expiry or a version that the target does not support",
+                "lost tags, flags, a sliding expiry or a version that the target does not support",
             ),
             (self.skipped, "were skipped because the target lacks their type"),
         ] {

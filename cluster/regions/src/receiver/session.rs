@@ -15,9 +15,9 @@ use super::subscriptions::Subscriptions;
 use crate::compression::Decompressing;
 use crate::failure::Failure;
 use crate::format::{
-    ANSWER_BYTES_MAX, Answer, AnswerHead, COMPRESSED_VERSION, Ending, HEARTBEAT_MS_MAX,
-    HEARTBEAT_MS_MIN, Instruction, Item, LISTING_VERSION, PLAIN_VERSION, RETRY_MS, RequestHead,
-    decode, encode_as, has_compressed_version,
+    ANSWER_BYTES_MAX, Answer, AnswerHead, Ending, HEARTBEAT_MS_MAX, HEARTBEAT_MS_MIN, Instruction,
+    Item, LISTING_VERSION, PLAIN_VERSION, RETRY_MS, RequestHead, decode, encode_as,
+    has_compressed_version, newest_version,
 };
 use crate::output::{Output, Outputs, SessionId};
 use crate::turn::Turn;
@@ -90,7 +90,7 @@ impl Session {
             subscriptions: Subscriptions::default(),
             credit: Credit::default(),
             opening: Some(opening.clone()),
-            version: if turn.store.summarizes() { LISTING_VERSION } else { COMPRESSED_VERSION },
+            version: newest_version(turn.store),
             blocks: BlockReader::default(),
             queue: VecDeque::new(),
             blocked_on: None,

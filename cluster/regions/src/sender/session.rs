@@ -12,9 +12,9 @@ use ringlane_store::regions::{Sent, VersionVector};
 use super::shard_sender::{Buffers, ScanJob, ShardSender};
 use crate::compression::Compressing;
 use crate::format::{
-    Answer, AnswerHead, COMPRESSED_VERSION, CREDIT_MAX, CREDIT_MIN, Ending, HEARTBEAT_MS_MAX,
-    HEARTBEAT_MS_MIN, Instruction, Item, LISTING_VERSION, PLAIN_VERSION, PULLS_MAX,
-    REPORT_INTERVAL_MS, RETRY_MS, SCANS_MAX, ScanKind, encode,
+    Answer, AnswerHead, COMPRESSED_VERSION, CREDIT_MAX, CREDIT_MIN, Ending, FLAGS_VERSION,
+    HEARTBEAT_MS_MAX, HEARTBEAT_MS_MIN, Instruction, Item, LISTING_VERSION, PLAIN_VERSION,
+    PULLS_MAX, REPORT_INTERVAL_MS, RETRY_MS, SCANS_MAX, ScanKind, encode,
 };
 use crate::output::{Output, Outputs, SessionId};
 use crate::turn::Turn;
@@ -244,6 +244,7 @@ impl<T> Session<T> {
                 let shard_sender = self.shard_senders.get_or_default(shard);
                 (shard_sender.receiver_seen, shard_sender.may_list) =
                     (seen, self.version >= LISTING_VERSION);
+                shard_sender.may_send_flags = self.version >= FLAGS_VERSION;
                 self.changed.insert(shard);
             }
             Instruction::Unsubscribe { shard }

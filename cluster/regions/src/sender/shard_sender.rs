@@ -3,9 +3,11 @@
 use std::borrow::Cow;
 
 use ringlane_base::Shard;
-use ringlane_base::wire::Wire;
+use ringlane_base::wire::{Reader, Wire};
 use ringlane_store::Store;
-use ringlane_store::regions::{Dot, Listing, RecentCursor, Rule, Scan, Sent, VersionVector, holds};
+use ringlane_store::regions::{
+    Content, Dot, Listing, RecentCursor, Rule, Scan, Sent, State, VersionVector, holds,
+};
 
 use crate::format::{Item, ScanKind, take_changes};
 use crate::turn::Turn;
@@ -35,6 +37,8 @@ pub struct ShardSender {
     pub receiver_seen: VersionVector,
     /// The receiver can read listings.
     pub may_list: bool,
+    /// The receiver can read values with flags.
+    pub may_send_flags: bool,
     /// This shard's vectors as the receiver knows them.
     seen: VersionVector,
     forgotten: VersionVector,
@@ -159,6 +163,7 @@ impl ShardSender {
         buffers.states.clear();
         let sent =
             turn.store.send_recent(shard, &mut cursor, &mut turn.allowance, &mut buffers.states);
+        self.withhold_flagged_values(&mut buffers.states);
         // If the list does not reach back, newer writes still flow. The receiver sees the gap and asks for a scan.
         let (after, cursor) = if sent.is_some() {
             (start.stamp, cursor)
@@ -173,6 +178,25 @@ impl ShardSender {
             Item::Writes { shard, after, until, states: &buffers.states }.write(&mut buffers.items);
         }
         sent.unwrap_or(Sent::All)
+    }
+
+    /// Replaces each value with flags by a tombstone for an older receiver, whose clients would misread the bare value.
+    fn withhold_flagged_values(&self, states: &mut Vec<u8>) {
+        if self.may_send_flags {
+            return;
+        }
+        let (mut reader, mut rewritten) = (Reader::new(states), Vec::new());
+        let (mut rewritten_until, mut start) = (0, 0);
+        while let Ok(state) = State::read(&mut reader) {
+            let end = states.len() - reader.left();
+            if matches!(state.content, Content::Value(value) if value.flags != 0) {
+                rewritten.extend_from_slice(&states[rewritten_until..start]);
+                State { content: Content::Tombstone, ..state }.write(&mut rewritten);
+                rewritten_until = end;
+            }
+            start = end;
+        }
+        states.splice(..rewritten_until, rewritten);
     }
 
     /// Sends the next slice of a scan.
@@ -194,10 +218,11 @@ impl ShardSender {
         buffers.states.clear();
         let (allowance, out) = (&mut turn.allowance, &mut buffers.states);
         let (sent, part) = match &mut job.position {
-            Position::States(scan) => (
-                turn.store.send_scan(scan, wants, allowance, out),
-                Item::ScanPart { shard, states: &buffers.states },
-            ),
+            Position::States(scan) => {
+                let sent = turn.store.send_scan(scan, wants, allowance, out);
+                self.withhold_flagged_values(out);
+                (sent, Item::ScanPart { shard, states: &buffers.states })
+            }
             Position::Listing(listing) => (
                 listing.write(turn.store, &self.receiver_seen, allowance, out),
                 Item::ListingPart { shard, listing: &buffers.states },

@@ -1,6 +1,7 @@
 //! These tests connect one sending lane with one receiving lane. `cluster/sim` tests whole regions under faults.
 
 mod compression;
+mod flags;
 mod limits;
 mod refusals;
 mod sample;
@@ -8,7 +9,9 @@ mod sample;
 use std::iter;
 
 use ringlane_base::{Database, HashSeed, Millis, Now, SLOT_COUNT, Shard, ShardSet, Slot};
-use ringlane_store::{Budget, Class, Classes, Expiry, NewValue, Options, Store};
+use ringlane_store::{
+    Annotations, Budget, Class, Classes, Expiry, Intent, NewValue, Options, Store,
+};
 
 use crate::{Identity, LinkStatus, Output, Regions, SessionId};
 
@@ -51,6 +54,17 @@ impl Lane {
     fn set(&mut self, key: &str, text: &[u8]) {
         let key = self.store.key(Database(0), key.as_bytes());
         self.store.set(&key, NewValue::Text(text), Expiry::Never).unwrap();
+    }
+
+    fn set_with_flags(&mut self, key: &str, flags: u32) {
+        let key = self.store.key(Database(0), key.as_bytes());
+        let intent =
+            Intent::Annotated(Annotations { flags: Some(flags), ..Annotations::default() });
+        self.store.set_with(&key, NewValue::Text(b"encoded"), Expiry::Never, intent).unwrap();
+    }
+
+    fn flags(&mut self, key: &str) -> Option<u32> {
+        Some(self.store.metadata(&self.store.key(Database(0), key.as_bytes()))?.attributes.flags)
     }
 
     fn has(&mut self, key: &str) -> bool {

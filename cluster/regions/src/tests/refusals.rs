@@ -93,10 +93,10 @@ fn a_change_of_classes_stops_a_link_until_both_regions_have_it() {
 fn an_unknown_format_is_reported_and_the_link_recovers() {
     let mut pair = Pair::new();
     pair.run_for(200);
-    pair.inject_answer(vec![4, 0]);
-    pair.assert_error("uses format version 4");
+    pair.inject_answer(vec![5, 0]);
+    pair.assert_error("uses format version 5");
     pair.run_for(500);
-    pair.sender.regions.on_pull(pair.session, &[4, 0], pair.sender.now);
+    pair.sender.regions.on_pull(pair.session, &[5, 0], pair.sender.now);
     pair.run_for(10);
     pair.assert_error("does not support this release's format version");
     pair.run_for(500);

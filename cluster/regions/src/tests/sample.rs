@@ -24,6 +24,7 @@ fn record() -> Vec<u8> {
     let mut pair = Pair::new();
     pair.sender.regions.set_compression(true);
     pair.sender.set(KEY, b"scanned");
+    pair.sender.set_with_flags("p:{k}flagged", 7);
     let store = &mut pair.sender.store;
     store.remove(&key(store, "p:{k}deleted"), Removal::Deleted);
     store.set_counted(&key(store, "s:{k}listed"), |_| Ok::<_, ()>(1)).unwrap().unwrap();
@@ -53,15 +54,15 @@ fn record() -> Vec<u8> {
 
 #[test]
 fn a_session_of_each_format_is_understood_at_both_ends() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-3");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-4");
     if env::var_os("RINGLANE_WRITE").is_some() && !path.exists() {
         fs::write(&path, record()).unwrap();
     }
-    for name in ["format-1", "format-2", "format-3"] {
+    for name in ["format-1", "format-2", "format-3", "format-4"] {
         let bytes = fs::read(path.with_file_name(name)).unwrap();
         let (requests, answers): (Payloads<'_>, Payloads<'_>) = read_whole(&bytes).unwrap();
         check_requests(&requests);
-        check_answers(&answers);
+        check_answers(&answers, (name == "format-4").then_some(7));
     }
 }
 
@@ -79,7 +80,7 @@ fn check_requests(requests: &[&[u8]]) {
     assert!(sent.windows(5).any(|it| it == b"asked"));
 }
 
-fn check_answers(answers: &[&[u8]]) {
+fn check_answers(answers: &[&[u8]], flags: Option<u32>) {
     let mut pair = Pair::new();
     pair.receiver.set("p:{k}deleted", b"old");
     pair.receiver.set("i:{k}", b"old");
@@ -89,6 +90,7 @@ fn check_answers(answers: &[&[u8]]) {
         pair.receiver.step();
     }
     assert_eq!(pair.status().state, LinkState::Up);
+    assert_eq!(pair.receiver.flags("p:{k}flagged"), flags);
     assert!(!pair.receiver.has("p:{k}deleted") && !pair.receiver.has("i:{k}"));
     let store = &mut pair.receiver.store;
     assert!(matches!(store.peek(&key(store, KEY)), Some(Value::Text(b"scanned"))));

@@ -380,7 +380,7 @@ pub fn fill(
     // A fill changes nothing at the source, so the values of other regions stay valid.
     let is_quiet = store.region_mode(key.bytes) == RegionMode::Invalidate;
     let stored = store.quietly_if(is_quiet, |store| {
-        store.set_with(key, value, expiry, Intent::Annotated(annotations))
+        store.set_with(key, value, expiry, Intent::Annotated(annotations.for_new_value()))
     });
     if !store.exists(key) {
         store.caching_mut().events.push_back(Event::LeaseEnded((*key).into()));

@@ -1,6 +1,6 @@
 //! This module decides the expiry and the metadata that a write gives its key.
 //!
-//! A key keeps a stamp until it is removed. Its tags and its sliding span stay through the writes that keep its expiry.
+//! A key keeps a stamp until it is removed. Its tags, flags and sliding span stay through the writes that keep its expiry.
 
 use ringlane_base::{Due, Now};
 use ringlane_entries::classes::ClassIndex;

@@ -121,3 +121,17 @@ pub fn check_annotations(
     }
     Ok(())
 }
+
+/// Checks that these flags would reach every replica and region that gets the key's value.
+#[inline]
+pub fn check_flags(store: &Store, key: &Key<'_>, flags: u32) -> Result<(), CommandError> {
+    if flags == 0 {
+        Ok(())
+    } else if !store.accepts_flags() {
+        Err(NOT_UPGRADED)
+    } else if store.is_counter(key.bytes) {
+        Err(CommandError::Fixed("ERR a key of a class with 'regions sum' cannot have flags"))
+    } else {
+        Ok(())
+    }
+}

@@ -24,7 +24,8 @@ pub fn meta(context: &mut Context<'_>) -> Result<(), CommandError> {
         reply.null();
         return Ok(());
     };
-    reply.map(9 + usize::from(with_value));
+    let flags = metadata.attributes.flags;
+    reply.map(9 + usize::from(flags != 0) + usize::from(with_value));
     reply.bulk(b"version");
     write_stamp(*reply, metadata.stamp);
     for (name, ms) in [
@@ -53,6 +54,10 @@ pub fn meta(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     reply.bulk(b"shard");
     reply.integer(Shard::of(key.slot).number().into());
+    if flags != 0 {
+        reply.bulk(b"flags");
+        reply.integer(flags.into());
+    }
     if with_value {
         reply.bulk(b"value");
         write_value(*reply, store.peek(&key))?;

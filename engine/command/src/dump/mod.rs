@@ -23,7 +23,7 @@ use ringlane_store::{
 
 use self::checksum::CRC;
 use self::read::Restored;
-use crate::caching::arguments::{milliseconds, take_tags};
+use crate::caching::arguments::{check_flags, milliseconds, take_tags};
 use crate::caching::regions::NOT_A_COUNTER;
 use crate::hash::growth;
 use crate::parse::{self, is};
@@ -131,6 +131,12 @@ impl<'a> Options<'a> {
                 parsed.annotations.get_or_insert_default().tags = take_tags(&mut rest)?;
             } else if is(option, "versioned") {
                 parsed.annotations.get_or_insert_default().is_versioned = true;
+            } else if is(option, "flags") {
+                let flags = parse::integer(rest.next().ok_or(CommandError::Syntax)?)?;
+                let flags = u32::try_from(flags).map_err(|_| {
+                    CommandError::Fixed("ERR FLAGS must be between 0 and 4294967295")
+                })?;
+                parsed.annotations.get_or_insert_default().flags = Some(flags);
             } else if is(option, "sliding") {
                 let ms = milliseconds(
                     "SLIDING",
@@ -162,7 +168,7 @@ impl<'a> Options<'a> {
 }
 
 /// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] [SLIDING ms] [VERSIONED]`
-/// `[TAGS count tag ...]`
+/// `[FLAGS flags] [TAGS count tag ...]`
 pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     let options = Options::parse(context.args.from(4))?;
     let key = context.new_key(1)?;
@@ -196,6 +202,11 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     {
         return Err(NOT_A_COUNTER);
     }
+    let flags = options.annotations.and_then(|it| it.flags).unwrap_or(0);
+    if flags != 0 && !matches!(restored, Restored::Text(_)) {
+        return Err(CommandError::Fixed("ERR only a string can have flags"));
+    }
+    check_flags(context.store, &key, flags)?;
     let now = context.store.expiry_now();
     let restored = restored.without_due_fields(now);
     let Some(restored) = restored.filter(|_| expiry.is_none_or(|at| !at.is_due(now))) else {

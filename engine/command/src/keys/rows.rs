@@ -67,7 +67,7 @@ commands! { KEYS;
         Generic "1.0.0" "O(1)" "Renames a key if the new name does not exist.";
     "restore" AtLeast(4) Write First Single => Store(dump::restore),
         "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] \
-         [SLIDING milliseconds] [VERSIONED] [TAGS numtags tag [tag ...]]"
+         [SLIDING milliseconds] [VERSIONED] [FLAGS flags] [TAGS numtags tag [tag ...]]"
         [DENYOOM KEEPS_INTEGERS NO_VALUE IMPORTS] [KEYSPACE DANGEROUS] ["OW update"] []
         Generic "2.6.0" "O(N) in the bytes of the value" "Creates a key from a value that DUMP returned.";
     "scan" AtLeast(2) Read None Cursor => Store(keyspace::scan),

@@ -32,6 +32,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     crate::geo::rows::GEO,
     crate::script::rows::SCRIPTING,
     crate::caching::rows::CACHING,
+    crate::memcached::rows::MEMCACHED,
     regions::REGIONS,
     transactions::TRANSACTIONS,
     pubsub::PUBSUB,

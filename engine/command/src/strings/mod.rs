@@ -88,7 +88,7 @@ pub(crate) fn put(
 }
 
 #[inline(always)]
-fn put_with(
+pub(crate) fn put_with(
     context: &mut Context<'_>,
     key: &Key<'_>,
     (value, expiry): (NewValue<'_>, Expiry),
@@ -99,9 +99,11 @@ fn put_with(
     {
         return put_past(context, key, value, expiry);
     }
-    match annotations {
-        None => context.store.set(key, value, expiry)?,
-        Some(it) => context.store.set_with(key, value, expiry, Intent::Annotated(it))?,
+    if annotations.is_some() || (expiry == Expiry::Keep && context.store.flags(key) != 0) {
+        let intent = Intent::Annotated(annotations.unwrap_or_default().for_new_value());
+        context.store.set_with(key, value, expiry, intent)?;
+    } else {
+        context.store.set(key, value, expiry)?;
     }
     context.store.queue_for_origin(key, Some(value));
     context.notify(NoticeClasses::STRING, "set", key);

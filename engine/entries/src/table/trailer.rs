@@ -3,14 +3,14 @@
 //! ```text
 //! trailer: | stamp 8, if any | extras, if any |
 //! extras:  | length 2 | marks 1 | incarnation 4, if any | time of creation 6, if any | sliding span 4, if any |
-//!          | tag records, 4 each |
+//!          | flags 4, unless 0 | tag records, 4 each |
 //! ```
 
 use ringlane_base::Millis;
 use smallvec::SmallVec;
 
 use crate::metadata::{
-    Attributes, Dot, ENTRY_TAGS_MAX, HAS_INCARNATION, Incarnation, Marks, Stamp,
+    Attributes, Dot, ENTRY_TAGS_MAX, HAS_FLAGS, HAS_INCARNATION, Incarnation, Marks, Stamp,
 };
 
 pub const STAMP_BYTES: usize = 8;
@@ -18,12 +18,18 @@ pub const HEAD_BYTES: usize = 3;
 const INCARNATION_BYTES: usize = 4;
 const CREATED_BYTES: usize = 6;
 const SPAN_BYTES: usize = 4;
+const FLAGS_BYTES: usize = 4;
 const RECORD_BYTES: usize = 4;
 const HAS_CREATED: u8 = 1;
 const HAS_SPAN: u8 = 2;
 
 const _: () = assert!(
-    HEAD_BYTES + INCARNATION_BYTES + CREATED_BYTES + SPAN_BYTES + ENTRY_TAGS_MAX * RECORD_BYTES
+    HEAD_BYTES
+        + INCARNATION_BYTES
+        + CREATED_BYTES
+        + SPAN_BYTES
+        + FLAGS_BYTES
+        + ENTRY_TAGS_MAX * RECORD_BYTES
         <= u16::MAX as usize
 );
 
@@ -56,6 +62,7 @@ impl Trailer {
             + self.attributes.incarnation.map_or(0, |_| INCARNATION_BYTES)
             + self.attributes.created.map_or(0, |_| CREATED_BYTES)
             + self.attributes.sliding_ms.map_or(0, |_| SPAN_BYTES)
+            + usize::from(self.attributes.flags != 0) * FLAGS_BYTES
             + self.records.len() * RECORD_BYTES
     }
 
@@ -74,12 +81,11 @@ impl Trailer {
         if !self.has_extras() {
             return;
         }
-        let Attributes { marks, created, sliding_ms, incarnation } = self.attributes;
+        let Attributes { marks: _, created, sliding_ms, incarnation, flags } = self.attributes;
         put(&u16::try_from(self.extras_bytes())
             .expect("the number of tags is limited")
             .to_le_bytes());
-        put(&[marks.bits()
-            | incarnation.map_or(0, |_| HAS_INCARNATION)
+        put(&[self.attributes.bits()
             | created.map_or(0, |_| HAS_CREATED)
             | sliding_ms.map_or(0, |_| HAS_SPAN)]);
         if let Some(incarnation) = incarnation {
@@ -90,6 +96,9 @@ impl Trailer {
         }
         if let Some(span) = sliding_ms {
             put(&span.to_le_bytes());
+        }
+        if flags != 0 {
+            put(&flags.to_le_bytes());
         }
         for record in &self.records {
             put(&record.0.to_le_bytes());
@@ -140,6 +149,19 @@ impl<'a> Extras<'a> {
     }
 
     #[inline]
+    fn flags_offset(self) -> usize {
+        self.span_offset() + usize::from(self.has(HAS_SPAN)) * SPAN_BYTES
+    }
+
+    #[inline]
+    pub fn flags(self) -> u32 {
+        if !self.has(HAS_FLAGS) {
+            return 0;
+        }
+        self.0[self.flags_offset()..].first_chunk().copied().map_or(0, u32::from_le_bytes)
+    }
+
+    #[inline]
     pub fn attributes(self) -> Attributes {
         let created = self.has(HAS_CREATED).then(|| {
             let mut bytes = [0; 8];
@@ -152,12 +174,40 @@ impl<'a> Extras<'a> {
             created,
             sliding_ms: self.sliding_ms(),
             incarnation: self.incarnation(),
+            flags: self.flags(),
         }
     }
 
     #[inline]
     pub fn records(self) -> impl ExactSizeIterator<Item = RecordId> + 'a {
-        let offset = self.span_offset() + usize::from(self.has(HAS_SPAN)) * SPAN_BYTES;
+        let offset = self.flags_offset() + usize::from(self.has(HAS_FLAGS)) * FLAGS_BYTES;
         self.0[offset..].as_chunks().0.iter().map(|bytes| RecordId(u32::from_le_bytes(*bytes)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlane_base::wire::{bytes_of, read_whole};
+
+    use super::*;
+
+    #[test]
+    fn every_combination_of_attributes_is_read_back() {
+        for bits in 0..16 {
+            let attributes = Attributes {
+                marks: Marks::STALE,
+                created: (bits & 1 != 0).then_some(Millis(1)),
+                sliding_ms: (bits & 2 != 0).then_some(2),
+                incarnation: (bits & 4 != 0).then_some(Incarnation(3)),
+                flags: if bits & 8 == 0 { 0 } else { u32::MAX - 1 },
+            };
+            let trailer = Trailer { stamp: None, attributes, records: vec![RecordId(5)].into() };
+            let mut bytes = Vec::new();
+            trailer.encode(|part| bytes.extend_from_slice(part));
+            assert_eq!((bytes.len(), Extras(&bytes).attributes()), (trailer.bytes(), attributes));
+            assert!(Extras(&bytes).records().eq([RecordId(5)]));
+            assert_eq!(read_whole(&bytes_of(&attributes)), Ok(attributes));
+        }
+        assert_eq!(bytes_of(&Attributes::default()), [0; 3]);
     }
 }

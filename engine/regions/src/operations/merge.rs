@@ -311,6 +311,7 @@ fn write_received(
     let is_full = store.refuses_writes();
     let attributes = Attributes {
         sliding_ms: value.sliding_ms,
+        flags: value.flags,
         incarnation: Some(dot.incarnation),
         ..Attributes::default()
     };

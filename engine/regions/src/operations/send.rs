@@ -362,8 +362,9 @@ impl<H: Host> Writer<'_, H> {
         };
         let tags = self.store.tags_beside_class(entry);
         if let Some(data) = data.filter(|it| it.bytes() <= VALUE_BYTES_MAX) {
-            let (expiry, sliding_ms) = (entry.expiry(), extras.sliding_ms());
-            state.content = Content::Value(CopiedValue { data, expiry, sliding_ms, tags: &tags });
+            let (expiry, sliding_ms, flags) = (entry.expiry(), extras.sliding_ms(), extras.flags());
+            state.content =
+                Content::Value(CopiedValue { data, expiry, sliding_ms, tags: &tags, flags });
         } else {
             self.oversized += 1;
         }

@@ -14,6 +14,7 @@
 
 mod check_out;
 mod edit;
+pub(crate) mod items;
 mod keyspace;
 pub mod prefetch;
 mod rename;

@@ -2,6 +2,7 @@
 //! proportional to the part that changes.
 
 use bytes::Bytes;
+use ringlane_entries::metadata::{Annotations, Intent};
 use ringlane_entries::table::entry::charge_of;
 use ringlane_entries::{Found, IfFull, Payload, Written};
 use ringlane_regions as regions;
@@ -140,7 +141,8 @@ impl Store {
         Ok(Ok(integer))
     }
 
-    /// Does what `set` does with a number that the caller has incremented. Other regions add only the difference.
+    /// Does what `set` does with a number that the caller has incremented, but keeps the flags. Other regions add
+    /// only the difference.
     ///
     /// # Errors
     /// `OutOfMemory`: the value is unchanged.
@@ -150,8 +152,14 @@ impl Store {
         number: NewValue<'_>,
         expiry: Expiry,
     ) -> Result<(), OutOfMemory> {
-        let (written, mut follow_up) =
-            self.write(key, Payload::of(number), expiry, IfFull::Refuse)?;
+        let (found, payload) = (self.find_live(key), Payload::of(number));
+        let flags = found.map(|it| self.entry(it).extras().flags()).filter(|it| *it != 0);
+        let (written, mut follow_up) = if flags.is_some() {
+            let intent = Intent::Annotated(Annotations { flags, ..Annotations::default() });
+            self.write_with(key, found, payload, (expiry, intent), IfFull::Refuse)?
+        } else {
+            self.write_over(key, found, payload, expiry, IfFull::Refuse)?
+        };
         follow_up.publication = follow_up.publication.map(Publication::as_increment);
         self.record_written(key, written, follow_up);
         if expiry != Expiry::Keep && self.is_counter(key.bytes) {

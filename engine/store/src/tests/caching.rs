@@ -20,7 +20,8 @@ use ringlane_entries::rule::leave_out;
 const SEEDS: u64 = 300;
 const STEPS: usize = 300;
 const TAG: &[u8] = b"t";
-const TAGGED: Annotations<'_> = Annotations { tags: &[TAG], sliding_ms: None, is_versioned: false };
+const TAGGED: Annotations<'_> =
+    Annotations { tags: &[TAG], sliding_ms: None, is_versioned: false, flags: None };
 /// Clients compute these keys from a database.
 const COMPUTED: [&str; 2] = ["a{s}", "b{s}"];
 /// This key is written behind to the origin.

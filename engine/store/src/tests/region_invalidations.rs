@@ -195,6 +195,7 @@ fn folded_tags_take_no_memory_and_keep_out_only_older_values_with_tags() {
             expiry: None,
             sliding_ms: None,
             tags,
+            flags: 0,
         });
         let state = State { subject: Subject::Key, key, dot: remote(number), content };
         assert_eq!(store.is_outdated(&state, &VersionVector::default()), is_outdated);
@@ -208,7 +209,8 @@ fn a_value_behind_too_many_patterns_is_dropped_and_asked_for_again() {
         receive(&mut store, &pattern(&format!("a{number}:*")), remote(number)).unwrap();
     }
     broadcast(&mut store);
-    let value = CopiedValue { data: Data::Integer(1), expiry: None, sliding_ms: None, tags: b"" };
+    let value =
+        CopiedValue { data: Data::Integer(1), expiry: None, sliding_ms: None, tags: b"", flags: 0 };
     let key = Name { database: Database(0), bytes: b"another" };
     let state =
         State { subject: Subject::Key, key, dot: remote(0), content: Content::Value(value) };

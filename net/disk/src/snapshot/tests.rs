@@ -147,7 +147,12 @@ fn set(store: &mut Store, database: u8, name: &str, expiry: Expiry, intent: Inte
 }
 
 fn tagged<'a>(tags: &'a [&'a [u8]]) -> Intent<'a> {
-    Intent::Annotated(Annotations { tags, sliding_ms: None, is_versioned: !tags.is_empty() })
+    Intent::Annotated(Annotations {
+        tags,
+        sliding_ms: None,
+        is_versioned: !tags.is_empty(),
+        flags: None,
+    })
 }
 
 #[test]
@@ -428,7 +433,7 @@ fn files_travel_from_real_servers_and_back() {
                 (describe(client), load(File::open(&path).unwrap()));
             store.annotate(
                 &store.key(Database(0), b"list"),
-                Annotations { tags: &[b"t"], sliding_ms: None, is_versioned: true },
+                Annotations { tags: &[b"t"], sliding_ms: None, is_versioned: true, flags: None },
             );
             replace_file(&path, |file| write_stores(&Lanes::of(vec![store]), file, &options))
                 .unwrap();

@@ -20,6 +20,7 @@ pub fn rename_commands(all: &[Rename]) -> Result<(), RenameError> {
         renames.rename(from, to.as_deref())?;
     }
     renames.install();
+    ringlane_memcached::use_command_names(renames::current_name);
     if renames::are_installed() {
         tracing::info!(
             "rename-command is in effect: HTTP routes, the console, `ringlane top` and `ringlane \

@@ -18,7 +18,7 @@ use ringlane_session::{DataUse, Session};
 use ringlane_tracking::Tracking;
 
 use crate::caching::policy::LateReads;
-use crate::clients::input::{INPUT_PAUSE_BYTES, Input};
+use crate::clients::input::{BACKLOG_BYTES_MAX, INPUT_PAUSE_BYTES, Input};
 use crate::clients::long_reads::LongReads;
 use crate::clients::parked::{Reason, Reasons};
 use crate::clients::replies::{PendingSend, Replies, SendState};
@@ -274,8 +274,16 @@ impl Connection {
     }
 
     #[inline]
-    pub fn is_encrypted(&self) -> bool {
-        self.socket.as_ref().is_some_and(Socket::is_encrypted)
+    pub fn is_encoded(&self) -> bool {
+        self.socket.as_ref().is_some_and(Socket::is_encoded)
+    }
+
+    /// Whether a memcached client has sent requests that will still become input.
+    pub fn has_untranslated_requests(&self) -> bool {
+        self.session
+            .translator
+            .as_ref()
+            .is_some_and(|it| it.can_resume() || (it.waiting_bytes() > 0 && it.has_unanswered()))
     }
 
     #[inline]
@@ -300,6 +308,16 @@ impl Connection {
     pub fn input_is_full(&self) -> bool {
         if self.parked.has(Reason::MemoryCredit) {
             return true;
+        }
+        if let Some(translator) = &self.session.translator {
+            // A client may write a long pipeline before it reads.
+            let waits_for_client =
+                self.pending_send.send_state == SendState::Waiting && !self.thrifty;
+            let bytes_max =
+                if waits_for_client { BACKLOG_BYTES_MAX.get() } else { INPUT_PAUSE_BYTES.get() };
+            if translator.waiting_bytes() >= bytes_max {
+                return true;
+            }
         }
         if self.thrifty && self.waits_for_its_reader() {
             return !self.input.is_empty();
@@ -375,6 +393,7 @@ impl Connection {
             + self.buffers().map(|buffer| buffer.bytes.capacity()).sum::<usize>()
             + self.replies.place_bytes()
             + self.socket.as_ref().map_or(0, Socket::memory_bytes)
+            + self.session.translator.as_ref().map_or(0, |it| it.memory_bytes())
             + self.upstream.as_ref().map_or(0, |it| it.buffer_bytes())
             + self.transaction.as_ref().map_or(0, |it| it.bytes());
         Footprint { owned, checked_out: self.buffers().map(ReplyBuffer::blob_bytes).sum() }

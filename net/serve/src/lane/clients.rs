@@ -33,6 +33,7 @@ pub const STALL_MS_MAX: u64 = 10_000;
 const PROTECTED: &str = "-DENIED Ringlane is running in protected mode because no password is set. \
     In this mode connections are only accepted from the loopback interface. To accept others: set \
     a password with CONFIG SET requirepass, or turn this off with CONFIG SET protected-mode no.\r\n";
+const FULL_FOR_MEMCACHED: &str = "ERROR Too many open connections\r\n";
 const FULL: &str = "-ERR max number of clients reached\r\n";
 
 /// Whether the replies that a connection is owed may take minutes. Another region asks again if it loses them.
@@ -84,7 +85,11 @@ impl LaneState {
         };
         if let Some(text) = refusal {
             debug!(%peer, "Rejected a connection because of maxclients or protected mode.");
-            socket.refuse(text);
+            match text {
+                _ if !socket.speaks_memcached() => socket.refuse(text),
+                FULL => socket.refuse(FULL_FOR_MEMCACHED),
+                _ => socket.refuse(&text.replacen('-', "SERVER_ERROR ", 1)),
+            }
             return None;
         }
         self.shared.clients.fetch_add(1, Ordering::Relaxed);

@@ -15,6 +15,7 @@ pub mod in_memory;
 mod inbox;
 mod links;
 mod long_values;
+mod memcached;
 mod moves;
 mod push_barrier;
 mod relay;
@@ -41,7 +42,7 @@ use std::time::Duration;
 
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::clock::WorkClock;
-use ringlane_io::listeners::{Listener, Listeners, PortKind};
+use ringlane_io::listeners::{Listener, Listeners, PortKind, SpecialPort};
 use ringlane_io::ring::{Completion, ConnectionId, Ring, Token};
 use ringlane_io::shortcut::Courier;
 use ringlane_io::socket::Socket;
@@ -77,6 +78,7 @@ use activities::{BETWEEN_TURNS, EACH_TICK};
 use blocks::Inbound;
 use guests::{Guests, OwnRing};
 use links::LinkSends;
+use memcached::Translation;
 use moves::Moves;
 use push_barrier::PushBarrier;
 use relay::Relays;
@@ -135,6 +137,7 @@ pub struct Lane {
     unfinished: Unfinished,
     tried: Tried,
     tls: TlsWork,
+    translation: Translation,
     relays: Relays,
     rest: Rest,
     spare_memory: SpareMemory,
@@ -201,6 +204,7 @@ impl Lane {
             unfinished: Unfinished::default(),
             tried: Tried::default(),
             tls: TlsWork::default(),
+            translation: Translation::default(),
             relays: Relays::default(),
             rest: Rest::default(),
             spare_memory: SpareMemory::default(),
@@ -525,12 +529,16 @@ impl Lane {
         self.state.metrics.stats.connections_received += 1;
         // The peer may have gone again already.
         let Ok(ends) = listener.ends(&socket) else { return };
+        if listener.special == Some(SpecialPort::Memcached) {
+            socket.expect_memcached();
+        }
         let Some(mut session) =
             self.state.open_session(listener.port_kind, ends, &mut socket, None)
         else {
             return;
         };
-        session.port_role = listener.is_role_port.then_some(PortRole::Undecided);
+        session.port_role =
+            (listener.special == Some(SpecialPort::Role)).then_some(PortRole::Undecided);
         self.place_connection(socket, session);
     }
 
@@ -549,6 +557,7 @@ impl Lane {
         let has_same_role =
             role_port::admit(&mut session, self.state.cluster.role_check.title(), is_stopping);
         let descriptor: RawFd = socket.as_raw_fd();
+        let needs_translator = is_new && socket.speaks_memcached();
         let id = self.state.clients.connections.insert(Some(socket), session);
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.connections.fetch_add(1, Ordering::Relaxed);
@@ -559,6 +568,9 @@ impl Lane {
         self.state.clients.count_input(id);
         self.state.mark_ready(id);
         self.state.clients.receive(id, &mut self.ring);
+        if needs_translator {
+            self.begin_translation(id);
+        }
         self.take_early_input(id);
         login::refresh(&mut self.state, id);
         if !has_same_role {
@@ -581,8 +593,8 @@ impl Lane {
             (length, Some(buffer)) if length > 0 => {
                 let length = length as usize;
                 let mut is_misdirected = false;
-                // Encrypted input is counted when it is decrypted.
-                if !connection.is_encrypted() {
+                // Encoded input is counted when it is decoded.
+                if !connection.is_encoded() {
                     is_misdirected = connection.session.bytes_in == 0
                         && ringlane_tls::is_client_hello(self.ring.received(buffer, length));
                     connection.session.bytes_in += length as u64;
@@ -825,6 +837,7 @@ impl Lane {
         }
         let mut turn_bytes = long_values::TURN_BYTES_MAX;
         for id in resume {
+            self.resume_translation(id, &mut turn_bytes);
             self.resume(id, &mut turn_bytes);
         }
         for id in std::mem::take(&mut self.state.clients.leaving) {
@@ -860,6 +873,7 @@ impl Lane {
             let unread = self.has_arrivals_of(id);
             let Some(connection) = self.state.clients.connections.get(id) else { return };
             if !unread
+                && !connection.has_untranslated_requests()
                 && !connection.lists.contains(Lists::READY)
                 && !connection.parked.has(Reason::Command)
                 && connection.may_execute()

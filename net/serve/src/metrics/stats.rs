@@ -60,6 +60,7 @@ pub struct Counters {
     pub bytes_in: u64,
     /// Connections that were closed because of a TLS error after their handshake.
     pub tls_errors: u64,
+    pub memcached_failed_reads: u64,
     pub bytes_out: u64,
     /// Receives that brought bytes, and sends that the kernel has ended.
     pub reads: u64,

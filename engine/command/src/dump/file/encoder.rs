@@ -290,7 +290,9 @@ impl Encoder {
                 (metadata.stamp, (metadata.attributes, &metadata.tags));
             self.metadata.clear();
             fields.write(&mut self.metadata);
-            write_aux(aux::METADATA, &self.metadata, out);
+            let has_flags = metadata.attributes.flags != 0;
+            let name = if has_flags { aux::METADATA_WITH_FLAGS } else { aux::METADATA };
+            write_aux(name, &self.metadata, out);
         }
         if let Some(expiry) = state.expiry {
             out.push(opcode::EXPIRY_MS);

@@ -41,6 +41,8 @@ pub mod aux {
     pub const CLOCK: &[u8] = b"ringlane-clock";
     /// The `MetadataFields` of the next key.
     pub const METADATA: &[u8] = b"rl-meta";
+    /// The same for a key with flags, whose attributes version 0.2.0 cannot read.
+    pub const METADATA_WITH_FLAGS: &[u8] = b"rl-meta2";
     /// Effects that restore version vectors, tombstones, summaries and counters. Those of a shard precede its keys.
     pub const REGIONS: &[u8] = b"rl-regions";
 }

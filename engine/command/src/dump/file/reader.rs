@@ -319,7 +319,7 @@ impl<R: Read> Reader<R> {
         read_string(&mut self.window, &mut self.name)?;
         read_string(&mut self.window, &mut self.value)?;
         match &self.name[..] {
-            aux::METADATA => {
+            aux::METADATA | aux::METADATA_WITH_FLAGS => {
                 format::read_metadata(&self.value)
                     .map_err(|_| Cause::Invalid("the metadata of a key"))?;
                 std::mem::swap(&mut self.metadata, &mut self.value);

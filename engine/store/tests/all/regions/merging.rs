@@ -83,6 +83,7 @@ fn a_value_brings_its_tags_its_sliding_span_and_the_time_left() {
         tags: &[b"t", b"u"],
         sliding_ms: Some(500),
         is_versioned: false,
+        flags: None,
     });
     let at = after(&a, 500);
     a.set_with(&key(COPIED), NewValue::Integer(1), Expiry::At(at), intent).unwrap();

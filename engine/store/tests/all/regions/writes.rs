@@ -8,7 +8,7 @@ use super::*;
 type Command = fn(&mut Store, &str);
 
 const TAGGED: Annotations<'_> =
-    Annotations { tags: &[b"t"], sliding_ms: None, is_versioned: false };
+    Annotations { tags: &[b"t"], sliding_ms: None, is_versioned: false, flags: None };
 
 const CHANGES: [(&str, Command); 13] = [
     ("set in place", |store, name| set(store, name, "2")),

@@ -124,8 +124,8 @@ fn a_missing_first_or_middle_file_is_damage() {
 
 #[test]
 fn a_newer_version_is_named_and_never_truncated() {
-    let disk = changed(&three_files(), 2, |bytes| bytes[8] = 3);
-    assert!(disk.scan().err().unwrap().reason.contains("format version 3"));
+    let disk = changed(&three_files(), 2, |bytes| bytes[8] = 4);
+    assert!(disk.scan().err().unwrap().reason.contains("format version 4"));
     let disk = changed(&disk.files(), 1, |bytes| bytes[FILE_HEADER_BYTES..].fill(0));
     assert!(truncate_in(&disk.directory(), &disk.scan().err().unwrap()).is_err());
 }

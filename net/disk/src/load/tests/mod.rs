@@ -53,7 +53,12 @@ fn change_at_random(writer: &mut Writer, rng: &mut Rng) {
         40..44 if key != target => drop(store.copy(&key, &target)),
         44..51 => drop(store.annotate(
             &key,
-            Annotations { tags: &[b"tag"], sliding_ms: None, is_versioned: rng.bool() },
+            Annotations {
+                tags: &[b"tag"],
+                sliding_ms: None,
+                is_versioned: rng.bool(),
+                flags: None,
+            },
         )),
         51 => drop(store.invalidate(b"tag")),
         52 => store.flush((rng.u8(..5) > 0).then_some(other)),

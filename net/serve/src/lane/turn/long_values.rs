@@ -26,7 +26,7 @@ const SINGLE_RECEIVES: u8 = 8;
 #[inline]
 fn is_arriving(connection: &Connection) -> bool {
     connection.input.parser.arriving_blob_bytes().is_some_and(|it| it >= VALUE_BYTES_MIN)
-        && !connection.is_encrypted()
+        && !connection.is_encoded()
         && !connection.is_on_channel()
         && connection.session.speaks_for.is_none()
 }

@@ -235,7 +235,12 @@ impl Lane {
 
     #[inline(never)]
     fn drive_relay(&mut self, id: ConnectionId) {
-        let has_ended = self.state.clients.connections.get(id).is_some_and(|it| it.input.ended)
+        let has_ended = self
+            .state
+            .clients
+            .connections
+            .get(id)
+            .is_some_and(|it| it.input.ended && !it.has_untranslated_requests())
             && !self.has_arrivals_of(id);
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         let has_room = has_room(connection);

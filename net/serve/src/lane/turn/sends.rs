@@ -32,8 +32,8 @@ impl Lane {
     /// space.
     pub(super) fn launch(&mut self, id: ConnectionId, send_state: SendState) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
-        if connection.is_encrypted() {
-            return self.launch_encrypted(id, send_state);
+        if connection.is_encoded() {
+            return self.launch_encoded(id, send_state);
         }
         if let Some(taken) = shortcuts::reply(connection, self.state.lane, &mut self.couriers) {
             return self.completed(id, taken, send_state);
@@ -127,7 +127,7 @@ impl Lane {
 
     /// Records that the kernel has finished a send and taken `taken` bytes. Any remaining bytes are submitted in the
     /// state `next`.
-    fn completed(&mut self, id: ConnectionId, taken: usize, next: SendState) {
+    pub(super) fn completed(&mut self, id: ConnectionId, taken: usize, next: SendState) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         let taken = connection.socket.as_mut().map_or(taken, |it| it.on_sent(taken));
         let pending_send = &mut connection.pending_send;

@@ -178,14 +178,17 @@ impl Lane {
                 self.arrivals.push_front(arrival);
                 break;
             }
-            if connection.is_encrypted() {
+            if connection.is_encoded() {
                 if !self.tls.may_decrypt() {
                     self.arrivals.push_front(arrival);
                     break;
                 }
-                self.decrypt(id, Some(&arrival));
+                self.decode(id, Some(&arrival));
                 self.ring.recycle(buffer);
-                if !waits && let Some(connection) = self.state.clients.connections.get(id) {
+                if !waits
+                    && let Some(connection) = self.state.clients.connections.get(id)
+                    && !connection.input.is_empty()
+                {
                     return Some(kept_source(connection));
                 }
             } else if waits {

@@ -1,5 +1,5 @@
 //! This file admits TLS clients, decrypts their input and encrypts their output, within the time of a turn. The same
-//! code serves clients that another node relays over TLS.
+//! code serves clients that another node relays over TLS, and memcached's clients (`memcached.rs`).
 //!
 //! Input is decrypted when its batch is planned. Until then it stays in the ring's buffers, where the push barrier and
 //! the memory credit hold it back like plain input. No complete record stays inside the cipher, because no completion
@@ -76,21 +76,22 @@ impl Lane {
     /// Takes the input that arrived together with the end of the handshake, and counts the cipher's memory.
     pub(super) fn take_early_input(&mut self, id: ConnectionId) {
         if let Some(connection) =
-            self.state.clients.connections.get(id).filter(|it| it.is_encrypted())
+            self.state.clients.connections.get(id).filter(|it| it.is_encoded())
         {
             self.state.clients.client_memory.count(connection);
-            self.decrypt(id, None);
+            self.decode(id, None);
             self.state.clients.count_input(id);
             self.state.mark_ready(id);
         }
     }
 
-    /// Decrypts into the input of a connection that is not part of the current batch.
+    /// Decrypts and translates into the input of a connection that is not part of the current batch. Returns the bytes that
+    /// count against the turn.
     #[inline(never)]
-    pub(super) fn decrypt(&mut self, id: ConnectionId, arrival: Option<&Arrival>) {
-        let Some(connection) = self.state.clients.connections.get(id) else { return };
+    pub(super) fn decode(&mut self, id: ConnectionId, arrival: Option<&Arrival>) -> usize {
+        let Some(connection) = self.state.clients.connections.get(id) else { return 0 };
         let is_open = connection.phase == Phase::Open;
-        let Some(tls) = connection.tls().filter(|_| is_open) else { return };
+        let Some(tls) = connection.tls().filter(|_| is_open) else { return 0 };
         let received = arrival.map_or(&[][..], |it| self.ring.received(it.buffer, it.length));
         let plaintext = &mut self.tls.scratch;
         plaintext.clear();
@@ -100,17 +101,29 @@ impl Lane {
                 debug!(peer = %connection.session.client(), %error, "Closed a connection after a TLS error.");
                 self.state.metrics.stats.tls_errors += 1;
                 self.state.note_client_left(id);
-                return self.state.close(id);
+                self.state.close(id);
+                return 0;
             }
         };
-        self.tls.decrypted_bytes += received.len().max(plaintext.len());
-        if plaintext.is_empty() {
-            // The cipher keeps the incomplete record.
+        connection.session.bytes_in += plaintext.len() as u64;
+        self.state.metrics.stats.bytes_in += plaintext.len() as u64;
+        let (mut input, mut bytes) = (&plaintext[..], received.len().max(plaintext.len()));
+        if let Some(translator) = &mut connection.session.translator {
+            let kept_bytes = translator.waiting_bytes();
+            self.translation.follow(&self.state.config.live, self.state.store.classes());
+            input = self.translation.requests(translator, input);
+            bytes =
+                bytes.max(input.len()).max(kept_bytes.saturating_sub(translator.waiting_bytes()));
+            if translator.can_resume() {
+                self.state.clients.resume.push(id);
+            }
+        }
+        self.tls.decrypted_bytes += bytes;
+        if input.is_empty() {
+            // The cipher or the translator keeps what has arrived.
             self.state.clients.client_memory.count(connection);
         } else {
-            connection.input.push(plaintext);
-            connection.session.bytes_in += plaintext.len() as u64;
-            self.state.metrics.stats.bytes_in += plaintext.len() as u64;
+            connection.input.push(input);
         }
         if is_closed || connection.input.ended {
             self.state.clients.resume.push(id);
@@ -122,11 +135,12 @@ impl Lane {
             }
             self.state.note_client_left(id);
         }
+        bytes
     }
 
-    /// Does what `launch` does, for an encrypted connection.
+    /// Does what `launch` does, for an encrypted or translated connection.
     #[inline(never)]
-    pub(super) fn launch_encrypted(&mut self, id: ConnectionId, send_state: SendState) {
+    pub(super) fn launch_encoded(&mut self, id: ConnectionId, send_state: SendState) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         if connection.pending_send.waiting() >= QUEUED_BYTES_MIN
             && connection.tls().is_some_and(|tls| tls.unsent().is_empty())
@@ -159,15 +173,34 @@ impl Lane {
     /// Submits the records that a short send has left, or else encrypts and submits the next part of the output.
     fn send_records(&mut self, id: ConnectionId, send_state: SendState) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
-        let (socket, waits) = (connection.socket(), awaits_send(connection));
+        let (socket, mut waits) = (connection.socket(), awaits_send(connection));
         let Some(tls) = connection.socket.as_mut().and_then(Socket::tls) else { return };
         let pending = &mut connection.pending_send;
         if tls.unsent().is_empty() {
             let part =
                 pending.buffer.part(pending.sent, SEND_ENCRYPTED_BYTES_MAX, &mut self.tls.scratch);
-            if !tls.encrypt(part) {
+            let is_encrypted = match &mut connection.session.translator {
+                Some(translator) => {
+                    tls.encrypt_translated(self.translation.replies(translator, part), part.len())
+                }
+                None => tls.encrypt(part),
+            };
+            if !is_encrypted {
                 self.state.metrics.stats.tls_errors += 1;
                 return self.state.close(id);
+            }
+        }
+        if let Some(translator) = &mut connection.session.translator {
+            self.state.metrics.stats.memcached_failed_reads += translator.take_failed_reads();
+            if translator.is_finished() && connection.phase == Phase::Open {
+                // The completion of this send then closes it.
+                (connection.phase, waits) = (Phase::Draining, true);
+            }
+            if translator.waiting_bytes() > 0 || translator.can_resume() {
+                self.state.clients.resume.push(id);
+            }
+            if tls.unsent().is_empty() {
+                return self.completed(id, 0, SendState::Tried);
             }
         }
         pending.send_state = send_state;

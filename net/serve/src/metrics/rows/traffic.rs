@@ -271,6 +271,8 @@ pub const STATS: &[Metric] = metrics! {
         "Wake-ups in place of a guest turn, because turns took too long.";
     "guest_refusals_owner" Counter Count Sum(|lane| lane.metrics.stats.guests_needing_owner),
         "Wake-ups for work that a guest cannot do, such as sending replies or running scripts.";
+    "memcached_failed_reads" Counter Count Sum(|lane| lane.metrics.stats.memcached_failed_reads),
+        "Keys that a memcached client read together with others, and that were reported as misses because of an error.";
     "connections_handed_over" Counter Count Sum(|lane| lane.metrics.stats.handed_over),
         "Connections moved to a lane with fewer connections.";
     "transactions_executed" Counter Count Sum(|lane| lane.metrics.stats.transactions_executed),

@@ -507,6 +507,7 @@ fn check_again(state: &mut LaneState, held: &mut held::Held) -> Result<(), Comma
 /// Tells the store what it needs of a table for the metadata of keys.
 fn adopt_write_policy(table: &Table, store: &mut Store) {
     store.set_summarizes(table.speaks(4));
+    store.set_accepts_flags(table.speaks(5));
     store.set_epochs(|shard| table.shard_epoch(shard).0);
     if let Some(node) = table.me().and_then(|me| table.topology()?.node(me.node)) {
         store.set_node_name(&format!("{}:{}", node.address.host, node.address.main_port()));

@@ -1,0 +1,83 @@
+//! Implements `MC.COUNT`. Its counters are unsigned, wrap upwards and stop at 0.
+
+use ringlane_store::{Expiry, Key, NewValue, NoticeClasses, Value};
+
+use super::options::{Options, Switches};
+use super::report::{Field, Refusal, Report};
+use super::{cas_of, change_expiry, stamped};
+use crate::caching::regions::NOT_A_COUNTER;
+use crate::{CommandError, Context};
+
+/// `MC.COUNT key [options]`
+pub fn count(context: &mut Context<'_>) -> Result<(), CommandError> {
+    let (key, options) = (context.new_key(1)?, Options::parse(context.args, 2)?);
+    let (counter, expiry) = match next_state(context, &key, &options) {
+        Ok(state) => state,
+        Err(refusal) => {
+            refusal.send(context.reply);
+            return Ok(());
+        }
+    };
+    let mut digits = itoa::Buffer::new();
+    let value = match i64::try_from(counter) {
+        Ok(integer) => NewValue::Integer(integer),
+        Err(_) if context.store.is_counter(key.bytes) => return Err(NOT_A_COUNTER),
+        Err(_) => NewValue::Text(digits.format(counter).as_bytes()),
+    };
+    context.store.set_incremented(&key, value, expiry)?;
+    context.store.annotate(&key, stamped(None));
+    context.notify(NoticeClasses::STRING, "incrby", &key);
+
+    let (mut report, now) = (Report::new(), context.store.now());
+    report.add(Field::Counter, counter);
+    if options.has(Switches::REPORTS_OLD_TTL) {
+        report.add_ttl(context.store.expiry(&key).flatten(), now);
+    }
+    if let Some(ttl) = options.ttl.filter(|_| context.store.exists(&key)) {
+        change_expiry(context, &key, ttl.due(now));
+    }
+    if options.has(Switches::REPORTS_TTL) && !options.has(Switches::REPORTS_OLD_TTL) {
+        report.add_ttl(context.store.expiry(&key).flatten(), now);
+    }
+    if options.has(Switches::REPORTS_CAS)
+        && let Some(Some(stamp)) = context.store.stamp(&key)
+    {
+        report.add(Field::Cas, stamp.0);
+    }
+    report.send(context.reply);
+    Ok(())
+}
+
+fn next_state(
+    context: &mut Context<'_>,
+    key: &Key<'_>,
+    options: &Options,
+) -> Result<(u64, Expiry), Refusal> {
+    let Some(item) = context.store.peek_item(key) else {
+        let time = options.if_missing.ok_or(Refusal::Missing)?;
+        if context.store.peek_shape(key).is_some() {
+            return Err(Refusal::NotStored);
+        }
+        return Ok((options.initial, time.expiry(context.store.now())));
+    };
+    let is_empty = item.value.text_len() == Some(0);
+    if !is_empty && options.cas.is_some_and(|cas| cas != 0 && cas != cas_of(&item)) {
+        return Err(Refusal::OtherCas);
+    }
+    let (old, delta) =
+        (counter_of(item.value).ok_or(Refusal::NotANumber)?, options.delta.unwrap_or(1));
+    let decrements = options.has(Switches::DECREMENTS);
+    Ok((if decrements { old.saturating_sub(delta) } else { old.wrapping_add(delta) }, Expiry::Keep))
+}
+
+/// As in memcached, only the first word of the value has to be a number.
+fn counter_of(value: Value<'_>) -> Option<u64> {
+    match value {
+        Value::Integer(integer) => u64::try_from(integer).ok(),
+        Value::Text(text) => {
+            let word = text.trim_ascii_start().split(u8::is_ascii_whitespace).next()?;
+            str::from_utf8(word).ok()?.parse().ok()
+        }
+        Value::Blob(_) | Value::Collection(_) => None,
+    }
+}

@@ -1,0 +1,53 @@
+//! Implements the four commands into which `net/memcached` translates memcached's requests.
+//!
+//! Their options are one argument, and what they report is one status line. Both are letters that may each be followed by a
+//! decimal number, such as `F5T60c`. `options.rs` and `report.rs` list the letters.
+//!
+//! | reply | meaning |
+//! |---|---|
+//! | null | The key is missing or holds another type. |
+//! | a status | This is a report. |
+//! | a status and a string, in an array | These are a report and the value. |
+//! | a string | This is a value with the flags 0, about which there is nothing to report. |
+
+mod count;
+mod options;
+mod read;
+mod report;
+pub mod rows;
+mod write;
+
+use ringlane_base::Due;
+use ringlane_store::{Annotations, Item, Key, NoticeClasses};
+use twox_hash::XxHash3_64;
+
+use crate::Context;
+use crate::strings::with_bytes;
+
+/// Every stamp since February 1970 has more bits than this.
+const DIGEST_BITS: u32 = 52;
+
+/// The stamp, or a digest of the value if there is none, because a read must not become a write.
+#[inline]
+fn cas_of(item: &Item<'_>) -> u64 {
+    let digest = || with_bytes(item.value, XxHash3_64::oneshot).unwrap_or(0) >> (64 - DIGEST_BITS);
+    item.stamp.map_or_else(|| digest().max(1), |stamp| stamp.0)
+}
+
+/// The annotations of a write that gives its key a stamp.
+#[inline]
+fn stamped(flags: Option<u32>) -> Annotations<'static> {
+    Annotations { is_versioned: true, flags, ..Annotations::default() }
+}
+
+/// Changes the expiry of an existing key, and sends the notification for that.
+fn change_expiry(context: &mut Context<'_>, key: &Key<'_>, expiry: Option<Due>) {
+    let event = match expiry {
+        None if context.store.expiry(key).flatten().is_none() => return,
+        None => "persist",
+        Some(at) if at.is_due(context.store.expiry_now()) => "del",
+        Some(_) => "expire",
+    };
+    context.store.set_expiry(key, expiry);
+    context.notify(NoticeClasses::GENERIC, event, key);
+}

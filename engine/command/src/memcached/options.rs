@@ -1,0 +1,158 @@
+//! Parses the options of the `MC` commands. A command ignores those that do not concern it.
+
+use bitflags::bitflags;
+use ringlane_base::{Due, Millis, Now};
+use ringlane_store::Expiry;
+
+use crate::{Args, CommandError};
+
+/// Greater times are dates.
+const DURATION_SECONDS_MAX: u32 = 30 * 24 * 60 * 60;
+/// Longer options are a syntax error.
+const OPTIONS_BYTES_MAX: usize = 256;
+
+/// An expiry in seconds: 0 for none, a duration, or a Unix time.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Time(u32);
+
+impl Time {
+    #[inline]
+    pub fn due(self, now: Now) -> Option<Due> {
+        let ms = u64::from(self.0) * 1000;
+        match self.0 {
+            0 => None,
+            1..=DURATION_SECONDS_MAX => Some(Due::after(ms, now)),
+            _ => Some(Due::at(Millis(ms))),
+        }
+    }
+
+    #[inline]
+    pub fn expiry(self, now: Now) -> Expiry {
+        self.due(now).map_or(Expiry::Never, Expiry::At)
+    }
+}
+
+/// What `MC.STORE` does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    #[default]
+    Set,
+    Add,
+    Replace,
+    Append,
+    Prepend,
+    Delete,
+    /// It does nothing, because the value has turned out to be malformed.
+    Cancel,
+}
+
+bitflags! {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct Switches: u16 {
+        const REPORTS_CAS = 1;
+        const REPORTS_TTL = 1 << 1;
+        const REPORTS_SIZE = 1 << 2;
+        const REPORTS_USE = 1 << 3;
+        /// The reader understands stale values and leases.
+        const REPORTS_LEASE = 1 << 4;
+        const OMITS_VALUE = 1 << 5;
+        const LEAVES_NO_TRACE = 1 << 6;
+        /// The read is one of many, so it neither takes nor awaits the lease of a class.
+        const AMONG_MANY = 1 << 7;
+        /// A deletion, or a write with an outdated CAS value, leaves a stale value.
+        const INVALIDATES = 1 << 8;
+        /// A deletion leaves an empty value.
+        const EMPTIES = 1 << 9;
+        const DECREMENTS = 1 << 10;
+        /// These two mean that `t` or `R` stands before `T`, and so concerns the old expiry.
+        const REPORTS_OLD_TTL = 1 << 11;
+        const REFRESHES_BY_OLD_TTL = 1 << 12;
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Options {
+    pub mode: Mode,
+    switches: Switches,
+    pub flags: u32,
+    pub ttl: Option<Time>,
+    /// A missing key is created or leased until this time.
+    pub if_missing: Option<Time>,
+    /// A value that expires before this time is leased.
+    pub refresh: Option<Time>,
+    pub cas: Option<u64>,
+    pub delta: Option<u64>,
+    pub initial: u64,
+    /// The longest value that may result from appending or prepending.
+    pub bytes_max: Option<u64>,
+}
+
+impl Options {
+    /// Parses argument `index`, which is optional and the last.
+    #[inline]
+    pub fn parse(args: Args<'_>, index: usize) -> Result<Self, CommandError> {
+        let mut options = Self::default();
+        match args.from(index) {
+            [] => Ok(options),
+            [text] if text.len() <= OPTIONS_BYTES_MAX && options.read(text).is_some() => {
+                Ok(options)
+            }
+            _ => Err(CommandError::Syntax),
+        }
+    }
+
+    /// Whether any of these switches is on.
+    #[inline]
+    pub fn has(&self, switches: Switches) -> bool {
+        self.switches.intersects(switches)
+    }
+
+    fn read(&mut self, mut text: &[u8]) -> Option<()> {
+        while let Some(letter) = text.split_off_first() {
+            let mut number = 0_u64;
+            while let [digit @ b'0'..=b'9', rest @ ..] = text {
+                number = number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))?;
+                text = rest;
+            }
+            self.set(*letter, number)?;
+        }
+        Some(())
+    }
+
+    fn set(&mut self, letter: u8, number: u64) -> Option<()> {
+        let small = u32::try_from(number).ok();
+        match letter {
+            b'F' => self.flags = small?,
+            b'T' => {
+                self.ttl = Some(Time(small?));
+                self.switches.set(Switches::REPORTS_OLD_TTL, self.has(Switches::REPORTS_TTL));
+                self.switches.set(Switches::REFRESHES_BY_OLD_TTL, self.refresh.is_some());
+            }
+            b'N' => self.if_missing = Some(Time(small?)),
+            b'R' => self.refresh = Some(Time(small?)),
+            b'C' => self.cas = Some(number),
+            b'D' => self.delta = Some(number),
+            b'J' => self.initial = number,
+            b'L' => self.bytes_max = Some(number),
+            b'E' => self.mode = Mode::Add,
+            b'X' => self.mode = Mode::Replace,
+            b'A' => self.mode = Mode::Append,
+            b'P' => self.mode = Mode::Prepend,
+            b'K' => self.mode = Mode::Delete,
+            b'Q' => self.mode = Mode::Cancel,
+            b'c' => self.switches |= Switches::REPORTS_CAS,
+            b't' => self.switches |= Switches::REPORTS_TTL,
+            b's' => self.switches |= Switches::REPORTS_SIZE,
+            b'h' => self.switches |= Switches::REPORTS_USE,
+            b'w' => self.switches |= Switches::REPORTS_LEASE,
+            b'n' => self.switches |= Switches::OMITS_VALUE,
+            b'u' => self.switches |= Switches::LEAVES_NO_TRACE,
+            b'm' => self.switches |= Switches::AMONG_MANY,
+            b'I' => self.switches |= Switches::INVALIDATES,
+            b'x' => self.switches |= Switches::EMPTIES,
+            b'd' => self.switches |= Switches::DECREMENTS,
+            _ => return None,
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,134 @@
+//! The queue of unanswered requests. Each has a form, and an *echo*: the bytes that its reply repeats, such as its key.
+
+use std::collections::VecDeque;
+
+use crate::packet::{Operation, Packet};
+use crate::{SPARE_BYTES_MAX, UNANSWERED_MAX};
+
+/// How a request is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// The reply is the echo, whatever the RESP reply is. `noreply` has this form and no echo.
+    Fixed,
+    /// The same without a RESP command. The reply follows the one before it.
+    Attached,
+    /// The same as `Fixed`, and then the connection closes.
+    Closing,
+    Text(Text),
+    Meta(Meta),
+    Binary(Packet),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Text {
+    Get { with_cas: bool, is_alone: bool },
+    Store,
+    BadChunk,
+    Delete,
+    Count,
+    Touch,
+    Flush,
+    Stats,
+    Login,
+}
+
+/// The echo has the flags to return, each behind a space. That of `me` is the key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Meta {
+    pub verb: Verb,
+    pub is_quiet: bool,
+    pub wants_value: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verb {
+    /// The value is left out if it has the known CAS value.
+    Get {
+        known_cas: u64,
+    },
+    Set {
+        value_bytes: u32,
+    },
+    Delete,
+    Count,
+    Examine,
+}
+
+impl Form {
+    pub fn is_login(self) -> bool {
+        matches!(self, Self::Text(Text::Login))
+            || self.packet().is_some_and(|it| it.operation() == Operation::Login)
+    }
+
+    pub fn packet(self) -> Option<Packet> {
+        if let Self::Binary(packet) = self { Some(packet) } else { None }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Pending {
+    /// Each form comes with the length of its echo.
+    forms: VecDeque<(Form, usize)>,
+    echoes: Vec<u8>,
+    /// The echoes of `forms` lie between these offsets. That of the next request follows.
+    start: usize,
+    end: usize,
+}
+
+impl Pending {
+    pub fn is_empty(&self) -> bool {
+        self.forms.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.forms.len() >= UNANSWERED_MAX
+    }
+
+    /// The buffer to which the echo of the next request is appended.
+    pub fn echo(&mut self) -> &mut Vec<u8> {
+        &mut self.echoes
+    }
+
+    /// Returns the same buffer after dropping what has been appended for the next request.
+    pub fn new_echo(&mut self) -> &mut Vec<u8> {
+        self.echoes.truncate(self.end);
+        &mut self.echoes
+    }
+
+    #[inline]
+    pub fn push(&mut self, form: Form) {
+        self.forms.push_back((form, self.echoes.len() - self.end));
+        self.end = self.echoes.len();
+    }
+
+    pub fn newest(&mut self) -> Option<&mut Form> {
+        self.forms.back_mut().map(|it| &mut it.0)
+    }
+
+    #[inline]
+    pub fn oldest(&self) -> Option<(Form, &[u8])> {
+        self.forms.front().map(|(form, bytes)| (*form, &self.echoes[self.start..][..*bytes]))
+    }
+
+    #[inline]
+    pub fn pop(&mut self) {
+        self.start += self.forms.pop_front().map_or(0, |it| it.1);
+    }
+
+    /// Frees the room of answered requests.
+    pub fn tidy(&mut self) {
+        if self.forms.is_empty() {
+            (self.start, self.end) = (0, 0);
+            self.echoes.clear();
+            self.echoes.shrink_to(SPARE_BYTES_MAX);
+            self.forms.shrink_to(SPARE_BYTES_MAX / size_of::<(Form, usize)>());
+        } else if self.start > self.end / 2 {
+            self.echoes.drain(..self.start);
+            (self.start, self.end) = (0, self.end - self.start);
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.echoes.capacity() + self.forms.capacity() * size_of::<(Form, usize)>()
+    }
+}

@@ -1,0 +1,91 @@
+//! This module runs the translators of memcached's clients. `tls.rs` calls it after it has decrypted input and before it
+//! encrypts output, so the rest of the lane sees an ordinary RESP connection.
+
+use ringlane_io::ring::ConnectionId;
+use ringlane_memcached::{Keyspace, Options, Translator};
+use ringlane_settings::LiveSettings;
+use ringlane_store::Classes;
+
+use super::Lane;
+use crate::access::login;
+use crate::clients::connection::Phase;
+
+/// What CLIENT LIST shows as the library of such a client.
+const LIBRARY_NAME: &[u8] = b"memcached";
+
+/// A translated byte takes as much of a turn as so many bytes of a long value.
+const TRANSLATION_COST: usize = 4;
+
+/// The state that a lane keeps for all its translators.
+pub(super) struct Translation {
+    options: Options,
+    /// Holds the result of one call of a translator.
+    scratch: Vec<u8>,
+}
+
+impl Default for Translation {
+    fn default() -> Self {
+        let options = Options { item_bytes_max: 0, keyspace: Keyspace::Whole, connections_max: 0 };
+        Self { options, scratch: Vec::new() }
+    }
+}
+
+impl Translation {
+    /// Brings the options up to date.
+    pub(super) fn follow(&mut self, live: &LiveSettings, classes: &Classes) {
+        let Options { item_bytes_max, keyspace, connections_max } = &mut self.options;
+        *item_bytes_max = live.memcached_item_bytes_max.min(live.proto_max_bulk_bytes);
+        *connections_max = live.maxclients;
+        let Some(wanted) = &live.memcached_class else { return *keyspace = Keyspace::Whole };
+        match (classes.named(wanted.as_bytes()), &*keyspace) {
+            (Some(class), Keyspace::Class { name, prefix })
+                if name == wanted && prefix == class.prefix().as_bytes() => {}
+            (Some(class), _) => {
+                *keyspace = Keyspace::Class { name: wanted.clone(), prefix: class.prefix().into() };
+            }
+            (None, _) => {
+                let cause = format!("memcached-class names '{wanted}', but there is no such class");
+                *keyspace = Keyspace::Unavailable(cause);
+            }
+        }
+    }
+
+    pub(super) fn requests(&mut self, translator: &mut Translator, received: &[u8]) -> &[u8] {
+        self.scratch.clear();
+        translator.translate_requests(received, &self.options, &mut self.scratch);
+        &self.scratch
+    }
+
+    pub(super) fn replies(&mut self, translator: &mut Translator, resp: &[u8]) -> &[u8] {
+        self.scratch.clear();
+        translator.translate_replies(resp, &mut self.scratch);
+        &self.scratch
+    }
+}
+
+impl Lane {
+    /// Gives a new client of a memcached port its translator.
+    pub(super) fn begin_translation(&mut self, id: ConnectionId) {
+        login::refresh(&mut self.state, id);
+        let session = &mut self.state.clients.connections.running(id).session;
+        let needs_login = !session.authenticated && !login::is_open(&self.state.config.live);
+        session.translator = Some(Box::new(Translator::new(needs_login)));
+        session.library_name = LIBRARY_NAME.to_vec();
+    }
+
+    /// Translates a part of the input that a translator has held back, if it can go on and the turn has bytes left.
+    #[inline(never)]
+    pub(super) fn resume_translation(&mut self, id: ConnectionId, turn_bytes: &mut usize) {
+        let Some(connection) = self.state.clients.connections.get(id) else { return };
+        let can_resume = connection.session.translator.as_ref().is_some_and(|it| it.can_resume());
+        if !can_resume || connection.phase != Phase::Open {
+            return;
+        }
+        if *turn_bytes == 0 {
+            return self.state.clients.resume.push(id);
+        }
+        *turn_bytes = turn_bytes.saturating_sub(TRANSLATION_COST * self.decode(id, None));
+        self.state.clients.count_input(id);
+        self.state.mark_ready(id);
+    }
+}
