@@ -83,7 +83,10 @@ def use_objects(client):
     """pylibmc and python-binary-memcached have the same methods."""
     assert client.set_multi(OBJECTS | BYTES, time=600) == []
     assert client.get_multi([*OBJECTS, *BYTES, "missing"]) == OBJECTS | BYTES
-    assert not client.add("text", "x") and not client.replace("missing", "x")
+    assert not client.add("text", "x")
+    # In the binary dialect, pylibmc raises memcached's status instead.
+    with contextlib.suppress(pylibmc.NotFound):
+        assert not client.replace("missing", "x")
     assert [client.incr("number", 4), client.get("number"), client.decr("number", 9)] == [5, 5, 0]
     assert client.delete("list") and client.get("list") is None
     assert client.flush_all() and client.get("text") is None

@@ -84,7 +84,10 @@ def run(*words):
 
 def stored(directory, form):
     settings = SETTINGS | (COLD if "cold" in form else {})
-    with Server(dir=directory, environment=switch(form), **settings) as server, connect(server.port) as client:
+    with (
+        Server(dir=directory, environment=switch(form), **settings) as server,
+        connect(server.port) as client,
+    ):
         write(server)
         if form:
             until(lambda: client.info("everything")[f"{form.split(',')[-1]}_keys"] > 0)
@@ -172,7 +175,7 @@ def test_flags_go_with_their_value(tmp_path, carry):
 
 
 def test_a_write_over_http_clears_flags():
-    with Server(http_port=0, **SETTINGS) as server, memcached(server) as client:
+    with Server(**SETTINGS) as server, memcached(server) as client:
         for method, path, flags in [("POST", "/increment?ttl=9000", FLAGS), ("PUT", "", 0)]:
             client.set("key", b"1", flags=FLAGS)
             body, headers = b"2" if method == "PUT" else None, {"Authorization": f"Bearer {PASSWORD}"}
