@@ -2,12 +2,17 @@
 
 import contextlib
 import getpass
+import socket
+import struct
 import subprocess
+from typing import NamedTuple
+
+import pytest
 
 from support.cluster import free_port, until
 from support.nodes import PASSWORD, Cluster, is_listening
 from support.peers import DEBIAN
-from support.server import PATIENCE_SECONDS, ROOT
+from support.server import PATIENCE_SECONDS, ROOT, Server
 
 DEBIAN_MEMCACHED = DEBIAN / "usr/bin/memcached"
 MEMCCAPABLE = "memccapable"
@@ -16,6 +21,10 @@ MEMCCAPABLE = "memccapable"
 REFERENCE_SOURCE = ROOT / ".tools/memcached-1.6.45"
 REFERENCE_MEMCACHED = REFERENCE_SOURCE / "memcached"
 NUTCRACKER = DEBIAN / "usr/sbin/nutcracker"
+
+# The parameters of a test that runs in CI against one server, and in the long tier against both layouts.
+KINDS = ["standalone", *(pytest.param(it, marks=pytest.mark.long) for it in ("single", "spread"))]
+HEADER = struct.Struct(">BBHBxHIIQ")
 
 
 class OpenCluster(Cluster):
@@ -55,3 +64,65 @@ def running_memcached(*arguments, program=DEBIAN_MEMCACHED):
     """Use it in a `with`, which gives the port."""
     port = free_port()
     return listening([program, "-l", "127.0.0.1", "-p", str(port), "-u", getpass.getuser(), *arguments], port)
+
+
+@contextlib.contextmanager
+def serving(kind, directory, **settings):
+    """Starts one of `KINDS`, and yields its memcached ports."""
+    if kind == "standalone":
+        with Server(memcached_port=0, **settings) as server:
+            yield [server.memcached_port]
+    else:
+        with OpenCluster(directory, layout=kind, **settings) as cluster:
+            cluster.start_all()
+            yield cluster.memcached_ports()
+
+
+def packet(opcode, key=b"", extras=b"", value=b"", cas=0, opaque=0):
+    """A request of the binary dialect."""
+    body = extras + key + value
+    return HEADER.pack(0x80, opcode, len(key), len(extras), 0, len(body), opaque, cas) + body
+
+
+class Response(NamedTuple):
+    opcode: int
+    status: int
+    opaque: int
+    cas: int
+    extras: bytes
+    key: bytes
+    value: bytes
+
+
+class Wire:
+    """A connection without a client library; use it in a `with`."""
+
+    def __init__(self, port):
+        self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.input = self.socket.makefile("rb")
+        self.send, self.read, self.line = self.socket.sendall, self.input.read, self.input.readline
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.input.close()
+        self.socket.close()
+
+    def ask(self, requests):
+        """Sends requests of the text or meta dialect, and returns all that is answered."""
+        self.send(requests + b"mn\r\n")
+        lines = []
+        while (line := self.line()) != b"MN\r\n":
+            assert line, f"the connection was closed after {lines[-3:]}"
+            lines.append(line)
+        return b"".join(lines)
+
+    def response(self):
+        """Reads one response of the binary dialect."""
+        header = self.read(HEADER.size)
+        assert header[:1] == b"\x81" and header[5] == 0, header
+        _, opcode, key_bytes, extras_bytes, status, body_bytes, opaque, cas = HEADER.unpack(header)
+        parts = map(self.read, (extras_bytes, key_bytes, body_bytes - extras_bytes - key_bytes))
+        return Response(opcode, status, opaque, cas, *parts)
