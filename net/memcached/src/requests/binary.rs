@@ -4,10 +4,8 @@ use super::{Step, Storage};
 use crate::commands::{Command, Letter};
 use crate::packet::{HEADER_BYTES, Operation, Packet, REQUEST_MAGIC, Status};
 use crate::pending::Form;
-use crate::{KEY_BYTES_MAX, VERSION};
+use crate::{KEY_BYTES_MAX, VALUE_BYTES_MAX, VERSION};
 
-/// A longer value closes the connection.
-const VALUE_BYTES_MAX: usize = 1 << 30;
 /// With this expiry, a missing counter is not created.
 const NO_CREATION: u64 = u32::MAX as u64;
 

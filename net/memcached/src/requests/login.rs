@@ -1,7 +1,7 @@
 //! Turns the first `set` of the text dialect, and SASL with the mechanism PLAIN, into `AUTH`.
 
 use super::text::{Refusable, closes};
-use super::words::{Words, value_length};
+use super::words::Words;
 use super::{State, Step};
 use crate::CREDENTIALS_BYTES_MAX;
 use crate::commands::Command;
@@ -22,8 +22,7 @@ impl Step<'_> {
             b"ms" => words.nth(1),
             _ => None,
         };
-        let bytes = length.and_then(value_length);
-        self.discard(bytes.map_or(0, |it| it + 2));
+        let bytes = length.and_then(|it| self.announce_value(it));
         let bytes = bytes.filter(|_| name == b"set").ok_or("CLIENT_ERROR unauthenticated")?;
         if bytes > CREDENTIALS_BYTES_MAX {
             return Err("CLIENT_ERROR auth token too long");

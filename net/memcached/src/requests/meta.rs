@@ -4,16 +4,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::text::{Refusable, next_key};
-use super::words::{Words, time, value_length};
+use super::words::{Words, time};
 use super::{BAD_FORMAT, Step, Storage};
 use crate::commands::{Command, Letter};
 use crate::pending::{Form, Meta, Verb};
-use crate::{KEY_BYTES_MAX, decimal, put_all};
+use crate::{KEY_BYTES_MAX, OPAQUE_BYTES_MAX, WORDS_MAX, decimal, put_all};
 
-/// A line with more words is refused.
-const WORDS_MAX: usize = 20;
-/// A longer opaque token is refused. Its letter counts.
-const OPAQUE_BYTES_MAX: usize = 32;
 const BAD_TOKEN: &str = "CLIENT_ERROR bad token in command line format";
 const UNSUPPORTED_CAS: &str = "CLIENT_ERROR the flag E is not supported";
 
@@ -36,9 +32,7 @@ impl Step<'_> {
     pub(super) fn meta(&mut self, mut verb: Verb, mut words: Words<'_>) -> Refusable {
         let (key, mut flags_max) = (next_key(&mut words), WORDS_MAX - 2);
         if let Verb::Set { value_bytes } = &mut verb {
-            let bytes = words.next().and_then(value_length).ok_or(BAD_FORMAT)?;
-            // From here on, a refusal skips the value.
-            self.discard(bytes + 2);
+            let bytes = words.next().and_then(|it| self.announce_value(it)).ok_or(BAD_FORMAT)?;
             (*value_bytes, flags_max) = (bytes as u32, flags_max - 1);
         }
         let key = key?;

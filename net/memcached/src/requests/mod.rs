@@ -32,6 +32,8 @@ enum State {
     DiscardedLine,
     Credentials(usize, Form),
     AwaitingLogin,
+    /// A value that is too long to be skipped. It closes the connection.
+    EndlessValue,
     Closed,
 }
 
@@ -58,9 +60,11 @@ impl Requests {
     pub fn awaits_replies(&self, pending: &Pending) -> bool {
         match self.state {
             State::AwaitingLogin => true,
-            State::FirstByte | State::Request | State::Keys(_) | State::Credentials(..) => {
-                pending.is_full()
-            }
+            State::FirstByte
+            | State::Request
+            | State::Keys(_)
+            | State::Credentials(..)
+            | State::EndlessValue => pending.is_full(),
             State::Value(_)
             | State::Terminator
             | State::Discarded(_)
@@ -145,6 +149,10 @@ impl Step<'_> {
             }
             State::Credentials(left, form) => Some(self.read_credentials(input, left, form)),
             State::AwaitingLogin => None,
+            State::EndlessValue => {
+                self.quit();
+                Some(0)
+            }
             State::Closed => Some(input.len()),
         }
     }

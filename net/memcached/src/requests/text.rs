@@ -1,11 +1,11 @@
 //! Reads a line, and translates the commands of the text dialect other than its reads.
 
 use super::retrieval::Retrieval;
-use super::words::{Words, time, value_length};
-use super::{BAD_FORMAT, BAD_TIME, Step, Storage};
+use super::words::{Words, time};
+use super::{BAD_FORMAT, BAD_TIME, State, Step, Storage};
 use crate::commands::{Command, Letter};
 use crate::pending::{Form, Text, Verb};
-use crate::{KEY_BYTES_MAX, LINE_BYTES_MAX, VERSION, decimal, put_all};
+use crate::{KEY_BYTES_MAX, LINE_BYTES_MAX, TEXT_VALUE_BYTES_MAX, VERSION, decimal, put_all};
 
 /// A refused request is answered with this line.
 pub type Refusable = Result<(), &'static str>;
@@ -40,6 +40,19 @@ impl Step<'_> {
         Some(end + 1)
     }
 
+    /// Reads the length of a value. From here on, a refusal cannot leave the value to be read as requests.
+    pub(super) fn announce_value(&mut self, length: &[u8]) -> Option<usize> {
+        let bytes = decimal(length).filter(|bytes| *bytes <= TEXT_VALUE_BYTES_MAX);
+        match bytes {
+            Some(bytes) => self.discard(bytes + 2),
+            None if length.iter().all(u8::is_ascii_digit) => {
+                self.requests.state = State::EndlessValue;
+            }
+            None => {}
+        }
+        bytes
+    }
+
     fn run_command(&mut self, name: &[u8], mut words: Words<'_>) -> Refusable {
         match name {
             b"mg" => return self.meta(Verb::Get { known_cas: 0 }, words),
@@ -58,7 +71,9 @@ impl Step<'_> {
             }
             _ => {
                 // The client reads nothing, so an error would be paired with its next request.
-                let is_silent = words.final_word() == b"noreply";
+                // The only word after `delete` is its key, whatever it says.
+                let is_silent = words.final_word() == b"noreply"
+                    && (name != b"delete" || words.clone().count() > 1);
                 let result = self.run_silenceable(name, words, is_silent);
                 return if is_silent { Ok(()) } else { result };
             }
@@ -124,9 +139,7 @@ impl Step<'_> {
         form: Form,
     ) -> Refusable {
         let (key, flags, expiry) = (next_key(&mut words), words.next(), words.next());
-        let value_bytes = words.next().and_then(value_length).ok_or(BAD_FORMAT)?;
-        // From here on, a refusal skips the value.
-        self.discard(value_bytes + 2);
+        let value_bytes = words.next().and_then(|it| self.announce_value(it)).ok_or(BAD_FORMAT)?;
         self.letters()
             .add_nonzero(Letter::Flags, flags.and_then(decimal::<u32>).ok_or(BAD_FORMAT)?);
         self.letters().add_nonzero(Letter::Ttl, expiry.and_then(time).ok_or(BAD_FORMAT)?);

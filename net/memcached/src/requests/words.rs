@@ -33,8 +33,3 @@ pub fn time(word: &[u8]) -> Option<u32> {
         digits => decimal(digits),
     }
 }
-
-/// Reads the length of a value. With its terminator, that must fit a signed 32-bit number.
-pub fn value_length(word: &[u8]) -> Option<usize> {
-    decimal(word).filter(|bytes| *bytes <= i32::MAX as usize - 2)
-}
