@@ -7,6 +7,7 @@ pub mod codec;
 pub mod cold;
 pub mod journal;
 pub mod lanes;
+pub mod memcached;
 pub mod parser;
 pub mod rdb;
 pub mod region;
@@ -40,6 +41,11 @@ mod tests {
     #[test]
     fn fuzz_seeds_of_lanes_pass() {
         replay_fuzz_seeds("lanes", super::lanes::check);
+    }
+
+    #[test]
+    fn fuzz_seeds_of_memcached_pass() {
+        replay_fuzz_seeds("memcached", super::memcached::check);
     }
 
     #[test]
