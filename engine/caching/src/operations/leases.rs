@@ -27,7 +27,7 @@ const FAILURE_MS: u64 = 1000;
 pub struct LeaseTerms {
     pub holder: Holder,
     pub lease_ms: u64,
-    /// A value with no more time to live than this is stale.
+    /// A value with no more time to live than this is stale. With `u64::MAX`, so is one that never expires.
     pub stale_ms: u64,
     /// The reader takes no lease, because its time is up.
     pub only_looks: bool,
@@ -306,7 +306,8 @@ impl Caching {
 pub fn lease(store: &mut impl Host, key: &Key<'_>, terms: LeaseTerms) -> Lookup {
     let entry = store.find_live(key).map(|found| store.entry(found));
     if entry.is_some_and(|it| {
-        it.header().type_name() != TypeName::String || !is_stale(store, it, terms.stale_ms)
+        it.header().type_name() != TypeName::String
+            || (terms.stale_ms != u64::MAX && !is_stale(store, it, terms.stale_ms))
     }) {
         return Lookup::Hit;
     }

@@ -18,6 +18,7 @@ pub fn count(context: &mut Context<'_>) -> Result<(), CommandError> {
             return Ok(());
         }
     };
+    let is_new = !matches!(expiry, Expiry::Keep);
     let mut digits = itoa::Buffer::new();
     let value = match i64::try_from(counter) {
         Ok(integer) => NewValue::Integer(integer),
@@ -30,14 +31,16 @@ pub fn count(context: &mut Context<'_>) -> Result<(), CommandError> {
 
     let (mut report, now) = (Report::new(), context.store.now());
     report.add(Field::Counter, counter);
-    if options.has(Switches::REPORTS_OLD_TTL) {
-        report.add_ttl(context.store.expiry(&key).flatten(), now);
-    }
-    if let Some(ttl) = options.ttl.filter(|_| context.store.exists(&key)) {
+    let early_expiry = if is_new {
+        options.early_ttl.map(|time| time.due(now))
+    } else {
+        options.has(Switches::REPORTS_OLD_TTL).then(|| context.store.expiry(&key).flatten())
+    };
+    if let Some(ttl) = options.ttl.filter(|_| !is_new && context.store.exists(&key)) {
         change_expiry(context, &key, ttl.due(now));
     }
-    if options.has(Switches::REPORTS_TTL) && !options.has(Switches::REPORTS_OLD_TTL) {
-        report.add_ttl(context.store.expiry(&key).flatten(), now);
+    if options.has(Switches::REPORTS_TTL) {
+        report.add_ttl(early_expiry.unwrap_or_else(|| context.store.expiry(&key).flatten()), now);
     }
     if options.has(Switches::REPORTS_CAS)
         && let Some(Some(stamp)) = context.store.stamp(&key)
@@ -54,11 +57,13 @@ fn next_state(
     options: &Options,
 ) -> Result<(u64, Expiry), Refusal> {
     let Some(item) = context.store.peek_item(key) else {
-        let time = options.if_missing.ok_or(Refusal::Missing)?;
+        if options.if_missing.is_none() {
+            return Err(Refusal::Missing);
+        }
         if context.store.peek_shape(key).is_some() {
             return Err(Refusal::NotStored);
         }
-        return Ok((options.initial, time.expiry(context.store.now())));
+        return Ok((options.initial, options.first_ttl.expiry(context.store.now())));
     };
     let is_empty = item.value.text_len() == Some(0);
     if !is_empty && options.cas.is_some_and(|cas| cas != 0 && cas != cas_of(&item)) {

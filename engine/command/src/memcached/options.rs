@@ -78,6 +78,10 @@ pub struct Options {
     pub ttl: Option<Time>,
     /// A missing key is created or leased until this time.
     pub if_missing: Option<Time>,
+    /// Of `N` and `T`, the later one is the expiry of a new item.
+    pub first_ttl: Time,
+    /// What `t` reports of a new item if `N` or `T` stands behind it, because memcached applies flags in their order.
+    pub early_ttl: Option<Time>,
     /// A value that expires before this time is leased.
     pub refresh: Option<Time>,
     pub cas: Option<u64>,
@@ -119,16 +123,24 @@ impl Options {
         Some(())
     }
 
+    fn note_time(&mut self, seconds: u32) -> Time {
+        if self.has(Switches::REPORTS_TTL) && self.early_ttl.is_none() {
+            self.early_ttl = Some(self.first_ttl);
+        }
+        self.first_ttl = Time(seconds);
+        self.first_ttl
+    }
+
     fn set(&mut self, letter: u8, number: u64) -> Option<()> {
         let small = u32::try_from(number).ok();
         match letter {
             b'F' => self.flags = small?,
             b'T' => {
-                self.ttl = Some(Time(small?));
+                self.ttl = Some(self.note_time(small?));
                 self.switches.set(Switches::REPORTS_OLD_TTL, self.has(Switches::REPORTS_TTL));
                 self.switches.set(Switches::REFRESHES_BY_OLD_TTL, self.refresh.is_some());
             }
-            b'N' => self.if_missing = Some(Time(small?)),
+            b'N' => self.if_missing = Some(self.note_time(small?)),
             b'R' => self.refresh = Some(Time(small?)),
             b'C' => self.cas = Some(number),
             b'D' => self.delta = Some(number),

@@ -127,9 +127,11 @@ fn answer_miss(
     options: &Options,
 ) -> Result<(), CommandError> {
     let (mut report, now) = (Report::new(), context.store.now());
-    let end = options.if_missing.map(|time| time.due(now));
+    let end = options.if_missing.map(|_| options.first_ttl.due(now));
     let (field, end) = match end.and_then(|end| lease(context, key, end)) {
-        Some(Lookup::Miss(_)) => (Field::LeaseWon, end.flatten()),
+        Some(Lookup::Miss(_)) => {
+            (Field::LeaseWon, options.early_ttl.map_or(end.flatten(), |time| time.due(now)))
+        }
         Some(Lookup::Busy(end) | Lookup::Own(end)) => {
             (Field::LeaseBusy, Some(Due::after(end.since(now.steady), now)))
         }

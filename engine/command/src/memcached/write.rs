@@ -165,7 +165,7 @@ fn fill(
     Ok(Ok(()))
 }
 
-/// Appends or prepends. The item keeps its flags and its expiry.
+/// Appends or prepends. The item keeps its flags and its expiry, but as in memcached it is no longer stale.
 fn extend(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcome {
     let (args, limits) = (context.args, context.limits);
     let Some(item) = context.store.peek_item(key) else {
@@ -184,12 +184,14 @@ fn extend(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcom
     }
     if options.mode == Mode::Append {
         limits.claim_kept(bytes_to_patch(Some(item.value), old_bytes, added.len()))?;
+        context.store.mark_fresh(key);
         context.store.append(key, added)?;
         context.store.annotate(key, stamped(None));
         context.notify(NoticeClasses::STRING, "append", key);
     } else {
         limits.claim_kept(bytes)?;
         let (text, flags) = (with_bytes(item.value, |old| [added, old].concat())?, item.flags);
+        context.store.mark_fresh(key);
         put_with(context, key, (NewValue::Text(&text), Expiry::Keep), Some(stamped(Some(flags))))?;
     }
     Ok(Ok(()))

@@ -50,6 +50,16 @@ impl Store {
         caching::replace_metadata(self, key, found, expiry, &trailer);
         regions::publish_annotation(self, key);
     }
+
+    /// Removes that mark before a write that keeps the key's expiry. It is that write which tells other regions.
+    pub fn mark_fresh(&mut self, key: &Key<'_>) {
+        let Some(found) = self.find_live(key) else { return };
+        if self.entry(found).extras().marks().contains(Marks::STALE) {
+            let (expiry, mut trailer) = (self.entry(found).expiry(), self.entry(found).trailer());
+            trailer.attributes.marks.remove(Marks::STALE);
+            caching::replace_metadata(self, key, found, expiry, &trailer);
+        }
+    }
 }
 
 #[inline]

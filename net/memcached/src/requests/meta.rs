@@ -30,14 +30,11 @@ impl Flags {
 
 impl Step<'_> {
     pub(super) fn meta(&mut self, mut verb: Verb, mut words: Words<'_>) -> Refusable {
+        let has_key = words.0.iter().any(|byte| *byte != b' ');
         let (key, mut flags_max) = (next_key(&mut words), WORDS_MAX - 2);
         if let Verb::Set { value_bytes } = &mut verb {
             let bytes = words.next().and_then(|it| self.announce_value(it)).ok_or(BAD_FORMAT)?;
             (*value_bytes, flags_max) = (bytes as u32, flags_max - 1);
-        }
-        let key = key?;
-        if words.0.len() > 2 * flags_max && words.clone().count() > flags_max {
-            return Err("CLIENT_ERROR options flags are too long");
         }
         let reword = |refusal| match verb {
             Verb::Count if refusal != UNSUPPORTED_CAS => "CLIENT_ERROR invalid or duplicate flag",
@@ -45,6 +42,10 @@ impl Step<'_> {
                 refusal
             }
         };
+        let key = key.map_err(|refusal| if has_key { reword(refusal) } else { refusal })?;
+        if words.0.len() > 2 * flags_max && words.clone().count() > flags_max {
+            return Err(reword("CLIENT_ERROR options flags are too long"));
+        }
         let mut flags = Flags::default();
         words.clone().try_for_each(|word| self.read_flag(word, &mut flags)).map_err(reword)?;
         self.echo_flags(verb, (key, flags.has(b'b')), words)?;

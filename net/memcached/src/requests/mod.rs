@@ -8,7 +8,7 @@ mod text;
 mod words;
 
 use crate::commands::{Command, Letter, Letters, put_bulk, put_length};
-use crate::packet::{REQUEST_MAGIC, Status};
+use crate::packet::{Operation, REQUEST_MAGIC, Status};
 use crate::pending::{Form, Pending, Text};
 use crate::replies::{put_error, stats};
 use crate::{CALL_BYTES_MAX, Keyspace, Options, put_all};
@@ -252,7 +252,14 @@ impl Step<'_> {
             None => put_error(form, b"object too large for cache", out),
         };
         let is_available = !matches!(self.options.keyspace, Keyspace::Unavailable(_));
-        if storage.mode.is_some() || storage.cas.is_some() || !is_available {
+        // As in memcached, `ms` counts as a `set` in every mode, and the binary `SET` even with a CAS value.
+        let is_set = match form.packet() {
+            Some(packet) => packet.operation() == Operation::Set,
+            None => {
+                matches!(form, Form::Meta(_)) || (storage.mode.is_none() && storage.cas.is_none())
+            }
+        };
+        if !is_set || !is_available {
             return self.answer(write);
         }
         // The old value is outdated. It expires, because DEL would also delete it at an origin.
