@@ -49,6 +49,7 @@ async function isLeased (key) {
   return state === 'busy'
 }
 
+const scriptCalls = async () => Number((await raw.info('commandstats')).match(/cmdstat_eval:calls=(\d+)/)?.[1] ?? 0)
 const movedReplies = async () => (await raw.info('everything')).match(/moved_replies:(\d+)/)[1]
 
 // The prefix is not its own glob pattern. node-redis 5 has no prefixes.
@@ -81,6 +82,11 @@ for (const [kind, options] of VARIANTS) {
       await cache.invalidate(invalidation)
       assert.deepEqual(await raw.keys('*'), [])
     }
+
+    const scripts = await scriptCalls()
+    await raw.set(`${prefix}plain`, '{')
+    assert.equal(await cache.getOrCompute('plain', () => 1), await cache.get('plain'))
+    assert.equal(await scriptCalls(), scripts + 1)
 
     assert.ok(await cache.set('plain', value, { tags: ['all'] }))
     assert.deepEqual(await cache.get('plain'), value)
@@ -243,7 +249,18 @@ check('the keys can come from an iterator', async t => {
 check('a derived key is stable', async t => {
   const cache = await connect(t)
   await cache.cached(function total () { return 1 })({ day: new Date(0) }, 7n)
-  assert.deepEqual(await raw.keys('*'), ['total.313b3bce3a10:91222b77678e552fc2cb20e2a98f8843'])
+  assert.deepEqual(await raw.keys('*'), ['total.313b3bce3a10:48cb72b604890410e0dbc283b89ac78c'])
+})
+
+check('a derived key covers all properties, and needs a function that can be told apart', async t => {
+  const cache = await connect(t)
+  const read = cache.cached(it => it.user, { name: 'read' })
+  for (const make of [() => ({}), () => [1], () => new Map(), () => new Date(0)]) {
+    for (const value of ['ada', 'bob']) assert.equal(await read(Object.defineProperty(make(), 'user', { value })), value)
+  }
+  await assert.rejects(read(Object.assign([], { [Symbol('user')]: 1 })), /no key can be derived/)
+  assert.throws(() => cache.cached((...args) => read(...args)), /`name`/)
+  assert.throws(() => [1, 2].map(it => cache.cached(function closure () { return it })), /`name`/)
 })
 
 check('a renewal does not keep the process alive', async t => {

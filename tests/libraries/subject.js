@@ -21,6 +21,7 @@ const callback = callee => (...args) => new Promise((resolve, reject) => {
   computations.set(computation, { resolve, reject, inside: AsyncResource.bind(work => work()) })
   say({ callee, computation, args })
 })
+const givingMap = compute => async keys => new Map(Object.entries(await compute(keys)))
 const template = text => (...args) => text.replace(/{(\w)}/g, (_, name) => `${args['ab'.indexOf(name)]}`)
 const revive = (_, value) => {
   if (value?.$callee !== undefined) return callback(value.$callee)
@@ -41,6 +42,7 @@ const root = {
 
 async function perform ({ id, target, method, args }) {
   try {
+    if (method === 'getOrComputeMany') args[1] = givingMap(args[1])
     const value = await (objects[target] ?? root)[method](...args)
     say({ id, value: value instanceof Cache || value instanceof Function ? objects.push(value) - 1 : value })
   } catch (error) {

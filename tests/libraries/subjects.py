@@ -36,6 +36,9 @@ class Awaiting(Driven):
     def get_or_compute(self, key, compute, **options):
         return self.__getattr__("get_or_compute")(key, lambda: asyncio.to_thread(compute), **options)
 
+    def get_or_compute_many(self, keys, compute):
+        return self.__getattr__("get_or_compute_many")(keys, lambda it: asyncio.to_thread(compute, it))
+
 
 class Django:
     def __init__(self, port, settings):

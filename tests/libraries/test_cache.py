@@ -68,6 +68,11 @@ def test_every_operation_works_with_every_client(connect, raw, any_kind, replies
         cache.invalidate(**invalidation)
         assert raw.keys() == []
 
+    scripts = lambda: raw.info("commandstats").get("cmdstat_eval", {}).get("calls", 0)
+    before = scripts()
+    raw.set("[a]:plain", b"\xff")
+    assert cache.get_or_compute("plain", lambda: 1) == cache.get("plain") == 1 and scripts() == before + 1
+
     assert cache.set("plain", value, ttl="1h", tags=["all"]) and cache.get("plain") == value
     assert cache.get_or_compute(keys[0], lambda: 1, ttl="1h", stale="1d") == 1
     assert 3600 < raw.ttl("[a]:item:0") <= 7200

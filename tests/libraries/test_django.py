@@ -171,6 +171,8 @@ def test_every_change_keeps_tags(backend, raw):
 def test_removals_and_counters_raise_the_error_of_djangos_backend_while_the_cache_is_down():
     cache = RinglaneCache(f"redis://{HOST}:{free_port()}", {})
     assert cache.get_many(["a"]) == {} and not cache.has_key("a") and cache.set_many({"a": 1}) == ["a"]
+    with pytest.raises(redis.ConnectionError):
+        cache.set("a", 1, 0)
     for call in [("delete", "a"), ("add", "a", 1), ("incr", "a"), ("incr_version", "a"), ("clear",)]:
         with pytest.raises(redis.ConnectionError):
             outcome(cache, *call)

@@ -4,8 +4,10 @@ import asyncio
 import dataclasses
 import datetime
 import decimal
+import functools
 import json
 import pathlib
+import pickle
 import threading
 from typing import Generic, TypeVar
 
@@ -33,6 +35,34 @@ class Order:
 @dataclasses.dataclass
 class Page(Generic[T]):
     items: list[T]
+
+
+class Login(pydantic.BaseModel):
+    secret: pydantic.SecretStr | None = None
+    note: str = pydantic.Field("", exclude=True)
+
+
+class Session(pydantic.BaseModel):
+    _user: str = ""
+
+    @classmethod
+    def of(cls, user):
+        session = cls()
+        session._user = user
+        return session
+
+
+@dataclasses.dataclass
+class Query:
+    user: dataclasses.InitVar[str]
+
+    def __post_init__(self, user):
+        self._user = user
+
+
+@dataclasses.dataclass
+class Quiet:
+    _user: str = dataclasses.field(repr=False)
 
 
 ADA = User(Born="1815-12-10")
@@ -79,6 +109,26 @@ def test_plain_data_keeps_its_form_whatever_the_annotation(cache, raw, hint):
     assert load() == load() == {"born": "1815-12-10"} and raw.get("key") == '{"born": "1815-12-10"}'
 
 
+@pytest.mark.parametrize(
+    "value", [Login(secret="x"), Login(note="x"), Session.of("ada"), Query("ada")], ids=repr
+)
+def test_a_result_that_would_change_is_refused(cache, raw, value):
+    def load() -> list[type(value)]:
+        return [value]
+
+    with pytest.raises(TypeError, match=r"\.(secret|note|_user) would change"):
+        cache.cached("key")(load)()
+    assert not raw.exists("key") and cache.cached("key", serializer=pickle)(load)() == [value]
+
+
+def test_plain_data_that_the_annotation_allows_is_a_hit(cache, raw):
+    def load() -> User | dict:
+        raise AssertionError
+
+    raw.set("key", '{"born": "1815-12-10"}')
+    assert cache.cached("key")(load)() == {"born": "1815-12-10"}
+
+
 def total(order, tax=0):
     return tax
 
@@ -86,7 +136,43 @@ def total(order, tax=0):
 def test_a_derived_key_is_stable(cache, raw):
     cached = cache.cached()(total)
     assert cached(ORDER) == cached(tax=0, order=ORDER) == 0
-    assert raw.keys() == ["test_functions.total:de9db780fe46aaaa6bbc163a455ecb7b"]
+    assert raw.keys() == ["test_functions.total:05a5a5040c1664fe11c232a3ca6e652a"]
+
+
+def test_a_wrapper_is_part_of_a_derived_key_and_needs_a_name_if_it_has_state(cache):
+    def negated(function):
+        @functools.wraps(function)
+        def wrapper(*args):
+            return -function(*args)
+
+        return wrapper
+
+    def with_state(function, tax):
+        def by_closure(order):
+            return function(order, tax)
+
+        def by_default(order, tax=tax):
+            return function(order, tax)
+
+        return map(functools.wraps(function), [by_closure, by_default, functools.partial(function, tax=tax)])
+
+    assert [cache.cached()(it)(0, 1) for it in (total, negated(total), negated(negated(total)))] == [1, -1, 1]
+    for wrapper in with_state(total, 1):
+        with pytest.raises(TypeError, match="`name`"):
+            cache.cached()(negated(wrapper))
+
+
+@pytest.mark.parametrize("make", [Session.of, Query, Quiet])
+def test_a_derived_key_covers_hidden_attributes(cache, make):
+    user = cache.cached(name="user")(lambda it: it._user)
+    assert [user(make("ada")), user(make("bob"))] == ["ada", "bob"]
+
+
+def test_a_template_warns_of_an_argument_that_hides_a_part(cache, raw, caplog):
+    for value in (ORDER, Login(secret="x"), Session.of("ada"), Query("ada"), Page([Quiet("ada")])):
+        caplog.clear()
+        cache.cached("{order}:{tax}")(total)(value)
+        assert raw.exists(f"{value}:0") and ("hides a part" in caplog.text) == (value is not ORDER)
 
 
 def test_a_template_is_a_format_string_that_can_escape(cache, raw, caplog):

@@ -94,6 +94,26 @@ def test_callers_do_not_queue_when_nothing_is_stored(connect, raw, ending):
     assert [type(it.exception(PATIENCE_SECONDS)) for it in calls] == [LookupError] * 3
 
 
+def test_keys_that_others_give_up_are_computed_together_without_another_wait(cache, raw):
+    tokens, calls = {key: hold(raw, key) for key in "abc"}, []
+
+    def compute(keys):
+        if keys == ["own"]:
+            raw.execute_command("LEASE.END", "a", tokens["a"])
+            hold(raw, "a")
+        calls.append(sorted(keys))
+        return dict.fromkeys(keys, 1)
+
+    call = begin(cache.get_or_compute_many, ["own", *tokens], compute)
+    until(lambda: calls)
+    for key in "bc":
+        count = cache.proxy.count("c")
+        until(lambda count=count: cache.proxy.count("c") >= count + 2)
+        raw.execute_command("LEASE.END", key, tokens[key])
+    call.result(PATIENCE_SECONDS)
+    assert calls == [["own"], ["a", "b", "c"]] and raw.mget("a", "b", "c") == [None, "1", "1"]
+
+
 def test_a_call_counts_as_one_hit_or_miss(cache, raw):
     token, (hits, misses) = hold(raw, "key"), lookups(raw)
     call = begin(cache.get_or_compute, "key", never)
@@ -183,6 +203,29 @@ def test_an_entry_that_cannot_be_decoded_is_a_miss(cache, raw):
     raw.set("key", "{")
     cache.proxy.refusals = {b"INVALIDATE": b"-NOPERM no\r\n"}
     assert cache.get_or_compute("key", lambda: 2) == 2
+    cache.proxy.refusals = {b"EVAL": b"-NOPERM no\r\n"}
+    assert cache.get_or_compute("key", lambda: 3) == cache.get("key") == 3
+
+
+@pytest.mark.parametrize("seconds", [None, 600], ids=["fresh", "stale"])
+def test_callers_that_cannot_decode_an_entry_wait_for_one_computation(cache, raw, seconds):
+    raw.set("key", "{", ex=seconds)
+    raw.execute_command("LEASE.GET", "key", HOUR * 1000, "STALE", HOUR * 1000)
+    tokens = []
+
+    class Overtaking(dict):
+        """Another caller removes the entry and takes the lease just before this caller's removal arrives."""
+
+        def items(self):
+            if cache.proxy.count("EVAL") + cache.proxy.count("INVALIDATE") and not tokens:
+                raw.delete("key")
+                tokens.append(hold(raw, "key"))
+            return ()
+
+    cache.proxy.replacements = Overtaking()
+    call = begin(cache.get_or_compute, "key", never, **STALE)
+    until(lambda: call.done() or cache.proxy.count("AGAIN") >= 2)
+    assert raw.execute_command("LEASE.SET", "key", *tokens, 1) == call.result(PATIENCE_SECONDS) == 1
 
 
 def test_plain_values_have_a_ttl_and_tags_and_a_ttl_of_zero_stores_nothing(cache, raw):
@@ -200,6 +243,15 @@ def test_a_failed_refresh_gives_the_stale_value_on_request(cache, raw, caplog):
     for key, options in [("key", {}), ("missing", {"stale_on_error": True})]:
         with pytest.raises(LookupError):
             cache.get_or_compute(key, not_found, **STALE | options)
+
+
+@pytest.mark.parametrize("invalidation", [{"keys": ["key"]}, {"tags": ["t"]}])
+def test_a_value_that_is_invalidated_during_a_failed_refresh_is_not_served(cache, raw, invalidation):
+    cache.set("key", 1, ttl=600, tags=["t"])
+    refresh = lambda: [cache.invalidate(**invalidation), not_found()]
+    with pytest.raises(LookupError):
+        cache.get_or_compute("key", refresh, stale_on_error=True, **STALE)
+    assert not is_leased(raw, "key")
 
 
 def test_at_most_32_refreshes_run_in_the_background(cache, raw, caplog):
@@ -279,7 +331,7 @@ def test_a_derived_key_tells_all_arguments_apart(cache, raw):
     with pytest.raises(TypeError, match="no key can be derived"):
         page(object(), 0)
     with pytest.raises(TypeError, match="`name`"):
-        [cache.cached()(lambda: 1) for _ in range(2)]
+        cache.cached()(lambda: 1)
 
 
 def test_rate_limits_share_a_key_with_a_warning_unless_they_are_separate(cache, raw, caplog):

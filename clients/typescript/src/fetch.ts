@@ -24,6 +24,7 @@ export class Fetch {
   /** The id of the one lease that this call waits for, by key. */
   readonly #awaited = new Map<string, string>()
   readonly #discarded = new Set<string>()
+  #hasWaited = false
   #heir: Heir | undefined
 
   constructor (leases: Leases, compute: Compute<unknown>, terms: Terms) {
@@ -35,11 +36,15 @@ export class Fetch {
   /** Never waits while it holds a lease, so callers with overlapping keys cannot deadlock. */
   async run (keys: readonly string[]): Promise<Map<string, unknown>> {
     const heir = this.#heir = Heir.current()
-    for (let pending = [...new Set(keys)], again = false; pending.length; again = true) {
-      pending = await this.#round(pending, again)
-      // The second request follows at once, because only its reply names the lease.
-      if (pending.length && again) await pause(this.#began)
+    let pending = await this.#round([...new Set(keys)])
+    // The keys that others give up are computed together, after the wait for the rest.
+    let givenUp: string[] = []
+    while (pending.length) {
+      await pause(this.#began)
+      pending = await this.#round(pending, givenUp)
     }
+    this.#hasWaited = true
+    while (givenUp.length) givenUp = await this.#round(givenUp, [])
     if (heir) await Promise.all([...this.#found.keys()].map(key => this.#leases.passOnTags(key, this.#terms, heir)))
     const values = new Map<string, unknown>()
     for (const key of keys) {
@@ -49,31 +54,42 @@ export class Fetch {
     return values
   }
 
-  /** Returns the keys to ask for again. */
-  async #round (keys: string[], again: boolean): Promise<string[]> {
-    const replies = await this.#leases.lookUp(keys, this.#terms, again)
+  /** Returns the keys to ask for again. The first round has no `givenUp`. */
+  async #round (keys: string[], givenUp?: string[]): Promise<string[]> {
     const tokens: Tokens = new Map()
-    for (const [at, reply] of replies.entries()) if (Array.isArray(reply) && reply[2]) tokens.set(keys[at]!, reply[2])
     const missing: string[] = []
-    const pending: string[] = []
-    const undecodable: string[] = []
     try {
-      for (const [at, reply] of replies.entries()) {
-        const key = keys[at]!
-        if (this.#leases.policy.fallback && reply instanceof UnavailableError) missing.push(key)
-        else if (!Array.isArray(reply)) throw reply
-        else if (String(reply[0]) === 'busy') (this.#mayWait(key, reply[1]?.toString('hex')) ? pending : missing).push(key)
-        else if (!this.#accept(key, reply[1])) (String(reply[0]) === 'hit' && !this.#discarded.has(key) ? undecodable : missing).push(key)
-        else if (tokens.has(key) && !this.#terms.background) missing.push(key)
-      }
-      if (tokens.size && this.#terms.background) this.#refreshInBackground(tokens)
-      for (const key of undecodable) this.#discarded.add(key)
-      if (undecodable.length) await this.#leases.discard(undecodable)
-      if (missing.length) await this.#fill(missing, tokens)
+      let pending = await this.#ask(keys, tokens, missing, givenUp !== undefined)
+      // Only a second reply names the lease, which may change hands while this call computes.
+      if (!givenUp && pending.length) pending = await this.#ask(pending, tokens, missing, true)
+      if (givenUp && (pending.length || givenUp.length)) for (const key of missing) givenUp.push(key)
+      else if (missing.length) await this.#fill(missing, tokens)
+      return pending
     } finally {
       if (tokens.size) await this.#leases.end(tokens)
     }
-    return [...pending, ...undecodable]
+  }
+
+  /** Returns the keys to ask for again. It adds to `tokens`, and adds the keys to compute to `missing`. */
+  async #ask (keys: string[], tokens: Tokens, missing: string[], again: boolean): Promise<string[]> {
+    const replies = await this.#leases.lookUp(keys, this.#terms, again)
+    for (const [at, reply] of replies.entries()) if (Array.isArray(reply) && reply[2]) tokens.set(keys[at]!, reply[2])
+    const pending: string[] = []
+    const discards = new Map<string, Buffer>()
+    for (const [at, reply] of replies.entries()) {
+      const key = keys[at]!
+      if (this.#leases.policy.fallback && reply instanceof UnavailableError) missing.push(key)
+      else if (!Array.isArray(reply)) throw reply
+      else if (String(reply[0]) === 'busy') (this.#mayWait(key, reply[1]?.toString('hex')) ? pending : missing).push(key)
+      else if (this.#accept(key, reply[1])) {
+        if (tokens.has(key) && !this.#terms.background) missing.push(key)
+      } else if (!reply[1] || tokens.has(key) || this.#discarded.has(key)) missing.push(key)
+      else discards.set(key, reply[1])
+    }
+    if (tokens.size && this.#terms.background) this.#refreshInBackground(tokens)
+    for (const key of discards.keys()) this.#discarded.add(key)
+    if (discards.size) await Promise.allSettled([...discards].map(([key, data]) => this.#leases.discard(key, data)))
+    return [...pending, ...discards.keys()]
   }
 
   #accept (key: string, data: Buffer | null): boolean {
@@ -84,7 +100,7 @@ export class Fetch {
 
   #mayWait (key: string, leaseId: string | undefined): boolean {
     if (leaseId && !this.#awaited.has(key)) this.#awaited.set(key, leaseId)
-    if (!this.#terms.stores || (leaseId && this.#awaited.get(key) !== leaseId)) return false
+    if (this.#hasWaited || !this.#terms.stores || (leaseId && this.#awaited.get(key) !== leaseId)) return false
     return performance.now() - this.#began < WAIT_LEASES_MAX * this.#terms.leaseMs
   }
 
@@ -113,7 +129,7 @@ export class Fetch {
     try {
       computed = await this.#leases.renewing(tokens, terms, () => heir.run(() => this.#compute([...keys])))
     } catch (cause) {
-      if (terms.staleOnError && keys.every(key => this.#found.has(key))) return this.#reportStale(keys, cause)
+      if (terms.staleOnError && keys.every(key => this.#found.has(key)) && await this.#readAgain(keys)) return this.#reportStale(keys, cause)
       throw cause
     }
     if (this.#heir && heir.isOutdated) this.#heir.isOutdated = true
@@ -130,6 +146,13 @@ export class Fetch {
       if (tokens.has(key) && terms.stores && !heir.isOutdated) entries.push({ key, data, tags })
     }
     await Promise.all(entries.map(entry => this.#leases.store(entry, tokens, terms)))
+  }
+
+  /** Returns whether all keys still have values, which may have been invalidated since they were read. */
+  async #readAgain (keys: string[]): Promise<boolean> {
+    const replies = await this.#leases.lookUp(keys, this.#terms, true)
+    await this.#leases.end(replies.map((reply, at) => [keys[at]!, Array.isArray(reply) ? reply[2] : null]))
+    return replies.every((reply, at) => Array.isArray(reply) && String(reply[0]) !== 'busy' && this.#accept(keys[at]!, reply[1]))
   }
 
   #reportStale (keys: string[], cause: unknown): void {

@@ -40,9 +40,9 @@ function remembered (value: unknown): unknown {
 
 function nameOf (compute: (...args: never) => unknown): string {
   const source = String(compute)
-  const name = `${compute.name || 'function'}.${digest(source).slice(0, 12)}`
-  if (source.endsWith('{ [native code] }') || (owners.get(name) ?? compute) !== compute) {
-    throw new TypeError('a closure or bound function shares its source with others; pass `name` or `key`')
+  const name = `${compute.name}.${digest(source).slice(0, 12)}`
+  if (!compute.name || source.endsWith('{ [native code] }') || (owners.get(name) ?? compute) !== compute) {
+    throw new TypeError('an anonymous function, closure or bound function can share its source with others; pass `name` or `key`')
   }
   owners.set(name, compute)
   return name
@@ -55,11 +55,14 @@ function digest (text: string): string {
 function described (value: unknown): unknown {
   if (value === null || typeof value === 'string' || typeof value === 'boolean') return value
   if (['number', 'bigint', 'undefined'].includes(typeof value)) return [typeof value, Object.is(value, -0) ? '-0' : String(value)]
-  if (value instanceof Date) return ['Date', value.getTime()]
   if (value instanceof Uint8Array) return ['bytes', Buffer.from(value).toString('hex')]
-  if (Array.isArray(value) || value instanceof Set || value instanceof Map) return [value.constructor.name, [...value].map(described)]
-  if ([Object.prototype, null].includes(Object.getPrototypeOf(value)) && !Object.getOwnPropertySymbols(value).length) {
-    return ['Object', Object.entries(value as object).map(described)]
+  if (!Object.getOwnPropertySymbols(value).length) {
+    // These include the items of an array, and properties that are not enumerable.
+    const properties = (): unknown[] => Object.getOwnPropertyNames(value).map(name => [name, described(Reflect.get(value as object, name))])
+    if (value instanceof Date) return ['Date', value.getTime(), properties()]
+    if (value instanceof Set || value instanceof Map) return [value.constructor.name, [...value].map(described), properties()]
+    if (Array.isArray(value)) return [value.constructor.name, properties()]
+    if ([Object.prototype, null].includes(Object.getPrototypeOf(value))) return ['Object', properties()]
   }
   throw new TypeError(`no key can be derived from this ${(value as object).constructor?.name}; pass its id, or give \`cached\` a key`)
 }

@@ -12,6 +12,8 @@ const RENEWAL_MS_MAX = 300_000
 const RENEWALS_PER_LEASE = 3
 // How long AGAIN is left out after a server has refused it.
 const OLDER_SERVER_MS = 60_000
+// A second invalidation would void the lease of the caller that was first. DELIFEQ would reach a class's origin.
+const DISCARD = "if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('INVALIDATE', 'KEYS', KEYS[1]) end"
 
 export type Tokens = Map<string, Buffer>
 type Lookup = [state: Buffer, valueOrLeaseId: Buffer | null, token: Buffer | null]
@@ -93,9 +95,15 @@ export class Leases {
     await Promise.allSettled([...tokens].map(([key, token]) => token && this.#sender.sendFor('LEASE.END', key, [token])))
   }
 
-  /** Tries to remove entries, because only a missing or stale key has a lease. */
-  async discard (names: string[]): Promise<void> {
-    await Promise.allSettled(names.map(name => this.#sender.key(name)).map(key => this.#sender.send(['INVALIDATE', 'KEYS', key], { key })))
+  /** Removes an entry that still has this data, because only a missing or stale key has a lease. */
+  async discard (name: string, data: Buffer): Promise<void> {
+    const key = this.#sender.key(name)
+    try {
+      await this.#sender.send(['EVAL', DISCARD, 1, key, data], { key })
+    } catch (error) {
+      // The user may lack the right to run scripts.
+      if (!(error instanceof UnavailableError)) await this.#sender.send(['INVALIDATE', 'KEYS', key], { key })
+    }
   }
 
   /** Only the server knows the tags that a stored value has inherited or taken from its result. */

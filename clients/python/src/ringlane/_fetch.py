@@ -31,54 +31,71 @@ class Fetch:
         # The id of the one lease that this call waits for, by key.
         self._awaited: dict[str, bytes] = {}
         self._discarded: set[str] = set()
+        self._has_waited = False
 
     async def run(self, keys: list[str]) -> dict[str, Any]:
         """Never waits while it holds a lease, so callers with overlapping keys cannot deadlock."""
-        pending, again = list(dict.fromkeys(keys)), False
+        pending = await self._round(list(dict.fromkeys(keys)), None)
+        # The keys that others give up are computed together, after the wait for the rest.
+        given_up: list[str] = []
         while pending:
-            pending = await self._round(pending, again)
-            # The second request follows at once, because only its reply names the lease.
-            if pending and again:
-                await self._leases.sender.pause(self._began)
-            again = True
+            await self._leases.sender.pause(self._began)
+            pending = await self._round(pending, given_up)
+        self._has_waited = True
+        while given_up:
+            given_up = await self._round(given_up, [])
         if self._heir and self._found:
             await self._leases.pass_on_tags(list(self._found), self._terms, self._heir)
         values = self._computed | self._found
         return {key: values[key] for key in keys if key in values}
 
-    async def _round(self, keys: list[str], again: bool) -> list[str]:
-        """Returns the keys to ask for again."""
+    async def _round(self, keys: list[str], given_up: list[str] | None) -> list[str]:
+        """Returns the keys to ask for again. `given_up` is None in the first round."""
         self._asked_at = time.monotonic()
-        replies = await self._leases.look_up(keys, self._terms, again=again)
-        tokens = _tokens(replies)
-        missing: list[str] = []
-        pending: list[str] = []
-        undecodable: list[str] = []
+        tokens: Tokens = {}
         try:
-            for key, reply in replies.items():
-                if isinstance(reply, Exception):
-                    if not (self._leases.fallback and isinstance(reply, Unavailable)):
-                        raise reply
-                    missing.append(key)
-                elif reply[0] in (b"busy", b"refused"):
-                    (pending if self._may_wait(key, reply[1]) else missing).append(key)
-                elif self._accept(key, reply[1]):
-                    if key in tokens and not self._terms.background:
-                        missing.append(key)
-                elif reply[0] == b"hit" and key not in self._discarded:
-                    undecodable.append(key)
-                else:
-                    missing.append(key)
-            if tokens and self._terms.background:
-                self._refresh_in_background(tokens)
-            if undecodable:
-                self._discarded.update(undecodable)
-                await self._leases.discard(undecodable)
+            missing, pending = await self._ask(keys, tokens, again=given_up is not None)
+            if given_up is None:
+                # Only a second reply names the lease, which may change hands while this call computes.
+                if pending:
+                    more, pending = await self._ask(pending, tokens, again=True)
+                    missing += more
+            elif pending or given_up:
+                given_up += missing
+                return pending
             if missing:
                 await self._fill(missing, tokens)
+            return pending
         finally:
             await self._leases.end(tokens)
-        return pending + undecodable
+
+    async def _ask(self, keys: list[str], tokens: Tokens, *, again: bool) -> tuple[list[str], list[str]]:
+        """Returns the keys to compute and those to ask for again. It adds to `tokens`."""
+        replies = await self._leases.look_up(keys, self._terms, again=again)
+        tokens.update(_tokens(replies))
+        missing: list[str] = []
+        pending: list[str] = []
+        undecodable: dict[str, bytes] = {}
+        for key, reply in replies.items():
+            if isinstance(reply, Exception):
+                if not (self._leases.fallback and isinstance(reply, Unavailable)):
+                    raise reply
+                missing.append(key)
+            elif reply[0] in (b"busy", b"refused"):
+                (pending if self._may_wait(key, reply[1]) else missing).append(key)
+            elif self._accept(key, reply[1]):
+                if key in tokens and not self._terms.background:
+                    missing.append(key)
+            elif reply[1] is None or key in tokens or key in self._discarded:
+                missing.append(key)
+            else:
+                undecodable[key] = reply[1]
+        if tokens and self._terms.background:
+            self._refresh_in_background(tokens)
+        if undecodable:
+            self._discarded.update(undecodable)
+            await self._leases.discard(undecodable)
+        return missing, [*pending, *undecodable]
 
     def _accept(self, key: str, data: bytes | None) -> bool:
         if (value := decoded(self._terms.serializer, key, data)) is not MISSING:
@@ -86,7 +103,9 @@ class Fetch:
         return value is not MISSING
 
     def _may_wait(self, key: str, lease_id: bytes | None) -> bool:
-        if not self._terms.stores or (lease_id and self._awaited.setdefault(key, lease_id) != lease_id):
+        if self._has_waited or not self._terms.stores:
+            return False
+        if lease_id and self._awaited.setdefault(key, lease_id) != lease_id:
             return False
         return time.monotonic() - self._began < WAIT_LEASES_MAX * self._terms.lease_ms / 1000
 
@@ -117,6 +136,12 @@ class Fetch:
         except Exception:
             if not (terms.stale_on_error and all(key in self._found for key in keys)):
                 raise
+            # A stale value may have been invalidated meanwhile.
+            for key in keys:
+                del self._found[key]
+            await self._read_again(keys, (b"hit", b"stale"))
+            if not all(key in self._found for key in keys):
+                raise
             return log.warning("%r stays stale, because its refresh failed", keys[0], exc_info=True)
         for key in keys:
             self._found.pop(key, None)
@@ -139,16 +164,16 @@ class Fetch:
                 "%r is not cached, because its computation outlasted the lease; raise `lease`", min(refused)
             )
         if terms.prefers_stored and not stored and self._leases.sender.health.probe_at is None:
-            await self._read_again(keys)
+            await self._read_again(keys, (b"hit",))
 
-    async def _read_again(self, keys: list[str]) -> None:
+    async def _read_again(self, keys: list[str], states: tuple[bytes, ...]) -> None:
         replies = await self._leases.look_up(keys, self._terms, again=True)
         await self._leases.end(_tokens(replies))
         for key, reply in replies.items():
-            if isinstance(reply, list) and reply[0] == b"hit":
+            if isinstance(reply, list) and reply[0] in states:
                 self._accept(key, reply[1])
             elif isinstance(reply, list) and reply[0] == b"refused":
-                await self._read_again([key])
+                await self._read_again([key], states)
 
 
 def _tokens(replies: dict[str, Any]) -> Tokens:

@@ -15,7 +15,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ._models import is_pydantic
+from ._models import attributes, is_model, is_pydantic
 from ._warnings import Ambiguity
 
 ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+[>;]")
@@ -48,7 +48,7 @@ class Template:
             self._fields(arguments)
         return filled
 
-    def _fields(self, arguments: Mapping[str, Any]) -> list[tuple[str, type]]:
+    def _fields(self, arguments: Mapping[str, Any]) -> list[tuple[str, Any]]:
         found = []
         for _, name, form, conversion in self._parts:
             if name is not None:
@@ -58,7 +58,7 @@ class Template:
                     raise TypeError(
                         f"{{{name}}} in {self._text!r} is formatted as an address; name an attribute, such as {{{name}.id}}"
                     )
-                found.append((text, type(value)))
+                found.append((text, value))
         return found
 
 
@@ -69,6 +69,7 @@ class KeyTemplate(Template):
         super().__init__(text)
         self._escape = escape
         self._ambiguity = Ambiguity("other arguments can give it too; pass escape=True, or leave the key out")
+        self._hiding = Ambiguity("the text of an argument hides a part of it; name its attributes instead")
         # The text before each field, and after the last.
         self._literals = [""]
         for literal, name, _, _ in self._parts:
@@ -79,14 +80,17 @@ class KeyTemplate(Template):
             Ambiguity(f"calls that differ only in {', '.join(omitted)} share a value").warn(text)
 
     def fill(self, arguments: Mapping[str, Any]) -> str:
-        key, kinds, is_ambiguous = self._literals[0], [], False
-        for (text, kind), literal in zip(self._fields(arguments), self._literals[1:], strict=True):
+        key, kinds, is_ambiguous, is_partial = self._literals[0], [], False, False
+        for (text, value), literal in zip(self._fields(arguments), self._literals[1:], strict=True):
             if self._escape:
                 text = re.sub(r"[\W_]", lambda it: "%" + it[0].encode().hex("%").upper(), text)
             for separator in self._literals[1:-1]:
                 is_ambiguous |= separator in text
             key += text + literal
-            kinds.append(kind)
+            kinds.append(type(value))
+            is_partial |= type(value) not in (int, str) and _hides_state(value)
+        if is_partial:
+            self._hiding.warn(key)
         if is_ambiguous:
             self._ambiguity.warn(key)
         self._ambiguity.note(key, kinds)
@@ -105,15 +109,31 @@ class DerivedKey:
 
 
 def _name_of(function: Callable[..., Any]) -> str:
-    inner = inspect.unwrap(function, stop=inspect.ismethod)
+    """Also names the wrappers of decorators, which must hold nothing but the function that they wrap."""
+    wrapped = getattr(function, "__wrapped__", None)
     if (
-        not inspect.isfunction(inner)
-        or inner.__name__ == "<lambda>"
-        or set(inner.__code__.co_freevars) - {"__class__"}
+        not inspect.isfunction(function)
+        or function.__code__.co_name == "<lambda>"
+        or _has_state(function, wrapped)
     ):
         raise TypeError("a lambda, closure or bound method shares its name with others; pass `name` or a key")
-    is_script = inner.__module__ in ("__main__", "__mp_main__")
-    return f"{pathlib.Path(inner.__code__.co_filename).stem if is_script else inner.__module__}.{inner.__qualname__}"
+    # Unlike the function's own attributes, these are not changed by functools.wraps.
+    code, module = function.__code__, function.__globals__.get("__name__")
+    is_script = module in ("__main__", "__mp_main__")
+    name = f"{pathlib.Path(code.co_filename).stem if is_script else module}."
+    return (
+        name + function.__qualname__ if wrapped is None else f"{_name_of(wrapped)}@{name}{code.co_qualname}"
+    )
+
+
+def _has_state(function: Any, wrapped: Any) -> bool:
+    cells = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
+    cells.pop("__class__", None)
+    if wrapped is None:
+        return bool(cells)
+    # The defaults of a wrapper are not among the arguments of the key.
+    has_defaults = bool(function.__defaults__ or function.__kwdefaults__)
+    return has_defaults or len(cells) > 1 or any(it.cell_contents is not wrapped for it in cells.values())
 
 
 def _described(value: Any) -> Any:
@@ -131,18 +151,50 @@ def _described(value: Any) -> Any:
         parts = [str(value), str(getattr(value, "tzinfo", ""))]
     elif isinstance(value, type):
         parts = [value.__module__, value.__qualname__]
-    elif isinstance(value, list | tuple) or is_pydantic(kind):
+    elif isinstance(value, list | tuple):
         parts = [_described(it) for it in value]
     elif isinstance(value, set | frozenset):
         parts = sorted(json.dumps(_described(it)) for it in value)
     elif isinstance(value, dict):
         # The `items` of a subclass, such as Django's QueryDict, may leave values out.
         parts = [_described(it) for it in dict.items(value)]
-    elif dataclasses.is_dataclass(value):
-        parts = [_described(getattr(value, it.name)) for it in dataclasses.fields(value)]
+    elif is_model(value):
+        parts = sorted(value.model_fields_set) if is_pydantic(kind) else []
     else:
         raise TypeError(f"no key can be derived from a {kind.__name__}; pass its id, or give `cached` a key")
-    return [f"{kind.__module__}.{kind.__qualname__}", parts]
+    is_whole = kind in (list, tuple, dict) or isinstance(value, (enum.Enum, type, *TEXTUAL))
+    state = {} if is_whole else attributes(value)
+    if dataclasses.is_dataclass(kind):
+        # A field may be a descriptor that keeps its value elsewhere.
+        state |= {it.name: getattr(value, it.name) for it in dataclasses.fields(kind)}
+    return [
+        f"{kind.__module__}.{kind.__qualname__}",
+        parts,
+        [[it, _described(state[it])] for it in sorted(state)],
+    ]
+
+
+def _hides_state(argument: Any) -> bool:
+    """Whether the argument holds a secret, or a model with an attribute that its text leaves out."""
+    stack, seen = [argument], {}
+    while stack:
+        value = stack.pop()
+        kind: Any = type(value)
+        if id(value) in seen:
+            continue
+        seen[id(value)] = value
+        if hasattr(kind, "get_secret_value"):
+            return True
+        if is_model(value):
+            fields = kind.model_fields if is_pydantic(kind) else kind.__dataclass_fields__
+            shown = {name for name, it in fields.items() if it.repr}
+            shown.update(value.model_extra or () if is_pydantic(kind) else ())
+            if (state := attributes(value)).keys() - shown:
+                return True
+            stack += state.values()
+        elif isinstance(value, dict | list | tuple | set | frozenset):
+            stack += _parts(value)
+    return False
 
 
 def _quotes(value: Any, address: str) -> bool:

@@ -19,6 +19,8 @@ RENEWAL_SECONDS_MAX = 300
 RENEWALS_PER_LEASE = 3
 # How long AGAIN is left out after a server has refused it.
 OLDER_SERVER_SECONDS = 60
+# A second invalidation would void the lease of the caller that was first. DELIFEQ would reach a class's origin.
+DISCARD = "if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('INVALIDATE', 'KEYS', KEYS[1]) end"
 
 Tokens = dict[str, bytes]
 
@@ -103,9 +105,15 @@ class Leases:
         if tokens:
             await self.sender.send_all([("LEASE.END", self._prefix + key, tokens[key]) for key in tokens])
 
-    async def discard(self, keys: list[str]) -> None:
-        """Tries to remove entries, because only a missing or stale key has a lease."""
-        await self.sender.send_all([("INVALIDATE", "KEYS", self._prefix + key) for key in keys])
+    async def discard(self, entries: dict[str, bytes]) -> None:
+        """Tries to remove entries that still have this data, because only a missing or stale key has a lease."""
+        commands = [("EVAL", DISCARD, 1, self._prefix + key, data) for key, data in entries.items()]
+        replies = zip(entries, await self.sender.send_all(commands), strict=True)
+        # The user may lack the right to run scripts.
+        refused = [
+            key for key, it in replies if isinstance(it, Exception) and not isinstance(it, Unavailable)
+        ]
+        await self.sender.send_all([("INVALIDATE", "KEYS", self._prefix + key) for key in refused])
 
     async def pass_on_tags(self, keys: list[str], terms: Terms, heir: Heir) -> None:
         """Only the server knows the tags that a stored value has inherited or taken from its result."""

@@ -19,10 +19,31 @@ from ._types import Serializer
 # Ends JSON that was made from models. A function may return plain data despite its annotation, and gets that back.
 MARK = b"\n"
 CLASSES_REMEMBERED_MAX = 1024
+CHANGED = "would change if it were stored as JSON; pass a serializer such as pickle"
 
 
 def is_pydantic(kind: Any) -> bool:
     return hasattr(kind, "model_validate_json")
+
+
+def is_model(value: Any) -> bool:
+    return is_pydantic(type(value)) or dataclasses.is_dataclass(type(value))
+
+
+def attributes(value: Any) -> dict[str, Any]:
+    """The state of an object, including what is private or not a field, but without cached properties."""
+    kind = type(value)
+    state: Any = object.__getstate__(value)
+    found: dict[str, Any] = {}
+    for part in state if isinstance(state, tuple) else [state]:
+        found |= part or {}
+    found |= (found.get("__pydantic_extra__") or {}) | (found.get("__pydantic_private__") or {})
+    return {
+        name: item
+        for name, item in found.items()
+        if not name.startswith(("__pydantic_", "__orig_class__"))
+        and not isinstance(inspect.getattr_static(kind, name, None), functools.cached_property)
+    }
 
 
 def serializer_for(function: abc.Callable[..., Any]) -> Serializer:
@@ -46,7 +67,13 @@ class _Models:
         try:
             data = json.dumps(value).encode()
         except TypeError:
-            return json.dumps(_plain(value)).encode() + MARK
+            data = json.dumps(_plain(value)).encode() + MARK
+            try:
+                built = self.loads(data)
+            except ValueError as error:
+                raise TypeError(f"the result {CHANGED}") from error
+            _check_unchanged(value, built, "the result")
+            return data
         self._returns_plain_data |= not self._fits(json.loads(data))
         return data
 
@@ -60,10 +87,29 @@ class _Models:
 
     def _fits(self, plain: Any) -> bool:
         """Whether the annotation allows this data as it is, as it may allow None or an empty list."""
-        with contextlib.suppress(Exception):
-            built = _built(self._hint, plain)
-            return bool(built == plain or not (built or plain))
+        is_union = typing.get_origin(self._hint) in (typing.Union, types.UnionType)
+        for choice in typing.get_args(self._hint) if is_union else [self._hint]:
+            with contextlib.suppress(Exception):
+                if (built := _built(choice, plain)) == plain or not (built or plain):
+                    return True
         return False
+
+
+def _check_unchanged(value: Any, built: Any, where: str) -> None:
+    """Refuses a value that JSON would change, as it does a secret or an excluded field."""
+    if is_model(value) and isinstance(built, type(value)):
+        before, after = attributes(value), attributes(built)
+        for name, item in before.items():
+            _check_unchanged(item, after.get(name, dataclasses.MISSING), f"{type(value).__name__}.{name}")
+    elif isinstance(value, dict) and isinstance(built, dict) and value.keys() == built.keys():
+        for key, item in value.items():
+            _check_unchanged(item, built[key], where)
+    elif isinstance(value, list | tuple) and isinstance(built, list | tuple) and len(value) == len(built):
+        for item, built_item in zip(value, built, strict=True):
+            _check_unchanged(item, built_item, where)
+    # The text decides for NaN, which equals nothing.
+    elif value != built and not (isinstance(value, float | decimal.Decimal) and repr(value) == repr(built)):
+        raise TypeError(f"{where} {CHANGED}")
 
 
 def _has_model(hint: Any) -> bool:
