@@ -24,7 +24,7 @@ const ALLOWED: [(&str, &[&str]); 46] = [
     ("net/files", &[]),
     ("net/disk", &["base", "files", "store", "command", "journal"]),
     ("net/resp", &[]),
-    ("net/memcached", &[]),
+    ("net/memcached", &["base"]),
     ("net/client", &["resp", "tls"]),
     ("net/settings", &["base", "files", "store", "access", "tls"]),
     (

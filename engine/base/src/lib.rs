@@ -1,6 +1,6 @@
 //! This crate holds what every layer shares: slots, shards and their owners, lane and database ids, time, the two key
-//! hashes, number parsing, glob patterns, counts of bytes, the binary encoding, planted rules and limits on log lines.
-//! It has no state, reads no clock and does no I/O.
+//! hashes, number parsing, glob patterns, counts of bytes, the binary encoding, short CAS values, planted rules and limits
+//! on log lines. It has no state, reads no clock and does no I/O.
 
 pub mod charge;
 pub mod glob;
@@ -14,6 +14,7 @@ pub mod shard;
 pub mod shard_map;
 pub mod shard_set;
 pub mod share;
+pub mod short_cas;
 pub mod slot;
 pub mod time;
 pub mod wire;

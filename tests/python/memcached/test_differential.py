@@ -310,6 +310,7 @@ class Comparison:
                         key = self.requests.keys[int(number)]
                     elif name in (b"c", b"cas="):
                         words[at], cas = name, int(number)
+                        assert cas < 2**32, line
                     elif name in (b"t", b"exp="):
                         words[at] = b"%s%d" % (name, round(int(number) / STEP))
                     elif name:
@@ -330,13 +331,15 @@ class Comparison:
         (expected, key, their_cas), (reply, _, our_cas) = theirs, ours
         assert reply == expected
         assert bool(our_cas) == bool(their_cas), reply
+        # Every dialect accepts both forms, so later requests use the one that came first.
+        short = our_cas if our_cas < 2**32 else (our_cas >> 8) % 4_000_000_007 + 2
         if their_cas:
-            assert self.ours_of.setdefault(their_cas, our_cas) == our_cas, f"the CAS value changed: {reply}"
+            assert self.ours_of.setdefault(their_cas, short) == short, f"the CAS value changed: {reply}"
         # A value that expires at once gets no stamp.
         if their_cas and key and our_cas != 1:
-            if (key, our_cas) not in self.theirs_of:
+            if (key, short) not in self.theirs_of:
                 self.requests.cas_pairs[key].append((their_cas, our_cas))
-            assert self.theirs_of.setdefault((key, our_cas), their_cas) == their_cas, f"it stayed: {reply}"
+            assert self.theirs_of.setdefault((key, short), their_cas) == their_cas, f"it stayed: {reply}"
 
 
 def send_in_pieces(wire, data, pieces):

@@ -1,5 +1,6 @@
 //! Implements `MC.COUNT`. Its counters are unsigned, wrap upwards and stop at 0.
 
+use ringlane_base::short_cas::matches;
 use ringlane_store::{Expiry, Key, NewValue, NoticeClasses, Value};
 
 use super::options::{Options, Switches};
@@ -66,7 +67,7 @@ fn next_state(
         return Ok((options.initial, options.first_ttl.expiry(context.store.now())));
     };
     let is_empty = item.value.text_len() == Some(0);
-    if !is_empty && options.cas.is_some_and(|cas| cas != 0 && cas != cas_of(&item)) {
+    if !is_empty && options.cas.is_some_and(|cas| cas != 0 && !matches(cas, cas_of(&item))) {
         return Err(Refusal::OtherCas);
     }
     let (old, delta) =

@@ -1,9 +1,10 @@
 //! Implements `MC.STORE`.
 
 use ringlane_base::number::parse_integer;
+use ringlane_base::short_cas::matches;
 use ringlane_store::{
-    Expiry, Intent, Key, NewValue, NoticeClasses, OwnedValue, Removal, Stamp, Store, Value,
-    WriteMode, bytes_to_patch,
+    Expiry, Intent, Key, NewValue, NoticeClasses, OwnedValue, Removal, Store, Value, WriteMode,
+    bytes_to_patch,
 };
 
 use super::options::{Mode, Options, Switches};
@@ -123,9 +124,9 @@ fn put_by_presence(context: &mut Context<'_>, key: &Key<'_>, options: &Options) 
 fn swap(context: &mut Context<'_>, key: &Key<'_>, cas: u64, options: &Options) -> Outcome {
     let expiry = options.ttl.unwrap_or_default().expiry(context.store.now());
     let Some(current) = context.store.peek_item(key).map(|item| cas_of(&item)) else {
-        return fill(context, key, (Stamp(cas), expiry), options);
+        return fill(context, key, cas, expiry, options);
     };
-    if cas == current {
+    if matches(cas, current) {
         return put(context, key, expiry, options);
     }
     if !options.has(Switches::INVALIDATES) || !(1..current).contains(&cas) {
@@ -146,16 +147,16 @@ fn swap(context: &mut Context<'_>, key: &Key<'_>, cas: u64, options: &Options) -
 fn fill(
     context: &mut Context<'_>,
     key: &Key<'_>,
-    (token, expiry): (Stamp, Expiry),
+    cas: u64,
+    expiry: Expiry,
     options: &Options,
 ) -> Outcome {
-    match context.store.lease_token(key) {
-        None => return Ok(Err(Refusal::Missing)),
-        Some(other) if other != token => return Ok(Err(Refusal::OtherCas)),
-        Some(_) if writes_to_origin(context.store, key) => {
-            return put(context, key, expiry, options);
-        }
-        Some(_) => {}
+    let Some(token) = context.store.lease_token(key) else { return Ok(Err(Refusal::Missing)) };
+    if !matches(cas, token.0) {
+        return Ok(Err(Refusal::OtherCas));
+    }
+    if writes_to_origin(context.store, key) {
+        return put(context, key, expiry, options);
     }
     let value = new_value(context.args, 2);
     if !context.store.fill(key, token, (value, expiry), stamped(Some(options.flags)))? {
@@ -174,7 +175,7 @@ fn extend(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcom
             None => Ok(Err(Refusal::NotStored)),
         };
     };
-    if options.cas.is_some_and(|cas| cas != 0 && cas != cas_of(&item)) {
+    if options.cas.is_some_and(|cas| cas != 0 && !matches(cas, cas_of(&item))) {
         return Ok(Err(Refusal::OtherCas));
     }
     let (added, old_bytes) = (&args[2], item.value.text_len().unwrap_or(0));
@@ -203,7 +204,7 @@ fn remove(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcom
     let Some(item) = context.store.peek_item(key) else {
         return Ok(end_lease(context.store, key, options.cas));
     };
-    if options.cas.is_some_and(|cas| cas != cas_of(&item)) {
+    if options.cas.is_some_and(|cas| !matches(cas, cas_of(&item))) {
         return Ok(Err(Refusal::OtherCas));
     }
     if options.has(Switches::EMPTIES) {
@@ -235,7 +236,8 @@ fn remove(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcom
 /// Voids the lease of a missing key, so that a value which was computed before the deletion is refused.
 fn end_lease(store: &mut Store, key: &Key<'_>, cas: Option<u64>) -> Result<(), Refusal> {
     let token = store.lease_token(key);
-    if store.peek_shape(key).is_none() && cas.is_none_or(|cas| token == Some(Stamp(cas))) {
+    let is_allowed = cas.is_none_or(|cas| token.is_some_and(|it| matches(cas, it.0)));
+    if is_allowed && store.peek_shape(key).is_none() {
         store.remove(key, Removal::Deleted);
         return token.map(drop).ok_or(Refusal::Missing);
     }

@@ -27,7 +27,7 @@ const ASSIGNMENTS: &str = "set setex psetex getset mset msetex setrange increx c
     hset hmset hsetex lset del unlink getdel delex invalidate|keys expire pexpire expireat pexpireat getex \
     hexpire hpexpire hexpireat hpexpireat hgetex xsetid xgroup|setid xclaim \
     bitop sort sdiffstore sinterstore sunionstore zdiffstore zinterstore zunionstore zrangestore \
-    georadius georadiusbymember geosearchstore";
+    georadius georadiusbymember geosearchstore mc.store mc.touch";
 
 /// These name no key, and are allowed in every region. SWAPDB is refused in all of them.
 const WRITES_WITHOUT_KEYS: &str = "flushall flushdb swapdb class|discard class|retry \

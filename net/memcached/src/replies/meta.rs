@@ -51,7 +51,7 @@ fn put_flags(verb: Verb, echo: &[u8], report: &Report, out: &mut Vec<u8>) {
     };
     for word in echo.split(|byte| *byte == b' ').skip(1) {
         let number = match word {
-            b"c" => Some(report.cas()),
+            b"c" => Some(report.short_cas()),
             b"f" => Some(report.flags.into()),
             b"h" => Some(report.was_read.into()),
             b"l" => Some(report.idle_seconds),
@@ -83,7 +83,7 @@ fn put_examination(key: &[u8], report: &Report, out: &mut Vec<u8>) {
     put_all(out, [b"ME ", key]);
     put_field(b" exp=", report.ttl_seconds, out);
     put_field(b" la=", Some(report.idle_seconds), out);
-    put_field(b" cas=", Some(report.cas()), out);
+    put_field(b" cas=", Some(report.short_cas()), out);
     put_all(out, [b" fetch=", if report.was_read { b"yes" } else { b"no" }]);
     put_field(b" cls=1 size=", Some(report.memory_bytes), out);
     out.extend_from_slice(b"\r\n");

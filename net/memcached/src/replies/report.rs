@@ -1,5 +1,7 @@
 //! Reads what an `MC` command reports about its item.
 
+use ringlane_base::short_cas;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Outcome {
     #[default]
@@ -67,7 +69,11 @@ impl Report {
         self.cas.max(u64::from(self.outcome == Outcome::Done))
     }
 
+    pub fn short_cas(&self) -> u64 {
+        short_cas::shorten(self.cas())
+    }
+
     pub fn has_cas(&self, cas: u64) -> bool {
-        cas != 0 && cas == self.cas
+        cas != 0 && short_cas::matches(cas, self.cas)
     }
 }

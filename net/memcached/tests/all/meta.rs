@@ -28,6 +28,7 @@ fn reads_return_their_flags_in_order() {
 #[test]
 fn writes_report_their_outcome() {
     Setup::open().check_rows(&[
+        ("ms k 1 c|v|", "MC.STORE k v c => +c1024000003072|", "HD c7|"),
         ("ms k 1 T9 F5 c|v|", "MC.STORE k v T9F5c => +c7|", "HD c7|"),
         ("ms k 1 ME k|v|", "MC.STORE k v E => +S|", "NS kk|"),
         ("ms k 1 MA N9 s|v|", "MC.STORE k v N9sAL16 => +s4|", "HD s4|"),
