@@ -229,6 +229,8 @@ bitflags! {
         const PROTOCOL_5 = 1 << 52;
         /// A job in which each lane reports its key patterns.
         const REPORTS_PATTERNS = 1 << 53;
+        /// With `DENYOOM`, the handler also runs in a full store, and refuses the write itself.
+        const CHECKS_MEMORY = 1 << 54;
     }
 }
 

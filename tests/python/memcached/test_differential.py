@@ -28,7 +28,15 @@ import time
 
 import pytest
 
-from support.memcached import REFERENCE_MEMCACHED, Response, Wire, packet, running_memcached, serving
+from support.memcached import (
+    REFERENCE_MEMCACHED,
+    Response,
+    Wire,
+    packet,
+    running_memcached,
+    serving,
+    short_cas,
+)
 
 CHOSEN_SEED = os.environ.get("RINGLANE_SEED")
 SHORT_SEED = int(CHOSEN_SEED or 0)
@@ -332,7 +340,7 @@ class Comparison:
         assert reply == expected
         assert bool(our_cas) == bool(their_cas), reply
         # Every dialect accepts both forms, so later requests use the one that came first.
-        short = our_cas if our_cas < 2**32 else (our_cas >> 8) % 4_000_000_007 + 2
+        short = short_cas(our_cas)
         if their_cas:
             assert self.ours_of.setdefault(their_cas, short) == short, f"the CAS value changed: {reply}"
         # A value that expires at once gets no stamp.

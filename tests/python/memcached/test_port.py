@@ -8,12 +8,13 @@ import pytest
 
 from support.cluster import until
 from support.deployment import busiest_port
-from support.memcached import KINDS, OpenCluster, Wire, packet, serving
+from support.memcached import KINDS, OpenCluster, Wire, packet, serving, short_cas
 from support.nodes import connect
 from support.server import Server
 
 GET, SET, GETQ, NOOP = 0x00, 0x01, 0x09, 0x0A
 TOO_LARGE = b"SERVER_ERROR object too large for cache\r\n"
+OUT_OF_MEMORY = b"SERVER_ERROR out of memory storing object\r\n"
 ITEM_MAX = 1 << 20
 
 
@@ -156,11 +157,12 @@ def test_the_limit_of_a_value_is_a_setting():
 
 
 def test_a_class_holds_the_items():
-    with running(memcached_class="items") as (_, wire, client):
+    with running(memcached_class="items") as (server, wire, client):
         client.set("job", "kept")
         error = b"SERVER_ERROR memcached-class names 'items', but there is no such class\r\n"
         for request in (store(b"job", b"v"), b"get job\r\n", b"get a b\r\n", b"md job\r\n", b"flush_all\r\n"):
             assert wire.ask(request) == error
+        until(lambda: "memcached-class names 'items'" in server.logged())
         client.execute_command("CLASS SET items mc:")
         client.set("mc:b", "2")
         replies = wire.ask(store(b"a", b"1") + b"get a job b\r\nmg a k\r\n")
@@ -204,9 +206,7 @@ def test_a_full_cache_answers_in_the_words_of_memcached():
     with running(maxmemory="64mb", maxmemory_policy="noeviction") as (server, wire, _):
         value = bytes(100_000)
         replies = (wire.ask(store(b"key:%d" % number, value)) for number in range(1000))
-        assert next(it for it in replies if it != b"STORED\r\n") == (
-            b"SERVER_ERROR out of memory storing object\r\n"
-        )
+        assert next(it for it in replies if it != b"STORED\r\n") == OUT_OF_MEMORY
         with Wire(server.memcached_port) as binary:
             for number in range(1000):
                 binary.send(binary_set(b"other:%d" % number, value))
@@ -214,6 +214,20 @@ def test_a_full_cache_answers_in_the_words_of_memcached():
                     break
             assert (response.status, response.value) == (0x82, b"Out of memory")
         assert wire.ask(b"get key:0\r\ndelete key:0\r\n") == found(b"key:0", value) + b"END\r\nDELETED\r\n"
+
+
+def test_a_full_cache_keeps_no_value_that_a_client_has_replaced_or_invalidated():
+    with running(maxmemory="64mb", maxmemory_policy="noeviction", lanes=2) as (_, wire, client):
+        keys = [b"%d" % number for number in range(16)]
+        client.mset(dict.fromkeys(keys, "old") | {f"full:{number}": bytes(10_000) for number in range(2000)})
+        client.config_set("maxmemory", "1mb")
+        for key in keys[:8]:
+            until(lambda key=key: wire.ask(store(key, b"old", b"replace")) != b"STORED\r\n")
+            assert client.get(key) == b"old"
+            assert wire.ask(store(key, b"new") + b"get %s\r\n" % key) == OUT_OF_MEMORY + b"END\r\n"
+        for key in keys[8:]:
+            replies = wire.ask(b"md %s I\r\nmg %s\r\n" % (key, key))
+            assert replies in (b"HD\r\nHD X W\r\n", OUT_OF_MEMORY + b"EN\r\n")
 
 
 def test_a_key_of_another_type_is_a_miss_that_set_replaces():
@@ -243,7 +257,7 @@ def test_a_read_creates_no_stamp():
         changes, digest = client.info("persistence")["rdb_changes_since_last_save"], cas()
         binary.send(packet(GET, b"k"))
         assert 0 < digest < 1 << 52 and binary.response().cas == digest
-        assert wire.ask(b"mg k c\r\n") == b"HD c%d\r\n" % digest
+        assert wire.ask(b"mg k c\r\n") == b"HD c%d\r\n" % short_cas(digest)
         assert client.info("persistence")["rdb_changes_since_last_save"] == changes
         client.set("k", "other")
         assert wire.ask(store(b"k", b"w", b"cas", b" %d" % digest)) == b"EXISTS\r\n"

@@ -126,3 +126,8 @@ class Wire:
         _, opcode, key_bytes, extras_bytes, status, body_bytes, opaque, cas = HEADER.unpack(header)
         parts = map(self.read, (extras_bytes, key_bytes, body_bytes - extras_bytes - key_bytes))
         return Response(opcode, status, opaque, cas, *parts)
+
+
+def short_cas(cas):
+    """The form of a CAS value that the meta dialect reports."""
+    return cas if cas < 2**32 else (cas >> 8) % 4_000_000_007 + 2

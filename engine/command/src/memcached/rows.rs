@@ -10,7 +10,7 @@ commands! { MEMCACHED;
         [FAST NOSCRIPT NEEDS_UPGRADE PROTOCOL_5 AWAITS_FILL] [STRING] ["RO access"] []
         String "1.0.0" "O(1)" "Internal: reads an item for a memcached client.";
     "mc.store" AtLeast(3) Write First Single => Store(write::store), "key value [options]"
-        [DENYOOM NOSCRIPT NEEDS_UPGRADE PROTOCOL_5 REACHES_ORIGIN KEEPS_INTEGERS NO_VALUE] [STRING] ["RW update variable_flags"] []
+        [DENYOOM CHECKS_MEMORY NOSCRIPT NEEDS_UPGRADE PROTOCOL_5 REACHES_ORIGIN KEEPS_INTEGERS NO_VALUE] [STRING] ["RW update variable_flags"] []
         String "1.0.0" "O(1), and O(N) in the bytes to prepend to" "Internal: writes an item for a memcached client.",
         by write::key_flags;
     "mc.touch" AtLeast(2) Write First Single => Store(read::touch), "key [options]"

@@ -2,6 +2,7 @@
 
 use ringlane_base::number::parse_integer;
 use ringlane_base::short_cas::matches;
+use ringlane_base::{Due, Millis};
 use ringlane_store::{
     Expiry, Intent, Key, NewValue, NoticeClasses, OwnedValue, Removal, Store, Value, WriteMode,
     bytes_to_patch,
@@ -33,6 +34,12 @@ pub fn store(context: &mut Context<'_>) -> Result<(), CommandError> {
     check_class(context, &key, &options)?;
     check_flags(context.store, &key, options.flags)?;
     let outcome = match (options.mode, options.cas) {
+        (Mode::Delete, _) => remove(context, &key, &options),
+        (Mode::Cancel, _) => Ok(Err(Refusal::NotStored)),
+        _ if context.store.refuses_writes() => {
+            context.store.note_refused();
+            Err(CommandError::OutOfMemory)
+        }
         (Mode::Set, None) => {
             let expiry = options.ttl.unwrap_or_default().expiry(context.store.now());
             put(context, &key, expiry, &options)
@@ -40,9 +47,10 @@ pub fn store(context: &mut Context<'_>) -> Result<(), CommandError> {
         (Mode::Set | Mode::Replace, Some(cas)) => swap(context, &key, cas, &options),
         (Mode::Add | Mode::Replace, _) => put_by_presence(context, &key, &options),
         (Mode::Append | Mode::Prepend, _) => extend(context, &key, &options),
-        (Mode::Delete, _) => remove(context, &key, &options),
-        (Mode::Cancel, _) => Ok(Err(Refusal::NotStored)),
     };
+    if matches!(outcome, Err(CommandError::OutOfMemory)) {
+        drop_outdated(context, &key, &options);
+    }
     if let Err(refusal) = outcome? {
         refusal.send(context.reply);
         return Ok(());
@@ -59,6 +67,18 @@ pub fn store(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     report.send(context.reply);
     Ok(())
+}
+
+/// Removes the value that a refused write would have replaced or invalidated, because its client may not read the error.
+#[cold]
+fn drop_outdated(context: &mut Context<'_>, key: &Key<'_>, options: &Options) {
+    let is_outdated = matches!((options.mode, options.cas), (Mode::Set, None) | (Mode::Delete, _));
+    if is_outdated
+        && context.store.peek_shape(key).is_some_and(|it| it.text_len.is_some())
+        && !(writes_to_origin(context.store, key) || context.store.is_counter(key.bytes))
+    {
+        change_expiry(context, key, Some(Due::at(Millis(1))));
+    }
 }
 
 /// What `MC.STORE` does to its key with these arguments. `RW` has a cold value fetched first.

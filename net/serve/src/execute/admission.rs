@@ -164,7 +164,8 @@ fn check_memory(
     call: &Call<'_>,
     in_transaction: bool,
 ) -> Result<(), CommandError> {
-    if state.lacks_memory(call.target, in_transaction)
+    let checks_itself = call.spec.flags.contains(Flags::CHECKS_MEMORY) && !in_transaction;
+    if !checks_itself && state.lacks_memory(call.target, in_transaction)
         || LaneChecks::of(state).has_full_replica
             && state.lacks_replica_memory(call.spec, call.args)
     {

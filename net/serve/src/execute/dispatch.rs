@@ -718,7 +718,10 @@ impl LaneState {
         match return_to {
             ReturnTo::Place { .. } => {
                 self.visit_store(&visit, (replies, ticks), |store, host, out| {
-                    if spec.flags.contains(Flags::DENYOOM) && store.refuses_writes() {
+                    if spec.flags.contains(Flags::DENYOOM)
+                        && !spec.flags.contains(Flags::CHECKS_MEMORY)
+                        && store.refuses_writes()
+                    {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);
                         return Outcome::Failed;
                     }

@@ -45,6 +45,9 @@ impl Translation {
             }
             (None, _) => {
                 let cause = format!("memcached-class names '{wanted}', but there is no such class");
+                if !matches!(keyspace, Keyspace::Unavailable(known) if *known == cause) {
+                    tracing::warn!("Requests at the memcached port fail: {cause}.");
+                }
                 *keyspace = Keyspace::Unavailable(cause);
             }
         }
