@@ -14,6 +14,7 @@ The comparison allows for these differences:
 - memcached sometimes changes a counter in place, depending on how its input arrives. It then pads the number with spaces,
   on which its protocol.txt tells clients not to rely, and keeps the item's marks. So counters are never stale or leased.
 - `E`, `stats` and a delayed `flush_all` are not sent, and `noreply` is not combined with a malformed request.
+- `delete` never has more than three words. 1.6.45 ignores the others, but `memccapable` requires an error.
 """
 
 import base64
@@ -91,7 +92,6 @@ MALFORMED_FOR_REFERENCE = [
     *(b"%s k0\r\n" % it for it in b"gat set incr touch ms".split()),
     b"delete absent 0\r\n",
     b"delete absent 1\r\n",
-    b"delete absent 0 0 0\r\n",
     b"incr absent 1 more\r\n",
     b"set k0 x 0 1\r\na\r\n",
     b"set k0 0 x 1\r\na\r\n",

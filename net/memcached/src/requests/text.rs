@@ -96,8 +96,12 @@ impl Step<'_> {
                 self.text_store(words, (Some(Letter::Prepend), false), form(Text::Store))?;
             }
             b"delete" => {
-                // Old clients send a time after the key. Like memcached, this ignores whatever follows.
-                self.delete(next_key(&mut words)?, form(Text::Delete));
+                // Old clients send a time after the key.
+                let key = next_key(&mut words)?;
+                if words.count() > 2 {
+                    return Err(BAD_FORMAT);
+                }
+                self.delete(key, form(Text::Delete));
             }
             b"incr" | b"decr" => {
                 let (key, delta) = (next_key(&mut words)?, words.next().ok_or(BAD_FORMAT)?);

@@ -89,6 +89,7 @@ fn bad_requests_are_refused_and_their_values_skipped() {
         ("set k 4294967296 0 9|flush_all|", "", BAD_FORMAT),
         ("set k 0 x 9|flush_all|", "", BAD_FORMAT),
         ("cas k 0 0 9|flush_all|", "", BAD_FORMAT),
+        ("delete a b c d|", "", BAD_FORMAT),
         ("gat x k|", "", "CLIENT_ERROR invalid exptime argument|"),
         ("incr k -1|", "", "CLIENT_ERROR invalid numeric delta argument|"),
         ("flush_all 9|", "", "SERVER_ERROR flush_all with a delay is not supported|"),
