@@ -160,6 +160,7 @@ const ALLOWED: [(&str, &[&str]); 46] = [
             "cluster-copies",
             "cluster-regions",
             "access",
+            "memcached",
         ],
     ),
     ("tests/support", &["command", "resp", "client"]),

@@ -35,7 +35,6 @@ pub const LINES: &[(&str, &str)] = &[
     ("SET s 5 PX 500", "MC.STORE s 1 A"),
     ("SET s 5 PX 500", "MC.STORE s 1 P"),
     ("SET s 5", "MC.STORE s v K"),
-    ("SET s 5", "MC.STORE s v KI"),
     ("SET s 5 PX 500", "MC.COUNT s D2"),
     ("", "MC.COUNT s N5J3"),
     ("SET s 5", "MC.TOUCH s T5"),
@@ -293,6 +292,16 @@ fn every_writing_command_has_effects_that_make_the_same() {
     assert!(untried.is_empty(), "{untried:?} write: give each a line in LINES");
     let surplus: Vec<_> = tried.difference(&names).collect();
     assert!(surplus.is_empty(), "{surplus:?} have lines in LINES but no row that writes");
+}
+
+/// This command is not in `LINES`, because other regions and a full store remove the value instead of keeping it stale.
+#[test]
+fn a_stale_mark_reaches_the_replica() {
+    let mut followed = Replica::with(3);
+    followed.say("SET s 5");
+    followed.say("MC.STORE s v KI");
+    followed.assert_equal("MC.STORE");
+    assert!(followed.copy.say("MC.GET s wn").contains('X'));
 }
 
 #[test]

@@ -42,6 +42,7 @@ const MORE: &[(&str, &str)] = &[
     ("SET s 1", "COPY s t"),
     ("SET s 1", "RENAME s t"),
     ("SET s 1", "DEL s"),
+    ("SET s 1", "MC.STORE s v KI"),
     ("SET s 1", "GETEX s PX 500"),
     ("SET s 5 VERSIONED", "UNLOCK s 5"),
     ("SET s 5 VERSIONED", "LOCK.RENEW s 5 500"),
