@@ -14,10 +14,10 @@ const connection = () => ({ host: '127.0.0.1', port: server.port })
 
 // As it comes, and with all keys of a queue in one slot, as its guide asks for with a cluster.
 for (const prefix of ['bull', '{bull}']) {
-  test(`a BullMQ queue at ${prefix}: jobs, retries, delays, priorities, events, flows`, () => useQueue(prefix))
+  test(`a BullMQ queue at ${prefix}: jobs, retries, delays, priorities, events, flows`, t => useQueue(t, prefix))
 }
 
-async function useQueue (prefix) {
+async function useQueue (t, prefix) {
   const queue = new Queue('mail', { connection: connection(), prefix })
   const events = new QueueEvents('mail', { connection: connection(), prefix })
   const seen = []
@@ -28,6 +28,13 @@ async function useQueue (prefix) {
     return job.data.number * 2
   }, { connection: connection(), prefix, concurrency: 4 })
   worker.on('error', error => { throw error })
+  const flow = new FlowProducer({ connection: connection(), prefix })
+  const client = new Redis(connection())
+  // After a failure, open connections would keep the process alive.
+  t.after(async () => {
+    for (const end of [worker, events, flow, queue]) await end.close()
+    client.disconnect()
+  })
   await events.waitUntilReady()
 
   const jobs = await queue.addBulk(Array.from({ length: 50 }, (_, number) => ({ name: 'plain', data: { number } })))
@@ -43,7 +50,6 @@ async function useQueue (prefix) {
   assert.ok(seen.includes('early'))
   assert.ok((await queue.getJob(late.id)).processedOn >= late.timestamp + 100)
 
-  const flow = new FlowProducer({ connection: connection(), prefix })
   const { job: parent } = await flow.add({
     name: 'parent',
     queueName: 'mail',
@@ -56,11 +62,10 @@ async function useQueue (prefix) {
   const counts = await queue.getJobCounts('completed', 'failed', 'delayed', 'waiting')
   assert.equal(counts.failed, 0)
   assert.equal(counts.completed, 56)
-  const [, patterns] = await (await queue.client).call('PATTERNS')
+  const [, patterns] = await client.call('PATTERNS')
   const [,,,,, keys] = patterns.find(([,,, pattern]) => pattern === `${prefix}:mail:*`)
   assert.equal(keys, 56, 'the jobs form one pattern')
   await queue.obliterate({ force: true })
-  for (const end of [worker, events, flow, queue]) await end.close()
 }
 
 test('a Bull queue: jobs, retries, delays', async () => {
