@@ -41,7 +41,7 @@ fn the_setting_changes_within_a_session() {
 #[test]
 fn answers_are_plain_if_either_end_knows_only_format_1() {
     // A sender refuses the version 99 as an older one refuses the versions 2 to 4.
-    for version in [PLAIN_VERSION, 99] {
+    for (version, offers) in [(PLAIN_VERSION, 2), (99, 3)] {
         let mut pair = compressing();
         while pair.status().sessions == 0 {
             for mut output in pair.receiver.step().into_iter().chain(pair.sender.step()) {
@@ -55,7 +55,9 @@ fn answers_are_plain_if_either_end_knows_only_format_1() {
         }
         let session = pair.session;
         assert!(carry(&mut pair, &[1; 3000]) > 3000 && pair.session == session);
-        assert!(pair.requests[3..].iter().chain(&pair.answers).all(|it| it[0] == PLAIN_VERSION));
+        assert!(
+            pair.requests[offers..].iter().chain(&pair.answers).all(|it| it[0] == PLAIN_VERSION)
+        );
     }
 }
 
