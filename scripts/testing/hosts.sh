@@ -76,7 +76,12 @@ stage_hosts() {
     has_guests || { skip "the guests need root on Debian for x86-64" && return; }
     local -x RINGLANE_BINARY=$target/release/ringlane TEST_SOCKETS_PROGRAM
     TEST_SOCKETS_PROGRAM=$(test_programs build "${workspace[@]}" --bins --tests --profile "$profile" | sed -n 's|.*/net/serve/tests/all/main.rs ||p')
-    package_last_release && scripts/package && with_hosts --numprocesses 2 --maxschedchunk 1 --ignore=test_arm.py
+    package_last_release && scripts/package || return 1
+    local code=0
+    with_hosts --numprocesses 2 --maxschedchunk 1 --ignore=test_{arm,memory}.py || code=1
+    # A guest with 16 CPUs starves any other guest.
+    with_hosts test_memory.py || code=1
+    return $code
 }
 
 has_arm() { [ "$(uname -m)" = x86_64 ] && [ -n "$(debian_source)" ] && command -v micromamba >/dev/null; }
