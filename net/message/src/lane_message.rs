@@ -161,6 +161,12 @@ pub enum LaneMessage {
     },
     /// A client of the sender waits until replicas have its writes to the receiver's shards.
     Await(Box<Await>),
+    /// Fetches or declines a reply that a lane of another node has offered.
+    FetchReply {
+        parcel: u32,
+        position: u8,
+        is_wanted: bool,
+    },
     /// The client of an `Await` waits no longer.
     Enough {
         gather: u32,

@@ -59,6 +59,11 @@ pub fn client_id(lane: LaneId, connection: ConnectionId) -> ClientId {
     ClientId { lane, number: client_tag(connection) }
 }
 
+/// The request's `sender` is also its `user`.
+const CARRIES_USER: u8 = 1;
+/// See `ExecOptions::is_read_only`. Only the layout `single` has it, so it is not sent to other nodes.
+const READ_ONLY: u8 = 2;
+
 /// One command for another lane, or for later.
 #[derive(Clone, Copy)]
 pub struct Request {
@@ -81,13 +86,14 @@ pub struct Request {
     pub mark: Option<Mark>,
     /// See `ExecOptions::sender`. Another node is told it only if it is also the request's `user`.
     pub sender: Option<UserId>,
-    carries_user: bool,
-    /// See `ExecOptions::is_read_only`. Only the layout `single` has it, so it is not sent to other nodes.
-    is_read_only: bool,
+    /// The bits `CARRIES_USER` and `READ_ONLY`.
+    restrictions: u8,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
     /// The `client_tag` of its connection. Other nodes are told it only while a class has a lease.
     pub client: u16,
+    /// The number of replies that its client gets first. Another node uses it to hold back a long reply.
+    pub depth: u8,
 }
 
 const _: () = assert!(size_of::<Request>() <= 96);
@@ -127,10 +133,11 @@ impl Request {
             at_replica,
             mark,
             sender: user.or(options.sender),
-            carries_user: user.is_some(),
-            is_read_only: options.is_read_only,
+            restrictions: (u8::from(user.is_some()) * CARRIES_USER)
+                | (u8::from(options.is_read_only) * READ_ONLY),
             epoch: Epoch(0),
             client: return_to.connection().map_or(0, client_tag),
+            depth: 0,
         }
     }
 
@@ -143,7 +150,7 @@ impl Request {
     /// See `ExecOptions::user`.
     #[inline]
     pub fn user(&self) -> Option<UserId> {
-        self.sender.filter(|_| self.carries_user)
+        self.sender.filter(|_| self.restrictions & CARRIES_USER != 0)
     }
 
     /// Whether its client neither tracks keys, reads from replicas nor waits for them, and has had its rights checked.
@@ -152,13 +159,14 @@ impl Request {
         self.level == Level::Async
             && self.at_replica.is_none()
             && self.mark.is_none()
-            && !self.carries_user
-            && !self.is_read_only
+            && self.restrictions == 0
     }
 
     #[inline]
     pub fn set_user(&mut self, user: Option<UserId>) {
-        (self.sender, self.carries_user) = (user.or(self.sender), user.is_some());
+        self.sender = user.or(self.sender);
+        self.restrictions =
+            (self.restrictions & READ_ONLY) | (u8::from(user.is_some()) * CARRIES_USER);
     }
 
     /// The same request as a part of this connection's command.
@@ -196,7 +204,7 @@ impl Request {
             limits,
             waiting: Waiting::Never,
             client: ClientId::NOBODY,
-            is_read_only: self.is_read_only,
+            is_read_only: self.restrictions & READ_ONLY != 0,
         }
     }
 

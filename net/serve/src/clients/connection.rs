@@ -373,6 +373,17 @@ impl Connection {
         self.replies.len() + self.pending_send.waiting()
     }
 
+    /// `output_len` without the replies that wait behind one that is still owed.
+    pub fn sendable_len(&self) -> usize {
+        self.replies.output.len() + self.pending_send.waiting()
+    }
+
+    /// Whether the client has to read before more replies are fetched from other nodes. A completed send ends this.
+    pub fn is_backed_up(&self) -> bool {
+        self.sendable_len() >= self.output_pause_bytes().max(OUTPUT_PAUSE_BYTES.get())
+            || (self.thrifty && self.pending_send.send_state == SendState::Waiting)
+    }
+
     /// `output_len` without the longest large value: a client that reads can be sent any value,
     /// whatever the limit on pending output.
     pub fn output_beside_one_value(&self) -> usize {

@@ -157,6 +157,12 @@ impl Replies {
         matches!(place, Some(LateReply::Waiting | LateReply::Muted))
     }
 
+    /// The sequence number of the first reply that has yet to come.
+    pub fn next_owed(&self) -> u32 {
+        let is_written = |it: &&LateReply| !matches!(it, LateReply::Waiting | LateReply::Muted);
+        self.first_place.wrapping_add(self.places.iter().take_while(is_written).count() as u32)
+    }
+
     /// The number that the next reserved place will have.
     pub fn next_place(&self) -> u32 {
         self.first_place.wrapping_add(self.places.len() as u32)

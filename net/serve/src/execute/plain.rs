@@ -602,9 +602,11 @@ fn forward(
 ) {
     connection.busy_slots =
         busy_slots(connection) | routed.map_or(u64::MAX, |key| bit_of(key.slot));
+    let depth = u8::try_from(connection.replies.places_waiting()).unwrap_or(u8::MAX);
     let sequence = connection.replies.reserve_place();
     let return_to = ReturnTo::Place { connection: connection.id, sequence };
     let mut request = Request::unnamed(return_to, spec, routed, *options);
+    request.depth = depth;
     if let (Some(nodes), Some(RoutedKey { slot, .. })) = (spread, routed) {
         request.epoch = nodes.epoch(slot);
         if spec.may_replicate() {

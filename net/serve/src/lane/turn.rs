@@ -725,8 +725,8 @@ impl Lane {
                 barrier::on_await(&mut self.state, from, gather, document, version);
             }
             LaneMessage::Carried(carried) => self.on_carried(*carried),
-            LaneMessage::ScriptUpdate(_) => {
-                unreachable!("the lanes of a node know the same scripts")
+            LaneMessage::ScriptUpdate(_) | LaneMessage::FetchReply { .. } => {
+                unreachable!("these are sent only to other nodes")
             }
         }
     }

@@ -15,12 +15,13 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_message::lane_message::{Abandoned, LaneMessage, RemoteTransaction};
 use ringlane_message::mailer::Mailer;
 use ringlane_message::notes::{Message, Note};
-use ringlane_message::parcel::{Parcel, ReturnTo};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_message::waits::{LeaseNote, Unblock, WatchId, WatchRequest};
 
 use crate::nodes::blocking;
 use crate::nodes::link::write_frame;
 use crate::nodes::notes::PeerNote;
+use crate::nodes::offers::{KeptReplies, Offer};
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::sent::{RequestId, Sent};
 use crate::nodes::users::carries_user;
@@ -37,6 +38,10 @@ pub enum Received {
     /// A client of the peer's node has published this.
     Publish(Message),
     Note(PeerNote),
+    /// The peer keeps the reply for this address, which is None if the request has been withdrawn.
+    Offer(Offer, Option<ReturnTo>),
+    /// The peer has fetched this reply.
+    Fetched(Box<Parcel>),
     /// The version of the users that the following requests need.
     UsersVersion(u64),
     /// Changes to scripts and functions.
@@ -72,6 +77,43 @@ pub struct InFlight {
     /// The peer's node is about to stop, and runs nothing that it has not answered.
     is_leaving: bool,
     farewell: Farewell,
+    /// Requests state their depth, so the peer may offer their replies.
+    takes_offers: bool,
+    offered: Offered,
+    /// The replies that this lane has offered to the peer.
+    kept: KeptReplies,
+}
+
+/// The requests whose replies the peer has offered. Later writes may be answered before them.
+#[derive(Default)]
+struct Offered {
+    ids: HashSet<RequestId>,
+    /// The clients whose writes have been answered meanwhile.
+    writers: HashSet<u16>,
+    /// Any client may have written meanwhile, in a transaction, a flush or at a shard's next primary.
+    has_unknown_writers: bool,
+}
+
+impl Offered {
+    #[cold]
+    fn note_answered(&mut self, id: RequestId, request: Option<&Request>) {
+        self.ids.remove(&id);
+        if self.ids.is_empty() {
+            *self = Self::default();
+        } else if let Some(write) = request.filter(|it| it.spec.may_replicate()) {
+            self.writers.insert(write.client);
+            self.has_unknown_writers |= write.spec.is_on_databases();
+        }
+    }
+
+    fn note_unknown_writer(&mut self) {
+        self.has_unknown_writers = !self.ids.is_empty();
+    }
+
+    /// Whether a repetition of this read might see a later write of its client.
+    fn is_overtaken(&self, id: RequestId, client: u16) -> bool {
+        self.ids.contains(&id) && (self.has_unknown_writers || self.writers.contains(&client))
+    }
 }
 
 /// Whether the peer knows that this node is about to stop.
@@ -108,9 +150,13 @@ impl InFlight {
         self.names_clients = names_clients;
     }
 
-    /// Tells the peer once that this node is about to stop. Returns whether it has seen that.
+    pub fn set_takes_offers(&mut self, takes_offers: bool) {
+        self.takes_offers = takes_offers;
+    }
+
+    /// Tells the peer once that this node is about to stop, after it has fetched all replies. Returns whether it has seen that.
     pub fn say_leaving(&mut self, out: &mut Vec<u8>) -> bool {
-        if self.farewell == Farewell::Unsent {
+        if self.farewell == Farewell::Unsent && self.kept.is_empty() {
             self.farewell = Farewell::Sent;
             frame_message(&PeerMessage::Leaving, out);
         }
@@ -137,7 +183,10 @@ impl InFlight {
         mailer: &mut Mailer,
     ) {
         match message {
-            LaneMessage::Requests(parcel) => {
+            LaneMessage::Requests(mut parcel) => {
+                if !self.takes_offers {
+                    parcel.requests.iter_mut().for_each(|request| request.depth = 0);
+                }
                 self.name_users_version(&parcel, out);
                 let (number, parcel) = self.requests.add(parcel, now);
                 write_frame(out, |out| {
@@ -147,7 +196,12 @@ impl InFlight {
                     }
                 });
             }
-            LaneMessage::Answers(parcel) => {
+            LaneMessage::Answers(mut parcel) => {
+                if parcel.replies.has_blobs() {
+                    self.kept.keep_long(&mut parcel, |id, bytes| {
+                        frame_message(&PeerMessage::Offer { id, bytes: bytes as u32 }, out);
+                    });
+                }
                 write_frame(out, |out| wire::write_answers(&parcel, out));
                 mailer.recycle(parcel);
             }
@@ -207,6 +261,9 @@ impl InFlight {
             LaneMessage::RemoteTransactionNotHome(transaction, returned) => {
                 PeerMessage::RemoteTransactionNotHome { number: transaction.coordinator, returned }
             }
+            LaneMessage::FetchReply { parcel, position, is_wanted } => {
+                PeerMessage::Fetch { id: RequestId { parcel, position }, is_wanted }
+            }
             LaneMessage::Late(return_to) => PeerMessage::Late(id_of(return_to)),
             LaneMessage::Lease(note) => match *note {
                 LeaseNote::Event(return_to, event) => {
@@ -262,8 +319,12 @@ impl InFlight {
     /// Takes the peer's replies, and addresses those that are owed. `mailer` takes back empty parcels.
     pub fn receive_answers(&mut self, mut parcel: Box<Parcel>, mailer: &mut Mailer) -> Received {
         parcel.answers.retain_mut(|(address, _)| {
+            let id = id_of(*address);
+            if !self.offered.ids.is_empty() {
+                self.offered.note_answered(id, self.requests.get(id).map(|(_, request)| request));
+            }
             // The client of a request that is not owed has its reply already, for example after a lost link.
-            let Some((return_to, completed)) = self.requests.complete(id_of(*address)) else {
+            let Some((return_to, completed)) = self.requests.complete(id) else {
                 return false;
             };
             if let Some(completed) = completed {
@@ -284,6 +345,7 @@ impl InFlight {
         answers: Vec<Stretch>,
     ) -> Option<Received> {
         let mut transaction = self.transactions.remove(&number)?;
+        self.offered.note_unknown_writer();
         transaction.touched = ended == Ended::Touched;
         transaction.is_unknown = ended == Ended::Unknown;
         let is_complete =
@@ -302,6 +364,14 @@ impl InFlight {
     pub fn receive(&mut self, from: LaneId, message: PeerMessage) -> Option<Received> {
         Some(Received::Message(match message {
             PeerMessage::Late(id) => LaneMessage::Late(self.requests.return_to(id)?),
+            PeerMessage::Offer { id, bytes } => {
+                self.offered.ids.insert(id);
+                let offer = Offer { peer: from, id, bytes: bytes as usize };
+                return Some(Received::Offer(offer, self.requests.return_to(id)));
+            }
+            PeerMessage::Fetch { id, is_wanted } => {
+                return self.kept.take(id, is_wanted).map(Received::Fetched);
+            }
             PeerMessage::LeaseEvent(id, event) => {
                 LaneMessage::Lease(Box::new(LeaseNote::Event(self.requests.return_to(id)?, event)))
             }
@@ -340,7 +410,10 @@ impl InFlight {
                 LaneMessage::Awaited { gather: self.waits.take(&gather)?, replicas }
             }
             PeerMessage::Settle(wanted) => LaneMessage::Settle(Box::new(wanted)),
-            PeerMessage::Settled { version } => LaneMessage::Settled(version),
+            PeerMessage::Settled { version } => {
+                self.offered.note_unknown_writer();
+                LaneMessage::Settled(version)
+            }
             PeerMessage::Publish { kind, channel, payload } => {
                 let (channel, payload) = (Bytes::from(channel.0), Bytes::from(payload.0));
                 return Some(Received::Publish(Message { kind, channel, payload }));
@@ -380,13 +453,14 @@ impl InFlight {
             outputs.push(repeat_or_fail(Work::RemoteTransaction(transaction), is_repeated));
         }
         self.farewell = Farewell::Unsent;
+        (self.offered, self.kept) = Default::default();
         outputs
     }
 
     /// A write fails if it may have run. A read is sent again, unless its client has sent such a write to its slot
     /// later, which it would then see. So is a blocking command, whose client would do the same after an error.
     ///
-    /// Only the unanswered writes count, because no write overtakes a read of its client in the same slot.
+    /// No write overtakes a read of its client in the same slot, so answered writes count only against offered replies.
     fn lose_requests(&mut self, now: Millis) -> Vec<Output> {
         let mut have_written = HashSet::new();
         let mut outputs = Vec::new();
@@ -403,7 +477,7 @@ impl InFlight {
                 have_written.insert(target);
                 blocking::timeout(&parcel).is_some()
             } else {
-                !have_written.contains(&target)
+                !have_written.contains(&target) && !self.offered.is_overtaken(id, request.client)
             };
             outputs.push(repeat_or_fail(Work::Request(parcel), is_repeated));
         }
@@ -512,6 +586,20 @@ mod tests {
             describe(outputs)[..4],
             ["hold get", "fail llen Unknown", "fail incr Unknown", "hold blpop"]
         );
+    }
+
+    #[test]
+    fn an_offered_read_is_not_retried_after_a_write_of_its_client_was_answered() {
+        let requests = parcel(&[(1, "GET k"), (2, "GETRANGE k 0 -1"), (1, "DEL k")]);
+        let mut in_flight = after_sending([LaneMessage::Requests(requests)]);
+        let id = |position| RequestId { parcel: 1, position };
+        for position in [0, 1] {
+            in_flight.receive(PEER, PeerMessage::Offer { id: id(position), bytes: 1 << 20 });
+        }
+        let mut answers = Box::<Parcel>::default();
+        answers.answers.push((wire::address_of(id(2)), answers.replies.whole()));
+        in_flight.receive_answers(answers, &mut Mailer::new(HERE, 2));
+        assert_eq!(describe(in_flight.lose(Millis(5))), ["fail get Unknown", "hold getrange"]);
     }
 
     #[test]

@@ -30,6 +30,7 @@
 //! | `message_gaps.rs` | the nodes that may have missed published messages |
 //! | `in_flight.rs` | the responses that one peer owes, and what happens if it is lost |
 //! | `sent.rs` | the unanswered requests among those |
+//! | `offers.rs` | long replies that stay at their owner until the client has room |
 //! | `link.rs` | the buffers and the life cycle of each connection |
 //! | `channel.rs` | what a request link has instead of a socket if it runs over a shared link |
 //! | `transport/channels.rs` | opens and closes these channels |
@@ -67,6 +68,7 @@ mod in_flight;
 pub mod link;
 mod message_gaps;
 mod notes;
+mod offers;
 pub mod outputs;
 mod peers;
 pub mod reads;

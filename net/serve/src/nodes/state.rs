@@ -17,6 +17,7 @@ use crate::nodes::everywhere;
 use crate::nodes::held::{HELD_MS_MAX, HeldWork};
 use crate::nodes::link::{Due, Links};
 use crate::nodes::message_gaps::MessageGaps;
+use crate::nodes::offers::Offers;
 use crate::nodes::replica_waits::ReplicaWaits;
 use crate::nodes::replica_waits::clients::ClientWaits;
 use crate::nodes::replication::{Parts, Replication};
@@ -38,6 +39,7 @@ pub struct Nodes {
     pub(super) table: Table,
     pub(super) transport: Transport,
     pub(super) held: HeldWork,
+    pub(super) offers: Offers,
     pub(super) replication: Replication,
     pub(super) pending_replies: PendingReplies,
     /// The output that waits for all replicas, and that which waits for a majority.
@@ -76,6 +78,7 @@ impl Nodes {
             table: Table::new(lane),
             transport: Transport::new(lane, lanes),
             held: HeldWork::default(),
+            offers: Offers::default(),
             replication: Replication::default(),
             pending_replies: PendingReplies::default(),
             unconfirmed: Default::default(),

@@ -8,7 +8,7 @@ use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::documents::Document;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, choices, fields, write_bytes};
-use ringlane_command::{CommandError, CommandSpec, Keys, RoutedKey, Run, renames, table};
+use ringlane_command::{CommandError, CommandSpec, Flags, Keys, RoutedKey, Run, renames, table};
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::exec_options::{ExecOptions, Mark, user_for};
@@ -123,6 +123,16 @@ pub enum PeerMessage {
     /// This and the next message are sent only for the clients that `write_clients` has named.
     LeaseEvent(RequestId, LeaseEvent),
     LeaseOrder(LeaseOrder),
+    /// The request has run, and the sender keeps its reply of this length. Only a request with a depth gets an offer.
+    Offer {
+        id: RequestId,
+        bytes: u32,
+    },
+    /// Asks for an offered reply, or for a short error in its place.
+    Fetch {
+        id: RequestId,
+        is_wanted: bool,
+    },
 }
 
 /// A byte string from a client.
@@ -201,6 +211,8 @@ choices! {
         20 Closed { agrees }
         21 Leaving
         22 LeavingSeen
+        23 Offer { id, bytes }
+        24 Fetch { id, is_wanted }
         80 LeaseEvent(id, update)
         81 LeaseOrder(order)
         48 Note(note)
@@ -245,6 +257,9 @@ const IMPORTS: u32 = 1 << 31;
 const HAS_USER: u32 = 1 << 30;
 /// Set there if the request is a read at a replica, and the age of its floor follows.
 const AT_REPLICA: u32 = 1 << 29;
+/// The count itself has this many bits. The next eight hold the request's depth, which is 0 before protocol 5.
+const COUNT_BITS: u32 = 21;
+const _: () = assert!(ringlane_resp::limits::ARGS_MAX < 1 << COUNT_BITS);
 
 /// The options that travel with a request.
 #[derive(Clone, Copy)]
@@ -304,7 +319,8 @@ fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: 
     let imports = if request.traces.imports { IMPORTS } else { 0 };
     let has_user = if request.user().is_some() { HAS_USER } else { 0 };
     let at_replica = if request.at_replica.is_some() { AT_REPLICA } else { 0 };
-    ((request.arguments() as u32 + 1) | imports | has_user | at_replica).write(out);
+    let depth = u32::from(request.depth) << COUNT_BITS;
+    ((request.arguments() as u32 + 1) | depth | imports | has_user | at_replica).write(out);
     if let Some(user) = request.user() {
         user.get().write(out);
     }
@@ -331,13 +347,27 @@ pub fn write_clients(parcel: &Parcel, out: &mut Vec<u8>) {
     parcel.requests.iter().for_each(|request| request.client.write(out));
 }
 
-/// Returns the address that the receiver of a request uses for its reply.
-fn return_to(id: RequestId, flags: RequestFlags) -> ReturnTo {
+/// Returns the address that the receiver of a request uses for its reply. It also holds the request's depth.
+fn return_to(id: RequestId, flags: RequestFlags, depth: u8) -> ReturnTo {
+    let position = u32::from(depth) << u8::BITS | u32::from(id.position);
     if flags.has(RequestFlags::PART) {
-        return ReturnTo::Part { gather: id.parcel, part: u32::from(id.position) };
+        return ReturnTo::Part { gather: id.parcel, part: position };
     }
     let connection = ConnectionId { index: id.parcel, generation: 0 };
-    ReturnTo::Place { connection, sequence: u32::from(id.position) }
+    ReturnTo::Place { connection, sequence: position }
+}
+
+/// Returns an address whose reply is sent without an offer.
+pub fn address_of(id: RequestId) -> ReturnTo {
+    return_to(id, RequestFlags(0), 0)
+}
+
+/// Returns the depth of the peer's request that a reply with this address belongs to.
+pub fn depth_of(return_to: ReturnTo) -> usize {
+    let (ReturnTo::Place { sequence: position, .. }
+    | ReturnTo::Part { part: position, .. }
+    | ReturnTo::Slice { part: position, .. }) = return_to;
+    (position >> u8::BITS) as usize
 }
 
 /// Returns the peer's request that a reply with this address belongs to.
@@ -399,10 +429,9 @@ fn read_request<'a>(
     };
     let at_replica =
         (word_count & AT_REPLICA != 0).then(|| u8::read(from).map(FloorAge)).transpose()?;
-    for _ in 0..word_count & !(IMPORTS | HAS_USER | AT_REPLICA) {
+    for _ in 0..word_count & ((1 << COUNT_BITS) - 1) {
         words.push(from.bytes(WORD_BYTES_MAX)?);
     }
-    let return_to = return_to(id, flags);
     let version = if flags.has(RequestFlags::RESP3) { Version::Resp3 } else { Version::Resp2 };
     let words = &words[..];
     let (spec, name) = match resolve(words, previous) {
@@ -410,7 +439,7 @@ fn read_request<'a>(
         Ok(_) => return Err(Malformed::Meaningless),
         // This may be a command of a newer version. Its client is told that it does not exist here.
         Err(error) => {
-            parcel.refuse(return_to, version, &error);
+            parcel.refuse(address_of(id), version, &error);
             return Ok(());
         }
     };
@@ -433,7 +462,10 @@ fn read_request<'a>(
         user,
         ..ExecOptions::default()
     };
-    let mut request = Request::new(return_to, spec, routed, options);
+    // `Unblock` finds a blocked command by an address without a depth, and regions limit their long polls themselves.
+    let waits = spec.flags.intersects(Flags::BLOCKING | Flags::LONG_POLL);
+    let depth = if waits { 0 } else { (word_count >> COUNT_BITS) as u8 };
+    let mut request = Request::new(return_to(id, flags, depth), spec, routed, options);
     (request.name, request.epoch, request.client) = (name, epoch, ClientId::NOBODY.number);
     parcel.push(request, &words[1..], &[]);
     Ok(())
@@ -491,7 +523,7 @@ fn read_answers(from: &mut Reader<'_>, mut parcel: Box<Parcel>) -> Result<Box<Pa
         let length = from.bytes(usize::MAX)?.len();
         let end = all - from.left();
         let stretch = Stretch { from: start.after(end - length), to: start.after(end) };
-        parcel.answers.push((return_to(id, RequestFlags(0)), stretch));
+        parcel.answers.push((address_of(id), stretch));
     }
     Ok(parcel)
 }
@@ -803,6 +835,14 @@ mod tests {
             (PeerMessage::Closed { agrees: true }, "1401"),
             (PeerMessage::Leaving, "15"),
             (PeerMessage::LeavingSeen, "16"),
+            (
+                PeerMessage::Offer { id: RequestId { parcel: 1, position: 2 }, bytes: 3 },
+                "17010000000203000000",
+            ),
+            (
+                PeerMessage::Fetch { id: RequestId { parcel: 1, position: 2 }, is_wanted: true },
+                "18010000000201",
+            ),
             (PeerMessage::LeaseOrder(LeaseOrder::Release { client: 1 }), "51010100"),
         ] {
             let written: Vec<String> =

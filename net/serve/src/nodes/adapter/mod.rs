@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `routing.rs` | a new table; work that is sent, held or returned |
 //! | `peers.rs` | messages to and from peers; links that open, close or fail |
+//! | `offers.rs` | long replies that peers offer, and clients that have room for them |
 //! | `replication.rs` | steps of replication, acknowledgements and WAIT |
 //! | `lag.rs` | replicas that begin or cease to lag |
 //! | `leaving.rs` | the end of this node, of which its peers are told |
@@ -12,6 +13,7 @@
 
 mod lag;
 pub mod leaving;
+mod offers;
 mod peers;
 mod replication;
 pub mod revoked;

@@ -14,6 +14,7 @@ use ringlane_store::ClassUses;
 use smallvec::SmallVec;
 
 use crate::lane::state::LaneState;
+use crate::nodes::adapter::offers;
 use crate::nodes::in_flight::{Received, is_of_peer};
 use crate::nodes::outputs::Failure;
 use crate::nodes::users;
@@ -27,6 +28,7 @@ impl LaneState {
     /// Passes all messages for peers from the mailer to their links.
     pub fn flush_to_peers(&mut self) {
         self.tell_scripts();
+        offers::fetch_due(self);
         let Some(nodes) = &mut self.cluster.nodes else { return };
         nodes
             .transport
@@ -37,9 +39,11 @@ impl LaneState {
             let Some(nodes) = &mut self.cluster.nodes else { return };
             let version = self.config.live.users.version();
             let names_clients = self.store.classes().uses(ClassUses::LEASES) && nodes.speaks(4);
+            let takes_offers = nodes.speaks(5);
             if let Some(peer) = nodes.transport.peers_mut().get_mut(peer) {
                 peer.in_flight.set_users_version(version);
                 peer.in_flight.set_names_clients(names_clients);
+                peer.in_flight.set_takes_offers(takes_offers);
             }
             // The users have no version until the Raft log holds them.
             let has_own_users =
@@ -101,6 +105,8 @@ impl LaneState {
                     nodes.set_paused(from, true);
                 }
             }
+            Received::Offer(offer, return_to) => offers::on_offer(self, offer, return_to),
+            Received::Fetched(reply) => self.exchange.mailer.post_answers(from, reply),
             Received::Publish(message) => self.publish_of_other_node(message),
             Received::ScriptUpdate(update) => {
                 if !self.tasks.scripts.hear(&update) {
@@ -274,6 +280,7 @@ impl LaneState {
         }
         nodes.newer_users.on_peer_lost(peer);
         nodes.table.on_peer_lost(peer);
+        nodes.offers.forget(peer);
         self.watchers.tracking.on_peer_lost(peer);
         self.cluster.regions.on_peer_lost(peer);
         let owners = Arc::clone(&self.cluster.owners);

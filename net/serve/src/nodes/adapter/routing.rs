@@ -21,6 +21,7 @@ use crate::clients::connection::Phase;
 use crate::documents::barrier;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
 use crate::nodes::adapter::lag::exchange_lag;
+use crate::nodes::adapter::offers;
 use crate::nodes::everywhere::{self, Withdrawn};
 use crate::nodes::outputs::Output;
 use crate::nodes::replication::Parts;
@@ -215,6 +216,9 @@ impl LaneState {
         args: &[&[u8]],
         blobs: &[bytes::Bytes],
     ) {
+        if self.cluster.is_spread {
+            request.depth = offers::depth(&mut self.clients, &mut self.exchange, request.return_to);
+        }
         if to == LaneId::NOBODY {
             return self.hold_request(request, args, blobs);
         }
