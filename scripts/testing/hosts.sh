@@ -78,9 +78,9 @@ stage_hosts() {
     TEST_SOCKETS_PROGRAM=$(test_programs build "${workspace[@]}" --bins --tests --profile "$profile" | sed -n 's|.*/net/serve/tests/all/main.rs ||p')
     package_last_release && scripts/package || return 1
     local code=0
-    with_hosts --numprocesses 2 --maxschedchunk 1 --ignore=test_{arm,memory}.py || code=1
     # A guest with 16 CPUs starves any other guest.
     with_hosts test_memory.py || code=1
+    with_hosts --numprocesses 2 --maxschedchunk 1 --ignore=test_{arm,memory}.py || code=1
     return $code
 }
 
