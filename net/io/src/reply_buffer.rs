@@ -106,6 +106,11 @@ impl ReplyBuffer {
         Mark { bytes: self.bytes.len(), blobs: self.blobs.len() }
     }
 
+    /// The bytes of the large values that only this buffer keeps alive.
+    pub fn unshared_blob_bytes(&self) -> usize {
+        self.blobs.iter().filter(|(_, blob)| blob.is_unique()).map(|(_, blob)| blob.len()).sum()
+    }
+
     /// Bytes of a stretch, large values included.
     #[inline]
     pub fn len_of(&self, stretch: Stretch) -> usize {

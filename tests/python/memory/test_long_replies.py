@@ -69,6 +69,14 @@ def test_clients_that_do_not_read_hold_up_nobody(cluster, keys):
         assert other.pipeline(transaction=False).get(keys[0]).get(keys[0]).execute() == [VALUE] * 2
 
 
+def test_long_fields_of_a_hash_are_read_in_rounds(cluster, keys):
+    key = b"{%s}:hash" % keys[0]
+    with connect(cluster.ports[0]) as client:
+        client.hset(key, "field", VALUE)
+    with replies_to(cluster, b"HGET %s field\r\n" % key * 300) as replies:
+        assert all(replies.read(len(REPLY)) == REPLY for _ in range(300))
+
+
 def test_a_kept_reply_does_not_see_a_later_write(cluster, keys):
     requests = b"GET %s\r\n" % keys[0] * 12 + b"SETRANGE %s 0 new\r\n" % keys[0]
     with replies_to(cluster, requests) as replies, connect(cluster.ports[1]) as other:

@@ -1,8 +1,8 @@
-//! This file paces a connection's reads of whole collections and ranges, such as HGETALL. A few bytes ask for a reply of
+//! This file paces a connection's reads of hashes, ranges and whole collections. A few bytes ask for a reply of
 //! any length, and once such a request has left for another lane or a helper, its reply comes whether or not the client
 //! reads. So they leave in rounds, which grow while the replies are short.
 
-use ringlane_command::{Access, CommandSpec, Flags, Run};
+use ringlane_command::{Access, CommandSpec, Flags, Group, Run};
 
 /// A round has at most this many reads, and at most this many bytes at the length of the longest recent reply.
 const ROUND_READS_MAX: u8 = 64;
@@ -20,11 +20,12 @@ pub struct LongReads {
 }
 
 impl LongReads {
-    /// Whether a command's reply may be much longer than any one value.
+    /// Whether a command's reply may be long without sharing its memory with the store. The fields of a hash are copied.
     #[inline]
     pub fn includes(spec: &CommandSpec) -> bool {
-        let others = Flags::FAST | Flags::BLOCKING | Flags::AWAITS_FILL | Flags::LONG_POLL;
-        !spec.flags.intersects(others)
+        let others = Flags::BLOCKING | Flags::AWAITS_FILL | Flags::LONG_POLL;
+        (!spec.flags.contains(Flags::FAST) || spec.group == Group::Hash)
+            && !spec.flags.intersects(others)
             && spec.access == Access::Read
             && matches!(spec.run, Run::Store(_))
     }

@@ -150,6 +150,10 @@ impl InFlight {
         self.names_clients = names_clients;
     }
 
+    pub fn kept_replies(&mut self) -> &mut KeptReplies {
+        &mut self.kept
+    }
+
     pub fn set_takes_offers(&mut self, takes_offers: bool) {
         self.takes_offers = takes_offers;
     }

@@ -26,6 +26,9 @@ use crate::nodes::wire::{address_of, depth_of, id_of};
 
 /// A reply is offered if the replies ahead of it would exceed this at its length.
 const UNASKED_BYTES_MAX: usize = 512 << 10;
+/// Beyond this, replies whose values have since changed are sent without a fetch. Eviction cannot free them, and a lane
+/// that waits for memory reads no fetch.
+const UNSHARED_BYTES_MAX: usize = 4 << 20;
 /// A connection fetches no more than this before it needs it, including its unsent output.
 pub const PREFETCH_BYTES_MAX: usize = 2 << 20;
 /// A lane fetches no further reply while this much is on its way.
@@ -35,7 +38,11 @@ const UNREAD_MS_MAX: u64 = 60_000;
 
 /// The replies that a lane has offered to one peer.
 #[derive(Default)]
-pub struct KeptReplies(HashMap<RequestId, ReplyBuffer>);
+pub struct KeptReplies {
+    replies: HashMap<RequestId, ReplyBuffer>,
+    /// Replies have been added since the last `take_unshared`.
+    has_grown: bool,
+}
 
 impl KeptReplies {
     /// Takes the replies that are to be offered out of a parcel, and passes the length of each to `offer`.
@@ -46,7 +53,8 @@ impl KeptReplies {
             let shared_bytes = bytes - replies.plain(stretch).len();
             let is_offered = shared_bytes * depth_of(address) > UNASKED_BYTES_MAX;
             if is_offered {
-                self.0.entry(id_of(address)).or_default().append(replies, stretch);
+                self.replies.entry(id_of(address)).or_default().append(replies, stretch);
+                self.has_grown = true;
                 offer(id_of(address), bytes);
             }
             !is_offered
@@ -55,9 +63,9 @@ impl KeptReplies {
 
     /// Returns the answer to a fetch. A short error replaces a reply that is not wanted.
     pub fn take(&mut self, id: RequestId, is_wanted: bool) -> Option<Box<Parcel>> {
-        let reply = self.0.remove(&id)?;
-        if self.0.is_empty() {
-            self.0.shrink_to_fit();
+        let reply = self.replies.remove(&id)?;
+        if self.replies.is_empty() {
+            self.replies.shrink_to_fit();
         }
         let mut parcel = Box::<Parcel>::default();
         if is_wanted {
@@ -70,8 +78,24 @@ impl KeptReplies {
         Some(parcel)
     }
 
+    /// Takes the replies whose values the store has dropped, if they exceed `UNSHARED_BYTES_MAX`.
+    pub fn take_unshared(&mut self, send: impl FnMut(Box<Parcel>)) {
+        self.has_grown = false;
+        let bytes: usize = self.replies.values().map(ReplyBuffer::unshared_blob_bytes).sum();
+        if bytes > UNSHARED_BYTES_MAX {
+            let unshared = self.replies.iter().filter(|(_, it)| it.unshared_blob_bytes() > 0);
+            let mut ids: Vec<RequestId> = unshared.map(|(id, _)| *id).collect();
+            ids.sort_unstable();
+            ids.into_iter().filter_map(|id| self.take(id, true)).for_each(send);
+        }
+    }
+
+    pub fn has_grown(&self) -> bool {
+        self.has_grown
+    }
+
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.replies.is_empty()
     }
 }
 
@@ -173,8 +197,10 @@ impl Offers {
             while transit_bytes < TRANSIT_BYTES_MAX
                 && let Some(offer) = queue.take_next(progress)
             {
-                transit_bytes += offer.bytes;
-                self.in_transit.push(offer);
+                if is_owed(&offer) {
+                    transit_bytes += offer.bytes;
+                    self.in_transit.push(offer);
+                }
                 steps.push(Step::Fetch(offer));
             }
             if queue.stalled_ms(progress, now) >= UNREAD_MS_MAX {
@@ -244,6 +270,21 @@ mod tests {
     }
 
     #[test]
+    fn replies_are_kept_only_while_the_store_has_their_values() {
+        let mut store: Vec<bytes::Bytes> = (0..8).map(|_| vec![0; MB].into()).collect();
+        let mut kept = KeptReplies::default();
+        for (number, value) in (0..).zip(&store) {
+            kept.replies.entry(offer(number, MB).id).or_default().push_blob(value.clone());
+        }
+        for (stored, expected) in [(8, 0), (4, 0), (3, 5), (0, 0)] {
+            store.truncate(stored);
+            let mut sent = 0;
+            kept.take_unshared(|_| sent += 1);
+            assert_eq!(sent, expected);
+        }
+    }
+
+    #[test]
     fn replies_are_fetched_in_order_as_the_client_reads() {
         let mut offers = offers_for(&[1, u32::MAX, 2, 0], MB);
         for (next_owed, due) in
@@ -258,10 +299,12 @@ mod tests {
 
     #[test]
     fn clients_take_turns_while_the_lane_has_much_in_transit() {
-        let mut offers = offers_for(&[0, 0], 9 * MB);
+        let mut offers = offers_for(&[0], 9 * MB);
+        offers.add(client(1), 0, offer(8, 9 * MB));
         offers.add(client(2), 0, offer(7, 9 * MB));
-        for (is_owed, due) in [(true, Some(0)), (true, None), (false, Some(7)), (false, Some(0))] {
-            let steps = offers.advance(|_| Some(READING), |_| is_owed, Millis(0));
+        for (first_owed, due) in [(0, Some(0)), (0, None), (7, Some(7)), (8, Some(8))] {
+            let steps =
+                offers.advance(|_| Some(READING), |it| it.id.parcel >= first_owed, Millis(0));
             assert_eq!(steps, due.map(|it| Step::Fetch(offer(it, 9 * MB))).as_slice());
         }
     }

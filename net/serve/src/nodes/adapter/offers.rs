@@ -65,6 +65,16 @@ pub fn fetch_due(state: &mut LaneState) {
     }
 }
 
+/// While memory is short, sends the kept replies whose values have been evicted or changed.
+pub fn free_memory(state: &mut LaneState) {
+    let is_short = state.budget.credit.is_closed() || state.budget.pacer.must_wait();
+    let Some(nodes) = state.cluster.nodes.as_mut().filter(|_| is_short) else { return };
+    for (number, peer) in nodes.transport.peers_mut().iter_mut() {
+        let send = |reply| state.exchange.mailer.post_answers(number, reply);
+        peer.in_flight.kept_replies().take_unshared(send);
+    }
+}
+
 fn destination(exchange: &mut LaneExchange, return_to: ReturnTo) -> Option<Destination> {
     match return_to {
         ReturnTo::Place { connection, sequence } => {

@@ -17,6 +17,7 @@ use crate::lane::state::LaneState;
 use crate::nodes::adapter::offers;
 use crate::nodes::in_flight::{Received, is_of_peer};
 use crate::nodes::outputs::Failure;
+use crate::nodes::peers::Peer;
 use crate::nodes::users;
 use crate::nodes::wire::id_of;
 use crate::nodes::work::Work;
@@ -40,10 +41,14 @@ impl LaneState {
             let version = self.config.live.users.version();
             let names_clients = self.store.classes().uses(ClassUses::LEASES) && nodes.speaks(4);
             let takes_offers = nodes.speaks(5);
-            if let Some(peer) = nodes.transport.peers_mut().get_mut(peer) {
-                peer.in_flight.set_users_version(version);
-                peer.in_flight.set_names_clients(names_clients);
-                peer.in_flight.set_takes_offers(takes_offers);
+            if let Some(Peer { in_flight, .. }) = nodes.transport.peers_mut().get_mut(peer) {
+                in_flight.set_users_version(version);
+                in_flight.set_names_clients(names_clients);
+                in_flight.set_takes_offers(takes_offers);
+                let kept = in_flight.kept_replies();
+                if kept.has_grown() {
+                    kept.take_unshared(|reply| self.exchange.mailer.post_answers(peer, reply));
+                }
             }
             // The users have no version until the Raft log holds them.
             let has_own_users =
@@ -206,6 +211,7 @@ impl LaneState {
 
     /// Runs with each tick. It asks for missing links, closes idle ones, and reports to the control plane.
     pub fn tend_nodes(&mut self) {
+        offers::free_memory(self);
         let shared = Arc::clone(&self.shared);
         let (Some(nodes), Some(cluster_state)) = (&mut self.cluster.nodes, &shared.cluster_state)
         else {
