@@ -5,7 +5,7 @@ use std::{
     net::{SocketAddr, TcpStream},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -15,8 +15,10 @@ use serde::Serialize;
 
 use crate::{
     client::{Client, Reply},
-    cpu::{CpuMeter, cpu_per_operation_ns},
+    cpu::{CpuMeter, cpu_per_operation_ns, while_pinned},
     protocol::push_command,
+    saturate::{Batches, Plan},
+    servers::Server,
     sockets,
     zipf::Random,
 };
@@ -41,8 +43,8 @@ const TRANSACTION_COMMANDS: usize = 10;
 const VALUE: &[u8; 32] = b"0123456789abcdef0123456789abcdef";
 const SCRIPT: &[u8] = b"return redis.call('GET', KEYS[1])";
 const CHANNEL: &[u8] = b"channel";
-/// How long a wait for bytes lasts before the clock is looked at.
-const LOOK_UP: Duration = Duration::from_millis(20);
+/// How long the reader of subscriptions waits before it checks whether it is to stop.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A kind of request.
@@ -221,10 +223,8 @@ impl Row {
     }
 }
 
-/// What a row came to.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug)]
 pub struct Measured {
-    pub operations: u64,
     pub per_second: f64,
     pub server_cpu_ns: f64,
 }
@@ -236,50 +236,78 @@ pub fn prepare(address: SocketAddr, row: Row) -> Result<()> {
     row.prepare(&mut client).with_context(|| format!("filling for {}", row.title()))
 }
 
-/// Loads a server for so many seconds from this thread. Each round has requests of its own: an earlier one would have
-/// left nothing for them to change.
+/// Loads a server for so many seconds from these cores. Each round has its own requests, because repeated writes would
+/// change nothing.
 pub fn run(
-    address: SocketAddr,
-    meter: &CpuMeter,
+    server: &Server,
+    cores: &[usize],
     row: Row,
     round: u64,
     seconds: f64,
 ) -> Result<Measured> {
-    match row {
-        Row::Publish => publish(address, meter, seconds),
-        Row::List
-        | Row::Hash
-        | Row::Set
-        | Row::Sorted
-        | Row::Counter
-        | Row::Script
-        | Row::Transaction => closed_loop(address, meter, row, round, seconds),
+    if row == Row::Publish {
+        return while_pinned(cores, || publish(server.address, &server.meter()?, seconds));
+    }
+    let (requests, time) = (&Prepared::new(row, round), Duration::try_from_secs_f64(seconds)?);
+    let measured =
+        Plan { server, requests, connections: CONNECTIONS, cores, time, seed: round }.run()?;
+    Ok(Measured { per_second: measured.per_second, server_cpu_ns: measured.server_cpu_ns })
+}
+
+/// Batches that are encoded in advance, so that the load generator is faster than the server.
+struct Prepared {
+    row: Row,
+    batches: Vec<Vec<u8>>,
+    sent: AtomicUsize,
+}
+
+impl Prepared {
+    fn new(row: Row, seed: u64) -> Self {
+        let mut batches = vec![Vec::new(); BATCHES * VARIANTS as usize];
+        for (variant, batches) in (0..).zip(batches.chunks_mut(BATCHES)) {
+            let mut random = Random::new(seed);
+            for batch in batches {
+                (0..DEPTH as u64).for_each(|turn| row.push(turn, variant, &mut random, batch));
+            }
+        }
+        Self { row, batches, sent: AtomicUsize::new(0) }
     }
 }
 
 /// One connection: counts the replies that come.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Pipe {
     input: Vec<u8>,
     /// Replies that are still to come.
     missing: usize,
 }
 
-impl Pipe {
-    fn receive(&mut self, bytes: &[u8]) -> Result<()> {
-        self.input.extend_from_slice(bytes);
+impl Batches for Prepared {
+    type Connection = Pipe;
+
+    fn connection(_seed: u64) -> Pipe {
+        Pipe::default()
+    }
+
+    fn begin<'a>(&'a self, pipe: &'a mut Pipe) -> &'a [u8] {
+        pipe.missing = DEPTH * self.row.replies();
+        &self.batches[self.sent.fetch_add(1, Ordering::Relaxed) % self.batches.len()]
+    }
+
+    fn receive(pipe: &mut Pipe, bytes: &[u8]) -> Result<u64> {
+        pipe.input.extend_from_slice(bytes);
         let mut used = 0;
-        while let Some(length) = reply_length(&self.input[used..])? {
-            let reply = &self.input[used..][..length];
+        while let Some(length) = reply_length(&pipe.input[used..])? {
+            let reply = &pipe.input[used..][..length];
             if reply[0] == b'-' {
                 bail!("error reply: {}", String::from_utf8_lossy(&reply[..length.min(200)]));
             }
-            self.missing =
-                self.missing.checked_sub(1).context("received a reply without a request")?;
+            pipe.missing =
+                pipe.missing.checked_sub(1).context("received a reply without a request")?;
             used += length;
         }
-        self.input.drain(..used);
-        Ok(())
+        pipe.input.drain(..used);
+        Ok(if pipe.missing == 0 { DEPTH as u64 } else { 0 })
     }
 }
 
@@ -306,65 +334,6 @@ fn reply_length(input: &[u8]) -> Result<Option<usize>> {
         }
         other => bail!("a reply begins with {:?}", char::from(other)),
     }
-}
-
-fn closed_loop(
-    address: SocketAddr,
-    meter: &CpuMeter,
-    row: Row,
-    round: u64,
-    seconds: f64,
-) -> Result<Measured> {
-    let connect = |_| Client::connect(address, PATIENCE).map(Client::into_stream);
-    let mut sockets = sockets::open((0..CONNECTIONS).map(connect).collect::<Result<_>>()?)?;
-    let mut pipes = vec![Pipe::default(); CONNECTIONS];
-    // Made beforehand: the server, not the load, is to be what is waited for.
-    let batches: Vec<Vec<u8>> = (0..VARIANTS)
-        .flat_map(|variant| {
-            let mut random = Random::new(round);
-            (0..BATCHES).map(move |_| {
-                let mut requests = Vec::new();
-                let turns = 0..DEPTH as u64;
-                turns.for_each(|turn| row.push(turn, variant, &mut random, &mut requests));
-                requests
-            })
-        })
-        .collect();
-    let mut next = batches.iter().cycle();
-    // Each connection gets a batch as soon as its last one is answered; in the end all of them are.
-    let mut load = |seconds: f64| -> Result<u64> {
-        let (end, mut operations) = (Instant::now() + Duration::try_from_secs_f64(seconds)?, 0);
-        let mut idle: Vec<usize> = (0..CONNECTIONS).collect();
-        loop {
-            let now = Instant::now();
-            if now < end {
-                for index in idle.drain(..) {
-                    sockets.send(index, next.next().expect("they go round"))?;
-                    pipes[index].missing = DEPTH * row.replies();
-                    operations += DEPTH as u64;
-                }
-            } else if idle.len() == CONNECTIONS {
-                return Ok(operations);
-            } else if now > end + PATIENCE {
-                bail!("no answer for {} s", PATIENCE.as_secs());
-            }
-            sockets.exchange(LOOK_UP, &mut |index, bytes| {
-                pipes[index].receive(bytes)?;
-                idle.extend((pipes[index].missing == 0).then_some(index));
-                Ok(())
-            })?;
-        }
-    };
-    load(seconds / 8.0)?;
-    let (begun, cpu) = (Instant::now(), meter.read()?);
-    let operations = load(seconds)?;
-    measured(operations, begun.elapsed(), meter.read()?.saturating_sub(cpu))
-}
-
-fn measured(operations: u64, time: Duration, cpu: Duration) -> Result<Measured> {
-    let server_cpu_ns = cpu_per_operation_ns(cpu, operations).context("nothing was answered")?;
-    let per_second = operations as f64 / time.as_secs_f64();
-    Ok(Measured { operations, per_second, server_cpu_ns })
 }
 
 /// Messages to 1,000 subscribers, which a thread of their own reads.
@@ -411,20 +380,22 @@ fn publish(address: SocketAddr, meter: &CpuMeter, seconds: f64) -> Result<Measur
         std::thread::yield_now();
     }
     let used = meter.read()?.saturating_sub(cpu);
-    let result = measured(sent * SUBSCRIBERS as u64, begun.elapsed(), used);
+    let messages = sent * SUBSCRIBERS as u64;
+    let per_second = messages as f64 / begun.elapsed().as_secs_f64();
     stop.store(true, Ordering::Relaxed);
     reader.join().expect("the reader does not panic")?;
     if bytes.load(Ordering::Relaxed) < all {
         bail!("not every message arrived");
     }
-    result
+    let server_cpu_ns = cpu_per_operation_ns(used, messages).context("nothing was answered")?;
+    Ok(Measured { per_second, server_cpu_ns })
 }
 
 /// Reads everything that comes to the subscribers until told to stop.
 fn drain(subscribers: Vec<TcpStream>, bytes: &AtomicU64, stop: &AtomicBool) -> Result<()> {
     let mut sockets = sockets::open(subscribers)?;
     while !stop.load(Ordering::Relaxed) {
-        sockets.exchange(LOOK_UP, &mut |_, input| {
+        sockets.exchange(POLL_INTERVAL, &mut |_, input| {
             bytes.fetch_add(input.len() as u64, Ordering::Relaxed);
             Ok(())
         })?;

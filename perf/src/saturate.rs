@@ -1,5 +1,5 @@
-//! This module keeps a server busy with one of the loads of `workload.rs` over sockets, from a thread on each of the
-//! given cores, and measures its rate and CPU time.
+//! This module keeps a server busy with a closed loop of batches, from a thread on each of the given cores, and measures
+//! its rate and CPU time. The batches come from `workload.rs` or `commands.rs`.
 
 use std::{
     io::{Read, Write},
@@ -22,7 +22,7 @@ use crate::{
 /// With fewer connections, even one lane would often wait for its load.
 const CONNECTIONS_MIN: usize = 48;
 /// How long a thread waits before it checks whether it is to stop.
-const LOOK_UP: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The number of connections for a server with so many lanes or threads.
@@ -48,10 +48,41 @@ pub fn fill(server: &Server, keys: u64) -> Result<()> {
     Ok(())
 }
 
+/// Supplies the requests of a closed loop, and checks their replies.
+pub trait Batches: Sync {
+    /// The state of one connection, which has at most one batch under way.
+    type Connection;
+
+    fn connection(seed: u64) -> Self::Connection;
+
+    /// Returns the bytes of the connection's next batch.
+    fn begin<'a>(&'a self, connection: &'a mut Self::Connection) -> &'a [u8];
+
+    /// Returns the number of operations in the batch if these bytes complete its replies, and otherwise 0.
+    fn receive(connection: &mut Self::Connection, bytes: &[u8]) -> Result<u64>;
+}
+
+impl Batches for Requests {
+    type Connection = Caller;
+
+    fn connection(seed: u64) -> Caller {
+        Caller::new(seed)
+    }
+
+    fn begin<'a>(&'a self, caller: &'a mut Caller) -> &'a [u8] {
+        caller.begin(self);
+        caller.send(usize::MAX)
+    }
+
+    fn receive(caller: &mut Caller, bytes: &[u8]) -> Result<u64> {
+        caller.receive(bytes)
+    }
+}
+
 /// One run against a server that has been filled.
-pub struct Plan<'a> {
+pub struct Plan<'a, B = Requests> {
     pub server: &'a Server,
-    pub requests: &'a Requests,
+    pub requests: &'a B,
     pub connections: usize,
     pub cores: &'a [usize],
     /// A warm-up of a quarter of this time comes first.
@@ -73,7 +104,7 @@ pub struct Measured {
 #[derive(Default)]
 struct Answered(AtomicU64);
 
-impl Plan<'_> {
+impl<B: Batches> Plan<'_, B> {
     pub fn run(&self) -> Result<Measured> {
         let threads = self.cores.len().min(self.connections);
         let answered: Vec<Answered> = (0..threads).map(|_| Answered::default()).collect();
@@ -103,12 +134,12 @@ impl Plan<'_> {
             let end = Instant::now() + time;
             while Instant::now() < end && !stop.load(Ordering::Relaxed) {
                 signals::check()?;
-                thread::sleep(LOOK_UP.min(end.saturating_duration_since(Instant::now())));
+                thread::sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())));
             }
             Ok(())
         };
         while counts().any(|count| count == 0) && !stop.load(Ordering::Relaxed) {
-            wait(LOOK_UP)?;
+            wait(POLL_INTERVAL)?;
         }
         wait(self.time / 4)?;
         let (server, own) = (self.server.meter()?, CpuMeter::new(std::process::id())?);
@@ -138,21 +169,20 @@ impl Plan<'_> {
         let numbers = (thread..self.connections).step_by(threads);
         let connect = |_| Client::connect(self.server.address, PATIENCE).map(Client::into_stream);
         let mut sockets = sockets::open(numbers.clone().map(connect).collect::<Result<_>>()?)?;
-        let mut callers: Vec<Caller> =
-            numbers.map(|number| Caller::new(self.seed << 32 | number as u64)).collect();
+        let mut callers: Vec<_> =
+            numbers.map(|number| B::connection(self.seed << 32 | number as u64)).collect();
         let (mut idle, mut heard): (Vec<usize>, _) = ((0..callers.len()).collect(), Instant::now());
         loop {
             if !stop.load(Ordering::Relaxed) {
                 for index in idle.drain(..) {
-                    callers[index].begin(self.requests);
-                    sockets.send(index, callers[index].send(usize::MAX))?;
+                    sockets.send(index, self.requests.begin(&mut callers[index]))?;
                 }
             } else if idle.len() == callers.len() {
                 return Ok(());
             }
             let mut requests = 0;
-            sockets.exchange(LOOK_UP, &mut |index, bytes| {
-                let completed = callers[index].receive(bytes)?;
+            sockets.exchange(POLL_INTERVAL, &mut |index, bytes| {
+                let completed = B::receive(&mut callers[index], bytes)?;
                 idle.extend((completed > 0).then_some(index));
                 requests += completed;
                 Ok(())

@@ -18,7 +18,8 @@ use ringlane_perf::{
 };
 
 use crate::{
-    features::{BATCH, Comparison, KEYS, Report, send_all},
+    features::{BATCH, Comparison, KEYS, send_all},
+    figures::Figures,
     scenarios::has_task_clock,
 };
 
@@ -41,22 +42,20 @@ enum Feature {
 }
 
 pub fn run(it: &Comparison<'_>) -> Result<()> {
-    let mut report = Report::default();
-    report.add("GET with three tags against none, CPU ns", 1.1, it.cpu(Feature::Tags, 1.0)?);
-    report.add("GET with 64 classes against none, CPU ns", 1.05, it.cpu(Feature::Classes, 1.0)?);
-    report.add("SET with 64 classes against none, CPU ns", 1.15, it.cpu(Feature::Classes, 0.0)?);
-    report.add(
+    let mut figures = Figures::default();
+    figures.add_pairs("GET with three tags against none, CPU ns", it.cpu(Feature::Tags, 1.0)?);
+    figures.add_pairs("GET with 64 classes against none, CPU ns", it.cpu(Feature::Classes, 1.0)?);
+    figures.add_pairs("SET with 64 classes against none, CPU ns", it.cpu(Feature::Classes, 0.0)?);
+    figures.add_pairs(
         "Zipf 1.2 GET on two lanes against one, CPU ns",
-        1.1,
         it.cpu(Feature::TwoLanes, 1.0)?,
     );
-    report.add(
+    figures.add_pairs(
         "invalidating 1,000,000 keys against 10,000, three nodes, µs",
-        2.0,
         it.invalidation()?,
     );
-    report.add("resident KiB after ten million tags against the first 10,000", 1.05, it.memory()?);
-    report.finish("compare-caching", it.options)
+    figures.add_pairs("resident KiB after ten million tags against the first 10,000", it.memory()?);
+    figures.finish("compare-caching", it.options)
 }
 
 impl Comparison<'_> {

@@ -8,13 +8,10 @@ use ringlane_perf::{
     cpu::Cores,
     keyspace::Shape,
     load::{Lifetimes, Pace, Plan, Target, Work},
-    machine::Saved,
     protocol::push_command,
     servers::{Kind, Server},
     signals,
-    table::{Table, median},
 };
-use serde::Serialize;
 
 use crate::Options;
 
@@ -61,57 +58,6 @@ impl<'a> Comparison<'a> {
             misses_allowed: false,
             seed: 1,
         }
-    }
-}
-
-#[derive(Serialize)]
-struct Ratio {
-    title: &'static str,
-    goal: f64,
-    /// The baseline and the measured figure of each round.
-    rounds: Vec<[f64; 2]>,
-}
-
-impl Ratio {
-    fn median(&self, of: fn(&[f64; 2]) -> f64) -> f64 {
-        median(&self.rounds.iter().map(of).collect::<Vec<_>>()).unwrap_or(f64::NAN)
-    }
-
-    fn value(&self) -> f64 {
-        self.median(|pair| pair[1] / pair[0])
-    }
-}
-
-#[derive(Default)]
-pub struct Report(Vec<Ratio>);
-
-impl Report {
-    pub fn add(&mut self, title: &'static str, goal: f64, rounds: Vec<[f64; 2]>) {
-        let ratio = Ratio { title, goal, rounds };
-        eprintln!("{title}: {:.2}", ratio.value());
-        self.0.push(ratio);
-    }
-
-    /// Prints the table, and saves it under this name if the options ask for that.
-    pub fn finish(self, name: &'static str, options: &Options) -> Result<()> {
-        let mut table = Table::new(["measurement", "baseline", "measured", "ratio", "goal"]);
-        for ratio in &self.0 {
-            table.row([
-                ratio.title.to_owned(),
-                format!("{:.0}", ratio.median(|pair| pair[0])),
-                format!("{:.0}", ratio.median(|pair| pair[1])),
-                format!("{:.2}", ratio.value()),
-                format!(
-                    "{:.2}, {}",
-                    ratio.goal,
-                    if ratio.value() <= ratio.goal { "met" } else { "missed" }
-                ),
-            ]);
-        }
-        let markdown = format!("Medians of {} rounds.\n\n{}", options.rounds, table.markdown());
-        println!("{markdown}");
-        let save = |path: &PathBuf| Saved::new(name, markdown, &self.0)?.write(path);
-        options.json.as_ref().map_or(Ok(()), save)
     }
 }
 

@@ -14,7 +14,7 @@ use ringlane_perf::{
 };
 use serde::Serialize;
 
-use crate::Options;
+use crate::{Contender, Options};
 
 const FIRST_RATE: f64 = 1000.0;
 const CONNECTIONS: usize = 50;
@@ -99,7 +99,7 @@ pub fn run(options: &Options) -> Result<()> {
         options.rounds,
         cores.len()
     );
-    let markdown = format!("{method} Each cell has p50 and p99.\n\n{}", table(&curves));
+    let markdown = format!("{method}\n\n{}", table(&curves));
     println!("{markdown}");
     if let Some(path) = &options.svg {
         fs::write(path, plot(&curves, &method))
@@ -117,29 +117,24 @@ fn start(options: &Options, cores: &[usize]) -> Result<Vec<Curve>> {
     }
     for (kind, binary) in choice.found()? {
         for &lanes in if kind == Kind::Ringlane { &options.lanes[..] } else { &[1] } {
-            let server = Server::start(&Setup {
-                lanes: lanes.into(),
-                ..Setup::new(kind, binary.clone(), cores)
-            })?;
-            let lanes = if lanes > 1 { format!(", {lanes} lanes") } else { String::new() };
-            curves.push(Curve {
-                name: format!("{}{lanes}", kind.name()),
-                points: Vec::new(),
-                server,
-            });
+            let setup = Setup { lanes: lanes.into(), ..Setup::new(kind, binary.clone(), cores) };
+            for Contender { name, server, .. } in Contender::start(options, kind.name(), setup)? {
+                curves.push(Curve { name, points: Vec::new(), server });
+            }
         }
     }
     Ok(curves)
 }
 
 fn table(curves: &[Curve]) -> String {
-    let mut table =
-        Table::new(["requests/s"].into_iter().chain(curves.iter().map(|it| &it.name[..])));
+    let heads =
+        curves.iter().flat_map(|it| ["p50", "p99"].map(|figure| format!("{}: {figure}", it.name)));
+    let mut table = Table::new(["requests/s".to_owned()].into_iter().chain(heads));
     for (row, point) in
         (0..).map_while(|row| Some((row, curves.iter().find_map(|it| it.points.get(row))?)))
     {
-        let cell = |it: &Point| format!("{}, {}", human_us(it.p50_us), human_us(it.p99_us));
-        let cells = curves.iter().map(|it| it.points.get(row).map(cell).unwrap_or_default());
+        let cell = |it: &Point| [it.p50_us, it.p99_us].map(human_us);
+        let cells = curves.iter().flat_map(|it| it.points.get(row).map(cell).unwrap_or_default());
         table.row([point.per_second.to_string()].into_iter().chain(cells));
     }
     table.markdown()

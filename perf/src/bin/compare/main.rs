@@ -48,8 +48,8 @@ use scenarios::{Scenario, ScenarioResult};
 /// CPU per operation is the server process's CPU time, all threads, over the operations answered.
 ///
 /// Scenarios: c50 (50 connections, no pipeline), c200, p16 (50 connections, 16 deep), p64 (20 connections, 64 deep), c1
-/// (one connection), front2 (Ringlane with two lanes through the main port, 50 x 16, against one lane), doors2 (two
-/// lanes through their lane ports with a cluster client, against one lane).
+/// (one connection), main-port-2 (Ringlane with two lanes through the main port, 50 x 16, against one lane),
+/// lane-ports-2 (two lanes through their lane ports with a cluster client, against one lane).
 #[derive(Parser)]
 #[command(name = "perf/compare", version, verbatim_doc_comment)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
@@ -62,6 +62,16 @@ struct Options {
     /// Only these rows of single commands, 16 deep [default: all scenarios and all rows]
     #[arg(long, value_delimiter = ',', value_name = "NAMES", ignore_case = true, value_parser = row_names())]
     commands: Vec<String>,
+    /// Also measure each server with two lanes or threads on two cores, in the scenarios and rows
+    #[arg(long, conflicts_with_all = [
+        "replicated", "caching", "persistence", "security", "regions", "capacity", "plotted", "memcached",
+    ])]
+    two_lanes: bool,
+    /// Also measure Ringlane with epoll, in the scenarios, the rows and --latency
+    #[arg(long, conflicts_with_all = [
+        "replicated", "caching", "persistence", "security", "regions", "capacity", "scaling", "memcached",
+    ])]
+    epoll: bool,
     /// Compare three nodes, in both layouts, with a Valkey primary that has two replicas
     #[arg(long, conflicts_with_all = ["scenario", "commands", "starts"])]
     replicated: bool,
@@ -166,7 +176,7 @@ struct Options {
     /// Cores of the load, one thread each [default: the last]
     #[arg(long)]
     load_cores: Option<Cores>,
-    /// An earlier build of Ringlane to use as the baseline, with its own goal, to measure what a change has cost
+    /// An earlier build of Ringlane to use as the baseline, to measure what a change has cost
     #[arg(long, value_name = "PATH")]
     before: Option<PathBuf>,
     /// Measure two lanes by the process clock, not by the task clock
@@ -190,15 +200,34 @@ impl Options {
     }
 }
 
-/// The names of the earlier build, and of Ringlane with two lanes.
+/// The name of the earlier build.
 const BEFORE: &str = "ringlane, before";
-const TWO_LANES: &str = "ringlane, 2 lanes";
 
 /// A server in one arrangement.
 struct Contender {
     name: String,
     server: Server,
     lanes: usize,
+}
+
+impl Contender {
+    /// Starts a server, and a second one with epoll if the options ask for that.
+    fn start(options: &Options, name: &str, mut setup: Setup) -> Result<Vec<Self>> {
+        let (lanes, is_ringlane) = (setup.lanes, setup.kind == Kind::Ringlane);
+        let unit = if is_ringlane { "lanes" } else { "threads" };
+        let name = if lanes == 1 { name.to_owned() } else { format!("{name}, {lanes} {unit}") };
+        let mut started = vec![Self { name: name.clone(), server: Server::start(&setup)?, lanes }];
+        if is_ringlane && options.epoll {
+            setup.extra.extend(["--io", "epoll"].map(str::to_owned));
+            started.push(Self { name: name + ", epoll", server: Server::start(&setup)?, lanes });
+        }
+        Ok(started)
+    }
+
+    /// Whether it takes part in comparisons between different servers.
+    fn is_compared(&self, options: &Options) -> bool {
+        self.lanes == 1 || options.two_lanes
+    }
 }
 
 #[derive(Serialize)]
@@ -224,7 +253,12 @@ impl Results {
         is_last: bool,
     ) -> Result<()> {
         for contender in contenders {
-            self.versions.insert(contender.name.clone(), contender.server.version.clone());
+            let name = if contender.name.starts_with(BEFORE) {
+                BEFORE
+            } else {
+                contender.server.kind().name()
+            };
+            self.versions.insert(name.to_owned(), contender.server.version.clone());
             if !self.scenarios.is_empty() {
                 scenarios::preload(options, contender, &self.load_cores)?;
             }
@@ -237,12 +271,12 @@ impl Results {
         }
         for result in &mut self.commands {
             result.measure(options, contenders, &self.load_cores)?;
-            if is_last && !result.is_empty() {
-                println!("{}", result.describe());
-            }
         }
         self.scenarios.retain(|result| !result.is_empty());
         self.commands.retain(|result| !result.is_empty());
+        if is_last && let Some(table) = rows::describe(&self.commands) {
+            println!("{table}");
+        }
         if self.scenarios.is_empty() && self.commands.is_empty() {
             bail!("none of the scenarios could be run with these servers");
         }
@@ -251,8 +285,7 @@ impl Results {
 
     fn markdown(&self) -> String {
         let scenarios = self.scenarios.iter().map(ScenarioResult::describe);
-        let tables: Vec<String> =
-            scenarios.chain(self.commands.iter().map(RowResult::describe)).collect();
+        let tables: Vec<String> = scenarios.chain(rows::describe(&self.commands)).collect();
         let versions: Vec<String> =
             self.versions.iter().map(|(name, version)| format!("{name} {version}")).collect();
         format!(
@@ -372,31 +405,25 @@ fn start(
     let about_servers =
         scenarios.iter().any(|scenario| !scenario.is_about_lanes()) || !options.commands.is_empty();
     let mut contenders = Vec::new();
-    if let Some(binary) = options.before.as_ref().filter(|_| about_servers) {
-        let setup = Setup::new(Kind::Ringlane, binary.clone(), &cores.0);
-        let server = Server::start(&setup)?;
-        contenders.push(Contender { name: BEFORE.into(), server, lanes: 1 });
-    }
-    for (kind, binary) in options.choice.found()? {
-        if kind != Kind::Ringlane && !about_servers {
+    let before = options.before.clone().map(|binary| (BEFORE, Kind::Ringlane, binary));
+    let found =
+        options.choice.found()?.into_iter().map(|(kind, binary)| (kind.name(), kind, binary));
+    for (name, kind, binary) in before.into_iter().chain(found) {
+        let is_this_build = name == Kind::Ringlane.name();
+        if !is_this_build && !about_servers {
             continue;
         }
         let setup = Setup::new(kind, binary, &cores.0);
-        if kind == Kind::Ringlane && about_lanes {
-            // A core for each lane, from the front; the load shares the last when there are but two.
-            let two: Vec<usize> = allowed.iter().copied().take(2).collect();
-            let setup = Setup { lanes: 2, cores: two, ..setup.clone() };
-            contenders.push(Contender {
-                name: TWO_LANES.into(),
-                server: Server::start(&setup)?,
-                lanes: 2,
-            });
+        if options.two_lanes || (is_this_build && about_lanes) {
+            // On a machine with two cores, the second lane shares its core with the load.
+            let cores = allowed.iter().copied().take(2).collect();
+            contenders.extend(Contender::start(
+                options,
+                name,
+                Setup { lanes: 2, cores, ..setup.clone() },
+            )?);
         }
-        contenders.push(Contender {
-            name: kind.name().into(),
-            server: Server::start(&setup)?,
-            lanes: 1,
-        });
+        contenders.extend(Contender::start(options, name, setup)?);
     }
     Ok(contenders)
 }

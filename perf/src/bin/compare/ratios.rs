@@ -1,4 +1,4 @@
-//! This module summarizes the rounds: each server's CPU time relative to a baseline, and whether a goal was reached.
+//! This module summarizes the rounds: each server's CPU time relative to a baseline.
 
 use std::collections::BTreeMap;
 
@@ -10,30 +10,24 @@ use crate::BEFORE;
 /// The baseline is the first of these servers that takes part.
 const BASES: [&str; 4] = [BEFORE, Kind::Valkey.name(), Kind::Redis.name(), Kind::Ringlane.name()];
 
-/// The highest acceptable ratio to an earlier build: 1, plus the variation between runs of one build.
-const BEFORE_GOAL: f64 = 1.02;
-
 #[derive(Default, Serialize)]
 pub struct Ratios {
     /// Ratios are to this one.
     base: String,
     /// Median of the rounds' own ratios.
     cpu_ratio: BTreeMap<String, f64>,
-    /// The same for each start of the servers.
+    /// The median ratio for each start of the servers.
     cpu_ratio_by_start: BTreeMap<String, Vec<f64>>,
-    /// What Ringlane's ratio is to be, at most.
-    goal: f64,
 }
 
 impl Ratios {
-    /// Of each server's CPU time, round by round, with so many `rounds` for a start. `goal` holds beside other servers.
-    pub fn new(cpu_ns: &BTreeMap<&str, &[f64]>, rounds: usize, goal: f64) -> Self {
+    /// Takes each server's CPU time in every round, and the number of rounds for one start of the servers.
+    pub fn new(cpu_ns: &BTreeMap<&str, &[f64]>, rounds: usize) -> Self {
         let mut bases = BASES.into_iter().chain(cpu_ns.keys().copied());
         let Some((&base, of_base)) = bases.find_map(|name| cpu_ns.get_key_value(name)) else {
             return Self::default();
         };
-        let goal = if base == BEFORE { BEFORE_GOAL } else { goal };
-        let mut ratios = Self { base: base.to_owned(), goal, ..Self::default() };
+        let mut ratios = Self { base: base.to_owned(), ..Self::default() };
         for (&name, own) in cpu_ns {
             let each: Vec<f64> = own.iter().zip(*of_base).map(|(own, base)| own / base).collect();
             let by_start = each.chunks(rounds).filter_map(median).collect();
@@ -45,31 +39,11 @@ impl Ratios {
 
     /// The head of their column.
     pub fn title(&self) -> String {
-        format!("ratio to {}", self.base)
+        format!("CPU against {}", self.base)
     }
 
     pub fn cell(&self, name: &str) -> String {
         self.cpu_ratio.get(name).map_or_else(String::new, |ratio| format!("{ratio:.3}"))
-    }
-
-    /// Whether this server reaches the goal, and how far its starts differ.
-    pub fn verdict(&self, name: &str) -> String {
-        let goal = self.goal;
-        let Some(&ratio) = self.cpu_ratio.get(name) else {
-            return format!("goal {goal:.2}: {name} took no part");
-        };
-        if name == self.base {
-            return format!("goal {goal:.2}: no server to compare with took part");
-        }
-        let verdict =
-            format!("goal {goal:.2}: {}", if ratio <= goal { "reached" } else { "missed" });
-        let starts = &self.cpu_ratio_by_start[name];
-        if starts.len() == 1 {
-            return verdict;
-        }
-        let least = starts.iter().copied().fold(f64::INFINITY, f64::min);
-        let most = starts.iter().copied().fold(0.0, f64::max);
-        format!("{verdict}; single starts gave {least:.3} to {most:.3}")
     }
 }
 
@@ -78,14 +52,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_verdict_goes_by_all_rounds_and_tells_how_far_starts_differ() {
+    fn ratios_cover_all_rounds_and_each_start() {
         let own: &[f64] = &[3.0, 4.0, 10.0, 5.0, 6.0, 7.0];
         let cpu_ns = BTreeMap::from([("ringlane", own), ("valkey-server", &[10.0; 6])]);
-        let verdict = |rounds, goal| Ratios::new(&cpu_ns, rounds, goal).verdict("ringlane");
-        assert_eq!(verdict(3, 0.5), "goal 0.50: missed; single starts gave 0.400 to 0.600");
-        assert_eq!(verdict(6, 0.6), "goal 0.60: reached");
-        let alone = Ratios::new(&BTreeMap::from([("ringlane", own)]), 6, 0.5);
-        assert_eq!(alone.verdict("ringlane"), "goal 0.50: no server to compare with took part");
+        let ratios = Ratios::new(&cpu_ns, 3);
+        assert_eq!(ratios.cell("ringlane"), "0.550");
+        assert_eq!(ratios.cpu_ratio_by_start["ringlane"], [0.4, 0.6]);
     }
 
     #[test]
@@ -98,7 +70,7 @@ mod tests {
             (&["memcached"], "memcached"),
         ] {
             let cpu_ns = names.iter().map(|&name| (name, one)).collect();
-            assert_eq!(Ratios::new(&cpu_ns, 1, 0.5).base, expected);
+            assert_eq!(Ratios::new(&cpu_ns, 1).base, expected);
         }
     }
 }

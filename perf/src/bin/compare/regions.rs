@@ -19,13 +19,12 @@ use ringlane_perf::{
 
 use crate::{
     delay::Proxy,
-    features::{Comparison, KEYS, Report, send_all},
+    features::{Comparison, KEYS, send_all},
+    figures::{Figure, Figures, Side},
 };
 
 const NAMES: [&str; 2] = ["us", "eu"];
 const ROUND_TRIP: Duration = Duration::from_millis(80);
-const DELAY_GOAL_MS: f64 = 2.0 * ROUND_TRIP.as_millis() as f64 + 50.0;
-const IDLE_GOAL_BYTES: f64 = 20_000.0;
 const INVALIDATIONS: u64 = 500;
 const IDLE: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -33,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const MARKERS: u64 = 10_000;
 
 pub fn run(it: &Comparison<'_>) -> Result<()> {
-    let mut report = Report::default();
+    let mut figures = Figures::default();
     let rounds = |round: &dyn Fn() -> Result<[f64; 2]>| -> Result<Vec<_>> {
         (0..it.options.rounds).map(|_| round()).collect()
     };
@@ -41,9 +40,8 @@ pub fn run(it: &Comparison<'_>) -> Result<()> {
         ("SET in `copy` against `local`, CPU ns of the sender", "copy"),
         ("SET in `invalidate` against `local`, CPU ns of the sender", "invalidate"),
     ] {
-        report.add(
+        figures.add_pairs(
             title,
-            1.5,
             rounds(&|| Ok([linked_set(it, "local")?.0, linked_set(it, mode)?.0]))?,
         );
     }
@@ -52,12 +50,9 @@ pub fn run(it: &Comparison<'_>) -> Result<()> {
         let pairs: Vec<_> = (0..it.options.rounds).map(round).collect::<Result<_>>()?;
         let (cpu, bytes) =
             pairs.iter().map(|pair| (pair.map(|it| it.0), pair.map(|it| it.1))).unzip();
-        report.add(
-            "SET in `local` of a linked region against the earlier build, CPU ns",
-            1.01,
-            cpu,
-        );
-        report.add("the same, bytes of a key", 1.0, bytes);
+        figures
+            .add_pairs("SET in `local` of a linked region against the earlier build, CPU ns", cpu);
+        figures.add_pairs("the same, bytes of a key", bytes);
     }
 
     let cluster = |name| Group::cluster(&it.binary, &it.all_cores(), &format!("--region {name}"));
@@ -67,22 +62,20 @@ pub fn run(it: &Comparison<'_>) -> Result<()> {
     let proxies = [proxy(servers[0])?, proxy(servers[1])?];
     link(servers, proxies.each_ref().map(|it| it.address), "invalidate")?;
     for (title, command) in [
-        ("99% of DELs between clusters 80 ms apart, against the goal, ms", "DEL"),
-        ("the same for INVALIDATE TAGS", "INVALIDATE TAGS"),
+        ("p99 delay of DEL with a round trip of 80 ms, ms", "DEL"),
+        ("p99 delay of INVALIDATE TAGS, ms", "INVALIDATE TAGS"),
     ] {
-        report.add(title, 1.0, rounds(&|| Ok([DELAY_GOAL_MS, delay_ms(servers, command)?]))?);
+        for _ in 0..it.options.rounds {
+            figures.add(Figure(title), Side::Ringlane, delay_ms(servers, command)?);
+        }
     }
     // The regions go on for a while to agree on what they may forget.
     thread::sleep(3 * IDLE);
     let before = proxies[0].bytes();
     thread::sleep(IDLE);
     let rate = (proxies[0].bytes() - before) as f64 / IDLE.as_secs_f64();
-    report.add(
-        "that link while idle, against the goal, bytes a second",
-        1.0,
-        vec![[IDLE_GOAL_BYTES, rate]],
-    );
-    report.finish("compare-regions", it.options)
+    figures.add(Figure("traffic of an idle link, bytes a second"), Side::Ringlane, rate);
+    figures.finish("compare-regions", it.options)
 }
 
 /// Links two regions, in which the keys of the load have this mode.

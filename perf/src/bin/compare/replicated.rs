@@ -51,21 +51,21 @@ impl Route {
     }
 }
 
-/// A command, its pipeline depth and route, and the goal for its ratio to Valkey.
-type Case = (&'static str, usize, Route, Option<f64>);
+/// A command, its pipeline depth and its route.
+type Case = (&'static str, usize, Route);
 
 const CASES: [Case; 11] = [
-    ("SET", 16, Route::Primary, Some(0.5)),
-    ("GET", 16, Route::Primary, Some(0.55)),
-    ("SET", 1, Route::Primary, None),
-    ("SET", 16, Route::Relayed, None),
-    ("GET", 16, Route::Relayed, None),
-    ("SET", 16, Route::Owner, Some(0.5)),
-    ("GET", 16, Route::LocalReplica, Some(0.55)),
-    ("SET", 16, Route::MainPort, Some(0.9)),
-    ("GET", 16, Route::MainPort, Some(0.9)),
-    ("SET", 1, Route::MainPort, Some(1.1)),
-    ("GET", 1, Route::MainPort, Some(1.2)),
+    ("SET", 16, Route::Primary),
+    ("GET", 16, Route::Primary),
+    ("SET", 1, Route::Primary),
+    ("SET", 16, Route::Relayed),
+    ("GET", 16, Route::Relayed),
+    ("SET", 16, Route::Owner),
+    ("GET", 16, Route::LocalReplica),
+    ("SET", 16, Route::MainPort),
+    ("GET", 16, Route::MainPort),
+    ("SET", 1, Route::MainPort),
+    ("GET", 1, Route::MainPort),
 ];
 
 /// The CPU time per request in each round, in nanoseconds.
@@ -147,7 +147,7 @@ impl Comparison<'_> {
         }
     }
 
-    fn cost(&self, (command, depth, route, _): Case) -> Result<Cost> {
+    fn cost(&self, (command, depth, route): Case) -> Result<Cost> {
         let Options { operations, seconds, rounds, traffic, .. } = self.options;
         let work = Work::Mixed {
             read_share: f64::from(u8::from(command == "GET")),
@@ -283,23 +283,23 @@ impl Comparison<'_> {
 }
 
 fn cost_table(costs: &[Cost]) -> String {
-    let mut table =
-        Table::new(["request", "CPU ns/op", "Valkey's", "ratio", "ratio before", "goal"]);
+    let has_before = costs.iter().any(|cost| !cost.before.is_empty());
+    let heads = ["request", "CPU ns/op", "Valkey's", "ratio"];
+    let mut table = Table::new(heads.into_iter().chain(has_before.then_some("ratio before")));
     let cell = |value: Option<f64>, digits: usize| {
         value.map_or("-".to_owned(), |it| format!("{it:.digits$}"))
     };
-    for (cost, (.., goal)) in costs.iter().zip(CASES) {
+    for cost in costs {
         let ratio = |of: &[f64]| {
             median(&of.iter().zip(&cost.valkey).map(|(a, b)| a / b).collect::<Vec<_>>())
         };
-        table.row([
+        let cells = [
             cost.title.clone(),
             cell(median(&cost.ringlane), 0),
             cell(median(&cost.valkey), 0),
             cell(ratio(&cost.ringlane), 2),
-            cell(ratio(&cost.before), 2),
-            cell(goal, 2),
-        ]);
+        ];
+        table.row(cells.into_iter().chain(has_before.then(|| cell(ratio(&cost.before), 2))));
     }
     table.markdown()
 }

@@ -5,16 +5,13 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use ringlane_perf::{
     commands::{self, Row},
-    cpu::{Cores, while_pinned},
+    cpu::Cores,
     servers::Kind,
     table::{Table, median},
 };
 use serde::Serialize;
 
 use crate::{Contender, Options, ratios::Ratios};
-
-/// What a row may cost, beside valkey-server 9.1.2.
-const GOAL: f64 = 0.5;
 
 /// Server by server, the figures of each round.
 #[derive(Serialize)]
@@ -54,7 +51,7 @@ impl RowResult {
         let row = self.row;
         let speaks = |one: &&Contender| {
             let kind = one.server.kind();
-            one.lanes == 1 && matches!(kind, Kind::Ringlane | Kind::Redis | Kind::Valkey)
+            one.is_compared(options) && matches!(kind, Kind::Ringlane | Kind::Redis | Kind::Valkey)
         };
         for contender in contenders.iter().filter(speaks) {
             eprintln!("{row:?}: filling {}", contender.name);
@@ -63,31 +60,32 @@ impl RowResult {
         for round in 1..=options.rounds {
             for Contender { name, server, .. } in contenders.iter().filter(speaks) {
                 eprintln!("{row:?} round {round} of {}, {name}", options.rounds);
-                let meter = server.meter()?;
-                let load =
-                    || commands::run(server.address, &meter, row, round as u64, options.seconds);
-                let one = while_pinned(&cores.0, load)?;
+                let one = commands::run(server, &cores.0, row, round as u64, options.seconds)?;
                 self.server_cpu_ns.entry(name.clone()).or_default().push(one.server_cpu_ns);
                 self.per_second.entry(name.clone()).or_default().push(one.per_second);
             }
         }
         let cpu_ns = self.server_cpu_ns.iter().map(|(name, each)| (name.as_str(), &each[..]));
-        self.ratios = Ratios::new(&cpu_ns.collect(), options.rounds, GOAL);
+        self.ratios = Ratios::new(&cpu_ns.collect(), options.rounds);
         Ok(())
     }
+}
 
-    pub fn describe(&self) -> String {
-        let mut table = Table::new(["server", "ops/s", "CPU ns/op", &self.ratios.title()]);
-        for (name, values) in &self.server_cpu_ns {
-            let of = |values: &[f64]| median(values).unwrap_or(f64::NAN);
+/// Returns one table of all commands, if there are any.
+pub fn describe(results: &[RowResult]) -> Option<String> {
+    let ratio = results.first()?.ratios.title();
+    let mut table = Table::new(["command, 16 deep", "server", "ops/s", "CPU ns/op", &ratio]);
+    let cell = |values: &[f64]| format!("{:.0}", median(values).unwrap_or(f64::NAN));
+    for result in results {
+        for (name, cpu_ns) in &result.server_cpu_ns {
             table.row([
+                result.title.to_owned(),
                 name.clone(),
-                format!("{:.0}", of(&self.per_second[name])),
-                format!("{:.0}", of(values)),
-                self.ratios.cell(name),
+                cell(&result.per_second[name]),
+                cell(cpu_ns),
+                result.ratios.cell(name),
             ]);
         }
-        let verdict = self.ratios.verdict(Kind::Ringlane.name());
-        format!("### {}, 16 deep\n\n{}\n{verdict}\n", self.title, table.markdown())
     }
+    Some(table.markdown())
 }

@@ -12,7 +12,7 @@ use ringlane_perf::{
 };
 use serde::Serialize;
 
-use crate::{BEFORE, Contender, Options, TWO_LANES, ratios::Ratios};
+use crate::{BEFORE, Contender, Options, ratios::Ratios};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -22,20 +22,24 @@ pub enum Scenario {
     P16,
     P64,
     C1,
-    Front2,
-    Doors2,
+    #[value(name = "main-port-2", alias = "front2")]
+    #[serde(rename = "main-port-2")]
+    MainPort2,
+    #[value(name = "lane-ports-2", alias = "doors2")]
+    #[serde(rename = "lane-ports-2")]
+    LanePorts2,
 }
 
 impl Scenario {
     pub const ALL: [Self; 7] =
-        [Self::C50, Self::C200, Self::P16, Self::P64, Self::C1, Self::Front2, Self::Doors2];
+        [Self::C50, Self::C200, Self::P16, Self::P64, Self::C1, Self::MainPort2, Self::LanePorts2];
 
     /// Connections, and requests in flight on each.
     fn load(self) -> (usize, usize) {
         match self {
             Self::C50 => (50, 1),
             Self::C200 => (200, 1),
-            Self::P16 | Self::Front2 | Self::Doors2 => (50, 16),
+            Self::P16 | Self::MainPort2 | Self::LanePorts2 => (50, 16),
             Self::P64 => (20, 64),
             Self::C1 => (1, 1),
         }
@@ -48,10 +52,10 @@ impl Scenario {
             Self::P16 => "50 connections, 16 deep",
             Self::P64 => "20 connections, 64 deep",
             Self::C1 => "1 connection, no pipeline",
-            Self::Front2 => {
+            Self::MainPort2 => {
                 "50 connections, 16 deep: two lanes through the main port, against one lane"
             }
-            Self::Doors2 => {
+            Self::LanePorts2 => {
                 "50 connections, 16 deep: two lanes through their lane ports (cluster client), against one lane"
             }
         }
@@ -59,25 +63,9 @@ impl Scenario {
 
     /// Whether it sets Ringlane with two lanes against Ringlane with one.
     pub fn is_about_lanes(self) -> bool {
-        matches!(self, Self::Front2 | Self::Doors2)
-    }
-
-    /// The ratio of CPU per operation that Ringlane is to reach, beside valkey-server 9.1.2 with so many keys.
-    fn goal(self, keys: u64) -> f64 {
-        let are_many = keys > MANY_KEYS;
-        match self {
-            Self::C50 | Self::C200 => 0.62,
-            Self::P16 => [0.42, 0.50][usize::from(are_many)],
-            Self::P64 => [0.33, 0.40][usize::from(are_many)],
-            Self::C1 => 0.95,
-            Self::Front2 => 1.5,
-            Self::Doors2 => 1.15,
-        }
+        matches!(self, Self::MainPort2 | Self::LanePorts2)
     }
 }
-
-/// With more keys than these, the caches of the processor hold next to nothing of the tables.
-const MANY_KEYS: u64 = 10_000_000;
 
 /// What one contender did in one scenario, round by round.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -116,14 +104,15 @@ pub struct ScenarioResult {
 }
 
 impl ScenarioResult {
-    /// Before any round. With two lanes one of them may share its core with the load, so they go by the task clock,
-    /// as does the lane that they are compared with.
+    /// A second lane may share its core with the load, so all servers of such a scenario are measured by the task clock.
     pub fn new(options: &Options, scenario: Scenario) -> Self {
         Self {
             scenario,
             title: scenario.title(),
             series: BTreeMap::new(),
-            by_task_clock: scenario.is_about_lanes() && !options.process_clock && has_task_clock(),
+            by_task_clock: (scenario.is_about_lanes() || options.two_lanes)
+                && !options.process_clock
+                && has_task_clock(),
             ratios: Ratios::default(),
         }
     }
@@ -143,9 +132,9 @@ impl ScenarioResult {
         let scenario = self.scenario;
         let takes_part = |one: &&Contender| {
             if scenario.is_about_lanes() {
-                one.server.kind() == Kind::Ringlane && one.name != BEFORE
+                one.server.kind() == Kind::Ringlane && !one.name.starts_with(BEFORE)
             } else {
-                one.lanes == 1
+                one.is_compared(options)
             }
         };
         for round in 1..=options.rounds {
@@ -160,7 +149,7 @@ impl ScenarioResult {
                     warm_up_seconds: (options.seconds / 8.0).min(0.5),
                 };
                 let mut plan = plan(options, contender, cores, work, scenario.load());
-                plan.target.cluster = scenario == Scenario::Doors2 && *lanes == 2;
+                plan.target.cluster = scenario == Scenario::LanePorts2 && *lanes == 2;
                 plan.seed = round as u64;
                 let meter = if self.by_task_clock {
                     CpuMeter::of_shared_core(server.pid())?
@@ -178,7 +167,7 @@ impl ScenarioResult {
             eprintln!("{scenario:?}: skipped, because no suitable server was found");
         }
         let cpu_ns = self.series.iter().map(|(name, one)| (name.as_str(), &one.server_cpu_ns[..]));
-        self.ratios = Ratios::new(&cpu_ns.collect(), options.rounds, scenario.goal(options.keys));
+        self.ratios = Ratios::new(&cpu_ns.collect(), options.rounds);
         Ok(())
     }
 
@@ -208,13 +197,8 @@ impl ScenarioResult {
                 format!("{:.0}", of(&series.load_cpu_ns)),
             ]);
         }
-        let (judged, clock) = match (self.scenario.is_about_lanes(), self.by_task_clock) {
-            (true, true) => (TWO_LANES, "; by the task clock"),
-            (true, false) => (TWO_LANES, "; by the process clock"),
-            (false, _) => (Kind::Ringlane.name(), ""),
-        };
-        let verdict = self.ratios.verdict(judged);
-        format!("### {}\n\n{}\n{verdict}{clock}\n", self.title, table.markdown())
+        let clock = if self.by_task_clock { "\nCPU time is by the task clock.\n" } else { "" };
+        format!("### {}\n\n{}{clock}", self.title, table.markdown())
     }
 }
 
@@ -259,4 +243,21 @@ pub fn preload(options: &Options, contender: &Contender, cores: &Cores) -> Resul
     let plan = plan(options, contender, cores, Work::Preload, (8, 64));
     let outcome = load::run(&plan, None, Some(&title))?;
     outcome.check().with_context(|| title)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    #[test]
+    fn released_names_are_aliases() {
+        for (old, new) in [("front2", "main-port-2"), ("doors2", "lane-ports-2")] {
+            assert_eq!(
+                Scenario::from_str(old, false).unwrap(),
+                Scenario::from_str(new, false).unwrap()
+            );
+        }
+    }
 }

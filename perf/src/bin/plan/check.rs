@@ -179,7 +179,7 @@ fn table(rows: &[Row]) -> String {
         ]);
     }
     format!(
-        "Each figure was measured for all nodes together, and is followed by the error of the plan. The goals are {:.0}% \
+        "Each figure was measured for all nodes together, and is followed by the error of the plan. The check allows {:.0}% \
          for memory and {:.0}% for CPU. The nodes have one lane each and share one core.\n\n{}",
         100.0 * MEMORY_ERROR_MAX,
         100.0 * CPU_ERROR_MAX,

@@ -26,7 +26,6 @@ use crate::figures::{Figure, Figures, Side};
 use watch::Watch;
 
 const RDB: &str = "dump.rdb";
-const TURN_US_MAX: f64 = 500.0;
 const MIB: f64 = 1024.0 * 1024.0;
 /// How long the load runs between two checks for the end of a save.
 const BURST: Limit = Limit::Seconds(0.5);
@@ -255,18 +254,22 @@ impl Comparison<'_> {
         // The buffers of the connections do not count as a cost of the save.
         self.load(server, uniform(0.0, BURST), 16)?;
         watch.reset_peaks()?;
-        let before = watch.resident_peak_bytes()?;
+        let (before, began) = (watch.resident_peak_bytes()?, Instant::now());
         server.client()?.command("BGSAVE")?;
         watch.repeat_until(Watch::is_idle, || {
             latencies.add(&self.load(server, uniform(0.0, BURST), 16)?.latencies);
             Ok(())
         })?;
+        let seconds = began.elapsed().as_secs_f64();
         let copied = watch.number("persistence", "rdb_last_cow_size")?;
         let extra = watch.resident_peak_bytes()? - before + copied;
         self.figures.add(Figure::SAVE_MEMORY, side, extra / MIB);
+        self.figures.add(Figure::SAVE_TIME, side, seconds);
+        self.figures.add(Figure::SAVE_RATE, side, latencies.count() as f64 / seconds);
         self.figures.add(Figure::SAVE_LATENCY, side, latencies.percentile_us(99.9));
-        let turn = if side == Side::Ringlane { watch.longest_turn_us()? } else { TURN_US_MAX };
-        self.figures.add(Figure::SAVE_TURN, side, turn);
+        if side == Side::Ringlane {
+            self.figures.add(Figure::SAVE_TURN, side, watch.longest_turn_us()?);
+        }
         Ok(())
     }
 
@@ -343,7 +346,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// The builds alternate in short runs, because the goal is smaller than the drift of a machine.
+    /// The builds alternate in short runs, because their difference is smaller than the drift of a machine.
     fn plain(&mut self, before: &Path) -> Result<()> {
         const ALTERNATIONS: usize = 5;
         let binary = fs::canonicalize(before).context("--before")?;
