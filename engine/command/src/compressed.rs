@@ -7,7 +7,7 @@ use crate::cold::{ValueUse, value_use};
 use crate::{Args, CommandSpec, HandlerLimits, Keys, Merge};
 
 /// The store's units of work that take as long as one element of `HandlerLimits::claim`.
-pub(crate) const UNITS_AN_ELEMENT: usize = 2;
+pub(crate) const UNITS_PER_ELEMENT: usize = 2;
 
 /// A command with one key is never offloaded for this reason, because a long value has been decompressed before it runs.
 #[inline(always)]
@@ -35,6 +35,6 @@ fn exceeds_limit(
         && value_use(spec, args) == ValueUse::Bytes
         && spec.keys_of(args).any(|index| {
             units += store.decompression_units(&store.key(database, &args[index]));
-            limits.claim(units / UNITS_AN_ELEMENT).is_err()
+            limits.claim(units / UNITS_PER_ELEMENT).is_err()
         })
 }

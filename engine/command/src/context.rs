@@ -132,9 +132,9 @@ pub struct HandlerLimits {
 }
 
 /// Bytes of values that take about as long to copy or to look through as one element to visit.
-const BYTES_AN_ELEMENT: usize = 1024;
+const BYTES_PER_ELEMENT: usize = 1024;
 /// The same for bytes that are stored in newly allocated memory.
-const KEPT_BYTES_AN_ELEMENT: usize = 512;
+const KEPT_BYTES_PER_ELEMENT: usize = 512;
 
 impl HandlerLimits {
     /// The same without a bound on what a command goes through.
@@ -165,7 +165,7 @@ impl HandlerLimits {
         (length, bytes): (usize, usize),
     ) -> Result<(), CommandError> {
         let share = (bytes / length.max(1)).saturating_mul(elements);
-        self.claim(elements.max(share / BYTES_AN_ELEMENT))
+        self.claim(elements.max(share / BYTES_PER_ELEMENT))
     }
 
     /// The same for so many bytes of strings.
@@ -174,13 +174,13 @@ impl HandlerLimits {
     /// As `claim`.
     #[inline]
     pub fn claim_bytes(&self, bytes: usize) -> Result<(), CommandError> {
-        self.claim(bytes / BYTES_AN_ELEMENT)
+        self.claim(bytes / BYTES_PER_ELEMENT)
     }
 
     /// How many bytes may be kept without asking for more time.
     #[inline]
     pub fn kept_bytes_at_once_max(&self) -> usize {
-        self.elements_at_once_max.saturating_mul(KEPT_BYTES_AN_ELEMENT)
+        self.elements_at_once_max.saturating_mul(KEPT_BYTES_PER_ELEMENT)
     }
 
     /// The same as `claim` for so many bytes that are copied to where they are kept.

@@ -59,7 +59,7 @@ const DOUBLES: [&str; 10] = [
 const TIMES: [&str; 2] = ["unix-seconds", "unix-milliseconds"];
 
 /// What it takes to write a row with its tree, in elements that a handler may go through at once.
-const VISITS_A_ROW: usize = 24;
+const VISITS_PER_ROW: usize = 24;
 
 /// `COMMAND DOCS [command …]`; unknown names are left out.
 pub fn docs(context: &mut Context<'_>) -> Result<(), CommandError> {
@@ -69,7 +69,7 @@ pub fn docs(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut find = |spec: &'static CommandSpec| {
         found.push(spec);
         rows += introspect::rows_of(spec);
-        context.limits.claim(rows * VISITS_A_ROW)
+        context.limits.claim(rows * VISITS_PER_ROW)
     };
     match context.args.from(2) {
         [] => table::enabled().try_for_each(&mut find)?,

@@ -10,7 +10,7 @@ use crate::spec::{Access, Arity, Categories, CommandSpec, Flags, Keys, SERVER_AR
 use crate::{Args, CommandError, Context, Reply, table};
 
 /// What it takes to write a row, in elements that a handler may go through at once.
-const VISITS_A_ROW: usize = 2;
+const VISITS_PER_ROW: usize = 2;
 
 /// `COMMAND`
 pub fn command(context: &mut Context<'_>) -> Result<(), CommandError> {
@@ -54,7 +54,7 @@ fn write_infos(
     let mut rows = 0;
     for spec in specs.clone() {
         rows += spec.map_or(1, rows_of);
-        context.limits.claim(rows * VISITS_A_ROW)?;
+        context.limits.claim(rows * VISITS_PER_ROW)?;
     }
     context.reply.array(specs.len());
     for spec in specs {

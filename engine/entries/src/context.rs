@@ -9,7 +9,7 @@ use crate::{Detail, Entries, NoticeClasses};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub struct WriteContext {
-    pub traces: Traces,
+    pub access_options: AccessOptions,
     /// The command has been admitted as a whole, so neither the limit nor a class may refuse one of its writes.
     pub is_admitted: bool,
     /// It belongs to a script or transaction that must run to its end. Unlike `is_admitted`, this also postpones eviction.
@@ -26,18 +26,18 @@ pub struct WriteContext {
 
 /// The metadata that a client's commands update on the keys that they access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Traces {
+pub struct AccessOptions {
     /// Reads count as a use for eviction.
-    pub used: bool,
+    pub marks_used: bool,
     /// Written keys store the time of their last write from then on.
-    pub updated: bool,
+    pub records_write_time: bool,
     /// The client imports from another server, so it sees and writes keys and hash fields that are due.
-    pub imports: bool,
+    pub is_importing: bool,
 }
 
-impl Default for Traces {
+impl Default for AccessOptions {
     fn default() -> Self {
-        Self { used: true, updated: false, imports: false }
+        Self { marks_used: true, records_write_time: false, is_importing: false }
     }
 }
 
@@ -60,8 +60,8 @@ impl Entries {
     /// Sets which metadata commands update from now on. Hits and misses are always counted, and `touch` is always a
     /// use.
     #[inline]
-    pub fn set_traces(&mut self, traces: Traces) {
-        self.context.traces = traces;
+    pub fn set_access_options(&mut self, access_options: AccessOptions) {
+        self.context.access_options = access_options;
     }
 
     /// Sets whether writes may exceed the limit when nothing can be evicted, because they belong to a script or
@@ -98,13 +98,13 @@ impl Entries {
     /// Whether the current command comes from an importer.
     #[inline]
     pub fn serves_importer(&self) -> bool {
-        self.context.traces.imports
+        self.context.access_options.is_importing
     }
 
     /// The time that decides whether a key or field is due for the current command. Nothing is due for an importer.
     #[inline]
     pub fn expiry_now(&self) -> Now {
-        if self.context.traces.imports { Now::default() } else { self.now }
+        if self.context.access_options.is_importing { Now::default() } else { self.now }
     }
 
     /// Stops the clock, the effects and the notices until `end_replay`.

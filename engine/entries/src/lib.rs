@@ -46,7 +46,7 @@ mod trailers;
 pub mod value;
 
 pub use changes::{IfFull, Written};
-pub use context::{Traces, WriteContext};
+pub use context::{AccessOptions, WriteContext};
 pub use databases::DATABASES_MAX;
 pub use effects::log::{Detail, Listener};
 pub use effects::{Effect, Effects, Name};

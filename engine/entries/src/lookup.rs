@@ -95,7 +95,7 @@ impl Entries {
     /// Whether an entry has expired or has been invalidated. Neither holds while effects are replayed.
     #[inline(always)]
     pub fn is_gone(&self, entry: Entry<'_>) -> bool {
-        (entry.is_due(self.now) && !self.context.traces.imports)
+        (entry.is_due(self.now) && !self.context.access_options.is_importing)
             || (self.is_invalidated(entry) && !self.context.is_replaying)
     }
 
@@ -127,7 +127,7 @@ impl Entries {
     /// Marks that an entry was used, unless reads leave no trace.
     #[inline]
     pub fn use_entry(&mut self, found: Found) -> Entry<'_> {
-        if self.context.traces.used { self.mark(found) } else { self.entry(found) }
+        if self.context.access_options.marks_used { self.mark(found) } else { self.entry(found) }
     }
 
     #[inline]

@@ -148,7 +148,7 @@ impl Entries {
     /// Whether a write of this entry, or of a new key, has to be planned.
     #[inline(always)]
     pub fn needs_plan(&self, found: Option<Found>) -> bool {
-        self.affects_writes() | self.context.traces.updated
+        self.affects_writes() | self.context.access_options.records_write_time
             || found.is_some_and(|it| self.entry(it).header().has_trailer())
     }
 

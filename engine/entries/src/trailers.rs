@@ -88,7 +88,7 @@ impl Entries {
             || by_class
             || trailer.stamp.is_some()
             || self.keeps_updated()
-            || self.context.traces.updated
+            || self.context.access_options.records_write_time
         {
             let (stamp, created) = (
                 self.next_stamp(key.slot),

@@ -93,7 +93,7 @@ pub trait Host: Fetcher + Sized {
     fn take_found(&mut self, found: Found, cause: Removal);
 
     /// Stores a value with this expiry and trailer, and records no effect.
-    fn write_entry(
+    fn encode_and_store(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,

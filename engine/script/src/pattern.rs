@@ -10,7 +10,7 @@ const STEPS_FREE: usize = 100_000;
 /// Steps that no match may pass: so many, and so many for each byte that is searched. Lua's own
 /// matcher cannot be paused, and takes some 100 ms for them.
 const STEPS_MAX: usize = 1 << 25;
-const STEPS_MAX_A_BYTE: usize = 16;
+const STEPS_PER_BYTE_MAX: usize = 16;
 
 /// Calls within each other, as many as Lua 5.2 and later allow.
 const DEPTH_MAX: u32 = 200;
@@ -59,7 +59,7 @@ pub fn rehearse<Why>(
         captures: [Capture { start: 0, length: Length::Open }; CAPTURES_MAX],
         level: 0,
         steps: 0,
-        left: STEPS_MAX + STEPS_MAX_A_BYTE * (subject.len() - start),
+        left: STEPS_MAX + STEPS_PER_BYTE_MAX * (subject.len() - start),
         look,
     };
     match matcher.rehearse(start, what) {

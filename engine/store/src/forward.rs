@@ -6,7 +6,9 @@ use ringlane_base::{Database, Shard, Slot};
 use ringlane_entries::classes::ClassSet;
 use ringlane_entries::memory::arena::Arena;
 use ringlane_entries::metadata::Stamp;
-use ringlane_entries::{Detail, Effects, Key, Listener, Notice, NoticeClasses, Reads, Traces};
+use ringlane_entries::{
+    AccessOptions, Detail, Effects, Key, Listener, Notice, NoticeClasses, Reads,
+};
 use ringlane_values::TypeName;
 use ringlane_values::types::{Collection, PackLimits};
 
@@ -67,8 +69,8 @@ impl Store {
     }
 
     #[inline]
-    pub fn set_traces(&mut self, traces: Traces) {
-        self.entries.set_traces(traces);
+    pub fn set_access_options(&mut self, access_options: AccessOptions) {
+        self.entries.set_access_options(access_options);
     }
 
     #[inline]

@@ -7,7 +7,7 @@ impl Store {
     /// Runs `access` so that it also finds the keys that import mode hides. Values move between stores in this way.
     pub fn with_hidden_keys<R>(&mut self, access: impl FnOnce(&mut Self) -> R) -> R {
         let mut context = self.context();
-        context.traces.imports |= self.import_mode();
+        context.access_options.is_importing |= self.import_mode();
         self.with_context(context, access)
     }
 
@@ -27,10 +27,11 @@ mod tests {
 
     use super::*;
     use crate::tests::small_store;
-    use crate::{Budget, Expiry, Limits, NewValue, Traces, Value};
+    use crate::{AccessOptions, Budget, Expiry, Limits, NewValue, Value};
     use ringlane_values::types::Hash;
 
-    const IMPORTER: Traces = Traces { used: true, updated: false, imports: true };
+    const IMPORTER: AccessOptions =
+        AccessOptions { marks_used: true, records_write_time: false, is_importing: true };
 
     fn work_at(store: &mut Store, ms: u64) {
         store.begin_turn(Now::both(Millis(ms)));
@@ -44,12 +45,12 @@ mod tests {
         let past = Due::at(Millis(5));
         work_at(&mut store, 2000);
         store.set_import_mode(true);
-        store.set_traces(IMPORTER);
+        store.set_access_options(IMPORTER);
         store.set(&text, NewValue::Text(b"old"), Expiry::At(past)).unwrap();
         store
             .edit::<Hash, _>(&hash, 8, |it| it.set(b"f", b"v") && it.expire(b"f", Some(past)))
             .unwrap();
-        store.set_traces(Traces::default());
+        store.set_access_options(AccessOptions::default());
         work_at(&mut store, 3000);
         (store, text, hash)
     }
@@ -58,10 +59,13 @@ mod tests {
     fn only_the_importer_sees_what_is_due_and_it_goes_when_the_mode_ends() {
         let (mut store, text, hash) = importing();
         assert_eq!(store.next_due_ms(), None);
-        for traces in [Traces::default(), IMPORTER, Traces::default()] {
-            store.set_traces(traces);
-            assert_eq!(store.get(&text).is_some(), traces.imports);
-            assert_eq!(store.view::<Hash>(&hash).unwrap().unwrap().contains(b"f"), traces.imports);
+        for access_options in [AccessOptions::default(), IMPORTER, AccessOptions::default()] {
+            store.set_access_options(access_options);
+            assert_eq!(store.get(&text).is_some(), access_options.is_importing);
+            assert_eq!(
+                store.view::<Hash>(&hash).unwrap().unwrap().contains(b"f"),
+                access_options.is_importing
+            );
         }
         store.set_import_mode(false);
         work_at(&mut store, 4000);
@@ -85,7 +89,7 @@ mod tests {
         scratch.import(&text, &store.check_out(&text).unwrap()).unwrap();
         assert_eq!(scratch.get(&text), None);
         store.give_back(&text, scratch.check_out(&text));
-        store.set_traces(IMPORTER);
+        store.set_access_options(IMPORTER);
         assert_eq!(store.get(&text), Some(Value::Text(b"old")));
     }
 

@@ -50,7 +50,7 @@ pub use operations::items::Item;
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
-pub use patterns::{Census, Figures, LargeKey, PatternReport, PatternTable};
+pub use patterns::{Figures, LargeKey, PatternCensus, PatternReport, PatternTable};
 pub use ringlane_caching::PatternWalk;
 pub use ringlane_caching::{ClassCounts, Event};
 pub use ringlane_caching::{
@@ -107,9 +107,9 @@ pub use replication::full_sync::{SyncId, SyncProgress};
 pub use replication::plain_strings::PlainStrings;
 pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;
+pub use ringlane_entries::AccessOptions;
 pub use ringlane_entries::KEY_BYTES_MAX;
 pub use ringlane_entries::TaskStatus;
-pub use ringlane_entries::Traces;
 pub use ringlane_entries::effects::groups::{
     GROUP_FORMAT_VERSION, GROUP_HEAD_BYTES, begin_group_in,
 };

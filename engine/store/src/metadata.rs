@@ -116,7 +116,9 @@ impl Store {
         let (header, old) = (entry.header(), entry.expiry());
 
         match (old, expiry) {
-            (_, Some(at)) if at.is_due(self.now()) && !self.context().traces.imports => {
+            (_, Some(at))
+                if at.is_due(self.now()) && !self.context().access_options.is_importing =>
+            {
                 self.delete_found(key, found, Removal::Deleted);
                 self.note_written(key);
                 return true;

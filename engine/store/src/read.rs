@@ -49,7 +49,7 @@ impl Store {
         self.looked_up(key, true);
         // SAFETY: it has just been found there.
         Some(unsafe {
-            if self.context().traces.used {
+            if self.context().access_options.marks_used {
                 self.entries.mark_at(place)
             } else {
                 Entry::again(place)

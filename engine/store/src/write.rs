@@ -1,9 +1,9 @@
 //! This module is the path of a SET, from top to bottom.
 //!
-//! 1. `write_value_alone` overwrites a string in its cell, if nothing else about the key changes. That skips steps 2 to 4.
+//! 1. `overwrite_in_place` overwrites a string in its cell, if nothing else about the key changes. That skips steps 2 to 4.
 //! 2. `plan` has caching decide the expiry, the version and the tags, and regions the dot.
-//! 3. `write_entry` has compression encode the value.
-//! 4. `write_payload` makes room (`evict.rs`) and stores the entry. The cold file learns that it may spill the value.
+//! 3. `encode_and_store` has compression encode the value.
+//! 4. `store_encoded` makes room (`evict.rs`) and stores the entry. The cold file learns that it may spill the value.
 //! 5. `record_written` has caching void the lease and the hot copy, records the effect, and has regions publish it.
 //!
 //! Every write records its effect here, so handlers need no code for replication. A write that fails is not published.
@@ -69,7 +69,7 @@ impl Store {
         expiry: Expiry,
     ) -> Result<(), OutOfMemory> {
         let is_hash = payload.type_name() == TypeName::Hash;
-        let (written, follow_up) = self.write(key, payload, expiry, IfFull::Refuse)?;
+        let (written, follow_up) = self.put_unrecorded(key, payload, expiry, IfFull::Refuse)?;
         if is_hash && written.is_there() {
             self.entries.schedule_fields_of(key);
         }
@@ -87,7 +87,7 @@ impl Store {
         let found = self.find_live(key);
         let is_hash = payload.type_name() == TypeName::Hash;
         let (written, follow_up) =
-            self.write_with(key, found, payload, (expiry, intent), IfFull::Refuse)?;
+            self.store_with_metadata(key, found, payload, (expiry, intent), IfFull::Refuse)?;
         if is_hash && written.is_there() {
             self.entries.schedule_fields_of(key);
         }
@@ -97,7 +97,7 @@ impl Store {
 
     /// `put` without its effect.
     #[inline(always)]
-    pub(crate) fn write(
+    pub(crate) fn put_unrecorded(
         &mut self,
         key: &Key<'_>,
         payload: Payload<'_>,
@@ -105,12 +105,12 @@ impl Store {
         if_full: IfFull,
     ) -> Result<(Written, FollowUp), OutOfMemory> {
         let found = self.find_live(key);
-        self.write_over(key, found, payload, expiry, if_full)
+        self.store_at(key, found, payload, expiry, if_full)
     }
 
-    /// `write` to where the key has just been found alive, or not at all.
+    /// `put_unrecorded` to where the key has just been found alive, or not at all.
     #[inline(always)]
-    pub(crate) fn write_over(
+    pub(crate) fn store_at(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
@@ -119,19 +119,22 @@ impl Store {
         if_full: IfFull,
     ) -> Result<(Written, FollowUp), OutOfMemory> {
         if let Some(found) = found
-            && let Some(follow_up) = self.write_value_alone(key, found, &payload, expiry)
+            && let Some(follow_up) = self.overwrite_in_place(key, found, &payload, expiry)
         {
             return Ok((Written::At(found), follow_up));
         }
         if self.needs_plan(found) {
-            return self.write_with(key, found, payload, (expiry, Intent::PLAIN), if_full);
+            return self.store_with_metadata(key, found, payload, (expiry, Intent::PLAIN), if_full);
         }
-        Ok((self.write_entry(key, found, payload, (expiry, None), if_full)?, FollowUp::default()))
+        Ok((
+            self.encode_and_store(key, found, payload, (expiry, None), if_full)?,
+            FollowUp::default(),
+        ))
     }
 
     /// Writes a string over another in its cell. Returns None instead if anything else about the key has to change.
     #[inline(always)]
-    fn write_value_alone(
+    fn overwrite_in_place(
         &mut self,
         key: &Key<'_>,
         found: Found,
@@ -141,8 +144,9 @@ impl Store {
         if matches!(expiry, Expiry::At(_)) {
             return None;
         }
-        let has_features =
-            self.affects_writes() | self.context().traces.updated | self.compression.is_on();
+        let has_features = self.affects_writes()
+            | self.context().access_options.records_write_time
+            | self.compression.is_on();
         if has_features {
             if self.compression.is_on()
                 && self.compression.is_compressible(&self.entries, key, payload)
@@ -152,7 +156,7 @@ impl Store {
             if !caching::keeps_trailer(&self.entries, key, found) {
                 return self
                     .has_regions()
-                    .then(|| self.write_value_and_dot(key, found, payload, expiry))?;
+                    .then(|| self.overwrite_in_place_with_dot(key, found, payload, expiry))?;
             }
         }
         self.entries.overwrite_string(found, payload, expiry, has_features).then(FollowUp::default)
@@ -160,7 +164,7 @@ impl Store {
 
     /// The same for a key that travels to other regions.
     #[inline(never)]
-    fn write_value_and_dot(
+    fn overwrite_in_place_with_dot(
         &mut self,
         key: &Key<'_>,
         found: Found,
@@ -181,9 +185,9 @@ impl Store {
         })
     }
 
-    /// `write_over` with metadata.
+    /// `store_at` with metadata.
     #[inline(never)]
-    pub(crate) fn write_with(
+    pub(crate) fn store_with_metadata(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
@@ -193,7 +197,10 @@ impl Store {
     ) -> Result<(Written, FollowUp), OutOfMemory> {
         let (expiry, trailer, follow_up) = self.plan(key, found, expiry, intent);
         let expiry = expiry.map_or(Expiry::Never, Expiry::At);
-        Ok((self.write_entry(key, found, payload, (expiry, Some(&trailer)), if_full)?, follow_up))
+        Ok((
+            self.encode_and_store(key, found, payload, (expiry, Some(&trailer)), if_full)?,
+            follow_up,
+        ))
     }
 
     /// Returns the expiry and the trailer of a write. The trailer must be stored before the next one is made.
@@ -232,7 +239,7 @@ impl Store {
 
     /// Stores a value with this expiry and trailer, compressed if its class says so.
     #[inline(always)]
-    pub(crate) fn write_entry(
+    pub(crate) fn encode_and_store(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
@@ -241,14 +248,14 @@ impl Store {
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
         if self.compression.is_on() {
-            return self.write_compressed(key, found, payload, metadata, if_full);
+            return self.compress_and_store(key, found, payload, metadata, if_full);
         }
-        self.write_payload(key, found, payload, metadata, if_full)
+        self.store_encoded(key, found, payload, metadata, if_full)
     }
 
-    /// Does what `write_payload` does, and compresses the value if its class says so.
+    /// Does what `store_encoded` does, and compresses the value if its class says so.
     #[inline(never)]
-    pub(crate) fn write_compressed(
+    pub(crate) fn compress_and_store(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
@@ -260,15 +267,15 @@ impl Store {
         let codec = (if_full != IfFull::RefuseAndKeepKey)
             .then(|| self.compression.compress_written(&self.entries, key, &payload));
         let Some(codec) = codec.flatten() else {
-            return self.write_payload(key, found, payload, metadata, if_full);
+            return self.store_encoded(key, found, payload, metadata, if_full);
         };
         compression::with_block(self, codec, |store, payload| {
-            store.write_payload(key, found, payload, metadata, if_full)
+            store.store_encoded(key, found, payload, metadata, if_full)
         })
     }
 
-    /// `write_entry` of a value in the form in which it is stored.
-    pub(crate) fn write_payload(
+    /// `encode_and_store` of a value in the form in which it is stored.
+    pub(crate) fn store_encoded(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
@@ -278,7 +285,9 @@ impl Store {
     ) -> Result<Written, OutOfMemory> {
         let kept = found.filter(|_| expiry == Expiry::Keep);
         let expiry = expiry.or_kept(kept.and_then(|found| self.entry(found).expiry()));
-        if expiry.is_some_and(|at| at.is_due(self.now())) && !self.context().traces.imports {
+        if expiry.is_some_and(|at| at.is_due(self.now()))
+            && !self.context().access_options.is_importing
+        {
             if let Some(found) = found {
                 self.remove_found(found, Removal::Deleted);
             }

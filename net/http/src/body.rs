@@ -74,12 +74,12 @@ pub async fn read(state: &State, head: &HeaderMap, body: Body) -> Result<(Bytes,
 }
 
 /// A response body that is sent in chunks.
-pub struct Held {
+pub struct ChunkedBody {
     rest: Bytes,
     _hold: Hold,
 }
 
-impl Held {
+impl ChunkedBody {
     /// # Errors
     /// Other requests hold too much memory.
     pub fn body(bytes: Vec<u8>, mut hold: Hold) -> Result<Body, Problem> {
@@ -88,7 +88,7 @@ impl Held {
     }
 }
 
-impl http_body::Body for Held {
+impl http_body::Body for ChunkedBody {
     type Data = Bytes;
     type Error = Infallible;
 

@@ -34,13 +34,13 @@ pub const ALARM_MS: u64 = 1;
 
 /// The I/O backend of a lane.
 #[derive(Clone, Copy, Debug)]
-pub enum Way {
+pub enum IoBackend {
     /// `io_uring`, with rings of this depth.
     Uring(Depth),
     Epoll,
 }
 
-impl Way {
+impl IoBackend {
     /// The name that INFO reports.
     pub fn name(self) -> &'static str {
         match self {
@@ -100,11 +100,11 @@ impl Ring {
     /// # Errors
     /// What the kernel answers: `EPERM` where `io_uring` is forbidden, `ENOMEM` for a low memlock limit,
     /// `EINVAL` for a kernel without the features asked for.
-    pub fn new(way: Way) -> io::Result<Self> {
+    pub fn new(io_backend: IoBackend) -> io::Result<Self> {
         let buffers = Buffers::new()?;
-        let kernel = match way {
-            Way::Uring(depth) => Kernel::Uring(Uring::new(depth, &buffers)?),
-            Way::Epoll => Kernel::Epoll(Epoll::new()?),
+        let kernel = match io_backend {
+            IoBackend::Uring(depth) => Kernel::Uring(Uring::new(depth, &buffers)?),
+            IoBackend::Epoll => Kernel::Epoll(Epoll::new()?),
         };
         Ok(Self { kernel, buffers, channels: Channels::default() })
     }
@@ -462,7 +462,7 @@ mod tests {
     use super::*;
 
     const ID: ConnectionId = ConnectionId { index: 1, generation: 2 };
-    const WAYS: [Way; 2] = [Way::Uring(Depth::FULL), Way::Epoll];
+    const BACKENDS: [IoBackend; 2] = [IoBackend::Uring(Depth::FULL), IoBackend::Epoll];
 
     /// Enters without waiting. The result that a `try_send` of these bytes completes with, if it
     /// does.
@@ -485,8 +485,8 @@ mod tests {
 
     /// Rings of both ways, each with a socket that it knows and the other end.
     fn benches(id: ConnectionId) -> impl Iterator<Item = (Ring, UnixStream, UnixStream)> {
-        WAYS.into_iter().map(move |way| {
-            let mut ring = Ring::new(way).expect("a ring");
+        BACKENDS.into_iter().map(move |io_backend| {
+            let mut ring = Ring::new(io_backend).expect("a ring");
             let (near, far) = UnixStream::pair().expect("two sockets");
             far.set_nonblocking(true).expect("a socket");
             ring.register_socket(id, near.as_raw_fd());
@@ -595,8 +595,8 @@ mod tests {
 
     #[test]
     fn another_lane_and_other_threads_wake_one_that_sleeps() {
-        for way in WAYS {
-            let [mut ring, mut other] = [(); 2].map(|()| Ring::new(way).expect("a ring"));
+        for io_backend in BACKENDS {
+            let [mut ring, mut other] = [(); 2].map(|()| Ring::new(io_backend).expect("a ring"));
             for _ in 0..2 {
                 other.wake_lane(&ring.waker());
                 other.enter(false).expect("the ring works");
@@ -616,8 +616,8 @@ mod tests {
     /// A timeout that repeats by itself is refused before Linux 6.4, at once and every time.
     #[test]
     fn a_tick_is_one_that_every_kernel_knows() {
-        for way in WAYS {
-            let mut ring = Ring::new(way).expect("a ring");
+        for io_backend in BACKENDS {
+            let mut ring = Ring::new(io_backend).expect("a ring");
             for _ in 0..2 {
                 let begun = Instant::now();
                 ring.set_tick();

@@ -27,14 +27,14 @@ impl SlotBits {
 }
 
 #[derive(Default)]
-pub struct Held {
+pub struct HeldSlots {
     pub(crate) locked: SlotBits,
     /// The slots whose next user still waits for another slot.
     pub(crate) occupied: SlotBits,
     late_takes: Cell<u64>,
 }
 
-impl Held {
+impl HeldSlots {
     #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
         self.locked.contains(slot)

@@ -20,7 +20,7 @@ mod slot_acquire;
 
 pub use claims::CLAIMANTS_MAX;
 pub use groups::{by_lane, slots_by_lane};
-pub use held::Held;
+pub use held::HeldSlots;
 pub use locks::{Locks, Resumed, Slots, Waiter};
 pub use permit::{Holding, Permit};
 pub use slot_acquire::{Next, SlotAcquire};

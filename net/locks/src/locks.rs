@@ -20,7 +20,7 @@ use ringlane_message::waits::{QueueId, WatchRequest};
 use smallvec::SmallVec;
 
 use crate::claims::{Claims, spread};
-use crate::held::Held;
+use crate::held::HeldSlots;
 
 /// After slots have been given back this many times, `Ask::Look` is answered although they are not all free.
 const PATIENCE: Threshold = Threshold::new(256, 3).with_salt(28);
@@ -102,7 +102,7 @@ type SlotMap<T> = HashMap<Slot, T, BuildHasherDefault<SlotHasher>>;
 /// The held slots and their queues.
 #[derive(Default)]
 pub struct Locks {
-    held: Rc<Held>,
+    held: Rc<HeldSlots>,
     /// The held slots that are not held whole.
     claims: Claims,
     reserved: SlotMap<Reservation>,
@@ -177,7 +177,7 @@ impl Locks {
 
     /// The held slots, for readers that look at them while a command has the lane.
     #[inline]
-    pub fn held(&self) -> Rc<Held> {
+    pub fn held(&self) -> Rc<HeldSlots> {
         Rc::clone(&self.held)
     }
 

@@ -23,7 +23,7 @@ use ringlane_hooks::threshold::Threshold;
 use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_resp::Version;
-use ringlane_store::{Traces, prefetch_for_writing, prefetch_value};
+use ringlane_store::{AccessOptions, prefetch_for_writing, prefetch_value};
 
 use crate::exec_options::{ExecOptions, Slices};
 use crate::lane_message::LaneMessage;
@@ -49,9 +49,9 @@ const ANSWER_BYTES: usize = 12;
 
 const IS_PART: u64 = 1 << 8;
 const IS_RESP3: u64 = 1 << 9;
-const TRACES_USED: u64 = 1 << 10;
-const TRACES_UPDATED: u64 = 1 << 11;
-const TRACES_IMPORTS: u64 = 1 << 12;
+const MARKS_USED: u64 = 1 << 10;
+const RECORDS_WRITE_TIME: u64 = 1 << 11;
+const IS_IMPORTING: u64 = 1 << 12;
 const DATABASE_SHIFT: u32 = 16;
 const COMMAND_SHIFT: u32 = 32;
 const MESSAGES_SHIFT: u32 = 48;
@@ -107,12 +107,12 @@ impl Header {
     fn of_request(request: &Request) -> (Self, u32) {
         let flag = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
         let (header, number) = Self::new(REQUESTS_HEADER, request.return_to, request.client);
-        let Traces { used, updated, imports } = request.traces;
+        let AccessOptions { marks_used, records_write_time, is_importing } = request.access_options;
         let fields = header.fields
             | flag(request.version == Version::Resp3, IS_RESP3)
-            | flag(used, TRACES_USED)
-            | flag(updated, TRACES_UPDATED)
-            | flag(imports, TRACES_IMPORTS)
+            | flag(marks_used, MARKS_USED)
+            | flag(records_write_time, RECORDS_WRITE_TIME)
+            | flag(is_importing, IS_IMPORTING)
             | u64::from(request.database.0) << DATABASE_SHIFT
             | u64::from(request.spec.id) << COMMAND_SHIFT;
         let user = request.sender.map_or(0, |user| user.0.get());
@@ -126,10 +126,10 @@ impl Header {
         let options = ExecOptions {
             database: Database((self.fields >> DATABASE_SHIFT) as u8),
             version: if self.has(IS_RESP3) { Version::Resp3 } else { Version::Resp2 },
-            traces: Traces {
-                used: self.has(TRACES_USED),
-                updated: self.has(TRACES_UPDATED),
-                imports: self.has(TRACES_IMPORTS),
+            access_options: AccessOptions {
+                marks_used: self.has(MARKS_USED),
+                records_write_time: self.has(RECORDS_WRITE_TIME),
+                is_importing: self.has(IS_IMPORTING),
             },
             sender: NonZeroU64::new(self.user).map(UserId),
             ..ExecOptions::default()

@@ -8,7 +8,7 @@ use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::{CommandSpec, Flags, HandlerLimits, Waiting};
 use ringlane_io::ring::ConnectionId;
 use ringlane_resp::Version;
-use ringlane_store::Traces;
+use ringlane_store::AccessOptions;
 use smallvec::SmallVec;
 
 pub const USER_GONE: &str = "NOPERM The user of this command has been deleted";
@@ -32,7 +32,7 @@ pub enum Outcome {
 pub struct ExecOptions {
     pub database: Database,
     pub version: Version,
-    pub traces: Traces,
+    pub access_options: AccessOptions,
     /// The consistency level of the command.
     pub level: Level,
     /// Set for a read that a replica answers.
@@ -59,7 +59,7 @@ impl Default for ExecOptions {
         Self {
             database,
             version: Version::Resp2,
-            traces: Traces::default(),
+            access_options: AccessOptions::default(),
             level: Level::Async,
             at_replica: None,
             mark: None,

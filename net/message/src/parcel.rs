@@ -18,7 +18,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_metrics::names;
 use ringlane_resp::Version;
 use ringlane_session::reply::RespReply;
-use ringlane_store::Traces;
+use ringlane_store::AccessOptions;
 
 use crate::exec_options::{ExecOptions, Mark, Slices};
 use crate::pool::Reusable;
@@ -77,7 +77,7 @@ pub struct Request {
     pub routed: Option<RoutedKey>,
     pub database: Database,
     pub version: Version,
-    pub traces: Traces,
+    pub access_options: AccessOptions,
     /// The consistency level of the command.
     pub level: Level,
     /// Set for a read that a replica answers.
@@ -119,7 +119,9 @@ impl Request {
         options: ExecOptions,
     ) -> Self {
         const NO_NAME: &[u8] = &[];
-        let ExecOptions { database, version, traces, level, at_replica, mark, user, .. } = options;
+        let ExecOptions {
+            database, version, access_options, level, at_replica, mark, user, ..
+        } = options;
         Self {
             return_to,
             spec,
@@ -128,7 +130,7 @@ impl Request {
             routed,
             database,
             version,
-            traces,
+            access_options,
             level,
             at_replica,
             mark,
@@ -191,11 +193,11 @@ impl Request {
     /// How the request's handler is to run, within the limits of this lane or thread.
     #[inline]
     pub fn options(&self, limits: HandlerLimits) -> ExecOptions {
-        let Self { database, version, traces, level, at_replica, mark, sender, .. } = *self;
+        let Self { database, version, access_options, level, at_replica, mark, sender, .. } = *self;
         ExecOptions {
             database,
             version,
-            traces,
+            access_options,
             level,
             at_replica,
             mark,

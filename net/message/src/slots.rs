@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ringlane_base::{Database, LaneId, Now, SLOT_COUNT, Slot};
 use ringlane_cluster_copies::stream::StreamTicket;
 use ringlane_io::ring::ConnectionId;
-use ringlane_store::{Detail, Effects, Exported, Stamp, Traces};
+use ringlane_store::{AccessOptions, Detail, Effects, Exported, Stamp};
 
 use self::keys::KeyList;
 use crate::parcel::Named;
@@ -195,7 +195,7 @@ pub struct Release {
     /// Frees the `keys` of a command with `LockRequest::claims`.
     pub ends_claims: bool,
     /// Set if the pairs among the `keys` are to be written, to the traces of their client.
-    pub writes_pairs: Option<Traces>,
+    pub writes_pairs: Option<AccessOptions>,
     /// The changes that led to the new states, for listeners of the lane.
     pub effects: Effects,
     /// The client whose command it was, if it tracks.
@@ -219,7 +219,7 @@ pub struct LookUp {
     /// The command, at the lane that asks.
     pub coordinator: u32,
     pub database: Database,
-    pub traces: Traces,
+    pub access_options: AccessOptions,
     /// See `LockRequest::now`.
     pub now: Option<Now>,
     pub asked: Vec<Asked>,

@@ -19,7 +19,7 @@ const NAMES_BYTES_MAX: usize = 4 << 20;
 const NAME_OVERHEAD_BYTES: usize = 48;
 
 /// The names that a lane looks up in one turn.
-const NAMES_A_TURN_MAX: usize = 512;
+const NAMES_PER_TURN_MAX: usize = 512;
 
 type OwnedName = (Database, Box<[u8]>);
 
@@ -95,7 +95,8 @@ impl Search<'_> {
         for (lane, mut names) in (0..).map(LaneId).zip(batches) {
             let (sender, mut removals) = (sender.clone(), Vec::new());
             let task = move |store: &mut Store| {
-                for (database, bytes) in names.drain(names.len().saturating_sub(NAMES_A_TURN_MAX)..)
+                for (database, bytes) in
+                    names.drain(names.len().saturating_sub(NAMES_PER_TURN_MAX)..)
                 {
                     let key = store.key(database, &bytes);
                     if !store.exists(&key) {

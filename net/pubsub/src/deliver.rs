@@ -16,7 +16,7 @@ use ringlane_session::reply::RespReply;
 use crate::subscribers::Subscribers;
 
 /// How many connections a slice writes to before the lane polls its sockets again. Each takes about 50 ns.
-pub const DELIVERIES_A_SLICE: Threshold = Threshold::new(1024, 2).with_salt(31);
+pub const DELIVERIES_PER_SLICE: Threshold = Threshold::new(1024, 2).with_salt(31);
 const RUN_MESSAGES_MAX: usize = 64;
 /// A run ends after this many bytes of channel names and payloads, because each subscriber gets all of it at once.
 const RUN_BYTES_MAX: usize = 8 << 10;
@@ -66,7 +66,7 @@ impl Delivery {
         sink: &mut impl Sink,
     ) -> bool {
         self.end_run(to, sink);
-        if self.has_queue() || to.receivers(message) > DELIVERIES_A_SLICE.get() {
+        if self.has_queue() || to.receivers(message) > DELIVERIES_PER_SLICE.get() {
             return false;
         }
         write_all(std::slice::from_ref(message), to, sink);
@@ -89,7 +89,7 @@ impl Delivery {
         if !self.fits_run(message) {
             self.end_run(to, sink);
         }
-        if !self.has_run() && to.receivers(message) > DELIVERIES_A_SLICE.get() {
+        if !self.has_run() && to.receivers(message) > DELIVERIES_PER_SLICE.get() {
             return false;
         }
         self.run_bytes += message.channel.len() + message.payload.len();
@@ -329,7 +329,7 @@ mod tests {
 
     #[test]
     fn many_subscribers_are_written_in_slices_and_later_messages_wait() {
-        let slice = DELIVERIES_A_SLICE.get();
+        let slice = DELIVERIES_PER_SLICE.get();
         let (mut delivery, mut sink) = (Delivery::default(), Vec::new());
         let (mut to, popular) = (subscribers(slice + 2), message("a", "1"));
         assert!(!delivery.write_now(&popular, &to, &mut sink));

@@ -38,7 +38,7 @@ mod subscribers;
 mod subscriptions;
 
 pub use confirmations::Deferred;
-pub use deliver::{DELIVERIES_A_SLICE, Encoded, Sink};
+pub use deliver::{DELIVERIES_PER_SLICE, Encoded, Sink};
 pub use notices::messages;
 pub use state::PubSub;
 pub use subscriptions::{Subscriptions, Update};

@@ -386,7 +386,7 @@ mod tests {
     use ringlane_message::testing::{bytes, id, message, notes};
 
     use super::*;
-    use crate::deliver::DELIVERIES_A_SLICE;
+    use crate::deliver::DELIVERIES_PER_SLICE;
 
     const PLACE: u32 = 9;
 
@@ -429,7 +429,7 @@ mod tests {
         let ((mut pubsub, mut mailer), mut sink) = (pubsub(0), Vec::new());
         let (mut first, confirmation) = subscribe(&mut pubsub, 0, &mut mailer);
         assert!(confirmation.is_some());
-        for index in 1..=DELIVERIES_A_SLICE.get() as u32 {
+        for index in 1..=DELIVERIES_PER_SLICE.get() as u32 {
             subscribe(&mut pubsub, index, &mut mailer);
         }
         assert!(pubsub.announce(&message("b", "hi"), &mut mailer, &mut sink));

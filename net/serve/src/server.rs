@@ -14,7 +14,7 @@ use ringlane_disk::cold;
 use ringlane_disk::load::{LogLoad, LogReplay};
 use ringlane_io::clock;
 use ringlane_io::listeners::{Listener, Listeners, PortKind};
-use ringlane_io::ring::{Depth, Way};
+use ringlane_io::ring::{Depth, IoBackend};
 use ringlane_memory::controller;
 use ringlane_message::block::Block;
 use ringlane_message::mailbox;
@@ -28,9 +28,9 @@ use tracing::{info, warn};
 use crate::lane::thread::{self, Failure, LaneThread, Plan};
 use crate::lanes::Lanes;
 use crate::memory::trainer;
-use crate::offload::backer::Backer;
 use crate::offload::disk_jobs::DiskThread;
 use crate::offload::helpers::OffloadHelpers;
+use crate::offload::prefaulter::Prefaulter;
 use crate::ports::Ports;
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::origins::OriginQueue;
@@ -240,8 +240,9 @@ pub fn start_unloaded(
     let (plain, tls) = Ports::open(&start)?;
     let cold_files = open_cold_files(&start)?;
     let unix = open_unix_socket(&start)?;
-    let Backend { way, threads, uring_error } = start_threads(&start, settings.live().maxmemory)?;
-    let mut shared = new_shared(&start, hash_seed, (&plain, &tls), way);
+    let Backend { io_backend, threads, uring_error } =
+        start_threads(&start, settings.live().maxmemory)?;
+    let mut shared = new_shared(&start, hash_seed, (&plain, &tls), io_backend);
     shared.uring_error = uring_error;
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
@@ -257,7 +258,7 @@ pub fn start_unloaded(
     let disk_thread =
         DiskThread::start(Arc::clone(&shared), Arc::clone(settings)).map_err(StartError::Thread)?;
     let offloads = OffloadHelpers::start(&shared, start.databases).map_err(StartError::Thread)?;
-    let backer = Backer::start(start.lanes).map_err(StartError::Thread)?;
+    let prefaulter = Prefaulter::start(start.lanes).map_err(StartError::Thread)?;
     trainer::start(&shared).map_err(StartError::Thread)?;
     start_memory_controller(&shared, settings)?;
     let (begun, begins) = flume::bounded(start.lanes);
@@ -270,7 +271,7 @@ pub fn start_unloaded(
             settings: Arc::clone(settings),
             disk_thread: disk_thread.clone(),
             offloads: offloads.clone(),
-            backer: backer.clone(),
+            prefaulter: prefaulter.clone(),
             begun: begun.clone(),
         });
     }
@@ -503,7 +504,7 @@ fn open_unix_socket(start: &StartSettings) -> Result<Option<Listener>, StartErro
 
 /// The I/O backend, and the lanes' threads that use it.
 struct Backend {
-    way: Way,
+    io_backend: IoBackend,
     threads: Vec<LaneThread>,
     /// Why `io auto` could not use `io_uring`. It is empty otherwise.
     uring_error: String,
@@ -512,29 +513,30 @@ struct Backend {
 /// Starts the lanes' threads, all with the same I/O backend: `io_uring`, unless the setting `io` or the kernel requires
 /// epoll.
 fn start_threads(start: &StartSettings, maxmemory: Option<u64>) -> Result<Backend, StartError> {
-    let start_by = |way| {
-        let threads = thread::start(way, start.lanes, &start.cores);
-        let started = threads.map(|threads| Backend { way, threads, uring_error: String::new() });
-        started.map_err(|failure| match (failure, way) {
-            (Failure::Ring(source), Way::Uring(_)) => StartError::Ring(source),
-            (Failure::Ring(source), Way::Epoll) => StartError::Lane(source),
+    let start_by = |io_backend| {
+        let threads = thread::start(io_backend, start.lanes, &start.cores);
+        let started =
+            threads.map(|threads| Backend { io_backend, threads, uring_error: String::new() });
+        started.map_err(|failure| match (failure, io_backend) {
+            (Failure::Ring(source), IoBackend::Uring(_)) => StartError::Ring(source),
+            (Failure::Ring(source), IoBackend::Epoll) => StartError::Lane(source),
             (Failure::Thread(source), _) => StartError::Thread(source),
         })
     };
     let by_uring = || {
         // Before any executor: glommio panics where io_uring is forbidden.
         ringlane_io::ring::probe_uring().map_err(StartError::Ring)?;
-        start_by(Way::Uring(ring_depth(start.lanes).within(maxmemory, start.lanes)))
+        start_by(IoBackend::Uring(ring_depth(start.lanes).within(maxmemory, start.lanes)))
     };
     match start.io {
-        Io::Epoll => start_by(Way::Epoll),
+        Io::Epoll => start_by(IoBackend::Epoll),
         Io::Uring => by_uring(),
         Io::Auto => match by_uring() {
             Err(reason @ StartError::Ring(_)) => {
                 info!(
                     "serving by epoll, which costs a system call for each read and each send; {reason}"
                 );
-                Ok(Backend { uring_error: reason.to_string(), ..start_by(Way::Epoll)? })
+                Ok(Backend { uring_error: reason.to_string(), ..start_by(IoBackend::Epoll)? })
             }
             other => other,
         },
@@ -552,7 +554,7 @@ fn new_shared(
     start: &StartSettings,
     hash_seed: HashSeed,
     (plain, tls): (&Ports, &Ports),
-    way: Way,
+    io_backend: IoBackend,
 ) -> Shared {
     let hex = || -> String {
         (0..40).map(|_| char::from_digit(fastrand::u32(..16), 16).expect("below 16")).collect()
@@ -566,7 +568,7 @@ fn new_shared(
         plain.lane_ports(),
     );
     (shared.tls_port, shared.tls_lane_ports) = (tls.main_port(), tls.lane_ports());
-    shared.way = way.name();
+    shared.io_backend = io_backend.name();
     shared.origins = start
         .origins
         .iter()

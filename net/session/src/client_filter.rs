@@ -342,7 +342,7 @@ mod tests {
         sessions[1].library_name = b"redis-py".to_vec();
         sessions[1].library_version = b"7.0".to_vec();
         sessions[2].database = Database(4);
-        sessions[2].traces.used = false;
+        sessions[2].access_options.marks_used = false;
         sessions
     }
 
@@ -357,7 +357,9 @@ mod tests {
             if list { Filter::of_list(args, asking) } else { Filter::of_kill(args, asking) }
                 .and_then(|it| it.check_users(&Users::default()));
         let filter = filter.map_err(|error| error.to_string())?;
-        let flags = |session: &Session| if session.traces.used { "N" } else { "T" }.to_owned();
+        let flags = |session: &Session| {
+            if session.access_options.marks_used { "N" } else { "T" }.to_owned()
+        };
         let matches =
             |it: &&Session| filter.matches(it, Kind::Normal, || flags(it), Millis(40_000));
         Ok(sessions().iter().filter(matches).map(|it| it.id).collect())

@@ -37,14 +37,20 @@ pub fn frame_of(session: &Session, login: Option<(UserId, u64)>) -> Vec<u8> {
     (session.version == Version::Resp3).write(out);
     (session.reply_mode as u8).write(out);
     (session.requested_level as u8).write(out);
-    let Session { traces, no_evict, knows_single, read_only, .. } = *session;
-    for flag in [traces.used, traces.updated, no_evict, knows_single, read_only] {
+    let Session { access_options, no_evict, knows_single, read_only, .. } = *session;
+    for flag in [
+        access_options.marks_used,
+        access_options.records_write_time,
+        no_evict,
+        knows_single,
+        read_only,
+    ] {
         flag.write(out);
     }
     for text in [&session.name, &session.library_name, &session.library_version] {
         text.as_slice().write(out);
     }
-    if traces.imports {
+    if access_options.is_importing {
         out.push(IMPORTS);
     }
     if let Some((user, version)) = login {
@@ -103,14 +109,20 @@ pub fn restore(bytes: &[u8], session: &mut Session) -> Result<(), Malformed> {
     session.reply_mode = one_of(&REPLY_MODES, from)?;
     session.requested_level = one_of(&Level::ALL, from)?;
     session.level = session.requested_level;
-    let Session { traces, no_evict, knows_single, read_only, .. } = session;
-    for flag in [&mut traces.used, &mut traces.updated, no_evict, knows_single, read_only] {
+    let Session { access_options, no_evict, knows_single, read_only, .. } = session;
+    for flag in [
+        &mut access_options.marks_used,
+        &mut access_options.records_write_time,
+        no_evict,
+        knows_single,
+        read_only,
+    ] {
         *flag = Wire::read(from)?;
     }
     for text in [&mut session.name, &mut session.library_name, &mut session.library_version] {
         *text = <&[u8]>::read(from)?.to_vec();
     }
-    session.traces.imports = from.passes(IMPORTS);
+    session.access_options.is_importing = from.passes(IMPORTS);
     let (mut id, mut version) = (UserId::DEFAULT, None);
     if from.passes(LOGIN) {
         (id, version) = (read_user(from)?, Some(u64::read(from)?));

@@ -14,7 +14,7 @@ use ringlane_io::listeners::PortKind;
 use ringlane_memcached::Translator;
 use ringlane_resp::Version;
 use ringlane_settings::Advertise;
-use ringlane_store::Traces;
+use ringlane_store::AccessOptions;
 
 use crate::blocked_command::BlockedCommand;
 use crate::proxy::SpeaksFor;
@@ -136,7 +136,7 @@ pub struct Session {
     pub version: Version,
     pub reply_mode: ReplyMode,
     /// Reflects `CLIENT NO-TOUCH`, and whether writes record their time, as those over HTTP do.
-    pub traces: Traces,
+    pub access_options: AccessOptions,
     /// Shards that the client has written to, for WAIT. Only in a cluster.
     pub written: Written,
     /// The level that the client set with `CLIENT CONSISTENCY`.
@@ -202,7 +202,7 @@ impl Session {
             database: Database(0),
             version: Version::Resp2,
             reply_mode: ReplyMode::On,
-            traces: Traces::default(),
+            access_options: AccessOptions::default(),
             written: Written::default(),
             requested_level: Level::Async,
             level: Level::Async,

@@ -40,6 +40,6 @@ mod table;
 pub use client::{Push, Redirect, Tracking, encode_invalidation};
 pub use counts::TrackingCounts;
 pub use options::Options;
-pub use queue::{INVALIDATIONS_A_SLICE, Invalidation, Output};
+pub use queue::{INVALIDATIONS_PER_SLICE, Invalidation, Output};
 pub use state::{KeyWatch, Trackings};
-pub use table::{KEYS_A_SLICE, Tracker};
+pub use table::{KEYS_PER_SLICE, Tracker};

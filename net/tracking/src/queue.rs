@@ -13,7 +13,7 @@ use ringlane_message::relays::Relay;
 /// The most invalidations that one turn sends, or that wait in one queue. Any more are replaced by a single flush.
 pub(crate) const INVALIDATIONS_MAX: usize = 1 << 16;
 /// How many connections a slice writes to before the lane polls its sockets again. Each takes about 100 ns.
-pub const INVALIDATIONS_A_SLICE: usize = 1024;
+pub const INVALIDATIONS_PER_SLICE: usize = 1024;
 
 /// What a client must remove from its cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,7 +151,7 @@ impl Queue {
         }
         if self.entries.is_empty() {
             // A long queue takes megabytes.
-            self.entries.shrink_to(INVALIDATIONS_A_SLICE);
+            self.entries.shrink_to(INVALIDATIONS_PER_SLICE);
         }
         None
     }

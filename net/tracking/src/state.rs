@@ -20,7 +20,7 @@ use crate::outgoing::{Outgoing, Readers};
 use crate::peers::{OwnClients, PeerClients};
 use crate::prefixes::Prefixes;
 use crate::queue::Queue;
-use crate::table::{KEYS_A_SLICE, Table, Tracker};
+use crate::table::{KEYS_PER_SLICE, Table, Tracker};
 
 /// Selects the keys whose changes the lane reports to `Trackings::key_changed`.
 pub trait KeyWatch {
@@ -413,7 +413,7 @@ impl Trackings {
         if std::mem::take(&mut self.has_lost_prefixes) {
             watch.watch_all(false);
         }
-        let evicted = self.evict(KEYS_A_SLICE.into(), random, watch);
+        let evicted = self.evict(KEYS_PER_SLICE.into(), random, watch);
         if self.is_unused(counts) {
             self.table.clear();
         }

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 /// A key keeps up to this many readers in a list, and more in a set.
 const FEW_MAX: usize = 16;
 /// How many keys one slice searches for closed connections, or frees after `clear`. Each takes about 400 ns.
-pub const KEYS_A_SLICE: u32 = 256;
+pub const KEYS_PER_SLICE: u32 = 256;
 
 /// A connection that has read a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -171,7 +171,7 @@ impl Table {
         }
         let (gone, mut found) = (&self.gone, Vec::new());
         self.searched =
-            self.keys.scan(self.searched, KEYS_A_SLICE as usize, Entry::hash, |entry| {
+            self.keys.scan(self.searched, KEYS_PER_SLICE as usize, Entry::hash, |entry| {
                 if entry.trackers.has_any(gone) {
                     found.push(entry.key.clone());
                 }
@@ -202,7 +202,7 @@ impl Table {
     pub(crate) fn drain_slice(&mut self, mut unread: impl FnMut(&OwnedKey)) {
         let Some(deferred) = self.deferred_free.last_mut() else { return };
         let keys = &self.keys;
-        let mut units = KEYS_A_SLICE;
+        let mut units = KEYS_PER_SLICE;
         let is_emptied = deferred.free_some(&mut units, |entry| {
             let key = entry.key.as_key();
             if keys.find(key.hash.0, |entry| entry.is_of(&key)).is_none() {
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn closed_connections_are_removed_in_slices_and_memory_is_released() {
         let mut table = Table::default();
-        let count = 30 * KEYS_A_SLICE as usize;
+        let count = 30 * KEYS_PER_SLICE as usize;
         for number in 0..count {
             table.add(&key(&number.to_le_bytes()), tracker(1));
             if number % 100 == 0 {
@@ -283,7 +283,7 @@ mod tests {
         table.leave(LaneId(1), tracker(1).connection);
         table.leave(LaneId(0), tracker(1).connection);
         let unread = table.search_slice().len();
-        assert!((1..=KEYS_A_SLICE as usize).contains(&unread), "{unread} keys");
+        assert!((1..=KEYS_PER_SLICE as usize).contains(&unread), "{unread} keys");
         assert_eq!(table.keys(), count - unread);
         // Keys come and go meanwhile, and another client leaves.
         table.add(&key(b"new"), tracker(7));
@@ -322,7 +322,7 @@ mod tests {
         while table.has_slices() {
             let mut slice = 0;
             table.drain_slice(|_| slice += 1);
-            assert!(slice <= KEYS_A_SLICE, "{slice} keys at once");
+            assert!(slice <= KEYS_PER_SLICE, "{slice} keys at once");
             freed += slice as usize;
         }
         assert_eq!((freed, table.keys()), (count - 1, 1));

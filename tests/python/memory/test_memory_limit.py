@@ -32,7 +32,7 @@ FEW_LANES_MAX = 4
 # With more lanes, an idle node of `spread` also keeps up to these parts of the limit: docs/decisions/memory-limit.md.
 LINKS_PART, FRAGMENTATION_PART = 1 / 32, 1 / 16
 # Each lane of a full node in `spread` keeps the lanes of the other nodes informed of its room.
-SPREAD_LANES_A_CPU_MAX = 8
+SPREAD_LANES_PER_CPU_MAX = 8
 # A command gets OOM after waiting a second for evictions, which a machine with fewer cores than lanes may need.
 REFUSALS = {"OOM", "EXECABORT"}
 REFUSED_PART_MAX = 0.01
@@ -221,7 +221,7 @@ def test_every_scenario_keeps_the_limit(seed, tmp_path):
     scenario = Scenario.draw(seed)
     if scenario.layout == "spread":
         # Three nodes with more lanes would leave no CPU time for a save.
-        lanes = min(scenario.lanes, SPREAD_LANES_A_CPU_MAX * os.cpu_count())
+        lanes = min(scenario.lanes, SPREAD_LANES_PER_CPU_MAX * os.cpu_count())
         scenario = dataclasses.replace(scenario, lanes=lanes)
     play(scenario, tmp_path)
 

@@ -25,7 +25,7 @@ from support.server import BINARY, Server
 from support.subcommands import SAMPLE, fail, succeed
 
 SAMPLE_KEYS = {b"stayed:0": b"old", b"moved": b"new", b"added:1": b"new"}
-BACKUPS_A_CHANGE_MAX = 10
+BACKUPS_PER_CHANGE_MAX = 10
 LIBRARY = "#!lua name=lib\nredis.register_function('answer', function() return 42 end)"
 NUMBERED = {f"key:{number}".encode(): str(number).encode() for number in range(3000)}
 
@@ -401,7 +401,7 @@ def test_backups_are_complete_while_a_node_joins_and_another_leaves(target, tmp_
             cluster.start(joining := free_port())
             for command in (["status", f"--wait={PATIENCE_SECONDS}"], ["drain", f"127.0.0.1:{leaving}"]):
                 with started("cluster", *command, "-p", joining, "-a", PASSWORD) as change:
-                    for _ in range(BACKUPS_A_CHANGE_MAX):
+                    for _ in range(BACKUPS_PER_CHANGE_MAX):
                         writer.check_backup(leaving, tmp_path / "backup", target)
                         if change.poll() is not None:
                             break

@@ -198,7 +198,7 @@ TYPES = "string counter hash list numbers set sorted words geo sketch stream".sp
 # A brief expiry passes before the next comparison, and any other outlasts the test.
 BRIEF_MS = 10
 FAR_MS = 4_000_000_000_000
-WRITES_A_ROUND = 400
+WRITES_PER_ROUND = 400
 
 
 def parse(tokens, closing=None):
@@ -453,7 +453,7 @@ class Writer:
     def write_round(self):
         """Returns when the primary has run the writes, and their brief expiries have passed."""
         commands, blocking = [], []
-        for _ in range(WRITES_A_ROUND):
+        for _ in range(WRITES_PER_ROUND):
             command, chance = self.command(), self.rng.random()
             if command[0] in BLOCKING and len(blocking) < len(self.waiters):
                 blocking.append(command)

@@ -56,13 +56,13 @@ impl Wire<'_> for Record {
 
 /// The state that results from all records.
 #[derive(Debug, Default)]
-pub struct Held {
+pub struct StoredState {
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
     pub entries: VecDeque<LogEntry>,
 }
 
-impl Held {
+impl StoredState {
     /// The number of the first entry that is there, or would be.
     pub fn first(&self) -> u64 {
         self.purged.map_or(0, |id| id.index + 1)
@@ -139,7 +139,7 @@ mod tests {
         Record::Entries(indices.map(blank).collect())
     }
 
-    fn numbers(held: &Held) -> Vec<(u64, u64)> {
+    fn numbers(held: &StoredState) -> Vec<(u64, u64)> {
         held.entries.iter().map(|e| (e.log_id.leader_id.term, e.log_id.index)).collect()
     }
 
@@ -158,10 +158,10 @@ mod tests {
 
     #[test]
     fn a_replay_needs_a_log_that_continues_from_the_applied_entry() {
-        let last = |held: &Held, applied| {
+        let last = |held: &StoredState, applied| {
             held.replay(LogIndex(applied), &Topology::default()).map(|(last, _)| last.index)
         };
-        let mut held = Held::default();
+        let mut held = StoredState::default();
         assert_eq!(last(&held, 0), None);
         held.take(entries(1, 0..5)).unwrap();
         assert_eq!([0, 5, 6].map(|applied| last(&held, applied)), [Some(4), Some(4), None]);
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn records_make_the_same_log_however_they_are_written() {
-        let mut held = Held::default();
+        let mut held = StoredState::default();
         let vote = Vote::new(2, 7);
         let records = [
             Record::Vote(vote),
@@ -186,7 +186,7 @@ mod tests {
         }
         assert_eq!(numbers(&held), [(1, 2), (2, 3), (2, 4), (2, 5)]);
         assert_eq!((held.last(), held.vote), (Some(id(2, 5)), Some(vote)));
-        let mut again = Held::default();
+        let mut again = StoredState::default();
         held.records().into_iter().for_each(|record| again.take(record).unwrap());
         assert_eq!((numbers(&again), again.purged), (numbers(&held), held.purged));
         assert_eq!(held.take(entries(2, 8..9)), Err(Malformed::Meaningless), "a hole");

@@ -12,7 +12,7 @@ use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::lease::LogIndex;
 use ringlane_cluster_core::wire::{bytes_of, read_whole};
 
-use super::records::{Held, Record};
+use super::records::{Record, StoredState};
 use super::saved::SavedUpTo;
 use super::{ENTRIES_MAX, LogEntry, LogId, TypeConfig, Vote};
 use crate::disk::{Directory, DiskError, Kind, LogFile, Writer};
@@ -20,7 +20,7 @@ use crate::disk::{Directory, DiskError, Kind, LogFile, Writer};
 /// Raft's log storage. Its readers are clones that share the same state.
 #[derive(Clone, Debug)]
 pub struct Store {
-    held: Arc<Mutex<Held>>,
+    held: Arc<Mutex<StoredState>>,
     file: Arc<Mutex<LogFile>>,
     writer: Writer,
     table: SavedUpTo,
@@ -33,14 +33,14 @@ impl Store {
         writer: Writer,
         table: SavedUpTo,
     ) -> Result<Self, DiskError> {
-        let mut held = Held::default();
+        let mut held = StoredState::default();
         let mut file = LogFile::open(directory, name, |body| held.take(read_whole(body)?))?;
         if held.entries.is_empty()
             && held.purged.map(|id| id.index) > table.last().map(|id| id.index)
         {
             // Earlier versions could purge the log for a snapshot from the leader and stop before it saved that snapshot.
             // The snapshot was committed without this node, so the node may fall back to its own and receive it again.
-            held = Held { vote: held.vote, purged: table.last(), ..Held::default() };
+            held = StoredState { vote: held.vote, purged: table.last(), ..StoredState::default() };
             let bodies: Vec<Vec<u8>> = held.records().iter().map(bytes_of).collect();
             file.replace(&bodies).map_err(|error| DiskError::Io(directory.file(name), error))?;
         }
@@ -65,12 +65,12 @@ impl Store {
         held.vote.is_none() && held.last().is_none()
     }
 
-    /// Returns the last entry and the shard table that the whole log gives. See [`Held::replay`].
+    /// Returns the last entry and the shard table that the whole log gives. See [`StoredState::replay`].
     pub fn replay(&self, applied: LogIndex, table: &Topology) -> Option<(LogId, Topology)> {
         self.held().replay(applied, table)
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, StoredState> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -9,7 +9,7 @@ use super::recorder::Recorder;
 use crate::outgoing::{SLICE_BYTES, SyncJob};
 
 /// The most shards in one slice, which bounds its time if they are nearly empty.
-const SHARDS_A_SLICE_MAX: usize = 64;
+const SHARDS_PER_SLICE_MAX: usize = 64;
 
 pub(super) struct SliceReader {
     pub slice_bytes: usize,
@@ -82,7 +82,7 @@ impl ShardWalk {
         store: &mut Store,
     ) -> (Changes, SyncProgress) {
         let mut changes = Changes::default();
-        for _ in 0..SHARDS_A_SLICE_MAX {
+        for _ in 0..SHARDS_PER_SLICE_MAX {
             let Some(&shard) = self.shards.last() else { return (changes, SyncProgress::All) };
             if self.begun.is_none() && store.role(shard) == Role::Absent {
                 self.shards.pop();

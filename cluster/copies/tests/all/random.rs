@@ -6,7 +6,7 @@ use ringlane_base::{HashSeed, SLOT_COUNT, Slot};
 use ringlane_cluster_core::{Member, Step};
 use ringlane_command::HandlerLimits;
 use ringlane_store::{
-    ColdOptions, Detail, FetchFor, Limits, Listener, Options, Policy, Spill, Store, Traces,
+    AccessOptions, ColdOptions, Detail, FetchFor, Limits, Listener, Options, Policy, Spill, Store,
 };
 
 use crate::support::Lane;
@@ -107,13 +107,16 @@ impl Run {
             line(&mut self.random, &names)
         };
         // Some clients have it kept when they write.
-        let traces = Traces { updated: self.random.u8(..6) == 0, ..Traces::default() };
+        let access_options = AccessOptions {
+            records_write_time: self.random.u8(..6) == 0,
+            ..AccessOptions::default()
+        };
         if let Some(checked_out) = self
             .checked_out
             .as_mut()
             .filter(|checked_out| checked_out.at == at && checked_out.tag == tag)
         {
-            checked_out.elsewhere.store.set_traces(traces);
+            checked_out.elsewhere.store.set_access_options(access_options);
             checked_out.elsewhere.say(&line);
             return;
         }
@@ -122,7 +125,7 @@ impl Run {
             if self.random.u16(..300) == 0 && self.checked_out.is_none() {
                 node.lane.say("FLUSHALL");
             }
-            node.lane.store.set_traces(traces);
+            node.lane.store.set_access_options(access_options);
             node.say(&names, &line);
             if self.random.bool() {
                 node.lane.store.end_group();

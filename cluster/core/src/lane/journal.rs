@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringlane_base::{Millis, ShardSet};
 
-use super::{Lane, LaneOutputs, SHARDS_A_TURN_MAX};
+use super::{Lane, LaneOutputs, SHARDS_PER_TURN_MAX};
 use crate::durable::{
     Changes, Checkpoint, Durability, FoundReplicas, Holding, Inventory, ReplicaState, StateChange,
 };
@@ -201,7 +201,7 @@ impl<P: Payload> Lane<P> {
         if !self.may_append || self.journal.reported_at.is_some_and(is_recent) {
             return;
         }
-        for shard in self.journal.found.overdue(now).take(SHARDS_A_TURN_MAX).collect::<Vec<_>>() {
+        for shard in self.journal.found.overdue(now).take(SHARDS_PER_TURN_MAX).collect::<Vec<_>>() {
             self.give_up_found(shard, out);
         }
         self.journal.reported_at = Some(now);

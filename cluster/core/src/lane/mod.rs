@@ -38,7 +38,7 @@ pub const CALM_TURN_MS_MAX: u64 = 500;
 
 /// The maximum number of replicas handled in one turn, at a few microseconds each. A new node or a change of primaries
 /// can affect all of them at once.
-const SHARDS_A_TURN_MAX: usize = 64;
+const SHARDS_PER_TURN_MAX: usize = 64;
 
 /// The backlog may always use the limit of the replication logs divided by this, and whatever else they leave.
 const BACKLOG_DIVISOR: usize = 4;
@@ -632,7 +632,7 @@ impl<P: Payload> Lane<P> {
         let mut full: Vec<Member> = links.iter().filter_map(is_full).collect();
         let mut left = std::mem::take(&mut self.touched);
         for (at, shard) in left.iter_from(self.next).enumerate() {
-            if at == SHARDS_A_TURN_MAX {
+            if at == SHARDS_PER_TURN_MAX {
                 self.next = shard;
                 break;
             }
@@ -726,7 +726,7 @@ impl<P: Payload> Lane<P> {
                 (bytes > 0 && !needed.has(*shard), bytes)
             });
             let Some(shard) = largest else { return };
-            if is_patient && (needed.has(shard) || needed.len() >= SHARDS_A_TURN_MAX) {
+            if is_patient && (needed.has(shard) || needed.len() >= SHARDS_PER_TURN_MAX) {
                 self.trim_all_acknowledged();
                 if self.log_bytes() > limit {
                     self.patience.begin_wait(now);

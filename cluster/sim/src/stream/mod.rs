@@ -24,7 +24,7 @@ const NODES: usize = 3;
 const MOVES_MAX: usize = 200_000;
 
 /// The writes in one stage of a run.
-const WRITES_A_STAGE: usize = 60;
+const WRITES_PER_STAGE: usize = 60;
 
 /// Runs a seed, without one of the rules if one is named. Returns the number of writes.
 pub fn run(seed: u64, without: Option<Rule>) -> Result<usize, String> {
@@ -73,7 +73,7 @@ impl World {
         self.change(Step::Prefer(self.nodes[1].member));
         self.run_until("the handover", |it| it.serving == 1)?;
 
-        let dies_after = self.clients.count() + self.rng.usize(..WRITES_A_STAGE);
+        let dies_after = self.clients.count() + self.rng.usize(..WRITES_PER_STAGE);
         self.run_until("the last writes", |it| {
             it.clients.count() >= dies_after && is_replicated(it)
         })?;
@@ -115,7 +115,7 @@ impl World {
     }
 
     fn run_until(&mut self, what: &str, is_done: impl Fn(&mut Self) -> bool) -> Result<(), String> {
-        self.writes_max = self.clients.count() + WRITES_A_STAGE;
+        self.writes_max = self.clients.count() + WRITES_PER_STAGE;
         for _ in 0..MOVES_MAX {
             let is_open = |at: &usize| {
                 Some(*at) != self.dead && self.nodes[*at].lanes.iter().any(|it| it.stream.is_open())

@@ -27,7 +27,7 @@ impl Caching {
             self.counts[class].hits += 1;
             self.counts[class].stale_hits += u64::from(is_stale);
         }
-        entries.context().traces.used && slid_expiry(entries, entry).is_some()
+        entries.context().access_options.marks_used && slid_expiry(entries, entry).is_some()
     }
 
     #[inline]

@@ -141,7 +141,9 @@ pub fn set_expiry_with_extras(
 #[inline]
 pub fn keeps_trailer(entries: &Entries, key: &Key<'_>, found: Found) -> bool {
     let entry = entries.entry(found);
-    if entries.keeps_updated() || entries.context().traces.updated || entries.context().is_replaying
+    if entries.keeps_updated()
+        || entries.context().access_options.records_write_time
+        || entries.context().is_replaying
     {
         return false;
     }
@@ -175,7 +177,7 @@ pub fn class_that_keeps_layout(
         ..Attributes::default()
     };
     let is_special = entries.keeps_updated()
-        | entries.context().traces.updated
+        | entries.context().access_options.records_write_time
         | entries.context().is_replaying
         | entries.is_scratch()
         | entries.context().is_quiet;
@@ -219,7 +221,7 @@ fn renew_version(
         || has_versions
         || is_versioned
         || entries.keeps_updated()
-        || entries.context().traces.updated
+        || entries.context().access_options.records_write_time
     {
         entries.renew_stamp(key, trailer, class, is_wanted);
     }

@@ -38,9 +38,9 @@ const VERSION_MAX: u16 = 14;
 /// The form of Valkey 9.
 const VERSION_VALKEY: u16 = 80;
 /// Bytes of a payload that take as long to restore as one element of a collection to answer.
-const BYTES_AN_ELEMENT: usize = 8;
+const BYTES_PER_ELEMENT: usize = 8;
 /// A checksum of a byte takes as long as copying so many.
-const VISITS_A_BYTE: usize = 4;
+const VISITS_PER_BYTE: usize = 4;
 /// Version and checksum.
 const FOOTER_BYTES: usize = 10;
 
@@ -59,7 +59,7 @@ pub fn dump(context: &mut Context<'_>) -> Result<(), CommandError> {
             (large.len(), large.bytes())
         }
         Value::Collection(_) | Value::Text(_) | Value::Integer(_) => (1, 0),
-        Value::Blob(blob) => (1, blob.len() * VISITS_A_BYTE),
+        Value::Blob(blob) => (1, blob.len() * VISITS_PER_BYTE),
     };
     context.limits.claim_of(elements, (elements, bytes))?;
     let mut payload = Vec::new();
@@ -191,9 +191,9 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     let payload = &context.args[3];
     match payload.first() {
         Some(&rdb_type::TEXT) | None => {
-            context.limits.claim_bytes(payload.len() * VISITS_A_BYTE)?;
+            context.limits.claim_bytes(payload.len() * VISITS_PER_BYTE)?;
         }
-        Some(_) => context.limits.claim(payload.len() / BYTES_AN_ELEMENT)?,
+        Some(_) => context.limits.claim(payload.len() / BYTES_PER_ELEMENT)?,
     }
     let (body, version) = checked(&context.args[3])?;
     let restored = read::value(body, version).ok_or_else(|| unreadable(body, version))?;

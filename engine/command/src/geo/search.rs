@@ -17,7 +17,7 @@ const NAME_BYTES_MAX: usize = 32;
 /// The cost of computing a member's distance, in units of returning one element.
 const VISITS: usize = 2;
 /// Corners of a polygon that take as long to look at as one member to answer.
-const CORNERS_A_VISIT: usize = 8;
+const CORNERS_PER_VISIT: usize = 8;
 const CORNERS_MIN: usize = 3;
 
 /// How a command of the family is called.
@@ -351,7 +351,7 @@ impl Request {
         let members: usize = area.cells().map(|cell| length(cell.scores())).sum();
         let visits = match area.shape {
             Shape::Circle { .. } | Shape::Box { .. } => VISITS,
-            Shape::Polygon { corners } => VISITS + corners.len() / CORNERS_A_VISIT,
+            Shape::Polygon { corners } => VISITS + corners.len() / CORNERS_PER_VISIT,
         };
         members.saturating_mul(visits)
     }

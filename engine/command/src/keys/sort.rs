@@ -17,7 +17,7 @@ use ringlane_store::{
 };
 
 use crate::cold::TOO_MUCH_COLD_DATA;
-use crate::compressed::UNITS_AN_ELEMENT;
+use crate::compressed::UNITS_PER_ELEMENT;
 use crate::lookups::{Elements, FormedKeys, Lookups, Pattern, Stage, look_up, pattern_slot};
 use crate::parse::{self, is};
 use crate::{CommandError, Context, Rules};
@@ -246,7 +246,7 @@ fn await_found(
         }
         if context.store.has_had_dictionaries() {
             units += context.store.decompression_units(&key);
-            context.limits.claim(units / UNITS_AN_ELEMENT)?;
+            context.limits.claim(units / UNITS_PER_ELEMENT)?;
         }
         let found = look_up(context.store, &key, field.map(|field| &field[..]));
         bytes += found.as_ref().map_or(0, Bytes::len);

@@ -16,7 +16,7 @@ use crate::{CommandError, Context, Reply, Rules};
 const ELEMENT_OVERHEAD: usize = 10;
 
 /// Elements that are compared in the time that one takes to be answered.
-pub(crate) const LOOKS_AN_ELEMENT: usize = 8;
+pub(crate) const LOOKS_PER_ELEMENT: usize = 8;
 
 /// By how many bytes a list may grow that takes these elements.
 pub(crate) fn growth(elements: &[&[u8]]) -> usize {
@@ -314,7 +314,7 @@ pub fn linsert(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Ok(());
     };
     // To look at an element takes little of the time of answering one.
-    context.limits.claim_of(list.len() / LOOKS_AN_ELEMENT, (list.len(), list.bytes()))?;
+    context.limits.claim_of(list.len() / LOOKS_PER_ELEMENT, (list.len(), list.bytes()))?;
     let pivot = Item::of(pivot);
     let Some(index) = list.iter().position(|item| item == pivot) else {
         context.reply.integer(-1);

@@ -10,7 +10,7 @@ use ringlane_store::{CollectionType, Key, TypeName, Value};
 use crate::list::positive;
 use crate::parse::{self, is};
 use crate::sorted::score::float;
-use crate::sorted::{Scored, VISITS_A_MEMBER, store_members, write_members};
+use crate::sorted::{Scored, VISITS_PER_MEMBER, store_members, write_members};
 use crate::{CommandError, Context, HandlerLimits, Rules};
 
 /// What is made of the sets.
@@ -224,7 +224,7 @@ impl Request {
             }
             Operation::Difference => for_each_input(&self.inputs[0]),
         };
-        limits.claim(visits.saturating_mul(VISITS_A_MEMBER))?;
+        limits.claim(visits.saturating_mul(VISITS_PER_MEMBER))?;
         limits.claim_bytes(bytes)
     }
 

@@ -25,7 +25,7 @@ use crate::{Args, CommandError, Context, HandlerLimits, Reply};
 const MEMBER_OVERHEAD: usize = 32;
 
 /// What putting a member into a sorted set, or taking it out, takes: as long as answering so many.
-pub(crate) const VISITS_A_MEMBER: usize = 4;
+pub(crate) const VISITS_PER_MEMBER: usize = 4;
 
 /// A member and its score, apart from the set.
 pub(crate) type Scored = (Vec<u8>, f64);

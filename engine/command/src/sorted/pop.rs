@@ -9,7 +9,7 @@ use crate::hash::notify_gone;
 use crate::list::positive;
 use crate::parse::is;
 use crate::several::{Mpop, first_of, timeout, wait};
-use crate::sorted::{Scored, VISITS_A_MEMBER, claim_members};
+use crate::sorted::{Scored, VISITS_PER_MEMBER, claim_members};
 use crate::{CommandError, Context, Reply};
 
 /// Takes up to `count` members from one end, and says so.
@@ -24,7 +24,7 @@ fn take(
             End::Front => set.range(0, count),
             End::Back => set.range_rev(set.len().saturating_sub(1), count),
         };
-        let visits = members.len().saturating_mul(VISITS_A_MEMBER);
+        let visits = members.len().saturating_mul(VISITS_PER_MEMBER);
         claim_members(context.limits, visits, set, members)?;
     }
     let taken: Vec<Scored> = context.store.edit::<SortedSet, _>(key, 0, |set| {

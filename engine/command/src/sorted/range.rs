@@ -9,7 +9,7 @@ use ringlane_store::types::{SortedIter, SortedSet, SortedView};
 use crate::hash::notify_gone;
 use crate::parse::{self, is};
 use crate::sorted::score::Span;
-use crate::sorted::{VISITS_A_MEMBER, claim_members, store_members, write_members};
+use crate::sorted::{VISITS_PER_MEMBER, claim_members, store_members, write_members};
 use crate::{Args, CommandError, Context, Rules};
 
 /// By what a range is meant.
@@ -189,7 +189,7 @@ pub fn zrangestore(context: &mut Context<'_>) -> Result<(), CommandError> {
         None => Vec::new(),
         Some(set) => {
             let members = request.select(set);
-            let visits = members.len().saturating_mul(VISITS_A_MEMBER);
+            let visits = members.len().saturating_mul(VISITS_PER_MEMBER);
             claim_members(context.limits, visits, set, members.clone())?;
             members.map(|(member, score)| (member.to_vec(), score)).collect()
         }
@@ -226,7 +226,7 @@ fn remove(
     let key = context.key(1);
     if let Some(set) = context.store.glance::<SortedSet>(&key)? {
         let doomed = ranks(set);
-        let visits = doomed.len().saturating_mul(VISITS_A_MEMBER);
+        let visits = doomed.len().saturating_mul(VISITS_PER_MEMBER);
         claim_members(context.limits, visits, set, set.range(doomed.start, doomed.len()))?;
     }
     let removed = context.store.edit::<SortedSet, _>(&key, 0, |set| {

@@ -13,9 +13,9 @@ use crate::{Args, CommandError, Context, Reply};
 const ATTEMPTS_PER_ENTRY: u64 = 10;
 
 /// What taking over and answering an entry takes: as long as answering so many elements.
-const VISITS_A_CLAIM: usize = 4;
+const VISITS_PER_CLAIM: usize = 4;
 /// Pending entries that are looked at in the time that one element takes to be answered.
-const LOOKS_A_VISIT: usize = 4;
+const LOOKS_PER_VISIT: usize = 4;
 
 /// The options of XCLAIM.
 #[derive(Clone, Copy, Default)]
@@ -273,9 +273,9 @@ pub fn xautoclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Err(no_key_or_group(&key, claimant.group));
     };
     let most = usize::try_from(count).unwrap_or(usize::MAX);
-    let answered = group.pending_len().min(most).saturating_mul(VISITS_A_CLAIM);
+    let answered = group.pending_len().min(most).saturating_mul(VISITS_PER_CLAIM);
     let looks = group.pending_len().min(most.saturating_mul(ATTEMPTS_PER_ENTRY as usize));
-    limits.claim(answered.saturating_add(looks / LOOKS_A_VISIT))?;
+    limits.claim(answered.saturating_add(looks / LOOKS_PER_VISIT))?;
     if !just_id {
         let pending = group.pending_range(start, StreamId::MAX).take(looks);
         let idle = |given: &Pending| now.since(given.delivered_at) >= claimant.idle_ms;

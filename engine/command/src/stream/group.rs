@@ -157,7 +157,7 @@ pub fn destroy(context: &mut Context<'_>) -> Result<(), CommandError> {
     let pending = existing(context, &key)?.group(group).map(Group::pending_len);
     let known = pending.is_some();
     if let Some(pending) = pending {
-        context.limits.claim(pending / LOOKS_A_VISIT)?;
+        context.limits.claim(pending / LOOKS_PER_VISIT)?;
         context.store.edit::<Stream, _>(&key, 0, |stream| stream.remove_group(group))?;
         context.notify(NoticeClasses::STREAM, "xgroup-destroy", &key);
     }
@@ -187,7 +187,7 @@ pub fn delete_consumer(context: &mut Context<'_>) -> Result<(), CommandError> {
     let known = existing_group(context, &key, group)?.consumer(consumer).map(Consumer::pending_len);
     let mut pending = 0;
     if let Some(doomed) = known {
-        context.limits.claim(doomed / LOOKS_A_VISIT)?;
+        context.limits.claim(doomed / LOOKS_PER_VISIT)?;
         pending = context
             .store
             .edit::<Stream, _>(&key, 0, |stream| stream.remove_consumer(group, consumer))?
@@ -246,7 +246,7 @@ pub fn xpending(context: &mut Context<'_>) -> Result<(), CommandError> {
 }
 
 /// Pending entries that are looked at, or forgotten, in the time that one element takes to be answered.
-const LOOKS_A_VISIT: usize = 4;
+const LOOKS_PER_VISIT: usize = 4;
 
 /// Which of the pending entries XPENDING shows.
 struct Filter<'a> {
@@ -289,7 +289,7 @@ impl<'a> Filter<'a> {
             Some(name) => group.consumer(name).map_or(0, Consumer::pending_len),
         };
         let answered = all.min(self.count);
-        if self.idle_ms == 0 { answered } else { answered + all / LOOKS_A_VISIT }
+        if self.idle_ms == 0 { answered } else { answered + all / LOOKS_PER_VISIT }
     }
 
     /// Id, consumer, milliseconds since it was given out, how often it was.

@@ -5,7 +5,7 @@ use ringlane_store::types::{Consumer, Group, Stream, StreamId, StreamView};
 
 use crate::parse::{self, is};
 use crate::stream::group::{bad_subcommand, no_group};
-use crate::stream::{VISITS_AN_ENTRY, claim_bytes_of, write_entries, write_entry, write_id};
+use crate::stream::{VISITS_PER_ENTRY, claim_bytes_of, write_entries, write_entry, write_id};
 use crate::{CommandError, Context, Reply};
 
 /// Entries that FULL shows of the stream and of each list of what is pending, unless COUNT says
@@ -51,7 +51,7 @@ pub fn stream(context: &mut Context<'_>) -> Result<(), CommandError> {
         // Each pending entry is told twice: of its group and of its consumer.
         let pending = stream.groups().map(|(_, group)| 2 * group.pending_len().min(count));
         let visits =
-            pending.sum::<usize>() + stream.len().min(count).saturating_mul(VISITS_AN_ENTRY);
+            pending.sum::<usize>() + stream.len().min(count).saturating_mul(VISITS_PER_ENTRY);
         context.limits.claim_of(visits, (stream.len(), stream.bytes()))?;
     } else {
         let ends = [stream.first(), stream.last()];

@@ -29,7 +29,7 @@ const ENTRY_OVERHEAD: usize = 32;
 const FIELD_OVERHEAD: usize = 5;
 
 /// What answering an entry takes: as long as so many elements of another collection.
-pub(crate) const VISITS_AN_ENTRY: usize = 2;
+pub(crate) const VISITS_PER_ENTRY: usize = 2;
 
 /// A number of up to 64 bits; as in Redis, blanks, a plus and zeros may lead it.
 fn number(text: &[u8]) -> Option<u64> {
@@ -256,7 +256,7 @@ pub(crate) fn claim_entries<'a>(
     stream: StreamView<'_>,
     (entries, count): (impl Iterator<Item = StreamEntry<'a>> + Clone, usize),
 ) -> Result<(), CommandError> {
-    let claim = |found: usize| limits.claim(found.saturating_mul(VISITS_AN_ENTRY));
+    let claim = |found: usize| limits.claim(found.saturating_mul(VISITS_PER_ENTRY));
     if claim(stream.len().min(count)).is_err() {
         let most = limits.elements_at_once_max.saturating_add(1);
         claim(entries.clone().take(count.min(most)).count())?;

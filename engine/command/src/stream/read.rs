@@ -6,7 +6,7 @@ use ringlane_store::{Key, NoticeClasses};
 
 use crate::parse::{self, is};
 use crate::stream::{
-    VISITS_AN_ENTRY, claim_bytes_of, claim_entries, id, write_entries, write_entry,
+    VISITS_PER_ENTRY, claim_bytes_of, claim_entries, id, write_entries, write_entry,
     write_entry_parts, write_id,
 };
 use crate::{Args, CommandError, Context, HandlerLimits, Reply, Wait, Waiting};
@@ -353,7 +353,7 @@ fn claim_reading(
         From::New => {
             if options.claim.is_some() {
                 let pending = known.pending_len().min(limit(options.count));
-                limits.claim(pending.saturating_mul(VISITS_AN_ENTRY))?;
+                limits.claim(pending.saturating_mul(VISITS_PER_ENTRY))?;
                 let pending = known.pending_by_age().take(limit(options.count));
                 let entries = pending.filter_map(|(id, _)| stream.get(id));
                 claim_bytes_of(limits, stream, entries)?;
@@ -364,7 +364,7 @@ fn claim_reading(
         }
         From::After(after) => {
             let pending = known.consumer(consumer).map_or(0, Consumer::pending_len);
-            let visits = pending.min(limit(options.count)).saturating_mul(VISITS_AN_ENTRY);
+            let visits = pending.min(limit(options.count)).saturating_mul(VISITS_PER_ENTRY);
             limits.claim(visits)?;
             let start = after.next().unwrap_or(StreamId::MAX);
             let pending = known.pending_of_consumer(consumer, start, StreamId::MAX);

@@ -141,7 +141,7 @@ impl Options {
 }
 
 /// Entries that go with their block in the time that one element takes to be answered.
-const ENTRIES_A_VISIT: usize = 8;
+const ENTRIES_PER_VISIT: usize = 8;
 
 /// Asks for the time to trim; looks at no more entries than there is time for.
 pub(crate) fn claim(
@@ -150,7 +150,7 @@ pub(crate) fn claim(
     trim: Trim,
     references: References,
 ) -> Result<(), CommandError> {
-    let entries_a_visit = if references == References::Keep { ENTRIES_A_VISIT } else { 1 };
+    let entries_a_visit = if references == References::Keep { ENTRIES_PER_VISIT } else { 1 };
     let most = limits.elements_at_once_max.saturating_add(1).saturating_mul(entries_a_visit);
     let doomed = match trim.to {
         TrimTo::Length(length) => stream.len().saturating_sub(length as usize),
@@ -169,7 +169,7 @@ pub(crate) fn claim(
     } else {
         0
     };
-    limits.claim(doomed / entries_a_visit + passed / ENTRIES_A_VISIT)
+    limits.claim(doomed / entries_a_visit + passed / ENTRIES_PER_VISIT)
 }
 
 /// Trims; how many entries went.

@@ -13,7 +13,7 @@ use crate::{Args, CommandError, Context};
 /// of CPU time, and 32 MiB for the rows. Redis refuses what needs more than the memory that it may have.
 const BYTES_MAX: usize = 1 << 14;
 /// Steps in the time that it takes to go through one element.
-const STEPS_AN_ELEMENT: usize = 64;
+const STEPS_PER_ELEMENT: usize = 64;
 
 const TOO_LONG: CommandError = CommandError::Fixed("ERR String too long for LCS");
 
@@ -59,7 +59,7 @@ pub fn lcs(context: &mut Context<'_>) -> Result<(), CommandError> {
     let b = text_of(context, 2)?;
     let options = LcsOptions::parse(context.args)?;
     let (Some(a), Some(b)) = (a, b) else { return Err(TOO_LONG) };
-    context.limits.claim(a.len() * b.len().div_ceil(WORD_BITS) / STEPS_AN_ELEMENT)?;
+    context.limits.claim(a.len() * b.len().div_ceil(WORD_BITS) / STEPS_PER_ELEMENT)?;
     let matrix = Matrix::compute(&a, &b, !options.length_only);
     if options.length_only {
         context.reply.integer(matrix.length as i64);

@@ -3,7 +3,7 @@
 
 use ringlane_base::{Database, HashSeed, Now, SLOT_COUNT};
 use ringlane_store::{
-    Budget, Detail, Limits, Listener, Options, PackLimits, Policy, Stats, Store, Traces,
+    AccessOptions, Budget, Detail, Limits, Listener, Options, PackLimits, Policy, Stats, Store,
 };
 
 use crate::support::contents::contents;
@@ -66,7 +66,10 @@ fn replay(seed: u64, limits: Limits) -> Stats {
     };
     for step in 0..3_000 {
         let command = random_line(&mut random, &KEYS);
-        lane.store.set_traces(Traces { updated: random.u8(..6) == 0, ..Traces::default() });
+        lane.store.set_access_options(AccessOptions {
+            records_write_time: random.u8(..6) == 0,
+            ..AccessOptions::default()
+        });
         if random.u8(..4) == 0 {
             lane.wait(random.u64(..1_500));
             copy.begin_turn(lane.store.now());

@@ -37,7 +37,7 @@ impl Plain {
     }
 }
 
-struct Held {
+struct ModelEntry {
     plain: Plain,
     expiry: Option<Due>,
 }
@@ -45,7 +45,7 @@ struct Held {
 struct Run {
     lane: Lane,
     rng: fastrand::Rng,
-    model: HashMap<&'static str, Held>,
+    model: HashMap<&'static str, ModelEntry>,
     case: String,
     evicted: usize,
     large: usize,
@@ -55,7 +55,7 @@ struct Run {
 /// that the type is wrong.
 macro_rules! of_type {
     ($run:ident, $key:ident, $line:ident, $kind:ident) => {{
-        let made = Held { plain: Plain::$kind(Default::default()), expiry: None };
+        let made = ModelEntry { plain: Plain::$kind(Default::default()), expiry: None };
         match &mut $run.model.entry($key).or_insert(made).plain {
             Plain::$kind(value) => value,
             _ => {

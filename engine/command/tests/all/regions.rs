@@ -195,7 +195,7 @@ fn is_among(spec: &CommandSpec, names: &str) -> bool {
 type Name = (Database, Vec<u8>);
 
 #[derive(PartialEq)]
-struct Held {
+struct KeyState {
     value: Vec<u8>,
     expiry: Option<Due>,
     tags: Vec<u8>,
@@ -205,8 +205,8 @@ struct Held {
 
 /// What a command has done to one of its keys.
 struct Outcome {
-    old: Option<Held>,
-    new: Option<Held>,
+    old: Option<KeyState>,
+    new: Option<KeyState>,
     /// Whether the command has succeeded, and the key is more than a source.
     is_written: bool,
     is_sent: bool,
@@ -380,13 +380,19 @@ impl Region {
         refusal
     }
 
-    fn held(&mut self, (database, name): &Name) -> Option<Held> {
+    fn held(&mut self, (database, name): &Name) -> Option<KeyState> {
         let store = &mut self.lane.store;
         let (value, expiry, metadata) = contents(store, *database, name)?;
         let tags = metadata.map(|it| it.tags).unwrap_or_default();
         let key = store.key(*database, name);
         let is_integer = store.peek(&key)?.integer().is_some();
-        Some(Held { value, expiry, tags, is_shared: store.holds_shared_value(&key), is_integer })
+        Some(KeyState {
+            value,
+            expiry,
+            tags,
+            is_shared: store.holds_shared_value(&key),
+            is_integer,
+        })
     }
 
     fn skip_unsent(&mut self) {

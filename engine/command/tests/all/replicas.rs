@@ -8,8 +8,8 @@ use ringlane_base::{Database, HashSeed, Millis, Now, SLOT_COUNT, Shard, Slot};
 use ringlane_command::HandlerLimits;
 use ringlane_store::types::Hash;
 use ringlane_store::{
-    Budget, Detail, Limits, Listener, Misfit, Options, PackLimits, Policy, Role, Stats, Store,
-    SyncId, SyncProgress, Traces,
+    AccessOptions, Budget, Detail, Limits, Listener, Misfit, Options, PackLimits, Policy, Role,
+    Stats, Store, SyncId, SyncProgress,
 };
 
 use crate::support::contents::{contents, contents_ahead};
@@ -54,8 +54,8 @@ fn store(seed: u64) -> Store {
 }
 
 /// Some clients have it kept when they write.
-fn some_dated(random: &mut fastrand::Rng) -> Traces {
-    Traces { updated: random.u8(..6) == 0, ..Traces::default() }
+fn some_dated(random: &mut fastrand::Rng) -> AccessOptions {
+    AccessOptions { records_write_time: random.u8(..6) == 0, ..AccessOptions::default() }
 }
 
 fn lane(store: Store) -> Lane {
@@ -235,7 +235,7 @@ impl World {
         let mut said = String::new();
         for _ in 0..random.usize(..12) {
             let command = (self.load.line)(random, &names);
-            elsewhere.store.set_traces(some_dated(random));
+            elsewhere.store.set_access_options(some_dated(random));
             elsewhere.say(&command);
             said.extend(command.chars().take(200).chain([';']));
             self.step(random);
@@ -267,7 +267,7 @@ impl World {
         if random.u8(..8) == 0 {
             self.first.store.work(Budget { units: random.u32(1..100) });
         }
-        self.first.store.set_traces(some_dated(random));
+        self.first.store.set_access_options(some_dated(random));
         let flushes = self.checked_out.is_none() && random.u16(..500) == 0;
         let command =
             if flushes { "FLUSHALL".into() } else { (self.load.line)(random, &self.free()) };

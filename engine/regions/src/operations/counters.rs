@@ -281,7 +281,7 @@ fn write_total(
     trailer.attributes.incarnation = None;
     let class = store.entries_mut().classify(key, &mut trailer);
     store.entries_mut().renew_stamp(key, &mut trailer, class, false);
-    let written = store.write_entry(
+    let written = store.encode_and_store(
         key,
         found,
         Payload::Integer(total),

@@ -1,7 +1,7 @@
 //! Implements cjson, which encodes and decodes JSON with the options and error messages of the Lua library of that
 //! name: <https://www.kyne.com.au/~mark/software/lua-cjson-manual.html>.
 
-use super::{Fault, Look, STEPS_A_LOOK, Scratch, TOO_MANY_ITEMS};
+use super::{Fault, Look, STEPS_PER_LOOK, Scratch, TOO_MANY_ITEMS};
 use crate::number;
 use crate::tape::{Item, Tape};
 
@@ -93,8 +93,8 @@ impl Encoder<'_> {
     /// Writes the value at `at` and returns what comes after it; None: a number that JSON has not,
     /// or the script is overdue.
     fn value(&mut self, at: usize) -> Option<usize> {
-        if at % STEPS_A_LOOK == STEPS_A_LOOK - 1 {
-            self.pace(STEPS_A_LOOK)?;
+        if at % STEPS_PER_LOOK == STEPS_PER_LOOK - 1 {
+            self.pace(STEPS_PER_LOOK)?;
         }
         match self.tape.items[at] {
             Item::Bool(true) => self.out.extend_from_slice(b"true"),
@@ -121,7 +121,7 @@ impl Encoder<'_> {
         self.out.push(b'"');
         for piece in text.chunks(PIECE_BYTES) {
             if text.len() > PIECE_BYTES {
-                self.pace(piece.len() / BYTES_A_STEP)?;
+                self.pace(piece.len() / BYTES_PER_STEP)?;
             }
             write_escaped(self.out, piece);
         }
@@ -189,7 +189,7 @@ impl Encoder<'_> {
 
 /// Bytes of a string that are written between two looks, and those of one step.
 const PIECE_BYTES: usize = 64 << 10;
-const BYTES_A_STEP: usize = 8;
+const BYTES_PER_STEP: usize = 8;
 
 /// The inside of a string. Bytes beyond ASCII are taken as they are.
 fn write_escaped(out: &mut Vec<u8>, text: &[u8]) {
@@ -399,8 +399,8 @@ impl Decoder<'_> {
 
     fn next(&mut self) -> Token {
         self.steps += 1;
-        if self.steps.is_multiple_of(STEPS_A_LOOK) {
-            self.stopped |= (self.look)(STEPS_A_LOOK);
+        if self.steps.is_multiple_of(STEPS_PER_LOOK) {
+            self.stopped |= (self.look)(STEPS_PER_LOOK);
         }
         if self.stopped {
             return Token::Invalid("nothing, for the script is overdue");

@@ -58,7 +58,7 @@ pub enum Fault {
 pub type Look<'a> = &'a mut dyn FnMut(usize) -> bool;
 
 /// Steps between two looks.
-pub const STEPS_A_LOOK: usize = 1024;
+pub const STEPS_PER_LOOK: usize = 1024;
 
 /// One library function.
 pub type Function = fn(&mut Scratch, Look<'_>) -> Result<(), Fault>;

@@ -1,7 +1,7 @@
 //! Implements cmsgpack, which encodes and decodes `MessagePack` like the Lua library of that name:
 //! <https://github.com/msgpack/msgpack/blob/master/spec.md>.
 
-use super::{Fault, Look, STEPS_A_LOOK, Scratch, TOO_MANY_ITEMS};
+use super::{Fault, Look, STEPS_PER_LOOK, Scratch, TOO_MANY_ITEMS};
 use crate::number;
 use crate::tape::{Item, Tape};
 
@@ -12,7 +12,7 @@ pub fn pack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
     }
     let start = scratch.output.bytes.len();
     for (index, item) in scratch.input.items.iter().enumerate() {
-        if index % STEPS_A_LOOK == STEPS_A_LOOK - 1 && look(STEPS_A_LOOK) {
+        if index % STEPS_PER_LOOK == STEPS_PER_LOOK - 1 && look(STEPS_PER_LOOK) {
             return Err(Fault::Stopped);
         }
         write(&scratch.input, *item, &mut scratch.output.bytes);
@@ -177,7 +177,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn value(&mut self, depth: usize) -> Result<(), &'static str> {
         self.steps += 1;
-        if self.steps.is_multiple_of(STEPS_A_LOOK) && (self.look)(STEPS_A_LOOK) {
+        if self.steps.is_multiple_of(STEPS_PER_LOOK) && (self.look)(STEPS_PER_LOOK) {
             return Err(OVERDUE);
         }
         if self.tape.items.len() > self.items_max {

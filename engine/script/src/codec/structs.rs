@@ -1,7 +1,7 @@
 //! Implements struct, which packs values in C layout like the Lua library of that name:
 //! <https://www.inf.puc-rio.br/~roberto/struct/>.
 
-use super::{Fault, Look, STEPS_A_LOOK, Scratch, TOO_MANY_ITEMS};
+use super::{Fault, Look, STEPS_PER_LOOK, Scratch, TOO_MANY_ITEMS};
 use crate::number;
 use crate::tape::Item;
 
@@ -71,7 +71,7 @@ impl<'a> Layout<'a> {
         while let Some(&kind) = self.format.get(self.at) {
             self.at += 1;
             self.steps += 1;
-            if self.steps.is_multiple_of(STEPS_A_LOOK) && (self.look)(STEPS_A_LOOK) {
+            if self.steps.is_multiple_of(STEPS_PER_LOOK) && (self.look)(STEPS_PER_LOOK) {
                 return Err(Wrong::Overdue);
             }
             let size = match kind {

@@ -13,7 +13,7 @@ use super::base::{
     protected_call, random, random_seed, raw_get, raw_set, repeat, set_metatable,
 };
 use super::fiber::{self, Pause};
-use super::stack::{self, Dress, Shape, bytes_at, push_bytes, push_field};
+use super::stack::{self, LuaConversion, Shape, bytes_at, push_bytes, push_field};
 use super::{Argument, Bridge, Function, Registered, bridge, tables};
 use ringlane_command::CommandError;
 
@@ -183,7 +183,12 @@ unsafe fn library_function(state: *mut lua_State, at: usize, texts: i32) -> i32 
             Ok(()) => {
                 let (mut at, results) = (0, (*bridge).scratch.results);
                 for _ in 0..results {
-                    at = stack::push_item(state, &(*bridge).scratch.output, at, Dress::Plain);
+                    at = stack::push_item(
+                        state,
+                        &(*bridge).scratch.output,
+                        at,
+                        LuaConversion::Plain,
+                    );
                 }
                 results as i32
             }
@@ -334,8 +339,8 @@ unsafe fn command(state: *mut lua_State, raise: bool) -> i32 {
         };
         let failed = if answered {
             let resp3 = bridge.run.as_ref().is_some_and(|run| run.state.resp3);
-            let dress = if resp3 { Dress::Resp3 } else { Dress::Resp2 };
-            stack::push_item(state, &bridge.reply, 0, dress);
+            let conversion = if resp3 { LuaConversion::Resp3 } else { LuaConversion::Resp2 };
+            stack::push_item(state, &bridge.reply, 0, conversion);
             if let Item::Error(text) = bridge.reply.items[0] {
                 note_error(bridge.run, bridge.reply.text(text));
                 true

@@ -21,13 +21,13 @@ pub const ITEMS_MAX: usize = 1 << 20;
 pub const OF_COMMAND: &CStr = c"ignore_error_stats_update";
 
 /// Values that are moved between two words to the watch.
-const ITEMS_A_WORD: usize = 1024;
+const ITEMS_PER_TIME_CHECK: usize = 1024;
 /// What one takes, beside an instruction of Lua.
 const INSTRUCTIONS_PER_ITEM: usize = 4;
 
 /// How items become values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dress {
+pub enum LuaConversion {
     /// A command's reply as RESP2: false for null, an array for a map.
     Resp2,
     /// A command's reply as RESP3: tables with one field that names the type.
@@ -77,33 +77,40 @@ pub unsafe fn bytes_at<'a>(state: *mut lua_State, index: i32) -> Option<&'a [u8]
 ///
 /// # Safety
 /// `state` is live and inside a protected call; no frame up to it has anything to drop.
-pub unsafe fn push_item(state: *mut lua_State, tape: &Tape, at: usize, dress: Dress) -> usize {
+pub unsafe fn push_item(
+    state: *mut lua_State,
+    tape: &Tape,
+    at: usize,
+    conversion: LuaConversion,
+) -> usize {
     // SAFETY: room is made first; each branch leaves one value more on the stack.
     unsafe {
         ffi::luaL_checkstack_(state, 6, c"too many nested values".as_ptr());
-        if at % ITEMS_A_WORD == ITEMS_A_WORD - 1 {
-            alarm::look(state, ITEMS_A_WORD * INSTRUCTIONS_PER_ITEM);
+        if at % ITEMS_PER_TIME_CHECK == ITEMS_PER_TIME_CHECK - 1 {
+            alarm::look(state, ITEMS_PER_TIME_CHECK * INSTRUCTIONS_PER_ITEM);
         }
         match tape.items[at] {
-            Item::Nil | Item::NilArray => match dress {
-                Dress::Resp2 => ffi::lua_pushboolean(state, 0),
-                Dress::Resp3 | Dress::Plain => ffi::lua_pushnil(state),
+            Item::Nil | Item::NilArray => match conversion {
+                LuaConversion::Resp2 => ffi::lua_pushboolean(state, 0),
+                LuaConversion::Resp3 | LuaConversion::Plain => ffi::lua_pushnil(state),
             },
             Item::JsonNull => ffi::lua_pushlightuserdata(state, ptr::null_mut()),
-            Item::Bool(value) if dress == Dress::Resp2 => {
+            Item::Bool(value) if conversion == LuaConversion::Resp2 => {
                 ffi::lua_pushnumber(state, f64::from(u8::from(value)));
             }
             Item::Bool(value) => ffi::lua_pushboolean(state, i32::from(value)),
             Item::Integer(value) => ffi::lua_pushnumber(state, value as f64),
             Item::Number(value) => ffi::lua_pushnumber(state, value),
-            Item::Double(value) => push_double(state, value, dress),
+            Item::Double(value) => push_double(state, value, conversion),
             Item::Text(text) => push_bytes(state, tape.text(text)),
             Item::Blob(index) => push_bytes(state, &tape.blobs[index]),
             Item::Status(text) => push_field(state, c"ok", tape.text(text)),
             Item::Error(text) => push_error_of_command(state, tape.text(text)),
-            Item::BigNumber(text) if dress == Dress::Resp2 => push_bytes(state, tape.text(text)),
+            Item::BigNumber(text) if conversion == LuaConversion::Resp2 => {
+                push_bytes(state, tape.text(text))
+            }
             Item::BigNumber(text) => push_field(state, c"big_number", tape.text(text)),
-            Item::Verbatim(_, text) if dress == Dress::Resp2 => {
+            Item::Verbatim(_, text) if conversion == LuaConversion::Resp2 => {
                 push_bytes(state, tape.text(text));
             }
             Item::Verbatim(format, text) => {
@@ -113,25 +120,25 @@ pub unsafe fn push_item(state: *mut lua_State, tape: &Tape, at: usize, dress: Dr
                 ffi::lua_setfield(state, -2, c"format".as_ptr());
                 ffi::lua_setfield(state, -2, c"verbatim_string".as_ptr());
             }
-            Item::Set(length) | Item::Parts(length) if dress == Dress::Resp2 => {
-                return push_array(state, tape, at + 1, length, dress);
+            Item::Set(length) | Item::Parts(length) if conversion == LuaConversion::Resp2 => {
+                return push_array(state, tape, at + 1, length, conversion);
             }
-            Item::Map(pairs) | Item::Pairs(pairs) if dress == Dress::Resp2 => {
-                return push_array(state, tape, at + 1, 2 * pairs, dress);
+            Item::Map(pairs) | Item::Pairs(pairs) if conversion == LuaConversion::Resp2 => {
+                return push_array(state, tape, at + 1, 2 * pairs, conversion);
             }
-            Item::Set(length) => return push_set(state, tape, at + 1, length, dress),
+            Item::Set(length) => return push_set(state, tape, at + 1, length, conversion),
             Item::Array(length) | Item::Pairs(length) => {
-                return push_array(state, tape, at + 1, length, dress);
+                return push_array(state, tape, at + 1, length, conversion);
             }
             Item::Map(pairs) | Item::Parts(pairs) => {
-                return push_map(state, tape, at + 1, pairs, dress);
+                return push_map(state, tape, at + 1, pairs, conversion);
             }
             item @ (Item::Pair | Item::Part) => {
-                let is_nested = (item == Item::Part) == (dress == Dress::Resp2);
+                let is_nested = (item == Item::Part) == (conversion == LuaConversion::Resp2);
                 return if is_nested {
-                    push_array(state, tape, at + 1, 2, dress)
+                    push_array(state, tape, at + 1, 2, conversion)
                 } else {
-                    push_item(state, tape, at + 1, dress)
+                    push_item(state, tape, at + 1, conversion)
                 };
             }
         }
@@ -141,18 +148,18 @@ pub unsafe fn push_item(state: *mut lua_State, tape: &Tape, at: usize, dress: Dr
 
 /// # Safety
 /// As `push_item`, with room for three values.
-unsafe fn push_double(state: *mut lua_State, value: f64, dress: Dress) {
+unsafe fn push_double(state: *mut lua_State, value: f64, conversion: LuaConversion) {
     const TEXT_BYTES_MAX: usize = 40;
     // SAFETY: room is there; the text is copied.
     unsafe {
-        match dress {
-            Dress::Plain => ffi::lua_pushnumber(state, value),
-            Dress::Resp3 => {
+        match conversion {
+            LuaConversion::Plain => ffi::lua_pushnumber(state, value),
+            LuaConversion::Resp3 => {
                 ffi::lua_createtable(state, 0, 1);
                 ffi::lua_pushnumber(state, value);
                 ffi::lua_setfield(state, -2, c"double".as_ptr());
             }
-            Dress::Resp2 => {
+            LuaConversion::Resp2 => {
                 let mut text = [0; TEXT_BYTES_MAX];
                 let length = {
                     let mut spelled = Vec::with_capacity(TEXT_BYTES_MAX);
@@ -199,13 +206,13 @@ unsafe fn push_array(
     tape: &Tape,
     mut at: usize,
     length: usize,
-    dress: Dress,
+    conversion: LuaConversion,
 ) -> usize {
     // SAFETY: the table is below each element; elements are as many as announced.
     unsafe {
         ffi::lua_createtable(state, length as i32, 0);
         for index in 1..=length {
-            at = push_item(state, tape, at, dress);
+            at = push_item(state, tape, at, conversion);
             ffi::lua_rawseti_(state, -2, index as i32);
         }
     }
@@ -219,14 +226,14 @@ unsafe fn push_set(
     tape: &Tape,
     mut at: usize,
     length: usize,
-    dress: Dress,
+    conversion: LuaConversion,
 ) -> usize {
     // SAFETY: as `push_array`; a member that cannot be a key (nil) is left out.
     unsafe {
         ffi::lua_createtable(state, 0, 1);
         ffi::lua_createtable(state, 0, length as i32);
         for _ in 0..length {
-            at = push_item(state, tape, at, dress);
+            at = push_item(state, tape, at, conversion);
             ffi::lua_pushboolean(state, 1);
             set_unless_nil(state);
         }
@@ -242,20 +249,20 @@ unsafe fn push_map(
     tape: &Tape,
     mut at: usize,
     pairs: usize,
-    dress: Dress,
+    conversion: LuaConversion,
 ) -> usize {
     // SAFETY: as `push_array`.
     unsafe {
-        if dress == Dress::Resp3 {
+        if conversion == LuaConversion::Resp3 {
             ffi::lua_createtable(state, 0, 1);
         }
         ffi::lua_createtable(state, 0, pairs as i32);
         for _ in 0..pairs {
-            at = push_item(state, tape, at, dress);
-            at = push_item(state, tape, at, dress);
+            at = push_item(state, tape, at, conversion);
+            at = push_item(state, tape, at, conversion);
             set_unless_nil(state);
         }
-        if dress == Dress::Resp3 {
+        if conversion == LuaConversion::Resp3 {
             ffi::lua_setfield(state, -2, c"map".as_ptr());
         }
     }
@@ -303,11 +310,13 @@ impl Reader<'_> {
     /// As `read`.
     #[inline]
     unsafe fn pace(&mut self, index: usize) -> Result<(), Unreadable> {
-        if index % ITEMS_A_WORD != ITEMS_A_WORD - 1 {
+        if index % ITEMS_PER_TIME_CHECK != ITEMS_PER_TIME_CHECK - 1 {
             return Ok(());
         }
         // SAFETY: on the stack of the script, as `read`; whoever resumes it writes neither tape nor message.
-        match unsafe { alarm::pause_after(self.bridge, ITEMS_A_WORD * INSTRUCTIONS_PER_ITEM) } {
+        match unsafe {
+            alarm::pause_after(self.bridge, ITEMS_PER_TIME_CHECK * INSTRUCTIONS_PER_ITEM)
+        } {
             Some(_) => Err(Unreadable),
             None => Ok(()),
         }

@@ -26,13 +26,13 @@ pub const STRING: Guards = &[(c"byte", byte), (c"char", char)];
 pub const GLOBALS: Guards = &[(c"unpack", unpack)];
 
 /// Elements that are gone through between two words to the watch.
-const ELEMENTS_A_WORD: usize = 1024;
+const ELEMENTS_PER_TIME_CHECK: usize = 1024;
 /// Shorter tables are sorted as Lua sorts them, and paid for beforehand.
 const SHORT_ELEMENTS_MAX: usize = 1000;
 /// Comparisons of an element of a short table, about.
 const SHORT_COMPARISONS: usize = 10;
 /// Texts longer than that are worth a word to the watch each.
-const BYTES_A_WORD: usize = 512;
+const BYTES_PER_TIME_CHECK: usize = 512;
 /// Bytes that are copied in the time of an instruction of Lua, first touch included.
 const BYTES_COPIED_PER_INSTRUCTION: usize = 8;
 /// Values that a function of Lua can get or give at once (`LUAI_MAXCSTACK`).
@@ -55,9 +55,9 @@ pub unsafe fn work(state: *mut lua_State, instructions: usize) {
 /// As `work`.
 #[inline]
 pub unsafe fn work_on(state: *mut lua_State, index: usize) {
-    if index.is_multiple_of(ELEMENTS_A_WORD) {
+    if index.is_multiple_of(ELEMENTS_PER_TIME_CHECK) {
         // SAFETY: as above.
-        unsafe { work(state, ELEMENTS_A_WORD) };
+        unsafe { work(state, ELEMENTS_PER_TIME_CHECK) };
     }
 }
 
@@ -167,7 +167,7 @@ unsafe extern "C-unwind" fn concat(state: *mut lua_State) -> i32 {
             ffi::lua_rawgeti_(state, 1, index);
             // What is long is copied more than once, on the way to the whole.
             let element_bytes = ffi::lua_objlen(state, -1);
-            if element_bytes > BYTES_A_WORD {
+            if element_bytes > BYTES_PER_TIME_CHECK {
                 work(state, element_bytes / BYTES_COPIED_PER_INSTRUCTION);
             }
             if ffi::lua_isstring(state, -1) == 0 {

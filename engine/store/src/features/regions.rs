@@ -136,7 +136,7 @@ impl regions::Host for Store {
         self.take_found(found, cause);
     }
 
-    fn write_entry(
+    fn encode_and_store(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
@@ -144,7 +144,7 @@ impl regions::Host for Store {
         metadata: (Expiry, Option<&Trailer>),
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
-        self.write_entry(key, found, payload, metadata, if_full)
+        self.encode_and_store(key, found, payload, metadata, if_full)
     }
 
     fn visit_segment(

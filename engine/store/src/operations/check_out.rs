@@ -129,9 +129,9 @@ impl Store {
         let written = self.with_payload(&value, |store, payload| {
             let payload = patched.unwrap_or(payload);
             if metadata.is_some() || store.needs_plan(found) {
-                store.write_with(key, found, payload, (to, intent), IfFull::Exceed)
+                store.store_with_metadata(key, found, payload, (to, intent), IfFull::Exceed)
             } else {
-                store.write_over(key, found, payload, to, IfFull::Exceed)
+                store.store_at(key, found, payload, to, IfFull::Exceed)
             }
         });
         if written.expect("the system is out of memory for a slab cell").0.is_there() {

@@ -164,7 +164,7 @@ impl Store {
             Body::Packed(packed) => Payload::Packed(type_name, block.insert(packed)),
         };
         let written =
-            (!is_empty).then(|| self.write_over(key, found, payload, Expiry::Keep, IfFull::Exceed));
+            (!is_empty).then(|| self.store_at(key, found, payload, Expiry::Keep, IfFull::Exceed));
         if let Some(block) = block {
             self.entries.recycle_block(block);
         }

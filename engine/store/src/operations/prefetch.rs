@@ -24,13 +24,13 @@ pub struct Trace<'s> {
 /// Begins to load the fields and members at the end of the traces: for a few at a time, while those before them are a
 /// step further on.
 #[inline]
-pub fn follow(traces: &mut [Trace<'_>]) {
-    let count = traces.len();
+pub fn follow(access_options: &mut [Trace<'_>]) {
+    let count = access_options.len();
     for round in 1..=count.div_ceil(TRACES_TOGETHER) + 2 {
         let edge = |behind: usize| (round.saturating_sub(behind) * TRACES_TOGETHER).min(count);
-        ask_together(&traces[edge(1)..edge(0)], Trace::table_lines);
-        ask_together(&mut traces[edge(2)..edge(1)], Trace::member_lines);
-        for trace in &traces[edge(3)..edge(2)] {
+        ask_together(&access_options[edge(1)..edge(0)], Trace::table_lines);
+        ask_together(&mut access_options[edge(2)..edge(1)], Trace::member_lines);
+        for trace in &access_options[edge(3)..edge(2)] {
             if let (Some(spot), Collection::SortedSet(tree)) = (trace.spot, trace.collection) {
                 tree.prefetch_run(spot);
             }
@@ -218,20 +218,22 @@ mod tests {
             store.edit::<Set, _>(&set, 1, |set| set.insert(member)).expect("it fits");
             store.edit::<SortedSet, _>(&sorted, 1, |set| set.put(member, 1.0)).expect("it fits");
         }
-        let traces = |key: Key<'_>| -> Vec<Trace<'_>> {
+        let access_options = |key: Key<'_>| -> Vec<Trace<'_>> {
             let trace = |member: &String| store.trace(key.slot, key.hash, member.as_bytes());
             members.iter().map(|member| trace(member).expect("it is large")).collect()
         };
         for key in [hash, set] {
-            assert!(traces(key).iter_mut().all(|trace| trace.member_lines().is_some()));
+            assert!(access_options(key).iter_mut().all(|trace| trace.member_lines().is_some()));
         }
-        let mut traces = traces(sorted);
-        for count in [0, 1, 7, 8, 9, 64, traces.len()] {
-            follow(&mut traces[..count]);
-            assert!(traces[..count].iter().all(|trace| trace.spot.is_some()), "{count}");
+        let mut access_options = access_options(sorted);
+        for count in [0, 1, 7, 8, 9, 64, access_options.len()] {
+            follow(&mut access_options[..count]);
+            assert!(access_options[..count].iter().all(|trace| trace.spot.is_some()), "{count}");
         }
-        let Collection::SortedSet(tree) = traces[0].collection else { panic!("a sorted set") };
-        let spots = traces.iter().filter_map(|trace| trace.spot).zip(&members);
+        let Collection::SortedSet(tree) = access_options[0].collection else {
+            panic!("a sorted set")
+        };
+        let spots = access_options.iter().filter_map(|trace| trace.spot).zip(&members);
         // Now and then another member has the same tag.
         let found = spots.filter(|(spot, member)| tree.holds(*spot, member.as_bytes())).count();
         assert!(found > members.len() / 4 * 3, "{found} of {MEMBERS}");

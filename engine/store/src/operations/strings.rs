@@ -135,7 +135,7 @@ impl Store {
         };
         let payload = Payload::Integer(integer);
         let (written, mut follow_up) =
-            self.write_over(key, found, payload, Expiry::Keep, IfFull::Refuse)?;
+            self.store_at(key, found, payload, Expiry::Keep, IfFull::Refuse)?;
         follow_up.publication = follow_up.publication.map(Publication::as_increment);
         self.record_written(key, written, follow_up);
         Ok(Ok(integer))
@@ -156,9 +156,9 @@ impl Store {
         let flags = found.map(|it| self.entry(it).extras().flags()).filter(|it| *it != 0);
         let (written, mut follow_up) = if flags.is_some() {
             let intent = Intent::Annotated(Annotations { flags, ..Annotations::default() });
-            self.write_with(key, found, payload, (expiry, intent), IfFull::Refuse)?
+            self.store_with_metadata(key, found, payload, (expiry, intent), IfFull::Refuse)?
         } else {
-            self.write_over(key, found, payload, expiry, IfFull::Refuse)?
+            self.store_at(key, found, payload, expiry, IfFull::Refuse)?
         };
         follow_up.publication = follow_up.publication.map(Publication::as_increment);
         self.record_written(key, written, follow_up);
@@ -204,7 +204,7 @@ impl Store {
             Payload::Outside(Bytes::from(text), charged)
         };
         let (written, follow_up) =
-            self.write(key, payload, Expiry::Keep, IfFull::RefuseAndKeepKey)?;
+            self.put_unrecorded(key, payload, Expiry::Keep, IfFull::RefuseAndKeepKey)?;
         if is_spilled {
             self.record_written(key, written, follow_up);
         } else {

@@ -24,7 +24,7 @@ const DATABASE_SAMPLES_MIN: usize = 256;
 /// The samples that a step adds to the table, or the segments and entries after which it begins no further segment.
 const UNITS_PER_STEP: usize = 128;
 
-pub struct Census {
+pub struct PatternCensus {
     /// The next segment.
     place: Option<(usize, Cursor)>,
     /// The chance of each key by its database's bit in a summary, and that of each byte.
@@ -38,7 +38,7 @@ pub struct Census {
     rng: fastrand::Rng,
 }
 
-impl Census {
+impl PatternCensus {
     pub fn new(store: &mut Store) -> Self {
         let samples = (NODE_SAMPLES / store.sampling.stores.max(1)).max(STORE_SAMPLES_MIN);
         Self::with_samples(store, samples)

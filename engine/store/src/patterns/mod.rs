@@ -13,7 +13,7 @@ mod table;
 mod tests;
 mod traffic;
 
-pub use census::Census;
+pub use census::PatternCensus;
 pub use report::{LargeKey, PatternReport};
 pub use table::{Figures, PatternTable};
 pub(crate) use traffic::{Occurrence, Traffic};

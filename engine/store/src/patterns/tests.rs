@@ -25,7 +25,8 @@ fn read(store: &mut Store, name: &str) {
 }
 
 fn report(store: &mut Store, samples: usize) -> PatternReport {
-    let (mut census, mut report) = (Census::with_samples(store, samples), PatternReport::default());
+    let (mut census, mut report) =
+        (PatternCensus::with_samples(store, samples), PatternReport::default());
     while !census.step(store) {}
     report.add_encoded(&census.into_report().encode()).unwrap();
     report

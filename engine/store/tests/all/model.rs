@@ -6,8 +6,8 @@ use std::collections::{BTreeSet, HashMap};
 use bytes::Bytes;
 use ringlane_base::{Clock, Database, Due, HashSeed, Millis, Now};
 use ringlane_store::{
-    Budget, Detail, Effect, Expiry, Exported, Key, Limits, Listener, Name, NewValue, Options,
-    OwnedValue, Policy, Removal, Stamp, Store, Traces, Value,
+    AccessOptions, Budget, Detail, Effect, Expiry, Exported, Key, Limits, Listener, Name, NewValue,
+    Options, OwnedValue, Policy, Removal, Stamp, Store, Value,
 };
 
 const DATABASES: u8 = 4;
@@ -28,13 +28,13 @@ struct World {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Held {
+struct ModelEntry {
     text: Vec<u8>,
     expiry: Option<Due>,
     updated: Option<Millis>,
 }
 
-type Model = HashMap<(u8, Vec<u8>), Held>;
+type Model = HashMap<(u8, Vec<u8>), ModelEntry>;
 
 fn text_of(value: &Value<'_>) -> Vec<u8> {
     match value {
@@ -58,11 +58,11 @@ fn apply(model: &mut Model, effect: &Effect<'_>) {
     let place = |key: Name<'_>| (key.database.0, key.bytes.to_vec());
     match *effect {
         Effect::Text { key, text, expiry } => {
-            model.insert(place(key), Held { text: text.to_vec(), expiry, updated: None });
+            model.insert(place(key), ModelEntry { text: text.to_vec(), expiry, updated: None });
         }
         Effect::Integer { key, integer, expiry } => {
             let text = integer.to_string().into_bytes();
-            model.insert(place(key), Held { text, expiry, updated: None });
+            model.insert(place(key), ModelEntry { text, expiry, updated: None });
         }
         Effect::Patch { key, offset, bytes } => {
             let held = model.entry(place(key)).or_default();
@@ -199,7 +199,7 @@ impl Run {
         }
     }
 
-    fn held(&self, database: Database, key: &[u8]) -> Option<&Held> {
+    fn held(&self, database: Database, key: &[u8]) -> Option<&ModelEntry> {
         self.model.get(&(database.0, key.to_vec()))
     }
 
@@ -222,7 +222,7 @@ impl Run {
     }
 
     /// When a key was last written that is written now, if it keeps that.
-    fn updated(&self, before: Option<&Held>) -> Option<Millis> {
+    fn updated(&self, before: Option<&ModelEntry>) -> Option<Millis> {
         let kept = before.is_some_and(|held| held.updated.is_some());
         // A stamp never goes back, and its counter carries into its time.
         let next = Stamp(self.store.clock().0 + (1 << 8));
@@ -230,7 +230,7 @@ impl Run {
     }
 
     /// What a write must leave behind.
-    fn expect(&mut self, key: &Key<'_>, expected: Held) {
+    fn expect(&mut self, key: &Key<'_>, expected: ModelEntry) {
         self.follow();
         let held = self.held(key.database, key.bytes).cloned();
         if expected.expiry.is_some_and(|at| at.is_due(self.now)) {
@@ -264,7 +264,7 @@ impl Run {
                 if let Some(before) = before
                     && (self.evicted == 0 || self.store.expiry(&key).is_some())
                 {
-                    self.expect(&key, Held { expiry, ..before });
+                    self.expect(&key, ModelEntry { expiry, ..before });
                 }
             }
             72..86 => {
@@ -284,7 +284,7 @@ impl Run {
         self.compare(database, &bytes);
     }
 
-    fn set(&mut self, key: &Key<'_>, before: Option<Held>) {
+    fn set(&mut self, key: &Key<'_>, before: Option<ModelEntry>) {
         let text = self.text();
         let expiry = self.expiry();
         let updated = self.updated(before.as_ref());
@@ -299,19 +299,19 @@ impl Run {
             Expiry::Never => None,
             Expiry::At(at) => Some(at),
         };
-        self.expect(key, Held { text, expiry, updated });
+        self.expect(key, ModelEntry { text, expiry, updated });
     }
 
-    fn append(&mut self, key: &Key<'_>, before: Option<Held>) {
+    fn append(&mut self, key: &Key<'_>, before: Option<ModelEntry>) {
         let (added, updated) = (self.text(), self.updated(before.as_ref()));
         let Ok(len) = self.store.append(key, &added) else { return };
-        let Held { mut text, expiry, .. } = before.unwrap_or_default();
+        let ModelEntry { mut text, expiry, .. } = before.unwrap_or_default();
         text.extend(added);
         assert_eq!(len, text.len());
-        self.expect(key, Held { text, expiry, updated });
+        self.expect(key, ModelEntry { text, expiry, updated });
     }
 
-    fn set_range(&mut self, key: &Key<'_>, before: Option<Held>) {
+    fn set_range(&mut self, key: &Key<'_>, before: Option<ModelEntry>) {
         let (added, updated) = (self.text(), self.updated(before.as_ref()));
         let offset_max = if self.rng.u32(..20) == 0 { 20_000 } else { 100 };
         let offset = self.rng.usize(..offset_max);
@@ -319,10 +319,10 @@ impl Run {
         if added.is_empty() {
             return;
         }
-        let Held { mut text, expiry, .. } = before.unwrap_or_default();
+        let ModelEntry { mut text, expiry, .. } = before.unwrap_or_default();
         patch(&mut text, offset, &added);
         assert_eq!(len, text.len());
-        self.expect(key, Held { text, expiry, updated });
+        self.expect(key, ModelEntry { text, expiry, updated });
     }
 
     fn time_passes(&mut self) {
@@ -341,7 +341,10 @@ impl Run {
             0 => self.store.set_keeps_updated(self.rng.bool()),
             1..5 => {
                 self.dates = self.rng.bool();
-                self.store.set_traces(Traces { updated: self.dates, ..Traces::default() });
+                self.store.set_access_options(AccessOptions {
+                    records_write_time: self.dates,
+                    ..AccessOptions::default()
+                });
             }
             _ => {}
         }
@@ -354,7 +357,7 @@ impl Run {
         if self.store.import(&to, &exported).is_ok() {
             let Exported { value, expiry, metadata } = exported;
             let updated = metadata.and_then(|it| it.stamp).map(Stamp::time);
-            self.expect(&to, Held { text: owned_text(&value), expiry, updated });
+            self.expect(&to, ModelEntry { text: owned_text(&value), expiry, updated });
         }
     }
 
@@ -377,7 +380,7 @@ impl Run {
         }
         self.follow();
         for database in (0..DATABASES).map(Database) {
-            let of = |((number, _), _): &(&(u8, Vec<u8>), &Held)| *number == database.0;
+            let of = |((number, _), _): &(&(u8, Vec<u8>), &ModelEntry)| *number == database.0;
             let count = self.model.iter().filter(of).count();
             assert_eq!(self.store.len(database), count, "{:?}", self.world);
             let expiring = self.model.iter().filter(of).filter(|(_, held)| held.expiry.is_some());
@@ -389,8 +392,8 @@ impl Run {
     fn scan(&mut self, database: Database) {
         let now = self.now;
         // What is due is gone, and may come again.
-        let lives = |held: &Held| held.expiry.is_none_or(|at| !at.is_due(now));
-        let of = |((number, key), held): (&(u8, Vec<u8>), &Held)| {
+        let lives = |held: &ModelEntry| held.expiry.is_none_or(|at| !at.is_due(now));
+        let of = |((number, key), held): (&(u8, Vec<u8>), &ModelEntry)| {
             (*number == database.0 && lives(held)).then(|| key.clone())
         };
         let mut throughout: BTreeSet<Vec<u8>> = self.model.iter().filter_map(of).collect();

@@ -11,7 +11,7 @@ use ringlane_store::{
 };
 
 use super::LoadError;
-use super::lanes::{Lanes, Place, UNITS_A_CALL};
+use super::lanes::{Lanes, Place, UNITS_PER_CALL};
 
 /// Where effects come from.
 pub struct Source<'a> {
@@ -56,7 +56,7 @@ impl Batch {
     }
 
     fn apply_some(&mut self, store: &mut Store) -> Result<TaskStatus, LoadError> {
-        let mut units = UNITS_A_CALL;
+        let mut units = UNITS_PER_CALL;
         while units > 0
             && let Some(run) = self.runs.front_mut()
         {
@@ -142,7 +142,7 @@ impl<'l> Sorter<'l> {
                 let (mut walk, place) = (ShardWalk::new(change, common), source.place.clone());
                 self.lanes.run((lane, 0), move |store| {
                     store
-                        .change_shards(&mut walk, UNITS_A_CALL)
+                        .change_shards(&mut walk, UNITS_PER_CALL)
                         .map(TaskStatus::busy_if)
                         .map_err(|it| place.error(it))
                 })?;

@@ -10,7 +10,7 @@ use ringlane_command::dump::file::{Cause, Entry, Item, ReadError, Reader, Restor
 use ringlane_store::{Misfit, Name, Store, TaskStatus, TypeName, Unloadable};
 
 use super::effects::{Sorter, Source};
-use super::lanes::{Lanes, Place, UNITS_A_CALL};
+use super::lanes::{Lanes, Place, UNITS_PER_CALL};
 use super::progress::Progress;
 use super::{LoadError, Loaded, Options};
 
@@ -168,8 +168,8 @@ impl Batch {
         let (mut from, mut units) = (wire::Reader::new(&self.encoded[self.restored..]), 0);
         let (mut entries, mut keys) =
             (Vec::with_capacity(ENTRIES_TOGETHER), Vec::with_capacity(ENTRIES_TOGETHER));
-        while !from.is_empty() && units < UNITS_A_CALL {
-            while !from.is_empty() && units < UNITS_A_CALL && keys.len() < ENTRIES_TOGETHER {
+        while !from.is_empty() && units < UNITS_PER_CALL {
+            while !from.is_empty() && units < UNITS_PER_CALL && keys.len() < ENTRIES_TOGETHER {
                 let (head, entry): ((u64, bool), Entry<'_>) =
                     Wire::read(&mut from).expect("the loader has encoded it");
                 units += units_of(&entry);

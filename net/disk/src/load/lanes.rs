@@ -12,7 +12,7 @@ use super::{LoadError, Loaded, Options};
 use crate::Host;
 
 /// The units of work in one call of a task. A unit takes about 100 ns.
-pub const UNITS_A_CALL: usize = 1500;
+pub const UNITS_PER_CALL: usize = 1500;
 /// The batches that all lanes have yet to apply may take this part of `maxmemory`, or these bytes if they are more. Those that
 /// are being collected take half as much, within the bounds of a batch.
 const BATCHES_PART: u64 = 128;
@@ -200,7 +200,7 @@ impl<'h> Lanes<'h> {
         let (may_skip_keys, has_slack) =
             (self.may_skip_keys.get(), self.slack_bytes_min.get().is_some());
         let task = move |store: &mut Store| {
-            let result = match store.prepare_load(UNITS_A_CALL) {
+            let result = match store.prepare_load(UNITS_PER_CALL) {
                 TaskStatus::Done => step(store).map_err(|error| signals.failure.set(error)),
                 status @ (TaskStatus::Busy | TaskStatus::Waiting) => Ok(status),
             };
@@ -309,7 +309,7 @@ impl<'h> Lanes<'h> {
     /// The lanes share their memory, so one that was loaded early must make room for the hotter keys of another. Returns whether
     /// they exceed their limits by so little that this is left to eviction.
     fn make_room(&self) -> Result<bool, LoadError> {
-        self.complete(|| |store: &mut Store| store.prepare_load(UNITS_A_CALL))?;
+        self.complete(|| |store: &mut Store| store.prepare_load(UNITS_PER_CALL))?;
         let is_crowded = loop {
             let pressures = self.pressures()?;
             let heat_to_free = |of: fn(&LoadPressure) -> (i64, Option<u8>)| {
@@ -320,7 +320,7 @@ impl<'h> Lanes<'h> {
             if let Some(heat) = heat_to_free(|it| (it.spill_excess, it.spill_heat)) {
                 self.complete(|| {
                     let mut spilling = Spilling::new(heat);
-                    move |store: &mut Store| store.spill_loaded(&mut spilling, UNITS_A_CALL)
+                    move |store: &mut Store| store.spill_loaded(&mut spilling, UNITS_PER_CALL)
                 })?;
             } else if self.may_skip_keys.get()
                 && let Some(heat) = heat_to_free(|it| (it.excess, it.shed_heat))
@@ -336,7 +336,7 @@ impl<'h> Lanes<'h> {
                 self.complete(|| {
                     let mut shedding = Shedding::new(heat);
                     move |store: &mut Store| {
-                        TaskStatus::busy_if(store.shed(&mut shedding, UNITS_A_CALL))
+                        TaskStatus::busy_if(store.shed(&mut shedding, UNITS_PER_CALL))
                     }
                 })?;
             } else {

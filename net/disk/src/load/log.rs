@@ -8,7 +8,7 @@ use ringlane_command::dump::file::Flavour;
 use ringlane_store::{Classes, Store, TaskStatus};
 
 use super::evicted::{Evicted, Verdict};
-use super::lanes::{Lanes, UNITS_A_CALL};
+use super::lanes::{Lanes, UNITS_PER_CALL};
 use super::{LoadError, Loaded};
 use crate::Host;
 
@@ -121,7 +121,7 @@ impl<'a> LogLoad<'a> {
             move |store: &mut Store| {
                 let bytes =
                     bytes.get_or_insert((store.memory().total() as f64 * fraction) as usize);
-                let status = store.evict_overflow(bytes, UNITS_A_CALL, &mut keys);
+                let status = store.evict_overflow(bytes, UNITS_PER_CALL, &mut keys);
                 (status == TaskStatus::Done).then(|| std::mem::take(&mut keys))
             }
         })?;

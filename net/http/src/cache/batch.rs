@@ -10,7 +10,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 
-use crate::body::{self, Held};
+use crate::body::{self, ChunkedBody};
 use crate::cache::backing::Backing;
 use crate::cache::conditional::Target;
 use crate::cache::metadata;
@@ -239,5 +239,5 @@ pub async fn batch(
         )));
     }
     let outcomes = state.pool.in_time(run(&state, &all, &mut hold)).await?;
-    Ok(([(CONTENT_TYPE, "application/json")], Held::body(outcomes, hold)?).into_response())
+    Ok(([(CONTENT_TYPE, "application/json")], ChunkedBody::body(outcomes, hold)?).into_response())
 }

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use twox_hash::XxHash3_64;
 
-use crate::body::Held;
+use crate::body::ChunkedBody;
 use crate::conditions::{digest_of, is_cached};
 use crate::memory::{Hold, Memory};
 use crate::problem::Problem;
@@ -62,7 +62,7 @@ impl Representation {
                 // A browser must not treat a value as a page or a script.
                 (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
             ];
-            (head, Held::body(self.bytes, Hold::nothing(memory))?).into_response()
+            (head, ChunkedBody::body(self.bytes, Hold::nothing(memory))?).into_response()
         };
         // A 304 repeats these fields of the 200 (RFC 9110, section 15.4.5).
         let head = response.headers_mut();

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::body::{self, Held};
+use crate::body::{self, ChunkedBody};
 use crate::cache::conditional::Target;
 use crate::cache::leases;
 use crate::cache::media::{Accepted, MediaType, is_json};
@@ -191,5 +191,5 @@ pub fn answer(
 ) -> Result<Response, Problem> {
     let text = serde_json::to_vec(document).expect("texts and numbers");
     let head = [(CONTENT_TYPE, "application/json")];
-    Ok((status, head, Held::body(text, hold)?).into_response())
+    Ok((status, head, ChunkedBody::body(text, hold)?).into_response())
 }

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use ringlane_resp::Value;
 use serde::Deserialize;
 
-use crate::body::{self, Held};
+use crate::body::{self, ChunkedBody};
 use crate::conditions::check_untagged;
 use crate::memory::Hold;
 use crate::pool::{Batch, Words, may_change};
@@ -157,5 +157,5 @@ fn respond(content_type: &'static str, bytes: Vec<u8>, hold: Hold) -> Result<Res
         // A command runs each time, even if it comes by GET.
         (CACHE_CONTROL, HeaderValue::from_static("no-store")),
     ];
-    Ok((head, Held::body(bytes, hold)?).into_response())
+    Ok((head, ChunkedBody::body(bytes, hold)?).into_response())
 }

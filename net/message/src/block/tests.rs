@@ -10,7 +10,8 @@ fn describe(message: &LaneMessage) -> String {
     match message {
         LaneMessage::Requests(parcel) => {
             let it = &parcel.requests[0];
-            let options = (it.database, it.version, it.traces, it.sender, it.epoch, it.client);
+            let options =
+                (it.database, it.version, it.access_options, it.sender, it.epoch, it.client);
             format!("{:?}", (it.return_to, it.spec.id, it.routed, options, parcel.first_slices(it)))
         }
         LaneMessage::Answers(it) => format!("{:?}", (it.answers[0].0, it.replies.to_bytes())),
@@ -23,11 +24,15 @@ fn describe(message: &LaneMessage) -> String {
 fn random_request(random: &mut fastrand::Rng) -> Request {
     let mut rare = |most: u32| if random.u8(..12) == 0 { random.u32(..=most) } else { 0 };
     let connection = ConnectionId { index: rare(u32::MAX), generation: rare(0xff_ffff) };
-    let traces = Traces { used: rare(1) == 0, updated: rare(1) > 0, imports: rare(1) > 0 };
+    let access_options = AccessOptions {
+        marks_used: rare(1) == 0,
+        records_write_time: rare(1) > 0,
+        is_importing: rare(1) > 0,
+    };
     let options = ExecOptions {
         database: Database(rare(255) as u8),
         version: [Version::Resp2, Version::Resp3][rare(1) as usize],
-        traces,
+        access_options,
         sender: NonZeroU64::new(u64::from(rare(u32::MAX)) << 30).map(UserId),
         ..ExecOptions::default()
     };

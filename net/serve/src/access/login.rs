@@ -39,7 +39,7 @@ pub fn as_server(session: &mut Session) {
 pub fn as_proxy(session: &mut Session, speaks_for: SpeaksFor) {
     session.set_claim(Claim::Nobody);
     session.speaks_for = Some(speaks_for);
-    session.traces.updated = true;
+    session.access_options.records_write_time = true;
     session.name = PROXY_NAME.to_vec();
 }
 

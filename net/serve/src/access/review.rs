@@ -13,7 +13,7 @@ use crate::clients::connection::{Connection, Phase};
 use crate::lane::state::LaneState;
 
 /// Subscriptions that are checked between two looks at the clock.
-const SUBSCRIPTIONS_A_STEP: usize = 16;
+const SUBSCRIPTIONS_PER_STEP: usize = 16;
 
 /// Reviews connections for the time of one slice. Returns true if some are left.
 pub fn slice(state: &mut LaneState) -> bool {
@@ -63,7 +63,7 @@ fn step(state: &mut LaneState, id: ConnectionId) -> bool {
         let end = state.clients.logins.subscriptions_left.unwrap_or(usize::MAX);
         let end =
             end.min(KINDS.iter().map(|kind| subscriptions.of(*kind).len()).max().unwrap_or(0));
-        left = end.saturating_sub(SUBSCRIPTIONS_A_STEP);
+        left = end.saturating_sub(SUBSCRIPTIONS_PER_STEP);
         is_permitted &= (left..end).all(|position| may_keep(user, subscriptions, position));
     }
     if !is_permitted {

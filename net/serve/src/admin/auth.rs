@@ -176,8 +176,8 @@ pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
     session.database = Database(0);
     session.version = Version::Resp2;
     session.reply_mode = ReplyMode::On;
-    session.traces.used = true;
-    session.traces.imports = session.is_own_import;
+    session.access_options.marks_used = true;
+    session.access_options.is_importing = session.is_own_import;
     session.requested_level = Level::Async;
     session.level = Level::Async;
     session.no_evict = false;

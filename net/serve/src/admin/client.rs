@@ -53,7 +53,7 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
 /// three.
 const NAME_BYTES_MAX: usize = 1024;
 /// Connections that a slice looks at before other requests have their turn: some 0.1 ms.
-pub const CONNECTIONS_A_SLICE: usize = 256;
+pub const CONNECTIONS_PER_SLICE: usize = 256;
 pub const NAME_REFUSED: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
@@ -65,7 +65,7 @@ pub fn is_printable_name(name: &[u8]) -> bool {
 /// The lines of `CLIENT LIST` for a slice of this lane's connections, from place `from` on.
 pub fn lines(state: &LaneState, filter: &Filter, from: usize) -> Answer {
     let (now, places) = (state.store.now().steady, state.clients.connections.places());
-    let until = places.min(from + CONNECTIONS_A_SLICE);
+    let until = places.min(from + CONNECTIONS_PER_SLICE);
     let mut lines = String::new();
     for index in from..until {
         if let Some(connection) = meant(state, filter, index, now) {
@@ -80,7 +80,7 @@ pub fn lines(state: &LaneState, filter: &Filter, from: usize) -> Answer {
 /// connection that asks is counted; it closes after its reply.
 pub fn kill_matching(state: &mut LaneState, filter: &Filter, from: usize) -> Answer {
     let (now, places) = (state.store.now().steady, state.clients.connections.places());
-    let until = places.min(from + CONNECTIONS_A_SLICE);
+    let until = places.min(from + CONNECTIONS_PER_SLICE);
     let mut count = 0;
     for index in from..until {
         let Some(connection) = meant(state, filter, index, now) else { continue };
@@ -293,7 +293,7 @@ fn no_evict(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
 
 /// `CLIENT NO-TOUCH ON|OFF`.
 fn no_touch(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    session(state, id).traces.used = !on_or_off(&args[2])?;
+    session(state, id).access_options.marks_used = !on_or_off(&args[2])?;
     ok(state, id)
 }
 

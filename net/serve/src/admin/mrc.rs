@@ -13,7 +13,7 @@ use crate::lane::state::{LaneBudget, LaneState};
 use crate::shared::state::Shared;
 
 /// References to sampled keys that one slice takes up, some 200 ns each.
-pub const REFERENCES_A_SLICE: usize = 256;
+pub const REFERENCES_PER_SLICE: usize = 256;
 
 /// `MRC`.
 #[allow(clippy::unnecessary_wraps, reason = "the form of commands")]
@@ -52,14 +52,14 @@ impl LaneState {
     /// Whether a slice of references to sampled keys waits.
     #[inline]
     pub fn has_sampled(&self) -> bool {
-        self.store.unlearned() >= REFERENCES_A_SLICE
+        self.store.unlearned() >= REFERENCES_PER_SLICE
     }
 
     /// Takes up a slice of references to sampled keys. Where that takes too much of the lane's time,
     /// fewer keys are sampled from then on.
     pub fn learn_sampled(&mut self) {
         let begun = clock::ticks();
-        self.store.learn(REFERENCES_A_SLICE, rooms(&self.budget, &self.shared));
+        self.store.learn(REFERENCES_PER_SLICE, rooms(&self.budget, &self.shared));
         if self.metrics.sampler.is_over(self.store.now().steady.0) {
             self.store.begin_curve_period();
         }

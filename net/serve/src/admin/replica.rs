@@ -108,6 +108,6 @@ pub fn import_source(state: &mut LaneState, id: ConnectionId, args: Args<'_>) ->
     if is_on && !state.config.live.import_mode {
         return Err(CommandError::Fixed("ERR Server is not in import mode"));
     }
-    session(state, id).traces.imports = is_on;
+    session(state, id).access_options.is_importing = is_on;
     ok(state, id)
 }

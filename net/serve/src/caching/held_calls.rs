@@ -31,7 +31,7 @@ enum Journal {
     At(Position),
 }
 
-struct Held {
+struct HeldCall {
     job: OriginJob,
     replication: Replication,
     journal: Journal,
@@ -40,7 +40,7 @@ struct Held {
 
 #[derive(Default)]
 pub struct HeldCalls {
-    calls: Vec<Held>,
+    calls: Vec<HeldCall>,
     bytes: usize,
     last_id: u64,
 }
@@ -55,7 +55,7 @@ impl HeldCalls {
     ) {
         self.bytes += bytes_of(&job);
         let journal = if has_journal { Journal::NotPassed } else { Journal::Done };
-        self.calls.push(Held { job, replication, journal, deadline: now.plus(HELD_MS_MAX) });
+        self.calls.push(HeldCall { job, replication, journal, deadline: now.plus(HELD_MS_MAX) });
     }
 
     /// The memory of the values.
@@ -115,11 +115,11 @@ impl HeldCalls {
         status: impl Fn(&OriginJob, Replication) -> Kept,
         now: Millis,
     ) -> Vec<(OriginJob, bool)> {
-        let is_safe = |call: &Held| {
+        let is_safe = |call: &HeldCall| {
             matches!(call.replication, Replication::Known(Kept::Yes))
                 && matches!(call.journal, Journal::Done)
         };
-        let is_over = |call: &mut Held| {
+        let is_over = |call: &mut HeldCall| {
             let kept = status(&call.job, call.replication);
             if kept != Kept::NotYet {
                 call.replication = Replication::Known(kept);

@@ -13,7 +13,7 @@ use ringlane_store::{
 use crate::caching::shared_reads::SharedReads;
 
 /// One in this many forwarded reads is sampled, on average.
-const READS_A_SAMPLE: Threshold = Threshold::new(64, 1);
+const READS_PER_SAMPLE: Threshold = Threshold::new(64, 1);
 
 /// A key is borrowed at this sample within `HOT_COPY_MS`.
 const SAMPLES_MIN: Threshold = Threshold::new(4, 1);
@@ -55,7 +55,7 @@ impl Sampler {
         // A fixed distance could fall into step with a client's loop.
         self.random += 1;
         self.reads_to_skip =
-            fastrand::Rng::with_seed(self.random).usize(..2 * READS_A_SAMPLE.get() - 1);
+            fastrand::Rng::with_seed(self.random).usize(..2 * READS_PER_SAMPLE.get() - 1);
         key.bytes.len() <= HOT_COPY_BYTES_MAX && sample(&mut self.samples, key.hash.0)
     }
 }

@@ -19,13 +19,13 @@ use ringlane_message::slots::SlotSet;
 use ringlane_store::regions::{
     Announcement, JobProgress, PATTERN_BYTES_MAX, Pattern, RoundJob, Target,
 };
-use ringlane_store::{Census, Invalidated, OwnedKey, PatternWalk, Store};
+use ringlane_store::{Invalidated, OwnedKey, PatternCensus, PatternWalk, Store};
 
 use crate::caching::refused_job::RefusedWalk;
 use crate::caching::refused_writes::RefusedWrites;
 
 /// The keys or leases that one step compares with a pattern.
-const KEYS_A_STEP: usize = 128;
+const KEYS_PER_STEP: usize = 128;
 
 /// How far the job of a pattern has come.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub struct Running {
     is_announcing: bool,
     round: RoundJob,
     pub(super) refused: RefusedWalk,
-    pub(super) census: Option<Box<Census>>,
+    pub(super) census: Option<Box<PatternCensus>>,
 }
 
 impl Running {
@@ -84,7 +84,11 @@ impl Running {
         match &self.job {
             Job::Refused(job) => return self.refused.step(job, list, store, locked),
             Job::Census => {
-                if self.census.get_or_insert_with(|| Box::new(Census::new(store))).step(store) {
+                if self
+                    .census
+                    .get_or_insert_with(|| Box::new(PatternCensus::new(store)))
+                    .step(store)
+                {
                     return JobProgress::Done;
                 }
             }
@@ -111,7 +115,7 @@ impl Running {
                             && self.user.as_ref().is_none_or(|it| it.may_invalidate(key, database))
                     },
                     &mut self.walk,
-                    KEYS_A_STEP,
+                    KEYS_PER_STEP,
                     |key| {
                         if locked.contains(key.slot) {
                             self.deferred.entry(key.slot).or_default().push((*key).into());

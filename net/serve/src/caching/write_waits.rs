@@ -14,13 +14,13 @@ use ringlane_store::Stamp;
 const TURNS_PART: u64 = 4;
 
 /// A reply, and the lane that waits for it.
-type Held = (LaneId, Box<Parcel>);
+type HeldReply = (LaneId, Box<Parcel>);
 
 /// The key and the stamp of a write.
 type Write = (Arc<[u8]>, Stamp);
 
 pub struct WriteWait {
-    reply: Held,
+    reply: HeldReply,
     /// In the layout `spread`, this tells a former primary whether it has handed the write over.
     ack: Option<PendingAck>,
     late_from: Millis,
@@ -28,7 +28,7 @@ pub struct WriteWait {
 }
 
 impl WriteWait {
-    pub fn new(reply: Held, ack: Option<PendingAck>, now: Millis, timeout_ms: u64) -> Self {
+    pub fn new(reply: HeldReply, ack: Option<PendingAck>, now: Millis, timeout_ms: u64) -> Self {
         let (late_from, deadline) = (now.plus(timeout_ms / TURNS_PART), now.plus(timeout_ms));
         Self { reply, ack, late_from, deadline }
     }
@@ -66,14 +66,14 @@ impl WriteWaits {
     }
 
     /// Takes a reply to a write whose stamp is above `after` and at most `last`.
-    pub(super) fn take(&mut self, key: &[u8], after: Stamp, last: Stamp) -> Option<Held> {
+    pub(super) fn take(&mut self, key: &[u8], after: Stamp, last: Stamp) -> Option<HeldReply> {
         let first = self.first(key, after, last)?.0.clone();
         let wait = self.by_key.remove(&first)?;
         self.by_deadline.remove(&(wait.deadline, first.1));
         Some(wait.reply)
     }
 
-    pub(super) fn take_overdue(&mut self, now: Millis) -> Option<Held> {
+    pub(super) fn take_overdue(&mut self, now: Millis) -> Option<HeldReply> {
         let ((_, stamp), key) =
             self.by_deadline.first_entry().filter(|it| it.key().0 <= now)?.remove_entry();
         Some(self.by_key.remove(&(key, stamp))?.reply)

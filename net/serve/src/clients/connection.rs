@@ -38,9 +38,9 @@ const FIRST_REPLY_BYTES: usize = 2 << 10;
 const OUTPUT_PAUSE_BYTES: Threshold = Threshold::new(1 << 20, 200);
 /// `OUTPUT_PAUSE_BYTES` where buffers of all connections take much of `maxmemory`. The newest reply
 /// is not counted: it may be of any length.
-pub const OUTPUT_PAUSE_BYTES_THRIFTY: usize = 4 << 10;
+pub const CONSTRAINED_OUTPUT_PAUSE_BYTES: usize = 4 << 10;
 /// Replaces `PLACES_MAX` while buffers take much of `maxmemory`, because the length of another lane's reply is unknown.
-const PLACES_MAX_THRIFTY: usize = 1;
+const CONSTRAINED_PLACES_MAX: usize = 1;
 /// The most pending output for a connection that has not authenticated (CVE-2025-21605).
 pub const UNAUTHENTICATED_OUTPUT_BYTES_MAX: usize = 1024;
 /// Output that is kept back while other lanes owe the replies behind it.
@@ -110,7 +110,7 @@ pub struct Connection {
     /// Bytes of the connection's buffers, as last counted.
     pub counted: Footprint,
     /// Buffers were short when the connection was last counted: little output may wait.
-    pub thrifty: bool,
+    pub is_memory_constrained: bool,
     pub window: Window,
     pub long_reads: LongReads,
     /// The length of the last reply that came from another lane.
@@ -173,7 +173,7 @@ impl Connection {
             receiving: false,
             cancelled: false,
             counted: Footprint::default(),
-            thrifty: false,
+            is_memory_constrained: false,
             window: Window::UNLIMITED,
             long_reads: LongReads::default(),
             reply_bytes: FIRST_REPLY_BYTES,
@@ -312,20 +312,23 @@ impl Connection {
         if let Some(translator) = &self.session.translator {
             // A client may write a long pipeline before it reads.
             let waits_for_client =
-                self.pending_send.send_state == SendState::Waiting && !self.thrifty;
+                self.pending_send.send_state == SendState::Waiting && !self.is_memory_constrained;
             let bytes_max =
                 if waits_for_client { BACKLOG_BYTES_MAX.get() } else { INPUT_PAUSE_BYTES.get() };
             if translator.waiting_bytes() >= bytes_max {
                 return true;
             }
         }
-        if self.thrifty && self.waits_for_its_reader() {
+        if self.is_memory_constrained && self.waits_for_its_reader() {
             return !self.input.is_empty();
         }
         // Most clients write a whole pipeline before they read, and a blocked client may disconnect.
         let waits_for_client =
             self.output_len() >= OUTPUT_PAUSE_BYTES.get() || self.blocked.is_some();
-        if waits_for_client && !self.thrifty && rule::holds(Rule::ReadBesideUnreadReplies) {
+        if waits_for_client
+            && !self.is_memory_constrained
+            && rule::holds(Rule::ReadBesideUnreadReplies)
+        {
             return self.input.is_backlog_full();
         }
         let waits = if self.may_execute() { self.input.unseen() } else { self.input.len() };
@@ -335,7 +338,7 @@ impl Connection {
     /// Whether the connection is not read for lack of memory. A client that writes before it reads would wait like this
     /// for ever.
     pub fn lacks_memory(&self) -> bool {
-        self.thrifty && self.input_is_full()
+        self.is_memory_constrained && self.input_is_full()
     }
 
     /// For how many milliseconds the client has read nothing while the connection lacks memory or has `early_bytes`.
@@ -381,7 +384,7 @@ impl Connection {
     /// Whether the client has to read before more replies are fetched from other nodes. A completed send ends this.
     pub fn is_backed_up(&self) -> bool {
         self.sendable_len() >= self.output_pause_bytes().max(OUTPUT_PAUSE_BYTES.get())
-            || (self.thrifty && self.pending_send.send_state == SendState::Waiting)
+            || (self.is_memory_constrained && self.pending_send.send_state == SendState::Waiting)
     }
 
     /// `output_len` without the longest large value: a client that reads can be sent any value,
@@ -428,8 +431,8 @@ impl Connection {
     /// run, until `client-output-buffer-limit` closes the connection.
     #[inline]
     pub fn output_pause_bytes(&self) -> usize {
-        if self.thrifty {
-            OUTPUT_PAUSE_BYTES_THRIFTY
+        if self.is_memory_constrained {
+            CONSTRAINED_OUTPUT_PAUSE_BYTES
         } else if self.input.is_backlog_full() {
             usize::MAX
         } else {
@@ -442,7 +445,7 @@ impl Connection {
     #[inline]
     pub fn waits_for_its_reader(&self) -> bool {
         self.output_len() >= self.output_pause_bytes()
-            || (self.thrifty && self.pending_send.send_state == SendState::Waiting)
+            || (self.is_memory_constrained && self.pending_send.send_state == SendState::Waiting)
     }
 
     /// Whether requests wait since many replies are owed, or much output is pending.
@@ -453,7 +456,8 @@ impl Connection {
 
     #[inline]
     fn lacks_places(&self) -> bool {
-        let places_max = if self.thrifty { PLACES_MAX_THRIFTY } else { PLACES_MAX.get() };
+        let places_max =
+            if self.is_memory_constrained { CONSTRAINED_PLACES_MAX } else { PLACES_MAX.get() };
         self.replies.places_waiting() >= places_max || self.has_full_window()
     }
 

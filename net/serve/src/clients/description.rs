@@ -139,7 +139,7 @@ pub fn flags(connection: &Connection) -> String {
         (session.read_only, 'r'),
         (connection.phase == Phase::Draining, 'c'),
         (session.no_evict, 'e'),
-        (!session.traces.used, 'T'),
+        (!session.access_options.marks_used, 'T'),
     ]
     .iter()
     .filter_map(|(holds, letter)| holds.then_some(*letter))
@@ -167,7 +167,7 @@ mod tests {
         let (socket, _peer) = std::os::unix::net::UnixStream::pair().expect("two sockets");
         let mut session = a_session(7, "10.0.0.1:99", 1_000);
         session.name = b"worker".to_vec();
-        session.traces.used = false;
+        session.access_options.marks_used = false;
         session.last_command = table::lookup(b"get").map(|row| row.id);
         let id = connections.insert(Some(socket.into()), session);
         let connection = connections.get(id).expect("just inserted");

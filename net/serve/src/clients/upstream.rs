@@ -194,10 +194,10 @@ impl Upstream {
     }
 
     /// Starts to receive: continuously, or one buffer if memory is short.
-    pub fn receive(&mut self, is_thrifty: bool, ring: &mut Ring) {
+    pub fn receive(&mut self, is_memory_constrained: bool, ring: &mut Ring) {
         if self.receiving == Receiving::Idle {
             self.receiving = Receiving::Active;
-            let receive = if is_thrifty { Ring::receive_one } else { Ring::receive };
+            let receive = if is_memory_constrained { Ring::receive_one } else { Ring::receive };
             receive(ring, self.id, self.socket.as_raw_fd(), Brings::Usual);
         }
     }

@@ -22,7 +22,7 @@ impl Write {
     pub fn of(session: &Session, spec: &CommandSpec, args: Args<'_>) -> Option<Self> {
         (spec.flags.contains(Flags::DENYOOM) || spec.runs_script()).then(|| Self {
             bytes: args.from(1).iter().map(|arg| arg.len()).sum(),
-            is_import: spec.flags.contains(Flags::IMPORTS) || session.traces.imports,
+            is_import: spec.flags.contains(Flags::IMPORTS) || session.access_options.is_importing,
         })
     }
 

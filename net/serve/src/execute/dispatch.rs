@@ -619,7 +619,7 @@ impl LaneState {
             && (!may_cut || ticks.wrapping_sub(begun) <= self.config.batch_ticks)
         {
             if !(forwarded::is_open(self)
-                && forwarded::run_alike(self, from, &mut requests, &mut ticks))
+                && forwarded::run_group(self, from, &mut requests, &mut ticks))
             {
                 requests.prefetch(&self.store);
                 run_or_defer(self, from, (&parcel, may_fetch), &mut requests, &mut ticks);
@@ -871,11 +871,11 @@ pub(super) fn options_of(
     limits: HandlerLimits,
 ) -> ExecOptions {
     let (session, is_anonymous) = (&connection.session, connection.transaction.is_some());
-    let Session { database, version, traces, level, at_replica, .. } = *session;
+    let Session { database, version, access_options, level, at_replica, .. } = *session;
     ExecOptions {
         database,
         version,
-        traces,
+        access_options,
         level,
         at_replica,
         mark,

@@ -10,7 +10,7 @@ use ringlane_message::block::is_simple;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::mailer::Mailer;
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
-use ringlane_store::{Asked, KEYS_AHEAD, Store, Traces};
+use ringlane_store::{AccessOptions, Asked, KEYS_AHEAD, Store};
 
 use crate::caching::policy::writes_through;
 use crate::execute::batch::TIMED_TOGETHER_MAX;
@@ -61,7 +61,7 @@ pub(super) fn needs_more(
 /// Runs the next request and those of the same command behind it. Returns false if the first needs the general path.
 /// `ticks` holds the start time and is set to the end time.
 #[inline(never)]
-pub(super) fn run_alike<'a>(
+pub(super) fn run_group<'a>(
     state: &mut LaneState,
     from: LaneId,
     requests: &mut impl Requests<'a>,
@@ -83,7 +83,7 @@ pub(super) fn run_alike<'a>(
         }
     }
     let Some(last) = &last else {
-        state.store.set_traces(Traces::default());
+        state.store.set_access_options(AccessOptions::default());
         return false;
     };
     let begun = std::mem::replace(ticks, clock::ticks());
@@ -132,7 +132,7 @@ fn run_one<'a>(
     let Request { spec, routed, return_to, .. } = *request;
     let (waiting, client) = (Waiting::Later, request.client_at(from));
     let options = ExecOptions { waiting, client, ..request.options(*handler_limits) };
-    store.set_traces(options.traces);
+    store.set_access_options(options.access_options);
     requests.answer(mailer, return_to, |out| {
         let start = out.bytes.len();
         let outcome = if is_part(request) {

@@ -12,7 +12,7 @@ use crate::execute::call::Target;
 /// A command that is held back: by a pause, or behind a command of its connection that the pause
 /// had held and that takes its time.
 #[derive(Clone)]
-pub struct Held {
+pub struct HeldCommand {
     pub connection: ConnectionId,
     pub spec: &'static CommandSpec,
     pub target: Target,
@@ -26,12 +26,12 @@ pub struct Pause {
     pub(super) writes_only: bool,
     /// Held commands by connection, in order. A connection has several only if they were planned
     /// together before the pause.
-    pub(super) held: IndexMap<ConnectionId, Vec<Held>>,
+    pub(super) held: IndexMap<ConnectionId, Vec<HeldCommand>>,
 }
 
 /// Commands whose pause is over, and that have not run yet.
 #[derive(Default)]
-pub struct Unpaused(pub(super) VecDeque<(ConnectionId, Vec<Held>)>);
+pub struct Unpaused(pub(super) VecDeque<(ConnectionId, Vec<HeldCommand>)>);
 
 impl Unpaused {
     #[inline]

@@ -15,7 +15,7 @@ use crate::clients::parked::Reason;
 use crate::execute::batch::OwnedCommand;
 use crate::execute::call::{Call, Dispatched, Stop, Target};
 use crate::execute::checks::ClientChecks;
-use crate::execute::held::Held;
+use crate::execute::held::HeldCommand;
 use crate::execute::replica_reads;
 use crate::execute::role_check::check_role;
 use crate::execute::stale_reads;
@@ -34,7 +34,7 @@ impl LaneState {
         }
     }
 
-    fn resume_after_pause(&mut self, id: ConnectionId, all: Vec<Held>) {
+    fn resume_after_pause(&mut self, id: ConnectionId, all: Vec<HeldCommand>) {
         if self.clients.pause.is_some() {
             // Another pause has begun.
             return all.into_iter().for_each(|held| self.clients.hold_again(held));
@@ -55,8 +55,8 @@ impl LaneState {
     }
 
     /// Runs a command that was held back.
-    pub fn run_held(&mut self, held: &Held) {
-        let Held { connection: id, spec, target, routed, .. } = *held;
+    pub fn run_held(&mut self, held: &HeldCommand) {
+        let HeldCommand { connection: id, spec, target, routed, .. } = *held;
         login::refresh(self, id);
         if !self.clients.is_open(id) {
             return;
@@ -100,7 +100,7 @@ impl LaneClients {
         let Call { connection: id, spec, target, routed, args } = *call;
         let Some(connection) = self.connections.get(id) else { return };
         connection.parked.add(Reason::Pause);
-        let held = Held { connection: id, spec, target, routed, args: args.to_shared() };
+        let held = HeldCommand { connection: id, spec, target, routed, args: args.to_shared() };
         self.pause.as_mut().expect("asked by the caller").held.entry(id).or_default().push(held);
     }
 
@@ -123,7 +123,7 @@ impl LaneClients {
     }
 
     /// Holds back until the pause is over a command that was held back for another reason.
-    pub fn hold_again(&mut self, held: Held) {
+    pub fn hold_again(&mut self, held: HeldCommand) {
         if let Some(connection) = self.connections.get(held.connection) {
             connection.parked.add(Reason::Pause);
             let held_by = &mut self.pause.get_or_insert_default().held;

@@ -19,7 +19,7 @@ use ringlane_message::waits::QueueId;
 use ringlane_session::DataUse;
 use ringlane_session::reply::RespReply;
 use ringlane_store::{
-    Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key, Reads, Store, Traces,
+    AccessOptions, Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key, Reads, Store,
 };
 
 use crate::access::{check, login};
@@ -52,7 +52,7 @@ use crate::wait::key_watchers::KeyWatchers;
 struct CheckedClient {
     connection: ConnectionId,
     /// How its plain commands run, or None if the client needs one of the `ClientChecks`.
-    usual: Option<ExecOptions>,
+    fast_path_options: Option<ExecOptions>,
 }
 
 /// What the commands of a batch have in common.
@@ -104,7 +104,7 @@ impl<'a> BatchRun<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     /// The next command has another row, or enough commands have run to be timed together.
-    OfAlike,
+    OfGroup,
     /// The next one needs more than plain commands do.
     NeedsMore,
     /// The last command has side effects that must be handled first.
@@ -112,7 +112,7 @@ enum End {
 }
 
 /// What has become of commands of one row that follow each other.
-struct Alike {
+struct GroupResult {
     /// How many have run or are forwarded.
     done: usize,
     /// Which of them have run, with a bit for each.
@@ -134,7 +134,7 @@ impl LaneState {
         let mut next = from;
         while let Some(command) = run.batch.commands.get(next)
             && command.plain().is_some()
-            && let Some(options) = self.usual(command, run)
+            && let Some(options) = self.fast_path_options(command, run)
         {
             let ran = self.run_plain_of_one(run, next, &options);
             if ran == 0 {
@@ -147,7 +147,11 @@ impl LaneState {
 
     /// How a plain command runs, unless something about its client or the lane concerns it.
     #[inline]
-    fn usual(&mut self, command: &Planned, run: &mut BatchRun<'_>) -> Option<ExecOptions> {
+    fn fast_path_options(
+        &mut self,
+        command: &Planned,
+        run: &mut BatchRun<'_>,
+    ) -> Option<ExecOptions> {
         // A replica does not admit every command, but it may answer reads.
         let checks = LaneChecks::of(self);
         let needs_role_check =
@@ -162,19 +166,19 @@ impl LaneState {
         if run.checked.as_ref().is_none_or(|known| known.connection != id) {
             run.checked = Some(self.check_client(id));
         }
-        run.checked.as_ref().and_then(|known| known.usual)
+        run.checked.as_ref().and_then(|known| known.fast_path_options)
     }
 
     fn check_client(&mut self, id: ConnectionId) -> CheckedClient {
         login::refresh(self, id);
         let connection = self.clients.connections.get(id).filter(|it| !ClientChecks::of(it).any());
         let limits = self.config.handler_limits;
-        let usual = connection.map(|connection| {
+        let fast_path_options = connection.map(|connection| {
             connection.session.uses_primary |=
                 self.cluster.role_check.role() == Role::Primary && connection.session.authenticated;
             options_of(connection, self.lane, None, limits)
         });
-        CheckedClient { connection: id, usual }
+        CheckedClient { connection: id, fast_path_options }
     }
 
     /// Runs plain commands of the client of the one at `from`. Returns how many: none if the first needs more.
@@ -196,19 +200,23 @@ impl LaneState {
         let router = concerns(&connection.session, &cluster.role_check, cluster.nodes.is_some())
             .then(|| Router::new(&mut cluster.replica_reads, self.lane, &cluster.role_check));
         let may_run = cluster.role_check.admits_all() || router.is_some();
-        if connection.phase != Phase::Open || connection.thrifty || !may_run {
+        if connection.phase != Phase::Open || connection.is_memory_constrained || !may_run {
             return 0;
         }
         // A plain command exceeds a batch's time budget only if the machine has stalled, so it does not matter which
         // command it was.
         let together = if watch_ticks > batch_ticks { TIMED_TOGETHER_MAX } else { 1 };
-        store.set_traces(options.traces);
+        store.set_access_options(options.access_options);
         let (mut next, mut interrupted, mut room) = (from, None, ArgumentRoom::new());
 
         let mut client = Client {
             cold: ColdChecks::of(store, &self.storage.fetches, self.lane, id),
             copies: self.storage.caching.hot_copies(),
-            lenders: if router.is_none() && options.traces.used { lenders } else { 0 },
+            lenders: if router.is_none() && options.access_options.marks_used {
+                lenders
+            } else {
+                0
+            },
             has_checks: has_checks(store.classes(), connection),
             longest: longest_output(&clients.client_memory, connection),
             router,
@@ -233,8 +241,8 @@ impl LaneState {
             && !awaits_upgrade(client.spread, spec)
         {
             run.fetch_ahead(client.store, next);
-            let Alike { done, here, end } =
-                client.run_alike(spec, &rest[..rest.len().min(together)], &mut room);
+            let GroupResult { done, here, end } =
+                client.run_group(spec, &rest[..rest.len().min(together)], &mut room);
             if done == 0 {
                 break;
             }
@@ -257,7 +265,7 @@ impl LaneState {
                 break;
             }
         }
-        store.set_traces(Traces::default());
+        store.set_access_options(AccessOptions::default());
         connection.session.commands += (next - from) as u64;
         interrupted.inspect(|it| self.apply_side_effects(run, it));
         next - from
@@ -271,7 +279,7 @@ impl LaneState {
         if let Some(ticks) = slow_ticks {
             let mut room = ArgumentRoom::new();
             let (slices, _) = run.batch.arguments(command, run.ring, &mut room);
-            self.look_at(command.connection, spec, ticks, slices);
+            self.record_slow_or_hot(command.connection, spec, ticks, slices);
         }
         if run.taken() > self.config.batch_ticks || self.clients.must_pause(command.connection) {
             run.unfinished.cut_for_time(command, &mut self.metrics.stats);
@@ -378,23 +386,23 @@ struct Client<'a> {
 impl<'a> Client<'a> {
     /// Runs or forwards these commands for as long as they are the client's, and of this row.
     #[inline(always)]
-    fn run_alike(
+    fn run_group(
         &mut self,
         spec: &'static CommandSpec,
         commands: &[Planned],
         room: &mut ArgumentRoom<'a>,
-    ) -> Alike {
+    ) -> GroupResult {
         let (mut here, is_long_read) = (0, LongReads::includes(spec));
         for (done, command) in commands.iter().enumerate() {
             let Self { store, connection, options, .. } = self;
-            let before = |end| Alike { done, here, end };
-            let behind = |here| Alike { done: done + 1, here, end: End::Interrupted };
+            let before = |end| GroupResult { done, here, end };
+            let behind = |here| GroupResult { done: done + 1, here, end: End::Interrupted };
             // By reference: copied in other pieces than they were written in, they would hold the processor up.
             let Action::Command { spec: its, target, routed } = &command.action else {
-                return before(End::OfAlike);
+                return before(End::OfGroup);
             };
             if !std::ptr::eq(*its, spec) || command.source != self.source || command.has_blobs() {
-                return before(End::OfAlike);
+                return before(End::OfGroup);
             }
             let words = self.batch.small_arguments(self.input, command, room);
             if self.has_checks && needs_dispatch(store.classes(), command, words, connection) {
@@ -455,7 +463,7 @@ impl<'a> Client<'a> {
                 return behind(here);
             }
         }
-        Alike { done: commands.len(), here, end: End::OfAlike }
+        GroupResult { done: commands.len(), here, end: End::OfGroup }
     }
 
     /// Counts commands that were timed together. `here` has a bit for each that has run on this lane.

@@ -57,7 +57,8 @@ impl LaneState {
         // While buffer memory is short, a batch parses only one command of a connection, because no more are likely to
         // run. The same applies to a client that has not authenticated. During a pause, the first command to be held is
         // only known when it is executed.
-        let one_by_one = connection.thrifty || !authenticated || self.clients.pause.is_some();
+        let one_by_one =
+            connection.is_memory_constrained || !authenticated || self.clients.pause.is_some();
         let mut parser = std::mem::take(&mut connection.input.parser);
         while from < input.len() && !is_full(*room, commands, args) {
             let rest = &input[from..];
@@ -284,13 +285,13 @@ impl LaneState {
 
     #[inline(never)]
     fn prefetch_members(&self, batch: &Batch, ring: &Ring) {
-        let mut traces = SmallVec::<[Trace<'_>; BATCH_COMMANDS_MAX]>::new();
+        let mut access_options = SmallVec::<[Trace<'_>; BATCH_COMMANDS_MAX]>::new();
         for named in &batch.keys {
             if let Some(trace) = self.trace(batch, named, ring) {
-                traces.push(trace);
+                access_options.push(trace);
             }
         }
-        follow(&mut traces);
+        follow(&mut access_options);
     }
 
     /// The way to the field or member that a command names of a key.

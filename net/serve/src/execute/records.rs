@@ -63,7 +63,7 @@ impl<'a> Requests<'a> for Reading<'a> {
 /// Runs the next request of a block, and a few that follow it. `ticks` holds the start time and is set to the end time.
 #[inline]
 pub fn run_requests(state: &mut LaneState, reading: &mut Reading<'_>, ticks: &mut u64) {
-    if !(forwarded::is_open(state) && forwarded::run_alike(state, reading.from, reading, ticks)) {
+    if !(forwarded::is_open(state) && forwarded::run_group(state, reading.from, reading, ticks)) {
         run_in_parcel(state, reading);
         *ticks = clock::ticks();
     }

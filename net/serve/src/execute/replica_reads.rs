@@ -186,7 +186,8 @@ impl<'a> Router<'a> {
     #[inline]
     fn note_read(&mut self, session: &Session, spec: &CommandSpec, key: &[u8]) {
         // Commands such as EXISTS and TTL are no use of their key.
-        let is_use = session.traces.used && !matches!(spec.group, Group::Generic | Group::Server);
+        let is_use = session.access_options.marks_used
+            && !matches!(spec.group, Group::Generic | Group::Server);
         self.reads.note_read(session.database, key, is_use && key.len() <= KEY_BYTES_MAX);
     }
 

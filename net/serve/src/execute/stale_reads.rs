@@ -71,7 +71,7 @@ pub(super) fn judge(state: &mut LaneState, call: &Call<'_>) -> Admission<Option<
 #[inline]
 pub(super) fn restrict(options: &mut ExecOptions, in_transaction: bool) {
     if options.at_replica == Some(FloorAge::STALE) {
-        (options.traces.used, options.waiting) = (false, Waiting::Down);
+        (options.access_options.marks_used, options.waiting) = (false, Waiting::Down);
         // EXEC decides where the command runs, and may come when the node has a lease again.
         options.at_replica.take_if(|_| in_transaction);
     }
@@ -251,7 +251,7 @@ fn check_transaction(state: &mut LaneState, id: ConnectionId) -> Result<(), Refu
         }
     });
     // They may have been queued while the node had its lease.
-    commands.requests.iter_mut().for_each(|request| request.traces.used = false);
+    commands.requests.iter_mut().for_each(|request| request.access_options.marks_used = false);
     state.clients.connections.get(id).expect("looked up above").transaction = Some(transaction);
     checked
 }

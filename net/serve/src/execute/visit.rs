@@ -13,7 +13,7 @@ use ringlane_message::exec_options::{ExecOptions, Outcome};
 use ringlane_message::notes::Writer;
 use ringlane_message::parcel::Request;
 use ringlane_message::slots::Returned;
-use ringlane_store::{Effects, Key, Store, Traces};
+use ringlane_store::{AccessOptions, Effects, Key, Store};
 use ringlane_tracking::Trackings;
 
 use crate::execute::call::Call;
@@ -167,7 +167,7 @@ impl LaneState {
             .tracking
             .set_writer(visit.options.mark.map(|mark| (visit.from, mark.connection)));
         self.watchers.pubsub.set_tracked(visit.options.mark.is_some());
-        self.store.set_traces(visit.options.traces);
+        self.store.set_access_options(visit.options.access_options);
     }
 
     /// Finishes a command that has been answered, and returns true if its client uses tracking. Its changes form one
@@ -185,7 +185,7 @@ impl LaneState {
     /// Ends a client's access to the store, and notifies the watchers of the keys that it has changed.
     #[inline]
     pub(super) fn end_access(&mut self) {
-        self.store.set_traces(Traces::default());
+        self.store.set_access_options(AccessOptions::default());
         self.notify_key_changes();
     }
 
@@ -218,11 +218,11 @@ impl LaneState {
     /// Looks up a key for a command whose patterns name it.
     pub fn look_for(
         &mut self,
-        (traces, now): (Traces, Option<Now>),
+        (access_options, now): (AccessOptions, Option<Now>),
         key: &Key<'_>,
         field: Option<&[u8]>,
     ) -> Option<Bytes> {
-        self.store.set_traces(traces);
+        self.store.set_access_options(access_options);
         let found = self.at_time(now, |state| look_up(&mut state.store, key, field));
         self.end_access(); // The key may have been found to have expired.
         found
@@ -235,6 +235,6 @@ impl LaneState {
 #[cold]
 fn leave_unanswered(tracking: &mut Trackings, store: &mut Store) {
     store.set_replica_full(false);
-    store.set_traces(Traces::default());
+    store.set_access_options(AccessOptions::default());
     tracking.set_writer(None);
 }

@@ -22,7 +22,7 @@ use crate::clients::parked::Reason;
 use crate::lane::state::{LaneClients, LaneState};
 
 /// Connections that a tick looks at for idleness.
-pub const IDLE_CHECKS_A_TICK: usize = 256;
+pub const IDLE_CHECKS_PER_TICK: usize = 256;
 /// Milliseconds of idleness after which a connection gives its buffers back.
 pub const BUFFERS_KEPT_MS: u64 = 1000;
 /// Milliseconds that a connection which is to close may wait for its last replies to leave.
@@ -156,7 +156,7 @@ impl LaneState {
     /// answer any more. Takes the buffers of idle ones.
     pub fn check_idle(&mut self, from: usize) -> usize {
         let places = self.clients.connections.places();
-        let until = (from + IDLE_CHECKS_A_TICK).min(places);
+        let until = (from + IDLE_CHECKS_PER_TICK).min(places);
         let kept_ms = if self.clients.client_memory.is_frugal() { 0 } else { BUFFERS_KEPT_MS };
         let now = self.store.now().steady.0;
         for index in from..until {

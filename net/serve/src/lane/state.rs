@@ -59,9 +59,9 @@ use crate::nodes::reads::ReplicaReads;
 use crate::nodes::replication::log_bytes_max;
 use crate::nodes::role::Role;
 use crate::nodes::state::Nodes;
-use crate::offload::backer::Backer;
 use crate::offload::disk_jobs::DiskJobs;
 use crate::offload::offloads::Offloads;
+use crate::offload::prefaulter::Prefaulter;
 use crate::regions::state::LaneRegions;
 use crate::shared::lag::LaneLag;
 use crate::shared::state::Shared;
@@ -256,7 +256,7 @@ pub(crate) struct LaneBudget {
     /// The memory of the ring's receive buffers, trunks and channels at the last tick.
     pub ring_bytes: Breakdown,
     /// The thread that backs the store's pages ahead of need. The store works without it.
-    pub backer: Option<Backer>,
+    pub prefaulter: Option<Prefaulter>,
 }
 
 /// What the lane counts and samples.
@@ -440,7 +440,7 @@ impl LaneState {
                 transit: Transit::default(),
                 throttle: Throttle::default(),
                 ring_bytes: Breakdown::default(),
-                backer: None,
+                prefaulter: None,
             },
             metrics: LaneMetrics {
                 stats: LaneStats::new(),
@@ -731,9 +731,9 @@ impl LaneBudget {
     /// Has pages backed that the store will need soon.
     pub fn ask_for_pages(&self, stats: &mut LaneStats, store: &mut Store) {
         if let Some(arena) = store.take_short_arena()
-            && let Some(backer) = &self.backer
+            && let Some(prefaulter) = &self.prefaulter
         {
-            stats.page_requests_dropped += u64::from(!backer.back(arena));
+            stats.page_requests_dropped += u64::from(!prefaulter.back(arena));
         }
     }
 }

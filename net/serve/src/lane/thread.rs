@@ -15,7 +15,7 @@ use glommio::{GlommioError, Latency, LocalExecutorBuilder, Placement, Shares};
 use ringlane_base::LaneId;
 use ringlane_io::clock;
 use ringlane_io::listeners::Listeners;
-use ringlane_io::ring::{Ring, Way};
+use ringlane_io::ring::{IoBackend, Ring};
 use ringlane_message::mailer::Peer;
 use ringlane_settings::Settings;
 use tracing::warn;
@@ -24,10 +24,10 @@ use crate::lane::core_share;
 use crate::lane::light_load::{LightLoad, Mode};
 use crate::lane::state::LaneState;
 use crate::lane::turn::Lane;
-use crate::offload::backer::Backer;
 use crate::offload::disk_jobs::{DiskJobs, DiskThread};
 use crate::offload::helpers::OffloadHelpers;
 use crate::offload::offloads::Offloads;
+use crate::offload::prefaulter::Prefaulter;
 use crate::shared::state::Shared;
 
 /// Shares of the request path against background work, when both want the core.
@@ -75,7 +75,7 @@ pub struct Plan {
     pub settings: Arc<Settings>,
     pub disk_thread: DiskThread,
     pub offloads: OffloadHelpers,
-    pub backer: Backer,
+    pub prefaulter: Prefaulter,
     /// Receives the result of starting the lane.
     pub begun: flume::Sender<io::Result<()>>,
 }
@@ -118,15 +118,24 @@ impl LaneThread {
 ///
 /// # Errors
 /// No thread is left then.
-pub fn start(way: Way, lanes: usize, cores: &[usize]) -> Result<Vec<LaneThread>, Failure> {
+pub fn start(
+    io_backend: IoBackend,
+    lanes: usize,
+    cores: &[usize],
+) -> Result<Vec<LaneThread>, Failure> {
     let mut threads = Vec::new();
     let (ready, rings) = flume::bounded(lanes);
     let mut failure = None;
     for lane in 0..lanes {
         let (sender, plans) = flume::bounded(1);
         let core = cores.get(lane % cores.len().max(1)).copied();
-        let setup =
-            ThreadSetup { lane: LaneId(lane as u16), way, core, ready: ready.clone(), plans };
+        let setup = ThreadSetup {
+            lane: LaneId(lane as u16),
+            io_backend,
+            core,
+            ready: ready.clone(),
+            plans,
+        };
         match setup.take() {
             Ok(handle) => threads.push(LaneThread { handle, plans: sender }),
             Err(error) => {
@@ -150,7 +159,7 @@ pub fn start(way: Way, lanes: usize, cores: &[usize]) -> Result<Vec<LaneThread>,
 /// What a thread needs to pin itself and create its ring.
 struct ThreadSetup {
     lane: LaneId,
-    way: Way,
+    io_backend: IoBackend,
     core: Option<usize>,
     ready: flume::Sender<io::Result<()>>,
     plans: flume::Receiver<Plan>,
@@ -159,12 +168,12 @@ struct ThreadSetup {
 impl ThreadSetup {
     fn take(self) -> Result<Handle, Failure> {
         let name = format!("lane-{}", self.lane.0);
-        match self.way {
-            Way::Uring(_) => {
+        match self.io_backend {
+            IoBackend::Uring(_) => {
                 let handle = executor(&name).spawn(move || serve_on_executor(self));
                 handle.map(Handle::Executor).map_err(Failure::of_executor)
             }
-            Way::Epoll => {
+            IoBackend::Epoll => {
                 let handle =
                     std::thread::Builder::new().name(name).spawn(move || serve_plainly(self));
                 handle.map(Handle::Plain).map_err(Failure::Thread)
@@ -188,7 +197,7 @@ impl ThreadSetup {
             );
         }
         core_share::ask_for_short_slices();
-        let (ring, made) = match Ring::new(self.way) {
+        let (ring, made) = match Ring::new(self.io_backend) {
             Ok(ring) => (Some(ring), Ok(())),
             Err(error) => (None, Err(error)),
         };
@@ -199,7 +208,7 @@ impl ThreadSetup {
         state.tasks.disk_jobs = DiskJobs::new(Some(plan.disk_thread));
         state.tasks.offloads = Offloads::new(Some(plan.offloads));
         state.store.share_sampling(state.shared.lanes());
-        state.budget.backer = Some(plan.backer);
+        state.budget.prefaulter = Some(plan.prefaulter);
         let is_forced = state.config.settings.start().test_values.guests;
         state.light_load =
             LightLoad::new(if is_forced { Mode::ForcedGuests } else { Mode::ByLoad });

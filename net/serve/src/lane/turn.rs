@@ -94,19 +94,19 @@ const TURN_BUDGET_US: u64 = 100;
 /// done between turns: requests have a turn first.
 const SLICES_BUDGET_US: u64 = 200;
 /// Connections whose sockets a turn closes, some µs each.
-const CLOSED_A_TURN: usize = 64;
+const CLOSED_PER_TURN: usize = 64;
 /// Output of a connection beyond this is sent at once, though the rest of its pipeline is about to
 /// be executed.
 const CORK_BYTES_MAX: Threshold = Threshold::new(16 << 10, 40);
 /// Connections with subscriptions that one turn sends to: each send takes some 5 µs.
-const LISTENERS_A_TURN_MAX: usize = 64;
+const LISTENERS_PER_TURN_MAX: usize = 64;
 /// Entries that upkeep may touch in one slice, some 100 ns each.
 const UPKEEP_UNITS: u32 = 400;
 
 const READ_INBOX: u32 = 1;
 
 /// Turns between two looks at the settings.
-const TURNS_A_REFRESH: u64 = 64;
+const TURNS_PER_REFRESH: u64 = 64;
 
 /// `Lane::called` with every activity of `EACH_TICK`, and with the first.
 const ALL_CALLED: u32 = (1 << EACH_TICK.len()) - 1;
@@ -325,7 +325,7 @@ impl Lane {
             self.reap();
         }
         self.follow_account();
-        if self.state.metrics.stats.turns.is_multiple_of(TURNS_A_REFRESH) {
+        if self.state.metrics.stats.turns.is_multiple_of(TURNS_PER_REFRESH) {
             self.state.refresh_settings();
         }
         if self.called != 0 {
@@ -746,7 +746,7 @@ impl Lane {
         if !self.withheld_long.is_empty() {
             self.send_withheld();
         }
-        let mut listeners = LISTENERS_A_TURN_MAX;
+        let mut listeners = LISTENERS_PER_TURN_MAX;
         let mut dirty = std::mem::take(&mut self.state.clients.dirty);
         dirty.retain(|id| {
             let Some(connection) = self.state.clients.connections.get(*id) else { return false };
@@ -844,7 +844,7 @@ impl Lane {
             self.leave(id, true);
         }
         let closing = &mut self.state.clients.closing;
-        let rest = closing.split_off(CLOSED_A_TURN.min(closing.len()));
+        let rest = closing.split_off(CLOSED_PER_TURN.min(closing.len()));
         for id in std::mem::replace(closing, rest) {
             self.finish_closing(id);
         }

@@ -69,7 +69,7 @@ impl LaneClients {
         } else {
             self.client_memory.tell(connection);
         }
-        if connection.thrifty {
+        if connection.is_memory_constrained {
             connection.is_owed_enough()
         } else {
             connection.waits_for_its_reader() || connection.has_full_window()

@@ -69,7 +69,7 @@ impl ClientMemory {
     /// Tells a connection whether buffer memory is short, in which case it uses smaller buffers.
     #[inline]
     pub fn tell(&self, connection: &mut Connection) {
-        connection.thrifty = self.is_over();
+        connection.is_memory_constrained = self.is_over();
     }
 
     /// Removes a closed connection from the totals.

@@ -31,13 +31,13 @@ impl LaneState {
     ) {
         self.metrics.stats.slot_sampler.count_unsplit(&self.shared.slot_costs, spec, ticks, args);
         if count(&mut self.metrics.stats, &self.config, spec, ticks) {
-            self.look_at(id, spec, ticks, args);
+            self.record_slow_or_hot(id, spec, ticks, args);
         }
     }
 
     /// Looks closely at a command that has taken `watch_ticks`.
     #[cold]
-    pub fn look_at(
+    pub fn record_slow_or_hot(
         &mut self,
         id: ConnectionId,
         spec: &'static CommandSpec,

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use crate::execute::batch::OwnedCommand;
 
 /// Arguments that are checked between two looks at the clock. The number is even, so that pairs stay together.
-const WORDS_A_STEP: usize = 16;
+const WORDS_PER_STEP: usize = 16;
 
 pub(super) struct BulkCheck {
     user: Arc<User>,
@@ -37,8 +37,8 @@ impl BulkCheck {
         until: u64,
     ) -> Option<Result<(), Denial>> {
         loop {
-            let end = command.args.len().min(self.next + WORDS_A_STEP);
-            let words: SmallVec<[&[u8]; 2 * WORDS_A_STEP]> =
+            let end = command.args.len().min(self.next + WORDS_PER_STEP);
+            let words: SmallVec<[&[u8]; 2 * WORDS_PER_STEP]> =
                 (0..1).chain(self.next..end).map(|at| command.arg(at)).collect();
             match self.user.check_selector(self.selector, spec, &words, database) {
                 Ok(()) if end == command.args.len() => return Some(Ok(())),

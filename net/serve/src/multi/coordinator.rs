@@ -330,7 +330,7 @@ impl LaneState {
     ) {
         let (writer, ends_claims) = (self.writer_of(coordinator), coordinator.claims);
         let has_written = coordinator.writes_pairs && coordinator.next > 0;
-        let writes_pairs = has_written.then(|| coordinator.commands.requests[0].traces);
+        let writes_pairs = has_written.then(|| coordinator.commands.requests[0].access_options);
         let groups = std::mem::take(&mut coordinator.groups);
         let parts = if rule::holds(Rule::OneTicket) { groups.len() } else { 0 };
         let ticket = self.cluster.stream.draw(parts, &mut self.store);

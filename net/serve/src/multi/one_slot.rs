@@ -19,7 +19,7 @@ const PART_BYTES: usize = 32 << 10;
 /// The reply to a part with one key would not be an array.
 const PART_KEYS_MIN: usize = 2;
 /// The parts that one slice makes, or whose replies it merges.
-const PARTS_A_SLICE: Threshold = Threshold::new(64, 2);
+const PARTS_PER_SLICE: Threshold = Threshold::new(64, 2);
 
 /// The reply to an atomic MGET is in memory as a whole, and crosses a link in one frame. A longer one is read key by key.
 /// The second limit is for values that are cold or compressed, which the reply cannot share with the store.
@@ -51,7 +51,7 @@ impl BulkCommand {
     /// Adds the next parts. Returns whether they have all keys.
     pub(super) fn pack(&mut self, parts: &mut Parcel, store: &Store) -> bool {
         let bytes_before = parts.request_bytes();
-        for _ in 0..PARTS_A_SLICE.get() {
+        for _ in 0..PARTS_PER_SLICE.get() {
             if self.next == self.keys()
                 || parts.request_bytes() - bytes_before > SLICE_BYTES_MAX.get()
             {
@@ -101,7 +101,7 @@ impl BulkCommand {
     /// Merges the next replies. Returns whether the command's reply is complete.
     pub(super) fn merge(&mut self, parts: &Parcel) -> bool {
         let bytes_before = self.reply.bytes.len();
-        for (_, stretch) in parts.answers[self.next..].iter().take(PARTS_A_SLICE.get()) {
+        for (_, stretch) in parts.answers[self.next..].iter().take(PARTS_PER_SLICE.get()) {
             self.merged.add(&parts.replies, *stretch, &mut self.reply);
             self.next += 1;
             if self.reply.bytes.len() > bytes_before + SLICE_BYTES_MAX.get() {

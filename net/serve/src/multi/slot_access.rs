@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ringlane_base::{LaneId, Owners, Slot};
-use ringlane_locks::{Held, Holding};
+use ringlane_locks::{HeldSlots, Holding};
 use ringlane_script::SlotAccess;
 
 use crate::shared::state::Shared;
@@ -14,7 +14,7 @@ use crate::shared::state::Shared;
 /// One lane, for the scripts that run on it.
 pub struct LaneSlotAccess {
     lane: LaneId,
-    held: Rc<Held>,
+    held: Rc<HeldSlots>,
     owners: RefCell<Arc<Owners>>,
     shared: Arc<Shared>,
     is_alone: Cell<bool>,
@@ -23,7 +23,7 @@ pub struct LaneSlotAccess {
 }
 
 impl LaneSlotAccess {
-    pub fn new(lane: LaneId, held: Rc<Held>, shared: Arc<Shared>) -> Self {
+    pub fn new(lane: LaneId, held: Rc<HeldSlots>, shared: Arc<Shared>) -> Self {
         let owners = RefCell::new(Arc::clone(&shared.owners));
         Self { lane, held, owners, shared, is_alone: Cell::new(false), next: Cell::new(None) }
     }

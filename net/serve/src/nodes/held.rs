@@ -32,7 +32,7 @@ pub const ABANDONED_MS_MIN: u64 = 100;
 pub const TAKEN_BACK: Returned = Returned { version: 0, is_late: false };
 
 /// One piece of held work.
-pub struct Held {
+pub struct UnroutedWork {
     /// The lane that waits for the reply.
     from: LaneId,
     work: Work,
@@ -49,8 +49,8 @@ pub struct Held {
 #[derive(Default)]
 pub struct HeldWork {
     /// Work that has been at an owner. It is routed first.
-    returned: VecDeque<Held>,
-    queue: VecDeque<Held>,
+    returned: VecDeque<UnroutedWork>,
+    queue: VecDeque<UnroutedWork>,
     /// The table, a link, the lease or the time has changed since the work was last routed.
     is_due: bool,
     /// The node has had no lease for so long that no work waits for an owner.
@@ -65,13 +65,16 @@ impl HeldWork {
     /// Holds work behind all that arrived before it.
     pub fn hold(&mut self, from: LaneId, work: Work, now: Millis) {
         self.is_due |= self.is_impatient;
-        self.push(Held::new(from, work, None, now));
+        self.push(UnroutedWork::new(from, work, None, now));
     }
 
     /// Holds a read that has run here without being confirmed, so that it runs again.
     pub fn repeat(&mut self, from: LaneId, work: Work, now: Millis) {
         self.is_due = true;
-        self.push(Held { has_been_routed: true, ..Held::new(from, work, None, now) });
+        self.push(UnroutedWork {
+            has_been_routed: true,
+            ..UnroutedWork::new(from, work, None, now)
+        });
     }
 
     /// Takes work that has reached this lane, which cannot run it now. Returns it to its sender, or hands it back to
@@ -115,14 +118,17 @@ impl HeldWork {
         // A lane that returned a part of a command on all shards may be about to adopt the table, so that waits.
         self.is_due |= !matches!(work, Work::Spread(_));
         let version = (returned != TAKEN_BACK).then_some(returned.version);
-        self.push(Held { has_been_routed: true, ..Held::new(lane, work, version, now) });
+        self.push(UnroutedWork {
+            has_been_routed: true,
+            ..UnroutedWork::new(lane, work, version, now)
+        });
         output
     }
 
     /// Takes out all work in order, if it is due to be routed. Each piece has to be passed to `route`, and its output
     /// applied, before the next.
     #[inline]
-    pub fn take_due(&mut self) -> Option<VecDeque<Held>> {
+    pub fn take_due(&mut self) -> Option<VecDeque<UnroutedWork>> {
         if !self.is_due() {
             return None;
         }
@@ -136,7 +142,7 @@ impl HeldWork {
     /// of this lane's clients.
     pub fn route(
         &mut self,
-        mut held: Held,
+        mut held: UnroutedWork,
         router: Router<'_>,
         now: Millis,
         has_client_left: impl FnOnce(&Work) -> bool,
@@ -163,7 +169,7 @@ impl HeldWork {
             self.push(held);
             return None;
         }
-        let Held { from, mut work, since, has_been_routed, .. } = held;
+        let UnroutedWork { from, mut work, since, has_been_routed, .. } = held;
         if is_own && to != LaneId::NOBODY && (has_been_routed || to != from) {
             work = match work {
                 // The marks of its WATCH were at the former owner.
@@ -195,7 +201,7 @@ impl HeldWork {
     }
 
     /// A command on all shards needs a moment at which no shard moves, so its time counts from the last move.
-    fn extend_while_shards_move(&mut self, held: &mut Held, table: &Table, now: Millis) {
+    fn extend_while_shards_move(&mut self, held: &mut UnroutedWork, table: &Table, now: Millis) {
         let Work::Spread(spread) = &mut held.work else { return };
         let epochs = everywhere::all_epochs(table);
         if self.epochs.0 != epochs {
@@ -222,7 +228,7 @@ impl HeldWork {
         table: &Table,
         mailer: &mut Mailer,
     ) {
-        let is_wanted = |held: &Held| {
+        let is_wanted = |held: &UnroutedWork| {
             held.from == from
                 && held.work.route().is_some_and(|(slot, _)| shards.has(Shard::of(slot)))
         };
@@ -296,13 +302,13 @@ impl HeldWork {
         self.timeouts
     }
 
-    fn push(&mut self, held: Held) {
+    fn push(&mut self, held: UnroutedWork) {
         let queue = if held.has_been_routed { &mut self.returned } else { &mut self.queue };
         queue.push_back(held);
     }
 }
 
-impl Held {
+impl UnroutedWork {
     /// The work, if it comes from a client of this lane.
     pub fn work_of(&mut self, lane: LaneId) -> Option<&mut Work> {
         (self.from == lane).then_some(&mut self.work)

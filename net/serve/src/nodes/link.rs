@@ -53,7 +53,7 @@ const CORK_TURNS_MAX: u8 = 4;
 
 /// What each empty buffer of a busy link keeps of its memory, unless the lane has too many links for that.
 const KEEP_BYTES_MAX: usize = 64 << 10;
-const BUFFERS_A_LINK: usize = 5;
+const BUFFERS_PER_LINK: usize = 5;
 
 /// A link that has moved fewer bytes than this between two ticks is idle, and frees its empty buffers.
 const IDLE_BYTES_MAX: usize = 512;
@@ -268,7 +268,7 @@ impl Link {
     }
 
     fn keep_bytes_max(&self) -> usize {
-        (self.share_bytes / BUFFERS_A_LINK).clamp(IDLE_BYTES_MAX, KEEP_BYTES_MAX)
+        (self.share_bytes / BUFFERS_PER_LINK).clamp(IDLE_BYTES_MAX, KEEP_BYTES_MAX)
     }
 
     /// Frees the spare memory of its buffers if it has been idle since the last call.
@@ -833,7 +833,7 @@ impl Links {
     }
 
     /// Shows `look` the links that have sockets, without marking them as busy.
-    pub fn look_at(&mut self, mut look: impl FnMut(&mut Link)) {
+    pub fn for_each_socket(&mut self, mut look: impl FnMut(&mut Link)) {
         for &place in &self.sockets {
             if let Some(link) = &mut self.places[place as usize].1 {
                 look(link);
@@ -864,7 +864,7 @@ impl Links {
     pub fn trim(&mut self, share_bytes: usize) {
         self.share_bytes = share_bytes;
         let share_bytes = share_bytes / self.sockets.len().max(1);
-        self.look_at(|link| {
+        self.for_each_socket(|link| {
             link.share_bytes = share_bytes;
             link.trim();
         });

@@ -17,7 +17,7 @@ use crate::nodes::in_flight::InFlight;
 const NUMBER_KEPT_MS: u64 = 600_000;
 
 /// How many peers a tick looks at in rotation. This finds the request links that have been idle for long.
-const SWEPT_A_TICK: usize = 16;
+const SWEPT_PER_TICK: usize = 16;
 
 /// The shared link over which the requests between this lane and a peer go.
 #[derive(Clone, Copy)]
@@ -180,7 +180,7 @@ impl Peers {
 
     /// Shows `look` the peers of this tick. Those for which it returns true are looked at in the next tick again.
     pub fn tick(&mut self, mut look: impl FnMut(LaneId, &mut Peer) -> bool) {
-        for _ in 0..SWEPT_A_TICK.min(self.places.len()) {
+        for _ in 0..SWEPT_PER_TICK.min(self.places.len()) {
             self.next_swept = (self.next_swept + 1) % self.places.len();
             self.attend(LaneId(self.first + self.next_swept as u16));
         }
@@ -265,13 +265,13 @@ mod tests {
         assert_eq!(peers.one_lane_each(true), firsts);
         let (owing, mut seen) = (LaneId(100), std::collections::BTreeSet::new());
         peers.tick(|number, _| number == owing);
-        for _ in 0..640 / SWEPT_A_TICK {
+        for _ in 0..640 / SWEPT_PER_TICK {
             let mut looked_at = Vec::new();
             peers.tick(|number, _| {
                 looked_at.push(number);
                 number == owing
             });
-            assert!(looked_at.len() <= SWEPT_A_TICK + 1 && looked_at.contains(&owing));
+            assert!(looked_at.len() <= SWEPT_PER_TICK + 1 && looked_at.contains(&owing));
             seen.extend(looked_at);
         }
         assert_eq!(seen.len(), 640);

@@ -27,7 +27,7 @@ use crate::nodes::table::Table;
 use crate::shared::state::Shared;
 
 /// One read in this many counts as a use at the primary, which would otherwise evict the keys that are read most.
-const READS_A_USE: u8 = 16;
+const READS_PER_USE: u8 = 16;
 /// Uses are sent once there are this many, or after this time.
 const USES_MAX: usize = 256;
 const USES_MS_MAX: u64 = 50;
@@ -267,7 +267,7 @@ impl ReplicaReads {
     #[inline]
     pub fn note_read(&mut self, database: Database, key: &[u8], is_use: bool) {
         self.counts.keys += 1;
-        if is_use && self.random.u8(..READS_A_USE) == 0 {
+        if is_use && self.random.u8(..READS_PER_USE) == 0 {
             self.uses.push((database, key.to_vec()));
         }
     }

@@ -442,7 +442,7 @@ impl Transport {
             }
         };
         let mut due = Vec::new();
-        links.look_at(|link| {
+        links.for_each_socket(|link| {
             if !link.is_closing() {
                 due.extend(due_of(link).map(|it| (link.id(), it)));
             }

@@ -19,7 +19,7 @@ use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_message::waits::{LeaseEvent, LeaseOrder, Unblock, WatchId};
 use ringlane_metrics::names::{self, SentName};
 use ringlane_resp::Version;
-use ringlane_store::Traces;
+use ringlane_store::AccessOptions;
 use smallvec::SmallVec;
 
 use crate::nodes::notes::PeerNote;
@@ -284,8 +284,8 @@ impl RequestFlags {
         let is_part = !matches!(request.return_to, ReturnTo::Place { .. });
         let bits = [
             (request.version == Version::Resp3, Self::RESP3),
-            (!request.traces.used, Self::UNUSED),
-            (request.traces.updated, Self::UPDATED),
+            (!request.access_options.marks_used, Self::UNUSED),
+            (request.access_options.records_write_time, Self::UPDATED),
             (is_part, Self::PART),
             (request.mark.is_some(), Self::TRACKED),
             (left_ms.is_some(), Self::WAITED),
@@ -316,7 +316,7 @@ fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: 
         mark.write(out);
     }
     request.epoch.write(out);
-    let imports = if request.traces.imports { IMPORTS } else { 0 };
+    let imports = if request.access_options.is_importing { IMPORTS } else { 0 };
     let has_user = if request.user().is_some() { HAS_USER } else { 0 };
     let at_replica = if request.at_replica.is_some() { AT_REPLICA } else { 0 };
     let depth = u32::from(request.depth) << COUNT_BITS;
@@ -447,15 +447,15 @@ fn read_request<'a>(
     let routed = first.map(|index| {
         RoutedKey::new(index, Slot::of(words[index]), KeyHash::of(seed, words[index]))
     });
-    let traces = Traces {
-        used: !flags.has(RequestFlags::UNUSED),
-        updated: flags.has(RequestFlags::UPDATED),
-        imports: word_count & IMPORTS != 0,
+    let access_options = AccessOptions {
+        marks_used: !flags.has(RequestFlags::UNUSED),
+        records_write_time: flags.has(RequestFlags::UPDATED),
+        is_importing: word_count & IMPORTS != 0,
     };
     let user = user.and_then(|user| user_for(spec, user));
     let options = ExecOptions {
         version,
-        traces,
+        access_options,
         level: flags.level()?,
         at_replica,
         mark,
@@ -723,17 +723,20 @@ mod tests {
             let mut sent = parcel(&[&[b"SORT", b"key"]]);
             let request = &mut sent.requests[0];
             request.set_user(UserId::new(u64::from(bits % 5)));
-            request.traces =
-                Traces { used: bits & 1 == 0, updated: bits & 2 != 0, imports: bits % 3 == 0 };
+            request.access_options = AccessOptions {
+                marks_used: bits & 1 == 0,
+                records_write_time: bits & 2 != 0,
+                is_importing: bits % 3 == 0,
+            };
             request.version = if bits & 4 == 0 { Version::Resp2 } else { Version::Resp3 };
             request.level = Level::ALL[usize::from(bits / 8)];
-            let expected = (request.traces, request.version, request.level, request.user());
+            let expected = (request.access_options, request.version, request.level, request.user());
             let mut frame = Vec::new();
             write_requests(1, &sent, None, &mut frame);
             let Ok(Frame::Requests(received)) = read(&frame, SEED) else { panic!("requests") };
             let received = received.requests[0];
             assert_eq!(
-                (received.traces, received.version, received.level, received.user()),
+                (received.access_options, received.version, received.level, received.user()),
                 expected
             );
         }

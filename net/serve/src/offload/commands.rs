@@ -358,7 +358,8 @@ impl LaneState {
                 return Ok(false);
             }
             let bytes = cold_bytes(&mut self.store, &key);
-            let found = self.look_for((request.traces, None), &key, field.map(|field| &field[..]));
+            let found =
+                self.look_for((request.access_options, None), &key, field.map(|field| &field[..]));
             lookups.push(found);
             lookups.count_cold(bytes, self.config.handler_limits);
         }

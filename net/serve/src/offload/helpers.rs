@@ -188,7 +188,7 @@ fn run(scratch: &mut Store, order: Order) -> Done {
     // A command is offloaded only after its lane has checked its user.
     let options = ExecOptions { user: None, ..request.options(surroundings.limits.unbounded()) };
     scratch.set_reads(Reads::default());
-    scratch.set_traces(options.traces);
+    scratch.set_access_options(options.access_options);
     let mut reply = ReplyBuffer::default();
     let outcome = run_command(scratch, request, (args, options), how, &mut reply);
     drop(slices);

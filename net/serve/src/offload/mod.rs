@@ -1,11 +1,10 @@
 //! This module runs work that must not hold a lane. Heavy commands and long scripts lock their slots instead, and run
 //! on helper threads or in slices (`commands`, `scripts`, `helpers`). KEYS walks over the store in slices (`jobs`).
-//! Separate threads wait for disks (`disk_jobs`) and back pages with memory ahead of need (`backer`).
+//! Separate threads wait for disks (`disk_jobs`) and back pages with memory ahead of need (`prefaulter`).
 //!
 //! A handler asks for the time that it needs before it changes or answers anything. If the lane cannot spare that time,
 //! the command runs again on a helper thread (`docs/decisions/offload.md`).
 
-pub mod backer;
 mod cold;
 pub mod commands;
 pub mod disk;
@@ -14,4 +13,5 @@ pub mod helpers;
 pub mod job;
 pub mod jobs;
 pub mod offloads;
+pub mod prefaulter;
 pub mod scripts;

@@ -19,7 +19,7 @@ use ringlane_store::Store;
 
 use crate::cold::grant_holds::export;
 use crate::cold::hold::Hold;
-use crate::execute::held::Held;
+use crate::execute::held::HeldCommand;
 use crate::offload::helpers::{OffloadHelpers, Order, Surroundings};
 use crate::offload::scripts::{ScriptOffload, tape_of};
 
@@ -245,7 +245,7 @@ pub struct Offloads {
     pub(super) waiting: VecDeque<Box<Order>>,
     /// Commands that a pause had held back, and that now wait behind an offloaded one of their
     /// connection: of each connection no more than a batch has.
-    pub(super) held_back: VecDeque<Held>,
+    pub(super) held_back: VecDeque<HeldCommand>,
 }
 
 impl Offloads {
@@ -307,12 +307,12 @@ impl Offloads {
         })
     }
 
-    pub fn hold_back(&mut self, held: Held) {
+    pub fn hold_back(&mut self, held: HeldCommand) {
         self.held_back.push_back(held);
     }
 
     /// Holds a command back in front of the others of its connection.
-    pub fn hold_back_first(&mut self, held: Held) {
+    pub fn hold_back_first(&mut self, held: HeldCommand) {
         self.held_back.push_front(held);
     }
 

@@ -11,7 +11,9 @@ use ringlane_message::flow::Publication;
 use ringlane_message::mailer::Mailer;
 use ringlane_message::notes::{Kind, Message, Note};
 use ringlane_message::parcel::ReturnTo;
-use ringlane_pubsub::{self, DELIVERIES_A_SLICE, Deferred, Encoded, PubSub, Sink, Update, monitor};
+use ringlane_pubsub::{
+    self, DELIVERIES_PER_SLICE, Deferred, Encoded, PubSub, Sink, Update, monitor,
+};
 use ringlane_resp::Version;
 use ringlane_script::Published;
 use ringlane_session::ReplyMode;
@@ -247,7 +249,7 @@ impl LaneState {
 
     /// Writes one slice of the delivery queue, and acknowledges all pushes that have been written.
     pub fn deliver_more(&mut self) {
-        let mut budget = DELIVERIES_A_SLICE.get();
+        let mut budget = DELIVERIES_PER_SLICE.get();
         while budget > 0 && self.watchers.pubsub.has_work() {
             let due = self.with_pubsub(|pubsub, _, sink| pubsub.deliver_next(&mut budget, sink));
             if let Some(deferred) = due {

@@ -23,7 +23,7 @@ const PATTERN_BYTES_MAX: usize = 4 << 10;
 const SSUBSCRIBE_IN_TRANSACTION: &str = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
 const MONITOR_IN_TRANSACTION: &str = "ERR MONITOR isn't allowed for DENY BLOCKING client";
 /// How many names one slice of PUBSUB scans before other requests run. A slice takes about 0.1 ms.
-const NAMES_A_SLICE: usize = 1024;
+const NAMES_PER_SLICE: usize = 1024;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
     ("channels", |state, id, args| channels(state, id, Kind::Channel, args)),
@@ -174,7 +174,7 @@ fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>)
 /// Lists one slice of the names whose home is this lane.
 pub fn list(pubsub: &PubSub, kind: Kind, pattern: Option<&Vec<u8>>, until: usize) -> Answer {
     let wanted = pattern.map(Vec::as_slice);
-    let (names, rest) = pubsub.registry().list(kind, wanted, until, NAMES_A_SLICE);
+    let (names, rest) = pubsub.registry().list(kind, wanted, until, NAMES_PER_SLICE);
     let question = |until| Box::new(Question::Channels { kind, pattern: pattern.cloned(), until });
     Answer::Names { names, rest: rest.map(question) }
 }

@@ -6,12 +6,12 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
 #[derive(Default)]
-pub struct Census {
+pub struct ConnectionCensus {
     searches: AtomicUsize,
     moves: AtomicUsize,
 }
 
-impl Census {
+impl ConnectionCensus {
     pub fn begin_search(&self) {
         self.searches.fetch_add(1, SeqCst);
     }

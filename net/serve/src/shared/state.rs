@@ -23,7 +23,7 @@ use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, Store};
 use ringlane_tracking::TrackingCounts;
 
 use crate::shared::alerts::SharedAlerts;
-use crate::shared::census::Census;
+use crate::shared::census::ConnectionCensus;
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::denials::Denials;
 use crate::shared::gathering::Gathering;
@@ -119,9 +119,9 @@ pub struct Shared {
     /// Numbers the blocks that the lanes send.
     pub sequence: Counter,
     pub gathering: Gathering,
-    pub census: Census,
+    pub census: ConnectionCensus,
     /// The I/O backend, as INFO reports it.
-    pub way: &'static str,
+    pub io_backend: &'static str,
     /// Why the server has fallen back to epoll, if it has.
     pub uring_error: String,
     pub main_port: u16,
@@ -214,8 +214,8 @@ impl Shared {
             permit: Permit::default(),
             sequence: Counter::default(),
             gathering: Gathering::default(),
-            census: Census::default(),
-            way: "",
+            census: ConnectionCensus::default(),
+            io_backend: "",
             uring_error: String::new(),
             main_port,
             tls_port: 0,

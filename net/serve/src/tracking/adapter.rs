@@ -11,7 +11,7 @@ use ringlane_resp::Version;
 use ringlane_script::READS_MAX;
 use ringlane_store::{Key, Store};
 use ringlane_tracking::{
-    INVALIDATIONS_A_SLICE, Invalidation, KeyWatch, Options, Output, Push, Redirect, Tracker,
+    INVALIDATIONS_PER_SLICE, Invalidation, KeyWatch, Options, Output, Push, Redirect, Tracker,
     encode_invalidation,
 };
 
@@ -163,7 +163,7 @@ impl LaneState {
             &self.shared.tracking,
             &self.shared.relays,
         );
-        let mut budget = INVALIDATIONS_A_SLICE;
+        let mut budget = INVALIDATIONS_PER_SLICE;
         while let Some(output) = self.watchers.tracking.queue().pop(&mut budget) {
             match output {
                 Output::Invalidate(id, invalidation) => self.invalidate_client(id, &invalidation),

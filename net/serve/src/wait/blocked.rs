@@ -34,7 +34,7 @@ use crate::wait::lease_tasks::{has_outwaited_lease, lease_update, queued_update}
 use crate::wait::queues::{Coordinated, Runner, Times, Waiter, is_pop};
 
 /// Blocked commands that one slice ends because their time is over.
-pub const ENDED_A_SLICE: usize = 256;
+pub const ENDED_PER_SLICE: usize = 256;
 /// Commands that are remembered because they were to end while they were parked.
 const ENDED_EARLY_MAX: usize = 4096;
 
@@ -413,12 +413,12 @@ impl LaneState {
                     )
                 })
             })
-            .take(ENDED_A_SLICE)
+            .take(ENDED_PER_SLICE)
             .collect();
         for number in &due {
             self.time_has_come(*number, now);
         }
-        due.len() == ENDED_A_SLICE
+        due.len() == ENDED_PER_SLICE
     }
 
     /// The timeout of a blocked command has come, or the time of an attempt that needs no change.

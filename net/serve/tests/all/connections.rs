@@ -130,7 +130,7 @@ fn a_reply_leaves_though_the_one_behind_it_is_long_in_coming() {
 #[test]
 fn more_senders_than_receive_buffers_are_all_served() {
     const THREADS: usize = 4;
-    const CLIENTS_A_THREAD: usize = 100;
+    const CLIENTS_PER_THREAD: usize = 100;
     const ROUNDS: usize = 3;
     let server = Running::with(1, &[]);
     let together = Barrier::new(THREADS);
@@ -139,7 +139,7 @@ fn more_senders_than_receive_buffers_are_all_served() {
             let (server, together) = (&server, &together);
             scope.spawn(move || {
                 let mut clients: Vec<Client> =
-                    (0..CLIENTS_A_THREAD).map(|_| server.client()).collect();
+                    (0..CLIENTS_PER_THREAD).map(|_| server.client()).collect();
                 for round in 0..ROUNDS {
                     let value = |number: usize| format!("{thread}.{number}.{round}.").repeat(2000);
                     together.wait();
@@ -161,7 +161,7 @@ fn more_senders_than_receive_buffers_are_all_served() {
     let mut client = server.client();
     let text = info(&mut client, "stats");
     assert!(text.contains("receive_buffers_exhausted:"), "{text}");
-    assert_eq!(client.say("DBSIZE"), format!(":{}\r\n", THREADS * CLIENTS_A_THREAD));
+    assert_eq!(client.say("DBSIZE"), format!(":{}\r\n", THREADS * CLIENTS_PER_THREAD));
 }
 
 const COUNTERS: usize = 16;

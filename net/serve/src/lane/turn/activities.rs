@@ -14,25 +14,25 @@ use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
 use ringlane_message::scan::SLICE_KEYS;
 use ringlane_metrics::consumers::Consumer;
 use ringlane_metrics::report::Activity;
-use ringlane_pubsub::DELIVERIES_A_SLICE;
+use ringlane_pubsub::DELIVERIES_PER_SLICE;
 use ringlane_pubsub::monitor::CALLED_BYTES_MAX;
 use ringlane_script::vm::GARBAGE_KIBIBYTES;
 use ringlane_store::{Budget, COLD_JOBS_MAX, NOTICES_MAX};
-use ringlane_tracking::{INVALIDATIONS_A_SLICE, KEYS_A_SLICE};
+use ringlane_tracking::{INVALIDATIONS_PER_SLICE, KEYS_PER_SLICE};
 
 use super::guests::VISITS_US_MAX;
-use super::inbox::MESSAGES_A_SLICE;
-use super::moves::HANDED_OVER_A_TICK;
-use super::{CLOSED_A_TURN, LISTENERS_A_TURN_MAX, Lane, TURN_BUDGET_US, UPKEEP_UNITS};
+use super::inbox::MESSAGES_PER_SLICE;
+use super::moves::HANDED_OVER_PER_TICK;
+use super::{CLOSED_PER_TURN, LISTENERS_PER_TURN_MAX, Lane, TURN_BUDGET_US, UPKEEP_UNITS};
 use crate::access::review;
-use crate::admin::client::CONNECTIONS_A_SLICE;
-use crate::admin::mrc::REFERENCES_A_SLICE;
+use crate::admin::client::CONNECTIONS_PER_SLICE;
+use crate::admin::mrc::REFERENCES_PER_SLICE;
 use crate::caching::adapter::{self as caching, CACHING_SLICE_US};
 use crate::cold::adapter as cold;
 use crate::disk::adapter as disk;
 use crate::documents::barrier;
 use crate::execute::stale_reads;
-use crate::lane::clients::IDLE_CHECKS_A_TICK;
+use crate::lane::clients::IDLE_CHECKS_PER_TICK;
 use crate::lane::state::SLICE_US;
 use crate::memory::budget::{self, EVICTION_UNITS};
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
@@ -46,7 +46,7 @@ use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
-use crate::wait::blocked::ENDED_A_SLICE;
+use crate::wait::blocked::ENDED_PER_SLICE;
 use crate::wait::cancel;
 use crate::wait::leases::{self, LEASES_SLICE_US};
 use crate::wait::revoked;
@@ -179,9 +179,9 @@ activities! {
             due |lane| lane.state.tasks.has_notices(&lane.state.store), slice |lane| lane.state.publish_notices();
         "monitor" within CALLED_BYTES_MAX "bytes",
             due |lane| lane.state.watchers.monitors.has_called(), slice |lane| lane.state.show_called();
-        "invalidations" within INVALIDATIONS_A_SLICE "connections",
+        "invalidations" within INVALIDATIONS_PER_SLICE "connections",
             due |lane| lane.state.watchers.tracking.has_work(), slice |lane| lane.state.send_invalidations();
-        "messages" within (DELIVERIES_A_SLICE.usual()) "connections",
+        "messages" within (DELIVERIES_PER_SLICE.usual()) "connections",
             due |lane| lane.state.watchers.pubsub.has_work(), slice |lane| lane.state.deliver_more();
         // Sends this turn's changes to the replicas.
         "copies" within TURN_MS_MAX "milliseconds",
@@ -199,7 +199,7 @@ activities! {
         "letters" within MAILBOX_BLOCKS_MAX "blocks per lane", due Lane::can_send, slice Lane::send_blocks;
         "links" within 1 "send per link", due Lane::has_link_output, slice Lane::drive_links, guest skip;
         "relays" within 1 "send per relay", due |lane| !lane.relays.due.is_empty(), slice Lane::drive_relays, guest skip;
-        "replies" within LISTENERS_A_TURN_MAX "subscribed connections",
+        "replies" within LISTENERS_PER_TURN_MAX "subscribed connections",
             due Lane::has_replies, slice Lane::send_replies, guest skip;
         "disk_waits" within 1 "check per waiting connection",
             due never,
@@ -207,7 +207,7 @@ activities! {
             guest |lane| if lane.state.storage.disk.is_active() { disk::end_turn(&mut lane.state) };
         "shortcuts" within 1 "wake-up per HTTP thread",
             due |lane| !lane.couriers.is_empty(), slice Lane::wake_couriers;
-        "connections" within CLOSED_A_TURN "closing connections",
+        "connections" within CLOSED_PER_TURN "closing connections",
             due Lane::has_changing_connections, slice Lane::close_connections, guest skip;
         // A guest takes over what the lane owes.
         "sleepers" within VISITS_US_MAX "microseconds", due |lane| lane.state.light_load.owes() && !lane.is_lent(),
@@ -215,15 +215,15 @@ activities! {
     }
     each tick {
         // The first, since a doorbell calls it by itself: `READ_INBOX`.
-        "inbox" within MESSAGES_A_SLICE "messages", slice Lane::read_inbox;
+        "inbox" within MESSAGES_PER_SLICE "messages", slice Lane::read_inbox;
         "settings" within 1 "check", slice |lane| { lane.state.refresh_settings(); false };
-        "user_changes" within CONNECTIONS_A_SLICE "connections",
+        "user_changes" within CONNECTIONS_PER_SLICE "connections",
             slice |lane| review_sent(&mut lane.state) || barrier::tick(&mut lane.state);
         "refused_waits" within SLICE_US "microseconds", slice |lane| {
             cancel::repeat(&mut lane.state);
             revoked::end_reads(&mut lane.state)
         };
-        "timeouts" within ENDED_A_SLICE "commands", slice |lane| lane.state.expire_blocked();
+        "timeouts" within ENDED_PER_SLICE "commands", slice |lane| lane.state.expire_blocked();
         "caching" within CACHING_SLICE_US "microseconds", slice |lane| {
             caching::tick(&mut lane.state);
             false
@@ -244,8 +244,8 @@ activities! {
         };
         "spare_memory" within 1 "kind of memory", slice Lane::return_spare_memory;
         "doors" within 1 "check", slice Lane::open_resting_listeners;
-        "spreading" within HANDED_OVER_A_TICK "connections", slice Lane::spread_connections;
-        "idle_clients" within IDLE_CHECKS_A_TICK "connections", slice Lane::check_idle_clients;
+        "spreading" within HANDED_OVER_PER_TICK "connections", slice Lane::spread_connections;
+        "idle_clients" within IDLE_CHECKS_PER_TICK "connections", slice Lane::check_idle_clients;
         "withheld" within 1 "check", slice |lane| { lane.withheld_long.append(&mut lane.withheld); false };
         "links" within 1 "question per link", slice Lane::tick_links;
         "shutdown" within 1 "check", slice |lane| { leaving::tick(&mut lane.state); lane.drain_if_told() };
@@ -265,11 +265,11 @@ activities! {
             due |lane| lane.state.clients.logins.is_review_due(), slice |lane| { review::slice(&mut lane.state); };
         "unpaused" within SLICE_US "microseconds",
             due |lane| !lane.state.clients.unpaused.is_empty(), slice |lane| lane.state.run_unpaused();
-        "tracking" within KEYS_A_SLICE "keys",
+        "tracking" within KEYS_PER_SLICE "keys",
             due |lane| lane.state.watchers.tracking.needs_upkeep(&lane.state.shared.tracking), slice |lane| lane.state.tend_tracking();
         "key_walks" within JOB_UNITS "entries",
             due |lane| !lane.state.tasks.jobs.is_empty(), slice |lane| lane.state.work_on_jobs();
-        "client_lists" within CONNECTIONS_A_SLICE "connections",
+        "client_lists" within CONNECTIONS_PER_SLICE "connections",
             due |lane| !lane.state.exchange.own_questions.is_empty(), slice |lane| lane.state.work_on_own_questions();
         "scans" within SLICE_KEYS "keys",
             due |lane| !lane.state.exchange.own_scans.is_empty(), slice |lane| lane.state.work_on_own_scans();
@@ -280,7 +280,7 @@ activities! {
             due |lane| lane.state.tasks.offloads.is_due(), slice |lane| lane.state.work_on_offloads();
         "several_lanes" within SLICE_US "microseconds",
             due |lane| lane.state.tasks.coordinators.is_due(), slice |lane| lane.state.work_on_coordinators();
-        "curve" within REFERENCES_A_SLICE "references",
+        "curve" within REFERENCES_PER_SLICE "references",
             due |lane| lane.state.has_sampled(), slice |lane| lane.state.learn_sampled();
         "script_garbage" within GARBAGE_KIBIBYTES "kibibytes",
             due |lane| lane.state.tasks.scripts.has_garbage(), slice |lane| lane.state.tasks.scripts.collect_some();

@@ -15,7 +15,7 @@ use ringlane_cluster_core::{
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::clock;
 use ringlane_io::listeners::{Listeners, PortKind};
-use ringlane_io::ring::{Depth, Ring, Way};
+use ringlane_io::ring::{Depth, IoBackend, Ring};
 use ringlane_message::mailbox;
 use ringlane_message::mailer::{MAILBOX_BLOCKS_MAX, Peer};
 use ringlane_session::Session;
@@ -33,10 +33,10 @@ const MAILBOX_BLOCKS: Threshold = Threshold::new(MAILBOX_BLOCKS_MAX, 4);
 
 /// By which way lanes reach the kernel in tests: by `io_uring`, unless the variable of the setting `io` says
 /// otherwise.
-pub fn way() -> Way {
+pub fn io_backend() -> IoBackend {
     match std::env::var("RINGLANE_IO").as_deref() {
-        Ok("epoll") => Way::Epoll,
-        _ => Way::Uring(Depth::SHORT),
+        Ok("epoll") => IoBackend::Epoll,
+        _ => IoBackend::Uring(Depth::SHORT),
     }
 }
 
@@ -98,7 +98,7 @@ impl Node {
             let (lane, now) = (LaneId(lane as u16), clock::now());
             let mut state = LaneState::new(lane, Arc::clone(&shared), Arc::clone(&settings), now);
             state.tasks.offloads = Offloads::new(helpers.clone());
-            let ring = Ring::new(way()).expect("the kernel allows it");
+            let ring = Ring::new(io_backend()).expect("the kernel allows it");
             Lane::new(state, ring, Listeners { listeners: Vec::new() }, peers).expect("a doorbell")
         });
         Self { lanes: lanes.collect(), shared }

@@ -24,7 +24,7 @@ use crate::metrics::collect;
 use crate::shared::inbox::{Call, Message};
 
 /// Messages that are taken before the lane does other things. Each request in a message counts as one more.
-pub(super) const MESSAGES_A_SLICE: usize = 64;
+pub(super) const MESSAGES_PER_SLICE: usize = 64;
 
 const FULL: CommandError = CommandError::Fixed("ERR max number of clients reached");
 const NO_DATABASE: CommandError = CommandError::Fixed("ERR DB index is out of range");
@@ -34,7 +34,7 @@ impl Lane {
     pub(super) fn read_inbox(&mut self) -> bool {
         self.state.shared.lines[self.state.lane.index()].inbox.begin_look();
         let mut taken = 0;
-        while taken < MESSAGES_A_SLICE {
+        while taken < MESSAGES_PER_SLICE {
             let Ok(message) = self.inbox.try_recv() else { return false };
             taken += 1;
             match message {
@@ -75,7 +75,7 @@ impl Lane {
                 Message::Import(socket) => self.serve_socket(socket, |session| {
                     login::as_server(session);
                     session.is_own_import = true;
-                    (session.traces.imports, session.no_evict) = (true, true);
+                    (session.access_options.is_importing, session.no_evict) = (true, true);
                 }),
             }
         }

@@ -21,7 +21,7 @@ use crate::shared::gathering::GATHERED_PER_LANE_MAX;
 /// Lanes whose numbers of connections differ by no more than this are even, unless the fuller one is busy.
 const UNEVENNESS_MAX: usize = 2;
 /// The most connections that one tick hands over, and the places of the table among which it looks for them.
-pub(super) const HANDED_OVER_A_TICK: usize = 64;
+pub(super) const HANDED_OVER_PER_TICK: usize = 64;
 const HANDOVERS_LOOKED_AT: usize = 1024;
 
 #[derive(Default)]
@@ -112,7 +112,7 @@ impl Lane {
         } else {
             Handover::of_all(counts[lane.index()], &counts[..in_use])
         };
-        surplus = surplus.min(HANDED_OVER_A_TICK);
+        surplus = surplus.min(HANDED_OVER_PER_TICK);
         let places = clients.connections.places();
         let until = (from + HANDOVERS_LOOKED_AT).min(places);
         for index in from..until {

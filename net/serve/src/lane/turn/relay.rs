@@ -22,7 +22,7 @@ use ringlane_session::{Session, relayed_session};
 
 use super::Lane;
 use crate::access;
-use crate::clients::connection::{Connection, OUTPUT_PAUSE_BYTES_THRIFTY, Phase};
+use crate::clients::connection::{CONSTRAINED_OUTPUT_PAUSE_BYTES, Connection, Phase};
 use crate::clients::parked::Reason;
 use crate::clients::upstream::Upstream;
 use crate::shared::inbox::Message;
@@ -251,7 +251,7 @@ impl Lane {
             Phase::Closing => return self.state.clients.closing.push(id),
         }
         if has_room {
-            upstream.receive(connection.thrifty, &mut self.ring);
+            upstream.receive(connection.is_memory_constrained, &mut self.ring);
         }
         let waiting = connection.input.len();
         if has_ended && waiting == 0 {
@@ -341,5 +341,9 @@ impl Lane {
 
 fn has_room(connection: &Connection) -> bool {
     connection.output_len()
-        < if connection.thrifty { OUTPUT_PAUSE_BYTES_THRIFTY } else { OUTPUT_PAUSE_BYTES }
+        < if connection.is_memory_constrained {
+            CONSTRAINED_OUTPUT_PAUSE_BYTES
+        } else {
+            OUTPUT_PAUSE_BYTES
+        }
 }

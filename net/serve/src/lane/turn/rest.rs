@@ -15,7 +15,7 @@ use ringlane_io::ring::TICK_MS;
 use ringlane_store::ClassUses;
 
 use super::Lane;
-use crate::lane::clients::{BUFFERS_KEPT_MS, IDLE_CHECKS_A_TICK, idle_deadline_ms};
+use crate::lane::clients::{BUFFERS_KEPT_MS, IDLE_CHECKS_PER_TICK, idle_deadline_ms};
 use crate::nodes::role::Role;
 use crate::shared::state::Running;
 
@@ -192,7 +192,7 @@ impl Lane {
             return;
         }
         let places = state.clients.connections.places();
-        let until = places.min(survey.next + IDLE_CHECKS_A_TICK);
+        let until = places.min(survey.next + IDLE_CHECKS_PER_TICK);
         let connections =
             (survey.next..until).filter_map(|place| state.clients.connections.at(place));
         let deadlines =

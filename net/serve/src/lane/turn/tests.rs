@@ -20,7 +20,7 @@ use ringlane_message::testing::{block_of, messages_of};
 use ringlane_settings::{Machine, Settings, Sources};
 
 use super::*;
-use crate::clients::connection::{OUTPUT_PAUSE_BYTES_THRIFTY, SEND_BYTES_MAX};
+use crate::clients::connection::{CONSTRAINED_OUTPUT_PAUSE_BYTES, SEND_BYTES_MAX};
 use crate::execute::batch::BATCH_COMMANDS_MAX;
 use crate::execute::call::{Call, Target};
 use crate::lane::clients::STALL_MS_MAX;
@@ -57,7 +57,7 @@ impl Bench {
         let (to_lane, from_other) = mailbox::channel(MAILBOX_BLOCKS_MAX);
         let peers = vec![None, Some(Peer { sender: to_other, receiver: from_other })];
         let listeners = Listeners { listeners: Vec::new() };
-        let ring = Ring::new(harness::way()).expect("the kernel allows it");
+        let ring = Ring::new(harness::io_backend()).expect("the kernel allows it");
         let mut lane = Lane::new(state, ring, listeners, peers).expect("descriptors are left");
         lane.start_ticks();
         let other = Peer { sender: to_lane, receiver: from_lane };
@@ -453,7 +453,7 @@ fn a_small_sender_is_served_while_others_exhaust_the_receive_buffers() {
     const SENDERS: usize = 32;
     /// Turns that a PING may take: one to learn that there is no buffer, one to receive, one to
     /// answer, and one more.
-    const TURNS_A_PING: usize = 4;
+    const TURNS_PER_PING: usize = 4;
     const TURNS: usize = 200;
     let mut bench = Bench::new(&[]);
     // A turn takes everything that has come, however long that takes here.
@@ -487,7 +487,7 @@ fn a_small_sender_is_served_while_others_exhaust_the_receive_buffers() {
         "there were buffers for all"
     );
     assert!(
-        answered >= TURNS / 2 / TURNS_A_PING && longest <= TURNS_A_PING,
+        answered >= TURNS / 2 / TURNS_PER_PING && longest <= TURNS_PER_PING,
         "{answered} answered within {longest} turns"
     );
 }
@@ -628,7 +628,7 @@ fn a_lane_does_not_sleep_with_input_behind_a_send_that_was_tried() {
     // Buffers are short: requests wait until the reply before them has left.
     bench.lane.state.shared.memory.lanes()[0].set_budget(1);
     let (id, mut client) = bench.connect();
-    let long = "x".repeat(2 * OUTPUT_PAUSE_BYTES_THRIFTY);
+    let long = "x".repeat(2 * CONSTRAINED_OUTPUT_PAUSE_BYTES);
     for (pipeline, sleeps) in [("", true), ("PING\r\n", false)] {
         for _ in 0..100 {
             bench.turn();
@@ -664,7 +664,7 @@ fn a_lane_does_not_sleep_with_input_behind_a_send_that_was_tried() {
 
 #[test]
 fn without_memory_for_buffers_a_client_that_only_writes_is_closed() {
-    let echo = format!("ECHO {}\r\n", "x".repeat(OUTPUT_PAUSE_BYTES_THRIFTY));
+    let echo = format!("ECHO {}\r\n", "x".repeat(CONSTRAINED_OUTPUT_PAUSE_BYTES));
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     bench.lane.state.shared.memory.lanes()[0].set_budget(1);
     let (id, mut client) = bench.connect();
@@ -686,7 +686,7 @@ fn without_memory_for_buffers_a_client_that_only_writes_is_closed() {
 
 #[test]
 fn a_connection_that_waits_for_memory_is_read_again_when_some_comes_free() {
-    let echo = format!("ECHO {}\r\n", "x".repeat(OUTPUT_PAUSE_BYTES_THRIFTY));
+    let echo = format!("ECHO {}\r\n", "x".repeat(CONSTRAINED_OUTPUT_PAUSE_BYTES));
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     let (_, mut client) = bench.connect();
     let mut pipeline = echo.repeat(2000).into_bytes().into_iter();
@@ -712,8 +712,9 @@ fn unread_replies_stay_within_their_memory_share_and_all_arrive() {
     // A quarter of the budget, the input of one batch that comes before the next look, and whatever
     // each connection may still have then: a value, and the little that makes its requests wait.
     // Without a bound each would hold a megabyte.
-    const MOST: usize =
-        BUDGET / 4 + BATCH_COMMANDS_MAX * VALUE + CLIENTS * (VALUE + OUTPUT_PAUSE_BYTES_THRIFTY);
+    const MOST: usize = BUDGET / 4
+        + BATCH_COMMANDS_MAX * VALUE
+        + CLIENTS * (VALUE + CONSTRAINED_OUTPUT_PAUSE_BYTES);
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     bench.lane.state.shared.memory.lanes()[0].set_budget(BUDGET);
     let (_, mut writer) = bench.connect();
@@ -960,7 +961,7 @@ fn a_full_inbox_refuses_and_is_worked_off_in_slices() {
     assert!(rung.for_messages() && !rung.for_a_look());
     bench.lane.called = READ_INBOX;
     bench.turn();
-    assert_eq!(inbox.waiting(), MESSAGES_MAX - inbox::MESSAGES_A_SLICE);
+    assert_eq!(inbox.waiting(), MESSAGES_MAX - inbox::MESSAGES_PER_SLICE);
     assert!(!bench.lane.prepare_to_wait(), "there is more");
     while inbox.waiting() > 0 {
         bench.turn();

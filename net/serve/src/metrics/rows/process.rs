@@ -41,7 +41,7 @@ pub const SERVER: &[Metric] = metrics! {
         "The operating system with its version and architecture."
         => "redis_instance_info" Info;
     "arch_bits" Gauge Count Process(|_| u64::from(usize::BITS).into()), "Width of a memory address in bits." => ;
-    "multiplexing_api" Text Count Process(|it| it.shared.way.into()),
+    "multiplexing_api" Text Count Process(|it| it.shared.io_backend.into()),
         "The I/O backend: `io_uring` or `epoll`. See the setting `io`.";
     "io_uring_error" Text Count Process(|it| without_separators(&it.shared.uring_error).into()),
         "Why `io auto` has fallen back to epoll, and what would allow io_uring; otherwise empty.";

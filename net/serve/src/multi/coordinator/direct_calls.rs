@@ -7,7 +7,7 @@ use ringlane_cluster_copies::stream::Stream;
 use ringlane_locks::Locks;
 use ringlane_message::loan::Borrowed;
 use ringlane_script::{LaneScripts, LaneStores};
-use ringlane_store::{ClassUses, Store, Traces};
+use ringlane_store::{AccessOptions, ClassUses, Store};
 
 use crate::lane::state::{LaneExchange, LaneState};
 use crate::multi::coordinator::coordinators::UndeclaredKeys;
@@ -29,7 +29,7 @@ pub(super) struct Caller<'a> {
     pub groups: &'a mut Vec<Group>,
     pub keys: &'a mut UndeclaredKeys,
     pub now: Now,
-    pub traces: Traces,
+    pub access_options: AccessOptions,
 }
 
 impl Caller<'_> {
@@ -37,7 +37,7 @@ impl Caller<'_> {
     fn enter(&self, store: &mut Store) -> (Now, bool) {
         let before = (store.replace_now(self.now), store.passes_limit());
         store.begin_command();
-        store.set_traces(self.traces);
+        store.set_access_options(self.access_options);
         // The scratch store has decided whether the script may write.
         store.set_passes_limit(true);
         before
@@ -46,7 +46,7 @@ impl Caller<'_> {
 
 fn leave(store: &mut Store, (now, passes_limit): (Now, bool)) {
     store.replace_now(now);
-    store.set_traces(Traces::default());
+    store.set_access_options(AccessOptions::default());
     store.set_passes_limit(passes_limit);
 }
 

@@ -7,7 +7,7 @@ use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_message::slots::keys::{KeyList, Need};
 use ringlane_message::slots::{Answer, Grant, LockRequest};
-use ringlane_store::{Asked, Store, Traces};
+use ringlane_store::{AccessOptions, Asked, Store};
 
 use crate::cold::fetches::Fetcher;
 use crate::cold::grant_holds::{ColdGrant, GrantHolds, export};
@@ -93,7 +93,7 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
         export_entries(state, &mut request.keys, request.now);
     }
     if !rule::holds(Rule::WriteAtRelease) {
-        pairs::write(&mut state.store, &request.keys, Traces::default());
+        pairs::write(&mut state.store, &request.keys, AccessOptions::default());
     }
     match hold.ticket().and_then(|_| GrantHolds::key_of(&request)) {
         Some(key) => state.storage.fetches.grant_holds().add(key, hold),

@@ -124,7 +124,7 @@ impl LaneState {
                     look_up(scratch.store_mut(), &key, field.as_deref())
                 } else {
                     self.look_for(
-                        (request.traces, coordinator.fixed_time()),
+                        (request.access_options, coordinator.fixed_time()),
                         &key,
                         field.as_deref(),
                     )
@@ -133,11 +133,12 @@ impl LaneState {
             }
             lookups.push(None);
             let at = messages.iter().position(|(to, _)| *to == lane).unwrap_or_else(|| {
-                let (traces, asked, found) = (request.traces, Vec::new(), Vec::new());
+                let (access_options, asked, found) =
+                    (request.access_options, Vec::new(), Vec::new());
                 let message = LookUp {
                     coordinator: index,
                     database,
-                    traces,
+                    access_options,
                     now: coordinator.fixed_time(),
                     asked,
                     found,
@@ -167,14 +168,15 @@ impl LaneState {
     /// hold.
     pub fn on_look_up(&mut self, from: LaneId, mut message: Box<LookUp>) {
         let begun = clock::ticks();
-        let LookUp { database, traces, now, asked, found, cold_bytes: bytes, .. } = &mut *message;
+        let LookUp { database, access_options, now, asked, found, cold_bytes: bytes, .. } =
+            &mut *message;
         for Asked { name, field, .. } in asked {
             let key = self.store.key(*database, name);
             if is_on_disk(&mut self.store, &key) {
                 break;
             }
             *bytes += cold_bytes(&mut self.store, &key);
-            found.push(self.look_for((*traces, *now), &key, field.as_deref()));
+            found.push(self.look_for((*access_options, *now), &key, field.as_deref()));
             if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() {
                 break;
             }

@@ -4,7 +4,7 @@
 use ringlane_command::{Args, CommandSpec};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_message::slots::keys::KeyList;
-use ringlane_store::{Expiry, KEY_BYTES_MAX, NoticeClasses, Store, Traces, WriteContext};
+use ringlane_store::{AccessOptions, Expiry, KEY_BYTES_MAX, NoticeClasses, Store, WriteContext};
 
 /// Whether the lanes may write the pairs of this command themselves. Otherwise its handler runs on the scratch store,
 /// where it refuses a key that is too long, and emits notifications in the order of the keys and before the reply.
@@ -15,9 +15,9 @@ pub(super) fn can_travel(spec: &CommandSpec, args: Args<'_>, store: &Store) -> b
 }
 
 /// Writes the pairs of a list. The command has been answered, so they may exceed the memory limit.
-pub(super) fn write(store: &mut Store, keys: &KeyList, traces: Traces) {
+pub(super) fn write(store: &mut Store, keys: &KeyList, access_options: AccessOptions) {
     let is_admitted = rule::holds(Rule::ReleaseIsNeverRefused);
-    store.with_context(WriteContext { traces, is_admitted, ..store.context() }, |store| {
+    store.with_context(WriteContext { access_options, is_admitted, ..store.context() }, |store| {
         for (key, value) in keys.pairs() {
             let is_written = store.set(&key, value, Expiry::Never).is_ok();
             assert!(is_written || !is_admitted, "the system is out of memory for a slab cell");

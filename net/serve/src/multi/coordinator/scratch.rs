@@ -213,7 +213,7 @@ impl LaneState {
         }
         let mut begun = clock::ticks();
         let from = coordinator.replies.mark();
-        scratch.store.set_traces(request.traces);
+        scratch.store.set_access_options(request.access_options);
         // A script may be paused thousands of times, so its arguments are listed only at its beginning and its end.
         let mut resumed = None;
         if let Some(script) = scratch.script.take_if(|_| !coordinator.is_refused) {
@@ -288,7 +288,8 @@ impl LaneState {
         if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
             undeclared_keys.ready = false;
         }
-        let Request { version, traces, .. } = coordinator.commands.requests[scratch.position];
+        let Request { version, access_options, .. } =
+            coordinator.commands.requests[scratch.position];
         let Coordinator { undeclared_keys, groups, replies, now, .. } = coordinator;
         let within = (scratch.store.as_mut(), self.config.handler_limits);
         let ran = match undeclared_keys.as_deref_mut().filter(|_| direct_calls::are_possible(self))
@@ -297,7 +298,7 @@ impl LaneState {
                 keys.has_tried_directly = true;
                 direct_calls::run(
                     self,
-                    Caller { groups, keys, now: *now, traces },
+                    Caller { groups, keys, now: *now, access_options },
                     |scripts, stores| {
                         script.resume(scripts, within, Some(stores), version, replies)
                     },

@@ -90,7 +90,7 @@ fn destination(exchange: &mut LaneExchange, return_to: ReturnTo) -> Option<Desti
 }
 
 fn progress(connection: &Connection) -> Option<Progress> {
-    let room_bytes = if connection.thrifty { 0 } else { PREFETCH_BYTES_MAX };
+    let room_bytes = if connection.is_memory_constrained { 0 } else { PREFETCH_BYTES_MAX };
     (connection.phase != Phase::Closing).then(|| Progress {
         next_owed: connection.replies.next_owed(),
         is_backed_up: connection.is_backed_up(),

@@ -482,7 +482,7 @@ fn turn_away_fetching(state: &mut LaneState) {
 }
 
 /// Checks held work of this lane's clients against their users, who may have changed meanwhile.
-fn check_again(state: &mut LaneState, held: &mut held::Held) -> Result<(), CommandError> {
+fn check_again(state: &mut LaneState, held: &mut held::UnroutedWork) -> Result<(), CommandError> {
     match held.work_of(state.lane) {
         Some(Work::Request(parcel)) => check::held(state, parcel),
         Some(Work::RemoteTransaction(transaction)) => check::held(state, &mut transaction.commands),

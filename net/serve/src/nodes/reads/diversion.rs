@@ -204,6 +204,6 @@ fn only_reads(commands: &Parcel) -> bool {
 
 fn mark_stale(commands: &mut Parcel) {
     for request in &mut commands.requests {
-        (request.at_replica, request.traces.used) = (Some(FloorAge::STALE), false);
+        (request.at_replica, request.access_options.marks_used) = (Some(FloorAge::STALE), false);
     }
 }

@@ -21,7 +21,7 @@ const GRACE_MS: u64 = 100;
 const AGAIN_MS: u64 = 20;
 
 /// The stalled commands that one turn tries again. Each may concern all shards.
-const RETRIES_A_TURN_MAX: usize = 8;
+const RETRIES_PER_TURN_MAX: usize = 8;
 
 /// One client's command.
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +104,7 @@ impl ClientWaits {
     pub fn take_due(&mut self, owners: &Arc<Owners>, now: Millis) -> Vec<ClientWait> {
         let is_due =
             |it: &&Stalled| !Arc::ptr_eq(&it.owners, owners) || now.since(it.at) >= AGAIN_MS;
-        let due = self.stalled.iter().take(RETRIES_A_TURN_MAX).take_while(is_due).count();
+        let due = self.stalled.iter().take(RETRIES_PER_TURN_MAX).take_while(is_due).count();
         self.stalled.drain(..due).map(|it| it.wait).collect()
     }
 
@@ -205,10 +205,10 @@ mod tests {
     #[test]
     fn new_owners_end_the_stall_of_a_few_waits_in_each_turn() {
         let mut waits = ClientWaits::default();
-        for _ in 0..=RETRIES_A_TURN_MAX {
+        for _ in 0..=RETRIES_PER_TURN_MAX {
             waits.stall(wait(1, None), owners(), 1, Millis(0));
         }
         let due = [(); 2].map(|()| waits.take_due(&owners(), Millis(0)).len());
-        assert_eq!(due, [RETRIES_A_TURN_MAX, 1]);
+        assert_eq!(due, [RETRIES_PER_TURN_MAX, 1]);
     }
 }

@@ -17,7 +17,7 @@ const PAUSE_MS: u64 = 3000;
 pub const ANSWER_MS: u64 = 250;
 
 /// The places of the table of connections that one turn sweeps.
-const PLACES_A_TURN_MAX: usize = 256;
+const PLACES_PER_TURN_MAX: usize = 256;
 
 /// What the lane has to do in this turn.
 #[derive(Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl Confirmations {
             Stage::Sweeps { next } => next,
         };
         self.asked.clear();
-        let end = places.min(next + PLACES_A_TURN_MAX);
+        let end = places.min(next + PLACES_PER_TURN_MAX);
         self.stage =
             if end < places { Stage::Sweeps { next: end } } else { Stage::Pauses { since: now } };
         Some(Due::Sweep(next..end))
@@ -132,11 +132,11 @@ mod tests {
     #[test]
     fn a_sweep_takes_several_turns_and_leaves_the_writes_of_busy_connections() {
         let (mut it, mut written) = (Confirmations::default(), Written::default());
-        let (places, now) = (PLACES_A_TURN_MAX + 1, Millis(10_000));
+        let (places, now) = (PLACES_PER_TURN_MAX + 1, Millis(10_000));
         written.insert(Shard::FIRST);
-        assert_eq!(it.take_due(places, now), Some(Due::Sweep(0..PLACES_A_TURN_MAX)));
+        assert_eq!(it.take_due(places, now), Some(Due::Sweep(0..PLACES_PER_TURN_MAX)));
         it.sweep(&mut written, false, now);
-        assert_eq!(it.take_due(places, now), Some(Due::Sweep(PLACES_A_TURN_MAX..places)));
+        assert_eq!(it.take_due(places, now), Some(Due::Sweep(PLACES_PER_TURN_MAX..places)));
         assert_eq!(it.take_due(places, now.plus(PAUSE_MS)), Some(Due::Ask(ShardSet::default())));
     }
 }

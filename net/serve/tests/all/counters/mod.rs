@@ -117,7 +117,7 @@ const LONG_SCRIPT: &str = "for i = 1, 2000000 do end";
 
 /// How a command comes to its keys.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum Route {
     Straight,
     InTransaction,
     AfterPause,
@@ -125,15 +125,15 @@ enum Way {
 }
 
 /// Has the client run the command, on this way.
-fn run_on(way: Way, server: &Running, client: &mut Client, command: &[&str], keys: [&str; 2]) {
-    match way {
-        Way::Straight => drop(client.call(command)),
-        Way::InTransaction => {
+fn run_on(route: Route, server: &Running, client: &mut Client, command: &[&str], keys: [&str; 2]) {
+    match route {
+        Route::Straight => drop(client.call(command)),
+        Route::InTransaction => {
             client.say("MULTI");
             client.call(command);
             client.say("EXEC");
         }
-        Way::AfterPause => {
+        Route::AfterPause => {
             let mut admin = server.client();
             admin.say("CLIENT PAUSE 60000");
             client.send(&encode(command));
@@ -141,7 +141,7 @@ fn run_on(way: Way, server: &Running, client: &mut Client, command: &[&str], key
             admin.say("CLIENT UNPAUSE");
             client.reply();
         }
-        Way::BehindScript => {
+        Route::BehindScript => {
             let mut other = server.client();
             other.send(&encode(&["EVAL", LONG_SCRIPT, "2", keys[0], keys[1]]));
             client.call(command);
@@ -185,20 +185,25 @@ fn a_command_counts_once_whichever_way_it_takes() {
                     word => vec![word],
                 });
                 let words: Vec<&str> = words.collect();
-                for way in [Way::Straight, Way::InTransaction, Way::AfterPause, Way::BehindScript] {
+                for route in
+                    [Route::Straight, Route::InTransaction, Route::AfterPause, Route::BehindScript]
+                {
                     admin.say("FLUSHALL");
                     for key in keys {
                         admin.say(&format!("SADD {key} 1 2 3 4 5 6 7 8 9 10 11 12"));
                     }
                     admin.say("CONFIG RESETSTAT");
                     admin.say("SLOWLOG RESET");
-                    run_on(way, &server, &mut client, &words, keys);
+                    run_on(route, &server, &mut client, &words, keys);
                     let counted = times_counted(&mut admin, words[0]);
                     let by_script =
-                        usize::from(matches!(way, Way::BehindScript) && words[0] == "EVAL");
+                        usize::from(matches!(route, Route::BehindScript) && words[0] == "EVAL");
                     if counted != [1 + by_script; 3] {
-                        writeln!(wrong, "{lanes} lanes, {keys:?}, {way:?}: {command}: {counted:?}")
-                            .expect("a text");
+                        writeln!(
+                            wrong,
+                            "{lanes} lanes, {keys:?}, {route:?}: {command}: {counted:?}"
+                        )
+                        .expect("a text");
                     }
                 }
             }

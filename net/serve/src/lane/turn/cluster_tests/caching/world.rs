@@ -18,9 +18,9 @@ use crate::lane::turn::harness::member;
 
 const ROUNDS: usize = 5;
 const CLIENTS: usize = 16;
-const STEPS_A_TICK: usize = 16;
+const STEPS_PER_TICK: usize = 16;
 /// The steps within which anything that is awaited must happen.
-const STEPS_MAX: usize = 400 * STEPS_A_TICK;
+const STEPS_MAX: usize = 400 * STEPS_PER_TICK;
 
 type Checked = Result<(), String>;
 
@@ -217,7 +217,7 @@ impl World {
     /// Gives each part a chance to move.
     fn step(&mut self) -> Checked {
         self.steps += 1;
-        if self.steps.is_multiple_of(STEPS_A_TICK) {
+        if self.steps.is_multiple_of(STEPS_PER_TICK) {
             self.cluster.tick();
         }
         for lane in self.cluster.nodes.lanes() {

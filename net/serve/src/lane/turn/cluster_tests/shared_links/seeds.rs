@@ -10,7 +10,7 @@ use crate::lane::turn::harness::member;
 /// In seed 12, the lane of the publisher has too many connections.
 const SEEDS: u64 = 13;
 const ROUNDS: usize = 120;
-const STEPS_A_ROUND: usize = 25;
+const STEPS_PER_ROUND: usize = 25;
 const WRITERS: usize = 8;
 /// The larger node is the smaller member, the greater one, or ties. Each cluster also has two nodes with direct links.
 const LANES: [[u16; 3]; 3] = [[6, 3, 5], [3, 5, 6], [5, 2, 5]];
@@ -79,7 +79,7 @@ fn run_writers(world: &mut World, mut disturb: impl FnMut(&mut World, usize)) ->
             writers[writer].write(world);
         }
         world.move_bytes_of_clients();
-        (0..STEPS_A_ROUND).for_each(|_| world.step());
+        (0..STEPS_PER_ROUND).for_each(|_| world.step());
         if round % 8 == 0 {
             world.tick(20);
         }

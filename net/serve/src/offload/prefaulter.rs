@@ -9,19 +9,19 @@ use ringlane_store::Arena;
 
 /// Arenas of each lane that may wait for the thread. One that finds no place asks again with the
 /// next page that it takes, and until then backs its pages itself.
-const WAITING_MAX_A_LANE: usize = 2;
+const WAITING_PER_LANE_MAX: usize = 2;
 
 /// A lane's handle to the thread, which ends when the last lane has gone.
 #[derive(Clone)]
-pub struct Backer(flume::Sender<Arc<Arena>>);
+pub struct Prefaulter(flume::Sender<Arc<Arena>>);
 
-impl Backer {
+impl Prefaulter {
     /// Starts the thread.
     ///
     /// # Errors
     /// The system gives no further thread.
     pub fn start(lanes: usize) -> std::io::Result<Self> {
-        let (sender, short) = flume::bounded::<Arc<Arena>>(lanes * WAITING_MAX_A_LANE);
+        let (sender, short) = flume::bounded::<Arc<Arena>>(lanes * WAITING_PER_LANE_MAX);
         std::thread::Builder::new().name("backer".to_owned()).spawn(move || {
             for arena in short {
                 while arena.back_next() {}
@@ -31,7 +31,7 @@ impl Backer {
     }
 
     /// Has the next pages of an arena backed. Never waits: false if there is no place for it (see
-    /// `WAITING_MAX_A_LANE`).
+    /// `WAITING_PER_LANE_MAX`).
     pub fn back(&self, arena: Arc<Arena>) -> bool {
         self.0.try_send(arena).is_ok()
     }
