@@ -63,7 +63,7 @@ pub fn download(
         if is_forbidden { job.abort(failure) } else { failure }
     })?;
     let (name, file) = directory.add_file().map_err(|reason| job.abort(reason))?;
-    let received = receive(input.take(length), (&file, directory), job)
+    let received = receive(input.take(length), &file, directory, job)
         .map_err(|reason| format!("{endpoint}: {reason}"))
         .and_then(|contents| match contents.rdb.shards {
             Some(shards) => Ok((shards, contents)),
@@ -108,7 +108,8 @@ fn read_length(input: &mut impl BufRead) -> Result<u64, Error> {
 /// Writes the snapshot into the file.
 fn receive(
     mut input: io::Take<impl Read>,
-    (mut file, directory): (&File, &Directory),
+    mut file: &File,
+    directory: &Directory,
     job: &Job,
 ) -> Result<Contents, String> {
     job.progress.expect_more(input.limit());

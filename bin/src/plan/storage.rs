@@ -54,7 +54,7 @@ impl Item {
         };
         let compressed = compression_ratio.and_then(|ratio| compressed_bytes(value_bytes, ratio));
         let bytes = mean(&|expires| match compressed {
-            Some(stored) => compressed_entry_bytes(name_bytes, (value_bytes, stored), expires),
+            Some(stored) => compressed_entry_bytes(name_bytes, value_bytes, stored, expires),
             None => string_entry_bytes(name_bytes, value_bytes, expires),
         });
         let stored_bytes = compressed.unwrap_or(value_bytes);

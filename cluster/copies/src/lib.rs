@@ -224,7 +224,7 @@ impl Replicas {
     }
 
     /// Drops the replicas of the previous layout, if the table has another. The store keeps the data that they hand on.
-    fn begin_layout(&mut self, table: &Topology, lanes: u16, (store, now): (&mut Store, Millis)) {
+    fn begin_layout(&mut self, table: &Topology, lanes: u16, store: &mut Store, now: Millis) {
         let since = table.layout().since();
         if std::mem::replace(&mut self.layout_since, since) == since {
             return;
@@ -232,7 +232,7 @@ impl Replicas {
         self.note(store);
         while self.shadow.moves() {
             for (shard, output) in self.shadow.move_slice(store, &mut self.records) {
-                self.do_one(shard, output, (store, now), &mut Outputs::default());
+                self.do_one(shard, output, store, now, &mut Outputs::default());
             }
         }
         self.outgoing.keep(&|_| false, store);
@@ -279,7 +279,7 @@ impl Replicas {
         self.report_losses(store, now);
         self.now = now;
         loop {
-            self.hear_steady((from, ahead_ms), &mut batch, (store, now), outputs)?;
+            self.hear_steady(from, ahead_ms, &mut batch, store, now, outputs)?;
             let Some(replication_message) = batch.take() else { break };
             let input = match replication_message? {
                 ReplicationMessage::Ask(sent) => {
@@ -364,7 +364,7 @@ impl Replicas {
         }
         if self.shadow.is_needed() {
             for (shard, output) in self.shadow.move_slice(store, &mut self.records) {
-                self.do_one(shard, output, (store, now), outputs);
+                self.do_one(shard, output, store, now, outputs);
             }
             self.act(store, now, outputs);
             outputs.more |= self.shadow.moves();
@@ -374,7 +374,7 @@ impl Replicas {
             self.lane.step(LaneInput::Gone { to, shard }, now, &mut self.out);
         }
         let ack_of = |shard| self.lane.replica(shard)?.ack();
-        self.links.send_delayed(ack_of, (store.now().steady, now), outputs);
+        self.links.send_delayed(ack_of, store.now().steady, now, outputs);
     }
 
     /// Whether nothing waits for a time or a reply after this turn.
@@ -402,13 +402,14 @@ impl Replicas {
         now: Millis,
         outputs: &mut Outputs,
     ) {
-        self.exchange_with(&mut OneLane { pacer, store }, (store.now().steady, now), outputs);
+        self.exchange_with(&mut OneLane { pacer, store }, store.now().steady, now, outputs);
     }
 
     fn exchange_with(
         &mut self,
         evictor: &mut impl Evictor,
-        (steady, now): (Millis, Millis),
+        steady: Millis,
+        now: Millis,
         outputs: &mut Outputs,
     ) {
         self.memory.tell_pacer(evictor, &self.lane);
@@ -541,7 +542,7 @@ impl Replicas {
                     && let Some(waits) = self.shadow.waits(shard)
                 {
                     waits.push_back(output);
-                } else if !self.do_one(shard, output, (store, now), outputs) {
+                } else if !self.do_one(shard, output, store, now, outputs) {
                     misfits.push(shard);
                 }
             }
@@ -558,7 +559,8 @@ impl Replicas {
         &mut self,
         shard: Shard,
         output: Output<Group>,
-        (store, now): (&mut Store, Millis),
+        store: &mut Store,
+        now: Millis,
         outputs: &mut Outputs,
     ) -> bool {
         self.records.output(Some(shard), &output);

@@ -361,7 +361,8 @@ impl Links {
     pub fn send_delayed(
         &mut self,
         ack_of: impl Fn(Shard) -> Option<Ack>,
-        (steady, now): (Millis, Millis),
+        steady: Millis,
+        now: Millis,
         outputs: &mut Outputs,
     ) {
         self.sync_turns = self.sync_turns.saturating_sub(1);

@@ -63,9 +63,11 @@ impl Replicas {
     /// Handles the steady messages at the front of a batch. The local steady clock is `ahead_ms` ahead of the sender's.
     pub(crate) fn hear_steady(
         &mut self,
-        (from, ahead_ms): (Member, i64),
+        from: Member,
+        ahead_ms: i64,
         batch: &mut Batch<'_>,
-        (store, now): (&mut Store, Millis),
+        store: &mut Store,
+        now: Millis,
         outputs: &mut Outputs,
     ) -> Result<(), Malformed> {
         let mut messages = Messages::new();

@@ -406,7 +406,7 @@ impl Placing<'_> {
             return first_ready().map(Step::Abandon);
         }
         if table.is_orphaned(row) {
-            match self.recovery.verdict((self.shard, row), wanted) {
+            match self.recovery.verdict(self.shard, row, wanted) {
                 Verdict::WaitFor(_) => return None,
                 Verdict::Revive(member) => return Some(Step::Revive(member)),
                 Verdict::BeginEmpty => {}

@@ -694,7 +694,7 @@ impl Control {
         leadership.set_evicts_on_shutdown(self.evicts_on_shutdown);
         leadership.set_donor(self.is_donor.then_some(self.me));
         leadership.await_configuration(is_incomplete, &self.table);
-        leadership.bootstrap_as(self.first_layout, (&self.table, self.read), now);
+        leadership.bootstrap_as(self.first_layout, &self.table, self.read, now);
         out.extend(leadership.layout_step(&self.table, now).map(ControlOutput::Propose));
         if !leadership.is_due((&self.table, self.read), now) {
             return;

@@ -35,7 +35,7 @@ impl Reports {
         let mut loads = Loads::default();
         table.rows().filter_map(|(_, row)| row.primary).for_each(|primary| loads.add(primary));
         let change = |(shard, row): (Shard, &Row)| {
-            let step = self.step((shard, row), table, grants, &loads)?;
+            let step = self.step(shard, row, table, grants, &loads)?;
             if let Step::Promote(member) = step {
                 loads.add(member);
             }
@@ -46,7 +46,8 @@ impl Reports {
 
     fn step(
         &self,
-        (shard, row): (Shard, &Row),
+        shard: Shard,
+        row: &Row,
         table: &Topology,
         grants: &Grants,
         loads: &Loads,

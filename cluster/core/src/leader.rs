@@ -208,12 +208,7 @@ impl Leader {
     }
 
     /// Gives a cluster in which no shard has begun its layout.
-    pub fn bootstrap_as(
-        &mut self,
-        layout: Layout,
-        (table, read): (&Topology, LogIndex),
-        now: Millis,
-    ) {
+    pub fn bootstrap_as(&mut self, layout: Layout, table: &Topology, read: LogIndex, now: Millis) {
         let state = table.layout();
         self.awaits_first_layout =
             state.version() == 0 && state.current() != layout && !table.has_begun();

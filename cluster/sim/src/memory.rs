@@ -29,7 +29,7 @@ impl Limit {
         now: Millis,
     ) {
         pacer.look(store);
-        pacer.settle(store, (&mut self.ledger, 0, self.pool), 0, replicas.supplies(now));
+        pacer.settle(store, &mut self.ledger, 0, self.pool, 0, replicas.supplies(now));
         let bytes_max = Some(pacer.store_bytes_max());
         store.set_limits(Limits { bytes_max, entries_max: None, policy: self.policy });
     }

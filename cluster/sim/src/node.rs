@@ -385,7 +385,7 @@ impl Node {
             return self.checked_out.push(CheckedOut { request, value, from, shard, epoch, until });
         }
         self.names.set(&mut self.store, register, value);
-        self.wrote(request, from, (shard, epoch), now, outputs);
+        self.wrote(request, from, shard, epoch, now, outputs);
     }
 
     /// Ends writes that have taken their time.
@@ -396,7 +396,7 @@ impl Node {
         self.checked_out = rest;
         for CheckedOut { request, value, from, shard, epoch, .. } in over {
             self.names.give_back(&mut self.store, request.register, value);
-            self.wrote(request, from, (shard, epoch), now, outputs);
+            self.wrote(request, from, shard, epoch, now, outputs);
         }
     }
 
@@ -405,7 +405,8 @@ impl Node {
         &mut self,
         request: Request,
         from: (usize, u32),
-        (shard, epoch): (Shard, Epoch),
+        shard: Shard,
+        epoch: Epoch,
         now: Millis,
         outputs: &mut Vec<NodeOutput>,
     ) {

@@ -15,12 +15,13 @@ pub fn decompresses_much(
     store: &Store,
     spec: &CommandSpec,
     args: Args<'_>,
-    (database, limits): (Database, HandlerLimits),
+    database: Database,
+    limits: HandlerLimits,
 ) -> bool {
     args.len() > 2
         && store.has_had_dictionaries()
         && spec.keys != Keys::First
-        && exceeds_limit(store, spec, args, (database, limits))
+        && exceeds_limit(store, spec, args, database, limits)
 }
 
 #[inline(never)]
@@ -28,7 +29,8 @@ fn exceeds_limit(
     store: &Store,
     spec: &CommandSpec,
     args: Args<'_>,
-    (database, limits): (Database, HandlerLimits),
+    database: Database,
+    limits: HandlerLimits,
 ) -> bool {
     let mut units = 0;
     (spec.merge == Merge::Ordered || spec.may_be_given_much())

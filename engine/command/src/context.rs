@@ -162,7 +162,8 @@ impl HandlerLimits {
     pub fn claim_of(
         &self,
         elements: usize,
-        (length, bytes): (usize, usize),
+        length: usize,
+        bytes: usize,
     ) -> Result<(), CommandError> {
         let share = (bytes / length.max(1)).saturating_mul(elements);
         self.claim(elements.max(share / BYTES_PER_ELEMENT))

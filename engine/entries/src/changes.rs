@@ -68,7 +68,8 @@ impl Entries {
         key: &Key<'d>,
         found: Found,
         payload: Payload<'d>,
-        (expiry, trailer): (Option<Due>, Option<&'d Trailer>),
+        expiry: Option<Due>,
+        trailer: Option<&'d Trailer>,
     ) -> Result<(), (Draft<'d>, bool)> {
         let (old, physical) = (self.entry(found), self.databases.physical(key.database));
         let (old_expiry, fielded, header) = (old.expiry(), is_fielded(old), old.header());
@@ -87,7 +88,7 @@ impl Entries {
         };
         entry::overwrite(&self.slab, handle_at(&mut self.slots, found), draft)
             .map_err(|draft| (draft, scheduled))?;
-        self.expiry_changed(found.slot(), physical, (old_expiry, expiry));
+        self.expiry_changed(found.slot(), physical, old_expiry, expiry);
         if let (Some(at), false) = (expiry, scheduled) {
             self.schedule(key, at);
         }
@@ -102,7 +103,8 @@ impl Entries {
         &mut self,
         key: &Key<'d>,
         payload: Payload<'d>,
-        (expiry, trailer): (Option<Due>, Option<&'d Trailer>),
+        expiry: Option<Due>,
+        trailer: Option<&'d Trailer>,
     ) -> Draft<'d> {
         let physical = self.databases.physical(key.database);
         let clock = if self.shards.is_own(self.slot_index(key.slot)) {
@@ -195,7 +197,7 @@ impl Entries {
     pub fn move_expiry(&mut self, key: &Key<'_>, found: Found, at: Due) {
         let (header, before) = (self.entry(found).header(), self.entry(found).expiry());
         entry::set_expiry(&self.slab, handle_at(&mut self.slots, found), at);
-        self.expiry_changed(found.slot(), header.physical(), (before, Some(at)));
+        self.expiry_changed(found.slot(), header.physical(), before, Some(at));
         if !(header.in_wheel() && before.is_some_and(|it| it.precedes(at))) {
             entry::set_header(
                 &self.slab,

@@ -147,7 +147,8 @@ impl Entries {
     /// Shrinks the segment that a visitor may have emptied. Returns the next place, and the units of passing its buckets.
     pub fn leave_segment(
         &mut self,
-        (slot, cursor): (usize, Cursor),
+        slot: usize,
+        cursor: Cursor,
     ) -> (Option<(usize, Cursor)>, usize) {
         let next = self.next_place((slot, cursor));
         let Some(segment_id) = self.slots[slot].at(cursor.position) else { return (next, 1) };

@@ -57,8 +57,10 @@ impl Run<'_> {
     pub(crate) fn call_directly(
         &mut self,
         call: DirectCall,
-        (spec, handler): (&'static CommandSpec, Handler),
-        (args, routed): (Args<'_>, Option<RoutedKey>),
+        spec: &'static CommandSpec,
+        handler: Handler,
+        args: Args<'_>,
+        routed: Option<RoutedKey>,
         reply: &mut Tape,
     ) -> Result<(), CommandError> {
         let (database, limits) = (self.state.database, self.limits);
@@ -69,7 +71,7 @@ impl Run<'_> {
             let reads = store.reads();
             let outcome = handler(
                 &mut Handling { store, database, limits, lookups: None }
-                    .context((args, routed), reply),
+                    .context(args, routed, reply),
             );
             if outcome != Err(CommandError::Offload) {
                 return outcome;
@@ -90,7 +92,7 @@ impl Run<'_> {
             };
             let mut handling =
                 Handling { store, database, limits: limits.unbounded(), lookups: None };
-            handler(&mut handling.context((Args::new(&[&args[0], key], &[]), None), reply))?;
+            handler(&mut handling.context(Args::new(&[&args[0], key], &[]), None, reply))?;
             if spec.merge == Merge::Sum
                 && let Some(Item::Integer(count)) = reply.items.pop()
             {

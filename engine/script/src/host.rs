@@ -514,7 +514,7 @@ impl LaneScripts {
                 match call_again(&mut run, &called, self.clocks) {
                     Err(CommandError::Offload) => {
                         let state = run.state;
-                        return Err(self.pause((name, style), state));
+                        return Err(self.pause(name, style, state));
                     }
                     answer => Some(answer),
                 }
@@ -524,7 +524,7 @@ impl LaneScripts {
         };
         let outcome = vm.resume(answer, &mut run);
         let state = run.state;
-        self.stopped((name, style), outcome, state, reply)
+        self.stopped(name, style, outcome, state, reply)
     }
 
     /// Ends a script that has changed nothing, as if it had never run: it begins anew.
@@ -561,7 +561,7 @@ impl LaneScripts {
     }
 
     /// The script waits, with its interpreter, to be taken; the lane gets another.
-    fn pause(&mut self, (name, style): (String, Style), state: RunState) -> CommandError {
+    fn pause(&mut self, name: String, style: Style, state: RunState) -> CommandError {
         let mut spare = self.spares.pop().unwrap_or_default();
         spare.set_limits(self.limits);
         let interpreter = std::mem::replace(&mut self.interpreter, spare);
@@ -580,7 +580,8 @@ impl LaneScripts {
     /// A script has come to its end, or is left for a while.
     fn stopped(
         &mut self,
-        (name, style): (String, Style),
+        name: String,
+        style: Style,
         outcome: Outcome,
         mut state: RunState,
         reply: &mut dyn Reply,
@@ -611,7 +612,7 @@ impl LaneScripts {
                 self.errors.merge(&state.errors);
                 answered
             }
-            Outcome::Paused(_) => Err(self.pause((name, style), state)),
+            Outcome::Paused(_) => Err(self.pause(name, style, state)),
         }
     }
 
@@ -863,7 +864,7 @@ impl LaneScripts {
             return vm.answer(context.reply);
         }
         let state = run.state;
-        self.stopped((name.to_owned(), style), outcome, state, context.reply)
+        self.stopped(name.to_owned(), style, outcome, state, context.reply)
     }
 
     /// What a script with these keys may touch. `routed` is the first of them, if it has been hashed.

@@ -406,13 +406,13 @@ impl Run<'_> {
         reply: &mut Tape,
     ) -> Result<(), CommandError> {
         if let Some(call) = self.direct_call {
-            return self.call_directly(call, (spec, handler), (args, routed), reply);
+            return self.call_directly(call, spec, handler, args, routed, reply);
         }
         let (database, limits) = (self.state.database, self.limits);
         let many_keys = spec.merge.is_by_key() && args.len() > limits.elements_at_once_max;
         if many_keys
             || spec.is_given_much(args, limits)
-            || decompresses_much(self.store, spec, args, (database, limits))
+            || decompresses_much(self.store, spec, args, database, limits)
         {
             return Err(CommandError::Offload);
         }
@@ -424,9 +424,9 @@ impl Run<'_> {
             && let Some(filtered) = filtered_handler(spec.merge)
         {
             let is_visible = |key: &[u8]| rights.user().may_see(key, database);
-            return filtered(&mut handling.context((args, routed), reply), &is_visible);
+            return filtered(&mut handling.context(args, routed, reply), &is_visible);
         }
-        handling.run(spec.merge, handler, (args, routed), reply)
+        handling.run(spec.merge, handler, args, routed, reply)
     }
 
     /// Runs a command here that names keys by patterns, if the script may touch them.
@@ -444,7 +444,7 @@ impl Run<'_> {
             let lookups = &mut lookups;
             let mut handling =
                 Handling { store: self.store, database, limits, lookups: Some(&mut *lookups) };
-            let outcome = handling.run(spec.merge, handler, (args, None), reply);
+            let outcome = handling.run(spec.merge, handler, args, None, reply);
             if outcome != Err(CommandError::LooksUp) {
                 return outcome;
             }
@@ -558,12 +558,8 @@ pub fn call_offloaded(
         unreachable!("only commands on data take their time");
     };
     let mut tape = Tape::default();
-    Handling { store, database, limits: limits.unbounded(), lookups }.run(
-        spec.merge,
-        handler,
-        (args, None),
-        &mut tape,
-    )?;
+    Handling { store, database, limits: limits.unbounded(), lookups }
+        .run(spec.merge, handler, args, None, &mut tape)?;
     Ok(tape)
 }
 
@@ -582,16 +578,18 @@ impl Handling<'_> {
         &mut self,
         merge: Merge,
         handler: Handler,
-        (args, routed): (Args<'_>, Option<RoutedKey>),
+        args: Args<'_>,
+        routed: Option<RoutedKey>,
         reply: &mut Tape,
     ) -> Result<(), CommandError> {
-        merge::run(merge, handler, &mut self.context((args, routed), reply))
+        merge::run(merge, handler, &mut self.context(args, routed, reply))
     }
 
     #[inline]
     pub(crate) fn context<'a>(
         &'a mut self,
-        (args, routed): (Args<'a>, Option<RoutedKey>),
+        args: Args<'a>,
+        routed: Option<RoutedKey>,
         reply: &'a mut Tape,
     ) -> Context<'a> {
         Context {

@@ -126,7 +126,7 @@ impl Store {
             (None, None) => return true,
             _ if header.has_extras() && !self.context().is_replaying => {
                 caching::set_expiry_with_extras(self, key, found, expiry);
-                regions::publish_expiry(self, key, (old, expiry));
+                regions::publish_expiry(self, key, old, expiry);
                 self.sample_write(key);
                 return true;
             }
@@ -148,7 +148,7 @@ impl Store {
         if self.log().is_read() {
             self.entries.log_mut().record(&Effect::Expire { key: (*key).into(), expiry });
         }
-        regions::publish_expiry(self, key, (old, expiry));
+        regions::publish_expiry(self, key, old, expiry);
         true
     }
 }

@@ -208,7 +208,7 @@ impl Store {
             visit(self, found);
             visited += 1;
         }
-        let (next, units) = self.entries.leave_segment((slot, cursor));
+        let (next, units) = self.entries.leave_segment(slot, cursor);
         (next, units + visited)
     }
 

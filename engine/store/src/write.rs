@@ -87,7 +87,7 @@ impl Store {
         let found = self.find_live(key);
         let is_hash = payload.type_name() == TypeName::Hash;
         let (written, follow_up) =
-            self.store_with_metadata(key, found, payload, (expiry, intent), IfFull::Refuse)?;
+            self.store_with_metadata(key, found, payload, expiry, intent, IfFull::Refuse)?;
         if is_hash && written.is_there() {
             self.entries.schedule_fields_of(key);
         }
@@ -124,7 +124,7 @@ impl Store {
             return Ok((Written::At(found), follow_up));
         }
         if self.needs_plan(found) {
-            return self.store_with_metadata(key, found, payload, (expiry, Intent::PLAIN), if_full);
+            return self.store_with_metadata(key, found, payload, expiry, Intent::PLAIN, if_full);
         }
         Ok((
             self.encode_and_store(key, found, payload, (expiry, None), if_full)?,
@@ -192,7 +192,8 @@ impl Store {
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        (expiry, intent): (Expiry, Intent<'_>),
+        expiry: Expiry,
+        intent: Intent<'_>,
         if_full: IfFull,
     ) -> Result<(Written, FollowUp), OutOfMemory> {
         let (expiry, trailer, follow_up) = self.plan(key, found, expiry, intent);
@@ -216,7 +217,7 @@ impl Store {
             regions::retire_dot(self, found);
         }
         let Plan { expiry, mut trailer, is_new, shared_class } =
-            self.caching.plan_metadata(&mut self.entries, key, (found, &old), expiry, intent);
+            self.caching.plan_metadata(&mut self.entries, key, found, &old, expiry, intent);
         let mut follow_up = FollowUp { has_new_metadata: is_new, publication: None };
         if let Some(class) = shared_class {
             follow_up.publication =
@@ -294,10 +295,10 @@ impl Store {
             return Ok(Written::Nowhere);
         }
         let Some(found) = found else {
-            self.insert(key, payload, (expiry, trailer), if_full)?;
+            self.insert(key, payload, expiry, trailer, if_full)?;
             return Ok(Written::Elsewhere);
         };
-        match self.entries.overwrite(key, found, payload, (expiry, trailer)) {
+        match self.entries.overwrite(key, found, payload, expiry, trailer) {
             Ok(()) => {
                 self.note_new_value(found);
                 Ok(Written::At(found))
@@ -351,7 +352,8 @@ impl Store {
         &mut self,
         key: &Key<'_>,
         payload: Payload<'_>,
-        (expiry, trailer): (Option<Due>, Option<&Trailer>),
+        expiry: Option<Due>,
+        trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<(), OutOfMemory> {
         if key.bytes.len() > KEY_BYTES_MAX {
@@ -360,7 +362,7 @@ impl Store {
         if self.import_mode() {
             self.remove_hidden(key);
         }
-        let draft = self.entries.draft_new(key, payload, (expiry, trailer));
+        let draft = self.entries.draft_new(key, payload, expiry, trailer);
         self.make_room(draft.bytes(), draft.payload.charged(), 1)
             .or_else(|refusal| if_full.or(refusal))?;
         let handle = draft.place(self.entries.slab()).map_err(|_| OutOfMemory)?;

@@ -151,7 +151,7 @@ fn keep(node: &dyn Node, maxmemory: &dyn Fn() -> Option<u64>) {
             node.is_saving() || loaded_at.is_some_and(|at| at.elapsed() < LOAD_LINGERS);
         let disk = Disk { is_loading: node.is_loading(), is_busy: is_disk_busy };
         let lent = node.lent_to_scripts();
-        let resident = measure(memory, (setting, lent), disk, &mut reading, headroom.as_mut());
+        let resident = measure(memory, setting, lent, disk, &mut reading, headroom.as_mut());
         let used = if setting.is_some() {
             resident
         } else {
@@ -201,7 +201,8 @@ fn bytes(bytes: u64) -> usize {
 /// the resident bytes without those `lent` to scripts. It may take milliseconds. Only a cluster node has a headroom.
 fn measure(
     memory: &NodeMemory,
-    (limit, lent): (Option<u64>, usize),
+    limit: Option<u64>,
+    lent: usize,
     disk: Disk,
     reading: &mut Option<Reading>,
     headroom: Option<&mut Headroom>,
@@ -578,9 +579,9 @@ mod tests {
         memory.lanes[1].buffers.store(0, Ordering::Relaxed);
         share_rest(&memory, 8000, resident, false);
         assert_eq!(budgets(), [1000, 1000]);
-        assert!(measure(&memory, (Some(1 << 60), 0), Disk::default(), &mut None, None) > 0);
+        assert!(measure(&memory, Some(1 << 60), 0, Disk::default(), &mut None, None) > 0);
         assert!(budgets().iter().sum::<usize>() > 1 << 59);
-        measure(&memory, (None, 0), Disk::default(), &mut None, None);
+        measure(&memory, None, 0, Disk::default(), &mut None, None);
         assert_eq!(budgets(), [0, 0]);
     }
 }

@@ -81,7 +81,8 @@ impl Merged {
 pub fn merge_replies(
     merge: Merge,
     version: Version,
-    (replies, parts): (&ReplyBuffer, &[Stretch]),
+    replies: &ReplyBuffer,
+    parts: &[Stretch],
     out: &mut ReplyBuffer,
 ) {
     let of_part = |part: &Stretch| merge.elements_of(head_of(replies, *part).map(|(head, _)| head));
@@ -154,7 +155,7 @@ mod tests {
             .collect();
         let mut out = ReplyBuffer::default();
         out.bytes.extend_from_slice(b"+before\r\n");
-        merge_replies(how, version, (&replies, &parts), &mut out);
+        merge_replies(how, version, &replies, &parts, &mut out);
         String::from_utf8(out.bytes).expect("text")
     }
 

@@ -242,7 +242,7 @@ pub fn start_unloaded(
     let unix = open_unix_socket(&start)?;
     let Backend { io_backend, threads, uring_error } =
         start_threads(&start, settings.live().maxmemory)?;
-    let mut shared = new_shared(&start, hash_seed, (&plain, &tls), io_backend);
+    let mut shared = new_shared(&start, hash_seed, &plain, &tls, io_backend);
     shared.uring_error = uring_error;
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
@@ -553,7 +553,8 @@ fn ring_depth(lanes: usize) -> Depth {
 fn new_shared(
     start: &StartSettings,
     hash_seed: HashSeed,
-    (plain, tls): (&Ports, &Ports),
+    plain: &Ports,
+    tls: &Ports,
     io_backend: IoBackend,
 ) -> Shared {
     let hex = || -> String {

@@ -86,7 +86,7 @@ pub fn run(setup: &Setup, options: &Options) -> Result<()> {
                 policy.with_context(|| format!("--policy: {name} is not an evicting policy"))?;
             for &nodes in &options.nodes {
                 let ((ratio, held), peak) =
-                    on_nodes(setup, (nodes, options.lanes), policy, &workload)?;
+                    on_nodes(setup, nodes, options.lanes, policy, &workload)?;
                 let (alone, _) = replay(&mut one_lane(held, policy), &workload)?;
                 let percent = |ratio: f64| format!("{:.1}%", 100.0 * ratio);
                 let row = [
@@ -133,7 +133,8 @@ fn workloads(options: &Options) -> Result<Vec<Workload>> {
 /// Replays a workload on new nodes. Returns what `replay` does, and the peak of resident memory.
 fn on_nodes(
     setup: &Setup,
-    (nodes, lanes): (usize, usize),
+    nodes: usize,
+    lanes: usize,
     policy: Policy,
     workload: &Workload,
 ) -> Result<((f64, usize), u64)> {

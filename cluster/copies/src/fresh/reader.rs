@@ -215,7 +215,7 @@ impl Reader {
         let (mut keys, mut last) = (0, None);
         for source in sources.inspect(|_| keys += 1).flatten() {
             if !freshness.is_fresh(source, floor) {
-                return self.wait(source, floor, (since, now));
+                return self.wait(source, floor, since, now);
             }
             last = Some(source);
         }
@@ -249,7 +249,7 @@ impl Reader {
     }
 
     #[cold]
-    fn wait(&mut self, source: Source, floor: Moment, (since, now): (Millis, Millis)) -> Route {
+    fn wait(&mut self, source: Source, floor: Moment, since: Millis, now: Millis) -> Route {
         let deadline = since.plus(FRESH_WAIT_MS_MAX);
         if now >= deadline {
             self.no_waits_until = now.plus(NO_WAITS_MS);

@@ -210,7 +210,8 @@ impl Stream {
     pub fn apply_disk_orders(
         &mut self,
         orders: DiskOrders,
-        (owners, locked): (&Owners, impl Iterator<Item = Slot>),
+        owners: &Owners,
+        locked: impl Iterator<Item = Slot>,
         replicas: Option<&mut Replicas>,
         store: &mut Store,
     ) {

@@ -237,6 +237,6 @@ impl Hub {
     pub fn exchange_demands(&mut self, context: &mut Context<'_>, outgoing: &mut Outgoing) {
         let mut lanes = AllLanes { supplies: &mut self.supplies, outgoing, pacer: context.pacer };
         let steady = context.store.now().steady;
-        context.replicas.exchange_with(&mut lanes, (steady, context.now), context.outputs);
+        context.replicas.exchange_with(&mut lanes, steady, context.now, context.outputs);
     }
 }

@@ -243,7 +243,7 @@ impl Stream {
                 context.pacer.stop(context.store);
             }
             self.outgoing.term = term_of(table, me);
-            context.replicas.begin_layout(table, self.outgoing.lanes, (context.store, context.now));
+            context.replicas.begin_layout(table, self.outgoing.lanes, context.store, context.now);
             if table.is_single() {
                 self.start(table, me, context);
             }

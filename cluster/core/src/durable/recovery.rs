@@ -51,7 +51,7 @@ impl Known {
         }
     }
 
-    fn answer(&self, (shard, row): (Shard, &Row)) -> Option<&Inventory> {
+    fn answer(&self, shard: Shard, row: &Row) -> Option<&Inventory> {
         self.inventory.as_ref().filter(|it| it.answered.get(&shard) == Some(&row.version))
     }
 
@@ -167,7 +167,7 @@ impl Recovery {
         for (shard, row) in table.rows() {
             let remaining = row.in_sync().filter(|it| !table.is_gone(*it));
             let nodes = if table.is_orphaned(row) {
-                let Verdict::WaitFor(nodes) = self.verdict((shard, row), &[]) else { continue };
+                let Verdict::WaitFor(nodes) = self.verdict(shard, row, &[]) else { continue };
                 nodes
             } else if remaining.clone().all(is_dead) && self.finders(shard).next().is_some() {
                 remaining.map(|it| it.node).collect()
@@ -182,12 +182,12 @@ impl Recovery {
     }
 
     /// Decides about a row without a live in-sync member. Of equal replicas, the first in `wanted` is preferred.
-    pub(crate) fn verdict(&self, (shard, row): (Shard, &Row), wanted: &[Place]) -> Verdict {
+    pub(crate) fn verdict(&self, shard: Shard, row: &Row, wanted: &[Place]) -> Verdict {
         // Only the journal of a node that was in sync is certain to have every durable write.
         let was_in_sync = |node: NodeId| {
             row.in_sync().any(|it| it.node == node) && !self.nodes[&node].lacks_journal()
         };
-        let silent = self.nodes.iter().filter(|(_, it)| it.answer((shard, row)).is_none());
+        let silent = self.nodes.iter().filter(|(_, it)| it.answer(shard, row).is_none());
         let unloadable = silent.clone().filter(|(_, it)| it.is_unloadable).map(|(node, _)| *node);
         let silent = silent.filter(|(_, it)| !it.is_unloadable).map(|(node, _)| *node);
         let runs = |node: NodeId| !self.nodes[&node].is_dead;
@@ -199,7 +199,7 @@ impl Recovery {
         }
         let is_asked = |it| runs(it) && !self.is_overdue(it) && holds(Rule::AskOtherNodes);
         let offers =
-            self.offers((shard, row)).filter(|(it, _)| was_in_sync(it.node) || is_asked(it.node));
+            self.offers(shard, row).filter(|(it, _)| was_in_sync(it.node) || is_asked(it.node));
         let certain = offers.clone().filter(|(it, _)| was_in_sync(it.node));
         let baseline = certain.map(|(_, history)| history.last()).max().or_else(|| {
             offers.clone().find(|_| !holds(Rule::RequireInSyncNode)).map(|(_, it)| it.last())
@@ -227,12 +227,9 @@ impl Recovery {
     }
 
     /// The replicas that nodes have reported for this version of a row.
-    fn offers(
-        &self,
-        (shard, row): (Shard, &Row),
-    ) -> impl Iterator<Item = (Member, &History)> + Clone {
+    fn offers(&self, shard: Shard, row: &Row) -> impl Iterator<Item = (Member, &History)> + Clone {
         self.nodes.iter().filter_map(move |(node, known)| {
-            let holding = known.answer((shard, row))?.holdings.get(&shard)?;
+            let holding = known.answer(shard, row)?.holdings.get(&shard)?;
             let member = Member { node: *node, start: known.start, lane: holding.lane };
             Some((member, holding.history.as_ref()?))
         })

@@ -161,8 +161,10 @@ impl<P: Payload> Lane<P> {
     /// Follows a changed row, before its replica reads it. `is_first` says that it is new to this lane.
     pub(super) fn read_for_recovery(
         &mut self,
-        (shard, row): (Shard, &Row),
-        (table, is_first): (&Topology, bool),
+        shard: Shard,
+        row: &Row,
+        table: &Topology,
+        is_first: bool,
         now: Millis,
         out: &mut LaneOutputs<P>,
     ) {

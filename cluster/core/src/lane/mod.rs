@@ -503,7 +503,7 @@ impl<P: Payload> Lane<P> {
             let known = &mut self.known.versions[shard.index()];
             if row.version > *known || nodes_changed || copies_changed || upgrades {
                 let is_first = std::mem::replace(known, row.version) == Version::default();
-                self.read_for_recovery((shard, row), (table, is_first), now, out);
+                self.read_for_recovery(shard, row, table, is_first, now, out);
                 self.read_row(shard, row, table, now, out);
                 if let Some(replica) =
                     self.replicas.get_mut(shard).filter(|_| table.is_orphaned(row))

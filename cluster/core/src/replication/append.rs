@@ -127,7 +127,7 @@ impl<P: Payload> Replica<P> {
             let have =
                 Have { beat: Beat::default(), sync: ack.sync, stage: Stage::Whole, last: place };
             let disk = Disk { durability: ack.durability, synced: None };
-            primary.have((from, assignment), (have, disk), log, now);
+            primary.have(from, assignment, have, disk, log, now);
         }
     }
 

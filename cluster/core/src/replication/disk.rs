@@ -208,7 +208,7 @@ impl<P: Payload> Replica<P> {
             && primary != self.me
             && !self.context.gone.contains(&primary)
         {
-            self.report_progress((primary, self.row.epoch), Beat::default(), now, out);
+            self.report_progress(primary, self.row.epoch, Beat::default(), now, out);
         }
     }
 }

@@ -121,14 +121,15 @@ impl<P: Payload> Replica<P> {
                 self.row.primary.filter(|it| *it != self.me && !self.context.gone.contains(it))
         {
             self.divergence_told_at = Some(now);
-            self.report_progress((primary, self.row.epoch), Beat::default(), now, out);
+            self.report_progress(primary, self.row.epoch, Beat::default(), now, out);
         }
     }
 
     /// Reports this replica's progress to a primary.
     pub(super) fn report_progress(
         &self,
-        (to, epoch): (Member, Epoch),
+        to: Member,
+        epoch: Epoch,
         beat: Beat,
         now: Millis,
         out: &mut Outputs<P>,

@@ -246,7 +246,7 @@ impl<P: Payload> Replica<P> {
             Input::Message { from, message } => self.hear(from, message, now, out),
             Input::Read { to, sync, read } => {
                 if let (Some(primary), Some(log)) = (&mut self.primary, &self.held) {
-                    primary.read_on((to, sync), read, log, now);
+                    primary.read_on(to, sync, read, log, now);
                 }
             }
             Input::Rests => self.rests = !self.serves,
@@ -259,7 +259,7 @@ impl<P: Payload> Replica<P> {
             Input::Resign => {
                 self.resigns = true;
                 if let (None, Some(primary)) = (&self.primary, self.row.primary) {
-                    self.report_progress((primary, self.row.epoch), Beat::default(), now, out);
+                    self.report_progress(primary, self.row.epoch, Beat::default(), now, out);
                 }
             }
             Input::Turn { full, backlog, failure_timeout } => {
@@ -577,7 +577,7 @@ impl<P: Payload> Replica<P> {
                 let Some(primary) = &mut self.primary else { return };
                 let Some(log) = &self.held else { return };
                 if primary.epoch() == message.epoch {
-                    primary.have((from, message.assignment), (have, disk), log, now);
+                    primary.have(from, message.assignment, have, disk, log, now);
                 }
             }
             // A message for another assignment of this member is about other data.
@@ -585,13 +585,13 @@ impl<P: Payload> Replica<P> {
             Body::Frame { beat, after, groups } => {
                 if self.accepts_epoch(message.epoch, out) {
                     self.take_frame(after, groups, out);
-                    self.report_progress((from, message.epoch), beat, now, out);
+                    self.report_progress(from, message.epoch, beat, now, out);
                 }
             }
             Body::Slice(slice) => {
                 if self.accepts_epoch(message.epoch, out) {
                     self.take_slice(message.epoch, *slice, out);
-                    self.report_progress((from, message.epoch), Beat::default(), now, out);
+                    self.report_progress(from, message.epoch, Beat::default(), now, out);
                 }
             }
         }

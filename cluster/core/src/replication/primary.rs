@@ -433,8 +433,10 @@ impl<P: Payload> Primary<P> {
     /// Handles a replica's progress report.
     pub fn have(
         &mut self,
-        (from, assignment): (Member, Version),
-        (have, disk): (Have, Disk),
+        from: Member,
+        assignment: Version,
+        have: Have,
+        disk: Disk,
         log: &Log<P>,
         now: Millis,
     ) {
@@ -495,7 +497,8 @@ impl<P: Payload> Primary<P> {
     /// Takes a slice that the lane has read for a full sync. It shows the shard after the last group.
     pub fn read_on(
         &mut self,
-        (to, sync): (Member, SyncNumber),
+        to: Member,
+        sync: SyncNumber,
         read: Read<P>,
         log: &Log<P>,
         now: Millis,
@@ -578,7 +581,7 @@ impl<P: Payload> Primary<P> {
         self.begin_syncs(shard);
         for other in &mut self.others {
             let is_full = shard.full.contains(&other.member);
-            other.send(shard, (self.epoch, self.beat), is_full, now, out);
+            other.send(shard, self.epoch, self.beat, is_full, now, out);
         }
     }
 
@@ -913,7 +916,8 @@ impl<P: Payload> Other<P> {
     fn send(
         &mut self,
         shard: &Shared<'_, P>,
-        (epoch, beat): (Epoch, Beat),
+        epoch: Epoch,
+        beat: Beat,
         is_full: bool,
         now: Millis,
         out: &mut Outputs<P>,

@@ -62,7 +62,7 @@ impl Clients {
         for client in 0..CLIENTS {
             self.last[client] = match self.last[client] {
                 Some((write, Some(stage))) => {
-                    Some((write, self.advance(write, stage, (node, lane), rng)))
+                    Some((write, self.advance(write, stage, node, lane, rng)))
                 }
                 last if may_begin && node.lanes[lane].stream.is_open() => {
                     let keys: BTreeSet<u8> = (0..rng.u8(1..4)).map(|_| rng.u8(..KEYS)).collect();
@@ -83,7 +83,8 @@ impl Clients {
         &mut self,
         write: usize,
         stage: Stage,
-        (node, lane): (&mut Node, usize),
+        node: &mut Node,
+        lane: usize,
         rng: &mut Rng,
     ) -> Option<Stage> {
         let keys = self.writes[write].keys.clone();

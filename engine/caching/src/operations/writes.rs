@@ -27,7 +27,8 @@ impl Caching {
         &mut self,
         entries: &mut Entries,
         key: &Key<'_>,
-        (found, old): (Option<Found>, &Trailer),
+        found: Option<Found>,
+        old: &Trailer,
         expiry: Expiry,
         intent: Intent<'_>,
     ) -> Plan {
@@ -78,7 +79,7 @@ impl Caching {
         let former_class = trailer.records.first().and_then(|it| entries.tags().class(*it));
         let class = entries.classify(key, &mut trailer);
         let is_versioned = annotations.is_some_and(|it| it.is_versioned);
-        let shared_class = renew_version(entries, key, &mut trailer, (class, old), is_versioned);
+        let shared_class = renew_version(entries, key, &mut trailer, class, old, is_versioned);
         let is_settled = is_kept || (annotations.is_none() && class == former_class);
         let expiry = match class {
             None => given,
@@ -203,7 +204,8 @@ fn renew_version(
     entries: &mut Entries,
     key: &Key<'_>,
     trailer: &mut Trailer,
-    (class, old): (Option<ClassIndex>, &Trailer),
+    class: Option<ClassIndex>,
+    old: &Trailer,
     is_versioned: bool,
 ) -> Option<ClassIndex> {
     trailer.attributes.incarnation = None;

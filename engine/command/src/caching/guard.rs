@@ -81,7 +81,8 @@ fn check_keys(
                 full,
                 spec,
                 spec.key_database(args, index, selected, DATABASES_MAX),
-                (args, index),
+                args,
+                index,
             )?;
         }
     }
@@ -89,7 +90,7 @@ fn check_keys(
         .second_database
         .filter(|_| spec.keys == Keys::First)
         .and_then(|read| read(args, DATABASES_MAX));
-    target.map_or(Ok(()), |database| check_key(store, full, spec, database, (args, 1)))
+    target.map_or(Ok(()), |database| check_key(store, full, spec, database, args, 1))
 }
 
 fn check_key(
@@ -97,7 +98,8 @@ fn check_key(
     full: ClassSet,
     spec: &CommandSpec,
     database: Database,
-    (args, position): (Args<'_>, usize),
+    args: Args<'_>,
+    position: usize,
 ) -> Result<(), CommandError> {
     let key = &args[position];
     if database == Database(0) && key.starts_with(OUTBOX_PREFIX) {
@@ -106,7 +108,7 @@ fn check_key(
     let Some((index, class)) = store.classes().find(key) else {
         return Ok(());
     };
-    check_regions(store, class, spec, (args, position))?;
+    check_regions(store, class, spec, args, position)?;
     let has_outbox = class.write != WriteMode::No && database == Database(0);
     if has_outbox && !spec.flags.intersects(Flags::REACHES_ORIGIN | Flags::CACHE_ONLY) {
         return Err(CommandError::Text(format!(

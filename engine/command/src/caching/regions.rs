@@ -21,7 +21,8 @@ pub fn check_regions(
     store: &Store,
     class: &Class,
     spec: &CommandSpec,
-    (args, position): (Args<'_>, usize),
+    args: Args<'_>,
+    position: usize,
 ) -> Result<(), CommandError> {
     if spec.flags.contains(Flags::UNCLASSED) {
         return Ok(());

@@ -61,7 +61,7 @@ pub fn dump(context: &mut Context<'_>) -> Result<(), CommandError> {
         Value::Collection(_) | Value::Text(_) | Value::Integer(_) => (1, 0),
         Value::Blob(blob) => (1, blob.len() * VISITS_PER_BYTE),
     };
-    context.limits.claim_of(elements, (elements, bytes))?;
+    context.limits.claim_of(elements, elements, bytes)?;
     let mut payload = Vec::new();
     let version = write::value(value, now, &mut payload)?;
     context.reply.bulk(&with_footer(&payload, version));

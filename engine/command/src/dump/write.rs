@@ -167,7 +167,7 @@ impl Encoding {
             }
             TypeName::Hash => {
                 for field in Hash::view(view.body, now).fields() {
-                    self.field(field, (first_expiry, now), out);
+                    self.field(field, first_expiry, now, out);
                     end_element(out);
                 }
             }
@@ -182,7 +182,8 @@ impl Encoding {
     fn field(
         &mut self,
         field: HashField<'_>,
-        (first_expiry, now): (Option<Millis>, Now),
+        first_expiry: Option<Millis>,
+        now: Now,
         out: &mut Vec<u8>,
     ) {
         // The form knows times of the wall clock alone: a span becomes the time at which it ends.

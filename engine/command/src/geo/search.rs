@@ -421,7 +421,7 @@ fn search(context: &mut Context<'_>, form: Form, may_store: bool) -> Result<(), 
     let request = Request::parse(context.args, form, may_store, set, rules)?;
     if let Some(set) = set {
         let visits = request.visits(set);
-        context.limits.claim_of(visits, (set.len(), set.bytes()))?;
+        context.limits.claim_of(visits, set.len(), set.bytes())?;
     }
     let found = set.map_or(Vec::new(), |set| request.find(set));
     let Some(to) = request.store_at else {

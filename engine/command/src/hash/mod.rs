@@ -141,7 +141,7 @@ pub(crate) fn claim_values(
 
 /// Asks for the time to go through a hash.
 fn claim_all(limits: HandlerLimits, view: Option<HashView<'_>>) -> Result<(), CommandError> {
-    view.map_or(Ok(()), |hash| limits.claim_of(hash.len(), (hash.len(), hash.bytes())))
+    view.map_or(Ok(()), |hash| limits.claim_of(hash.len(), hash.len(), hash.bytes()))
 }
 
 /// How many fields are shown: those that are due and still stand are not.
@@ -311,7 +311,7 @@ pub fn hrandfield(context: &mut Context<'_>) -> Result<(), CommandError> {
         (Some(hash), Count::Picks(count)) => pick(hash, count, now, &mut rng),
         (Some(hash), Count::Different(count)) => choose(hash, count, &mut rng),
     };
-    claim_shown(context.limits, view, (&chosen, with_values))?;
+    claim_shown(context.limits, view, &chosen, with_values)?;
     write_chosen(context.reply, &chosen, with_values);
     Ok(())
 }
@@ -320,7 +320,8 @@ pub fn hrandfield(context: &mut Context<'_>) -> Result<(), CommandError> {
 fn claim_shown(
     limits: HandlerLimits,
     view: Option<HashView<'_>>,
-    (shown, with_values): (&[(Item<'_>, Item<'_>)], bool),
+    shown: &[(Item<'_>, Item<'_>)],
+    with_values: bool,
 ) -> Result<(), CommandError> {
     let length = |(field, value): &(Item<'_>, Item<'_>)| {
         field.len() + if with_values { value.len() } else { 0 }
@@ -398,14 +399,14 @@ pub fn hscan(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let request = ScanRequest::parse_fields(cursor, context.args.from(3))?;
     // A walk hashes what it passes, answered or not.
-    context.limits.claim_of(request.count.min(hash.len()), (hash.len(), hash.bytes()))?;
+    context.limits.claim_of(request.count.min(hash.len()), hash.len(), hash.bytes())?;
     let mut found = Vec::new();
     let next = hash.scan(request.cursor, request.count, &mut |field, value| {
         if request.wants_element(field) {
             found.push((field, value));
         }
     });
-    claim_shown(context.limits, Some(hash), (&found, !request.names_only))?;
+    claim_shown(context.limits, Some(hash), &found, !request.names_only)?;
     let reply = &mut *context.reply;
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next).as_bytes());

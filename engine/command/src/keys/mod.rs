@@ -150,7 +150,7 @@ pub fn copy(context: &mut Context<'_>) -> Result<(), CommandError> {
         Some(exported) if replace || context.store.peek_shape(&to).is_none() => {
             check_carried(context.store, &from, &to)?;
             let (elements, bytes) = exported.value.shared();
-            context.limits.claim_of(elements, (elements, bytes))?;
+            context.limits.claim_of(elements, elements, bytes)?;
             drop(exported);
             context.store.count_hit_if_cold(&from);
             context.store.copy(&from, &to)?;

@@ -296,7 +296,7 @@ fn claim(
     let chosen = options.range(length).len();
     let read = if options.keeps_order() { chosen } else { length };
     let mut elements = read.saturating_mul(2);
-    context.limits.claim_of(elements, (length, bytes))?;
+    context.limits.claim_of(elements, length, bytes)?;
     if here {
         let weights = if options.weights().is_some() { length } else { 0 };
         let answers = chosen.saturating_mul(options.answers().len());

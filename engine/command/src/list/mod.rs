@@ -314,7 +314,7 @@ pub fn linsert(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Ok(());
     };
     // To look at an element takes little of the time of answering one.
-    context.limits.claim_of(list.len() / LOOKS_PER_ELEMENT, (list.len(), list.bytes()))?;
+    context.limits.claim_of(list.len() / LOOKS_PER_ELEMENT, list.len(), list.bytes())?;
     let pivot = Item::of(pivot);
     let Some(index) = list.iter().position(|item| item == pivot) else {
         context.reply.integer(-1);

@@ -60,7 +60,7 @@ pub fn lpos(context: &mut Context<'_>) -> Result<(), CommandError> {
     if let Some(list) = context.store.view::<List>(&key)? {
         let length = list.len();
         let looks = if options.len_max == 0 { length } else { options.len_max.min(length) };
-        context.limits.claim_of(looks / list::LOOKS_PER_ELEMENT, (length, list.bytes()))?;
+        context.limits.claim_of(looks / list::LOOKS_PER_ELEMENT, length, list.bytes())?;
         let items = if options.reverse { list.iter_rev() } else { list.iter() };
         let look = if options.len_max == 0 { length } else { options.len_max };
         let wanted = match options.count {
@@ -132,7 +132,7 @@ pub fn lrem(context: &mut Context<'_>) -> Result<(), CommandError> {
     let runs = match list::peek(context.store, &key)? {
         Some(list) => {
             // As many runs as it finds are cut out one by one, which moves what stands behind.
-            context.limits.claim_of(list.len(), (list.len(), list.bytes()))?;
+            context.limits.claim_of(list.len(), list.len(), list.bytes())?;
             matches(list, element, count < 0, most)
         }
         None => Vec::new(),

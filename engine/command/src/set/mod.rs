@@ -87,7 +87,7 @@ pub fn smembers(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     let view = context.store.view::<Set>(&key)?;
     if let Some(set) = view {
-        context.limits.claim_of(set.len(), (set.len(), set.bytes()))?;
+        context.limits.claim_of(set.len(), set.len(), set.bytes())?;
     }
     context.reply.set(view.map_or(0, SetView::len));
     for member in view.into_iter().flat_map(SetView::iter) {
@@ -140,7 +140,7 @@ pub fn spop(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let (length, bytes) = (set.len(), set.bytes());
     if count >= length {
-        limits.claim_of(length, (length, bytes))?;
+        limits.claim_of(length, length, bytes)?;
         return pop_all(context, &key, length);
     }
     // What is taken one by one costs more than what is only read.
@@ -321,7 +321,7 @@ pub fn sscan(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let request = ScanRequest::parse_elements(cursor, context.args.from(3))?;
     // A walk hashes what it passes, answered or not.
-    context.limits.claim_of(request.count.min(set.len()), (set.len(), set.bytes()))?;
+    context.limits.claim_of(request.count.min(set.len()), set.len(), set.bytes())?;
     let mut found = Vec::new();
     let next = set.scan(request.cursor, request.count, &mut |member| {
         if request.wants_element(member) {

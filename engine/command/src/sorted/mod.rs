@@ -488,7 +488,7 @@ pub fn zscan(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let request = ScanRequest::parse_scored(cursor, context.args.from(3))?;
     // A walk hashes what it passes, answered or not.
-    context.limits.claim_of(request.count.min(set.len()), (set.len(), set.bytes()))?;
+    context.limits.claim_of(request.count.min(set.len()), set.len(), set.bytes())?;
     let mut found: Vec<(Item<'_>, f64)> = Vec::new();
     let next = set.scan(request.cursor, request.count, |member, score| {
         if request.wants_element(member) {

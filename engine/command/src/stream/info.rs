@@ -52,7 +52,7 @@ pub fn stream(context: &mut Context<'_>) -> Result<(), CommandError> {
         let pending = stream.groups().map(|(_, group)| 2 * group.pending_len().min(count));
         let visits =
             pending.sum::<usize>() + stream.len().min(count).saturating_mul(VISITS_PER_ENTRY);
-        context.limits.claim_of(visits, (stream.len(), stream.bytes()))?;
+        context.limits.claim_of(visits, stream.len(), stream.bytes())?;
     } else {
         let ends = [stream.first(), stream.last()];
         claim_bytes_of(context.limits, stream, ends.into_iter().flatten())?;
@@ -123,7 +123,7 @@ fn write_full(reply: &mut dyn Reply, stream: StreamView<'_>, count: usize) {
         named(reply, "consumers");
         reply.array(group.consumers().len());
         for (name, consumer) in group.consumers() {
-            write_full_consumer(reply, group, (name, consumer), count);
+            write_full_consumer(reply, group, name, consumer, count);
         }
     }
 }
@@ -131,7 +131,8 @@ fn write_full(reply: &mut dyn Reply, stream: StreamView<'_>, count: usize) {
 fn write_full_consumer(
     reply: &mut dyn Reply,
     group: &Group,
-    (name, consumer): (&[u8], &Consumer),
+    name: &[u8],
+    consumer: &Consumer,
     count: usize,
 ) {
     reply.map(5);

@@ -240,10 +240,10 @@ fn range(context: &mut Context<'_>, backward: bool) -> Result<(), CommandError> 
         return Ok(());
     }
     if backward {
-        claim_entries(context.limits, stream, (stream.range_back(start, end), count))?;
+        claim_entries(context.limits, stream, stream.range_back(start, end), count)?;
         write_entries(context.reply, stream.range_back(start, end), count);
     } else {
-        claim_entries(context.limits, stream, (stream.range(start, end), count))?;
+        claim_entries(context.limits, stream, stream.range(start, end), count)?;
         write_entries(context.reply, stream.range(start, end), count);
     }
     Ok(())
@@ -254,7 +254,8 @@ fn range(context: &mut Context<'_>, backward: bool) -> Result<(), CommandError> 
 pub(crate) fn claim_entries<'a>(
     limits: HandlerLimits,
     stream: StreamView<'_>,
-    (entries, count): (impl Iterator<Item = StreamEntry<'a>> + Clone, usize),
+    entries: impl Iterator<Item = StreamEntry<'a>> + Clone,
+    count: usize,
 ) -> Result<(), CommandError> {
     let claim = |found: usize| limits.claim(found.saturating_mul(VISITS_PER_ENTRY));
     if claim(stream.len().min(count)).is_err() {

@@ -161,7 +161,7 @@ pub fn xread(context: &mut Context<'_>) -> Result<(), CommandError> {
         let stream = context.store.glance::<Stream>(&key)?.expect("it was there");
         let from = after.next().expect("something stands behind it");
         let entries = stream.range(from, StreamId::MAX);
-        claim_entries(context.limits, stream, (entries, limit(options.count)))?;
+        claim_entries(context.limits, stream, entries, limit(options.count))?;
     }
     context.reply.parts(served.len());
     for (index, after) in served {
@@ -257,7 +257,7 @@ pub fn xreadgroup(context: &mut Context<'_>) -> Result<(), CommandError> {
         let key = context.key(*index);
         let stream = context.store.glance::<Stream>(&key)?.expect("it was there");
         let known = stream.group(group).expect("it was there");
-        claim_reading(context.limits, (stream, known), (consumer, *from), &options)?;
+        claim_reading(context.limits, stream, known, consumer, *from, &options)?;
     }
     let waits =
         served.is_empty() && options.block != Block::No && context.waiting == Waiting::Allowed;
@@ -345,8 +345,10 @@ fn see_consumer(
 /// Claims the time and room that reading this stream for the group takes.
 fn claim_reading(
     limits: HandlerLimits,
-    (stream, known): (StreamView<'_>, &Group),
-    (consumer, from): (&[u8], From),
+    stream: StreamView<'_>,
+    known: &Group,
+    consumer: &[u8],
+    from: From,
     options: &Options<'_>,
 ) -> Result<(), CommandError> {
     match from {
@@ -360,7 +362,7 @@ fn claim_reading(
             }
             let start = known.last.next().unwrap_or(StreamId::MAX);
             let entries = stream.range(start, StreamId::MAX);
-            claim_entries(limits, stream, (entries, limit(options.count)))?;
+            claim_entries(limits, stream, entries, limit(options.count))?;
         }
         From::After(after) => {
             let pending = known.consumer(consumer).map_or(0, Consumer::pending_len);

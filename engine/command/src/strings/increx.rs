@@ -246,7 +246,7 @@ fn count<N: Number>(
     let grown = after.since(before)?;
     let expires = context.store.expiry(&key).flatten().is_some();
     let expiry = expiry.filter(|_| !(request.unless_expiring && expires));
-    put(context, &key, after, expiry, (there, expires))?;
+    put(context, &key, after, expiry, there, expires)?;
     answer(context, after, grown);
     Ok(())
 }
@@ -264,7 +264,8 @@ fn put<N: Number>(
     key: &Key<'_>,
     number: N,
     expiry: Option<Expiry>,
-    (there, expires): (bool, bool),
+    there: bool,
+    expires: bool,
 ) -> Result<(), CommandError> {
     let text = number.text();
     let expiry_now = expiry.unwrap_or(Expiry::Keep);

@@ -155,7 +155,7 @@ impl Entries {
             self.schedule_found(found);
             visited += 1;
         }
-        let (next, units) = self.leave_segment((slot, cursor));
+        let (next, units) = self.leave_segment(slot, cursor);
         (next, units + visited)
     }
 }

@@ -70,7 +70,8 @@ impl Entries {
         &mut self,
         slot: usize,
         physical: u8,
-        (before, now): (Option<Due>, Option<Due>),
+        before: Option<Due>,
+        now: Option<Due>,
     ) {
         if before.is_none() && now.is_none() {
             return;

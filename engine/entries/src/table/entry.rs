@@ -383,7 +383,8 @@ pub fn string_entry_bytes(key_bytes: usize, value_bytes: usize, has_expiry: bool
 /// The same for a string of `plain_bytes` that is compressed to `stored_bytes`.
 pub fn compressed_entry_bytes(
     key_bytes: usize,
-    (plain_bytes, stored_bytes): (usize, usize),
+    plain_bytes: usize,
+    stored_bytes: usize,
     has_expiry: bool,
 ) -> usize {
     if plain_bytes <= COMPRESSED_BLOCK_BYTES

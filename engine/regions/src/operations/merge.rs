@@ -255,7 +255,7 @@ fn merge_value(
             else {
                 return Ok(false);
             };
-            merge_collection(store, key, dot, value, (type_name, built));
+            merge_collection(store, key, dot, value, type_name, built);
         }
     }
     allowance.spend_bytes(value.data.bytes() + value.tags.len());
@@ -280,7 +280,8 @@ fn merge_collection(
     key: &Key<'_>,
     dot: Dot,
     value: &CopiedValue<'_>,
-    (type_name, built): (TypeName, Building),
+    type_name: TypeName,
+    built: Building,
 ) {
     let collection = OwnedCollection { type_name, body: built.body };
     let Some(found) = write_received(store, key, dot, value, NewValue::Collection(&collection))

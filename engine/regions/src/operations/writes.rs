@@ -169,11 +169,7 @@ pub fn publish_annotation(store: &mut impl Host, key: &Key<'_>) {
 
 /// Publishes the expiry that a command has asked for. It invalidates the key elsewhere only if it shortens another.
 #[inline]
-pub fn publish_expiry(
-    store: &mut impl Host,
-    key: &Key<'_>,
-    (old, asked): (Option<Due>, Option<Due>),
-) {
+pub fn publish_expiry(store: &mut impl Host, key: &Key<'_>, old: Option<Due>, asked: Option<Due>) {
     if publishes(store)
         && let Some((_, class)) = store.classes().find(key.bytes)
         && let Some((_, entry)) = store.find_entry(key)

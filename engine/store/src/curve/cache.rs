@@ -144,7 +144,7 @@ impl Cache {
     /// The next held key that a hand meets whose byte is `wanted` under the mask; None if it has been
     /// everywhere.
     #[inline]
-    fn next(&mut self, hand: usize, (mask, wanted): (u8, u8)) -> Option<usize> {
+    fn next(&mut self, hand: usize, mask: u8, wanted: u8) -> Option<usize> {
         let mut at = self.hands[hand];
         for _ in 0..=self.clocks.len() {
             if at >= self.clocks.len() {
@@ -172,7 +172,7 @@ impl Cache {
             Policy::Adaptive => self.adaptive_victim(keys),
             Policy::AllkeysRandom => {
                 self.hands[0] = rng.usize(..self.clocks.len());
-                self.next(0, (0, 0))
+                self.next(0, 0, 0)
             }
             Policy::AllkeysLru => self.aged_victim(USES, |_| true),
             Policy::AllkeysLfu | Policy::AllkeysFifo => self.aged_victim(LEVEL, |_| true),
@@ -189,7 +189,7 @@ impl Cache {
         let mut last = None;
         for _ in 0..LOOKS_MAX {
             let main = !self.eviction.probation_is_over();
-            let place = self.next(usize::from(main), (MAIN, if main { MAIN } else { 0 }))?;
+            let place = self.next(usize::from(main), MAIN, if main { MAIN } else { 0 })?;
             let clock = self.clocks[place] & !HELD;
             let Some(next) = Eviction::met(clock) else { return Some(place) };
             if (clock ^ next) & MAIN != 0 {
@@ -206,7 +206,7 @@ impl Cache {
     fn aged_victim(&mut self, counter: u8, may_go: impl Fn(usize) -> bool) -> Option<usize> {
         let mut least: Option<(u8, usize)> = None;
         for _ in 0..LOOKS_MAX {
-            let place = self.next(0, (0, 0))?;
+            let place = self.next(0, 0, 0)?;
             if !may_go(place) {
                 continue;
             }
@@ -233,7 +233,7 @@ impl Cache {
         let mut best: Option<(u64, usize)> = None;
         let mut left = samples;
         for _ in 0..LOOKS_MAX {
-            let place = self.next(0, (0, 0))?;
+            let place = self.next(0, 0, 0)?;
             let Some(left_ms) = keys.left_ms(place) else { continue };
             if best.is_none_or(|(least, _)| left_ms < least) {
                 best = Some((left_ms, place));

@@ -129,7 +129,7 @@ impl Store {
         let written = self.with_payload(&value, |store, payload| {
             let payload = patched.unwrap_or(payload);
             if metadata.is_some() || store.needs_plan(found) {
-                store.store_with_metadata(key, found, payload, (to, intent), IfFull::Exceed)
+                store.store_with_metadata(key, found, payload, to, intent, IfFull::Exceed)
             } else {
                 store.store_at(key, found, payload, to, IfFull::Exceed)
             }

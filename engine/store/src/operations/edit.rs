@@ -94,7 +94,7 @@ impl Store {
         let is_quiet = changes.as_ref().is_some_and(Changes::are_quiet);
         let body = value.into_body();
         let After { found, may_be_fielded, follow_up } = self.quietly_if(is_quiet, |store| {
-            store.put_edited(key, &before, (T::TYPE, body), is_empty)
+            store.put_edited(key, &before, T::TYPE, body, is_empty)
         })?;
         if let Some(changes) = changes {
             self.entries.record_edited(key, T::TYPE, changes);
@@ -142,7 +142,8 @@ impl Store {
         &mut self,
         key: &Key<'_>,
         before: &Before,
-        (type_name, body): (TypeName, Body),
+        type_name: TypeName,
+        body: Body,
         is_empty: bool,
     ) -> Result<After, OutOfMemory> {
         let (found, may_be_fielded) = (before.found, type_name == TypeName::Hash);

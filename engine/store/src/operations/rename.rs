@@ -64,7 +64,7 @@ impl Store {
             matches!(&exported.value, OwnedValue::Collection(it) if it.type_name == TypeName::Hash);
         let found = self.find_live(to);
         let (_, follow_up) = self.with_payload(&exported.value, |store, payload| {
-            store.store_with_metadata(to, found, payload, (expiry, intent), IfFull::Refuse)
+            store.store_with_metadata(to, found, payload, expiry, intent, IfFull::Refuse)
         })?;
         if is_hash {
             self.entries.schedule_fields_of(to);

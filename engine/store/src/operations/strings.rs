@@ -156,7 +156,7 @@ impl Store {
         let flags = found.map(|it| self.entry(it).extras().flags()).filter(|it| *it != 0);
         let (written, mut follow_up) = if flags.is_some() {
             let intent = Intent::Annotated(Annotations { flags, ..Annotations::default() });
-            self.store_with_metadata(key, found, payload, (expiry, intent), IfFull::Refuse)?
+            self.store_with_metadata(key, found, payload, expiry, intent, IfFull::Refuse)?
         } else {
             self.store_at(key, found, payload, expiry, IfFull::Refuse)?
         };

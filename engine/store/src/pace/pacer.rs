@@ -146,7 +146,9 @@ impl Pacer {
     pub fn settle(
         &mut self,
         store: &mut Store,
-        (ledger, lane, pool): (&mut Ledger, usize, usize),
+        ledger: &mut Ledger,
+        lane: usize,
+        pool: usize,
         buffers: usize,
         primaries: impl Iterator<Item = Supply>,
     ) {

@@ -293,7 +293,7 @@ impl Store {
                 cold::evict_cold(self, self.shard_of_sector(sector)).then_some(EVICTION_UNITS)
             } else {
                 self.method().and_then(|method| {
-                    self.pass((sector, hand), method, Urgency { overdue_bytes, ..urgency })
+                    self.pass(sector, hand, method, Urgency { overdue_bytes, ..urgency })
                 })
             };
             used += passed.unwrap_or(1) + self.cold.take_spill_units();
@@ -315,7 +315,8 @@ impl Store {
     /// Moves a hand over one entry, and returns the units used. None: it has none to pass.
     fn pass(
         &mut self,
-        (sector, hand): (usize, usize),
+        sector: usize,
+        hand: usize,
         method: Method,
         urgency: Urgency,
     ) -> Option<usize> {

@@ -68,7 +68,7 @@ impl Node {
         self.now = self.now.plus(1);
         for (lane, (store, pacer)) in self.lanes.iter_mut().enumerate() {
             store.begin_turn(Now::both(self.now));
-            pacer.settle(store, (&mut self.ledger, lane, POOL), 0, std::iter::empty());
+            pacer.settle(store, &mut self.ledger, lane, POOL, 0, std::iter::empty());
             let bytes_max = Some(pacer.store_bytes_max());
             store.set_limits(Limits { bytes_max, entries_max: None, policy: self.policy });
             if pacer.is_due(store) {
@@ -226,7 +226,7 @@ fn a_flush_makes_room_at_every_lane_before_its_memory_is_freed() {
     store.flush(None);
     assert!(pacer.needs_settling(store, 0));
     for (lane, (store, pacer)) in node.lanes.iter_mut().enumerate() {
-        pacer.settle(store, (&mut node.ledger, lane, POOL), 0, std::iter::empty());
+        pacer.settle(store, &mut node.ledger, lane, POOL, 0, std::iter::empty());
         let bytes_max = Some(pacer.store_bytes_max());
         store.set_limits(Limits { bytes_max, entries_max: None, policy: Policy::NoEviction });
     }
@@ -290,7 +290,7 @@ fn the_pace_does_not_depend_on_how_well_a_primary_compresses() {
             ..Supply::default()
         };
         let mut ledger = Ledger::new(1);
-        Pacer::default().settle(&mut store, (&mut ledger, 0, pool), 0, [supply].into_iter());
+        Pacer::default().settle(&mut store, &mut ledger, 0, pool, 0, [supply].into_iter());
         ledger.outlook().demand
     });
     for demand in [smaller, larger] {

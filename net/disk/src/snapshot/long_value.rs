@@ -72,12 +72,12 @@ impl LongValue<'_> {
             let mut store = replay_part(part, type_name)?;
             let _charge = self.scratch.charge(bytes_of_store(&store));
             if let Some(view) = view_of_part(&mut store) {
-                encoder.add_part((self.key.0, &mut long), view)?;
+                encoder.add_part(self.key.0, &mut long, view)?;
             }
         }
         let rest = parts.get(STREAM_REST, self.scratch).filter(|_| type_name == TypeName::Stream);
         let mut rest = rest.map(|it| replay_part(it, type_name)).transpose()?;
-        encoder.encode_parts(self.key, (long, rest.as_mut().and_then(view_of_part)), emit)
+        encoder.encode_parts(self.key, long, rest.as_mut().and_then(view_of_part), emit)
     }
 
     /// Passes on each change of a collection with its length.

@@ -103,7 +103,9 @@ impl Target {
     async fn store(&self, state: &State, write: Write<'_>) -> Result<Written, Problem> {
         self.change(
             state,
-            (write.query.if_version.as_ref(), write.backing, IfAbsent::Create),
+            write.query.if_version.as_ref(),
+            write.backing,
+            IfAbsent::Create,
             |condition| Operation::write(&self.key, write, self.options, condition),
             written,
         )
@@ -121,7 +123,9 @@ impl Target {
         }
         self.change(
             state,
-            (version, backing, IfAbsent::NotFound),
+            version,
+            backing,
+            IfAbsent::NotFound,
             |condition| Operation::delete(&self.key, self.level(), condition, backing),
             |results, condition| deleted(results, condition, backing),
         )
@@ -132,7 +136,9 @@ impl Target {
     async fn change<T>(
         &self,
         state: &State,
-        (version, backing, if_absent): (Option<&Stamp>, Backing, IfAbsent),
+        version: Option<&Stamp>,
+        backing: Backing,
+        if_absent: IfAbsent,
         make: impl Fn(Condition<'_>) -> Operation,
         interpret: impl Fn(&[Value], Condition<'_>) -> Result<T, Problem>,
     ) -> Result<T, Problem> {

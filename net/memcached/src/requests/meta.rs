@@ -48,7 +48,7 @@ impl Step<'_> {
         }
         let mut flags = Flags::default();
         words.clone().try_for_each(|word| self.read_flag(word, &mut flags)).map_err(reword)?;
-        self.echo_flags(verb, (key, flags.has(b'b')), words)?;
+        self.echo_flags(verb, key, flags.has(b'b'), words)?;
         if !flags.has(b'b') {
             return self.send_meta(verb, key, &flags);
         }
@@ -98,7 +98,8 @@ impl Step<'_> {
     fn echo_flags(
         &mut self,
         verb: Verb,
-        (key, is_encoded): (&[u8], bool),
+        key: &[u8],
+        is_encoded: bool,
         words: Words<'_>,
     ) -> Refusable {
         let echo = self.pending.echo();

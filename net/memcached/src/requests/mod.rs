@@ -197,7 +197,7 @@ impl Step<'_> {
 
     /// Writes a command up to its key. Returns false if the request has been refused instead.
     #[inline]
-    fn begin(&mut self, (command, arguments): (Command, usize), key: &[u8], form: Form) -> bool {
+    fn begin(&mut self, command: Command, arguments: usize, key: &[u8], form: Form) -> bool {
         let prefix = match &self.options.keyspace {
             Keyspace::Whole => None,
             Keyspace::Class { prefix, .. } => Some(prefix),
@@ -219,7 +219,7 @@ impl Step<'_> {
     /// Sends a command with a key and the options, if there are any.
     fn send_for_key(&mut self, command: Command, key: &[u8], form: Form) {
         let has_options = !self.letters().0.is_empty();
-        if self.begin((command, 1 + usize::from(has_options)), key, form) && has_options {
+        if self.begin(command, 1 + usize::from(has_options), key, form) && has_options {
             put_bulk(self.resp, &self.requests.letters.0);
         }
     }
@@ -238,7 +238,7 @@ impl Step<'_> {
         }
         if value_bytes > item_bytes_max {
             self.refuse_large(storage, form);
-        } else if self.begin((Command::Store, 3), key, form) {
+        } else if self.begin(Command::Store, 3, key, form) {
             put_length(self.resp, value_bytes);
             return self.expect_value(value_bytes);
         }
@@ -301,7 +301,7 @@ impl Step<'_> {
     fn delete(&mut self, key: &[u8], form: Form) {
         if self.letters().0.is_empty() {
             self.send_for_key(Command::Del, key, form);
-        } else if self.begin((Command::Store, 3), key, form) {
+        } else if self.begin(Command::Store, 3, key, form) {
             self.letters().add(Letter::Delete);
             put_length(self.resp, 0);
             self.end_value();

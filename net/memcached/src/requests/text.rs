@@ -84,16 +84,16 @@ impl Step<'_> {
     fn run_silenceable(&mut self, name: &[u8], mut words: Words<'_>, is_silent: bool) -> Refusable {
         let form = |text| if is_silent { Form::Fixed } else { Form::Text(text) };
         match name {
-            b"set" | b"cas" => self.text_store(words, (None, name == b"cas"), form(Text::Store))?,
-            b"add" => self.text_store(words, (Some(Letter::Add), false), form(Text::Store))?,
+            b"set" | b"cas" => self.text_store(words, None, name == b"cas", form(Text::Store))?,
+            b"add" => self.text_store(words, Some(Letter::Add), false, form(Text::Store))?,
             b"replace" => {
-                self.text_store(words, (Some(Letter::Replace), false), form(Text::Store))?;
+                self.text_store(words, Some(Letter::Replace), false, form(Text::Store))?;
             }
             b"append" => {
-                self.text_store(words, (Some(Letter::Append), false), form(Text::Store))?;
+                self.text_store(words, Some(Letter::Append), false, form(Text::Store))?;
             }
             b"prepend" => {
-                self.text_store(words, (Some(Letter::Prepend), false), form(Text::Store))?;
+                self.text_store(words, Some(Letter::Prepend), false, form(Text::Store))?;
             }
             b"delete" => {
                 // Old clients send a time after the key.
@@ -135,7 +135,8 @@ impl Step<'_> {
     fn text_store(
         &mut self,
         mut words: Words<'_>,
-        (mode, has_cas): (Option<Letter>, bool),
+        mode: Option<Letter>,
+        has_cas: bool,
         form: Form,
     ) -> Refusable {
         let (key, flags, expiry) = (next_key(&mut words), words.next(), words.next());

@@ -142,7 +142,7 @@ pub(super) fn by_rules(
     classes: &Classes,
 ) -> Result<(), Denial> {
     let Some(user) = session.restricted_user() else { return Ok(()) };
-    by_user(user, (spec, words), database, classes, || {
+    by_user(user, spec, words, database, classes, || {
         session.speaks_for.as_ref().and_then(SpeaksFor::sender).is_some_and(|it| it.is_composed)
     })
 }
@@ -151,7 +151,8 @@ pub(super) fn by_rules(
 #[inline]
 pub(super) fn by_user(
     user: &User,
-    (spec, words): (&CommandSpec, &[&[u8]]),
+    spec: &CommandSpec,
+    words: &[&[u8]],
     database: Database,
     classes: &Classes,
     is_composed: impl FnOnce() -> bool,

@@ -75,7 +75,7 @@ pub fn judge(
     let mut words = Slices::new();
     parcel.slices(request, &mut words);
     // A request does not say whether a proxy has composed it.
-    let denial = by_user(user, (spec, &words), database, store.classes(), || true).err()?;
+    let denial = by_user(user, spec, &words, database, store.classes(), || true).err()?;
     Some(Forbidden::Denied(Arc::clone(user), denial))
 }
 

@@ -126,7 +126,7 @@ pub fn hello(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     let (client, version, port_kind) = (session.id, session.version, session.port_kind);
     let mode = cluster::mode(session.advertise(advertise), port_kind);
     let zone = Zone::new(&state.config.live.availability_zone);
-    done(state, id, |reply| write_greeting(reply, client, version, (mode, role), &zone))
+    done(state, id, |reply| write_greeting(reply, client, version, mode, role, &zone))
 }
 
 /// Writes the answer to HELLO. The server is called redis, as the version is Redis's: clients turn
@@ -135,7 +135,8 @@ fn write_greeting(
     reply: &mut RespReply<'_>,
     client: u64,
     version: Version,
-    (mode, role): (&str, &str),
+    mode: &str,
+    role: &str,
     zone: &Zone,
 ) {
     reply.map(7 + usize::from(zone.name().is_some()));

@@ -43,11 +43,7 @@ fn is_active(store: &Store, shared: &Shared) -> bool {
 }
 
 /// A number from `least` to `most`.
-fn within(
-    text: &[u8],
-    (least, most): (i64, i64),
-    refusal: &'static str,
-) -> Result<i64, CommandError> {
+fn within(text: &[u8], least: i64, most: i64, refusal: &'static str) -> Result<i64, CommandError> {
     let number = number::parse_integer(text).filter(|number| (least..=most).contains(number));
     number.ok_or(CommandError::Fixed(refusal))
 }
@@ -90,7 +86,7 @@ fn read(
     if words.len() < 2 || !is(0, "METRICS") {
         return refused("ERR METRICS parameter is required");
     }
-    let metrics = within(words[1], (1, 2), "ERR METRICS count must be > 0 and <= 2")? as usize;
+    let metrics = within(words[1], 1, 2, "ERR METRICS count must be > 0 and <= 2")? as usize;
     let mut wanted = Wanted {
         cpu: false,
         net: false,
@@ -119,14 +115,14 @@ fn read(
         let Some(value) = words.get(at + 1) else { return Err(SYNTAX) };
         if is(at, "COUNT") {
             let refusal = "ERR COUNT must be between 1 and 64";
-            wanted.keys = within(value, (1, KEYS_MAX), refusal)? as usize;
+            wanted.keys = within(value, 1, KEYS_MAX, refusal)? as usize;
         } else if is(at, "DURATION") {
             let refusal = "ERR DURATION must be between 1 and 1000000";
-            let seconds = within(value, (1, DURATION_MAX), refusal)? as u64;
+            let seconds = within(value, 1, DURATION_MAX, refusal)? as u64;
             wanted.until_ms = Some(now.steady.0 + seconds * 1000);
         } else if is(at, "SAMPLE") {
             let refusal = "ERR SAMPLE ratio must be positive";
-            wanted.sample = within(value, (1, i64::from(i32::MAX)), refusal)? as u32;
+            wanted.sample = within(value, 1, i64::from(i32::MAX), refusal)? as u32;
         } else if is(at, "SLOTS") {
             let Some(is_own) = is_own else {
                 return refused("ERR SLOTS parameter cannot be used in non-cluster mode");
@@ -135,7 +131,7 @@ fn read(
                 return refused("ERR SLOTS parameter already specified");
             }
             let refusal = "ERR SLOTS count must be between 1 and 16384";
-            let count = within(value, (1, SLOT_COUNT as i64), refusal)? as usize;
+            let count = within(value, 1, SLOT_COUNT as i64, refusal)? as usize;
             let Some(slots) = words.get(at + 2..at + 2 + count) else {
                 return refused("ERR not enough slot numbers provided");
             };

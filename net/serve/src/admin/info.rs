@@ -39,7 +39,9 @@ pub(super) fn question_of_script(words: &[&[u8]]) -> (Question, Finish<LaneState
         reply.verbatim(&text_of(
             state,
             &lanes,
-            (PortKind::Main, state.config.live.advertise, None),
+            PortKind::Main,
+            state.config.live.advertise,
+            None,
             answers.args,
         ));
     })
@@ -70,13 +72,15 @@ fn finish(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>
         (connection.session.port_kind, connection.session.advertise(state.config.live.advertise));
     let lanes = reports(answers.by_lane);
     let role = RoleReport::tell(state, answers.connection, &lanes);
-    reply.verbatim(&text_of(state, &lanes, (port_kind, advertise, role.as_ref()), answers.args));
+    reply.verbatim(&text_of(state, &lanes, port_kind, advertise, role.as_ref(), answers.args));
 }
 
 fn text_of(
     state: &LaneState,
     lanes: &[LaneReport],
-    (port_kind, advertise, role): (PortKind, Advertise, Option<&RoleReport>),
+    port_kind: PortKind,
+    advertise: Advertise,
+    role: Option<&RoleReport>,
     args: &[Vec<u8>],
 ) -> String {
     let told = report::scope(lanes, port_kind, state.lane);

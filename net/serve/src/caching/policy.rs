@@ -126,7 +126,8 @@ pub fn overtakes_read(
     classes: &Classes,
     spec: &CommandSpec,
     args: Args<'_>,
-    (reads, is_owed): (&mut LateReads, bool),
+    reads: &mut LateReads,
+    is_owed: bool,
 ) -> bool {
     if reads.has_unconfirmed() && reads.changes_unconfirmed(spec, args, is_owed) {
         return true;

@@ -81,7 +81,8 @@ fn read_orders(state: &mut LaneState) {
         .filter(|slot| locks.holds(*slot));
     stream.apply_disk_orders(
         orders.capture,
-        (owners, locked),
+        owners,
+        locked,
         nodes.as_mut().and_then(|it| it.replicas_mut()),
         store,
     );

@@ -19,7 +19,9 @@ use crate::shared::region_reply;
 #[inline(never)]
 pub(super) fn run_alone(
     state: &mut LaneState,
-    (from, request, args): (LaneId, &Request, Args<'_>),
+    from: LaneId,
+    request: &Request,
+    args: Args<'_>,
     left_ms: Option<u64>,
 ) {
     let (flags, is_whole) =

@@ -88,7 +88,9 @@ pub(super) fn queue_call(
 #[inline(never)]
 pub(super) fn queue_request(
     state: &mut LaneState,
-    (from, request, args): (LaneId, &Request, Args<'_>),
+    from: LaneId,
+    request: &Request,
+    args: Args<'_>,
     left_ms: Option<u64>,
 ) -> bool {
     // Its connection has no earlier requests, and its sender may hold all slots.

@@ -154,7 +154,7 @@ impl LaneState {
             run.unfinished.cut_behind(command);
         }
         if !is_queued {
-            if may_be_overtaken(&self.tasks, spec, (target, is_deferred), args)
+            if may_be_overtaken(&self.tasks, spec, target, is_deferred, args)
                 && self.clients.connections.get(id).is_some_and(Connection::await_replies)
             {
                 run.unfinished.cut_behind(command);
@@ -622,7 +622,7 @@ impl LaneState {
                 && forwarded::run_group(self, from, &mut requests, &mut ticks))
             {
                 requests.prefetch(&self.store);
-                run_or_defer(self, from, (&parcel, may_fetch), &mut requests, &mut ticks);
+                run_or_defer(self, from, &parcel, may_fetch, &mut requests, &mut ticks);
                 requests.next += 1;
             }
         }
@@ -903,7 +903,8 @@ pub(super) fn note_for_leases(connection: &mut Connection, action: &Action) -> b
 fn run_or_defer(
     state: &mut LaneState,
     from: LaneId,
-    (parcel, may_fetch): (&Parcel, bool),
+    parcel: &Parcel,
+    may_fetch: bool,
     InParcel { next, replies, answers, .. }: &mut InParcel<'_>,
     ticks: &mut u64,
 ) {
@@ -927,16 +928,16 @@ fn run_or_defer(
         state.park_copy(from, request, args);
         return state.announce_late_reply(from, request.return_to);
     }
-    if may_fetch && !holds && cold::queue_request(state, (from, request, args), parcel.left_ms) {
+    if may_fetch && !holds && cold::queue_request(state, from, request, args, parcel.left_ms) {
         return;
     }
     if leaves_parcel(&state.store, request, args) {
-        run_alone(state, (from, request, args), parcel.left_ms);
+        run_alone(state, from, request, args, parcel.left_ms);
         *ticks = clock::ticks();
     } else if state.run_request(from, request, args, replies, ticks) != Outcome::Offload {
         answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
     } else if request.spec.flags.contains(Flags::AWAITS_FILL) {
-        run_alone(state, (from, request, args), parcel.left_ms);
+        run_alone(state, from, request, args, parcel.left_ms);
     } else {
         state.begin_offload(Offload::of_request(from, Parcel::of_one(*request, args), None));
         state.announce_late_reply(from, request.return_to);

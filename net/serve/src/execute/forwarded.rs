@@ -74,7 +74,7 @@ pub(super) fn run_group<'a>(
         && let Some(request) = requests.peek(&mut words[count % 2], &state.store)
         && last.as_ref().is_none_or(|last| is_alike(last, &request))
         && !needs_more(state, from, &request, &words[count % 2])
-        && run_one(state, requests, (from, &request), Args::new(&words[count % 2], &[]))
+        && run_one(state, requests, from, &request, Args::new(&words[count % 2], &[]))
     {
         slots[count] = request.routed.map(|key| key.slot);
         (count, last) = (count + 1, Some(request));
@@ -97,7 +97,7 @@ pub(super) fn run_group<'a>(
     }
     // Unordered parts of the client's own lane run within the time that is taken there.
     if !is_part(last) || from != state.lane || state.exchange.mailer.is_ordered() {
-        count_run(state, from, (last, &words[(count - 1) % 2]), (count as u64, taken));
+        count_run(state, from, last, &words[(count - 1) % 2], (count as u64, taken));
     }
     state.end_access();
     true
@@ -118,7 +118,8 @@ fn is_alike(one: &Request, other: &Request) -> bool {
 fn run_one<'a>(
     state: &mut LaneState,
     requests: &mut impl Requests<'a>,
-    (from, request): (LaneId, &Request),
+    from: LaneId,
+    request: &Request,
     args: Args<'_>,
 ) -> bool {
     let LaneState {
@@ -156,7 +157,8 @@ fn run_one<'a>(
 fn count_run(
     state: &mut LaneState,
     from: LaneId,
-    (last, words): (&Request, &[&[u8]]),
+    last: &Request,
+    words: &[&[u8]],
     (count, ticks): (u64, u64),
 ) {
     if is_part(last) {
@@ -168,7 +170,7 @@ fn count_run(
             state.metrics.stats.count(last.spec, count - 1, 0, state.config.live.latency_tracking);
         }
         let visit = Visit::of(from, last, Args::new(words, &[]), state.config.handler_limits);
-        state.count_run(&visit, Outcome::Fine, (&ReplyBuffer::default(), Mark::default()), ticks);
+        state.count_run(&visit, Outcome::Fine, &ReplyBuffer::default(), Mark::default(), ticks);
     }
 }
 

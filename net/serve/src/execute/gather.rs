@@ -94,7 +94,7 @@ impl LaneState {
                 {
                     RespReply::new(&mut out, gather.version).integer(greatest);
                 } else {
-                    merge_replies(merge, gather.version, (&replies, &parts), &mut out);
+                    merge_replies(merge, gather.version, &replies, &parts, &mut out);
                 }
                 self.exchange.mailer.recycle_buffer(replies);
             }

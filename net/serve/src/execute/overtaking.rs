@@ -20,7 +20,7 @@ pub(super) fn keep_order(state: &mut LaneState, call: &Call<'_>) -> Admission {
         && (spec.flags.contains(Flags::PUBLISHES) || state.tasks.may_publish(spec, args));
     connection.may_be_owed_script |= spec.runs_script() && !state.cluster.is_spread;
     if follows_script
-        || overtakes_read(state.store.classes(), spec, args, (&mut connection.late_reads, is_owed))
+        || overtakes_read(state.store.classes(), spec, args, &mut connection.late_reads, is_owed)
         || is_owed && may_overtake(state, spec, target, args)
     {
         state.clients.connections.running(id).await_replies();
@@ -90,7 +90,8 @@ fn depends_on_earlier(state: &LaneState, spec: &CommandSpec) -> bool {
 pub(super) fn may_be_overtaken(
     tasks: &LaneTasks,
     spec: &CommandSpec,
-    (target, later): (Target, bool),
+    target: Target,
+    later: bool,
     args: Args<'_>,
 ) -> bool {
     let in_parts = matches!(spec.merge, Merge::Ordered | Merge::Sum);

@@ -412,12 +412,12 @@ impl<'a> Client<'a> {
                 *target == Target::Here && connection.replies.places_waiting() >= self.owed_limit;
             let mut target = if is_diverted { Target::Lane(self.lane) } else { *target };
             if let (Some(router), Some(key)) = (&mut self.router, routed) {
-                match router.place_plain(connection, spec, (key.slot, words[1]), store.classes()) {
+                match router.place_plain(connection, spec, key.slot, words[1], store.classes()) {
                     Placement::Usual => {}
                     Placement::Replica(Target::Lane(lane), age) => {
                         let options = ExecOptions { at_replica: Some(age), ..**options };
                         let command = (spec, *routed);
-                        forward(self.mailer, connection, (lane, None), command, &options, words);
+                        forward(self.mailer, connection, lane, None, command, &options, words);
                         if is_long_read && connection.note_long_read() {
                             return behind(here);
                         }
@@ -437,7 +437,7 @@ impl<'a> Client<'a> {
                     if (is_diverted || connection.session.port_kind != PortKind::Lane)
                         && lane != LaneId::NOBODY =>
                 {
-                    here |= u64::from(self.copy_or_forward(lane, (spec, *routed), words)) << done;
+                    here |= u64::from(self.copy_or_forward(lane, spec, *routed, words)) << done;
                     let has_enough = here > 0 && self.connection.replies.len() >= self.longest;
                     if has_enough || (is_long_read && self.connection.note_long_read()) {
                         return behind(here);
@@ -477,7 +477,7 @@ impl<'a> Client<'a> {
     ) {
         self.stats.count(spec, here.count_ones().into(), ticks, keeps_latency);
         if self.stats.slot_sampler().is_due(ticks) {
-            sample_slots(self.stats, shared, (commands, here), ticks);
+            sample_slots(self.stats, shared, commands, here, ticks);
         }
     }
 
@@ -486,7 +486,8 @@ impl<'a> Client<'a> {
     fn copy_or_forward(
         &mut self,
         lane: LaneId,
-        (spec, routed): (&'static CommandSpec, Option<RoutedKey>),
+        spec: &'static CommandSpec,
+        routed: Option<RoutedKey>,
         words: &[&[u8]],
     ) -> bool {
         if spec.flags.contains(Flags::USES_HOT_COPIES)
@@ -498,8 +499,7 @@ impl<'a> Client<'a> {
                 if self.share_read(lane, spec, &key) {
                     return true;
                 }
-            } else if read_copy((self.copies, self.store, self.mailer), self.connection, lane, &key)
-            {
+            } else if read_copy(self.copies, self.store, self.mailer, self.connection, lane, &key) {
                 self.stats.hot_copy_hits += 1;
                 return true;
             }
@@ -509,7 +509,8 @@ impl<'a> Client<'a> {
         forward(
             self.mailer,
             self.connection,
-            (lane, self.spread),
+            lane,
+            self.spread,
             (spec, routed),
             self.options,
             words,
@@ -568,7 +569,8 @@ impl<'a> Client<'a> {
 fn sample_slots(
     stats: &mut LaneStats,
     shared: &Shared,
-    (commands, here): (&[Planned], u64),
+    commands: &[Planned],
+    here: u64,
     ticks: u64,
 ) {
     let slots = commands.iter().enumerate().map(|(at, command)| {
@@ -603,7 +605,8 @@ fn lenders(state: &LaneState) -> usize {
 fn forward(
     mailer: &mut Mailer,
     connection: &mut Connection,
-    (lane, spread): (LaneId, Option<&Nodes>),
+    lane: LaneId,
+    spread: Option<&Nodes>,
     (spec, routed): (&'static CommandSpec, Option<RoutedKey>),
     options: &ExecOptions,
     words: &[&[u8]],
@@ -657,7 +660,7 @@ fn needs_dispatch(
     has_policies(classes, connection)
         && (class_level(classes, spec, args) != Level::Async
             || writes_through(classes, spec, args, connection.session.database)
-            || overtakes_read(classes, spec, args, (&mut connection.late_reads, is_owed)))
+            || overtakes_read(classes, spec, args, &mut connection.late_reads, is_owed))
 }
 
 #[inline]
@@ -668,7 +671,9 @@ fn busy_slots(connection: &Connection) -> u64 {
 /// Answers a GET for another lane's key from a hot copy, unless that could overtake an earlier command of its connection.
 #[inline]
 fn read_copy(
-    (copies, store, mailer): (&mut HotCopies, &mut Store, &mut Mailer),
+    copies: &mut HotCopies,
+    store: &mut Store,
+    mailer: &mut Mailer,
     connection: &mut Connection,
     owner: LaneId,
     key: &Key<'_>,

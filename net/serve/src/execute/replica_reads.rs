@@ -149,7 +149,8 @@ impl<'a> Router<'a> {
         &mut self,
         connection: &mut Connection,
         spec: &CommandSpec,
-        (slot, key): (Slot, &[u8]),
+        slot: Slot,
+        key: &[u8],
         classes: &Classes,
     ) -> Placement {
         let (route, age) = self.route(

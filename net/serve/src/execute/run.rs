@@ -253,7 +253,7 @@ fn run_whole(
     out: &mut ReplyBuffer,
 ) -> Outcome {
     if spec.is_given_much(args, options.limits)
-        || decompresses_much(store, spec, args, (options.database, options.limits))
+        || decompresses_much(store, spec, args, options.database, options.limits)
     {
         return Outcome::Offload;
     }

@@ -182,7 +182,7 @@ fn check_command(state: &mut LaneState, call: &Call<'_>) -> Result<Use, Refusal>
             let changes_cluster = spec.flags.contains(Flags::JOB) || spec.name == "script|flush";
             if changes_cluster { Err(Refusal::NeedsPrimary) } else { Ok(Use::Node) }
         }
-        Run::Store(_) => check_read(state, (spec, args), level, may_walk).map(|()| Use::Replicas),
+        Run::Store(_) => check_read(state, spec, args, level, may_walk).map(|()| Use::Replicas),
         Run::Serve(On::Exec) => check_transaction(state, id).map(|()| Use::Replicas),
         Run::Serve(On::With) => {
             let words = args.from(2);
@@ -190,7 +190,7 @@ fn check_command(state: &mut LaneState, call: &Call<'_>) -> Result<Use, Refusal>
             let Ok(inner) = table::resolve(words) else { return Ok(Use::Node) };
             let is_async = parse::is(&args[1], Level::Async.name());
             let level = if is_async { Level::Async } else { Level::Strong };
-            check_read(state, (inner, Args::new(words, &[])), level, false).map(|()| Use::Replicas)
+            check_read(state, inner, Args::new(words, &[]), level, false).map(|()| Use::Replicas)
         }
         Run::Serve(On::Watch) => Err(Refusal::NeedsPrimary),
         Run::Serve(On::Client | On::Multi | On::Time | On::Unwatch) => Ok(Use::Node),
@@ -201,7 +201,8 @@ fn check_command(state: &mut LaneState, call: &Call<'_>) -> Result<Use, Refusal>
 /// `may_walk` allows commands on the whole database.
 fn check_read(
     state: &LaneState,
-    (spec, args): (&CommandSpec, Args<'_>),
+    spec: &CommandSpec,
+    args: Args<'_>,
     level: Level,
     may_walk: bool,
 ) -> Result<(), Refusal> {
@@ -247,7 +248,7 @@ fn check_transaction(state: &mut LaneState, id: ConnectionId) -> Result<(), Refu
         Run::Store(_) => {
             let mut words = Slices::new();
             commands.slices(request, &mut words);
-            check_read(state, (request.spec, Args::new(&words, &[])), level, false)
+            check_read(state, request.spec, Args::new(&words, &[]), level, false)
         }
     });
     // They may have been queued while the node had its lease.

@@ -218,7 +218,8 @@ impl LaneState {
     /// Looks up a key for a command whose patterns name it.
     pub fn look_for(
         &mut self,
-        (access_options, now): (AccessOptions, Option<Now>),
+        access_options: AccessOptions,
+        now: Option<Now>,
         key: &Key<'_>,
         field: Option<&[u8]>,
     ) -> Option<Bytes> {

@@ -221,7 +221,7 @@ impl LaneState {
         let before = ledger.version();
         ledger.note_answered(lane.index(), intake.take_answered(), intake.forwarded());
         let supplies = nodes.iter().flat_map(|nodes| nodes.supplies());
-        pacer.settle(store, (&mut ledger, lane.index(), pool), buffers, supplies);
+        pacer.settle(store, &mut ledger, lane.index(), pool, buffers, supplies);
         *ledger_version = ledger.version();
         shared.ledger_version.store(*ledger_version, Ordering::Release);
         drop(ledger);

@@ -73,7 +73,7 @@ pub fn page(facts: &Facts<'_>) -> String {
         for metric in section.metrics {
             for (name, family) in families(section, metric) {
                 if family != Family::Info {
-                    write_family(&mut page, (&name, family), section.each, metric, &lines);
+                    write_family(&mut page, &name, family, section.each, metric, &lines);
                     continue;
                 }
                 let label = (metric.name, value_of(metric, &lines));
@@ -101,7 +101,8 @@ fn value_of(metric: &Metric, lines: &[Line]) -> String {
 /// One metric: its head, and a sample for each of what its section has lines for.
 fn write_family(
     page: &mut String,
-    (name, family): (&str, Family),
+    name: &str,
+    family: Family,
     each: Each,
     metric: &Metric,
     lines: &[Line],

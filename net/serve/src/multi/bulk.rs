@@ -134,7 +134,7 @@ impl LaneState {
             }
             Stage::Locked | Stage::Running => {}
             Stage::Releasing(group, from, ticket) => {
-                return self.release_some(index, bulk, (group, from), ticket);
+                return self.release_some(index, bulk, group, from, ticket);
             }
         }
         if bulk.spec.merge == Merge::Ordered && self.store.may_fetch() {
@@ -370,7 +370,8 @@ impl LaneState {
         &mut self,
         index: u32,
         mut bulk: Box<BulkCommand>,
-        (group, from): (usize, usize),
+        group: usize,
+        from: usize,
         ticket: Option<StreamTicket>,
     ) {
         let (lane, slots) = &bulk.groups[group];

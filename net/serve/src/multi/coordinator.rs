@@ -70,8 +70,7 @@ impl LaneState {
             && pairs::can_travel(call.spec, call.args, &self.store)
         {
             let lanes = (&*self.cluster.owners, self.shared.lanes());
-            coordinator.groups =
-                groups::of_pairs((call.args, options.database), lanes, &self.store);
+            coordinator.groups = groups::of_pairs(call.args, options.database, lanes, &self.store);
             coordinator.writes_pairs = true;
         }
         coordinator.checked_in = Some(self.clients.logins.epoch());
@@ -306,7 +305,9 @@ impl LaneState {
     pub fn release_to_wait(
         &mut self,
         coordinator: &mut Coordinator,
-        (number, needs_keys, is_pop): (Number, bool, bool),
+        number: Number,
+        needs_keys: bool,
+        is_pop: bool,
         keys: &[(Slot, Named)],
     ) {
         let steps_back = coordinator.steps_back();

@@ -335,7 +335,7 @@ impl LaneState {
         connection.parked.add(Reason::Helper);
         let sequence = connection.replies.reserve_place();
         self.begin_offload(
-            Offload::of_rest(self.lane, (id, sequence), commands, next).watching(watched),
+            Offload::of_rest(self.lane, id, sequence, commands, next).watching(watched),
         );
     }
 

@@ -666,7 +666,7 @@ impl Links {
         // Frames may have arrived with the end of the handshake. An error here recurs with the next bytes.
         let mut input = Vec::new();
         let _ = socket.take_in(&[], &mut input);
-        let id = self.add((peer, carries), Medium::Socket(socket), input, now);
+        let id = self.add(peer, carries, Medium::Socket(socket), input, now);
         self.sockets.push(Self::place_of(id));
         self.sharing += usize::from(carries == Carries::Channels);
         id
@@ -674,12 +674,13 @@ impl Links {
 
     pub fn insert_channel(&mut self, peer: LaneId, channel: Channel, now: Millis) -> ConnectionId {
         self.sharing += 1;
-        self.add((peer, Carries::Requests), Medium::Channel(channel), Vec::new(), now)
+        self.add(peer, Carries::Requests, Medium::Channel(channel), Vec::new(), now)
     }
 
     fn add(
         &mut self,
-        (peer, carries): (LaneId, Carries),
+        peer: LaneId,
+        carries: Carries,
         medium: Medium,
         input: Vec<u8>,
         now: Millis,

@@ -99,7 +99,8 @@ impl Replication {
     #[inline]
     pub fn receive_local(
         &mut self,
-        (shared, lane): (&Shared, LaneId),
+        shared: &Shared,
+        lane: LaneId,
         is_due: impl Fn(&Queued, &Stream) -> bool,
         parts: Parts<'_>,
         now: Millis,

@@ -272,7 +272,8 @@ impl Nodes {
     pub fn receive_stream_message(&mut self, shared: &Shared, parts: Parts<'_>) -> bool {
         let version = self.table.version();
         self.replication.receive_local(
-            (shared, self.table.lane()),
+            shared,
+            self.table.lane(),
             |queued, _| queued.0 <= version,
             parts,
             self.now,

@@ -495,7 +495,8 @@ impl Transport {
 
     pub fn on_close_response(
         &mut self,
-        (from, agrees): (LaneId, bool),
+        from: LaneId,
+        agrees: bool,
         is_needed: bool,
         mailer: &mut Mailer,
         now: Millis,
@@ -623,7 +624,7 @@ mod tests {
             open(&mut transport, &mut mailer);
             transport.offer_to_close(PEER, false, NOW);
             assert!(send(&mut transport, &mut mailer, "INCR k").is_empty());
-            let outputs = transport.on_close_response((PEER, agrees), false, &mut mailer, NOW);
+            let outputs = transport.on_close_response(PEER, agrees, false, &mut mailer, NOW);
             assert_eq!(describe(outputs), expected);
             assert_eq!(transport.traffic.sent, sent);
         }

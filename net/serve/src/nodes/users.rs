@@ -30,7 +30,7 @@ pub struct NewerUsers {
 
 impl NewerUsers {
     /// Takes a peer's version, and returns whether its link has to wait.
-    pub fn on_version(&mut self, (peer, version): (LaneId, u64), own: u64, now: Millis) -> bool {
+    pub fn on_version(&mut self, peer: LaneId, version: u64, own: u64, now: Millis) -> bool {
         if version > own {
             self.peers.entry(peer).or_insert(Ahead { version, waits_since: Some(now) }).version =
                 version;
@@ -110,8 +110,8 @@ mod tests {
     #[test]
     fn a_link_waits_until_the_users_have_arrived() {
         let mut newer = NewerUsers::default();
-        assert!(!newer.on_version((PEER, 4), 4, Millis(0)));
-        assert!(newer.on_version((PEER, 6), 4, Millis(0)));
+        assert!(!newer.on_version(PEER, 4, 4, Millis(0)));
+        assert!(newer.on_version(PEER, 6, 4, Millis(0)));
         assert_eq!(newer.release(5, Millis(USERS_WAIT_MS_MAX - 1)), []);
         assert_eq!(newer.release(6, Millis(USERS_WAIT_MS_MAX - 1)), [PEER]);
         assert!(newer.is_empty());
@@ -120,9 +120,9 @@ mod tests {
     #[test]
     fn a_link_waits_in_vain_only_once() {
         let (mut newer, late) = (NewerUsers::default(), Millis(USERS_WAIT_MS_MAX));
-        assert!(newer.on_version((PEER, 5), 4, Millis(0)));
+        assert!(newer.on_version(PEER, 5, 4, Millis(0)));
         assert_eq!(newer.release(4, late), [PEER]);
-        assert!(!newer.on_version((PEER, 6), 4, late));
+        assert!(!newer.on_version(PEER, 6, 4, late));
         newer.on_peer_lost(PEER);
         assert_eq!(newer.release(5, late), []);
         assert!(newer.has_waited_in_vain(PEER));

@@ -410,7 +410,8 @@ fn resolve<'a>(
 #[inline(always)]
 fn read_request<'a>(
     from: &mut Reader<'a>,
-    (id, seed): (RequestId, HashSeed),
+    id: RequestId,
+    seed: HashSeed,
     previous: &mut Option<Resolved<'a>>,
     parcel: &mut Parcel,
 ) -> Result<(), Malformed> {
@@ -489,7 +490,7 @@ fn read_requests(
     let count = count(from, PARCEL_REQUESTS_MAX)?;
     for position in 0..count {
         let id = RequestId { parcel: number, position: position as u8 };
-        read_request(from, (id, seed), &mut previous, &mut parcel)?;
+        read_request(from, id, seed, &mut previous, &mut parcel)?;
     }
     if !from.is_empty() {
         // A request that has been refused is not in the parcel.
@@ -568,7 +569,7 @@ fn read_remote_transaction(from: &mut Reader<'_>, seed: HashSeed) -> Result<Fram
     let mut commands = Box::<Parcel>::default();
     for _ in 0..count(from, COMMANDS_MAX)? {
         let id = RequestId { parcel: number, position: 0 };
-        read_request(from, (id, seed), &mut None, &mut commands)?;
+        read_request(from, id, seed, &mut None, &mut commands)?;
     }
     let slots = |request: &Request| request.routed.map(|routed| routed.slot);
     let mut slots = commands.requests.iter().filter_map(slots);

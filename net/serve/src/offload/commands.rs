@@ -312,7 +312,7 @@ impl LaneState {
         let request = offload.commands.requests[offload.next];
         let lookups = offload.lookups.as_mut().expect("looked by the caller");
         let call = offload.script.as_ref().map(|script| &*script.paused);
-        match self.look_up_here((&request, call), lookups) {
+        match self.look_up_here(&request, call, lookups) {
             Ok(false)
                 if self.store.has_values_to_fetch()
                     && offload.fetch_lookups(&mut self.store, |slot| {
@@ -340,7 +340,8 @@ impl LaneState {
     /// The script may not touch one of the keys.
     fn look_up_here(
         &mut self,
-        (request, script): (&Request, Option<&PausedScript>),
+        request: &Request,
+        script: Option<&PausedScript>,
         lookups: &mut Lookups,
     ) -> Result<bool, CommandError> {
         let begun = clock::ticks();
@@ -359,7 +360,7 @@ impl LaneState {
             }
             let bytes = cold_bytes(&mut self.store, &key);
             let found =
-                self.look_for((request.access_options, None), &key, field.map(|field| &field[..]));
+                self.look_for(request.access_options, None, &key, field.map(|field| &field[..]));
             lookups.push(found);
             lookups.count_cold(bytes, self.config.handler_limits);
         }

@@ -190,7 +190,7 @@ fn run(scratch: &mut Store, order: Order) -> Done {
     scratch.set_reads(Reads::default());
     scratch.set_access_options(options.access_options);
     let mut reply = ReplyBuffer::default();
-    let outcome = run_command(scratch, request, (args, options), how, &mut reply);
+    let outcome = run_command(scratch, request, args, options, how, &mut reply);
     drop(slices);
     let Answered { ran, called, lookups } = outcome;
     // A command that has asked for further keys runs again, and its reads are counted then.
@@ -248,7 +248,8 @@ struct Answered {
 fn run_command(
     scratch: &mut Store,
     request: &Request,
-    (args, options): (Args<'_>, ExecOptions),
+    args: Args<'_>,
+    options: ExecOptions,
     how: How,
     reply: &mut ReplyBuffer,
 ) -> Answered {
@@ -267,7 +268,7 @@ fn run_command(
         let Some(ran) = ran else { return looks_up(lookups) };
         ran
     } else if may_wait {
-        let ran = run_waiting(scratch, request, args, (options, Attempt::Last), reply);
+        let ran = run_waiting(scratch, request, args, options, Attempt::Last, reply);
         ran.expect("its last attempt does not wait")
     } else {
         run_here(scratch, request.spec, args, request.routed, &options, None, reply)

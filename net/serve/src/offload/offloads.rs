@@ -69,7 +69,8 @@ impl Offload {
     /// belong to this place.
     pub fn of_rest(
         lane: LaneId,
-        (connection, sequence): (ConnectionId, u32),
+        connection: ConnectionId,
+        sequence: u32,
         commands: Box<Parcel>,
         next: usize,
     ) -> Self {

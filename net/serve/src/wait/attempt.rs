@@ -28,7 +28,8 @@ pub fn run_waiting(
     store: &mut Store,
     request: &Request,
     args: Args<'_>,
-    (options, attempt): (ExecOptions, Attempt),
+    options: ExecOptions,
+    attempt: Attempt,
     out: &mut ReplyBuffer,
 ) -> Result<Outcome, Box<Wait>> {
     let Run::Store(handler) = request.spec.run else { unreachable!("only commands on data wait") };

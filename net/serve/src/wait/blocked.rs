@@ -136,7 +136,7 @@ impl LaneState {
         let mut waits = None;
         let ran = self.visit_store(&visit, (&mut replies, &mut 0), |store, _, out| {
             let mut run =
-                |store: &mut Store| run_waiting(store, &request, args, (options, attempt), out);
+                |store: &mut Store| run_waiting(store, &request, args, options, attempt, out);
             let is_counted =
                 attempt != Attempt::First && request.spec.flags.contains(Flags::AWAITS_FILL);
             let result = if is_counted { store.repeating(run) } else { run(store) };
@@ -154,7 +154,7 @@ impl LaneState {
                 Tried::Offload
             }
             (Outcome::Fine | Outcome::Failed, None) => {
-                if let Some(note) = lease_update(&self.store, (from, &parcel), None) {
+                if let Some(note) = lease_update(&self.store, from, &parcel, None) {
                     self.watchers.blocked.lease_tasks.send(
                         (self.lane, from),
                         note,
@@ -207,7 +207,7 @@ impl LaneState {
     fn enqueue(&mut self, number: Number, waiter: Waiter) {
         if let Runner::Here(from, parcel) = &waiter.runner
             && let Some(note) =
-                lease_update(&self.store, (*from, parcel), Some(number)).or_else(|| {
+                lease_update(&self.store, *from, parcel, Some(number)).or_else(|| {
                     queued_update(&self.store, parcel)
                         .filter(|_| self.cluster.nodes.as_ref().is_none_or(|it| it.speaks(4)))
                 })
@@ -283,9 +283,11 @@ impl LaneState {
         (self.tasks.locks.any() || self.store.has_values_to_fetch())
             && self.watchers.blocked.waiters.get(&number).is_some_and(|waiter| {
                 is_held(
-                    (number, waiter),
+                    number,
+                    waiter,
                     &self.tasks.locks,
-                    (&mut self.storage.fetches, &mut self.store),
+                    &mut self.storage.fetches,
+                    &mut self.store,
                     self.config.handler_limits,
                 )
             })
@@ -356,7 +358,7 @@ impl LaneState {
             Coordinated { connection, sequence, commands, lanes, times, needs_keys, expired };
         // This precedes freeing the slots, because a lane may then report a changed key at once.
         self.watchers.blocked.coordinated.insert(number, command);
-        self.release_to_wait(&mut coordinator, (number, needs_keys, is_pop), &keys);
+        self.release_to_wait(&mut coordinator, number, needs_keys, is_pop, &keys);
         if !here {
             self.unblock(number, Unblock::Gone);
         } else if self.clients.connections.get(connection).is_some_and(|it| is_cancelled(it)) {
@@ -406,9 +408,11 @@ impl LaneState {
             .filter(|number| {
                 self.watchers.blocked.waiters.get(number).is_none_or(|waiter| {
                     !is_held(
-                        (*number, waiter),
+                        *number,
+                        waiter,
                         &self.tasks.locks,
-                        (&mut self.storage.fetches, &mut self.store),
+                        &mut self.storage.fetches,
+                        &mut self.store,
                         self.config.handler_limits,
                     )
                 })
@@ -617,9 +621,11 @@ impl LaneWatchers {
 
 /// See `LaneState::is_held`.
 fn is_held(
-    (number, waiter): (Number, &Waiter),
+    number: Number,
+    waiter: &Waiter,
     locks: &Locks,
-    (fetches, store): (&mut Fetches, &mut Store),
+    fetches: &mut Fetches,
+    store: &mut Store,
     limits: HandlerLimits,
 ) -> bool {
     matches!(waiter.runner, Runner::Here(..))

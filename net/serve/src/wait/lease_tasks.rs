@@ -65,7 +65,8 @@ pub fn clients_of(lane: LaneId) -> RangeInclusive<ClientId> {
 /// What the lane `from` must learn about its request, which has been answered or `waits` under this number.
 pub(super) fn lease_update(
     store: &Store,
-    (from, parcel): (LaneId, &Parcel),
+    from: LaneId,
+    parcel: &Parcel,
     waits: Option<Number>,
 ) -> Option<LeaseNote> {
     let (request, client) = (&parcel.requests[0], parcel.requests[0].client_at(from));

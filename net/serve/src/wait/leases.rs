@@ -64,7 +64,7 @@ pub fn on_note(state: &mut LaneState, from: LaneId, note: LeaseNote) {
     let client_id = |number| ClientId { lane: from, number };
     match note {
         LeaseNote::Event(ReturnTo::Place { connection, sequence }, event) => {
-            on_update(state, from, (connection, sequence), event);
+            on_update(state, from, connection, sequence, event);
         }
         // A GET is never a part of another command.
         LeaseNote::Event(ReturnTo::Part { .. } | ReturnTo::Slice { .. }, _) => {}
@@ -80,12 +80,7 @@ pub fn on_note(state: &mut LaneState, from: LaneId, note: LeaseNote) {
     }
 }
 
-fn on_update(
-    state: &mut LaneState,
-    from: LaneId,
-    (id, place): (ConnectionId, u32),
-    event: LeaseEvent,
-) {
+fn on_update(state: &mut LaneState, from: LaneId, id: ConnectionId, place: u32, event: LeaseEvent) {
     let client = client_tag(id);
     let Some(connection) = state.clients.connections.get(id).filter(|it| it.phase == Phase::Open)
     else {

@@ -53,7 +53,7 @@ impl Switchboard {
                     let IpAddr::V4(from) = from.ip() else { continue };
                     let caller = usize::from(from.octets()[3]) - 1;
                     let (cuts, delay) = (Arc::clone(&cuts), Arc::clone(&delay));
-                    tokio::spawn(forward(stream, behind, (caller, at), cuts, delay));
+                    tokio::spawn(forward(stream, behind, caller, at, cuts, delay));
                 }
             });
         }
@@ -107,7 +107,8 @@ async fn passes(way: (usize, usize), cuts: &Cuts) {
 async fn forward(
     stream: TcpStream,
     behind: SocketAddr,
-    (from, to): (usize, usize),
+    from: usize,
+    to: usize,
     cuts: Cuts,
     delay: Delay,
 ) {

@@ -47,7 +47,7 @@ impl Node {
         store.work(BUDGET);
         self.replicas.turn(store, now, outputs);
         pacer.look(store);
-        pacer.settle(store, (ledger, 0, pool), 0, self.replicas.supplies(now));
+        pacer.settle(store, ledger, 0, pool, 0, self.replicas.supplies(now));
         store.set_limits(Limits {
             bytes_max: Some(pacer.store_bytes_max()),
             entries_max: None,

@@ -162,7 +162,8 @@ impl Encoder {
     /// Adds the elements of the next part to the collection of this key.
     pub fn add_part(
         &mut self,
-        (key, long): (Name<'_>, &mut LongCollection<impl Write>),
+        key: Name<'_>,
+        long: &mut LongCollection<impl Write>,
         part: CollectionView<'_>,
     ) -> io::Result<()> {
         let (mut out, mut result, bytes_max) = (Vec::new(), Ok(()), self.batch_bytes);
@@ -184,7 +185,8 @@ impl Encoder {
     pub fn encode_parts(
         &mut self,
         (key, state): (Name<'_>, &KeyState),
-        (mut long, rest): (LongCollection<impl Read + Seek>, Option<CollectionView<'_>>),
+        mut long: LongCollection<impl Read + Seek>,
+        rest: Option<CollectionView<'_>>,
         emit: &mut dyn FnMut(Batch) -> io::Result<()>,
     ) -> io::Result<()> {
         if long.head.count == 0 && rest.is_none() {

@@ -127,7 +127,7 @@ fn a_replica_refuses_full_syncs_until_it_has_compressed_its_first_values() {
     store.keep_shards();
     store.begin_whole(|_| true);
     let mut refuses = |store: &mut Store| {
-        pacer.settle(store, (&mut ledger, 0, 1 << 30), 0, std::iter::empty());
+        pacer.settle(store, &mut ledger, 0, 1 << 30, 0, std::iter::empty());
         pacer.outlook().demand.refuses_syncs
     };
     for number in 0..256 {

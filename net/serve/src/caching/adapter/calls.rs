@@ -105,7 +105,7 @@ fn job_of(
         return Err(Then::PauseFrom(state.store.now().steady));
     }
     let action = write.value.map_or(OriginAction::Delete, |value| OriginAction::Store(own(value)));
-    Ok(job(state, (origin, write.prefix_bytes.into()), (*key).into(), write.stamp, action))
+    Ok(job(state, origin, write.prefix_bytes.into(), (*key).into(), write.stamp, action))
 }
 
 fn hold(state: &mut LaneState, job: OriginJob) {

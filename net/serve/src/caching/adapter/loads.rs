@@ -33,7 +33,7 @@ impl Kept {
 
 pub(super) fn begin(state: &mut LaneState, key: OwnedKey, token: Stamp) {
     if let Err(reason) = queue(state, &key, token) {
-        let job = job(state, (0, 0), key, token, OriginAction::Load);
+        let job = job(state, 0, 0, key, token, OriginAction::Load);
         state.storage.caching.on_origin_answer(Box::new((job, OriginAnswer::Failed(reason))));
     }
 }
@@ -50,7 +50,7 @@ fn queue(state: &LaneState, key: &OwnedKey, token: Stamp) -> Result<(), String> 
         format!("the origin {name} is missing from the settings file of the key's primary")
     })?;
     let is_queued =
-        queue.push(job(state, (origin, prefix_bytes), key.clone(), token, OriginAction::Load));
+        queue.push(job(state, origin, prefix_bytes, key.clone(), token, OriginAction::Load));
     is_queued
         .then_some(())
         .ok_or_else(|| format!("too many calls are waiting for the origin {name}"))
@@ -66,7 +66,7 @@ pub(super) fn finish(state: &mut LaneState, job: &OriginJob, answer: OriginAnswe
         OriginAnswer::Loaded { value, ttl_ms, tags } => {
             let tags: Vec<&[u8]> = tags.iter().map(Vec::as_slice).collect();
             match check_tags(&tags) {
-                Ok(()) => (keep_value(state, job, (&value, ttl_ms), &tags), Ok(Some(value))),
+                Ok(()) => (keep_value(state, job, &value, ttl_ms, &tags), Ok(Some(value))),
                 Err(error) => keep_failure(
                     &mut state.store,
                     job,
@@ -94,7 +94,8 @@ pub(super) fn finish(state: &mut LaneState, job: &OriginJob, answer: OriginAnswe
 fn keep_value(
     state: &mut LaneState,
     job: &OriginJob,
-    (value, ttl_ms): (&Bytes, Option<u64>),
+    value: &Bytes,
+    ttl_ms: Option<u64>,
     tags: &[&[u8]],
 ) -> Kept {
     let key = job.key.as_key();

@@ -51,7 +51,8 @@ pub fn take_event(state: &mut LaneState) -> bool {
 
 pub(super) fn job(
     state: &LaneState,
-    (origin, prefix_bytes): (usize, usize),
+    origin: usize,
+    prefix_bytes: usize,
     key: OwnedKey,
     stamp: Stamp,
     action: OriginAction,

@@ -270,7 +270,7 @@ impl Lane {
             self.inbound.running = (first.block.number, first.from);
             self.state.exchange.command_time.advance(first.block.time);
             self.use_command_time();
-            if !self.read_block(first, &mut lookahead, (begun, &mut ticks)) {
+            if !self.read_block(first, &mut lookahead, begun, &mut ticks) {
                 break;
             }
             let Arrived { from, block, .. } = arrived.pop_front().expect("it was just read");
@@ -288,7 +288,8 @@ impl Lane {
         &mut self,
         Arrived { from, block, cursor }: &mut Arrived,
         lookahead: &mut Lookahead,
-        (begun, ticks): (u64, &mut u64),
+        begun: u64,
+        ticks: &mut u64,
     ) -> bool {
         let from = *from;
         loop {

@@ -58,7 +58,8 @@ pub(super) fn group_of_lane(groups: &mut Vec<Group>, lane: LaneId) -> &mut Group
 
 /// Makes the groups of a command that overwrites pairs. They are in no order.
 pub(super) fn of_pairs(
-    (args, database): (Args<'_>, Database),
+    args: Args<'_>,
+    database: Database,
     (owners, lanes): (&Owners, usize),
     store: &Store,
 ) -> Vec<Group> {

@@ -124,7 +124,8 @@ impl LaneState {
                     look_up(scratch.store_mut(), &key, field.as_deref())
                 } else {
                     self.look_for(
-                        (request.access_options, coordinator.fixed_time()),
+                        request.access_options,
+                        coordinator.fixed_time(),
                         &key,
                         field.as_deref(),
                     )
@@ -176,7 +177,7 @@ impl LaneState {
                 break;
             }
             *bytes += cold_bytes(&mut self.store, &key);
-            found.push(self.look_for((*access_options, *now), &key, field.as_deref()));
+            found.push(self.look_for(*access_options, *now, &key, field.as_deref()));
             if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() {
                 break;
             }

@@ -21,7 +21,7 @@ impl LaneState {
         // The client of a script that began as an offloaded request may be one of another lane.
         let client_lane = coordinator.client_lane(self.lane);
         for (mark, database, key) in std::mem::take(&mut coordinator.script_reads) {
-            self.remember_anywhere((client_lane, mark), database, &key);
+            self.remember_anywhere(client_lane, mark, database, &key);
         }
         for request in &coordinator.commands.requests[commands] {
             let Some(mark) = request.mark.filter(|mark| mark.remember) else { continue };
@@ -32,7 +32,7 @@ impl LaneState {
                 request,
                 self.config.live.databases,
                 &mut |database, key| {
-                    self.remember_anywhere((client_lane, mark), database, key);
+                    self.remember_anywhere(client_lane, mark, database, key);
                 },
             );
         }
@@ -41,7 +41,8 @@ impl LaneState {
     /// Remembers a key that was read for a client, on the lane that owns it.
     fn remember_anywhere(
         &mut self,
-        (client_lane, mark): (LaneId, Mark),
+        client_lane: LaneId,
+        mark: Mark,
         database: Database,
         key: &[u8],
     ) {

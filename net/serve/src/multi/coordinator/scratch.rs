@@ -246,7 +246,7 @@ impl LaneState {
                 Some(_) => Attempt::Again { needs_keys: coordinator.needs_keys },
                 None => Attempt::First,
             };
-            run_waiting(store, &request, args, (options, attempt), out).unwrap_or_else(|wait| {
+            run_waiting(store, &request, args, options, attempt, out).unwrap_or_else(|wait| {
                 coordinator.wait = Some(wait);
                 Outcome::Fine
             })

@@ -265,8 +265,7 @@ impl LaneState {
                 }
                 Some(key) => {
                     let mut partial = heavy.partial.take();
-                    let ended =
-                        take_part(coordinator, &mut partial, (command, key), replies, answer);
+                    let ended = take_part(coordinator, &mut partial, command, key, replies, answer);
                     if let (true, Some(partial)) = (ended, &partial) {
                         self.observe_cut(coordinator, command, partial.ticks);
                         let answer = partial.merged.finish(&mut coordinator.replies);
@@ -311,7 +310,8 @@ fn add_all(owners: &Owners, lane: LaneId, found: &mut SlotSet) {
 fn take_part(
     coordinator: &mut Coordinator,
     partial: &mut Option<Partial>,
-    (command, key): (usize, usize),
+    command: usize,
+    key: usize,
     replies: &ReplyBuffer,
     answer: Stretch,
 ) -> bool {

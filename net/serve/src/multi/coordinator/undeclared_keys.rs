@@ -187,7 +187,7 @@ impl LaneState {
             // the other.
 
             export_entries(self, &mut keys, now);
-            arrive(&mut self.tasks.coordinators, index, keys, (self.store.listening(), 0));
+            arrive(&mut self.tasks.coordinators, index, keys, self.store.listening(), 0);
             return Some(true);
         }
         let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
@@ -312,7 +312,8 @@ impl LaneTasks {
             &mut self.coordinators,
             index,
             std::mem::take(&mut grant.keys),
-            (grant.listens, grant.cold_values),
+            grant.listens,
+            grant.cold_values,
         );
         true
     }
@@ -322,7 +323,8 @@ fn arrive(
     coordinators: &mut Coordinators,
     index: u32,
     keys: KeyList,
-    (listens, cold_values): (Detail, u64),
+    listens: Detail,
+    cold_values: u64,
 ) {
     let coordinator = coordinators.under_way.get(index);
     let undeclared_keys =

@@ -103,7 +103,8 @@ impl LaneState {
             }
             Received::UsersVersion(version) => {
                 if nodes.newer_users.on_version(
-                    (from, version),
+                    from,
+                    version,
                     self.config.live.users.version(),
                     now,
                 ) {
@@ -135,7 +136,7 @@ impl LaneState {
                 let (is_needed, mailer) = (self.needs_link(from), &mut self.exchange.mailer);
                 let Some(nodes) = &mut self.cluster.nodes else { return Ok(None) };
                 let outputs =
-                    nodes.transport.on_close_response((from, agrees), is_needed, mailer, now);
+                    nodes.transport.on_close_response(from, agrees, is_needed, mailer, now);
                 self.apply_outputs(outputs);
             }
             Received::MalformedTransaction(transaction) => {

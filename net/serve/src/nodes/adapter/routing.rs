@@ -446,7 +446,8 @@ fn replicate_by(
     // This node has acknowledged what was distributed to the lane under the previous layout.
     while has_new_layout
         && nodes.replication.receive_local(
-            (shared, *lane),
+            shared,
+            *lane,
             |queued, stream| stream.is_current(&queued.1),
             Parts { stream, store, pacer },
             nodes.now,

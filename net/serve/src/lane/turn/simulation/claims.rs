@@ -36,7 +36,7 @@ fn contending_commands_match_the_model() {
 }
 
 /// Fails unless a seed of the scenario shows a fault with this text once the rule is left out.
-fn assert_found(rule: Rule, (scenario, is_replicated): (Scenario, bool), text: &str) {
+fn assert_found(rule: Rule, scenario: Scenario, is_replicated: bool, text: &str) {
     let run = |number, rule| run_server(scenario.seed(number), rule, is_replicated);
     let shows = |number: &u64| run(*number, Some(rule)).is_err_and(|fault| fault.contains(text));
     let number =
@@ -51,7 +51,7 @@ macro_rules! rules {
         #[test]
         fn $test() {
             let is_replicated = !stringify!($($replica)?).is_empty();
-            assert_found(Rule::$rule, (Scenario::$scenario, is_replicated), $text);
+            assert_found(Rule::$rule, Scenario::$scenario, is_replicated, $text);
         }
     )*};
 }

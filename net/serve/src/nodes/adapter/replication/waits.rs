@@ -261,7 +261,7 @@ fn follow(state: &mut LaneState, wait: ClientWait, plan: Plan) {
         goal.replicas = goal.replicas.min(nodes.table.in_sync_replicas_min().max(1));
     }
     for (lane, shards) in lanes {
-        ask(state, (lane, shards), gather, goal, timeout_ms);
+        ask(state, lane, shards, gather, goal, timeout_ms);
     }
 }
 
@@ -278,7 +278,8 @@ fn begin_gather(exchange: &mut LaneExchange, remaining: usize) -> u32 {
 
 fn ask(
     state: &mut LaneState,
-    (lane, shards): (LaneId, Vec<Shard>),
+    lane: LaneId,
+    shards: Vec<Shard>,
     gather: u32,
     Goal { replicas, journals }: Goal,
     timeout_ms: Option<u64>,
@@ -405,7 +406,7 @@ fn ask_for_confirmations(state: &mut LaneState, shards: ShardSet) {
             let gather = begin_gather(&mut state.exchange, 1);
             let Some(nodes) = &mut state.cluster.nodes else { return };
             nodes.client_waits.confirmations.note_asked(gather, shards.iter().copied().collect());
-            ask(state, (lane, shards), gather, goal, Some(ANSWER_MS));
+            ask(state, lane, shards, gather, goal, Some(ANSWER_MS));
         }
     }
 }
