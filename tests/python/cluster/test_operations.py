@@ -7,9 +7,7 @@ import os
 import pathlib
 import re
 import signal
-import socket
 import subprocess
-import threading
 import time
 
 import pytest
@@ -17,6 +15,7 @@ import redis
 
 from support.cluster import PATIENCE_SECONDS, free_port, until
 from support.nodes import PASSWORD, Cluster, cluster_command, connect
+from support.proxy import Proxy
 from support.server import BINARY, Server
 from support.web import Web, bearer
 
@@ -307,39 +306,19 @@ def has_socket(pid, port):
     return False
 
 
-class Relay:
-    """Stands between a node's node port and its callers, and can cut off one process."""
+class Relay(Proxy):
+    """Stands between a node's node port and its callers, and cuts off the process `refused`."""
 
-    def __init__(self, address, target):
-        self.listener = socket.create_server(address)
-        self.target, self.refused, self.connections = target, None, []
-        threading.Thread(target=self.accept, daemon=True).start()
+    refused = None
 
-    def accept(self):
-        with contextlib.suppress(OSError):
-            while True:
-                caller, (_, port) = self.listener.accept()
-                try:
-                    callee = socket.create_connection(self.target)
-                except OSError:
-                    caller.close()
-                    continue
-                self.connections.append((caller, callee))
-                for pair in [(caller, callee), (callee, caller)]:
-                    threading.Thread(target=self.copy, args=(port, *pair), daemon=True).start()
+    def inspector(self, caller_port):
+        is_refused = functools.cache(lambda pid: pid is not None and has_socket(pid, caller_port))
 
-    def copy(self, port, source, sink):
-        is_refused = functools.cache(lambda pid: pid is not None and has_socket(pid, port))
-        with contextlib.suppress(OSError):
-            while (data := source.recv(65536)) and not is_refused(self.refused):
-                sink.sendall(data)
-        with contextlib.suppress(OSError):
-            sink.shutdown(socket.SHUT_RDWR)
+        def inspect(_):
+            if is_refused(self.refused):
+                raise ConnectionAbortedError
 
-    def close(self):
-        self.listener.shutdown(socket.SHUT_RDWR)
-        for each in [self.listener, *(end for pair in self.connections for end in pair)]:
-            each.close()
+        return inspect
 
 
 def test_a_broken_link_is_named_and_every_ready_node_serves_every_key(tmp_path):
@@ -362,8 +341,7 @@ def test_a_broken_link_is_named_and_every_ready_node_serves_every_key(tmp_path):
     with contextlib.ExitStack() as stack:
         relays, servers = {}, {}
         for host, name in announced.items():
-            relays[host] = Relay((name, port + 10000), (host, port + 10000))
-            stack.callback(relays[host].close)
+            relays[host] = stack.enter_context(Relay([(host, port + 10000)], host=name, port=port + 10000))
             (tmp_path / host).mkdir()
             settings = {"join": ",".join(announced.values()), "dir": tmp_path / host, "shutdown_timeout": 0}
             server = Server(port=port, bind=host, announce_host=name, requirepass=PASSWORD, **settings)

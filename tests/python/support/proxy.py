@@ -13,10 +13,11 @@ CHUNKS_MAX = 1024
 class Proxy:
     """Passes each connection to the first target that accepts it. The delay applies in each direction."""
 
-    def __init__(self, targets, delay_seconds=0, host="127.0.0.1"):
+    def __init__(self, targets, delay_seconds=0, host="127.0.0.1", port=0):
         self.targets, self.delay_seconds = targets, delay_seconds
         self.listener = socket.socket(proto=socket.IPPROTO_TCP)
-        self.listener.bind((host, 0))
+        self.listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, port != 0)
+        self.listener.bind((host, port))
         self.port = self.listener.getsockname()[1]
         # The bytes passed so far, in both directions.
         self.bytes = 0
@@ -57,6 +58,10 @@ class Proxy:
         finally:
             self.loop.call_soon_threadsafe(self.is_passing.set)
 
+    def inspector(self, caller_port):
+        """Returns what sees each chunk of one direction of a connection. An OSError from it closes that connection."""
+        return lambda chunk: None
+
     def _run(self, coroutine):
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result()
 
@@ -82,20 +87,23 @@ class Proxy:
                 break
         else:
             return
+        _, caller_port = writer.get_extra_info("peername")
         with contextlib.closing(far_writer):
             try:
                 async with asyncio.TaskGroup() as tasks:
                     for source, sink in [(reader, far_writer), (far_reader, writer)]:
                         chunks = asyncio.Queue(CHUNKS_MAX)
-                        tasks.create_task(self._receive(source, chunks))
+                        inspect = self.inspector(caller_port)
+                        tasks.create_task(self._receive(source, chunks, inspect))
                         tasks.create_task(self._send(chunks, sink))
             except* OSError:
                 pass
 
-    async def _receive(self, source, chunks):
+    async def _receive(self, source, chunks, inspect):
         chunk = None
         while chunk != b"":
             chunk = await source.read(CHUNK_BYTES)
+            inspect(chunk)
             await chunks.put((self.loop.time() + self.delay_seconds, chunk))
 
     async def _send(self, chunks, sink):
