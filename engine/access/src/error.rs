@@ -1,6 +1,5 @@
 //! Defines why users cannot be changed, in the words of Valkey. No error holds a password or its hash.
 
-use std::fmt;
 
 use ringlane_command::parse;
 use ringlane_command::spec::REDACTED;
@@ -8,16 +7,9 @@ use ringlane_command::spec::REDACTED;
 use crate::SHOWN_BYTES_MAX;
 
 /// Why a change is refused. No user has changed. It is displayed as one line, without an error code.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct AclError(pub(crate) String);
-
-impl fmt::Display for AclError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for AclError {}
 
 impl From<Cause> for AclError {
     fn from(cause: Cause) -> Self {
@@ -26,57 +18,35 @@ impl From<Cause> for AclError {
 }
 
 /// What is wrong with a rule or a user.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
+    #[error("Syntax error")]
     Syntax,
+    #[error("Unmatched parenthesis in selector definition")]
     UnmatchedParenthesis,
+    #[error("Unknown command or category name in ACL")]
     UnknownName,
+    #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgumentOfSubcommand,
+    #[error("Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any \
+         effect. Try 'resetkeys' to start with an empty list of patterns")]
     AfterAllKeys,
+    #[error("Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
+         effect. Try 'resetchannels' to start with an empty list of channels")]
     AfterAllChannels,
+    #[error("The password you are trying to remove from the user does not exist")]
     NoSuchPassword,
+    #[error("The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters")]
     MalformedHash,
+    #[error("The provided database ID is out of range")]
     DatabaseOutOfRange,
+    #[error("Usernames can't contain spaces or null characters")]
     SpaceInName,
+    #[error("The username has the same hash as another one; choose a different name")]
     IdTaken,
     /// What there is too much of, and its limit.
+    #[error("Too many {0}: the limit is {1}")]
     TooMany(&'static str, usize),
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = match self {
-            Self::Syntax => "Syntax error",
-            Self::UnmatchedParenthesis => "Unmatched parenthesis in selector definition",
-            Self::UnknownName => "Unknown command or category name in ACL",
-            Self::FirstArgumentOfSubcommand => {
-                "Allowing first-arg of a subcommand is not supported"
-            }
-            Self::AfterAllKeys => {
-                "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any \
-                 effect. Try 'resetkeys' to start with an empty list of patterns"
-            }
-            Self::AfterAllChannels => {
-                "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
-                 effect. Try 'resetchannels' to start with an empty list of channels"
-            }
-            Self::NoSuchPassword => {
-                "The password you are trying to remove from the user does not exist"
-            }
-            Self::MalformedHash => {
-                "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
-            }
-            Self::DatabaseOutOfRange => "The provided database ID is out of range",
-            Self::SpaceInName => "Usernames can't contain spaces or null characters",
-            Self::IdTaken => {
-                "The username has the same hash as another one; choose a different name"
-            }
-            Self::TooMany(what, limit) => {
-                return write!(formatter, "Too many {what}: the limit is {limit}");
-            }
-        };
-        formatter.write_str(text)
-    }
 }
 
 pub fn check_limit(count: usize, limit: usize, what: &'static str) -> Result<(), Cause> {

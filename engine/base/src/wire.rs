@@ -26,35 +26,24 @@ use crate::{Database, Due, LaneId, Millis, Shard};
 const OVERLONG: u16 = u16::MAX;
 
 /// Why the input could not be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The input ends too early.
+    #[error("the data is truncated")]
     Short,
     /// More bytes follow the end of the value.
+    #[error("the data has unexpected trailing bytes")]
     Surplus,
     /// A list or string exceeds its limit.
+    #[error("a list or string exceeds its length limit")]
     TooLong,
     /// A number or tag is invalid, or contradicts the rest of the input.
+    #[error("a field has an invalid value")]
     Meaningless,
     /// The input has a format version that this release does not support.
+    #[error("this release of Ringlane does not support format version {0}")]
     OtherFormatVersion(u8),
 }
-
-impl std::fmt::Display for Malformed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Short => f.write_str("the data is truncated"),
-            Self::Surplus => f.write_str("the data has unexpected trailing bytes"),
-            Self::TooLong => f.write_str("a list or string exceeds its length limit"),
-            Self::Meaningless => f.write_str("a field has an invalid value"),
-            Self::OtherFormatVersion(version) => {
-                write!(f, "this release of Ringlane does not support format version {version}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// A type that has a binary encoding. A decoded value may borrow from the input for `'a`; a type that owns its data
 /// implements `Wire<'_>`.

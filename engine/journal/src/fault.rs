@@ -1,6 +1,6 @@
 //! This module defines why a file of the journal cannot be read.
 
-use std::{fmt, io};
+use std::io;
 
 use ringlane_base::wire::Malformed;
 
@@ -11,16 +11,25 @@ pub struct Fault {
     pub cause: Cause,
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Cause {
+    #[error("reading failed: {0}")]
     Io(io::Error),
+    #[error("the file has format version {0}, which needs a newer release of Ringlane")]
     UnknownVersion(u8),
+    #[error("a frame has the flags {0:#04x}, which need a newer release of Ringlane")]
     UnknownFlags(u8),
+    #[error("there is no memory for a frame of {0} bytes")]
     NoMemory(u64),
+    #[error("the file does not begin with the signature of a journal")]
     NotAJournal,
+    #[error("the file is truncated")]
     Truncated,
+    #[error("a header has a wrong checksum or an invalid field")]
     BadHeader,
+    #[error("the records of a frame have a wrong checksum")]
     BadRecords,
+    #[error("the records of a frame cannot be decompressed")]
     BadCompression,
 }
 
@@ -56,30 +65,3 @@ impl From<Malformed> for Cause {
     }
 }
 
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => write!(f, "reading failed: {error}"),
-            Self::UnknownVersion(version) => {
-                write!(
-                    f,
-                    "the file has format version {version}, which needs a newer release of Ringlane"
-                )
-            }
-            Self::UnknownFlags(flags) => {
-                write!(
-                    f,
-                    "a frame has the flags {flags:#04x}, which need a newer release of Ringlane"
-                )
-            }
-            Self::NoMemory(bytes) => write!(f, "there is no memory for a frame of {bytes} bytes"),
-            Self::NotAJournal => {
-                f.write_str("the file does not begin with the signature of a journal")
-            }
-            Self::Truncated => f.write_str("the file is truncated"),
-            Self::BadHeader => f.write_str("a header has a wrong checksum or an invalid field"),
-            Self::BadRecords => f.write_str("the records of a frame have a wrong checksum"),
-            Self::BadCompression => f.write_str("the records of a frame cannot be decompressed"),
-        }
-    }
-}

@@ -31,16 +31,9 @@ struct Input {
 }
 
 /// The cause of an I/O error that arose in TLS.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("TLS failed: {}", explain(&self.0))]
 pub struct TlsFailure(pub rustls::Error);
-
-impl fmt::Display for TlsFailure {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "TLS failed: {}", explain(&self.0))
-    }
-}
-
-impl std::error::Error for TlsFailure {}
 
 impl TlsSocket {
     /// Does the handshake within `timeout`. With TLS 1.3, only the first read shows whether the server has accepted

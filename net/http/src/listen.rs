@@ -1,6 +1,5 @@
 //! Opens the HTTP ports, and starts and stops the server.
 
-use std::fmt;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -16,27 +15,15 @@ use crate::state::State;
 use crate::threads::Threads;
 
 /// Why the HTTP server cannot start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Listening on this address failed. No socket stays open.
+    #[error("cannot listen on {0} for HTTP: {1}; choose another port with \
+         --http-port (0 for none) or other addresses with --http-bind")]
     Listen(SocketAddr, io::Error),
     /// The first thread could not be started.
+    #[error("cannot start the HTTP thread: {0}")]
     Thread(io::Error),
-}
-
-impl fmt::Display for StartError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Listen(address, source) => write!(
-                formatter,
-                "cannot listen on {address} for HTTP: {source}; choose another port with \
-                 --http-port (0 for none) or other addresses with --http-bind"
-            ),
-            Self::Thread(source) => {
-                write!(formatter, "cannot start the HTTP thread: {source}")
-            }
-        }
-    }
 }
 
 /// Ports that are open but not served yet.

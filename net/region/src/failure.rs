@@ -1,6 +1,6 @@
 //! This module says why a connection to another region has failed, and what to do about it.
 
-use std::{fmt, io};
+use std::io;
 
 use ringlane_cluster_regions::ANSWER_BYTES_MAX;
 use ringlane_tls::rustls::{self, AlertDescription, CertificateError};
@@ -10,19 +10,30 @@ use ringlane_tls::{LoadError, explain};
 const QUOTE_MAX: usize = 200;
 
 /// It is displayed as the rest of a sentence that begins with the region's address.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum Failure {
+    #[error("has a host name that cannot be resolved")]
     Unresolved,
+    #[error("cannot be reached: {0}")]
     Unreachable(String),
+    #[error("needs certificates that cannot be loaded: {0}")]
     Certificates(LoadError),
+    #[error("failed in TLS: {}{}", explain(.0), hint(.0))]
     Tls(rustls::Error),
+    #[error("did not complete a TLS handshake; check that this is its TLS port, or use redis://")]
     NotTls,
+    #[error("closed the connection without an answer; check that it is running, and whether it needs TLS")]
     ClosedAtOnce,
+    #[error("closed the connection")]
     Closed,
+    #[error("accepted the connection, but did not answer in time")]
     Silent,
+    #[error("does not answer as Ringlane does; check that this is its main port")]
     NotResp,
+    #[error("sent an answer of more than {ANSWER_BYTES_MAX} bytes")]
     TooLarge,
     /// An error reply, already in our words.
+    #[error("{0}")]
     Refused(String),
 }
 
@@ -72,28 +83,6 @@ impl Failure {
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         error.downcast().map_or(Self::Closed, Self::Tls)
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&match self {
-            Self::Unresolved => "has a host name that cannot be resolved".to_owned(),
-            Self::Unreachable(cause) => format!("cannot be reached: {cause}"),
-            Self::Certificates(error) => format!("needs certificates that cannot be loaded: {error}"),
-            Self::Tls(error) => format!("failed in TLS: {}{}", explain(error), hint(error)),
-            Self::NotTls => {
-                "did not complete a TLS handshake; check that this is its TLS port, or use redis://".to_owned()
-            }
-            Self::ClosedAtOnce => {
-                "closed the connection without an answer; check that it is running, and whether it needs TLS".to_owned()
-            }
-            Self::Closed => "closed the connection".to_owned(),
-            Self::Silent => "accepted the connection, but did not answer in time".to_owned(),
-            Self::NotResp => "does not answer as Ringlane does; check that this is its main port".to_owned(),
-            Self::TooLarge => format!("sent an answer of more than {ANSWER_BYTES_MAX} bytes"),
-            Self::Refused(meaning) => meaning.clone(),
-        })
     }
 }
 

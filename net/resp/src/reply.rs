@@ -1,7 +1,6 @@
 //! Reads RESP2 and RESP3 replies, to find where one ends or to decode it. It is used to merge the replies of
 //! several lanes, and by clients and tests. It does not trust its input.
 
-use std::fmt;
 
 /// Aggregates nested deeper than this are refused by `Value::parse`.
 pub const REPLY_DEPTH_MAX: usize = 32;
@@ -13,16 +12,9 @@ const PENDING_MAX: u64 = u32::MAX as u64;
 const RESERVE_MAX: usize = 1024;
 
 /// These bytes are no reply; nothing says where the next one begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed RESP reply")]
 pub struct MalformedReply;
-
-impl fmt::Display for MalformedReply {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("malformed RESP reply")
-    }
-}
-
-impl std::error::Error for MalformedReply {}
 
 /// One reply. Text that is not UTF-8 stays bytes.
 #[derive(Clone, Debug, PartialEq)]

@@ -28,24 +28,15 @@ pub(crate) struct Entry {
 }
 
 /// Why the file could not be rewritten.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum RewriteError {
     /// The server was started without one.
+    #[error("ERR The server is running without a config file")]
     NoFile,
     /// Nothing was changed on disk.
+    #[error("ERR Rewriting config file: {0}")]
     Failed(String),
 }
-
-impl fmt::Display for RewriteError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoFile => formatter.write_str("ERR The server is running without a config file"),
-            Self::Failed(reason) => write!(formatter, "ERR Rewriting config file: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for RewriteError {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {

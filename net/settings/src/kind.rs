@@ -124,14 +124,9 @@ pub struct BufferLimits {
 }
 
 /// Why a text is not a valid value, as `CONFIG SET` reports it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Invalid(pub String);
-
-impl fmt::Display for Invalid {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
 
 /// Buffer limits as they stand.
 fn limits_of(before: Option<&Value>) -> BufferLimits {

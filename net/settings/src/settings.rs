@@ -135,28 +135,13 @@ impl Values {
 }
 
 /// Why `CONFIG SET` changed nothing; printed as the client gets it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
+    #[error("ERR Unknown option or number of arguments for CONFIG SET - '{name}'")]
     Unknown { name: String },
+    #[error("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")]
     Refused { name: String, reason: String },
 }
-
-impl fmt::Display for SetError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unknown { name } => write!(
-                formatter,
-                "ERR Unknown option or number of arguments for CONFIG SET - '{name}'"
-            ),
-            Self::Refused { name, reason } => write!(
-                formatter,
-                "ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for SetError {}
 
 /// Called after every change with what now holds, on the thread that made the change.
 type Listener = Box<dyn Fn(&LiveSettings) + Send + Sync>;

@@ -1,6 +1,5 @@
 //! This module words the failures of loading files and of connections.
 
-use std::fmt;
 use std::sync::Arc;
 
 use rustls::pki_types::alg_id;
@@ -21,7 +20,8 @@ pub const VERSION_1: &str = "is an X.509 version 1 certificate, which is not sup
 const SUPPORTED_KEYS: &str = "use ECDSA with P-256 or P-384, Ed25519, or plain RSA";
 
 /// One line that names a file or setting and says why it cannot be used. Nothing has changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct LoadError(String);
 
 impl LoadError {
@@ -30,25 +30,10 @@ impl LoadError {
     }
 }
 
-impl fmt::Display for LoadError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for LoadError {}
-
 /// Why one of our own checks has refused a certificate, as the end of a sentence about it.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 struct Refusal(String);
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Refusal {}
 
 /// Returns an error for which `explain` ends its sentence about the certificate with this text.
 pub fn refusal(text: String) -> CertificateError {

@@ -17,7 +17,6 @@ mod log_file;
 mod marks;
 mod writer;
 
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
@@ -29,68 +28,35 @@ pub use marks::{Mark, Marks};
 pub use writer::Writer;
 
 /// Why a node's directory cannot be used. Nothing in it was changed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// Another process has locked it.
+    #[error("{} is in use by another process: give each process its own port or dir", .0.display())]
     InUse(PathBuf),
+    #[error("cannot use {}: {1}. Check the disk and the permissions, or set dir to \
+         another directory", .0.display())]
     Io(PathBuf, io::Error),
     /// A file is corrupt from this offset on.
+    #[error("{} is damaged at byte {1}: {REMEDY}", .0.display())]
     Damaged(PathBuf, usize),
     /// A file has an unknown format version.
+    #[error("{} has format version {1}, which this version of Ringlane cannot read: \
+         run the release that wrote it", .0.display())]
     OtherFormatVersion(PathBuf, u32),
     /// A required file is missing.
+    #[error("{} is missing: {REMEDY}", .0.display())]
     Missing(PathBuf),
     /// The node would start in a new directory, because `port 0` was set or unset.
+    #[error("this node would leave {} behind, because its directory is named after tls-port with port 0, and \
+         after port otherwise: rename it to {} or, if it belongs to another node, create that directory", .old.display(), .new.display())]
     LeftBehind {
         old: PathBuf,
         new: PathBuf,
     },
 }
 
-impl fmt::Display for DiskError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let remedy = "move the node's directory away to start as a new node, then remove the old node with \
-             `ringlane cluster remove`";
-        match self {
-            Self::InUse(path) => {
-                write!(
-                    f,
-                    "{} is in use by another process: give each process its own port or dir",
-                    path.display()
-                )
-            }
-            Self::Io(path, error) => {
-                write!(
-                    f,
-                    "cannot use {}: {error}. Check the disk and the permissions, or set dir to \
-                     another directory",
-                    path.display()
-                )
-            }
-            Self::Damaged(path, at) => {
-                write!(f, "{} is damaged at byte {at}: {remedy}", path.display())
-            }
-            Self::OtherFormatVersion(path, format_version) => {
-                write!(
-                    f,
-                    "{} has format version {format_version}, which this version of Ringlane cannot read: \
-                     run the release that wrote it",
-                    path.display()
-                )
-            }
-            Self::LeftBehind { old, new } => write!(
-                f,
-                "this node would leave {} behind, because its directory is named after tls-port with port 0, and \
-                 after port otherwise: rename it to {} or, if it belongs to another node, create that directory",
-                old.display(),
-                new.display()
-            ),
-            Self::Missing(path) => write!(f, "{} is missing: {remedy}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for DiskError {}
+const REMEDY: &str = "move the node's directory away to start as a new node, then remove the old node with \
+    `ringlane cluster remove`";
 
 impl DiskError {
     /// Whether the disk is full, so that a retry may succeed.

@@ -7,7 +7,6 @@
 //!    └────── a cluster exists ──▶ keys discarded
 //! ```
 
-use std::fmt;
 use std::sync::Arc;
 
 use ringlane_cluster_core::durable::Loading;
@@ -36,32 +35,17 @@ enum Stage {
 }
 
 /// Why this node must not bootstrap a cluster now.
+#[derive(Debug, thiserror::Error)]
 pub enum Obstacle {
+    #[error("this node is loading the keys that the cluster will adopt: INFO persistence shows the progress")]
     Loading,
     /// The donor has this node port.
+    #[error("{0} has the keys that the cluster will adopt, so only that node can bootstrap it")]
     OtherDonor(String),
     /// The node ports of the donors.
+    #[error("no cluster is bootstrapped, because several nodes have adopt-keys yes and the files of a standalone \
+         server ({}): restart all but one of them without adopt-keys", .0.join(", "))]
     SeveralSuppliers(Vec<String>),
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Loading => f.write_str(
-                "this node is loading the keys that the cluster will adopt: INFO persistence shows the progress",
-            ),
-            Self::OtherDonor(address) => write!(
-                f,
-                "{address} has the keys that the cluster will adopt, so only that node can bootstrap it"
-            ),
-            Self::SeveralSuppliers(addresses) => write!(
-                f,
-                "no cluster is bootstrapped, because several nodes have adopt-keys yes and the files of a standalone \
-                 server ({}): restart all but one of them without adopt-keys",
-                addresses.join(", ")
-            ),
-        }
-    }
 }
 
 impl Adoption {

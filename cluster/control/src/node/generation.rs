@@ -2,7 +2,6 @@
 //! cluster, and a new one begins with each takeover.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -90,24 +89,16 @@ pub async fn next_applied(generation: &mut Option<Generation>) -> Vec<Applied> {
 }
 
 /// Why a generation cannot start.
+#[derive(Debug, thiserror::Error)]
 pub enum GenerationError {
+    #[error("{0}")]
     Disk(DiskError),
+    #[error("cannot start Raft: {0}")]
     Raft(String),
     /// There is no shard table to take over from. The node continues unchanged.
+    #[error("this node has no shard table to recover the cluster from: run the takeover at a \
+         node that was part of the cluster")]
     NoTable,
-}
-
-impl fmt::Display for GenerationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Disk(error) => write!(f, "{error}"),
-            Self::Raft(error) => write!(f, "cannot start Raft: {error}"),
-            Self::NoTable => f.write_str(
-                "this node has no shard table to recover the cluster from: run the takeover at a \
-                 node that was part of the cluster",
-            ),
-        }
-    }
 }
 
 impl From<DiskError> for GenerationError {

@@ -1,6 +1,5 @@
 //! This module does the server's side of one handshake. Its caller bounds the time.
 
-use std::fmt;
 use std::io::{self, ErrorKind, Read};
 use std::net::{self, SocketAddr};
 use std::sync::Arc;
@@ -59,40 +58,28 @@ impl Accepted {
 }
 
 /// Why a handshake has ended without a connection.
+#[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// The client closed the connection without sending anything, as a load balancer's health check does.
+    #[error("it sent nothing")]
     Probe,
+    #[error("a plain client connected without TLS to the TLS port")]
     Plain,
+    #[error("{}", explain(.0))]
     Tls(rustls::Error),
+    #[error("{0}")]
     Io(io::Error),
+    #[error("it did not finish within {0} bytes")]
     TooLong(usize),
+    #[error("it did not finish within {} s", .0.as_secs())]
     TimedOut(Duration),
+    #[error("too many handshakes are open, and it was silent longest")]
     Evicted,
 }
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Probe => formatter.write_str("it sent nothing"),
-            Self::Plain => {
-                formatter.write_str("a plain client connected without TLS to the TLS port")
-            }
-            Self::Tls(error) => formatter.write_str(&explain(error)),
-            Self::Io(error) => error.fmt(formatter),
-            Self::TooLong(bytes) => write!(formatter, "it did not finish within {bytes} bytes"),
-            Self::TimedOut(time) => {
-                write!(formatter, "it did not finish within {} s", time.as_secs())
-            }
-            Self::Evicted => {
-                formatter.write_str("too many handshakes are open, and it was silent longest")
-            }
-        }
     }
 }
 
