@@ -27,27 +27,28 @@ use crate::cold::replies::Window;
 use crate::multi::queue::Transaction;
 use crate::wait::held_leases::HeldLeases;
 
-/// Replies a connection may wait for from other lanes; then its input waits.
+/// The maximum number of outstanding replies of a connection. At this limit, its input is no longer executed.
 pub const PLACES_MAX: Threshold = Threshold::new(4096, 6);
-/// Nor does it wait for more than this at the length of its last reply, unless it waits for only a few.
+/// The limit on the estimated size of the outstanding replies, assuming that each is as long as the last one. It
+/// applies only if at least `PLACES_MIN` are outstanding.
 const OWED_BYTES_MAX: usize = 2 << 20;
 const PLACES_MIN: usize = 16;
-/// The length that is assumed before the first reply.
+/// The reply length that is assumed until the first reply arrives.
 const FIRST_REPLY_BYTES: usize = 2 << 10;
-/// Output that may wait before the connection's requests wait too: see `output_pause_bytes`.
+/// The amount of pending output at which a connection's commands pause; see `output_pause_bytes`.
 const OUTPUT_PAUSE_BYTES: Threshold = Threshold::new(1 << 20, 200);
-/// `OUTPUT_PAUSE_BYTES` where buffers of all connections take much of `maxmemory`. The newest reply
-/// is not counted: it may be of any length.
+/// Replaces `OUTPUT_PAUSE_BYTES` while client buffers take much of `maxmemory`. The newest reply is not counted, so it
+/// may have any length.
 pub const CONSTRAINED_OUTPUT_PAUSE_BYTES: usize = 4 << 10;
 /// Replaces `PLACES_MAX` while buffers take much of `maxmemory`, because the length of another lane's reply is unknown.
 const CONSTRAINED_PLACES_MAX: usize = 1;
 /// The most pending output for a connection that has not authenticated (CVE-2025-21605).
 pub const UNAUTHENTICATED_OUTPUT_BYTES_MAX: usize = 1024;
-/// Output that is kept back while other lanes owe the replies behind it.
+/// The limit on output that is withheld so that it can share a send with later replies from other lanes.
 const WITHHELD_BYTES_MAX: Threshold = Threshold::new(16 << 10, 40);
-/// Bytes of one send: the kernel copies them while the lane waits, so a long reply goes in several.
+/// The maximum size of one send. The lane waits while the kernel copies the bytes, so a long reply is split.
 pub const SEND_BYTES_MAX: Threshold = Threshold::new(256 << 10, 2000);
-/// Pieces of one vectored send.
+/// The maximum number of slices in one vectored send.
 pub const SEND_PIECES_MAX: usize = 64;
 /// A buffer that has grown beyond this is not kept for reuse.
 pub const KEEP_BYTES_MAX: usize = 64 << 10;
@@ -56,14 +57,14 @@ pub const KEEP_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     Open,
-    /// Nothing more is read or executed; closes when the output has left.
+    /// Nothing more is read or executed. The connection closes once its output has been sent.
     Draining,
     /// Receiving and sending are being cancelled; then the socket closes.
     Closing,
 }
 
 bitflags::bitflags! {
-    /// Lists of the lane that a connection stands in.
+    /// The lane's work lists that currently contain a connection.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Lists: u8 {
         /// Connections with input to parse.
@@ -77,7 +78,7 @@ bitflags::bitflags! {
     }
 }
 
-/// Since when a client has taken no output, by the steady clock, and `Session::bytes_out` then.
+/// The start of a period in which a client has read no output: the steady time, and `Session::bytes_out` at that time.
 #[derive(Clone, Copy)]
 struct Stall {
     since_ms: u64,
@@ -103,13 +104,13 @@ pub struct Connection {
     pub phase: Phase,
     pub parked: Reasons,
     pub lists: Lists,
-    /// The kernel has a multishot receive of the connection.
+    /// A multishot receive is active on the socket.
     pub receiving: bool,
     /// All requests to the kernel have been cancelled; their last completions are still to come.
     pub cancelled: bool,
     /// Bytes of the connection's buffers, as last counted.
     pub counted: Footprint,
-    /// Buffers were short when the connection was last counted: little output may wait.
+    /// Client buffer memory was scarce when the connection was last counted, so only little output may be pending.
     pub is_memory_constrained: bool,
     pub window: Window,
     pub long_reads: LongReads,
@@ -118,13 +119,13 @@ pub struct Connection {
     /// Bytes of large arguments that were sent to other lanes since the last time when no reply was
     /// owed.
     pub forwarded: usize,
-    /// While replies are owed, a bit for each slot, modulo 64, that their commands may use. No hot copy answers for these.
+    /// While replies are outstanding, a bit for each slot, modulo 64, that their commands may use. Reads of these slots
+    /// bypass hot copies.
     pub busy_slots: u64,
     /// The reads that later writes wait for.
     pub late_reads: LateReads,
     pub leases: HeldLeases,
-    /// Set while a command that may wait for keys is under way: the number of its reply's place,
-    /// and the lane where it waits.
+    /// Set while a blocking command is in progress: the sequence number of its reply, and the lane on which it waits.
     pub blocked: Option<(u32, ringlane_base::LaneId)>,
     /// The lane that takes over this connection once its receive has ended.
     pub leaving_for: Option<ringlane_base::LaneId>,
@@ -132,10 +133,11 @@ pub struct Connection {
     pub above_soft_since_ms: Option<u64>,
     /// The value of `Session::bytes_in` when the last send completed.
     bytes_in_at_last_send: u64,
-    /// Bytes of large values that other lanes answered when the client already had enough to read. On this lane their
-    /// commands would have waited, so `client-output-buffer-limit` does not count them while the client reads.
+    /// The bytes of large values that arrived from other lanes when the output was already full. Local commands would
+    /// have been paused instead, so `client-output-buffer-limit` ignores these bytes as long as the client keeps
+    /// reading.
     pub early_bytes: usize,
-    /// Set while the connection waits for a client that may be waiting for it.
+    /// Set while the client is not reading its output, which may be a deadlock; see `stalled_ms`.
     stall: Option<Stall>,
     /// Channels and patterns that the client is subscribed to.
     pub listening: Option<Box<Subscriptions>>,
@@ -145,11 +147,12 @@ pub struct Connection {
     pub tracking: Option<Box<Tracking>>,
     /// Another connection has its invalidations sent here.
     pub is_redirect_target: bool,
-    /// The client has published to other nodes. From another lane, its next messages could overtake those on their way.
+    /// The client has published to other nodes. If it moved to another lane, its next messages could overtake those in
+    /// flight.
     pub has_published: bool,
-    /// It has tried to leave this lane before a command that binds it.
+    /// The connection has already tried to move to another lane before a command that binds it to its lane.
     pub was_dispersed: bool,
-    /// It has sent a script since it was last seen to be owed no reply.
+    /// The client has sent a script since the last check that found no outstanding replies.
     pub may_be_owed_script: bool,
     /// Set once the client is relayed to the primary.
     pub upstream: Option<Box<Upstream>>,
@@ -198,7 +201,7 @@ impl Connection {
         }
     }
 
-    /// Whether other lanes know the connection by its place on this one, so that it must stay.
+    /// Whether other lanes refer to the connection by its id on this lane, so that it cannot move.
     #[inline]
     pub fn is_bound(&self) -> bool {
         // This is checked for all input, so it uses one branch rather than four.
@@ -207,7 +210,7 @@ impl Connection {
 
     /// True if the client receives pushes, so that its input must pass the push barrier.
     #[inline]
-    pub fn is_told(&self) -> bool {
+    pub fn receives_pushes(&self) -> bool {
         self.is_bound() || self.input.arrivals_waiting > 0
     }
 
@@ -217,8 +220,9 @@ impl Connection {
         self.listening.is_some() || self.monitor
     }
 
-    /// For a command at `quorum` or `strong`, whether a majority of the replicas is enough for the reply to a command.
-    /// Returns None if the command does not use any data now. A read needs all replicas, to see every `quorum` write.
+    /// For a command at `quorum` or `strong`, returns whether a majority of the replicas is enough to release its
+    /// reply. Returns `None` if the command does not use any data now. A read needs all replicas, to see every `quorum`
+    /// write.
     pub fn required_acks(&self, spec: &CommandSpec, level: Level) -> Option<bool> {
         let writes = match &self.transaction {
             Some(queued) if spec.flags.contains(Flags::RUNS_QUEUED) => {
@@ -236,7 +240,7 @@ impl Connection {
         self.transaction.is_some() && spec.is_queued()
     }
 
-    /// What a command of this connection does with the data. For EXEC that depends on the queued commands.
+    /// Returns whether a command reads or writes data. For EXEC, this depends on the queued commands.
     pub fn data_use(&self, spec: &CommandSpec) -> DataUse {
         let queued = self.transaction.iter().filter(|_| spec.flags.contains(Flags::RUNS_QUEUED));
         let writes = queued
@@ -263,7 +267,7 @@ impl Connection {
             || !self.session.watched.is_empty()
     }
 
-    /// Whether the client is relayed, and the primary is not read until output has left.
+    /// Whether the client is relayed, and reading from the primary is paused until pending output has been sent.
     #[inline]
     pub fn has_paused_upstream(&self) -> bool {
         self.upstream.as_ref().is_some_and(|upstream| !upstream.is_receiving())
@@ -278,7 +282,7 @@ impl Connection {
         self.socket.as_ref().is_some_and(Socket::is_encoded)
     }
 
-    /// Whether a memcached client has sent requests that will still become input.
+    /// Whether a memcached client has sent requests that have yet to be translated to RESP.
     pub fn has_untranslated_requests(&self) -> bool {
         self.session
             .translator
@@ -303,8 +307,8 @@ impl Connection {
         self.socket.as_ref().is_some_and(Socket::is_channel)
     }
 
-    /// Whether so much input waits for its turn that no more is to be read. An unfinished command
-    /// does not count: the parser needs more to go on.
+    /// Whether reading should pause because too much input is waiting to be executed. An incomplete command does not
+    /// count, because the parser needs the rest of it.
     pub fn input_is_full(&self) -> bool {
         if self.parked.has(Reason::MemoryCredit) {
             return true;
@@ -341,7 +345,8 @@ impl Connection {
         self.is_memory_constrained && self.input_is_full()
     }
 
-    /// For how many milliseconds the client has read nothing while the connection lacks memory or has `early_bytes`.
+    /// Returns how many milliseconds the client has read nothing while the connection lacks memory or has
+    /// `early_bytes`.
     pub fn stalled_ms(&mut self, now_ms: u64) -> u64 {
         let is_stalled = self.pending_send.send_state == SendState::Waiting
             && (self.lacks_memory() || self.early_bytes > 0);
@@ -354,7 +359,7 @@ impl Connection {
     /// Whether the client has sent bytes that have not been read from the socket.
     pub fn has_unread_input(&self) -> bool {
         if self.is_on_channel() {
-            // A channel goes on delivering such bytes until its credit is used up.
+            // A relay channel keeps delivering bytes to the input buffer until its credit is used up.
             return self.input.len() >= RECEIVE_BUFFER_BYTES;
         }
         let unread = |socket| rustix::io::ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0);
@@ -366,7 +371,7 @@ impl Connection {
         self.replies.buffers().into_iter().chain([&self.pending_send.buffer])
     }
 
-    /// Adds a message that the client did not ask for; see `Replies::push`.
+    /// Adds a push message to the output; see `Replies::push`.
     pub fn push(&mut self, message: &ReplyBuffer) {
         self.replies.push(message, self.blocked.map(|(place, _)| place));
     }
@@ -389,7 +394,7 @@ impl Connection {
 
     /// `output_len` without the longest large value: a client that reads can be sent any value,
     /// whatever the limit on pending output.
-    pub fn output_beside_one_value(&self) -> usize {
+    pub fn output_len_without_largest_value(&self) -> usize {
         let longest = self.buffers().map(ReplyBuffer::longest_blob).max().unwrap_or(0);
         self.output_len().saturating_sub(longest)
     }
@@ -413,8 +418,8 @@ impl Connection {
         Footprint { owned, checked_out: self.buffers().map(ReplyBuffer::blob_bytes).sum() }
     }
 
-    /// Gives back spare memory of the input buffer: all of it if the buffer is empty, and most if
-    /// the input has to wait for the client to read.
+    /// Frees spare capacity of the input buffer if the buffer is empty, or if it is less than half full and commands
+    /// are paused until the client reads.
     pub fn release_spare_input(&mut self) {
         let (waits, has) = (self.input.len(), self.input.capacity());
         let much = has > 2 * waits && self.waits_for_its_reader();
@@ -425,10 +430,10 @@ impl Connection {
         }
     }
 
-    /// Requests wait while at least so many bytes of output are pending. A client that does not read
-    /// earns a byte with each byte that it sends, so that short replies never hold back its commands
-    /// and long ones take no more memory than the commands would. With a full backlog all commands
-    /// run, until `client-output-buffer-limit` closes the connection.
+    /// Returns the amount of pending output at which commands pause. The limit grows by each byte received since the
+    /// last completed send, so short replies never pause a client that is not reading, and long ones take no more
+    /// memory than the buffered commands would. With a full backlog all commands run, until
+    /// `client-output-buffer-limit` closes the connection.
     #[inline]
     pub fn output_pause_bytes(&self) -> usize {
         if self.is_memory_constrained {
@@ -440,15 +445,15 @@ impl Connection {
         }
     }
 
-    /// Whether requests wait until the client has read: much output is pending, or, where buffers
-    /// are short, the socket did not take all of it.
+    /// Whether commands are paused until the client reads, because too much output is pending or because the socket is
+    /// full while memory is constrained.
     #[inline]
     pub fn waits_for_its_reader(&self) -> bool {
         self.output_len() >= self.output_pause_bytes()
             || (self.is_memory_constrained && self.pending_send.send_state == SendState::Waiting)
     }
 
-    /// Whether requests wait since many replies are owed, or much output is pending.
+    /// Whether commands are paused because too many replies are outstanding or too much output is pending.
     #[inline]
     pub fn is_owed_enough(&self) -> bool {
         self.lacks_places() || self.waits_for_its_reader()
@@ -461,12 +466,13 @@ impl Connection {
         self.replies.places_waiting() >= places_max || self.has_full_window()
     }
 
-    /// Whether input waits for a place that only the end of a wait for a lease can free.
+    /// Whether input is paused by the limit on outstanding replies, and all of those replies are waiting for leases.
     pub fn is_held_up_by_leases(&self) -> bool {
         !self.input.is_empty() && self.replies.places_in_transit() == 0 && self.lacks_places()
     }
 
-    /// Limits the replies that it waits for from the time when values may be cold or long and compressed.
+    /// Starts to limit the outstanding replies once values may need a fetch, because they are cold or long and
+    /// compressed.
     #[inline]
     pub fn begin_window(&mut self, may_fetch: bool) {
         if may_fetch && self.window == Window::UNLIMITED && !self.session.has_pulled {
@@ -487,7 +493,8 @@ impl Connection {
             || self.long_reads.last_place().is_some_and(|place| self.replies.is_owed(place))
     }
 
-    /// Notes that the last command was one of `LongReads`. Returns whether the next one must wait for its reply.
+    /// Records that the last command was a long read (see `LongReads`). Returns whether the next command must wait for
+    /// its reply.
     pub fn note_long_read(&mut self) -> bool {
         let place = self.replies.next_place().wrapping_sub(1);
         if self.replies.is_owed(place) {
@@ -510,7 +517,8 @@ impl Connection {
             && !self.parked.is_queued()
     }
 
-    /// Whether its replies will have left soon, and its input can go along to another lane.
+    /// Whether the connection can be paused for a move to another lane: its replies will be sent soon, and its input is
+    /// small enough to transfer.
     pub fn may_pause_to_move(&self) -> bool {
         const INPUT_BYTES_MAX: usize = 1 << 20;
         self.phase == Phase::Open
@@ -529,7 +537,7 @@ impl Connection {
             && self.pending_send.send_state == SendState::Completed
     }
 
-    /// What another lane needs to serve a connection that `may_move` and `is_answered`.
+    /// Returns the state that another lane needs to take over the connection. `may_move` and `is_answered` must hold.
     pub fn into_migrant(self) -> Migrant {
         let socket = self.socket.expect("it may move");
         Migrant { socket, session: self.session, input: self.input.into_parts(), is_new: false }
@@ -553,7 +561,7 @@ impl Connection {
         }
     }
 
-    /// Parks the connection until it is owed no reply. Returns false if it is owed none.
+    /// Parks the connection until all outstanding replies have arrived. Returns false if there are none.
     #[inline]
     pub fn await_replies(&mut self) -> bool {
         let is_owed = self.replies.places_waiting() > 0;
@@ -561,7 +569,7 @@ impl Connection {
         is_owed
     }
 
-    /// A reply that was owed has come: what has waited for the last of them may go on.
+    /// Handles the arrival of an outstanding reply. The last one ends a wait that `await_replies` began.
     #[inline]
     pub fn note_answered(&mut self) {
         if self.replies.places_waiting() == 0 {
@@ -577,8 +585,8 @@ impl Connection {
             && !self.is_owed_enough()
     }
 
-    /// Whether the output should wait for replies that other lanes owe behind it, so that one send
-    /// carries them all. It does not wait for a reply that may take its time.
+    /// Whether the output should wait for later replies from other lanes, so that one send carries them all. It does
+    /// not wait for a reply that may be slow.
     pub fn is_worth_withholding(&self) -> bool {
         self.replies.places_waiting() > 0
             && self.phase == Phase::Open
@@ -624,7 +632,7 @@ impl Connection {
     }
 }
 
-/// The connections of a lane, by place; a place's generation grows with each occupant.
+/// The table of a lane's connections. The generation of an entry increases each time the entry is reused.
 #[derive(Default)]
 pub struct Connections {
     places: Vec<(u32, Option<Box<Connection>>)>,
@@ -655,7 +663,7 @@ impl Connections {
         id
     }
 
-    /// The connection, unless it has gone.
+    /// Returns the connection, or `None` if it has been removed.
     #[inline]
     pub fn get(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         let (generation, connection) = self.places.get_mut(id.index as usize)?;
@@ -690,23 +698,23 @@ impl Connections {
         self.places.iter_mut().filter_map(|(_, connection)| connection.as_deref_mut())
     }
 
-    /// The connection at a place of the table; None if the place is empty or beyond the end.
+    /// Returns the connection at `index`, or `None` if that entry is empty or out of range.
     pub fn at(&self, index: usize) -> Option<&Connection> {
         self.places.get(index)?.1.as_deref()
     }
 
-    /// Places of the table, empty ones included.
+    /// Returns the number of table entries, including empty ones.
     pub fn places(&self) -> usize {
         self.places.len()
     }
 }
 
-/// Bytes of one connection's buffers.
+/// The memory usage of one connection's buffers, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// Buffers of its own.
+    /// The buffers that the connection owns.
     pub owned: usize,
-    /// Values that its replies hold; the store may hold them too.
+    /// The large values that its replies reference, which may be shared with the store.
     pub checked_out: usize,
 }
 
@@ -740,7 +748,7 @@ mod tests {
     }
 
     #[test]
-    fn places_that_replies_left_count_and_go_where_memory_is_short() {
+    fn the_reply_queue_is_counted_and_freed_when_memory_is_short() {
         const PLACES: usize = 1000;
         let mut connection = connection();
         let places: Vec<u32> = (0..PLACES).map(|_| connection.replies.reserve_place()).collect();
@@ -780,7 +788,7 @@ mod tests {
     }
 
     #[test]
-    fn output_is_withheld_for_what_comes_soon() {
+    fn output_is_withheld_only_for_replies_that_arrive_soon() {
         let mut connection = connection();
         write(&mut connection, b"+OK\r\n");
         assert!(!connection.is_worth_withholding(), "nothing is owed");

@@ -20,7 +20,7 @@ impl Fields<'_> {
         self.0.push_str(value);
     }
 
-    /// Writes the name of a field, and the sign before its value.
+    /// Writes the name of a field, followed by `=`.
     fn name(&mut self, name: &str) {
         if !self.0.is_empty() && !self.0.ends_with('\n') {
             self.0.push(' ');
@@ -57,8 +57,8 @@ impl Fields<'_> {
     }
 }
 
-/// Writes everything about one connection in a line, with the fields of Redis and, last, the lane
-/// that holds it. Some 0.3 µs.
+/// Writes the CLIENT LIST line of a connection: the fields of Redis, followed by the connection's lane. It takes about
+/// 0.3 µs.
 pub fn write_line(out: &mut String, connection: &Connection, lane: LaneId, now: Millis) {
     let (mut fields, session) = (Fields(out), &connection.session);
     let input = connection.input.len();
@@ -123,7 +123,7 @@ pub fn line(connection: &Connection, lane: LaneId, now: Millis) -> String {
     text
 }
 
-/// The letters of Redis that apply; N if none does.
+/// Returns the connection's flag letters as in Redis, or `N` if none applies.
 pub fn flags(connection: &Connection) -> String {
     let session = &connection.session;
     let letters: String = [

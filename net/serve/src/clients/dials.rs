@@ -1,5 +1,5 @@
-//! This module counts the connections to the primary that a lane has asked the control plane for. They are all alike
-//! until a session is sent, so each goes to the client that has waited longest.
+//! This module tracks the connections to the primary that a lane has requested from the control plane. They are
+//! interchangeable until a session is sent, so each is given to the client that has waited longest.
 
 use std::collections::VecDeque;
 
@@ -56,7 +56,7 @@ impl Dials {
         self.failed_at.is_some_and(|at| now.since(at) < RETRY_MS)
     }
 
-    /// Returns how many requests to make now if so many connections are needed. Unused connections are closed.
+    /// Returns how many requests to make now to obtain `needed` connections. Unused connections are closed.
     pub fn request(&mut self, needed: usize, now: Millis) -> usize {
         self.opened.clear();
         self.requested.retain(|at| now.since(*at) < ANSWER_MS_MAX);

@@ -7,9 +7,9 @@ use ringlane_resp::Parser;
 
 use crate::clients::connection::KEEP_BYTES_MAX;
 
-/// Unparsed input beyond which more goes into the backlog, or is not read.
+/// The amount of unparsed input beyond which further input is added to the backlog, or is not read.
 pub const INPUT_PAUSE_BYTES: Threshold = Threshold::new(64 << 10, 200);
-/// Bytes of a full backlog.
+/// The size at which the backlog is full.
 pub const BACKLOG_BYTES_MAX: Threshold = Threshold::new(64 << 20, 2000);
 
 /// The input of one connection.
@@ -19,18 +19,18 @@ pub struct Input {
     /// Bytes received and not yet executed, from `start` on.
     pub bytes: Vec<u8>,
     pub start: usize,
-    /// How many of the bytes the parser has seen; it needs more than those to go on.
+    /// The position in `bytes` up to which the parser has scanned. It needs later bytes to make progress.
     pub seen: usize,
-    /// Input behind `bytes`, in pieces, so that a long pipeline is never copied as a whole.
+    /// The input that follows `bytes`. It is kept in chunks, so that a long pipeline is never copied as a whole.
     backlog: VecDeque<Vec<u8>>,
     backlog_bytes: usize,
-    /// The peer has shut down its sending side, or its reading failed.
+    /// The peer has shut down its sending side, or a receive has failed.
     pub ended: bool,
-    /// The lane's turn in which bytes last came.
+    /// The turn in which bytes last arrived.
     pub received_turn: u64,
-    /// Receives in a row that did not fill a buffer.
+    /// The number of consecutive receives that did not fill a buffer.
     pub calm_receives: u8,
-    /// The next so many receives take one buffer each, because a long value may follow.
+    /// The number of upcoming receives that are limited to one buffer each, because a long value may follow.
     pub single_receives: u8,
     /// Bytes of memory that unexecuted input took when last counted; see `intake`.
     pub arriving: usize,
@@ -39,12 +39,12 @@ pub struct Input {
 }
 
 impl Input {
-    /// Bytes that wait.
+    /// Returns the number of unexecuted bytes.
     pub fn len(&self) -> usize {
         self.bytes.len() - self.start + self.backlog_bytes
     }
 
-    /// Bytes that the parser has not looked at yet.
+    /// Returns the number of bytes that the parser has not scanned yet.
     pub fn unseen(&self) -> usize {
         self.bytes.len().saturating_sub(self.seen) + self.backlog_bytes
     }
@@ -60,7 +60,7 @@ impl Input {
         self.backlog_bytes >= BACKLOG_BYTES_MAX.get()
     }
 
-    /// All bytes that wait, and the parser that has begun with them.
+    /// Returns all unexecuted bytes, and the parser, which may hold a partial command.
     pub fn into_parts(mut self) -> (Vec<u8>, Parser) {
         self.bytes.drain(..self.start);
         for piece in self.backlog {
@@ -87,7 +87,8 @@ impl Input {
         }
     }
 
-    /// Gives the parser the next piece of the backlog if it has little left. True if it got one.
+    /// Moves the next chunk of the backlog to the parse buffer if that is running low. Returns true if a chunk was
+    /// moved.
     #[inline]
     pub fn take_from_backlog(&mut self) -> bool {
         if self.backlog_bytes == 0 || self.unseen() - self.backlog_bytes >= INPUT_PAUSE_BYTES.get()
@@ -107,7 +108,8 @@ impl Input {
         self.len() == 0
     }
 
-    /// Exchanges an empty buffer for the first piece of the input. Returns where the input begins in it.
+    /// Swaps the empty `buffer` with the first chunk of the input. Returns the offset at which the input begins in
+    /// `buffer`.
     pub fn take_piece(&mut self, buffer: &mut Vec<u8>) -> usize {
         std::mem::swap(&mut self.bytes, buffer);
         self.seen = 0;
@@ -115,7 +117,7 @@ impl Input {
         std::mem::take(&mut self.start)
     }
 
-    /// Takes back the bytes that a batch has parsed as far as `from`; `starved`: it needs more.
+    /// Takes back the buffer that a batch has parsed up to `from`. `starved` means that the parser needs more bytes.
     pub fn take_back(&mut self, mut bytes: Vec<u8>, from: usize, starved: bool) {
         let mut from = from;
         // Executed bytes are removed once they are half of the buffer, so that each byte is moved

@@ -1,21 +1,21 @@
-//! This file paces a connection's reads of hashes, ranges and whole collections. A few bytes ask for a reply of
-//! any length, and once such a request has left for another lane or a helper, its reply comes whether or not the client
-//! reads. So they leave in rounds, which grow while the replies are short.
+//! This file paces a connection's reads of hashes, ranges and whole collections. A tiny request can produce a reply of
+//! any length, and once it has been sent to another lane or a helper thread, the reply arrives whether or not the
+//! client reads. Such reads are therefore sent in rounds, which grow while the replies are short.
 
 use ringlane_command::{Access, CommandSpec, Flags, Group, Run};
 
-/// A round has at most this many reads, and at most this many bytes at the length of the longest recent reply.
+/// The limits of a round. Its size in bytes is estimated from the longest recent reply.
 const ROUND_READS_MAX: u8 = 64;
 const ROUND_BYTES_MAX: u32 = 2 << 20;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LongReads {
-    /// The reads of the present round, and how many of them may still leave.
+    /// The number of reads in the current round, and how many of them may still be sent.
     round: u8,
     left: u8,
     /// The longest reply since the round began.
     reply_bytes: u32,
-    /// The place of the read that has completed the round.
+    /// The reply sequence number of the read that completed the round.
     last_place: Option<u32>,
 }
 
@@ -30,7 +30,7 @@ impl LongReads {
             && matches!(spec.run, Run::Store(_))
     }
 
-    /// Notes a read whose reply will come later, in this place.
+    /// Records that a read has been sent, whose reply will fill `place`.
     pub fn note_sent(&mut self, place: u32) {
         if self.left == 0 {
             let fitting = ROUND_BYTES_MAX / std::mem::take(&mut self.reply_bytes).max(1);
@@ -47,7 +47,7 @@ impl LongReads {
         self.reply_bytes = self.reply_bytes.max(u32::try_from(bytes).unwrap_or(u32::MAX));
     }
 
-    /// The place whose reply the connection's next command waits for, unless that has come.
+    /// Returns the sequence number of the reply that must have arrived before the connection's next command runs.
     #[inline]
     pub fn last_place(self) -> Option<u32> {
         self.last_place

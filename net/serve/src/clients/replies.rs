@@ -9,14 +9,14 @@ use ringlane_session::DataUse;
 /// The place of a reply that could not be written at once.
 #[derive(Clone, Copy, Debug)]
 enum LateReply {
-    /// Another lane owes it.
+    /// The reply is outstanding from another lane.
     Waiting,
-    /// Its reply is in `held`.
+    /// The reply is in `held`.
     Held(Stretch),
-    /// Another lane owes it, and the client does not want it.
+    /// The reply is outstanding, and will be discarded because of `CLIENT REPLY`.
     Muted,
-    /// Its reply is in `held`, and goes out together with so many places after it: an array whose
-    /// elements are written one by one, with nothing between them.
+    /// The header, in `held`, of an array whose elements are written one by one. It is released together with the given
+    /// number of following places, so that no push can separate them.
     GroupHead(Stretch, usize),
 }
 
@@ -24,7 +24,8 @@ enum LateReply {
 pub struct Replies {
     /// In the layout `single`, this is set while a reply has to wait for replicas. It says whether a majority is enough.
     required_acks: Option<bool>,
-    /// What the commands of the unsent replies have done, while there is a journal.
+    /// Whether the commands of the unsent replies have read or written data. It is tracked only while there is a
+    /// journal.
     data_use: DataUse,
     /// Written replies, in order.
     pub output: ReplyBuffer,
@@ -33,13 +34,13 @@ pub struct Replies {
     first_place: u32,
     /// The number of places whose replies have yet to come.
     owed: u32,
-    /// Those among them whose reads wait for leases.
+    /// The outstanding places whose reads are waiting for leases.
     awaiting_leases: BTreeSet<u32>,
-    /// Replies that are written, behind one that another lane owes.
+    /// Finished replies that are queued behind an outstanding one.
     held: ReplyBuffer,
     /// The places behind a group of replies, while that group is written.
     behind_group: Option<VecDeque<LateReply>>,
-    /// Messages that come after UNSUBSCRIBE and before its confirmation; they go out first.
+    /// Messages that arrive between UNSUBSCRIBE and its confirmation. They are sent before the confirmation.
     pub parting: Option<Box<ReplyBuffer>>,
     /// Where the newest reply in `output` begins.
     newest: Mark,
@@ -77,7 +78,7 @@ impl Replies {
         if self.places.is_empty() { &mut self.output } else { &mut self.held }
     }
 
-    /// The answer written to `reply_target` since `from` is complete. It is taken back if the client does not want it.
+    /// Completes the reply written to `reply_target` since `from`. It is discarded if `CLIENT REPLY` has muted it.
     #[inline]
     pub fn answer_written(&mut self, from: Mark) {
         if self.muted {
@@ -97,13 +98,13 @@ impl Replies {
         }
     }
 
-    /// Replies that other lanes owe, and those that wait behind them.
+    /// Returns the number of outstanding replies, plus those that are queued behind them.
     pub fn places_waiting(&self) -> usize {
         self.places.len()
     }
 
-    /// The same, but while reads wait for leases, only the other replies that have yet to come. The value for such a read
-    /// may have to come from a later command of this connection.
+    /// Like `places_waiting`, but while reads wait for leases, it counts only the other outstanding replies. The value
+    /// that such a read waits for may have to come from a later command of this connection.
     #[inline]
     pub fn places_in_transit(&self) -> usize {
         match self.awaiting_leases.len() {
@@ -119,14 +120,13 @@ impl Replies {
         }
     }
 
-    /// Adds a message that the client did not ask for, behind the replies that it is still owed: it
-    /// may tell of a change to what one of them has read, and no reply is torn apart. It does not
-    /// wait for the reply to a blocked command (`blocked`: the number of its place), which may
-    /// never come and has read nothing.
+    /// Queues a push message behind the outstanding replies, because it may report a change to data that one of them
+    /// has read, and must not split a reply. It does not wait for the reply to a blocked command, which has read
+    /// nothing and may never finish. `blocked` is the sequence number of that reply.
     pub fn push(&mut self, message: &ReplyBuffer, blocked: Option<u32>) {
         if self.places.is_empty() || blocked == Some(self.first_place) {
             self.output.append(message, message.whole());
-            // A message is no reply: `newest_len` must not count it.
+            // A push is not a reply, so `newest_len` must not count it.
             self.newest = self.output.mark();
             return;
         }
@@ -139,7 +139,7 @@ impl Replies {
         self.behind_group.as_mut().unwrap_or(&mut self.places).push_back(place);
     }
 
-    /// Bytes of the newest reply; 0 while another lane owes it.
+    /// Returns the length of the newest reply, or 0 while it is outstanding.
     pub fn newest_len(&self) -> usize {
         match self.places.back() {
             None => self.output.len_since(self.newest),
@@ -168,7 +168,7 @@ impl Replies {
         self.first_place.wrapping_add(self.places.len() as u32)
     }
 
-    /// Reserves the place of an answer that comes later; returns its sequence number.
+    /// Reserves a place for a reply that will arrive later, and returns its sequence number.
     pub fn reserve_place(&mut self) -> u32 {
         self.add_place(if self.muted { LateReply::Muted } else { LateReply::Waiting })
     }
@@ -193,7 +193,7 @@ impl Replies {
         }
     }
 
-    /// Puts a reply into its reserved place, and lets out what may now go.
+    /// Puts a reply into its reserved place, and moves all replies that are now in order to the output.
     pub fn fill_place(&mut self, sequence: u32, reply: &ReplyBuffer, stretch: Stretch) {
         let index = sequence.wrapping_sub(self.first_place) as usize;
         let wanted = match self.places.get(index) {
@@ -212,7 +212,7 @@ impl Replies {
             self.places[index] = LateReply::Held(Stretch { from, to: self.held.mark() });
             if matches!(self.places.front(), Some(LateReply::GroupHead(..))) {
                 self.newest = self.output.mark();
-                self.let_out();
+                self.flush_finished();
             }
             return;
         }
@@ -222,11 +222,11 @@ impl Replies {
         }
         self.places.pop_front();
         self.first_place = self.first_place.wrapping_add(1);
-        self.let_out();
+        self.flush_finished();
     }
 
-    /// Moves replies that wait for no other any more into the output.
-    fn let_out(&mut self) {
+    /// Moves the finished replies at the front of the queue to the output.
+    fn flush_finished(&mut self) {
         while let Some(place) = self.places.front() {
             let stretch = match *place {
                 LateReply::Held(stretch) => stretch,
@@ -243,8 +243,7 @@ impl Replies {
         }
     }
 
-    /// As `fill_place` with the whole of a buffer, which is taken without copying if no reply
-    /// stands before it.
+    /// Like `fill_place` for a whole buffer, which is taken without copying if no reply precedes it.
     pub fn give_place(&mut self, sequence: u32, reply: &mut ReplyBuffer) {
         let next = sequence == self.first_place && self.output.is_empty();
         if next && matches!(self.places.front(), Some(LateReply::Waiting)) {
@@ -265,7 +264,7 @@ impl Replies {
         }
     }
 
-    /// Whether the replies of so many places after the first are written.
+    /// Whether the `following` places after the first all have their replies.
     fn are_held(&self, following: usize) -> bool {
         self.places.range(1..=following).all(|place| match place {
             LateReply::Held(_) | LateReply::GroupHead(..) => true,
@@ -273,9 +272,9 @@ impl Replies {
         })
     }
 
-    /// Takes out the places behind a reserved one, so that replies which belong to that one can be
-    /// written directly behind it; `end_group` puts them back, with what is pushed meanwhile. If the client does not
-    /// want the one, it does not want the others.
+    /// Sets aside the places after the reserved place `sequence`, so that the elements of its reply can be written
+    /// directly after it. `end_group` restores them, along with any pushes added meanwhile. If the reserved place is
+    /// muted, so are the elements.
     pub fn begin_group(&mut self, sequence: u32) {
         let index = sequence.wrapping_sub(self.first_place) as usize;
         self.muted = matches!(self.places[index], LateReply::Muted);
@@ -287,7 +286,7 @@ impl Replies {
         self.behind_group.is_some()
     }
 
-    /// Fills the reserved place with the head of the replies that were written since `begin_group`.
+    /// Fills the reserved place with the header for the replies that were written since `begin_group`.
     pub fn end_group(&mut self, sequence: u32, head: &[u8]) {
         let index = sequence.wrapping_sub(self.first_place) as usize;
         let following = self.places.len() - index - 1;
@@ -302,7 +301,7 @@ impl Replies {
         self.muted = false;
         if index == 0 {
             self.newest = self.output.mark();
-            self.let_out();
+            self.flush_finished();
         }
     }
 
@@ -316,7 +315,7 @@ impl Replies {
         self.data_use = self.data_use.max(data_use);
     }
 
-    /// What the commands of the output that has just been taken may have done.
+    /// Returns whether the commands whose output has just been taken may have read or written data.
     #[inline]
     pub fn take_data_use(&mut self) -> DataUse {
         if self.places.is_empty() { std::mem::take(&mut self.data_use) } else { self.data_use }
@@ -347,12 +346,12 @@ impl Replies {
         [&self.output, &self.held]
     }
 
-    /// Memory that the places take.
+    /// Returns the memory usage of the queue of places, in bytes.
     pub fn place_bytes(&self) -> usize {
         self.places.capacity() * size_of::<LateReply>()
     }
 
-    /// Gives back the memory of empty buffers that have more than this.
+    /// Frees the empty buffers whose capacity exceeds `keep_bytes_max`.
     pub fn release_beyond(&mut self, keep_bytes_max: usize) {
         if self.held.is_empty() && self.held.bytes.capacity() > keep_bytes_max {
             self.held = ReplyBuffer::default();
@@ -362,7 +361,7 @@ impl Replies {
         }
     }
 
-    /// Gives back all memory. Everything must be empty.
+    /// Frees all buffers, which must be empty.
     pub fn release(&mut self) {
         debug_assert!(self.is_empty(), "the client is owed something");
         self.output = ReplyBuffer::default();
@@ -373,14 +372,14 @@ impl Replies {
 /// The state of a pending send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SendState {
-    /// Nothing is with the kernel.
+    /// No send is in progress.
     #[default]
     Completed,
-    /// The kernel sends as much as the socket takes at once, and reports only if bytes are left.
+    /// A non-blocking send has been submitted. It produces a completion only if some bytes were not sent.
     Tried,
     /// The socket is full; a completion tells when the kernel has taken the bytes.
     Waiting,
-    /// The bytes wait until the journal or the replicas have what they report.
+    /// The replies are held until the journal or the replicas have the changes that they report.
     Unconfirmed,
     /// The bytes wait for their turn to be encrypted.
     Queued,
@@ -388,14 +387,14 @@ pub enum SendState {
     Given,
 }
 
-/// Bytes that are being sent. Untouched from submission to completion.
+/// Output that is being sent. It must not be modified between submission and completion.
 #[derive(Default)]
 pub struct PendingSend {
     pub buffer: ReplyBuffer,
     /// Bytes that the kernel has taken.
     pub sent: usize,
     pub send_state: SendState,
-    /// For vectored sends; boxed, since the kernel reads them where they are.
+    /// The slices and header of a vectored send. They are on the heap, because the kernel needs stable addresses.
     pub pieces: Vec<libc::iovec>,
     pub header: Option<Box<libc::msghdr>>,
 }

@@ -24,31 +24,33 @@ use crate::shared::starting::Missing;
 /// The errors that only a cluster gives, while it has no primary or a replica has no data.
 const OUTAGE_ERRORS: [&[u8]; 3] = [b"-CLUSTERDOWN ", b"-TRYAGAIN ", b"-UNKNOWN "];
 
-/// What happens to a command.
+/// The result of the role check for one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Run,
-    /// It waits until this node may run it, or until its connection is relayed.
+    /// The command waits until this node may run it, or until its connection is relayed.
     Wait,
-    /// It is answered with MOVED.
+    /// The command is answered with MOVED.
     Redirect,
-    /// It is answered with CLUSTERDOWN, unless its connection `closes_when_down`.
+    /// The command is answered with CLUSTERDOWN, unless `closes_when_down` holds for its connection.
     Refuse,
-    /// Its connection has state on this node, which is no longer the primary, or it has waited for its user in vain.
+    /// The connection is closed, because it has state on a node that is no longer the primary, or because its wait for
+    /// newer ACL users has timed out.
     Close,
 }
 
 /// One lane's role check.
 pub struct RoleCheck {
     role: Role,
-    /// What the connections to the role port were last compared with.
+    /// The node's title when the connections to the role port were last checked.
     title: Title,
     /// Since when the node has had no lease, or the cluster no primary.
     down_since: Option<Millis>,
     /// Connections whose wait has timed out. The rest of their input is refused without another wait.
     overdue: IndexSet<ConnectionId>,
     has_new_waits: bool,
-    /// A relayed client waits until this is as new as the users that have authenticated it.
+    /// The version of this node's ACL users. A relayed client waits until this reaches the version that authenticated
+    /// it.
     users_version: u64,
     refusals: u64,
     relayed: u64,
@@ -98,7 +100,7 @@ impl RoleCheck {
         self.users_version = version;
     }
 
-    /// Returns true once when the node has been down for this long.
+    /// Returns true, once for each outage, when the node has been down for `limit_ms`.
     pub fn take_outage(&mut self, limit_ms: u64, now: Millis) -> bool {
         self.down_since.take_if(|since| now.since(*since) >= limit_ms).is_some()
     }
@@ -112,7 +114,7 @@ impl RoleCheck {
         if !session.authenticated || (session.uses_primary && self.admits_all()) {
             return Verdict::Run;
         }
-        // `dispatch` refuses it, after it has checked the client's rights.
+        // `dispatch` refuses the command, after it has checked the client's rights.
         if role_port::refusal(session, call.spec).is_some() {
             return Verdict::Run;
         }
@@ -139,7 +141,8 @@ impl RoleCheck {
             return Verdict::Run;
         }
         let verdict = match self.verdict_for_primary(connection) {
-            // If MULTI failed, the commands behind it could run one by one. They fail instead, and abort it.
+            // If MULTI failed, the following commands could run one by one. They fail instead, which aborts the
+            // transaction.
             Verdict::Redirect | Verdict::Refuse
                 if matches!(call.spec.run, Run::Serve(ServeCommand::Multi)) =>
             {
@@ -199,7 +202,7 @@ impl RoleCheck {
         self.has_new_waits
     }
 
-    /// Whether a connection has waited for a primary in vain.
+    /// Whether a connection's wait for a primary has timed out.
     pub fn is_overdue(&self, id: ConnectionId) -> bool {
         self.overdue.contains(&id)
     }
@@ -234,8 +237,8 @@ impl RoleCheck {
     }
 }
 
-/// Whether a connection is closed instead of being told of an outage. Programs for one Redis server reconnect, whereas
-/// many of them end when they get an error that they do not know.
+/// Whether a connection is closed during an outage instead of getting an error. Applications written for a single Redis
+/// server reconnect, whereas many of them exit on an unknown error.
 pub fn closes_when_down(
     connection: &Connection,
     live: &LiveSettings,
@@ -251,7 +254,7 @@ pub fn closes_when_down(
     may_be_single && (session.port_role.is_some() || (live.closes_when_down && is_at_main_port))
 }
 
-/// Whether a reply tells of an outage, which has overtaken a command that had passed the role check.
+/// Whether a reply is an outage error. A command gets one if the outage began after it had passed the role check.
 pub fn is_outage_error(reply: &[u8]) -> bool {
     OUTAGE_ERRORS.iter().any(|error| reply.starts_with(error))
 }

@@ -1,5 +1,5 @@
 //! This module holds the rules for connections to the role port: which commands a replica refuses, and when a
-//! connection is closed because its node is no longer what the client takes it for. `admin/role_port.rs` reports the role.
+//! connection is closed because its node's role has changed. `admin/role_port.rs` reports the role.
 //!
 //! A connection that a role port relays never writes.
 
@@ -19,8 +19,9 @@ const NO_PAUSE: CommandError = CommandError::Fixed(
     "ERR This connection is relayed, so it would pause the primary. Send CLIENT PAUSE on a new connection.",
 );
 
-/// Does the same as `follow` for a new connection. A stopping node admits none after its handover, because the clients
-/// of the former primary reconnect at once, and would get READONLY instead of looking for the new one.
+/// Applies `follow` to a new connection, and returns whether it may stay. A stopping node admits none after its
+/// handover, because the clients of the former primary reconnect at once, and would get READONLY instead of looking for
+/// the new one.
 pub fn admit(session: &mut Session, title: Title, is_stopping: bool) -> bool {
     let is_here = session.port_role.is_some() && !session.is_relayed;
     follow(session, title) && !(is_here && is_stopping && title != Title::Primary)
@@ -44,7 +45,7 @@ pub fn follow(session: &mut Session, title: Title) -> bool {
     true
 }
 
-/// Lets a replica answer the reads of its client, which does not have to ask for that.
+/// Enables replica reads for a client of a replica's role port, without the client having to request them.
 pub fn choose_reads(session: &mut Session) {
     if !session.is_of_replica() || session.reader.reads() != Reads::Primary {
         return;

@@ -39,7 +39,7 @@ pub struct Upstream {
     buffer: Vec<u8>,
     sent: usize,
     send_state: SendState,
-    /// The last send has left bytes behind, so the next one waits for room.
+    /// The last send was partial, so the next one waits for space in the socket.
     is_full: bool,
     receiving: Receiving,
     forwarding: Forwarding,
@@ -102,8 +102,8 @@ impl Upstream {
         }
     }
 
-    /// Sends what has been loaded, unless a send is in progress. Returns true for a tried send, which has no
-    /// completion if it succeeds.
+    /// Sends the loaded input, unless a send is in progress. Returns true for a non-blocking send (`SendState::Tried`),
+    /// which has no completion if it succeeds.
     pub fn send(&mut self, ring: &mut Ring) -> bool {
         if self.send_state != SendState::Completed {
             return false;
@@ -128,7 +128,7 @@ impl Upstream {
             unsafe { ring.send(self.id, socket, bytes.as_ptr(), bytes.len()) };
         } else {
             self.send_state = SendState::Tried;
-            // SAFETY: the same holds until `on_sent` or `on_sent_whole`.
+            // SAFETY: the buffer is not touched, and `release` fails, until `on_sent` or `on_sent_whole`.
             unsafe { ring.try_send(self.id, socket, bytes.as_ptr(), bytes.len()) };
         }
         !self.is_full
@@ -147,7 +147,7 @@ impl Upstream {
         self.send_state == SendState::Tried
     }
 
-    /// Completes a tried send, unless the kernel has reported on it.
+    /// Marks a non-blocking send as fully sent, unless the kernel has reported otherwise.
     pub fn on_sent_whole(&mut self) {
         if self.is_trying() {
             self.advance_to_end();
@@ -182,7 +182,7 @@ impl Upstream {
         }
     }
 
-    /// Passes on no more input. The primary answers what it has, and then closes the connection.
+    /// Stops forwarding input. The primary answers the commands that it has received, and then closes the connection.
     pub fn end_forwarding(&mut self) {
         if self.forwarding == Forwarding::Open {
             self.forwarding = Forwarding::Ending;

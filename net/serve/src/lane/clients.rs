@@ -21,13 +21,13 @@ use crate::clients::connection::{
 use crate::clients::parked::Reason;
 use crate::lane::state::{LaneClients, LaneState};
 
-/// Connections that a tick looks at for idleness.
+/// The number of connections that each tick checks for idleness.
 pub const IDLE_CHECKS_PER_TICK: usize = 256;
-/// Milliseconds of idleness after which a connection gives its buffers back.
+/// The idle time after which a connection's buffers are freed.
 pub const BUFFERS_KEPT_MS: u64 = 1000;
-/// Milliseconds that a connection which is to close may wait for its last replies to leave.
+/// The longest time that a draining connection may wait for its last replies to be sent.
 const DRAINING_MS_MAX: u64 = 10_000;
-/// Milliseconds that a connection may wait for its client to read, while the client waits for it.
+/// The longest time that a client may go without reading while the server in turn has stopped reading from it.
 pub const STALL_MS_MAX: u64 = 10_000;
 
 const PROTECTED: &str = "-DENIED Ringlane is running in protected mode because no password is set. \
@@ -36,7 +36,8 @@ const PROTECTED: &str = "-DENIED Ringlane is running in protected mode because n
 const FULL_FOR_MEMCACHED: &str = "ERROR Too many open connections\r\n";
 const FULL: &str = "-ERR max number of clients reached\r\n";
 
-/// Whether the replies that a connection is owed may take minutes. Another region asks again if it loses them.
+/// Whether a connection's outstanding replies are long polls, which may take minutes. The polling region retries if
+/// they are lost.
 fn is_long_polling(connection: &Connection) -> bool {
     let last =
         connection.session.last_command.and_then(|id| table::find(command_name(id).as_bytes()));
@@ -44,14 +45,14 @@ fn is_long_polling(connection: &Connection) -> bool {
         && last.is_some_and(|spec| spec.flags.contains(Flags::LONG_POLL))
 }
 
-/// When `check_idle` may next have to close a connection that stays silent, by the steady clock.
+/// Returns the earliest steady time at which `check_idle` may have to close a connection that stays silent.
 pub fn idle_deadline_ms(connection: &Connection, timeout_seconds: Option<u32>) -> u64 {
     if connection.has_nothing_pending() && !connection.parked.has_other_than(Reason::Primary) {
         let is_exempt = connection.is_restricted() || connection.session.is_own_import;
         let seconds = timeout_seconds.filter(|_| !is_exempt);
         return seconds.map_or(u64::MAX, |it| connection.session.active_ms + u64::from(it) * 1000);
     }
-    // The timeout of a blocked command is kept where it waits.
+    // The timeout of a blocked command is tracked by the lane on which it waits.
     let only_blocks = connection.blocked.is_some()
         && connection.phase == Phase::Open
         && connection.caller.is_none()
@@ -64,12 +65,12 @@ pub fn idle_deadline_ms(connection: &Connection, timeout_seconds: Option<u32>) -
 }
 
 impl LaneState {
-    /// Creates the session of a client that has just connected, or returns None if the client is rejected. The pair
-    /// holds the peer's address and the local address.
+    /// Creates the session of a client that has just connected, or returns `None` if the client is rejected.
     pub fn open_session(
         &mut self,
         port_kind: PortKind,
-        (peer, local): (Address, Address),
+        peer: Address,
+        local: Address,
         socket: &mut Socket,
         certificate_name: Option<&[u8]>,
     ) -> Option<Session> {
@@ -103,8 +104,8 @@ impl LaneState {
         Some(session)
     }
 
-    /// Whether the output of a connection has passed `client-output-buffer-limit`, or the small
-    /// bound of one that has not authenticated. Counted and logged.
+    /// Whether a connection's output exceeds `client-output-buffer-limit`, or the small limit for unauthenticated
+    /// clients. A violation is counted and logged.
     pub fn output_limit_reached(&mut self, id: ConnectionId) -> bool {
         let now = self.store.now().steady.0;
         let Some(connection) = self.clients.connections.get(id) else { return false };
@@ -113,7 +114,7 @@ impl LaneState {
         let listens = connection.listening.is_some() || connection.monitor;
         let limits = if listens { classes.pubsub } else { classes.normal };
         if connection.phase == Phase::Closing {
-            return false; // Decided already; a closed connection counts once.
+            return false; // A connection that is already closing is not counted again.
         }
         if connection.upstream.is_some() {
             return false; // The primary applies its limits.
@@ -135,7 +136,7 @@ impl LaneState {
             .is_some_and(|since| now.saturating_sub(since) > limits.soft_seconds * 1000);
         let hard = limits.hard_bytes > 0
             && waiting as u64 > limits.hard_bytes
-            && connection.output_beside_one_value().saturating_sub(connection.early_bytes) as u64
+            && connection.output_len_without_largest_value().saturating_sub(connection.early_bytes) as u64
                 > limits.hard_bytes;
         if hard || soft {
             self.metrics.stats.output_limit_closed += 1;
@@ -151,9 +152,9 @@ impl LaneState {
         hard || soft
     }
 
-    /// Looks at some connections, from `from` on, and returns where to go on. Closes those idle
-    /// beyond `timeout`, those whose output has waited too long, and those of threads that want no
-    /// answer any more. Takes the buffers of idle ones.
+    /// Checks a batch of connections starting at index `from`, and returns the index at which to resume. It closes
+    /// those that are idle beyond `timeout`, those whose output has been pending too long, and those whose calling
+    /// thread no longer waits for a reply. It also frees the buffers of idle ones.
     pub fn check_idle(&mut self, from: usize) -> usize {
         let places = self.clients.connections.places();
         let until = (from + IDLE_CHECKS_PER_TICK).min(places);
@@ -181,7 +182,8 @@ impl LaneState {
                 connection.release_buffers();
                 self.clients.client_memory.count(connection);
                 if connection.parked.has(Reason::InputFull) {
-                    // The memory that it waits for may have come free without any event of its own.
+                    // The memory that the connection waits for may have been freed without any event that would wake
+                    // it.
                     self.mark_ready(id);
                     self.clients.resume.push(id);
                 }
@@ -190,8 +192,8 @@ impl LaneState {
         if until == places { 0 } else { until }
     }
 
-    /// Whether a client goes on writing without reading, though there is no memory for more of its
-    /// input or replies. Counted and logged. Any client that has long read nothing loses its `early_bytes`.
+    /// Whether a client keeps writing without reading, although there is no memory for more of its input or replies.
+    /// This is counted and logged. Any client that has stalled for `STALL_MS_MAX` loses its `early_bytes`.
     fn is_deadlocked(&mut self, id: ConnectionId, now_ms: u64) -> bool {
         let Some(connection) = self.clients.connections.get(id) else { return false };
         if connection.stalled_ms(now_ms) <= STALL_MS_MAX {
@@ -212,7 +214,7 @@ impl LaneState {
         is_deadlocked
     }
 
-    /// Writes this lane's line for the others to read.
+    /// Publishes this lane's key count and, without `maxmemory`, its memory usage for the other lanes.
     pub fn publish(&self) {
         let line = &self.shared.lines[self.lane.index()];
         let keys: usize = (0..self.config.live.databases)

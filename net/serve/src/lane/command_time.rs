@@ -8,7 +8,7 @@ use ringlane_base::{Millis, Now};
 pub struct CommandTime(Millis);
 
 impl CommandTime {
-    /// Later commands see no earlier time than this.
+    /// Ensures that later commands see no time earlier than `to`.
     #[inline]
     pub fn advance(&mut self, to: Millis) {
         self.0 = self.0.max(to);
@@ -20,7 +20,7 @@ impl CommandTime {
         self.0 = self.0.min(to);
     }
 
-    /// That time on both clocks, which are as far apart as at `present`.
+    /// Returns the command time on both the wall clock and the steady clock, using their offset at `present`.
     #[inline]
     pub fn get(&self, present: Now) -> Now {
         let wall = (present.wall.0 + self.0.0).saturating_sub(present.steady.0);

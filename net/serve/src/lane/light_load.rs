@@ -9,7 +9,7 @@ use ringlane_settings::LiveSettings;
 
 use crate::shared::gathering::{CALM_PERCENT, Gathering};
 
-/// A thread is saturated from this percentage of a core on. It then counts as busy until it is below `CALM_PERCENT`.
+/// The CPU usage at which a thread is saturated. It then counts as busy until its usage falls below `CALM_PERCENT`.
 const SATURATED_PERCENT: u64 = 90;
 
 /// A busy thread also waits for the lanes that it wakes, so it is saturated earlier.
@@ -19,10 +19,10 @@ const BUSY_SATURATED_PERCENT: u64 = 80;
 /// share its core.
 const BACKLOG_PERCENT: u64 = 50;
 
-/// Ticks that other threads ask for come early, and say too little.
+/// The shortest sampling interval. Ticks that other threads trigger come early, and would give unreliable samples.
 const SAMPLE_US_MIN: u64 = TICK_MS * 800;
 
-/// How often the first lane checks whether fewer lanes would do.
+/// How often the first lane checks whether fewer lanes would be enough.
 const REVIEW_US: u64 = 5_000_000;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub enum Mode {
     #[default]
     Off,
     ByLoad,
-    /// For tests: guests come at any load, and connections stay on all lanes.
+    /// For tests: guest turns run at any load, and connections stay spread over all lanes.
     ForcedGuests,
 }
 
@@ -44,7 +44,7 @@ pub struct LightLoad {
     owed: VecDeque<LaneId>,
     /// The time since the machine has booted, and the thread's CPU time, at the last sample.
     sampled_us: (u64, u64),
-    /// Whether that sample was high, and how many lanes were in use after it.
+    /// Whether the last sample was high, and how many lanes were in use after it.
     was_high: bool,
     lanes_in_use: usize,
     backlog_us: u64,
@@ -56,7 +56,7 @@ impl LightLoad {
         Self { mode, ..Self::default() }
     }
 
-    /// Follows the settings and the layout.
+    /// Turns light-load mode on or off according to the settings and the layout.
     pub fn configure(&mut self, live: &LiveSettings, is_ordered: bool) {
         self.is_on = live.consolidates_lanes && is_ordered && self.mode != Mode::Off;
     }
@@ -86,7 +86,7 @@ impl LightLoad {
         self.is_on && self.is_busy
     }
 
-    /// Notes that this lane has found another asleep, so that no other thread will wake it.
+    /// Records that this lane must run or wake `lane`. It has found that lane asleep, so no other thread will wake it.
     #[inline]
     pub fn owe(&mut self, lane: LaneId) {
         self.owed.push_back(lane);
@@ -108,8 +108,8 @@ impl LightLoad {
         self.backlog_us += turn_us;
     }
 
-    /// Takes a reading of the clocks. From the second high sample in a row on, each doubles the lanes in use.
-    pub fn sample(&mut self, (now_us, cpu_us): (u64, u64), gathering: &Gathering, lanes: usize) {
+    /// Records a load sample. From the second consecutive high sample on, each one doubles the number of lanes in use.
+    pub fn sample(&mut self, now_us: u64, cpu_us: u64, gathering: &Gathering, lanes: usize) {
         let passed_us = now_us.saturating_sub(self.sampled_us.0);
         if passed_us < SAMPLE_US_MIN {
             return;
@@ -157,7 +157,7 @@ mod tests {
         ] {
             clocks = (clocks.0 + 100_000, clocks.1 + 1000 * percent);
             load.note_backlog(1000 * backlog);
-            load.sample(clocks, &gathering, 6);
+            load.sample(clocks.0, clocks.1, &gathering, 6);
             assert_eq!((gathering.lanes(), load.is_busy()), (lanes, is_busy), "at {clocks:?}");
         }
     }

@@ -72,14 +72,14 @@ const NS_PER_MS: u64 = 1_000_000;
 /// Microseconds that one slice of a transaction or script should take.
 pub const SLICE_US: u64 = 150;
 
-/// Microseconds of a batch after which each connection runs one command more at most; the rest of a
+/// The time budget of a batch. Once it is spent, each connection runs at most one more command, and the rest of its
 /// pipeline is planned again in the next turn.
 const BATCH_BUDGET_US: u64 = 150;
 /// An argument of this many bytes gets an allocation of its own as it arrives.
 const LARGE_ARGUMENT_BYTES: Threshold = Threshold::new(BLOB_BYTES_MIN, 64);
 
 /// Writes a line of `redis.log` to the log.
-fn log_of_script(level: u8, words: &[u8]) {
+fn write_script_log(level: u8, words: &[u8]) {
     let words = String::from_utf8_lossy(words);
     match level {
         0 => tracing::debug!("script: {words}"),
@@ -88,7 +88,8 @@ fn log_of_script(level: u8, words: &[u8]) {
     }
 }
 
-/// Logs the first refusal that the layout `single` would not give. Such errors end by naming it.
+/// Logs the first error that the layout `single` would have avoided. The text of such errors ends with that layout's
+/// name.
 #[cold]
 fn suggest_single_layout(error: &str) {
     static LOGGED: Once = Once::new();
@@ -101,8 +102,8 @@ fn suggest_single_layout(error: &str) {
     }
 }
 
-/// Everything a lane owns but its ring. A function takes the whole only if it needs many parts, as those do that can run
-/// a command.
+/// All state of a lane except its ring. A function takes the whole struct only if it needs many parts, for example to
+/// run a command.
 // Not `pub`, or all its functions would be exported: compiled even where they are inlined, and inlined less.
 pub(crate) struct LaneState {
     pub lane: LaneId,
@@ -131,11 +132,11 @@ pub(crate) struct LaneConfig {
     pub limits: Limits,
     /// Commands of at least this many ticks go into the slow log.
     pub slow_ticks: u64,
-    /// Commands of at least this many ticks go into the slow log or become events of LATENCY; all are
-    /// looked at while HOTKEYS counts.
+    /// The duration, in clock ticks, from which a command is considered for the slow log or LATENCY events. It is 0
+    /// while HOTKEYS is counting, so that every command is inspected.
     pub watch_ticks: u64,
     pub ticks_per_us: u64,
-    /// Ticks of a batch after which the rest of a pipeline waits for the next turn.
+    /// `BATCH_BUDGET_US` in clock ticks.
     pub batch_ticks: u64,
 }
 
@@ -144,20 +145,20 @@ pub(crate) struct LaneClients {
     pub connections: Connections,
     pub parked: Parked,
     pub logins: Logins,
-    /// Connections with input to parse, each with the turn since which it waits.
+    /// Connections with input to parse, each with the turn in which it became ready.
     pub ready: VecDeque<(ConnectionId, u64)>,
     /// Connections with output to send.
     pub dirty: Vec<ConnectionId>,
     /// Connections that are to be closed.
     pub closing: Vec<ConnectionId>,
-    /// Connections that may be received from again.
+    /// Connections on which receiving may resume.
     pub resume: Vec<ConnectionId>,
-    /// Connections to hand to another lane, once quiet.
+    /// Connections to move to another lane once they have no I/O in progress.
     pub leaving: Vec<ConnectionId>,
     /// Commands that `CLIENT PAUSE` holds back, while the pause lasts.
     pub pause: Option<crate::execute::held::Pause>,
     pub unpaused: crate::execute::held::Unpaused,
-    /// The openings of recent commands.
+    /// A cache of the first bytes of recent commands, which speeds up their parsing and lookup.
     pub openings: Openings,
     /// Commands that are still arriving.
     pub intake: Intake,
@@ -169,14 +170,14 @@ pub(crate) struct LaneClients {
 pub(crate) struct LaneExchange {
     pub mailer: Mailer,
     pub gathers: Gathers<LaneState>,
-    /// Parcels that were cut because they took their time: the lane that sent each, and the request
-    /// that is next. One a lane at most.
+    /// Parcels that were interrupted because their time ran out, each with its sender and the index of its next
+    /// request. There is at most one for each sender.
     pub cut_parcels: Vec<(LaneId, Box<Parcel>, usize)>,
-    /// Questions to all lanes that this lane asks and still has to answer itself, in slices.
+    /// Queries that this lane has sent to all lanes and still has to answer itself, in slices.
     pub own_questions: VecDeque<(u32, Box<ringlane_message::ask::Question>)>,
-    /// SCANs whose next slice is this lane's, by the numbers of their answers.
+    /// The gather numbers of the SCANs whose next slice runs on this lane.
     pub own_scans: VecDeque<u32>,
-    /// Reused for the keys that this lane owns of a command with several.
+    /// A reusable prefetch buffer for this lane's keys of a multi-key command.
     pub own_lookahead: crate::execute::lookahead::Lookahead,
     /// Relays that this lane has passed on since it last sent its blocks.
     pub relayed: Taken,
@@ -194,7 +195,7 @@ pub(crate) struct LaneTasks {
     slot_access: Rc<LaneSlotAccess>,
     pub coordinators: Coordinators,
     pub bulk_commands: BulkCommands,
-    /// Commands that must not hold the lane.
+    /// Commands that are offloaded because they would block the lane for too long.
     pub offloads: Offloads,
     /// Work on the whole keyspace, done in slices.
     pub jobs: VecDeque<crate::offload::job::Job>,
@@ -205,7 +206,7 @@ pub(crate) struct LaneTasks {
     pub random: fastrand::Rng,
 }
 
-/// Those who are told of changes and messages.
+/// The clients that are notified of key changes and messages.
 pub(crate) struct LaneWatchers {
     /// Blocked commands, such as BLPOP.
     pub blocked: crate::wait::queues::Blocked,
@@ -233,7 +234,7 @@ pub(crate) struct LaneCluster {
     pub document_waits: DocumentWaits,
 }
 
-/// What lies behind the store: the journal, the cold file and the origins.
+/// The backing storage of the store: the journal, the cold file and the origins.
 pub(crate) struct LaneStorage {
     pub disk: LaneDisk,
     pub fetches: Fetches,
@@ -241,9 +242,9 @@ pub(crate) struct LaneStorage {
     pub caching: Caching,
 }
 
-/// The lane's part in keeping to `maxmemory`.
+/// The lane's state for enforcing `maxmemory`.
 pub(crate) struct LaneBudget {
-    /// The limits that the store has. None: they are to be set anew.
+    /// The limits that were last applied to the store, or `None` if they must be applied again.
     pub limits_set: Option<ringlane_store::Limits>,
     /// The bytes that the store would get if all lanes were equally full.
     pub store_share: Option<usize>,
@@ -255,17 +256,17 @@ pub(crate) struct LaneBudget {
     pub throttle: Throttle,
     /// The memory of the ring's receive buffers, trunks and channels at the last tick.
     pub ring_bytes: Breakdown,
-    /// The thread that backs the store's pages ahead of need. The store works without it.
+    /// The thread that prefaults the store's pages. The store also works without it.
     pub prefaulter: Option<Prefaulter>,
 }
 
-/// What the lane counts and samples.
+/// The lane's counters and samplers.
 pub(crate) struct LaneMetrics {
     pub stats: LaneStats,
-    /// What HOTKEYS has counted, and whether it counts now.
+    /// The counts of HOTKEYS, and whether counting is active.
     pub hot_keys: Option<Box<HotKeys>>,
     pub counts_hot_keys: bool,
-    /// What the sampling of keys may cost.
+    /// Limits the cost of sampling keys.
     pub sampler: Sampler,
 }
 
@@ -273,10 +274,10 @@ pub const SCRIPT_CLOCKS: Clocks = Clocks {
     cpu_ns: clock::thread_cpu_ns,
     wall_us: clock::wall_us,
     ticks: clock::ticks,
-    log: log_of_script,
+    log: write_script_log,
 };
 
-/// The lane's interpreter, which can count the listeners of channels.
+/// Creates the lane's script interpreter, with access to the subscriber counts of channels.
 fn scripts_of(shared: &Shared, pubsub: &PubSub) -> LaneScripts {
     let mut scripts = LaneScripts::new(Arc::clone(&shared.scripts), SCRIPT_CLOCKS);
     scripts.set_listeners(pubsub.listeners());
@@ -468,13 +469,14 @@ impl LaneState {
         self.cluster.owners = owners;
     }
 
-    /// Whether this lane has all keys there are.
+    /// Whether this lane owns the whole keyspace.
     #[inline]
     pub fn is_alone(&self) -> bool {
         self.shared.lanes() == 1 && !self.cluster.is_spread
     }
 
-    /// Does some work of a transaction or script at the time of its beginning, if it has begun.
+    /// Runs `work` with the store's clock set to `now`, if given, so that a transaction or script always sees its start
+    /// time.
     #[inline]
     pub fn at_time<T>(&mut self, now: Option<Now>, work: impl FnOnce(&mut Self) -> T) -> T {
         let now = now.filter(|_| rule::holds(Rule::OneTime)).unwrap_or(self.store.now());
@@ -484,15 +486,16 @@ impl LaneState {
         result
     }
 
-    /// Whether work for this lane may begin at once, for a connection that is owed no reply. Otherwise it is posted.
+    /// Whether work destined for `lane` may run here at once, for a connection without outstanding replies. Otherwise
+    /// it is posted as a message.
     #[inline]
     pub fn may_begin_at(&self, lane: LaneId) -> bool {
         lane == self.lane && self.exchange.mailer.owed_limit() > 0
     }
 
-    /// Takes over the settings and the layout if they have changed, and the memory that the controller allows.
+    /// Applies any changes to the settings and the layout, and the memory budget that the controller allows.
     pub fn refresh_settings(&mut self) {
-        // This comes first, so that the users below are at least as new as the permission.
+        // This is read first, so that the ACL users loaded below are at least as new as the permission to authenticate.
         self.clients.logins.set_may_authenticate(self.shared.may_authenticate());
         let version = self.config.settings.version();
         let is_spread = self.cluster.nodes.as_ref().is_some_and(|nodes| !nodes.is_single());
@@ -565,7 +568,7 @@ impl LaneState {
         self.apply_budget();
     }
 
-    /// From which duration on a command is looked at closely.
+    /// Recomputes `watch_ticks`, the duration from which a command is inspected for the slow log, LATENCY and HOTKEYS.
     pub fn set_watch_ticks(&mut self) {
         let threshold =
             self.config.live.latency_monitor_threshold_ms.map_or(u64::MAX, |threshold| {
@@ -580,7 +583,7 @@ impl LaneState {
         self.config.watch_ticks = if self.metrics.counts_hot_keys { 0 } else { slow };
     }
 
-    /// Tells the command that the permit is now its own.
+    /// Grants the permit that a script has released to the next waiting command.
     #[inline]
     pub fn pass_permit_on(&mut self) {
         if let Some(next) = self.tasks.slot_access.take_next() {
@@ -618,7 +621,7 @@ impl LaneState {
         self.clients.reply(id, |reply| reply.error_line(error));
     }
 
-    /// Nothing more is read from a connection; it closes when its output has left. A blocked command is cancelled.
+    /// Stops reading from a connection, and closes it once its output has been sent. A blocked command is cancelled.
     pub fn drain(&mut self, id: ConnectionId) {
         if let Some(connection) = self.clients.connections.get(id)
             && connection.phase == Phase::Open
@@ -640,7 +643,7 @@ impl LaneState {
         }
     }
 
-    /// Ends a connection now, whatever it still has to send.
+    /// Closes a connection at once, discarding its pending output.
     pub fn close(&mut self, id: ConnectionId) {
         if let Some(connection) = self.clients.connections.get(id)
             && connection.phase != Phase::Closing
@@ -655,7 +658,7 @@ impl LaneState {
         }
     }
 
-    /// Ends everything that sends a connection messages: it was reset, or closes.
+    /// Ends the subscriptions, MONITOR and tracking of a connection that is reset or closed.
     pub fn stop_pushes(&mut self, id: ConnectionId) {
         self.stop_listening(id);
         self.stop_monitoring(id);
@@ -708,7 +711,7 @@ impl LaneState {
         }
     }
 
-    /// The command that held up a connection is done: its later commands may run.
+    /// Lets a connection's later commands run, now that the command that held them up has finished.
     pub fn lift_barrier(&mut self, id: ConnectionId) {
         if let Some(connection) = self.clients.connections.get(id) {
             connection.parked.end_command();
@@ -719,8 +722,7 @@ impl LaneState {
 }
 
 impl LaneTasks {
-    /// Whether a script has given the permit back, and the next command that waits for it is still
-    /// to be told.
+    /// Whether a script has released the permit, and the next waiting command has yet to be notified.
     #[inline]
     pub fn has_permit_to_pass(&self) -> bool {
         self.slot_access.has_next()
@@ -728,8 +730,8 @@ impl LaneTasks {
 }
 
 impl LaneBudget {
-    /// Has pages backed that the store will need soon.
-    pub fn ask_for_pages(&self, stats: &mut LaneStats, store: &mut Store) {
+    /// Asks the prefaulter to fault in pages that the store will need soon.
+    pub fn request_prefault(&self, stats: &mut LaneStats, store: &mut Store) {
         if let Some(arena) = store.take_short_arena()
             && let Some(prefaulter) = &self.prefaulter
         {
@@ -739,7 +741,7 @@ impl LaneBudget {
 }
 
 impl LaneClients {
-    /// Writes one reply of a connection, in its order.
+    /// Writes one reply to a connection, in request order.
     pub fn reply(&mut self, id: ConnectionId, write: impl FnOnce(&mut RespReply<'_>)) {
         let Some(connection) = self.connections.get(id) else { return };
         let version = connection.session.version;

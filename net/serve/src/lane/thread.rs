@@ -30,32 +30,31 @@ use crate::offload::offloads::Offloads;
 use crate::offload::prefaulter::Prefaulter;
 use crate::shared::state::Shared;
 
-/// Shares of the request path against background work, when both want the core.
+/// The scheduler shares of requests and of background work when they compete for the core.
 const REQUEST_SHARES: usize = 1000;
 const UPKEEP_SHARES: usize = 250;
-/// Time after which glommio would take the core from a task: never. A lane yields by itself, and
-/// glommio 0.9 parks for ever, with tasks that could run, if a preemption is due before it has run
-/// any: after a pause of the process or of its core that is longer than this
-/// (docs/decisions/lane-sleep.md).
+/// The preemption interval of glommio, which is effectively infinite. A lane yields by itself, and glommio 0.9 parks
+/// forever despite runnable tasks if a preemption is due before it has run any. That happens when the process or its
+/// core is paused for longer than this interval (`docs/decisions/lane-sleep.md`).
 const PREEMPTION: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-/// The executor's own rings: control traffic only.
+/// The sizes of the executor's own rings, which carry only control traffic.
 const EXECUTOR_RING_DEPTH: usize = 16;
 const EXECUTOR_IO_BYTES: usize = 64 << 10;
 
-/// Why a lane has no thread that could serve.
+/// The reason why a lane's thread could not be started.
 #[derive(Debug)]
 pub enum Failure {
     /// A ring of the lane or of its executor could not be made.
     Ring(io::Error),
-    /// The system gave no further thread.
+    /// The system could not create another thread.
     Thread(io::Error),
 }
 
 impl Failure {
-    /// Why a lane's executor did not begin: its rings, or a thread of its own.
+    /// Classifies an executor's startup error as a failure to create a ring or a thread.
     fn of_executor(error: GlommioError<()>) -> Self {
-        // glommio refuses a low limit of locked memory even where the kernel does not go by it, by an error of its own
-        // that may come wrapped in one of the system's.
+        // glommio rejects a low locked-memory limit even on kernels that do not enforce it. It uses an error type of
+        // its own, which may be wrapped in an I/O error.
         if format!("{error:?}").contains("MemLockLimit") {
             return Self::Ring(io::Error::from_raw_os_error(libc::ENOMEM));
         }
@@ -67,7 +66,7 @@ impl Failure {
     }
 }
 
-/// What a lane serves.
+/// The resources that a lane's thread needs to start serving.
 pub struct Plan {
     pub listeners: Listeners,
     pub peers: Vec<Option<Peer>>,
@@ -85,23 +84,23 @@ enum Handle {
     Plain(std::thread::JoinHandle<()>),
 }
 
-/// The thread of one lane. Ends by itself if it is dropped before it has a plan.
+/// The thread of one lane. It exits if this handle is dropped before a `Plan` has been sent.
 pub struct LaneThread {
     handle: Handle,
     plans: flume::Sender<Plan>,
 }
 
 impl LaneThread {
-    /// Has the lane serve.
+    /// Tells the lane to start serving.
     pub fn serve(&self, plan: Plan) {
         // A thread that has ended has already reported the reason.
         let _ = self.plans.send(plan);
     }
 
-    /// Waits for the end of the thread, which comes by itself where it has no plan.
+    /// Waits for the thread to exit. A thread that has not received a `Plan` exits at once.
     ///
     /// # Errors
-    /// The lane's executor did not begin.
+    /// The lane's executor did not start.
     pub fn join(self) -> Result<(), Failure> {
         drop(self.plans);
         match self.handle {
@@ -114,10 +113,10 @@ impl LaneThread {
     }
 }
 
-/// Starts a thread for each lane, each with its ring. They wait for their plans.
+/// Starts a thread with a ring for each lane. Each thread then waits for its `Plan`.
 ///
 /// # Errors
-/// No thread is left then.
+/// A thread or a ring could not be created. All threads have exited in that case.
 pub fn start(
     io_backend: IoBackend,
     lanes: usize,
@@ -175,13 +174,13 @@ impl ThreadSetup {
             }
             IoBackend::Epoll => {
                 let handle =
-                    std::thread::Builder::new().name(name).spawn(move || serve_plainly(self));
+                    std::thread::Builder::new().name(name).spawn(move || serve_without_executor(self));
                 handle.map(Handle::Plain).map_err(Failure::Thread)
             }
         }
     }
 
-    /// Makes the ring, and the lane as soon as there is a plan. None: there never will be.
+    /// Creates the ring, waits for the `Plan`, and creates the lane. Returns `None` if startup fails or is abandoned.
     // Its large temporaries must not stay in the frame of the lane's main loop.
     #[inline(never)]
     fn begin(self) -> Option<Lane> {
@@ -229,7 +228,7 @@ impl ThreadSetup {
     }
 }
 
-/// One turn. False once the server has stopped.
+/// Runs one turn. Returns false once the server has stopped.
 fn take_turn(lane: &mut Lane) -> bool {
     lane.turn().unwrap_or_else(|error| {
         panic!("The I/O backend of a lane failed, so the node must stop: {error}")
@@ -238,17 +237,17 @@ fn take_turn(lane: &mut Lane) -> bool {
 
 /// The main loop of a lane on a thread without an executor. It runs turns, with upkeep between them. When both have
 /// work, upkeep waits until requests have had their share of time since its last slice.
-fn serve_plainly(setup: ThreadSetup) {
+fn serve_without_executor(setup: ThreadSetup) {
     const TURNS_PART: u64 = (REQUEST_SHARES / UPKEEP_SHARES) as u64;
     let Some(mut lane) = setup.begin() else { return };
     let mut owed_ticks: u64 = 0;
     loop {
-        let (begun, brought) = (clock::ticks(), lane.brought());
+        let (begun, input_count) = (clock::ticks(), lane.input_count());
         if !take_turn(&mut lane) {
             return;
         }
         owed_ticks = owed_ticks.saturating_sub(clock::ticks().wrapping_sub(begun));
-        let is_idle = lane.brought() == brought && !lane.has_requests();
+        let is_idle = lane.input_count() == input_count && !lane.has_requests();
         if lane.is_upkeep_due() && (is_idle || owed_ticks == 0) {
             let begun = clock::ticks();
             lane.upkeep();
@@ -288,7 +287,7 @@ async fn serve_on_executor(setup: ThreadSetup) {
     drop(background);
 }
 
-/// The request path: turn after turn, yielding when background work wants the core.
+/// Runs turns in a loop, and yields whenever background work is due.
 async fn take_turns(lane: Rc<RefCell<Lane>>, due: Rc<glommio::sync::Semaphore>) {
     loop {
         let (goes_on, upkeep_due) = {
@@ -309,7 +308,7 @@ async fn take_turns(lane: Rc<RefCell<Lane>>, due: Rc<glommio::sync::Semaphore>) 
     }
 }
 
-/// Background work, a slice whenever the request path says that some is due.
+/// Runs a slice of background work each time `take_turns` signals that some is due.
 async fn do_upkeep(lane: Rc<RefCell<Lane>>, due: Rc<glommio::sync::Semaphore>) {
     while due.acquire(1).await.is_ok() {
         lane.borrow_mut().upkeep();
@@ -323,8 +322,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_pause_of_a_lane_makes_its_executor_want_the_core() {
-        // Several times what glommio's own timer takes.
+    fn a_paused_lane_is_never_preempted() {
+        // This is several times glommio's default preemption interval.
         const PAUSE: Duration = Duration::from_millis(300);
         let handle = executor("paused").spawn(|| async {
             let start = Instant::now();

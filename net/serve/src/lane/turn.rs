@@ -90,26 +90,26 @@ use tls::TlsWork;
 
 /// See `Lane::budget_us`.
 const TURN_BUDGET_US: u64 = 100;
-/// Microseconds after which no further slice of background work begins, be it called by a tick or
-/// done between turns: requests have a turn first.
+/// The time after which no further slice of background work begins until requests have had a turn. It applies to the
+/// work of ticks and to the work between turns.
 const SLICES_BUDGET_US: u64 = 200;
-/// Connections whose sockets a turn closes, some µs each.
+/// The maximum number of sockets that a turn closes. Each takes a few µs.
 const CLOSED_PER_TURN: usize = 64;
 /// Output of a connection beyond this is sent at once, though the rest of its pipeline is about to
 /// be executed.
 const CORK_BYTES_MAX: Threshold = Threshold::new(16 << 10, 40);
-/// Connections with subscriptions that one turn sends to: each send takes some 5 µs.
+/// The maximum number of subscribers that one turn sends to. Each send takes about 5 µs.
 const LISTENERS_PER_TURN_MAX: usize = 64;
-/// Entries that upkeep may touch in one slice, some 100 ns each.
+/// The number of entries that upkeep may touch in one slice, at about 100 ns each.
 const UPKEEP_UNITS: u32 = 400;
 
 const READ_INBOX: u32 = 1;
 
-/// Turns between two looks at the settings.
+/// The number of turns between checks for changed settings.
 const TURNS_PER_REFRESH: u64 = 64;
 
-/// `Lane::called` with every activity of `EACH_TICK`, and with the first.
-const ALL_CALLED: u32 = (1 << EACH_TICK.len()) - 1;
+/// The value of `Lane::due_tick_activities` when all activities of `EACH_TICK` are due.
+const ALL_TICK_ACTIVITIES: u32 = (1 << EACH_TICK.len()) - 1;
 
 /// A lane: its state and its ring.
 pub struct Lane {
@@ -153,15 +153,15 @@ pub struct Lane {
     released: Vec<HeldSend>,
     /// The store has upkeep to do.
     store_is_due: bool,
-    /// Which of `EACH_TICK` are to have a slice, a bit each.
-    called: u32,
+    /// A bit for each activity of `EACH_TICK` that is due.
+    due_tick_activities: u32,
     /// The next activity to run in `EACH_TICK` and in `BETWEEN_TURNS`.
-    next_called: usize,
+    next_tick_activity: usize,
     next_upkeep: usize,
     /// Listeners that begin to accept with the next tick, after the start or because descriptors ran out.
-    resting_listeners: Vec<u32>,
+    paused_listeners: Vec<u32>,
     draining: bool,
-    /// The place of the connection at which the next check begins.
+    /// The index of the connection at which the idle scan resumes.
     next_idle_check: usize,
 }
 
@@ -169,7 +169,7 @@ impl Lane {
     /// Creates the lane and starts accepting on its ring. Its mailboxes and listeners must already exist.
     ///
     /// # Errors
-    /// What the kernel answers to the ring's creation.
+    /// The doorbell's eventfd could not be created.
     pub fn new(
         state: LaneState,
         ring: Ring,
@@ -215,10 +215,10 @@ impl Lane {
             withheld_long: Vec::new(),
             released: Vec::new(),
             store_is_due: false,
-            called: 0,
-            next_called: 0,
+            due_tick_activities: 0,
+            next_tick_activity: 0,
             next_upkeep: 0,
-            resting_listeners: Vec::new(),
+            paused_listeners: Vec::new(),
             draining: false,
             next_idle_check: 0,
         };
@@ -261,24 +261,24 @@ impl Lane {
         self.note_turn();
     }
 
-    /// The clock has ticked: every activity of `EACH_TICK` is called.
+    /// Marks all activities of `EACH_TICK`, and the store's upkeep, as due.
     fn tick(&mut self) {
-        self.called = ALL_CALLED;
+        self.due_tick_activities = ALL_TICK_ACTIVITIES;
         self.store_is_due = true;
     }
 
-    /// Runs a slice of each activity that a tick has called, until the time is up.
+    /// Runs a slice of each due activity of `EACH_TICK`, until the time is up.
     #[cold]
-    fn work_on_called(&mut self) {
+    fn run_due_tick_activities(&mut self) {
         for _ in EACH_TICK {
-            let at = self.next_called;
-            self.next_called = (at + 1) % EACH_TICK.len();
-            if self.called & 1 << at == 0 {
+            let at = self.next_tick_activity;
+            self.next_tick_activity = (at + 1) % EACH_TICK.len();
+            if self.due_tick_activities & 1 << at == 0 {
                 continue;
             }
             let begun = self.clock.wall_us();
             if !(EACH_TICK[at].slice)(self) {
-                self.called &= !(1 << at);
+                self.due_tick_activities &= !(1 << at);
             }
             let now = self.clock.wall_us();
             self.state.metrics.stats.note_slice(&EACH_TICK[at].activity, now - begun);
@@ -288,11 +288,11 @@ impl Lane {
         }
     }
 
-    /// One slice of the store's upkeep: expiry, eviction ahead of need, flushes.
+    /// Runs one slice of the store's upkeep: expiry, background eviction and flushes.
     fn work_on_store(&mut self) {
         let begun = self.clock.wall_us();
         let (expired, evicted) = self.state.gone();
-        // A key stays until the blocks from before its deadline have run.
+        // A key must not expire until the blocks from before its deadline have run.
         let now = self.state.exchange.command_time.get(self.state.store.now());
         self.store_is_due =
             self.state.at_time(Some(now), |it| it.store.work(Budget { units: UPKEEP_UNITS }).more);
@@ -301,10 +301,10 @@ impl Lane {
         self.state.notify_key_changes();
     }
 
-    /// One turn. Returns false once the server has stopped.
+    /// Runs one turn. Returns false once the server has stopped.
     ///
     /// # Errors
-    /// A failure of the ring itself, after which the lane cannot go on.
+    /// The ring itself has failed, so the lane cannot continue.
     pub fn turn(&mut self) -> std::io::Result<bool> {
         let enters = !self.may_skip_kernel();
         if enters {
@@ -328,8 +328,8 @@ impl Lane {
         if self.state.metrics.stats.turns.is_multiple_of(TURNS_PER_REFRESH) {
             self.state.refresh_settings();
         }
-        if self.called != 0 {
-            self.work_on_called();
+        if self.due_tick_activities != 0 {
+            self.run_due_tick_activities();
         }
         self.work_on_turn();
         if self.has_backlog() {
@@ -342,7 +342,7 @@ impl Lane {
     /// Decides whether this turn may sleep: no work is due, and no lane has posted anything since
     /// the others were told that they must wake this one.
     fn prepare_to_sleep(&mut self) -> bool {
-        if self.called != 0 || self.is_turn_due() || self.is_upkeep_due() {
+        if self.due_tick_activities != 0 || self.is_turn_due() || self.is_upkeep_due() {
             return false;
         }
         let line = &self.state.shared.lines[self.state.lane.index()];
@@ -364,7 +364,7 @@ impl Lane {
         true
     }
 
-    /// The same for the owner, which may have to set an alarm.
+    /// Like `prepare_to_sleep`, for the lane's own thread, which may also have to set an alarm.
     fn prepare_to_wait(&mut self) -> bool {
         let waits = self.prepare_to_sleep();
         if waits
@@ -377,8 +377,8 @@ impl Lane {
         waits
     }
 
-    /// Counts what sockets and other lanes have brought so far.
-    pub fn brought(&self) -> u64 {
+    /// Returns the number of socket reads and blocks received so far.
+    pub fn input_count(&self) -> u64 {
         self.state.metrics.stats.reads + self.state.metrics.stats.parcels_received
     }
 
@@ -398,7 +398,7 @@ impl Lane {
     /// Runs batches and reads messages until none are left or the turn's time is up.
     fn serve(&mut self) {
         if self.state.budget.pacer.must_wait() || self.catch_up.takes_turn() {
-            // Changes of replicas go on even without memory, because they bring the evictions that make room.
+            // Replication continues even without free memory, because it delivers the evictions that make room.
             self.free_receive_buffers();
             return self.read_links(false);
         }
@@ -427,12 +427,12 @@ impl Lane {
         }
     }
 
-    /// Holds the store to its limit, and has pages backed that it will need.
+    /// Keeps the store within its memory limit, and requests prefaulting of the pages that it will need.
     fn enforce_memory_limit(&mut self) {
         self.store_is_due |= self.state.apply_budget();
         budget::throttle(&mut self.state);
         self.state.budget.transit.end_turn(self.state.exchange.mailer.requests_made());
-        self.state.budget.ask_for_pages(&mut self.state.metrics.stats, &mut self.state.store);
+        self.state.budget.request_prefault(&mut self.state.metrics.stats, &mut self.state.store);
     }
 
     /// Handles the kernel's completions.
@@ -460,7 +460,7 @@ impl Lane {
                     self.ring.listen_doorbell(self.doorbell.as_raw_fd());
                     let rung = Rung(u64::from_ne_bytes(count));
                     if rung.for_messages() {
-                        self.called |= READ_INBOX;
+                        self.due_tick_activities |= READ_INBOX;
                     }
                     if rung.for_a_look() {
                         self.rest.note_call();
@@ -485,7 +485,7 @@ impl Lane {
         }
     }
 
-    /// A connection has come in, or accepting has failed.
+    /// Handles the completion of an accept: a new connection or an error.
     fn accepted(&mut self, listener_index: u32, completion: Completion) {
         if completion.result >= 0 {
             // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
@@ -499,7 +499,7 @@ impl Lane {
                 -completion.result,
                 libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM
             ) {
-                self.resting_listeners.push(listener_index);
+                self.paused_listeners.push(listener_index);
             } else {
                 self.accept_on(listener_index);
             }
@@ -512,7 +512,7 @@ impl Lane {
         let is_shared =
             self.listeners.listeners[listener_index as usize].port_kind == PortKind::Main;
         if is_shared && self.state.light_load.is_by_load() && self.state.lane.index() > 0 {
-            self.resting_listeners.push(listener_index);
+            self.paused_listeners.push(listener_index);
         } else {
             self.accept_on(listener_index);
         }
@@ -523,17 +523,17 @@ impl Lane {
         self.ring.accept(listener_index, listener.socket.as_raw_fd());
     }
 
-    /// Takes a new connection, or hands it to the lane that has fewest.
+    /// Admits a new connection, and serves it here or hands it to another lane.
     fn admit(&mut self, listener_index: u32, mut socket: Socket) {
         let listener = &self.listeners.listeners[listener_index as usize];
         self.state.metrics.stats.connections_received += 1;
-        // The peer may have gone again already.
-        let Ok(ends) = listener.ends(&socket) else { return };
+        // The peer may already have disconnected.
+        let Ok((peer, local)) = listener.ends(&socket) else { return };
         if listener.special == Some(SpecialPort::Memcached) {
             socket.expect_memcached();
         }
         let Some(mut session) =
-            self.state.open_session(listener.port_kind, ends, &mut socket, None)
+            self.state.open_session(listener.port_kind, peer, local, &mut socket, None)
         else {
             return;
         };
@@ -578,7 +578,7 @@ impl Lane {
         }
     }
 
-    /// Bytes have arrived, or the peer has shut down its side.
+    /// Handles the completion of a receive: new bytes, the end of the input, or an error.
     fn received(&mut self, id: ConnectionId, completion: Completion) {
         let Some(connection) = self.state.clients.connections.get(id) else {
             return match id.relayed_client() {
@@ -731,7 +731,7 @@ impl Lane {
         }
     }
 
-    /// Whether there are replies to send, or sends whose outcome the kernel still has to tell.
+    /// Whether there are replies to send, or sends whose outcome is not known yet.
     fn has_replies(&self) -> bool {
         !self.state.clients.dirty.is_empty()
             || self.tried.unsettled
@@ -739,8 +739,8 @@ impl Lane {
             || self.tls.has_queued_sends()
     }
 
-    /// Sends replies, one send a connection. Of connections with subscriptions only some have their
-    /// turn: a message may be for thousands, and those that wait get the next one in the same send.
+    /// Sends replies, with one send for each connection. Only a limited number of subscribers are served in a turn,
+    /// because a message may have thousands of recipients. The others then get several messages in one send.
     fn send_replies(&mut self) {
         self.launch_confirmed();
         if !self.withheld_long.is_empty() {
@@ -817,21 +817,21 @@ impl Lane {
         }
     }
 
-    /// Whether connections are to be received from again, moved or closed.
+    /// Whether any connections are waiting to resume receiving, to move or to close.
     fn has_changing_connections(&self) -> bool {
         !self.state.clients.closing.is_empty()
             || !self.state.clients.resume.is_empty()
             || !self.state.clients.leaving.is_empty()
     }
 
-    /// Receives again from connections that may go on, hands over those that leave, and closes
-    /// those whose end has been decided.
+    /// Resumes receiving on unpaused connections, hands over those that move to another lane, and closes those that are
+    /// marked for closing.
     fn close_connections(&mut self) {
         self.state.clients.unpark_for_intake(&self.state.store);
         let mut resume = std::mem::take(&mut self.state.clients.resume);
         if resume.len() > 1 {
-            // Where buffers are short, the first to be armed gets them: the connection that has
-            // gone without for longest.
+            // When receive buffers are scarce, the first receive to be armed gets them, so start with the connection
+            // that has waited longest.
             let connections = &mut self.state.clients.connections;
             resume.sort_by_key(|id| connections.get(*id).map_or(0, |it| it.input.received_turn));
         }
@@ -869,7 +869,7 @@ impl Lane {
             return cancel::close_blocked(&mut self.state, id);
         }
         if connection.input.ended {
-            // Half closed: everything it has sent is still answered, then the connection ends.
+            // The client has half-closed the connection, which ends once all its commands have been answered.
             let unread = self.has_arrivals_of(id);
             let Some(connection) = self.state.clients.connections.get(id) else { return };
             if !unread
@@ -940,8 +940,8 @@ impl Lane {
     }
 
     /// Begins to accept on the listeners that have waited for this tick.
-    fn open_resting_listeners(&mut self) -> bool {
-        for listener_index in std::mem::take(&mut self.resting_listeners) {
+    fn resume_paused_listeners(&mut self) -> bool {
+        for listener_index in std::mem::take(&mut self.paused_listeners) {
             self.accept_on(listener_index);
         }
         false
@@ -952,7 +952,7 @@ impl Lane {
         false
     }
 
-    fn drain_if_told(&mut self) -> bool {
+    fn drain_if_requested(&mut self) -> bool {
         match self.state.shared.running() {
             Running::Serving | Running::Stopped => {}
             Running::Draining => self.drain_all(),
@@ -960,7 +960,7 @@ impl Lane {
         false
     }
 
-    /// Shutdown: no more commands; every connection closes when its replies have left.
+    /// Begins the shutdown. No more commands are read, and each connection closes once its replies have been sent.
     fn drain_all(&mut self) {
         if !std::mem::replace(&mut self.draining, true) {
             self.listeners.listeners.iter().for_each(Listener::stop);
@@ -980,7 +980,7 @@ impl Lane {
         }
     }
 
-    /// Keeps the longest turn, by CPU time and by the wall clock.
+    /// Records the turn's duration in the statistics, in CPU time and wall time.
     fn note_turn(&mut self) {
         let stats = &mut self.state.metrics.stats;
         let wall = self.clock.wall_us();

@@ -52,9 +52,9 @@ use crate::wait::leases::{self, LEASES_SLICE_US};
 use crate::wait::revoked;
 
 /// An activity of the section `each tick`.
-pub(super) struct Ticked {
+pub(super) struct TickActivity {
     pub(super) activity: Activity,
-    /// Does one slice. True if there is more to do.
+    /// Runs one slice. Returns true if there is more to do.
     pub(super) slice: fn(&mut Lane) -> bool,
 }
 
@@ -71,9 +71,9 @@ macro_rules! first {
     };
 }
 
-/// Rows: `"name" within BOUND "unit", due (is it?), slice (do one)`. The activities of each turn
-/// are written out as one straight line of calls, since every request pays for them. One that needs the ring says
-/// with `guest` what a guest does instead. A guest wakes the lane if any row is still due.
+/// Defines the table. A row has the form `"name" within BOUND "unit", due PREDICATE, slice FUNCTION`. The activities of
+/// each turn expand to straight-line calls, since every request pays for them. An activity that needs the ring adds
+/// `guest FUNCTION`, which a guest runs instead. A guest wakes the lane if any row is still due.
 macro_rules! activities {
     (
         each turn { $($turn:literal within $turn_most:tt $turn_unit:literal,
@@ -81,10 +81,10 @@ macro_rules! activities {
         each tick { $($tick:literal within $tick_most:tt $tick_unit:literal, slice $tick_slice:expr;)* }
         between turns { $($name:literal within $most:tt $unit:literal, due $due:expr, slice $slice:expr;)* }
     ) => {
-        // Activities of each turn check their own bounds; here they only have to be there.
+        // The activities of each turn enforce their own bounds. This only checks that each declares one.
         $(const _: () = assert!($turn_most > 0, concat!($turn, " takes no ", $turn_unit));)*
 
-        pub(super) const EACH_TICK: &[Ticked] = &[$(Ticked {
+        pub(super) const EACH_TICK: &[TickActivity] = &[$(TickActivity {
             activity: Activity { name: $tick, most: $tick_most as u64, unit: $tick_unit },
             slice: $tick_slice,
         }),*];
@@ -102,7 +102,7 @@ macro_rules! activities {
                 $(($turn_slice as fn(&mut Self))(self);)*
             }
 
-            /// The same on the thread of a guest.
+            /// Like `work_on_turn`, on the thread of a guest.
             #[inline]
             pub(super) fn work_as_guest(&mut self) {
                 $((first!($($guest,)? $turn_slice) as fn(&mut Self))(self);)*
@@ -123,12 +123,12 @@ macro_rules! activities {
     };
 }
 
-/// `due` of an activity that a turn always finishes.
+/// The `due` function of an activity that always finishes within its turn.
 fn never(_: &Lane) -> bool {
     false
 }
 
-/// `guest` of an activity that only the owner runs.
+/// The `guest` function of an activity that only the lane's own thread runs.
 fn skip(_: &mut Lane) {}
 
 activities! {
@@ -148,7 +148,7 @@ activities! {
         "gate" within 1 "check per waiting connection", due Lane::is_role_review_due, slice Lane::follow_role, guest skip;
         "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state.tasks, &lane.state.storage, &lane.state.store),
             slice |lane| if lane.state.store.encodes_values() { cold::resume(&mut lane.state) };
-        // The requests get what this leaves of the turn, and at least one batch.
+        // Requests get the rest of the turn's time, and at least one batch.
         "regions" within STEP_US "microseconds",
             due |lane| regions::is_due(&lane.state), slice |lane| regions::turn(&mut lane.state);
         // Commands of connections, and messages from other lanes.
@@ -167,7 +167,7 @@ activities! {
         "leases" within LEASES_SLICE_US "microseconds",
             due |lane| leases::is_due(&lane.state.watchers, &lane.state.store),
             slice |lane| if leases::is_due(&lane.state.watchers, &lane.state.store) { leases::work(&mut lane.state) };
-        // Before notices and replicas are told what this turn has changed.
+        // This runs before the turn's changes are sent as notifications and to replicas.
         "eviction" within EVICTION_UNITS "entries",
             due |lane| lane.state.budget.pacer.is_due(&lane.state.store), slice |lane| lane.state.evict_at_pace();
         // This may evict keys too. The jobs of the rows below make it due again.
@@ -193,7 +193,7 @@ activities! {
         "compression" within 1 "turn's allowance",
             due |lane| lane.state.store.is_compression_turn_due(),
             slice |lane| if lane.state.store.end_compression_turn() { trainer::wake(&lane.state.shared) };
-        // Before other lanes learn what this turn did: they look at whether this lane is full.
+        // This runs before blocks are sent, because their recipients check whether this lane's memory is full.
         "memory" within 1 "check", due |lane| lane.state.budget.pacer.must_update_account(), slice Lane::enforce_memory_limit;
         "demands" within 1 "message per lane", due never, slice |lane| lane.state.exchange_demands();
         "letters" within MAILBOX_BLOCKS_MAX "blocks per lane", due Lane::can_send, slice Lane::send_blocks;
@@ -209,12 +209,12 @@ activities! {
             due |lane| !lane.couriers.is_empty(), slice Lane::wake_couriers;
         "connections" within CLOSED_PER_TURN "closing connections",
             due Lane::has_changing_connections, slice Lane::close_connections, guest skip;
-        // A guest takes over what the lane owes.
+        // A guest skips this, and instead inherits the lane's list of sleeping lanes to run or wake.
         "sleepers" within VISITS_US_MAX "microseconds", due |lane| lane.state.light_load.owes() && !lane.is_lent(),
             slice |lane| if lane.state.light_load.owes() { lane.visit_sleepers() }, guest skip;
     }
     each tick {
-        // The first, since a doorbell calls it by itself: `READ_INBOX`.
+        // This must be the first row, because the doorbell triggers it through the bit `READ_INBOX`.
         "inbox" within MESSAGES_PER_SLICE "messages", slice Lane::read_inbox;
         "settings" within 1 "check", slice |lane| { lane.state.refresh_settings(); false };
         "user_changes" within CONNECTIONS_PER_SLICE "connections",
@@ -231,7 +231,7 @@ activities! {
         "disk" within 1 "check", slice |lane| { disk::tick(&mut lane.state); false };
         "regions" within 1 "check per session", slice |lane| { regions::tick(&mut lane.state); false };
         "pause" within 1 "check", slice |lane| { lane.state.clients.refresh_pause(&lane.state.store, &lane.state.shared); false };
-        // A command of another lane may have left a place in the helpers' queue.
+        // Another lane's command may have freed space in the queue of the helper threads.
         "helpers" within (ORDERS_MAX.usual()) "commands", slice |lane| { lane.state.send_waiting_orders(); false };
         "numbers" within 1 "check", slice |lane| { lane.state.publish(); lane.state.sample_rates(); false };
         "client_memory" within CLIENTS_LOOKED_AT "connections",
@@ -243,19 +243,19 @@ activities! {
             false
         };
         "spare_memory" within 1 "kind of memory", slice Lane::return_spare_memory;
-        "doors" within 1 "check", slice Lane::open_resting_listeners;
+        "doors" within 1 "check", slice Lane::resume_paused_listeners;
         "spreading" within HANDED_OVER_PER_TICK "connections", slice Lane::spread_connections;
         "idle_clients" within IDLE_CHECKS_PER_TICK "connections", slice Lane::check_idle_clients;
         "withheld" within 1 "check", slice |lane| { lane.withheld_long.append(&mut lane.withheld); false };
         "links" within 1 "question per link", slice Lane::tick_links;
-        "shutdown" within 1 "check", slice |lane| { leaving::tick(&mut lane.state); lane.drain_if_told() };
+        "shutdown" within 1 "check", slice |lane| { leaving::tick(&mut lane.state); lane.drain_if_requested() };
     }
     between turns {
-        // Expiry, eviction ahead of need, flushes.
+        // This covers expiry, background eviction and flushes.
         "store" within UPKEEP_UNITS "entries", due |lane| lane.store_is_due, slice Lane::work_on_store;
         "compression" within UPKEEP_UNITS "entries", due |lane| lane.state.store.has_compression_work(), slice |lane| {
             lane.state.store.work_on_compression(Budget { units: UPKEEP_UNITS });
-            // The cells of the plain values are free now.
+            // The memory of the uncompressed values is free now, so the store can reclaim it.
             lane.store_is_due = true;
         };
         "disk_copy" within SLICE_BYTES "bytes",

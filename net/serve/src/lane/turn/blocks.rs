@@ -20,7 +20,8 @@ use crate::execute::lookahead::Lookahead;
 use crate::execute::records::{self, Reading};
 use crate::execute::repeated_reads;
 
-/// No further block is prepared once the blocks before it have this many requests. They take longer than a batch may.
+/// No further block is prefetched once the earlier ones hold this many requests, which already exceed a batch's time
+/// budget.
 const REQUESTS_AHEAD_MAX: Threshold = Threshold::new(2048, 8);
 /// The most blocks of one lane that have left its mailbox and have not been read to their end.
 const OPEN_BLOCKS_MAX: Threshold = Threshold::new(MAILBOX_BLOCKS_MAX, 2);
@@ -33,9 +34,9 @@ struct Arrived {
 
 /// The blocks that a lane has taken from its mailboxes and not read to their end.
 pub(super) struct Inbound {
-    /// Ordered by number.
+    /// The blocks, ordered by sequence number.
     arrived: VecDeque<Arrived>,
-    /// How many of them each lane has sent.
+    /// The number of blocks in `arrived` from each lane.
     counts: Vec<u8>,
     lookahead: Lookahead,
     /// The lanes whose blocks were taken in this turn. They may be waiting for space in their mailboxes.
@@ -45,11 +46,11 @@ pub(super) struct Inbound {
     frontiers: Vec<Frontier>,
     /// All blocks up to this number have been taken.
     complete: SequenceNumber,
-    /// A block was announced but missing at the last look. Its sender wakes this lane when it pushes it.
+    /// A block was announced but had not arrived at the last check. Its sender wakes this lane after pushing it.
     is_stalled: bool,
     /// The number and the sender of the last block that was begun.
     running: (SequenceNumber, LaneId),
-    /// The horizon when this turn had received its input.
+    /// The node's latest sequence number at the time when this turn received its input.
     input_horizon: SequenceNumber,
     /// `Locks::late_takes` when the lane last stopped reading.
     late_takes: u64,
@@ -77,7 +78,8 @@ impl Inbound {
         usize::from(self.counts[lane])
     }
 
-    /// A stalled lane also runs the next number, whose blocks may be too many to take at once.
+    /// Whether a block may run now. A stalled lane also runs the next sequence number, whose blocks may be too many to
+    /// take at once.
     #[inline]
     fn may_run(&self, arrived: &Arrived) -> bool {
         arrived.block.number <= self.complete + u64::from(self.is_stalled)
@@ -85,7 +87,7 @@ impl Inbound {
     }
 }
 
-/// Gives one of several lanes a mailbox to itself.
+/// Creates a lane's mailbox for messages to itself, if the node has several lanes.
 pub(super) fn add_own_mailbox(peers: &mut [Option<Peer>], lane: LaneId) {
     if peers.len() > 1 {
         let (sender, receiver) = mailbox::channel(MAILBOX_BLOCKS_MAX);
@@ -128,13 +130,13 @@ impl Lane {
         state.store.replace_now(now);
     }
 
-    /// Notes that this turn has received its input, which must see everything that was numbered before.
+    /// Records that this turn has received its input, whose commands must see all blocks that were numbered before now.
     #[inline]
     pub(super) fn note_input(&mut self) {
         self.inbound.input_horizon = self.state.shared.sequence.horizon();
     }
 
-    /// Whether a number has been drawn since the lane last looked for blocks.
+    /// Whether a sequence number has been allocated since the lane last checked for blocks.
     #[inline]
     pub(super) fn has_new_numbers(&self) -> bool {
         self.state.shared.sequence.horizon() > self.inbound.complete
@@ -148,7 +150,7 @@ impl Lane {
             && receivers.all(|it| it.has_taken(it.watermark()))
     }
 
-    /// Reads blocks for as long as a batch may take.
+    /// Reads blocks within the time budget of a batch.
     pub(super) fn read_blocks(&mut self) {
         let horizon = self.state.shared.sequence.horizon();
         let was_half_run = std::mem::take(&mut self.state.exchange.is_half_run);
@@ -171,7 +173,7 @@ impl Lane {
         }
         self.note_progress();
         if was_half_run && self.state.tasks.locks.any() {
-            // Blocked commands may have waited for the end of that number.
+            // Blocked commands may have been waiting for the interrupted sequence number to finish.
             self.state.resume_lock_waiters();
         }
     }
@@ -282,7 +284,8 @@ impl Lane {
         records::run_own(&mut self.state);
     }
 
-    /// Returns true at the end of the block. It stops earlier if the time is up, or a parcel of its lane has been cut.
+    /// Runs a block, and returns true if it has reached the end. It stops early if the time is up, or if a parcel from
+    /// the same sender has been interrupted.
     #[inline]
     fn read_block(
         &mut self,

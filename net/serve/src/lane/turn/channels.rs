@@ -13,7 +13,7 @@ use crate::nodes::link::Link;
 use crate::nodes::outputs::{ChannelEvent, ChannelLoss};
 
 impl Lane {
-    /// Takes a message from a lane for which this one carries, or from the carrier of one of its channels.
+    /// Handles a message from a lane whose carrier is this lane, or from the carrier of one of this lane's channels.
     pub(super) fn on_carried(&mut self, carried: Carried) {
         if carried.address.near != self.state.lane {
             if let Some(nodes) = &mut self.state.cluster.nodes {
@@ -22,7 +22,7 @@ impl Lane {
         } else if let Some(id) = self.on_channel_message(carried)
             && !self.state.storage.disk.is_overfull()
         {
-            // The links have had their part of this turn.
+            // `read_links` has already run in this turn, so the channel is read here.
             self.read_link(id, self.do_requests_of_peers_wait());
         }
     }
@@ -43,7 +43,7 @@ impl Lane {
             && let Some(event) = nodes.transport_mut().next_carrier_event()
         {
             match event {
-                // `read_links` gets to the channel by itself.
+                // `read_links` will read the channel, so the result is not needed.
                 Event::Arrived(carried) => _ = self.on_channel_message(carried),
                 Event::Connect(to) => {
                     let (lane, carries) = (self.state.lane, Carries::Channels);

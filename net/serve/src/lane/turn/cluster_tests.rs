@@ -23,13 +23,13 @@ use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::topology::Entry;
 use ringlane_cluster_core::{Member, NodeFacts, Standing, Step, Topology};
 
-use super::harness::{Node, Nodes, Setup, connect, identity, member, rests_now};
+use super::harness::{Node, Nodes, Setup, connect, identity, member, would_sleep};
 use super::*;
 
 const LANES: u16 = 2;
-/// Turns within which everything must come to rest.
+/// The number of turns within which all lanes must become idle.
 const TURNS_MAX: usize = 20_000;
-/// Output is withheld for one of them at most, and links are asked for with the next.
+/// The ticks to wait for. Output is withheld for at most one tick, and links are requested with the next.
 const TICKS: usize = 2;
 const RESTS: usize = 12;
 
@@ -41,7 +41,7 @@ impl Client {
         self.0.write_all((lines.join("\r\n") + "\r\n").as_bytes()).expect("room");
     }
 
-    fn hear(&mut self) -> String {
+    fn read_replies(&mut self) -> String {
         let (mut said, mut bytes) = (Vec::new(), [0; 1 << 14]);
         while let Ok(count @ 1..) = self.0.read(&mut bytes) {
             said.extend_from_slice(&bytes[..count]);
@@ -50,16 +50,16 @@ impl Client {
     }
 }
 
-/// A node with these settings: `join` among them, if it is to be in a cluster.
+/// Creates a node with these settings, which must include `join` for a cluster node.
 fn node_with(settings: &[(&str, &str)]) -> Node {
     Node::new(&Setup { lanes: LANES, settings, has_helpers: false }, |_| ())
 }
 
 impl Nodes {
-    /// So many nodes in a cluster.
+    /// Creates a cluster of `count` nodes.
     fn new(count: usize) -> Self {
         let mut nodes = Self::of((0..count).map(|_| node_with(&[("join", "nobody")])).collect());
-        nodes.come_to_rest();
+        nodes.run_until_idle();
         nodes
     }
 
@@ -118,12 +118,12 @@ impl Nodes {
         while !counts(self) {
             self.decide();
         }
-        self.come_to_rest();
+        self.run_until_idle();
     }
 
-    /// Everything comes to rest, and the table changes as lanes ask for it.
+    /// Runs until all lanes are idle, and then applies the table changes that they have requested.
     fn decide(&mut self) {
-        self.come_to_rest();
+        self.run_until_idle();
         self.decide_asked();
     }
 
@@ -132,7 +132,7 @@ impl Nodes {
         self.table.row(shard).and_then(|row| row.primary).expect("it has a primary")
     }
 
-    /// A key with this hash tag's slot on that node.
+    /// Returns a key whose primary is on `node`.
     fn key_at(&self, node: usize) -> String {
         let mut keys = (0..).map(|number| format!("key:{number}"));
         keys.find(|key| self.owner(key).node == identity(node).node).expect("each node has some")
@@ -151,7 +151,7 @@ impl Nodes {
         Client(connect(&mut self.nodes[node].lanes[lane.index()], port_kind, |_| ()))
     }
 
-    /// Lanes of one node have some turns, and no others.
+    /// Runs a few turns on the lanes of one node only.
     fn turn_alone(&mut self, node: usize) {
         for _ in 0..3 {
             for lane in &mut self.nodes[node].lanes {
@@ -161,15 +161,15 @@ impl Nodes {
         }
     }
 
-    /// What comes back once everything is at rest.
+    /// Sends commands, runs until all lanes are idle, and returns the replies.
     fn ask(&mut self, client: &mut Client, commands: &str) -> String {
         client.send(commands);
-        self.come_to_rest();
-        client.hear()
+        self.run_until_idle();
+        client.read_replies()
     }
 
-    /// Until nothing is left to do, not even after some ticks.
-    fn come_to_rest(&mut self) {
+    /// Runs turns until no lane has work left, even after further ticks.
+    fn run_until_idle(&mut self) {
         let (mut ticks, mut rests) = (0, 0);
         for _ in 0..TURNS_MAX {
             let mut all_rest = true;
@@ -179,7 +179,7 @@ impl Nodes {
                 if lane.is_upkeep_due() {
                     lane.upkeep();
                 }
-                all_rest &= rests_now(lane);
+                all_rest &= would_sleep(lane);
             }
             // Bytes may be on their way between two rings.
             rests = if all_rest { rests + 1 } else { 0 };
@@ -225,13 +225,13 @@ fn a_lane_port_redirects_to_the_primary_on_any_node() {
     }
     let key = nodes.key_at(1);
     nodes.hand_over(&key, member(2, 1));
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     let moved = nodes.ask(&mut client, &format!("GET {key}"));
     assert!(moved.ends_with(" host3:7001"), "{moved}");
 }
 
 #[test]
-fn commands_of_one_slot_run_where_it_is_and_others_over_all_nodes() {
+fn single_slot_commands_run_at_their_primary_and_others_on_all_nodes() {
     let mut nodes = Nodes::new(2);
     let (mut here, mut there) = (nodes.client(0), nodes.client(1));
     let far = nodes.key_at(1);
@@ -276,7 +276,7 @@ fn commands_of_one_slot_run_where_it_is_and_others_over_all_nodes() {
 }
 
 #[test]
-fn several_slots_may_be_of_one_lane_elsewhere() {
+fn a_command_may_span_several_slots_of_one_remote_lane() {
     let mut nodes = Nodes::new(2);
     let mut client = nodes.client(0);
     let owner = nodes.owner(&nodes.key_at(1));
@@ -332,12 +332,12 @@ fn clients_wait_watch_and_listen_over_nodes() {
     let far = nodes.key_at(1);
     assert_eq!(nodes.ask(&mut here, &format!("BLPOP {far} 0")), "");
     assert_eq!(nodes.ask(&mut there, &format!("RPUSH {far} one")), ":1");
-    assert_eq!(here.hear(), format!("*2 ${} {far} $3 one", far.len()));
-    // One that goes away takes nothing with it.
+    assert_eq!(here.read_replies(), format!("*2 ${} {far} $3 one", far.len()));
+    // A blocked client that disconnects does not consume an element.
     let mut gone = nodes.client(0);
     assert_eq!(nodes.ask(&mut gone, &format!("BLPOP {far} 0")), "");
     drop(gone);
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     assert_eq!(nodes.ask(&mut there, &format!("RPUSH {far} two\nLLEN {far}")), ":1 :1");
 
     let begin = format!("WATCH {far}\nMULTI\nLPOP {far}");
@@ -348,7 +348,7 @@ fn clients_wait_watch_and_listen_over_nodes() {
 
     assert_eq!(nodes.ask(&mut there, "SUBSCRIBE news"), "*3 $9 subscribe $4 news :1");
     nodes.ask(&mut here, "PUBLISH news hello");
-    assert_eq!(there.hear(), "*3 $7 message $4 news $5 hello");
+    assert_eq!(there.read_replies(), "*3 $7 message $4 news $5 hello");
 }
 
 #[test]
@@ -360,11 +360,11 @@ fn a_shard_moves_with_its_keys_and_blocked_clients() {
     assert_eq!(nodes.ask(&mut client, &format!("SET {key} 1\nINCR {key}")), "+OK :2");
     assert_eq!(nodes.ask(&mut waits, &format!("BLPOP {list} 0")), "");
     for to in [member(2, 1), member(0, 0)] {
-        // It comes while the shard moves.
+        // This command arrives while the shard is moving.
         client.send(&format!("INCR {key}"));
         nodes.hand_over(&key, to);
-        nodes.come_to_rest();
-        assert_eq!(client.hear().chars().next(), Some(':'));
+        nodes.run_until_idle();
+        assert_eq!(client.read_replies().chars().next(), Some(':'));
     }
     assert_eq!(nodes.ask(&mut client, &format!("GET {key}\nRPUSH {list} one")), "$1 4 :1");
     // The watch was interrupted by the move, so the key counts as touched.
@@ -373,11 +373,11 @@ fn a_shard_moves_with_its_keys_and_blocked_clients() {
     assert_eq!(nodes.ask(&mut watches, &begin), "+OK +OK +QUEUED");
     nodes.hand_over_to_replica(&key, 2);
     assert_eq!(nodes.ask(&mut watches, "EXEC"), "*-1");
-    assert!(waits.hear().ends_with("$3 one"));
+    assert!(waits.read_replies().ends_with("$3 one"));
 }
 
 #[test]
-fn offsets_tell_which_node_has_how_much() {
+fn offsets_report_the_replication_progress_of_each_node() {
     let mut nodes = Nodes::new(2);
     let key = nodes.key_at(0);
     let mut client = nodes.client(0);
@@ -426,7 +426,7 @@ fn lanes_name_the_slots_that_they_own_in_the_cluster() {
     let primary_slots = 16384 / 2;
     assert_eq!(count(&nodes.ask(&mut client, "INFO lanes")), primary_slots);
     nodes.hand_over(&key, member(1, 0));
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     assert_eq!(count(&nodes.ask(&mut client, "INFO lanes")), primary_slots - 16);
 }
 
@@ -438,7 +438,7 @@ fn what_was_sent_to_the_old_owner_runs_first() {
     let shard = Shard::of(ringlane_base::Slot::of(key.as_bytes()));
     client.send(&format!("SET {key} 1"));
     nodes.turn_alone(0);
-    // The owner is taken for dead, and the shard begins anew elsewhere before it has read what was sent.
+    // The primary is declared dead before it has read the command, and the shard restarts on another node.
     let gone = nodes.owner(&key);
     let Identity { node, start } = identity(1);
     let facts = nodes.table.node(node).expect("it is there").clone();
@@ -466,11 +466,11 @@ fn a_lost_link_answers_every_request_once() {
     nodes.cut(0, 1);
     let answer = nodes.ask(&mut client, &format!("INCR {key}"));
     assert!(answer.starts_with("-UNKNOWN") && !answer.contains('$'), "{answer}");
-    assert_eq!(reader.hear(), "", "it is asked again once the owner is there");
+    assert_eq!(reader.read_replies(), "", "it is asked again once the owner is there");
     nodes.link(0, 1);
-    nodes.come_to_rest();
-    assert_eq!(reader.hear(), "$1 1");
-    assert_eq!(client.hear(), "$1 1 :2");
+    nodes.run_until_idle();
+    assert_eq!(reader.read_replies(), "$1 1");
+    assert_eq!(client.read_replies(), "$1 1 :2");
 }
 
 #[test]
@@ -494,9 +494,9 @@ fn replies_wait_for_the_requested_number_of_replicas() {
 }
 
 #[test]
-fn requests_that_take_their_time_go_on_though_nothing_more_comes() {
+fn interrupted_requests_finish_without_further_input() {
     let mut nodes = Nodes::new(2);
-    // Each is cut off from those behind it.
+    // Each parcel is interrupted after every request.
     nodes.lanes().for_each(|lane| lane.state.config.batch_ticks = 0);
     let mut client = nodes.client(0);
     let key = nodes.key_at(1);
@@ -512,7 +512,7 @@ fn a_disconnected_client_stops_waiting_for_replicas() {
         let key = nodes.key_at(node);
         assert_eq!(nodes.ask(&mut client, &format!("SET {key} 1\nWAIT 1 0")), "+OK");
         drop(client);
-        nodes.come_to_rest();
+        nodes.run_until_idle();
         assert_eq!(nodes.nodes[0].shared.clients.load(Ordering::Relaxed), 0);
     }
     let mut client = nodes.client(0);
@@ -520,5 +520,5 @@ fn a_disconnected_client_stops_waiting_for_replicas() {
     let id = nodes.ask(&mut client, "CLIENT ID");
     assert_eq!(nodes.ask(&mut client, "SET k 1\nWAIT 1 0"), "+OK");
     assert_eq!(nodes.ask(&mut other, &format!("CLIENT UNBLOCK {}", &id[1..])), ":1");
-    assert_eq!(client.hear(), ":0");
+    assert_eq!(client.read_replies(), ":0");
 }

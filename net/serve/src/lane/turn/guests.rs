@@ -24,7 +24,7 @@ use crate::shared::state::Shared;
 /// A lane whose last guest turn took longer is woken, so that such work runs in parallel.
 const CHEAP_TURN_US_MAX: u64 = 100;
 
-/// No guest turn begins once the lane's own turn has taken so long.
+/// No guest turn begins once the lane's own turn has taken this long.
 pub(super) const VISITS_US_MAX: u64 = 300;
 
 /// For this long after it has left the kernel, a lane reads its answers without entering it again.
@@ -56,11 +56,12 @@ impl DerefMut for OwnRing {
 }
 
 pub(super) struct Guests {
-    /// It is taken out for a loan. A clone would write to a counter that all lanes share.
+    /// The shared state, which is moved out during a loan. Cloning the `Arc` would write to a counter that all lanes
+    /// share.
     shared: Option<Arc<Shared>>,
     /// When the lane last left the kernel, in ticks.
     entered_at: u64,
-    /// The visits have waited for one turn, so that the lane's replies could leave, or because its time was up.
+    /// The guest turns have been postponed by one turn, to send the lane's replies first or because its time was up.
     are_postponed: bool,
     was_expensive: bool,
 }
@@ -73,7 +74,7 @@ impl Guests {
 
 /// Why a lane is woken although the sender could have been its guest.
 enum Refusal {
-    /// It is busy, at rest or just waking up, or has another guest.
+    /// The lane is busy, at rest or just waking up, or has another guest.
     NotLent,
     Time,
     NeedsOwner,
@@ -87,7 +88,7 @@ impl Lane {
         self.ring.0.is_none()
     }
 
-    /// Enters the ring. Guests may come while it waits.
+    /// Enters the ring. Guests may run the lane's turns while it waits.
     #[inline]
     pub(super) fn enter(&mut self, wait: bool) -> std::io::Result<()> {
         if !self.state.light_load.allows_guests() {
@@ -99,7 +100,7 @@ impl Lane {
         entered
     }
 
-    /// The lane must have prepared to wait.
+    /// Lends the lane to guests while `wait` runs. `prepare_to_wait` must have returned true.
     pub(super) fn lend<R>(&mut self, wait: impl FnOnce(&mut Ring) -> R) -> R {
         let (mut ring, shared) =
             self.ring.0.take().zip(self.guests.shared.take()).expect("it is not lent");
@@ -111,7 +112,8 @@ impl Lane {
         result
     }
 
-    /// Whether this turn can go straight to the answers that the last one has fetched.
+    /// Whether this turn can skip the system call and directly read the replies that the previous turn's guest turns
+    /// produced.
     #[inline]
     pub(super) fn may_skip_kernel(&mut self) -> bool {
         self.state.light_load.allows_guests()
@@ -130,7 +132,7 @@ impl Lane {
             && self.clock.wall_us() > self.budget_us
     }
 
-    /// Sees to it that a lane which this one has found asleep gets a turn.
+    /// Ensures that a lane which this one has found asleep gets a turn, by a guest turn or a wake-up.
     #[inline]
     pub(super) fn owe_or_wake(&mut self, lane: LaneId) {
         if self.is_lent() || self.state.light_load.allows_guests() {
@@ -147,7 +149,7 @@ impl Lane {
         }
     }
 
-    /// Gives each lane that is owed one a turn or a wake-up.
+    /// Runs a guest turn for each sleeping lane that this one is responsible for, or wakes it.
     pub(super) fn visit_sleepers(&mut self) {
         self.guests.are_postponed = !self.guests.are_postponed
             && (!self.ring.is_settled() || self.clock.wall_us() > self.budget_us);
@@ -183,7 +185,7 @@ impl Lane {
         if !host.admits_guest() {
             return Err(Refusal::NeedsOwner);
         }
-        // The allocator counts by thread, and the host pays for what its turn takes.
+        // The allocator counts by thread, but this turn's allocations must be charged to the borrowed lane.
         let taken = thread_taken();
         let owners_reading = host.state.budget.credit.replace_reading(taken);
         let sleeps_on = host.take_guest_turn();
@@ -221,7 +223,7 @@ impl Lane {
             && disk::is_steady(&self.state)
     }
 
-    /// Returns whether the lane may sleep on.
+    /// Runs a turn as a guest. Returns whether the lane may stay asleep.
     fn take_guest_turn(&mut self) -> bool {
         self.clock.begin_without_cpu_time();
         self.set_time();

@@ -31,8 +31,7 @@ use crate::shared::state::Shared;
 
 const MAILBOX_BLOCKS: Threshold = Threshold::new(MAILBOX_BLOCKS_MAX, 4);
 
-/// By which way lanes reach the kernel in tests: by `io_uring`, unless the variable of the setting `io` says
-/// otherwise.
+/// Returns the I/O backend for tests: `io_uring`, unless `RINGLANE_IO` is `epoll`.
 pub fn io_backend() -> IoBackend {
     match std::env::var("RINGLANE_IO").as_deref() {
         Ok("epoll") => IoBackend::Epoll,
@@ -45,16 +44,16 @@ pub struct Node {
     pub lanes: Vec<Lane>,
 }
 
-/// How a node begins.
+/// The configuration of a test node.
 pub struct Setup<'a> {
     pub lanes: u16,
-    /// With `join` among them it is in a cluster.
+    /// The settings. The node is part of a cluster if they include `join`.
     pub settings: &'a [(&'a str, &'a str)],
     pub has_helpers: bool,
 }
 
 impl Node {
-    /// `alter` has the state that the lanes share before they do.
+    /// Creates a node. `alter` may change the shared state before the lanes are created.
     pub fn new(setup: &Setup<'_>, alter: impl FnOnce(&mut Shared)) -> Self {
         let helpers = |shared: &Arc<Shared>, databases| {
             let start = || OffloadHelpers::start(shared, databases).expect("threads are left");
@@ -119,7 +118,7 @@ pub fn member(node: usize, lane: u16) -> Member {
     Member { node, start, lane: LaneId(lane) }
 }
 
-/// Some nodes that go by one table.
+/// A set of nodes that share one shard table.
 #[allow(clippy::struct_field_names, reason = "they are the nodes")]
 pub struct Nodes {
     pub nodes: Vec<Node>,
@@ -138,7 +137,7 @@ impl Nodes {
         nodes
     }
 
-    /// The same without links, and with a further node in the table, of so many lanes, which is not here.
+    /// Like `Nodes::of`, but without links. `other` adds a node with that many lanes to the table, without running it.
     pub fn beside(nodes: Vec<Node>, other: Option<u16>) -> Self {
         let lanes = nodes.iter().map(|node| node.lanes.len() as u16);
         let lanes: Vec<u16> = lanes.chain(other).collect();
@@ -173,13 +172,13 @@ impl Nodes {
         self.nodes.iter_mut().flat_map(|node| &mut node.lanes)
     }
 
-    /// Has the nodes go by the table as it is now, with a lease that does not end.
+    /// Publishes the current table to all nodes, with a lease that never expires.
     pub fn publish(&mut self) {
         self.version += 1;
         (0..self.nodes.len()).for_each(|node| self.show(node));
     }
 
-    /// The same for one node.
+    /// Publishes the current table to one node, with a lease that never expires.
     pub fn show(&self, node: usize) {
         let cluster_state = self.nodes[node].cluster_state();
         cluster_state.allow_writes(Millis(u64::MAX));
@@ -222,7 +221,7 @@ impl Nodes {
         if asked.is_empty() {
             return false;
         }
-        // What was asked for an older version is refused.
+        // The table rejects changes that were requested for an older version of a row.
         self.table.apply(&Entry::Rows(asked));
         true
     }
@@ -259,7 +258,7 @@ impl Nodes {
     }
 }
 
-/// Makes every string of a lane cold. The caller moves the disk.
+/// Makes every string of a lane cold. The caller must step the returned disk.
 #[cfg(test)]
 pub fn add_cold_file(lane: &mut Lane, seed: u64) -> ringlane_store::TestDisk {
     use ringlane_store::{ColdOptions, TestDisk};
@@ -297,29 +296,29 @@ pub fn connect(
     stream
 }
 
-/// Whether the lane would sleep now, and the kernel has nothing of it that is on its way to another node.
-pub fn rests_now(lane: &mut Lane) -> bool {
+/// Whether the lane would sleep now, and has no send to another node in progress.
+pub fn would_sleep(lane: &mut Lane) -> bool {
     let rests = lane.prepare_to_wait();
     lane.state.shared.lines[lane.state.lane.index()].doze.awake();
     rests && !lane.state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.all_links().is_sending())
 }
 
-pub fn has_under_way(lane: &Lane) -> bool {
+pub fn has_running_commands(lane: &Lane) -> bool {
     lane.state.tasks.offloads.len()
         + lane.state.tasks.coordinators.len()
         + lane.state.tasks.bulk_commands.len()
         > 0
 }
 
-/// Names something that a lane still has although all clients have left.
-pub fn left_behind(lane: &Lane) -> Option<&'static str> {
+/// Describes any state that a lane has leaked after all clients have disconnected.
+pub fn leaked_state(lane: &Lane) -> Option<&'static str> {
     let state = &lane.state;
     let remains = [
         (state.shared.clients.load(Ordering::Relaxed) > 0, "connections stay"),
         (state.tasks.locks.any(), "slots stay held"),
         (state.tasks.locks.waiting() > 0, "requests stay parked"),
         (!state.storage.fetches.is_idle(), "commands still wait for cold values"),
-        (has_under_way(lane), "commands stay under way"),
+        (has_running_commands(lane), "commands stay under way"),
         (state.watchers.blocked.commands() > 0, "commands stay blocked"),
         (state.watchers.watches.keys() > 0, "keys stay watched"),
         (state.clients.intake.bytes() > 0, "input stays counted"),
@@ -328,7 +327,7 @@ pub fn left_behind(lane: &Lane) -> Option<&'static str> {
     remains.into_iter().find_map(|(stays, what)| stays.then_some(what))
 }
 
-/// A table of nodes with so many lanes each, in which no shard has begun.
+/// Returns a table of nodes with the given lane counts, in which no shard has a primary.
 fn empty_table_of(nodes: &[u16]) -> Topology {
     let mut table = Topology::default();
     for (at, lanes) in nodes.iter().enumerate() {
@@ -342,7 +341,7 @@ fn empty_table_of(nodes: &[u16]) -> Topology {
     table
 }
 
-/// The same with the primaries assigned to the lanes round robin.
+/// Like `empty_table_of`, with the primaries assigned to the lanes round robin.
 fn table_of(nodes: &[u16]) -> Topology {
     let mut table = empty_table_of(nodes);
     let lanes = nodes.iter().enumerate();

@@ -54,7 +54,7 @@ pub fn plan_lanes(settings: &Arc<Settings>) -> Vec<LanePlan> {
 }
 
 impl LanePlan {
-    /// Starts the lane on this thread, with so many clients of the main port.
+    /// Starts the lane on this thread, with `connections` clients on the main port.
     ///
     /// # Errors
     /// Memory or descriptors have run out, or the settings refuse a client.
@@ -67,8 +67,8 @@ impl LanePlan {
         for _ in 0..connections {
             // A connection owns a descriptor. No byte passes through this one.
             let mut socket = Socket::from(UnixDatagram::unbound()?);
-            let ends = (Address::LOCAL, Address::LOCAL);
-            let session = lane.state.open_session(PortKind::Main, ends, &mut socket, None);
+            let (peer, local) = (Address::LOCAL, Address::LOCAL);
+            let session = lane.state.open_session(PortKind::Main, peer, local, &mut socket, None);
             let session = session.ok_or_else(|| io::Error::other("maxclients is too low"))?;
             self.shared.lines[self.lane.index()].main_connections.fetch_add(1, Ordering::Relaxed);
             lane.adopt(socket, session);
@@ -77,10 +77,10 @@ impl LanePlan {
     }
 }
 
-/// What a lane has counted since its start.
+/// A lane's counters since its start.
 #[derive(Clone, Copy, Debug)]
 pub struct Counts {
-    /// Entries that it has pushed into the mailboxes of other lanes.
+    /// The number of entries pushed into the mailboxes of other lanes.
     pub parcels: u64,
     pub sequence_numbers: u64,
     pub hot_copy_hits: u64,

@@ -23,14 +23,14 @@ use crate::lane::state::LaneState;
 use crate::metrics::collect;
 use crate::shared::inbox::{Call, Message};
 
-/// Messages that are taken before the lane does other things. Each request in a message counts as one more.
+/// The number of messages handled in one slice. Each request in a message counts as one more.
 pub(super) const MESSAGES_PER_SLICE: usize = 64;
 
 const FULL: CommandError = CommandError::Fixed("ERR max number of clients reached");
 const NO_DATABASE: CommandError = CommandError::Fixed("ERR DB index is out of range");
 
 impl Lane {
-    /// Takes some messages; true if there may be more.
+    /// Handles a slice of messages. Returns true if there may be more.
     pub(super) fn read_inbox(&mut self) -> bool {
         self.state.shared.lines[self.state.lane.index()].inbox.begin_look();
         let mut taken = 0;
@@ -46,7 +46,7 @@ impl Lane {
                 }
                 Message::Outcome(done) => self.state.finish_order(*done),
                 Message::Written(written) => self.state.on_disk_job_done(*written),
-                // No new client is served any more.
+                // New clients are dropped during shutdown.
                 Message::Run(_)
                 | Message::Serve(..)
                 | Message::Import(_)
@@ -85,10 +85,10 @@ impl Lane {
     /// Serves a thread's socket as a client of the main port.
     fn serve_socket(&mut self, socket: OwnedFd, prepare: impl FnOnce(&mut Session)) {
         self.state.metrics.stats.connections_received += 1;
-        // The peer may have gone again already.
-        let Ok(ends) = listeners::take_over(&socket) else { return };
+        // The peer may already have disconnected.
+        let Ok((peer, local)) = listeners::take_over(&socket) else { return };
         let mut socket = Socket::from(socket);
-        let Some(mut session) = self.state.open_session(PortKind::Main, ends, &mut socket, None)
+        let Some(mut session) = self.state.open_session(PortKind::Main, peer, local, &mut socket, None)
         else {
             return;
         };
@@ -100,7 +100,7 @@ impl Lane {
 }
 
 impl LaneState {
-    /// Makes a client for a command, and lets it run.
+    /// Creates a client without a socket for a thread's command, and queues the command to run.
     fn begin_call(&mut self, call: Call) {
         let Call { port_kind, caller, input, answer } = call;
         let refusal = if caller.database.0 >= self.config.handler_limits.databases {
@@ -114,7 +114,7 @@ impl LaneState {
         if let Some(refusal) = refusal {
             let mut reply = ReplyBuffer::default();
             RespReply::new(&mut reply, caller.version).error_line(&refusal);
-            // A thread that has gone wants no answer.
+            // This fails only if the calling thread no longer waits for the reply.
             let _ = answer.try_send(reply);
             return;
         }
@@ -134,12 +134,12 @@ impl LaneState {
         connection.caller = Some(answer);
         connection.pending_send.send_state = SendState::Given;
         connection.input.bytes = input;
-        // Looked at once the command has run, whether it writes a reply or none.
+        // This makes `answer_caller` run after the command, even if the command writes no reply.
         connection.mark_dirty(&mut self.clients.dirty);
         self.mark_ready(id);
     }
 
-    /// The command of a thread has had a turn: if it is done, the thread gets its reply.
+    /// Sends the reply to the calling thread and closes the client, if its command has finished.
     #[cold]
     pub(super) fn answer_caller(&mut self, id: ConnectionId) {
         let Some(connection) = self.clients.connections.get(id) else { return };
@@ -152,7 +152,7 @@ impl LaneState {
         let reply = std::mem::take(&mut connection.replies.output);
         let is_cancelled = reply.is_empty() && connection.phase != Phase::Open;
         if let Some(caller) = connection.caller.take().filter(|_| !is_cancelled) {
-            // The channel has room, and a thread that has gone wants no answer.
+            // The channel has room, so this fails only if the calling thread no longer waits for the reply.
             let _ = caller.try_send(reply);
         }
         self.close(id);

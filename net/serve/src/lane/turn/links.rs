@@ -18,18 +18,18 @@ use crate::nodes::link::{Due, Frames, Link, Links, Next};
 /// How many frames are read from one link before the others have their turn.
 const FRAMES_MAX: usize = 64;
 
-/// So many bytes are read from a replication link even if the turn's time is up. A peer sends a small frame in each of its
-/// turns, and a lane with slower turns would otherwise fall further and further behind.
+/// The number of bytes read from a replication link even if the turn's time is up. A peer sends a small frame in each
+/// of its turns, and a lane with slower turns would otherwise fall further and further behind.
 const REPLICATION_BYTES_MIN: usize = 2 << 10;
 
-/// What the ring still owes for the output of links.
+/// The state of the sends and the alarm that the links have in the ring.
 #[derive(Default)]
 pub(super) struct LinkSends {
     /// The links whose sends have no completion if they succeed.
     pub tried: Vec<ConnectionId>,
     /// The alarm for delayed messages to replicas and regions is set.
     pub has_alarm: bool,
-    /// How often the lane had received from clients when it last drove its links.
+    /// The lane's count of client reads at the last call of `drive_links`.
     client_reads: u64,
 }
 
@@ -129,7 +129,7 @@ impl Lane {
         if self.state.storage.disk.is_overfull() {
             return;
         }
-        // A parcel that was cut is finished now, because the peer's next frame may be a long way off.
+        // An interrupted parcel is finished now, because the peer's next frame may not arrive for a long time.
         let cut = self.state.exchange.cut_parcels.iter().map(|(from, ..)| *from);
         let cut: Vec<LaneId> = cut.filter(|from| from.index() >= self.peers.len()).collect();
         if takes_requests && !self.state.budget.pacer.must_wait() {

@@ -10,17 +10,17 @@ use super::Lane;
 use crate::clients::connection::Connection;
 use crate::lane::state::LaneState;
 
-/// A shorter value does not repay the system call.
+/// For shorter values, the saved copy is not worth the extra system call.
 const VALUE_BYTES_MIN: usize = 48 << 10;
 
-/// The bytes that one turn reads in this way.
+/// The maximum number of bytes that one turn reads directly into values.
 pub(super) const TURN_BYTES_MAX: usize = 512 << 10;
 
 /// While memory is plentiful, this much of a value is allocated before it has arrived, but at most twice as much as
 /// the client has sent so far.
 const RESERVED_BYTES_MAX: usize = 2 << 20;
 
-/// A connection is read continuously again after so many buffers without a long value.
+/// The number of buffers without a long value after which a connection returns to multishot receives.
 const SINGLE_RECEIVES: u8 = 8;
 
 #[inline]
@@ -31,7 +31,8 @@ fn is_arriving(connection: &Connection) -> bool {
         && connection.session.speaks_for.is_none()
 }
 
-/// Follows the arrival of a buffer. Returns true if the connection's continuous receive has to be cancelled.
+/// Checks for a long value when a buffer has arrived. Returns true if the connection's multishot receive has to be
+/// cancelled.
 #[inline]
 pub(super) fn begins(connection: &mut Connection) -> bool {
     is_arriving(connection)
@@ -39,7 +40,8 @@ pub(super) fn begins(connection: &mut Connection) -> bool {
         && connection.receiving
 }
 
-/// Appends what has arrived, as far as it fits. The next receive reports an error or the end of the input.
+/// Reads up to `bytes_max` available bytes into the spare capacity of `value`. Errors and the end of the input are left
+/// for the next receive to report.
 fn read_into(socket: RawFd, value: &mut Vec<u8>, bytes_max: usize) {
     let room = value.spare_capacity_mut();
     // SAFETY: the kernel writes only within the spare capacity, and returns how much of it is now initialised.
@@ -55,8 +57,8 @@ fn read_into(socket: RawFd, value: &mut Vec<u8>, bytes_max: usize) {
 }
 
 impl Lane {
-    /// Reads for a connection that has no receive, within what is left of the turn's bytes. Returns true if it goes on
-    /// with that in the next turn.
+    /// Reads more of a long value for a connection without an active receive, and deducts the bytes from `turn_bytes`.
+    /// Returns true if reading must continue in the next turn.
     pub(super) fn read_long_value(&mut self, id: ConnectionId, turn_bytes: &mut usize) -> bool {
         let is_next =
             |it: &mut Connection| is_arriving(it) && it.input.is_empty() && it.may_execute();

@@ -10,10 +10,10 @@ use super::Lane;
 use crate::access::login;
 use crate::clients::connection::Phase;
 
-/// What CLIENT LIST shows as the library of such a client.
+/// The library name that CLIENT LIST shows for a memcached client.
 const LIBRARY_NAME: &[u8] = b"memcached";
 
-/// A translated byte takes as much of a turn as so many bytes of a long value.
+/// The cost of a translated byte in a turn's byte budget, where a byte of a long value costs 1.
 const TRANSLATION_COST: usize = 4;
 
 /// The state that a lane keeps for all its translators.

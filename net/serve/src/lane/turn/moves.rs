@@ -1,7 +1,8 @@
-//! This module places the connections of the main port on lanes, and moves them to keep the lanes in use even.
+//! This module places the connections of the main port on lanes, and moves them to balance the lanes in use.
 //!
-//! A connection that is to move is not read, and runs no further command. While connections gather, it waits for its
-//! replies and takes its input along, because a sudden load would never leave it quiet. Otherwise only quiet ones move.
+//! A connection that is about to move is not read, and runs no further command. While connections are gathered on few
+//! lanes, it waits for its replies and moves together with its buffered input, because under a sudden load it would
+//! never become idle. Otherwise only idle connections move.
 
 use std::sync::atomic::Ordering;
 
@@ -18,15 +19,15 @@ use super::Lane;
 use crate::lane::state::LaneState;
 use crate::shared::gathering::GATHERED_PER_LANE_MAX;
 
-/// Lanes whose numbers of connections differ by no more than this are even, unless the fuller one is busy.
+/// Lanes count as balanced if their connection counts differ by at most this, unless the fuller one is busy.
 const UNEVENNESS_MAX: usize = 2;
-/// The most connections that one tick hands over, and the places of the table among which it looks for them.
+/// The maximum numbers of connections that one tick hands over, and of table entries that it scans for them.
 pub(super) const HANDED_OVER_PER_TICK: usize = 64;
-const HANDOVERS_LOOKED_AT: usize = 1024;
+const HANDOVER_SCAN_MAX: usize = 1024;
 
 #[derive(Default)]
 pub(super) struct Moves {
-    /// The place of the connection at which the next tick begins.
+    /// The index of the connection at which the next tick resumes its scan.
     next: usize,
     /// The connections that wait for their replies before they move, until the next tick at most.
     waiting: Vec<ConnectionId>,
@@ -49,7 +50,8 @@ fn connection_counts(state: &LaneState) -> (SmallVec<[usize; 32]>, usize) {
 fn measure_load(state: &mut LaneState) {
     let LaneState { light_load, shared, clients, lane, .. } = state;
     light_load.sample(
-        (clock::boot_us(), clock::thread_cpu_ns() / 1000),
+        clock::boot_us(),
+        clock::thread_cpu_ns() / 1000,
         &shared.gathering,
         shared.lanes(),
     );
@@ -65,7 +67,7 @@ fn measure_load(state: &mut LaneState) {
 }
 
 impl Lane {
-    /// Serves a new connection here or, if it is of the main port, on the lane in use that has fewest.
+    /// Serves a new connection here or, for the main port, on the lane in use with the fewest connections.
     pub(super) fn place_connection(&mut self, socket: Socket, session: Session) {
         let mut to = self.state.lane;
         if session.port_kind == PortKind::Main {
@@ -82,7 +84,7 @@ impl Lane {
         }
     }
 
-    /// Runs with each tick.
+    /// Measures the load and rebalances the connections. It runs with each tick.
     pub(super) fn spread_connections(&mut self) -> bool {
         if self.state.light_load.gathers() {
             measure_load(&mut self.state);
@@ -91,15 +93,15 @@ impl Lane {
         for id in std::mem::take(&mut self.moves.waiting) {
             any_stays |= self.leave(id, false);
         }
-        // A connection that has waited in vain gets a tick to go on.
+        // After an abandoned move, the connection gets one tick to make progress.
         if self.state.shared.lanes() > 1 && !any_stays {
             self.moves.next = self.even_out(self.moves.next);
         }
         false
     }
 
-    /// Chooses connections to hand over, from the place `from` on, and returns where to go on. Several lanes may overfill
-    /// the same one, which then spreads the surplus itself.
+    /// Chooses connections to hand over, starting at index `from`, and returns the index at which to resume. Several
+    /// lanes may overfill the same target, which then spreads the surplus itself.
     fn even_out(&mut self, from: usize) -> usize {
         let (counts, in_use) = connection_counts(&self.state);
         let LaneState { clients, light_load, store, lane, .. } = &mut self.state;
@@ -114,7 +116,7 @@ impl Lane {
         };
         surplus = surplus.min(HANDED_OVER_PER_TICK);
         let places = clients.connections.places();
-        let until = (from + HANDOVERS_LOOKED_AT).min(places);
+        let until = (from + HANDOVER_SCAN_MAX).min(places);
         for index in from..until {
             if surplus == 0 {
                 return from;
@@ -137,7 +139,7 @@ impl Lane {
                 connection.leaving_for = Some(LaneId(to as u16));
                 clients.leaving.push(id);
             }
-            // The counts do not show yet what an earlier tick has chosen either.
+            // Moves that an earlier tick has chosen are not in the counts yet either.
             if let Some(to) = connection.leaving_for {
                 if let Some(room) = room.get_mut(to.index()) {
                     *room = room.saturating_sub(1);
@@ -155,7 +157,7 @@ impl Lane {
         let Some(connection) = clients.connections.get(id) else { return false };
         let Some(to) = connection.leaving_for else { return false };
         if connection.receiving {
-            // The completion leads here again, and so does that of each send.
+            // This function runs again when the receive ends, and after each send.
             self.ring.cancel_receive(id);
             return false;
         }
@@ -208,14 +210,14 @@ impl Handover {
         Self { surplus, room: counts.iter().map(|count| filled.saturating_sub(*count)).collect() }
     }
 
-    /// The connections that the lane `mine` hands over, if the lanes have so many.
+    /// Computes the handover of the lane `mine` from the connection counts of all lanes in use.
     fn of(mine: usize, counts: &[usize], unevenness_max: usize) -> Self {
         let fewest = counts.iter().copied().min().unwrap_or(0);
         if counts[mine] <= fewest + unevenness_max {
             return Self { surplus: 0, room: Vec::new() };
         }
         let all: usize = counts.iter().sum();
-        // Where the share is no whole number, givers keep the smaller and takers fill up to the larger.
+        // If the average is fractional, donors go down to its floor, and recipients fill up to its ceiling.
         let (kept, filled) = (all / counts.len(), all.div_ceil(counts.len()));
         let room = counts.iter().map(|count| filled.saturating_sub(*count)).collect();
         Self { surplus: counts[mine].saturating_sub(kept), room }
@@ -226,7 +228,7 @@ impl Handover {
 mod tests {
     use super::*;
 
-    /// All lanes look at the same counts and hand over at once, as they do when their ticks meet.
+    /// Lets all lanes hand over at once based on the same counts, as happens when their ticks coincide.
     fn tick(counts: &[usize]) -> Vec<usize> {
         let mut after = counts.to_vec();
         for mine in 0..counts.len() {

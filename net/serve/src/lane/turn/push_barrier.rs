@@ -31,33 +31,32 @@ use crate::lane::state::LaneState;
 /// The watermark of each other lane.
 type Watermarks = SmallVec<[Watermark; 16]>;
 
-/// Messages under way to a lane.
-trait UnderWay {
+/// A view of the pushes that are in flight to a lane.
+trait PushesInFlight {
     fn relays(&self) -> &Relays;
     /// The watermarks of all other lanes.
     fn watermarks(&self) -> Watermarks;
     /// Whether all messages up to these watermarks have been taken.
     fn have_taken(&self, watermarks: &[Watermark]) -> bool;
-    /// The ends of the two queues of what this lane has taken and not yet written: messages,
-    /// invalidations.
-    fn untold(&self) -> [End; 2];
-    fn are_told(&self, untold: [End; 2]) -> bool;
+    /// Returns the end positions of the lane's two queues of unwritten pushes: Pub/Sub messages and invalidations.
+    fn unwritten(&self) -> [End; 2];
+    fn are_written(&self, unwritten: [End; 2]) -> bool;
 }
 
 /// The stage of a wait for all pushes that were under way when it began. The stages follow each other in this order.
-enum Look {
+enum PushWait {
     Relays(Era),
     Watermarks(Watermarks),
-    Untold([End; 2]),
+    Unwritten([End; 2]),
 }
 
-impl Look {
-    fn begin(lane: &impl UnderWay) -> Self {
+impl PushWait {
+    fn begin(lane: &impl PushesInFlight) -> Self {
         Self::Relays(lane.relays().era())
     }
 
-    /// Passes every stage that is complete; true at the end of the last.
-    fn is_over(&mut self, lane: &impl UnderWay) -> bool {
+    /// Advances past all completed stages. Returns true once the last is complete.
+    fn is_over(&mut self, lane: &impl PushesInFlight) -> bool {
         if let Self::Relays(era) = self
             && lane.relays().have_passed(*era)
         {
@@ -66,40 +65,40 @@ impl Look {
         if let Self::Watermarks(watermarks) = self
             && lane.have_taken(watermarks)
         {
-            *self = Self::Untold(lane.untold());
+            *self = Self::Unwritten(lane.unwritten());
         }
-        matches!(self, Self::Untold(untold) if lane.are_told(*untold))
+        matches!(self, Self::Unwritten(unwritten) if lane.are_written(*unwritten))
     }
 }
 
-/// Input that waits for a look.
+/// The input that is held until earlier pushes have been written.
 #[derive(Default)]
 pub(super) struct PushBarrier {
-    look: Option<Look>,
-    /// Input that came before the present look began: its turn comes when that look is over.
-    looked_for: VecDeque<Arrival>,
-    /// Input that came later: it waits for the next look.
+    wait: Option<PushWait>,
+    /// Input that arrived before the current wait began. It is released when that wait ends.
+    current_input: VecDeque<Arrival>,
+    /// Input that arrived during the current wait, and needs the next one.
     next: VecDeque<Arrival>,
 }
 
 impl PushBarrier {
     pub(super) fn is_empty(&self) -> bool {
-        self.looked_for.is_empty() && self.next.is_empty()
+        self.current_input.is_empty() && self.next.is_empty()
     }
 
     pub(super) fn has_any_of(&self, id: ConnectionId) -> bool {
-        self.looked_for.iter().chain(&self.next).any(|arrival| arrival.connection == id)
+        self.current_input.iter().chain(&self.next).any(|arrival| arrival.connection == id)
     }
 }
 
-/// A lane as a look sees it.
+/// The parts of a lane that a `PushWait` inspects.
 struct View<'a> {
     state: &'a LaneState,
     peers: &'a [Option<Peer>],
     inbound: &'a Inbound,
 }
 
-impl UnderWay for View<'_> {
+impl PushesInFlight for View<'_> {
     fn relays(&self) -> &Relays {
         &self.state.shared.relays
     }
@@ -116,11 +115,11 @@ impl UnderWay for View<'_> {
         })
     }
 
-    fn untold(&self) -> [End; 2] {
+    fn unwritten(&self) -> [End; 2] {
         [self.state.watchers.pubsub.end(), self.state.watchers.tracking.end()]
     }
 
-    fn are_told(&self, [messages, invalidations]: [End; 2]) -> bool {
+    fn are_written(&self, [messages, invalidations]: [End; 2]) -> bool {
         self.state.watchers.pubsub.has_passed(messages)
             && self.state.watchers.tracking.has_passed(invalidations)
     }
@@ -132,7 +131,7 @@ impl Lane {
     #[cold]
     pub(super) fn check_push_barrier(&mut self, arrival: Arrival) {
         let view = View { state: &self.state, peers: &self.peers, inbound: &self.inbound };
-        let has_passed_barrier = Look::begin(&view).is_over(&view);
+        let has_passed_barrier = PushWait::begin(&view).is_over(&view);
         let connection = self.state.clients.connections.get(arrival.connection).expect("just seen");
         if has_passed_barrier && connection.input.arrivals_waiting == 0 {
             self.arrivals.push_front(Arrival { has_passed_barrier, ..arrival });
@@ -147,17 +146,17 @@ impl Lane {
         while !self.push_barrier.is_empty() {
             let view = View { state: &self.state, peers: &self.peers, inbound: &self.inbound };
             let push_barrier = &mut self.push_barrier;
-            let look = push_barrier.look.get_or_insert_with(|| {
-                std::mem::swap(&mut push_barrier.looked_for, &mut push_barrier.next);
-                Look::begin(&view)
+            let wait = push_barrier.wait.get_or_insert_with(|| {
+                std::mem::swap(&mut push_barrier.current_input, &mut push_barrier.next);
+                PushWait::begin(&view)
             });
-            if !look.is_over(&view) {
+            if !wait.is_over(&view) {
                 return;
             }
-            push_barrier.look = None;
-            // Input that has passed before may be of the same connections, and must stay ahead.
+            push_barrier.wait = None;
+            // Input that was released earlier may belong to the same connections, and must stay ahead.
             let passed = self.arrivals.iter().take_while(|it| it.has_passed_barrier).count();
-            while let Some(arrival) = push_barrier.looked_for.pop_back() {
+            while let Some(arrival) = push_barrier.current_input.pop_back() {
                 if let Some(connection) = self.state.clients.connections.get(arrival.connection) {
                     connection.input.arrivals_waiting -= 1;
                 }
@@ -180,16 +179,16 @@ mod tests {
     const SEEDS: u64 = 400;
     const STEPS: usize = 3000;
 
-    /// About a change, by its number.
+    /// A message between lanes about the change with the given number.
     enum Envelope {
         Tell(u32),
         /// The reply to the author of the change.
         Answer(u32),
-        /// The receiver is to tell that lane.
+        /// Asks the receiver to forward the notification to the given lane.
         PassOn(u32, usize, Relay),
     }
 
-    /// One step of a lane. Other lanes may do theirs between any two.
+    /// One step of a lane's turn. Other lanes may run between any two steps.
     #[derive(Clone, Copy)]
     enum Step {
         Read,
@@ -205,13 +204,13 @@ mod tests {
         peers: Vec<Option<(Sender<Envelope>, Receiver<Envelope>)>>,
         pending: Vec<VecDeque<Envelope>>,
         passed_on: Taken,
-        untold: Backlog<u32>,
+        unwritten: Backlog<u32>,
         told: BTreeSet<u32>,
         /// Answers that leave with this turn's replies.
         answers: Vec<u32>,
         next: Step,
-        /// The client's question, with the changes that it could know of when it asked.
-        asked: Option<(Look, BTreeSet<u32>)>,
+        /// The client's pending request, with the changes that it could have known of when it sent it.
+        asked: Option<(PushWait, BTreeSet<u32>)>,
     }
 
     struct World {
@@ -227,7 +226,7 @@ mod tests {
         missed: usize,
     }
 
-    impl UnderWay for (&Lane, &Relays) {
+    impl PushesInFlight for (&Lane, &Relays) {
         fn relays(&self) -> &Relays {
             self.1
         }
@@ -241,12 +240,12 @@ mod tests {
             kept.all(|((_, receiver), watermark)| receiver.has_taken(*watermark))
         }
 
-        fn untold(&self) -> [End; 2] {
-            [self.0.untold.end(); 2]
+        fn unwritten(&self) -> [End; 2] {
+            [self.0.unwritten.end(); 2]
         }
 
-        fn are_told(&self, untold: [End; 2]) -> bool {
-            self.0.untold.has_passed(untold[0])
+        fn are_written(&self, unwritten: [End; 2]) -> bool {
+            self.0.unwritten.has_passed(unwritten[0])
         }
     }
 
@@ -256,7 +255,7 @@ mod tests {
                 peers: (0..lanes).map(|_| None).collect(),
                 pending: (0..lanes).map(|_| VecDeque::new()).collect(),
                 passed_on: Taken::default(),
-                untold: Backlog::default(),
+                unwritten: Backlog::default(),
                 told: BTreeSet::new(),
                 answers: Vec::new(),
                 next: Step::Read,
@@ -283,7 +282,7 @@ mod tests {
             }
         }
 
-        /// A change is made on a lane, for an author on any lane: all clients are to be told.
+        /// Makes a change on `lane` for a client of a random lane, and notifies all clients.
         fn change(&mut self, lane: usize) {
             let change = self.changes;
             self.changes += 1;
@@ -306,7 +305,7 @@ mod tests {
 
         fn tell(&mut self, lane: usize, to: usize, change: u32) {
             if to == lane {
-                self.lanes[lane].untold.push(change);
+                self.lanes[lane].unwritten.push(change);
             } else {
                 self.lanes[lane].pending[to].push_back(Envelope::Tell(change));
             }
@@ -318,7 +317,7 @@ mod tests {
                     let envelope = self.lanes[lane].peers[peer].as_mut().and_then(|it| it.1.pop());
                     match envelope {
                         None => break,
-                        Some(Envelope::Tell(change)) => self.lanes[lane].untold.push(change),
+                        Some(Envelope::Tell(change)) => self.lanes[lane].unwritten.push(change),
                         Some(Envelope::Answer(change)) => self.lanes[lane].answers.push(change),
                         Some(Envelope::PassOn(change, to, relay)) => {
                             self.tell(lane, to, change);
@@ -329,18 +328,18 @@ mod tests {
             }
         }
 
-        /// The lane's client asks, or is answered if it may be.
+        /// Starts a request of the lane's client if none is pending, and answers it if the barrier allows.
         fn serve(&mut self, lane: usize) {
             let asked = self.lanes[lane].asked.take();
-            let (mut look, known) = asked.unwrap_or_else(|| {
+            let (mut wait, known) = asked.unwrap_or_else(|| {
                 let view = (&self.lanes[lane], &self.relays);
-                (Look::begin(&view), self.known.clone())
+                (PushWait::begin(&view), self.known.clone())
             });
-            if look.is_over(&(&self.lanes[lane], &self.relays)) {
+            if wait.is_over(&(&self.lanes[lane], &self.relays)) {
                 self.missed += known.difference(&self.lanes[lane].told).count();
             } else {
                 self.waited += 1;
-                self.lanes[lane].asked = Some((look, known));
+                self.lanes[lane].asked = Some((wait, known));
             }
         }
 
@@ -362,7 +361,7 @@ mod tests {
                 }
                 Step::Write => {
                     for _ in 0..self.random.usize(..4) {
-                        let told = self.lanes[lane].untold.pop();
+                        let told = self.lanes[lane].unwritten.pop();
                         self.lanes[lane].told.extend(told);
                     }
                     Step::Watermark(0)

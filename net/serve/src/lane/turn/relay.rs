@@ -38,9 +38,9 @@ const FULL: &str = "-ERR max number of clients reached\r\n";
 /// The relayed connections that need attention.
 #[derive(Default)]
 pub(super) struct Relays {
-    /// Their upstreams may have to send or to receive.
+    /// The connections whose upstreams may have to send or to receive.
     pub(super) due: Vec<ConnectionId>,
-    /// They have been waiting for their last replies since these times.
+    /// The connections that are waiting for their last replies, each with the time when it began to wait.
     retiring: Vec<(ConnectionId, Millis)>,
     /// The cluster required TLS at the last tick, so no plain relay is open.
     requires_tls: bool,
@@ -78,7 +78,7 @@ impl Lane {
         self.state.cluster.nodes.as_ref().is_some_and(|nodes| nodes.speaks(4))
     }
 
-    /// Makes a connection that has opened the trunk, and gives up a trunk that does not answer. It runs before the
+    /// Adopts a newly opened connection as the trunk, and abandons a trunk that does not answer. It runs before the
     /// waiting clients are relayed.
     pub(super) fn renew_trunk(&mut self, now: Millis) {
         if self.ring.channels().is_probe_overdue(now) {
@@ -94,7 +94,8 @@ impl Lane {
         }
     }
 
-    /// Returns how many new connections to the primary so many waiting clients need. If the trunk may do, it is probed.
+    /// Returns how many new connections to the primary are needed for `clients` waiting clients. An existing trunk is
+    /// probed first.
     pub(super) fn connections_needed(&mut self, clients: usize, now: Millis) -> usize {
         self.ring.channels_mut().forget_ended_probe();
         if clients == 0 || !self.uses_trunk() {
@@ -111,8 +112,8 @@ impl Lane {
 
     /// Takes a connection over which another node relays one client, or a trunk. `encoded` is its first frame.
     pub(super) fn adopt_relayed(&mut self, mut socket: Socket, encoded: &[u8]) {
-        // The peer may have gone again already.
-        let Ok(ends) = listeners::take_over(&socket) else { return };
+        // The peer may already have disconnected.
+        let Ok((peer, local)) = listeners::take_over(&socket) else { return };
         if let Some(lane) = relayed_session::trunk_lane(encoded) {
             // Channels cannot move, so the trunks of a node's lanes must go to different lanes.
             let to = LaneId(lane.0 % self.state.shared.lanes() as u16);
@@ -120,13 +121,13 @@ impl Lane {
                 self.keep_alive(&socket);
                 self.ring.channels_mut().add_peers_trunk(socket);
             } else {
-                // Without room the socket closes, and with it the connections of its clients.
+                // If the inbox is full, the socket closes, and with it the connections of its clients.
                 let _ = self.state.shared.post(to, Message::Relayed(socket, encoded.to_vec()));
             }
             return;
         }
         let is_encrypted = socket.is_encrypted();
-        match self.restore_session(&mut socket, encoded, ends, is_encrypted) {
+        match self.restore_session(&mut socket, encoded, peer, local, is_encrypted) {
             Ok(session) => self.place_connection(socket, session),
             Err(Some(line)) => socket.refuse(&line),
             Err(None) => {}
@@ -135,11 +136,11 @@ impl Lane {
 
     /// Serves a client that another node relays over a trunk.
     fn adopt_channel(&mut self, opening: Opening) {
-        let Opening { mut socket, session, ends, is_encrypted } = opening;
+        let Opening { mut socket, session, ends: (peer, local), is_encrypted } = opening;
         if self.draining {
             return self.ring.channels_mut().refuse(&socket, "");
         }
-        match self.restore_session(&mut socket, &session, ends, is_encrypted) {
+        match self.restore_session(&mut socket, &session, peer, local, is_encrypted) {
             Ok(session) => {
                 let line = &self.state.shared.lines[self.state.lane.index()];
                 line.main_connections.fetch_add(1, Ordering::Relaxed);
@@ -149,19 +150,20 @@ impl Lane {
         }
     }
 
-    /// Opens the session of a relayed client. The error is the line that refuses it, or None if the node has too many
-    /// clients, which a socket of the client's own has been told.
+    /// Opens the session of a relayed client. The error holds the error reply to send. It is `None` if the node has too
+    /// many clients, in which case a client with its own socket has already been told.
     fn restore_session(
         &mut self,
         socket: &mut Socket,
         encoded: &[u8],
-        (peer, local): (Address, Address),
+        peer: Address,
+        local: Address,
         is_encrypted: bool,
     ) -> Result<Session, Option<String>> {
         self.state.metrics.stats.connections_received += 1;
         // The other node has applied protected mode.
         let session =
-            self.state.open_session(PortKind::Main, (Address::LOCAL, local), socket, None);
+            self.state.open_session(PortKind::Main, Address::LOCAL, local, socket, None);
         let mut session = session.ok_or(None)?;
         session.peer = peer;
         let refusal = match relayed_session::restore(encoded, &mut session) {

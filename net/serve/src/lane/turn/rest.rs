@@ -41,7 +41,7 @@ pub(super) struct Rest {
 /// Finds the earliest deadline of all connections in steps. Its times are by the steady clock.
 #[derive(Default)]
 struct Survey {
-    /// The place of the next connection, and the earliest deadline of those before it.
+    /// The index of the next connection, and the earliest deadline of those before it.
     next: usize,
     earliest_ms: u64,
     /// The result of the last complete survey.
@@ -59,7 +59,7 @@ impl Rest {
         self.calls += 1;
     }
 
-    /// Takes a tick of the timer. Returns whether the rest begins with it.
+    /// Handles a timer tick. Returns whether the lane now begins to rest.
     fn begins(&mut self, activity: u64, now: Millis) -> bool {
         if std::mem::replace(&mut self.activity, activity) != activity {
             self.quiet_since = now;
@@ -78,7 +78,7 @@ impl Rest {
 }
 
 impl Lane {
-    /// Follows each tick of the timer.
+    /// Rearms the timer after a tick, unless the lane begins to rest.
     #[cold]
     pub(super) fn set_tick_or_rest(&mut self) {
         let rests = self.rest.begins(self.activity(), clock::since_boot());
@@ -104,7 +104,7 @@ impl Lane {
         let now = clock::since_boot();
         let tick_at = self.rest.next_tick(self.calm_until(now));
         let wait_ms = if wait { tick_at.since(now).min(REST_TICK_MS) } else { 0 };
-        // The time for which the lane means to sleep must not count as time for which it is stuck.
+        // The planned sleep must not make the lane appear stuck.
         self.note_alive(now.plus(wait_ms.saturating_sub(TICK_MS)));
         self.ring.enter_within(wait_ms as u16)?;
         let now = clock::since_boot();
@@ -123,14 +123,15 @@ impl Lane {
         }
     }
 
-    /// A number that changes with any traffic other than probes and reports, and all the time without a lease.
+    /// Returns a number that changes with any traffic other than probes and reports. While the node has no lease, it
+    /// changes with every turn.
     fn activity(&self) -> u64 {
         let state = &self.state;
         let of_cluster = state.cluster.nodes.as_ref().map_or(0, |nodes| {
             nodes.activity() + if nodes.may_write() { 0 } else { state.metrics.stats.turns }
         });
         self.rest.calls
-            + self.brought()
+            + self.input_count()
             + state.metrics.stats.writes
             + state.metrics.stats.connections_received
             + state.clients.connections.len() as u64
@@ -159,7 +160,7 @@ impl Lane {
         }
     }
 
-    /// Whether nothing that a tick looks at is under way. Regions and the shares of classes need every tick.
+    /// Whether no work that depends on ticks is in progress. Regions and the shares of classes need every tick.
     fn is_calm(&self) -> bool {
         let state = &self.state;
         let has_role = match state.cluster.role_check.role() {
@@ -169,7 +170,7 @@ impl Lane {
         has_role
             && state.shared.running() == Running::Serving
             && !state.shared.memory.is_defragmenting()
-            && self.resting_listeners.is_empty()
+            && self.paused_listeners.is_empty()
             && state.clients.pause.is_none()
             && state.cluster.document_waits.is_empty()
             && !state.tasks.locks.any()
@@ -185,7 +186,7 @@ impl Lane {
             && state.store.region().is_none()
     }
 
-    /// Looks at as many connections as `check_idle` does, unless the last survey still holds.
+    /// Scans the next `IDLE_CHECKS_PER_TICK` connections for their deadlines, unless the last survey is still valid.
     fn survey_connections(&mut self) {
         let (state, survey) = (&self.state, &mut self.rest.survey);
         if clock::now().steady.0 < survey.deadline_ms {

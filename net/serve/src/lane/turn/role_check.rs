@@ -27,7 +27,7 @@ impl Lane {
             || (!self.is_lent() && self.ring.channels().has_probe_ended())
     }
 
-    /// Runs in each turn before any command.
+    /// Applies any change of the node's role. It runs in each turn before any command.
     #[inline]
     pub(super) fn follow_role(&mut self) {
         let state = &mut self.state;
@@ -50,7 +50,7 @@ impl Lane {
         if self.state.cluster.role_check.take_outage(nodes.wait_ms_max(), now) {
             let keeps_readers = self.state.config.live.allows_reads_when_down;
             self.end_connections(|it| {
-                // Its reads can still be answered, and it has no state that another primary would lack.
+                // Such a client's reads can still be answered, and it has no state that another primary would lack.
                 let is_reader = keeps_readers
                     && !it.is_bound()
                     && it.blocked.is_none()
@@ -160,7 +160,8 @@ impl Lane {
                 None => state.cluster.role_check.verdict_for_primary(connection) == Verdict::Wait,
             };
             wait.has_stalled |= target.is_none() || self.dials.has_just_failed(now);
-            // A client that has only shut down its sending side looks the same, and is served if nothing is wrong.
+            // A half-closed client cannot be told from a disconnected one, so it is dropped only if the wait has
+            // stalled.
             let has_left =
                 connection.input.ended && wait.has_stalled && waited_ms >= ABANDONED_MS_MIN;
             if has_left || (wait.was_paused && target.is_some()) {

@@ -11,7 +11,7 @@ use crate::clients::replies::SendState;
 #[derive(Default)]
 pub(super) struct Tried {
     pub(super) connections: Vec<ConnectionId>,
-    /// The kernel has not yet reported the outcome of all that it has tried.
+    /// The kernel has not yet reported the outcome of all these sends.
     pub(super) unsettled: bool,
     /// The lane must enter the ring again before it sleeps, because the rest of a reply, a command or a close waits for
     /// a tried send. A successful tried send has no completion that would wake the lane.

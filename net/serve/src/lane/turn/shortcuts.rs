@@ -1,5 +1,5 @@
-//! This file is a lane's end of the shortcuts (`net/io/src/shortcut.rs`). What passes through them counts as if it had been
-//! received from the connection's socket or sent to it.
+//! This file is a lane's end of the shortcuts (`net/io/src/shortcut.rs`). Bytes that pass through a shortcut are
+//! treated as if they had been received from the connection's socket or sent to it.
 
 use std::sync::Arc;
 
@@ -61,5 +61,5 @@ fn takes_requests(connection: &Connection) -> bool {
         && connection.receiving
         && connection.leaving_for.is_none()
         && !connection.input.ended
-        && !connection.is_told()
+        && !connection.receives_pushes()
 }

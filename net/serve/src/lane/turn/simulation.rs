@@ -30,10 +30,10 @@ use self::world::{COLD_SEED, GUEST_SEED, Summary, World};
 const SEEDS: u64 = 280;
 /// One of this many seeds must fail when a rule is left out.
 const SEARCHED_SEEDS: u64 = 1000;
-/// The seeds are divided among so many tests, which run in parallel.
+/// The number of parallel tests among which the seeds are divided.
 const PARTS: u64 = 4;
 
-/// While it lives, the clocks, thresholds and random numbers of this thread follow a seed.
+/// A guard that derives this thread's clocks, thresholds and random numbers from a seed until it is dropped.
 pub(super) struct Seeded;
 
 impl Seeded {
@@ -138,7 +138,7 @@ fn the_replica_of_a_server_holds_only_states_that_clients_could_have_read() {
     check_part(0, true);
 }
 
-/// In these, SORT with a pattern follows a write that waits at a reserved slot.
+/// In these seeds, SORT with a pattern follows a write that waits at a reserved slot.
 #[test]
 fn seeds_that_once_failed_match_the_model() {
     for seed in [4414, 4820] {
@@ -231,7 +231,7 @@ fn it_finds_a_request_that_overtakes_a_fetch() {
     assert_order_breaks(Rule::QueueBehindFetch, cold_seed);
 }
 
-/// The sequence numbers keep its order in all other cases.
+/// This needs cold values, because sequence numbers keep a coordinated command in order in all other cases.
 #[test]
 fn it_finds_a_coordinated_command_that_overtakes_a_fetch() {
     assert_order_breaks(Rule::AwaitEarlierReplies, |seed| Scenario::Plain.seed(seed) | COLD_SEED);

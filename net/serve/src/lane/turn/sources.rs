@@ -22,12 +22,12 @@ pub(super) struct Arrival {
     pub(super) turn: u64,
     /// The connection has received all pushes that were under way when these bytes arrived.
     pub(super) has_passed_barrier: bool,
-    /// They have waited for memory credit for so long that they must leave the ring's buffer.
+    /// The bytes have waited for memory credit for so long that they must be copied out of the ring's buffer.
     pub(super) is_overdue: bool,
 }
 
 impl Lane {
-    /// Acts on a new measurement of the process. It takes up the input that has waited, if the lane has credit again.
+    /// Reacts to a new measurement of the process's memory, and resumes deferred input if the lane has credit again.
     #[inline]
     pub(super) fn follow_account(&mut self) {
         let LaneState { budget: LaneBudget { credit, .. }, shared, lane, .. } = &mut self.state;
@@ -35,12 +35,12 @@ impl Lane {
         if let Some(standing) = credit.follow(shared.memory.account(), shared.memory.lane(*lane))
             && (was_closed || standing >= Standing::Overdrawn)
         {
-            self.take_up_credit(standing);
+            self.resume_deferred_input(standing);
         }
     }
 
     #[cold]
-    fn take_up_credit(&mut self, standing: Standing) {
+    fn resume_deferred_input(&mut self, standing: Standing) {
         self.state.budget.pacer.request_settling();
         if standing == Standing::Exhausted {
             discard_long_commands(&mut self.state);
@@ -91,7 +91,7 @@ impl Lane {
         here.any(|arrival| arrival.connection == id) || self.push_barrier.has_any_of(id)
     }
 
-    /// Parses, fetches and executes one batch. False if there was nothing to do.
+    /// Parses, prefetches and executes one batch. Returns false if there was nothing to do.
     pub(super) fn run_batch(&mut self) -> bool {
         if !self.push_barrier.is_empty() {
             self.catch_up();
@@ -124,8 +124,8 @@ impl Lane {
         any
     }
 
-    /// The next connection's bytes. The connection that has waited for more turns comes first, so
-    /// that neither single commands nor pipelines of many batches starve the others.
+    /// Returns the next input to parse. The connection that has waited for more turns comes first, so that neither
+    /// single commands nor long pipelines starve the others.
     fn next_source(&mut self) -> Option<Source> {
         let left_over = self.state.clients.ready.front().map_or(u64::MAX, |(_, turn)| *turn);
         let keeps_all = self.transit_room() == 0;
@@ -136,7 +136,7 @@ impl Lane {
         }
     }
 
-    /// The next connection's bytes that have just arrived. With `keeps_all`, they are all added to their connections' input
+    /// Returns the next newly received input. With `keeps_all`, all such input is copied to its connections' buffers
     /// instead.
     fn next_arrived(&mut self, keeps_all: bool) -> Option<Source> {
         while let Some(arrival) = self.arrivals.pop_front() {
@@ -145,7 +145,7 @@ impl Lane {
                 self.ring.recycle(buffer);
                 continue;
             };
-            if connection.is_told() && !arrival.has_passed_barrier {
+            if connection.receives_pushes() && !arrival.has_passed_barrier {
                 self.check_push_barrier(arrival);
                 continue;
             }
@@ -159,13 +159,14 @@ impl Lane {
             if lacks_credit {
                 self.state.clients.parked.park_once(connection, Wait::MemoryCredit);
                 if !arrival.is_overdue {
-                    // If its client begins to receive pushes, this must not wait behind later input.
+                    // If the client begins to receive pushes meanwhile, this input must not be queued behind later
+                    // input.
                     self.deferred.push_back(Arrival { has_passed_barrier: true, ..arrival });
                     continue;
                 }
             }
             if connection.leaving_for.is_some() && !connection.receiving {
-                // Its move may have waited for these bytes.
+                // The connection's move to another lane may have been waiting for these bytes.
                 self.state.clients.leaving.push(id);
             }
             self.state.clients.client_memory.tell(connection);
@@ -174,7 +175,7 @@ impl Lane {
                 || lacks_credit
                 || keeps_all;
             if connection.lists.contains(Lists::BATCH) {
-                // Earlier bytes of the connection are in this very batch: these wait for the next.
+                // Earlier bytes of the connection are in the current batch, so these wait for the next one.
                 self.arrivals.push_front(arrival);
                 break;
             }
@@ -207,7 +208,7 @@ impl Lane {
         None
     }
 
-    /// The next connection's bytes that were left over from an earlier turn.
+    /// Returns the next input that was left over from an earlier turn.
     fn next_left_over(&mut self) -> Option<Source> {
         if !self.may_run_left_overs() {
             return None;
@@ -222,7 +223,7 @@ impl Lane {
             connection.lists.remove(Lists::READY);
             self.state.clients.client_memory.tell(connection);
             if connection.input.is_empty() || !connection.may_execute() {
-                // The holder's SET may be in the input, so that counts as another command.
+                // The lease holder's SET may be stuck in this input, so the input counts as a further command.
                 if connection.is_held_up_by_leases()
                     && connection.leases.note_command(None, connection.replies.next_place())
                 {
@@ -232,7 +233,7 @@ impl Lane {
                     self.relays.due.push(id);
                 }
                 if connection.parked.has(Reason::InputFull) {
-                    // It may wait for its client now, and must then be read again.
+                    // The connection may now be waiting for its client to read, in which case receiving must resume.
                     self.state.clients.resume.push(id);
                 }
                 continue;

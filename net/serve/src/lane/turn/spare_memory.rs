@@ -16,10 +16,11 @@ use super::Lane;
 const PERIOD_MS: u64 = 2000;
 const QUIET_TURNS_MAX: u64 = 512;
 
-/// The stack below the current frame that stays, for the calls that give the rest back.
+/// The amount of stack below the current frame that is kept for the calls that release the rest.
 const STACK_KEPT_BYTES: usize = 8 << 10;
 
-/// What a quiet lane does, each in a slice of its own. The allocator comes last, because the others free memory.
+/// The steps by which a quiet lane frees memory, one in each slice. The allocator comes last, because the others return
+/// memory to it.
 const STEPS: [fn(&mut Lane); 6] = [
     |lane| lane.ring.return_buffers(),
     |lane| lane.state.exchange.mailer.empty_pools(),
@@ -41,7 +42,7 @@ pub(super) struct SpareMemory {
 #[derive(Clone, Copy, Default)]
 struct Activity {
     turns: u64,
-    /// It changes with any request of a client, a lane or a node.
+    /// A counter that increases with each request from a client, a lane or a node.
     requests: u64,
 }
 

@@ -25,7 +25,7 @@ use ringlane_persistence::Snapshot;
 use ringlane_resp::{ReplyEnd, Value, Version};
 
 use super::harness::{
-    Node, Nodes, Setup, connect, has_under_way, identity, left_behind, member, rests_now,
+    Node, Nodes, Setup, connect, has_running_commands, identity, leaked_state, member, would_sleep,
 };
 use super::*;
 use crate::access::login;
@@ -39,40 +39,40 @@ pub use neighbour::hear;
 const CLIENTS: usize = 4;
 /// The last client, which connects to a lane port.
 const LANE_CLIENT: usize = CLIENTS - 1;
-/// Lines of an input beyond which the rest is left out.
+/// The maximum number of input lines. Further lines are ignored.
 const LINES_MAX: usize = 400;
-/// Rounds within which all work that is under way must come to its end.
+/// The number of rounds within which all pending work must finish.
 const ROUNDS_MAX: usize = 200_000;
 /// How long helper threads may take.
 const HELPERS_MAX: Duration = Duration::from_secs(10);
 /// How long the end of an input waits for leases to expire.
 const LEASES_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Bytes that each lane may take where the setup says that memory is short.
+/// Each lane's memory budget in the setups with little memory.
 const SHORT_BUDGET: usize = 2 << 20;
-/// The bytes that `%7` stands for, seven times.
+/// The unit of the `%N` shorthand: `%7` stands for seven times this many bytes.
 const LONG_BYTES: usize = 1000;
 const PASSWORD: &str = "secret";
-/// What a line begins with that is no client's, but happens to the cluster.
+/// The prefix of a line that describes a cluster event instead of client input.
 pub(super) const EVENT: &[u8] = b"@@";
 /// Bits 6 and 7 of a setup with a second node.
 pub(super) const TWO_NODES: u8 = 2;
-/// Bytes of an answer that are printed.
+/// The maximum number of bytes of a reply that are printed.
 const SHOWN_MAX: usize = 300;
 
 /// How a line is sent.
 enum Sent {
-    /// As clients do: words in an array.
+    /// As a RESP array, like a client library.
     Words,
-    /// As typed, with the end of the line.
+    /// As an inline command, with a line ending.
     Typed,
-    /// As it stands, so that commands arrive in pieces; without a byte the client leaves.
+    /// As raw bytes, so that commands arrive in fragments. An empty line disconnects the client.
     Bytes,
 }
 
 /// Which lanes take turns once a line is sent.
 enum Moves {
     All,
-    /// None: the line is the beginning of a pipeline.
+    /// No lane runs, so the line begins a pipeline.
     Nobody,
     EachOnce,
     Once(usize),
@@ -105,7 +105,7 @@ struct Client {
     said: Vec<u8>,
 }
 
-/// Counts of the answers that all clients got, pushes left out.
+/// The counts of the replies that all clients have received, excluding pushes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Heard {
     pub replies: usize,
@@ -142,11 +142,11 @@ impl Drop for Shown<'_> {
     }
 }
 
-/// Plays an input to its end, and returns what was answered.
+/// Runs an input to its end, and returns the reply counts.
 ///
 /// # Panics
-/// If the input reaches a bug: a panic of a lane, an answer that is no RESP, or state that stays
-/// behind when all clients have left.
+/// If the input triggers a bug: a panic in a lane, a reply that is not valid RESP, or state that remains after all
+/// clients have disconnected.
 pub fn play(input: &[u8]) -> Heard {
     let _shown = Shown(input);
     let mut lines = input.split(|byte| *byte == b'\n');
@@ -161,15 +161,19 @@ pub fn play(input: &[u8]) -> Heard {
 }
 
 impl Bench {
-    /// Bits of `setup`: 0-1 the number of lanes beside the first; 2 nearly every command that iterates over a
-    /// collection is offloaded; 3 a password is set, and the first client has not authenticated; 4 memory is short; 5
-    /// nothing is evicted; 6-7 the distribution of slots: 0 and 1 in runs, 3 no lane owns more than a few adjacent
-    /// ones, 2 there is a second node with as many lanes.
+    /// Creates the nodes and clients from the bits of `setup`:
+    ///
+    /// - 0-1: the number of lanes, minus one.
+    /// - 2: nearly every command that iterates over a collection is offloaded.
+    /// - 3: a password is set, and the first client has not authenticated.
+    /// - 4: memory is short.
+    /// - 5: nothing is evicted.
+    /// - 6-7: slots are contiguous (0 and 1), striped (3), or shared with a second node (2).
     fn new(setup: u8) -> Self {
         let has = |bit: u8| setup >> bit & 1 == 1;
         let count = u16::from(setup & 3) + 1;
         let settings = [
-            ("join", "nobody"), // In a cluster alone.
+            ("join", "nobody"), // This is skipped for a standalone server.
             ("aside-elements", if has(2) { "2" } else { "0" }),
             ("requirepass", if has(3) { PASSWORD } else { "" }),
             ("maxmemory-policy", if has(5) { "noeviction" } else { "allkeys-lru" }),
@@ -234,14 +238,14 @@ impl Bench {
             println!("{client} {} {}", char::from(mark), rest.escape_ascii());
         }
         match Sent::of(mark) {
-            _ if self.is_cluster() && rest.starts_with(EVENT) => self.befall(&rest[EVENT.len()..]),
+            _ if self.is_cluster() && rest.starts_with(EVENT) => self.apply_event(&rest[EVENT.len()..]),
             Sent::Words => self.send(client, &encode(&words(rest))),
             Sent::Typed => self.send(client, &[rest, b"\r\n"].concat()),
             Sent::Bytes if rest.is_empty() => self.clients[client] = None,
             Sent::Bytes => self.send(client, rest),
         }
         match Moves::of(mark, self.nodes.lanes().count()) {
-            Moves::All => self.come_to_rest(),
+            Moves::All => self.run_until_idle(),
             Moves::Nobody => {}
             Moves::EachOnce => self.nodes.lanes().for_each(step),
             Moves::Once(lane) => self.nodes.lanes().skip(lane).take(1).for_each(step),
@@ -250,7 +254,7 @@ impl Bench {
     }
 
     /// Applies a cluster event: `cut`; `link`, after a cut; or `move` with a key whose shard gets another primary.
-    fn befall(&mut self, event: &[u8]) {
+    fn apply_event(&mut self, event: &[u8]) {
         match event.split_first_chunk() {
             Some((b"move ", key)) => {
                 let shard = Shard::of(Slot::of(key));
@@ -286,12 +290,12 @@ impl Bench {
         if let Err(error) = stream.write_all(bytes) {
             let fine = [ErrorKind::WouldBlock, ErrorKind::BrokenPipe, ErrorKind::ConnectionReset];
             assert!(fine.contains(&error.kind()), "{error}");
-            // Further bytes would stand in the middle of a command.
+            // Any further bytes would land in the middle of a command.
             self.clients[client] = None;
         }
     }
 
-    /// Every client reads all that has come, and splits it into replies.
+    /// Reads all available output for each client, and splits it into replies.
     fn listen(&mut self) {
         for (number, client) in self.clients.iter_mut().enumerate() {
             let Some(client) = client else { continue };
@@ -320,7 +324,7 @@ impl Bench {
     }
 
     /// Takes turns until no lane has work left, not even after a tick.
-    fn come_to_rest(&mut self) {
+    fn run_until_idle(&mut self) {
         // Nodes exchange messages on each tick, and their bytes may be in transit between two rings.
         let rests_min = if self.is_cluster() { 2 } else { 1 };
         let (mut rests, mut ticks, mut since) = (0, 0, Instant::now());
@@ -328,13 +332,13 @@ impl Bench {
             self.nodes.lanes().for_each(|lane| refuse_saves(lane));
             self.nodes.lanes().for_each(step);
             self.listen();
-            if !self.nodes.lanes().all(rests_now) {
+            if !self.nodes.lanes().all(would_sleep) {
                 (rests, since) = (0, Instant::now());
                 ticks = if self.is_cluster() { ticks } else { 0 };
                 continue;
             }
             if self.has_helpers
-                && self.nodes.lanes().any(|lane| has_under_way(lane))
+                && self.nodes.lanes().any(|lane| has_running_commands(lane))
                 && since.elapsed() < HELPERS_MAX
             {
                 std::thread::sleep(Duration::from_micros(20));
@@ -357,21 +361,21 @@ impl Bench {
         panic!("it does not come to rest");
     }
 
-    /// All clients leave, and nothing of them stays behind.
+    /// Disconnects all clients, and checks that they leave no state behind.
     fn end(mut self) -> Heard {
-        self.befall(b"link");
-        self.come_to_rest();
+        self.apply_event(b"link");
+        self.run_until_idle();
         self.clients = [const { None }; CLIENTS];
-        self.come_to_rest();
+        self.run_until_idle();
         // A client that waits for a lease may have closed only its sending side, so it stays until the lease ends.
         let left_at = Instant::now();
-        while self.nodes.lanes().any(|lane| left_behind(lane).is_some())
+        while self.nodes.lanes().any(|lane| leaked_state(lane).is_some())
             && left_at.elapsed() < LEASES_WAIT_MAX
         {
-            self.come_to_rest();
+            self.run_until_idle();
         }
         for lane in self.nodes.lanes() {
-            assert_eq!(left_behind(lane), None);
+            assert_eq!(leaked_state(lane), None);
         }
         self.heard
     }
@@ -391,7 +395,7 @@ fn refuse_saves(lane: &Lane) {
 
 /// One turn, and a slice of upkeep if that is due.
 fn step(lane: &mut Lane) {
-    // So that the turn does not sleep.
+    // Pending upkeep keeps the turn from sleeping.
     lane.store_is_due = true;
     lane.turn().expect("the ring works");
     if lane.is_upkeep_due() {
@@ -399,8 +403,8 @@ fn step(lane: &mut Lane) {
     }
 }
 
-/// The words of a line: between blanks, or in double quotes. `%12` is a value of 12,000 bytes, and
-/// `%x0d0a` one whose bytes are written in hexadecimal digits.
+/// Splits a line into arguments, which are separated by spaces or enclosed in double quotes. `%12` is a value of 12,000
+/// bytes, and `%x0d0a` is a value in hexadecimal.
 fn words(line: &[u8]) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii();
@@ -451,9 +455,9 @@ fn encode(words: &[Vec<u8>]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// Inputs that have once found a bug, each with what it does.
+    /// Regression inputs, each of which once triggered a bug.
     const FOUND: &[&[u8]] = &[
-        // A typed line whose quote stays open behind a quoted word.
+        // An inline command with an unclosed quote after a quoted argument.
         b"0\n8get \"a\" \"b",
         // FUNCTION STATS while a helper thread has the commands of a transaction over several lanes.
         b"5\n0SADD e1 1 2 3 4\n0SADD h1 1 2 3 4\n@SDIFFSTORE s2 e1 h1\nQFUNCTION STATS\nQFUNCTION STATS",
@@ -477,13 +481,13 @@ mod tests {
     fn a_connection_that_ends_does_not_wait_for_the_clock() {
         for line in [&b"0QUIT"[..], b"8get 'a", b"8QUIT"] {
             let mut bench = Bench::new(0);
-            while !bench.nodes.lanes().all(rests_now) {
+            while !bench.nodes.lanes().all(would_sleep) {
                 bench.nodes.lanes().for_each(step);
             }
             // No lane runs yet.
             bench.play_line(line[0] | 0x40, &line[1..]);
             step(&mut bench.nodes.nodes[0].lanes[0]);
-            while !rests_now(&mut bench.nodes.nodes[0].lanes[0]) {
+            while !would_sleep(&mut bench.nodes.nodes[0].lanes[0]) {
                 step(&mut bench.nodes.nodes[0].lanes[0]);
             }
             let clients =
@@ -508,7 +512,7 @@ mod tests {
                 errors += heard.errors;
             }
         }
-        // Lines that are cut or typed give several errors each.
+        // Fragmented and inline commands can cause several errors each.
         assert!(errors * 4 < replies * 3, "{errors} errors among {replies} replies");
     }
 }

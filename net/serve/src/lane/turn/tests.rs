@@ -28,7 +28,7 @@ use crate::lanes::{Lanes, Pending};
 use crate::shared::inbox::{Caller, MESSAGES_MAX};
 use crate::shared::state::Shared;
 
-/// Turns in which everything that is under way comes to its end.
+/// The number of turns within which all pending work must finish.
 const TURNS_MAX: usize = 20_000;
 
 const CONNECTIONS_ELSEWHERE: usize = 100_000;
@@ -50,7 +50,7 @@ impl Bench {
         let settings = Arc::new(Settings::load(machine, &sources).expect("settings are right"));
         let names = vec![String::new(), String::new()];
         let shared = Shared::new(names, String::new(), HashSeed(1), Now::default(), 0, Vec::new());
-        // More than this lane will have, so that it hands over no connection unless a test says so.
+        // The other lane appears to have more connections, so this lane hands over none unless a test makes it.
         shared.lines[1].main_connections.store(CONNECTIONS_ELSEWHERE, Ordering::Relaxed);
         let state = LaneState::new(LaneId(0), Arc::new(shared), settings, clock::now());
         let (to_other, from_lane) = mailbox::channel(MAILBOX_BLOCKS_MAX);
@@ -88,7 +88,7 @@ impl Bench {
     }
 
     fn turn(&mut self) {
-        // So that a turn never sleeps, even if no client sends anything.
+        // Pending upkeep keeps the turn from sleeping, even if no client sends anything.
         self.lane.store_is_due = true;
         assert!(self.lane.turn().expect("the ring works"));
     }
@@ -107,7 +107,7 @@ impl Bench {
         self.received.pop_front()
     }
 
-    /// The next parcel for the other lane, after a turn or more.
+    /// Runs turns until this lane sends a parcel to the other, and returns that parcel.
     fn parcel_for_other(&mut self) -> Box<Parcel> {
         for _ in 0..TURNS_MAX {
             match self.receive() {
@@ -151,7 +151,7 @@ impl Bench {
 }
 
 #[test]
-fn what_comes_while_a_connection_is_to_move_is_answered() {
+fn input_that_arrives_during_a_move_is_answered() {
     let mut bench = Bench::new(&[]);
     let (id, mut client) = bench.connect();
     client.write_all(b"PING\r\n").expect("a socket");
@@ -199,7 +199,7 @@ fn client_kill_waits_for_a_moving_connection_and_lets_no_other_move() {
 }
 
 #[test]
-fn a_client_that_closes_while_its_connection_is_to_move_is_let_go() {
+fn a_client_that_disconnects_during_a_move_is_removed() {
     let mut bench = Bench::new(&[]);
     let (id, mut client) = bench.connect();
     client.write_all(b"PING\r\n").expect("a socket");
@@ -223,14 +223,13 @@ fn connections_for_which_no_receive_buffer_is_left_are_all_served() {
     let mut clients: Vec<UnixStream> =
         (0..usize::from(RECEIVE_BUFFERS) + MORE).map(|_| bench.connect().1).collect();
     for round in 1..=3 {
-        // Connections that the last round left without a buffer are received from again.
+        // This turn restarts the receives that found no buffer in the last round.
         bench.turn();
         let before = bench.lane.state.metrics.stats.receive_buffers_exhausted;
         for client in &mut clients {
             client.write_all(b"PING\r\n").expect("a socket");
         }
-        // All clients have sent before the lane gives a single buffer back; the kernel reports some
-        // at a time.
+        // All clients have sent before the lane recycles any buffer. The kernel reports the completions in batches.
         for _ in 0..TURNS_MAX {
             bench.only_reap();
             if bench.lane.state.metrics.stats.receive_buffers_exhausted > before {
@@ -269,7 +268,7 @@ fn a_receive_that_ends_while_the_input_is_full_is_started_again() {
     bench.read(&mut client, b"+OK\r\n");
 }
 
-/// Values that arrive in pieces of so many bytes.
+/// The size of a test value, which arrives in pieces of `PIECE_BYTES`.
 const VALUE_BYTES: usize = 1 << 20;
 const PIECE_BYTES: usize = 16 << 10;
 const CLIENTS: usize = 40;
@@ -285,7 +284,7 @@ fn set_command(number: usize) -> Vec<u8> {
 }
 
 #[test]
-fn while_room_is_short_a_connection_brings_a_buffer_at_a_time() {
+fn a_connection_receives_one_buffer_at_a_time_while_memory_is_short() {
     const MUCH: usize = 10 * RECEIVE_BUFFER_BYTES;
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     bench.turn();
@@ -309,7 +308,7 @@ fn while_room_is_short_a_connection_brings_a_buffer_at_a_time() {
 fn only_small_senders_are_read_continuously_when_all_could_exceed_the_budget() {
     const MUCH: usize = 10 * RECEIVE_BUFFER_BYTES;
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
-    // As much as two connections can bring at once: no room for a third.
+    // The budget covers what two connections can deliver at once, but not a third.
     let budget = 4 * 2 * 32 * RECEIVE_BUFFER_BYTES;
     bench.lane.state.shared.memory.lanes()[0].set_budget(budget);
     bench.turn();
@@ -350,7 +349,7 @@ fn only_small_senders_are_read_continuously_when_all_could_exceed_the_budget() {
     bench.read(&mut calm.1, b"+OK\r\n");
 }
 
-/// Does what the keeper would after a measurement.
+/// Publishes a memory grant, as the memory controller would after a measurement.
 fn grant(bench: &Bench, standing: Standing, room: usize) {
     let shared = &bench.lane.state.shared;
     let grant = Grant { standing, room, ..Grant::UNLIMITED };
@@ -392,7 +391,7 @@ fn large_input_waits_while_the_account_is_overdrawn() {
     grant(&bench, Standing::Overdrawn, 0);
     bench.turn();
     assert!(bench.lane.state.budget.credit.is_closed());
-    // Beginnings of large values wait in their buffers, and other clients are served.
+    // The first bytes of large values stay in the receive buffers, while other clients are served.
     for (number, client) in large[..9].iter_mut().enumerate() {
         client.write_all(&set_command(number)[..PIECE_BYTES]).expect("a socket");
     }
@@ -402,7 +401,7 @@ fn large_input_waits_while_the_account_is_overdrawn() {
     small.write_all(b"PING\r\n").expect("a socket");
     bench.read(&mut small, b"+PONG\r\n");
     assert_eq!(bench.lane.state.clients.intake.bytes(), 0);
-    // Even if they take all buffers: then the lane sleeps until it hears that there is room.
+    // If large values take all receive buffers, the lane sleeps until memory is granted.
     for client in &mut large[9..] {
         client.write_all(&set_command(0)[..PIECE_BYTES]).expect("a socket");
     }
@@ -449,14 +448,14 @@ fn fill(client: &mut UnixStream, bytes: &mut Vec<u8>) {
 
 #[test]
 fn a_small_sender_is_served_while_others_exhaust_the_receive_buffers() {
-    /// The sockets of so many clients hold more than the lane's buffers.
+    /// Together, the sockets of these clients hold more than the lane's receive buffers.
     const SENDERS: usize = 32;
     /// Turns that a PING may take: one to learn that there is no buffer, one to receive, one to
     /// answer, and one more.
     const TURNS_PER_PING: usize = 4;
     const TURNS: usize = 200;
     let mut bench = Bench::new(&[]);
-    // A turn takes everything that has come, however long that takes here.
+    // Each turn processes all received input, however long that takes.
     bench.lane.budget_us = u64::MAX;
     let mut senders: Vec<(UnixStream, Vec<u8>)> =
         (0..SENDERS).map(|_| (bench.connect().1, Vec::new())).collect();
@@ -469,7 +468,7 @@ fn a_small_sender_is_served_while_others_exhaust_the_receive_buffers() {
             }
             fill(sender, bytes);
         }
-        // Once they are known to send long values.
+        // The PINGs begin once the lane has seen that the others send long values.
         if turn > 10 && waited.is_none() {
             client.write_all(b"PING\r\n").expect("a socket");
             waited = Some(turn);
@@ -493,11 +492,10 @@ fn a_small_sender_is_served_while_others_exhaust_the_receive_buffers() {
 }
 
 #[test]
-fn values_that_arrive_at_once_take_their_share_and_all_come_in() {
+fn concurrent_large_values_stay_within_their_memory_share_and_all_arrive() {
     const BUDGET: usize = 24 << 20;
-    // A quarter of the budget may arrive. Arrived bytes lie in buffers that double, so they take up
-    // to twice as much; and one value is let in whole. All values would take `CLIENTS *
-    // VALUE_BYTES`.
+    // Incomplete commands may use a quarter of the budget. Their buffers grow by doubling, so they take up to twice
+    // that, and one value is always admitted whole. Without a limit, the values would take `CLIENTS * VALUE_BYTES`.
     const MOST: usize = BUDGET / 2 + 2 * VALUE_BYTES;
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     bench.lane.state.shared.memory.lanes()[0].set_budget(BUDGET);
@@ -511,7 +509,7 @@ fn values_that_arrive_at_once_take_their_share_and_all_come_in() {
                 Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock),
             }
         }
-        // No client gets ahead with commands that the lane had no time for.
+        // All received input is processed first, so that no client gets ahead of the lane.
         loop {
             bench.turn();
             most = most.max(bench.lane.state.clients.intake.bytes());
@@ -534,13 +532,13 @@ fn values_that_arrive_at_once_take_their_share_and_all_come_in() {
 }
 
 #[test]
-fn a_batch_that_has_taken_its_time_leaves_the_rest_of_a_pipeline_for_later() {
+fn a_batch_over_its_time_budget_defers_the_rest_of_a_pipeline() {
     let mut bench = Bench::new(&[]);
-    // Every command takes longer than a batch may.
+    // Every command exceeds the time budget of a batch.
     bench.lane.state.config.batch_ticks = 0;
     let (_, mut client) = bench.connect();
     let large = "x".repeat(20_000);
-    // A value that comes in pieces, with a command behind it, and half of another.
+    // The pipeline ends with a value that spans several buffers, a further command, and half of another.
     let last = format!("*3\r\n$3\r\nSET\r\n$3\r\nbar\r\n$20000\r\n{large}\r\nSTRLEN bar\r\nPI");
     let pipeline = "INCR {bar}n\r\nMULTI\r\nPING\r\nEXEC\r\n\r\n".repeat(20) + &last;
     let answers = |number| format!(":{number}\r\n+OK\r\n+QUEUED\r\n*1\r\n+PONG\r\n");
@@ -558,7 +556,7 @@ fn a_batch_that_has_taken_its_time_leaves_the_rest_of_a_pipeline_for_later() {
 
 #[test]
 fn a_long_pipeline_comes_to_its_end_though_others_never_stop_sending() {
-    // Some twenty are enough, unless the machine is busy.
+    // About twenty rounds are enough, unless the machine is busy.
     const ROUNDS_MAX: usize = 10_000;
     const ANSWERS: usize = "+PONG\r\n".len() * BATCH_COMMANDS_MAX * 4;
     let mut bench = Bench::new(&[]);
@@ -570,7 +568,7 @@ fn a_long_pipeline_comes_to_its_end_though_others_never_stop_sending() {
     let (mut answered, mut bytes) = (0, vec![0; 1 << 16]);
     for _ in 0..ROUNDS_MAX {
         for other in &mut others {
-            // As many commands as a batch takes. The answers before this do not matter.
+            // Each client sends a full batch of commands, and discards its earlier replies.
             other.write_all(ping.repeat(BATCH_COMMANDS_MAX).as_bytes()).expect("a socket");
             while other.read(&mut bytes).is_ok() {}
         }
@@ -604,7 +602,7 @@ fn a_lane_does_not_sleep_on_the_rest_of_a_long_reply() {
             bench.turn();
         }
         client.write_all(command.as_bytes()).expect("a socket");
-        // Until its reply is on its way.
+        // Runs turns until the reply has been submitted for sending.
         for _ in 0..TURNS_MAX {
             bench.turn();
             let connection = bench.lane.state.clients.connections.get(id).expect("it is open");
@@ -625,7 +623,7 @@ fn a_lane_does_not_sleep_on_the_rest_of_a_long_reply() {
 #[test]
 fn a_lane_does_not_sleep_with_input_behind_a_send_that_was_tried() {
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
-    // Buffers are short: requests wait until the reply before them has left.
+    // Buffer memory is scarce, so each request waits until the previous reply has been sent.
     bench.lane.state.shared.memory.lanes()[0].set_budget(1);
     let (id, mut client) = bench.connect();
     let long = "x".repeat(2 * CONSTRAINED_OUTPUT_PAUSE_BYTES);
@@ -674,7 +672,7 @@ fn without_memory_for_buffers_a_client_that_only_writes_is_closed() {
         endless.by_ref().take(written).for_each(drop);
         bench.turn();
     }
-    // However long that took, the wait begins now.
+    // Restarts the stall timer, regardless of how long the loop above took.
     let (now, connection) = (clock::now().steady, bench.lane.state.clients.connections.get(id));
     connection.expect("it is open").session.bytes_out += 1;
     for (passed_ms, is_open) in [(0, true), (STALL_MS_MAX, true), (STALL_MS_MAX + 1, false)] {
@@ -709,9 +707,8 @@ fn unread_replies_stay_within_their_memory_share_and_all_arrive() {
     const BUDGET: usize = 24 << 20;
     const VALUE: usize = 100_000;
     const GETS: usize = 60;
-    // A quarter of the budget, the input of one batch that comes before the next look, and whatever
-    // each connection may still have then: a value, and the little that makes its requests wait.
-    // Without a bound each would hold a megabyte.
+    // The bound is a quarter of the budget, plus the replies of one batch that runs before the next check, plus one
+    // value and the pause threshold for each connection. Without a limit, each connection would hold a megabyte.
     const MOST: usize = BUDGET / 4
         + BATCH_COMMANDS_MAX * VALUE
         + CLIENTS * (VALUE + CONSTRAINED_OUTPUT_PAUSE_BYTES);
@@ -752,9 +749,9 @@ fn unread_replies_stay_within_their_memory_share_and_all_arrive() {
 }
 
 #[test]
-fn beyond_maxmemory_clients_those_that_take_most_are_closed_but_for_the_spared() {
+fn maxmemory_clients_closes_the_largest_clients_except_no_evict_ones() {
     let mut bench = Bench::new(&[]);
-    // Beginnings of values, which keep their memory.
+    // Each client sends an incomplete value, which keeps its memory allocated.
     let mut ids = Vec::new();
     let mut clients = Vec::new();
     for bytes in [300_000, 1_500_000, 900_000, 1_800_000] {
@@ -778,8 +775,7 @@ fn beyond_maxmemory_clients_those_that_take_most_are_closed_but_for_the_spared()
     for _ in 0..100 {
         bench.turn();
     }
-    // The bound is checked with each tick, whenever that comes. All clients have connected by the
-    // next.
+    // The limit is set only now, because any tick could enforce it before all clients have connected.
     let bound = bench.lane.state.config.settings.set(&[("maxmemory-clients", "3mb")]);
     assert!(bound.is_ok());
     bench.lane.state.refresh_settings();
@@ -791,7 +787,7 @@ fn beyond_maxmemory_clients_those_that_take_most_are_closed_but_for_the_spared()
     assert_eq!(bench.lane.state.metrics.stats.clients_evicted, 2);
 }
 
-/// The options of a client that has asked for nothing special.
+/// Returns the default options of a client.
 fn options(bench: &Bench) -> ExecOptions {
     ExecOptions { limits: bench.lane.state.config.handler_limits, ..ExecOptions::default() }
 }
@@ -809,7 +805,7 @@ fn push_request(bench: &Bench, parcel: &mut Parcel, words: &[&str], part: u32) {
 fn a_cut_parcel_is_finished_before_further_messages_from_its_lane() {
     const REQUESTS: u32 = 9;
     let mut bench = Bench::new(&[]);
-    // Every request takes longer than a batch may.
+    // Every request exceeds the time budget of a batch.
     bench.lane.state.config.batch_ticks = 0;
     let (_, mut client) = bench.connect();
     let (mut first, mut second) = (Box::<Parcel>::default(), Box::<Parcel>::default());
@@ -848,9 +844,9 @@ fn withhold(bench: &mut Bench, client: &mut UnixStream) -> Box<Parcel> {
     parcel
 }
 
-/// The answer that a client gets within one turn. None if a tick has come in that turn, which sends
-/// withheld answers.
-fn told_in_one_turn(bench: &mut Bench, client: &mut UnixStream) -> Option<String> {
+/// Returns the output that a client receives within one turn, or `None` if a tick has interfered, since ticks also
+/// release withheld replies.
+fn output_of_one_turn(bench: &mut Bench, client: &mut UnixStream) -> Option<String> {
     if bench.lane.withheld.is_empty() {
         return None;
     }
@@ -864,7 +860,7 @@ fn told_in_one_turn(bench: &mut Bench, client: &mut UnixStream) -> Option<String
 }
 
 #[test]
-fn the_answer_that_was_waited_for_brings_what_was_kept_back_at_once() {
+fn withheld_output_is_sent_as_soon_as_the_awaited_reply_arrives() {
     let mut bench = Bench::new(&[]);
     for _ in 0..TURNS_MAX {
         let (_, mut client) = bench.connect();
@@ -875,7 +871,7 @@ fn the_answer_that_was_waited_for_brings_what_was_kept_back_at_once() {
         let return_to = parcel.requests[0].return_to;
         parcel.answers.push((return_to, stretch));
         bench.post(LaneMessage::Answers(parcel));
-        if let Some(told) = told_in_one_turn(&mut bench, &mut client) {
+        if let Some(told) = output_of_one_turn(&mut bench, &mut client) {
             assert_eq!(told, ":0\r\n:7\r\n");
             return;
         }
@@ -884,13 +880,13 @@ fn the_answer_that_was_waited_for_brings_what_was_kept_back_at_once() {
 }
 
 #[test]
-fn what_was_kept_back_is_sent_when_an_answer_will_take_its_time() {
+fn withheld_output_is_sent_when_the_awaited_reply_will_be_late() {
     let mut bench = Bench::new(&[]);
     for _ in 0..TURNS_MAX {
         let (id, mut client) = bench.connect();
         let parcel = withhold(&mut bench, &mut client);
         bench.post(LaneMessage::Late(parcel.requests[0].return_to));
-        if let Some(told) = told_in_one_turn(&mut bench, &mut client) {
+        if let Some(told) = output_of_one_turn(&mut bench, &mut client) {
             assert_eq!(told, ":0\r\n");
             let connection = bench.lane.state.clients.connections.get(id).expect("it is open");
             assert!(connection.replies.late && connection.replies.places_waiting() == 1);
@@ -917,8 +913,7 @@ fn the_sender_is_notified_when_its_request_is_parked() {
     panic!("nothing was sent");
 }
 
-/// Each is begun by the end of the one before it. If it ran within that end, the stack would
-/// overflow.
+/// Each command starts when the previous one finishes. Starting it recursively would overflow the stack.
 #[test]
 fn a_long_chain_of_waiting_commands_runs_without_recursion() {
     const MANY: usize = 5000;
@@ -954,12 +949,12 @@ fn a_full_inbox_refuses_and_is_worked_off_in_slices() {
     let begun: Vec<Pending> = std::iter::from_fn(|| increment().ok()).collect();
     let inbox = &shared.lines[0].inbox;
     assert_eq!((begun.len(), inbox.waiting(), inbox.refused()), (MESSAGES_MAX, MESSAGES_MAX, 1));
-    // Only the first sender has rung, and the lane may have been asleep.
+    // Only the first sender has rung the doorbell, in case the lane was asleep.
     let mut rung = [0; 8];
     assert_eq!(rustix::io::read(&bench.lane.doorbell, &mut rung), Ok(8));
     let rung = Rung(u64::from_ne_bytes(rung));
     assert!(rung.for_messages() && !rung.for_a_look());
-    bench.lane.called = READ_INBOX;
+    bench.lane.due_tick_activities = READ_INBOX;
     bench.turn();
     assert_eq!(inbox.waiting(), MESSAGES_MAX - inbox::MESSAGES_PER_SLICE);
     assert!(!bench.lane.prepare_to_wait(), "there is more");

@@ -26,7 +26,8 @@ use crate::shared::inbox::TlsClient;
 const BATCH_DECRYPTED_BYTES_MAX: usize = 128 << 10;
 /// The most output that is encrypted for one send.
 const SEND_ENCRYPTED_BYTES_MAX: usize = 64 << 10;
-/// Output from this size on is queued for encryption. Less is encrypted at once, which costs less than sending it.
+/// Output of at least this size is queued for encryption. Smaller output is encrypted at once, which costs less than
+/// its send.
 const QUEUED_BYTES_MIN: usize = 4 << 10;
 /// A turn encrypts no further queued output after this many bytes.
 const TURN_ENCRYPTED_BYTES_MAX: usize = 256 << 10;
@@ -61,11 +62,11 @@ impl TlsWork {
 impl Lane {
     /// Serves a client that has finished its handshake.
     pub(super) fn admit_tls(&mut self, client: TlsClient) {
-        let TlsClient { port_kind, is_role_port, mut socket, ends, certificate_name, server_name } =
+        let TlsClient { port_kind, is_role_port, mut socket, ends: (peer, local), certificate_name, server_name } =
             client;
         self.state.metrics.stats.connections_received += 1;
         let session =
-            self.state.open_session(port_kind, ends, &mut socket, certificate_name.as_deref());
+            self.state.open_session(port_kind, peer, local, &mut socket, certificate_name.as_deref());
         if let Some(mut session) = session {
             (session.is_tls, session.server_name) = (true, server_name);
             session.port_role = is_role_port.then_some(PortRole::Undecided);
@@ -138,7 +139,7 @@ impl Lane {
         bytes
     }
 
-    /// Does what `launch` does, for an encrypted or translated connection.
+    /// Like `launch`, for an encrypted or translated connection.
     #[inline(never)]
     pub(super) fn launch_encoded(&mut self, id: ConnectionId, send_state: SendState) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
@@ -193,7 +194,7 @@ impl Lane {
         if let Some(translator) = &mut connection.session.translator {
             self.state.metrics.stats.memcached_failed_reads += translator.take_failed_reads();
             if translator.is_finished() && connection.phase == Phase::Open {
-                // The completion of this send then closes it.
+                // The connection closes when this send completes.
                 (connection.phase, waits) = (Phase::Draining, true);
             }
             if translator.waiting_bytes() > 0 || translator.can_resume() {
@@ -207,7 +208,7 @@ impl Lane {
         let records = tls.unsent();
         if send_state == SendState::Tried {
             self.tried.connections.push(id);
-            // A large value is released at once, and a download by SYNC goes on with its next part.
+            // Awaiting the send releases a large value promptly, and lets a SYNC download continue with its next part.
             self.tried.is_awaited |=
                 waits || pending.waiting() > SEND_ENCRYPTED_BYTES_MAX || pending.buffer.has_blobs();
             // SAFETY: the records do not change until the send has completed, and a connection is dropped only then.

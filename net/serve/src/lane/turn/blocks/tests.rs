@@ -20,7 +20,7 @@ fn node(lanes: u16) -> Node {
 }
 
 fn turn(lane: &mut Lane) {
-    // So that it does not sleep.
+    // Pending upkeep keeps the lane from sleeping.
     lane.store_is_due = true;
     assert!(lane.turn().expect("the ring works"));
 }
@@ -33,7 +33,7 @@ fn a_lane_may_sleep_at_a_full_mailbox_and_is_woken_when_there_is_room() {
         sender.state.exchange.mailer.post(LaneId(1), LaneMessage::Late(NOBODY));
         turn(sender);
     }
-    // A block that has its number never grows.
+    // Nothing is appended to a block once it has a sequence number.
     assert_eq!(sender.state.exchange.mailer.waiting(), 5);
     assert!(!sender.can_send());
     shared.lines[0].doze.prepare_sleep();
@@ -61,7 +61,7 @@ fn nothing_passes_a_cut_parcel() {
         turn(lane);
     }
     let owner = &mut node.lanes[0];
-    // Every request takes longer than a batch may.
+    // Every request exceeds the time budget of a batch.
     owner.state.config.batch_ticks = 0;
     let mut begun = Vec::new();
     for _ in 0..1000 {

@@ -17,7 +17,7 @@ use self::world::World;
 use crate::lane::turn::simulation::Seeded;
 
 const SEEDS: u64 = 8;
-/// One of so many seeds must notice that a rule is left out.
+/// The number of seeds within which an omitted rule must be detected.
 const SEARCHED_SEEDS: u64 = 100;
 
 /// Runs one seed. Returns the fault that it has found, if any, and its history.

@@ -1,10 +1,11 @@
-//! These tests make things happen while a command waits for a cold value. The disks move only when a test says so.
+//! These tests inject events while a command waits for a cold value. Disk I/O completes only when a test steps the
+//! disks.
 
 use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
 use ringlane_store::TestDisk;
 
 use super::*;
-use crate::lane::turn::harness::{add_cold_file, left_behind};
+use crate::lane::turn::harness::{add_cold_file, leaked_state};
 
 /// The disks of the first node, whose strings are all cold.
 struct Disks(Vec<TestDisk>);
@@ -12,7 +13,7 @@ struct Disks(Vec<TestDisk>);
 impl Disks {
     fn finish(&mut self, nodes: &mut Nodes) {
         loop {
-            nodes.come_to_rest();
+            nodes.run_until_idle();
             let lanes = self.0.iter_mut().zip(&mut nodes.nodes[0].lanes);
             if !lanes.fold(false, |any, (disk, lane)| disk.step(&mut lane.state.store) | any) {
                 return;
@@ -32,7 +33,7 @@ fn begin() -> (Nodes, Disks, String) {
     nodes.publish();
     let mut disks =
         Disks(nodes.nodes[0].lanes.iter_mut().map(|lane| add_cold_file(lane, 0)).collect());
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     let (key, mut client) = (nodes.key_at(0), nodes.client(0));
     assert_eq!(nodes.ask(&mut client, &format!("SET {key} old")), "+OK");
     disks.finish(&mut nodes);
@@ -51,7 +52,7 @@ fn only_the_connection_of_a_cold_read_waits_for_it() {
         assert_eq!(nodes.ask(&mut reader, &format!("MGET {key} none\nDEL {key}\nDBSIZE")), "");
         assert_eq!(nodes.ask(&mut other, &format!("STRLEN {key}\nGET {{{key}}}other")), ":3 $-1");
         disks.finish(&mut nodes);
-        assert_eq!(reader.hear(), "*2 $3 old $-1 :1 :0");
+        assert_eq!(reader.read_replies(), "*2 $3 old $-1 :1 :0");
     }
 }
 
@@ -85,7 +86,7 @@ fn a_failed_read_is_a_miss_wherever_the_command_waits() {
         }
         client.send(&commands.replace('#', &key));
         disks.finish(&mut nodes);
-        assert_eq!(client.hear(), reply);
+        assert_eq!(client.read_replies(), reply);
     }
 }
 
@@ -98,6 +99,6 @@ fn a_client_or_a_link_that_goes_during_a_fetch_leaves_nothing_behind() {
         drop(client);
         nodes.cut(0, 1);
         disks.finish(&mut nodes);
-        assert_eq!(nodes.nodes[0].lanes.iter().find_map(left_behind), None);
+        assert_eq!(nodes.nodes[0].lanes.iter().find_map(leaked_state), None);
     }
 }

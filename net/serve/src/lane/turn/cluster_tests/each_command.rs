@@ -18,15 +18,15 @@ use ringlane_testing::words::Words;
 
 use super::{Client, Nodes};
 
-/// How often each command is tried in each manner.
+/// The number of rounds. Each tries every command in one `Manner`.
 const ROUNDS: u64 = 6;
-/// An answer that does not come within this time never will.
+/// The timeout for a reply.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Rounds between two ticks.
 const TICK_EVERY: usize = 8;
 
-/// Commands whose answers are by chance, or about the server itself: they are of the same kind.
-const BY_CHANCE: [&str; 8] = [
+/// Commands whose replies are random or specific to the server. Only the types of their replies are compared.
+const NONDETERMINISTIC: [&str; 8] = [
     "hrandfield",
     "lolwut",
     "memory|usage",
@@ -36,10 +36,10 @@ const BY_CHANCE: [&str; 8] = [
     "srandmember",
     "zrandmember",
 ];
-/// What it takes out is by chance.
+/// This command is skipped because it removes random members.
 const LEFT_OUT: &str = "spop";
 
-/// What a node of a cluster refuses, and a server alone does not.
+/// The errors that a cluster node may return where a standalone server succeeds.
 const REFUSALS: [&str; 3] =
     ["CROSSSLOT", "ERR Commands on whole databases", "ERR CLIENT TRACKING is not available"];
 
@@ -59,15 +59,15 @@ impl Manner {
     }
 }
 
-/// A server alone and a cluster of two, asked the same.
+/// A standalone server and a two-node cluster, which receive the same commands.
 struct Both {
     alone: Nodes,
     cluster: Nodes,
     clients: [Client; 2],
     said: Vec<String>,
-    /// The command that is tried, whatever stands around it.
+    /// The command under test, without any surrounding transaction or script.
     last: Line,
-    /// Answers that were no errors.
+    /// The number of replies that were not errors.
     answered: usize,
     /// Refusals of the cluster, by the names of commands.
     refused: BTreeMap<&'static str, Vec<String>>,
@@ -126,7 +126,7 @@ impl Both {
         }
     }
 
-    /// Tries a command in some way.
+    /// Runs a command directly, in a transaction or in a script.
     fn attempt(&mut self, manner: Manner, spec: &'static CommandSpec, words: &[Vec<u8>]) {
         self.last = words.to_vec();
         match manner {
@@ -154,7 +154,8 @@ impl Both {
         }
     }
 
-    /// Asks the cluster, and the other unless that refuses. False: it has refused.
+    /// Sends a command to the cluster, and compares the reply with the standalone server's. Returns false, without
+    /// asking the standalone server, if the cluster refuses the command.
     fn ask(&mut self, spec: &'static CommandSpec, words: &[Vec<u8>]) -> bool {
         let Self { alone, cluster, clients: [at_one, at_cluster], .. } = self;
         let ours = cluster.call(at_cluster, words);
@@ -168,7 +169,7 @@ impl Both {
         let theirs = alone.call(at_one, words);
         self.answered += usize::from(!matches!(theirs, Value::Error(_)));
         let is_same = match (&ours, &theirs) {
-            _ if BY_CHANCE.contains(&spec.name) => discriminant(&ours) == discriminant(&theirs),
+            _ if NONDETERMINISTIC.contains(&spec.name) => discriminant(&ours) == discriminant(&theirs),
             (Value::Many(_, ours), Value::Many(_, theirs)) if words[0] == b"EXEC" => ours
                 .iter()
                 .zip(theirs)
@@ -186,7 +187,7 @@ impl Both {
         true
     }
 
-    /// Most commands have done something, and only these were refused by the cluster alone.
+    /// Checks that most commands succeeded, and that the cluster refused only commands for which `may_be` holds.
     fn check_refusals(&self, may_be: impl Fn(&CommandSpec) -> bool) {
         assert!(self.answered > 2 * self.refused.values().map(Vec::len).sum::<usize>());
         for (name, errors) in &self.refused {
@@ -194,7 +195,7 @@ impl Both {
         }
     }
 
-    /// Both have the same keys, with the same values.
+    /// Checks that both sides have the same keys and values.
     fn compare(&mut self) {
         let keys = |command: &str| command.split(' ').map(Into::into).collect::<Line>();
         let all = self.cluster.call(&mut self.clients[1], &keys("KEYS *")).strings();
@@ -204,7 +205,7 @@ impl Both {
             let is_stream =
                 self.cluster.call(&mut self.clients[1], &[b"TYPE".to_vec(), key.clone()])
                     == Value::Line("+stream".into());
-            // What DUMP gives of a stream names times.
+            // The DUMP of a stream contains timestamps.
             let words = if is_stream {
                 [&b"XINFO"[..], b"STREAM", &key, b"FULL", b"COUNT", b"0"]
                     .map(<[u8]>::to_vec)
@@ -225,7 +226,7 @@ fn rows() -> impl Iterator<Item = (&'static CommandSpec, Vec<grammar::Node>)> {
         .map(|spec| (spec, grammar::parse_common(spec.arguments)))
 }
 
-/// A random command, the same in each run.
+/// Returns a command with random arguments whose result does not depend on the clock.
 fn command(spec: &CommandSpec, nodes: &[grammar::Node], random: &mut Words) -> Line {
     loop {
         let mut words = grammar::command(spec, nodes, random);
@@ -240,7 +241,7 @@ fn command(spec: &CommandSpec, nodes: &[grammar::Node], random: &mut Words) -> L
 }
 
 #[test]
-fn commands_of_one_slot_answer_as_on_a_server_alone() {
+fn single_slot_commands_match_a_standalone_server() {
     let mut both = Both::new();
     let home = both.cluster.key_at(1);
     let mut random = Words::with_seed(1);
@@ -263,7 +264,7 @@ fn commands_of_one_slot_answer_as_on_a_server_alone() {
 }
 
 #[test]
-fn commands_of_several_slots_answer_as_on_a_server_alone_or_are_refused() {
+fn multi_slot_commands_match_a_standalone_server_or_are_refused() {
     let mut both = Both::new();
     let mut random = Words::with_seed(2);
     for round in 0..ROUNDS / 2 {
@@ -300,7 +301,7 @@ fn commands_of_very_many_keys_go_over_all_nodes() {
     }
 }
 
-/// Commands about connections and the server that end or hold up more than their connection.
+/// Server commands that are skipped because they stop or block more than their own connection.
 const ENDS: [ServeCommand; 4] =
     [ServeCommand::Shutdown, ServeCommand::Save, ServeCommand::Sync, ServeCommand::Monitor];
 
@@ -322,12 +323,12 @@ fn commands_about_the_server_answer() {
             let [ours, theirs] = [&mut cluster, &mut alone].map(|nodes| {
                 let mut client = nodes.client(0);
                 client.0.write_all(&encode(&words)).expect("room");
-                nodes.come_to_rest();
-                client.hear()
+                nodes.run_until_idle();
+                client.read_replies()
             });
             let is_same = match (ours.strip_prefix('-'), theirs.strip_prefix('-')) {
                 (Some(ours), None) => REFUSALS.iter().any(|refusal| ours.starts_with(refusal)),
-                // A cluster may say more of the same.
+                // A cluster may append details to the same error.
                 (Some(ours), Some(theirs)) => ours.starts_with(theirs.trim_end()),
                 (None, None) => ours.is_empty() == theirs.is_empty(),
                 (None, Some(_)) => false,
@@ -338,7 +339,7 @@ fn commands_about_the_server_answer() {
 }
 
 #[test]
-fn refusals_name_the_way_out() {
+fn refusals_suggest_a_workaround() {
     let mut nodes = Nodes::new(2);
     let mut client = nodes.client(0);
     let (near, far) = (nodes.key_at(0), nodes.key_at(1));

@@ -20,8 +20,8 @@ fn ask_while_a_shard_moves(command: &str, hears: usize) -> (String, String) {
         nodes.turn_alone(node);
     }
     nodes.publish();
-    nodes.come_to_rest();
-    (client.hear(), nodes.ask(&mut client, "DBSIZE"))
+    nodes.run_until_idle();
+    (client.read_replies(), nodes.ask(&mut client, "DBSIZE"))
 }
 
 const KEYS: usize = 40;
@@ -53,14 +53,14 @@ fn a_command_on_all_shards_begins_anew_when_a_link_is_lost() {
         if expected != ":0" {
             nodes.ask(&mut client, &format!("SET {} 1\nSET {} 1", keys[0], keys[1]));
         }
-        // What comes behind it waits.
+        // The next command of the pipeline must wait.
         client.send(&format!("{command}\nECHO then"));
         nodes.turn_alone(0);
         nodes.cut(0, 1);
-        nodes.come_to_rest();
-        assert_eq!(client.hear(), "");
+        nodes.run_until_idle();
+        assert_eq!(client.read_replies(), "");
         nodes.link(0, 1);
-        nodes.come_to_rest();
-        assert_eq!(client.hear(), format!("{expected} $4 then"), "{command}");
+        nodes.run_until_idle();
+        assert_eq!(client.read_replies(), format!("{expected} $4 then"), "{command}");
     }
 }

@@ -11,12 +11,13 @@ fn nodes_and_keys(protocol: u16) -> (Nodes, Vec<String>) {
     let mut nodes = Nodes::new(2);
     nodes.table.apply(&Entry::Settings(SettingsChange::Upgrade { protocol, hash_seed: 0 }));
     nodes.publish();
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     let tag = nodes.key_at(1);
     (nodes, (0..KEYS).map(|number| format!("{{{tag}}}{number}")).collect())
 }
 
-/// Returns the reply to a command, while a client at the owner checks in each turn that both ends exist or neither.
+/// Returns the reply to a command. Meanwhile, a client of the primary checks in each turn that the first and last keys
+/// either both exist or are both missing.
 fn ask_observed(nodes: &mut Nodes, keys: &[String], command: &str) -> String {
     let (mut client, mut observer) = (nodes.client(0), nodes.client(1));
     client.send(command);
@@ -32,9 +33,9 @@ fn ask_observed(nodes: &mut Nodes, keys: &[String], command: &str) -> String {
                 lane.upkeep();
             }
         }
-        seen = observer.hear();
+        seen = observer.read_replies();
         assert_ne!(seen, ":1", "half of the command is visible");
-        let reply = client.hear();
+        let reply = client.read_replies();
         if !reply.is_empty() {
             return reply;
         }
@@ -78,6 +79,6 @@ fn a_read_is_repeated_when_its_link_is_lost() {
     }
     nodes.cut(0, 1);
     nodes.link(0, 1);
-    nodes.come_to_rest();
-    assert_eq!(client.hear(), ":1");
+    nodes.run_until_idle();
+    assert_eq!(client.read_replies(), ":1");
 }

@@ -9,11 +9,11 @@ use ringlane_io::clock;
 
 use super::*;
 
-/// Each shows another interleaving.
+/// Each seed produces a different interleaving.
 const SEEDS: u64 = 40;
 const STEPS: usize = 400;
 const NODES: usize = 3;
-/// Links are given up when they have been silent for ten of these.
+/// The length of a simulated stall. A link is dropped after being silent for ten times as long.
 const STILL: Duration = Duration::from_millis(300);
 
 #[test]
@@ -46,9 +46,9 @@ fn a_client_keeps_its_order_while_a_shard_moves() {
                     }
                 }
                 4 if nodes.apply_asked() => nodes.tell_some(&mut random),
-                // All lanes stand still.
+                // All lanes stall.
                 7 if random.u8(..4) == 0 => clock::pass(STILL),
-                // Parcels are cut.
+                // Turns the interruption of parcels on or off.
                 6 => {
                     let ticks = if random.bool() { 0 } else { u64::MAX };
                     nodes.lanes().for_each(|lane| lane.state.config.batch_ticks = ticks);
@@ -56,7 +56,7 @@ fn a_client_keeps_its_order_while_a_shard_moves() {
                 5 => nodes.show(random.usize(..NODES)),
                 _ => nodes.turn_of_one(random.usize(..NODES), random.bool()),
             }
-            heard += &client.hear();
+            heard += &client.read_replies();
             heard += " ";
         }
         nodes.publish();
@@ -65,9 +65,9 @@ fn a_client_keeps_its_order_while_a_shard_moves() {
             clock::pass(STILL);
             nodes.decide();
         }
-        nodes.come_to_rest();
-        heard += &client.hear();
-        // Some may have waited for too long, and have not run.
+        nodes.run_until_idle();
+        heard += &client.read_replies();
+        // Some commands may have timed out without running.
         let refused = heard.matches("-CLUSTERDOWN").count();
         let expected: Vec<String> =
             (1..=sent - refused).map(|number| format!(":{number}")).collect();
@@ -92,8 +92,8 @@ fn a_handover_waits_until_the_replicas_have_confirmed_a_read() {
         clock::pass(STILL);
         nodes.decide();
     }
-    nodes.come_to_rest();
-    assert_eq!(client.hear(), "$1 1");
+    nodes.run_until_idle();
+    assert_eq!(client.read_replies(), "$1 1");
 }
 
 #[test]
@@ -108,12 +108,12 @@ fn an_unconfirmed_read_is_repeated_after_a_failover_and_sees_no_later_write() {
         let transaction = format!("CLIENT CONSISTENCY strong\nMULTI\nEXISTS {key}\nEXEC");
         assert_eq!(nodes.ask(&mut other, &transaction), "+OK +OK +QUEUED");
         nodes.nodes[1].cluster_state().allow_writes(Millis(0));
-        nodes.come_to_rest();
+        nodes.run_until_idle();
         nodes.change(shard, Step::Fence);
         nodes.change(shard, Step::Promote(member(0, 1)));
         nodes.publish();
-        nodes.come_to_rest();
-        assert_eq!((&client.hear()[..], &other.hear()[..]), ("$1 1 :2", "*1 :1"), "{node} {lane}");
+        nodes.run_until_idle();
+        assert_eq!((&client.read_replies()[..], &other.read_replies()[..]), ("$1 1 :2", "*1 :1"), "{node} {lane}");
     }
 }
 
@@ -129,8 +129,8 @@ fn a_read_that_is_lost_with_its_link_runs_before_the_writes_that_were_held_meanw
     client.send(&format!("INCR {key}"));
     nodes.turn_alone(0);
     nodes.cut(0, 1);
-    nodes.come_to_rest();
-    assert_eq!(client.hear(), "$1 1 :2");
+    nodes.run_until_idle();
+    assert_eq!(client.read_replies(), "$1 1 :2");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn writes_in_flight_to_a_node_that_has_left_run_once_at_the_new_primary() {
     nodes.version += 1;
     (1..NODES).for_each(|node| nodes.show(node));
     while !nodes.nodes[1].cluster_state().try_to_leave() {
-        nodes.come_to_rest();
+        nodes.run_until_idle();
     }
     let (mut client, mut other) = (nodes.client(0), nodes.client(0));
     client.send(&format!("GET {key}\nINCR {key}"));
@@ -150,8 +150,8 @@ fn writes_in_flight_to_a_node_that_has_left_run_once_at_the_new_primary() {
     nodes.turn_alone(0);
     nodes.cut(0, 1);
     nodes.show(0);
-    nodes.come_to_rest();
-    assert_eq!((&client.hear()[..], &other.hear()[..]), ("$1 1 :2", "+OK +QUEUED *1 :1"));
+    nodes.run_until_idle();
+    assert_eq!((&client.read_replies()[..], &other.read_replies()[..]), ("$1 1 :2", "+OK +QUEUED *1 :1"));
 }
 
 #[test]
@@ -167,8 +167,8 @@ fn a_watching_transaction_that_misses_its_primary_does_not_run_at_the_next() {
     nodes.change(shard, Step::Fence);
     nodes.change(shard, Step::Promote(member(2, 1)));
     nodes.publish();
-    nodes.come_to_rest();
-    assert_eq!(client.hear(), "*-1");
+    nodes.run_until_idle();
+    assert_eq!(client.read_replies(), "*-1");
 }
 
 /// Three nodes of protocol 4, and a key with the value 1 whose primary is the second and whose replicas are the others.

@@ -20,7 +20,7 @@ enum End {
 
 fn clusters() -> [Nodes; 2] {
     let mut single = Nodes::single(vec![node_with(&[("join", "nobody")])]);
-    single.come_to_rest();
+    single.run_until_idle();
     [single, Nodes::new(2)]
 }
 
@@ -41,7 +41,7 @@ fn count_job(nodes: &mut Nodes, end: End, seed: u64) -> usize {
     let keys = if rng.bool() { &queue } else { &format!("{other} {queue}") };
     worker.send(&format!("BLPOP {keys} 0"));
     if rng.bool() {
-        nodes.come_to_rest();
+        nodes.run_until_idle();
     }
     producer.send(&format!("RPUSH {queue} job"));
     turn_some(nodes, &mut rng);
@@ -55,10 +55,10 @@ fn count_job(nodes: &mut Nodes, end: End, seed: u64) -> usize {
         }
     }
     turn_some(nodes, &mut rng);
-    nodes.come_to_rest();
-    let reply = worker.hear();
+    nodes.run_until_idle();
+    let reply = worker.read_replies();
     assert!(reply.is_empty() || reply.ends_with(" job"), "{queue}: {reply}");
-    assert_eq!(producer.hear(), ":1");
+    assert_eq!(producer.read_replies(), ":1");
     let queued = nodes.ask(&mut producer, &format!("LLEN {queue}"));
     assert!(matches!(worker.0.read(&mut [0]), Ok(0)), "{queue}: the connection stays open");
     usize::from(!reply.is_empty()) + usize::from(queued == ":1")

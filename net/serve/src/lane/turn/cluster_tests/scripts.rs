@@ -12,7 +12,7 @@ fn library(name: &str, function: &str, answer: u8) -> String {
 }
 
 #[test]
-fn a_script_that_one_node_knows_runs_at_all() {
+fn a_script_loaded_on_one_node_runs_on_all_nodes() {
     let mut nodes = Nodes::new(3);
     let mut clients = [0, 1, 2].map(|node| nodes.client(node));
     let keys = [0, 1, 2].map(|node| nodes.key_at(node));
@@ -26,7 +26,7 @@ fn a_script_that_one_node_knows_runs_at_all() {
             assert_eq!(nodes.ask(client, &queued), "+OK +QUEUED *1 :10");
         }
     }
-    // By EVAL, whose text only the owner of the key sees.
+    // A script also spreads through EVAL, although only the key's owner sees its source.
     let other = "return redis.call('decr', KEYS[1])";
     let other_sha1 = ringlane_script::sha1_hex(other.as_bytes());
     let other_sha1 = std::str::from_utf8(&other_sha1).expect("digits");
@@ -59,7 +59,7 @@ fn cluster_clients_may_send_a_change_to_every_lane() {
 }
 
 #[test]
-fn a_node_that_comes_back_knows_what_the_others_know() {
+fn a_reconnected_node_catches_up_on_scripts_and_functions() {
     let mut nodes = Nodes::new(2);
     let (mut here, mut there) = (nodes.client(0), nodes.client(1));
     for (name, function) in [("stays", "f"), ("goes", "g"), ("changes", "h")] {
@@ -78,7 +78,7 @@ fn a_node_that_comes_back_knows_what_the_others_know() {
     let own = format!("FUNCTION LOAD {}", library("own", "o", 3));
     assert_eq!(nodes.ask(&mut there, &own), "$3 own");
     nodes.link(0, 1);
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     for client in [&mut here, &mut there] {
         let names = nodes.ask(client, "FUNCTION LIST");
         let there = ["stays", "changes", "own", "goes"].map(|name| names.contains(name));
@@ -90,12 +90,12 @@ fn a_node_that_comes_back_knows_what_the_others_know() {
         assert_eq!(nodes.ask(client, &format!("EVALSHA {loaded} 0")), ":1");
     }
 
-    // What was on its way when a link broke is told with the next.
+    // An update that was in flight when a link broke is resent over the next link.
     here.send("FUNCTION FLUSH");
     nodes.turn_alone(0);
     nodes.cut(0, 1);
     assert_eq!(nodes.ask(&mut here, "PING"), "+OK +PONG", "no node is waited for");
     nodes.link(0, 1);
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     assert_eq!(nodes.ask(&mut there, "FUNCTION LIST"), "*0");
 }

@@ -1,4 +1,5 @@
-//! Under protocol 4, the requests between large nodes share links. These tests reach the limits and timeouts of that.
+//! Under protocol 4, the requests between large nodes share links. These tests cover the limits and timeouts of those
+//! links.
 
 mod seeds;
 mod world;
@@ -20,7 +21,7 @@ fn two_nodes() -> World {
 fn nodes_with(lanes: &[u16]) -> World {
     let mut world = World::new(0, lanes, 4);
     threshold::drawn::from_seed(None);
-    world.come_to_rest();
+    world.run_until_idle();
     world
 }
 
@@ -87,20 +88,20 @@ fn a_stalled_lane_holds_up_a_large_value_at_each_limit_and_gets_all_of_it() {
     assert!(around(UNPROCESSED_BYTES_MAX.usual()).contains(&passed), "{passed}");
 
     world.stalled.clear();
-    world.come_to_rest();
-    assert_eq!(world.hear(client), ["+OK"]);
+    world.run_until_idle();
+    assert_eq!(world.read_replies(client), ["+OK"]);
     // The reply goes through the carrier's mailbox, and a small one of another lane overtakes it.
     let (other, small) = (world.client(sender), world.key_at(member(1, 2), "small"));
     assert_eq!(world.ask(other, &format!("INCR {small}")), ":1");
     world.send(client, &format!("GET {key}"));
     world.send(other, &format!("INCR {small}"));
-    while world.hear(other).is_empty() {
+    while world.read_replies(other).is_empty() {
         world.move_bytes_of_clients();
         world.step();
     }
-    assert!(world.links(stalled).waiting_bytes() > 0 && world.hear(client).is_empty());
-    world.come_to_rest();
-    assert!(world.hear(client).pop() == Some(value));
+    assert!(world.links(stalled).waiting_bytes() > 0 && world.read_replies(client).is_empty());
+    world.run_until_idle();
+    assert!(world.read_replies(client).pop() == Some(value));
 }
 
 #[test]
@@ -113,9 +114,9 @@ fn a_lane_that_stays_stalled_loses_only_its_own_channel() {
     assert_eq!(world.ask(client, &format!("INCR {key}")), "");
     world.pass(2500);
     assert_eq!(world.ask(other, &format!("INCR {other_key}")), ":1");
-    assert_eq!(world.hear(client).len(), 0);
+    assert_eq!(world.read_replies(client).len(), 0);
     world.pass(1000);
-    assert!(world.hear(client)[0].starts_with("-UNKNOWN"));
+    assert!(world.read_replies(client)[0].starts_with("-UNKNOWN"));
     assert_eq!(world.ask(other, &format!("INCR {other_key}")), ":2");
     world.stalled.clear();
     world.pass(500);
@@ -137,7 +138,7 @@ fn a_write_waits_for_a_lane_that_is_only_short_of_memory() {
         }
         world.throttled.clear();
         world.pass(500);
-        assert_eq!(world.hear(client), [":2", ":3", ":4", ":5", ":6"], "{lanes:?} {lane}");
+        assert_eq!(world.read_replies(client), [":2", ":3", ":4", ":5", ":6"], "{lanes:?} {lane}");
     }
 }
 
@@ -150,9 +151,9 @@ fn the_wait_for_a_lane_whose_disk_hangs_ends() {
         world.lane(member(1, lane)).state.storage.disk.set_overfull(true);
         assert_eq!(world.ask(client, &format!("INCR {key}")), "");
         world.pass(UNREAD_MS_MAX - 1000);
-        assert!(world.hear(client).is_empty(), "{lanes:?} {lane}");
+        assert!(world.read_replies(client).is_empty(), "{lanes:?} {lane}");
         world.pass(2000);
-        assert!(world.hear(client).concat().starts_with("-UNKNOWN"), "{lanes:?} {lane}");
+        assert!(world.read_replies(client).concat().starts_with("-UNKNOWN"), "{lanes:?} {lane}");
         world.lane(member(1, lane)).state.storage.disk.set_overfull(false);
         world.pass(1000);
         assert_eq!(world.ask(client, &format!("INCR {key}")), ":2", "{lanes:?} {lane}");
@@ -173,7 +174,7 @@ fn a_stalled_lane_that_congests_a_link_ends_the_waits_of_all_its_channels() {
         assert_eq!(world.ask(*client, &format!("SET {key} {value}")), "");
     }
     world.pass(3500);
-    assert!(writers.iter().all(|(client, _)| world.hear(*client)[0].starts_with("-UNKNOWN")));
+    assert!(writers.iter().all(|(client, _)| world.read_replies(*client)[0].starts_with("-UNKNOWN")));
     world.stalled.clear();
     world.pass(1000);
     for (client, key) in &writers {
@@ -189,13 +190,13 @@ fn a_stalled_carrier_ends_the_waits_of_the_lanes_of_its_own_node() {
     world.stalled.push(member(1, 0));
     assert_eq!(world.ask(client, &format!("INCR {key}")), "");
     world.pass(3500);
-    assert!(world.hear(client)[0].starts_with("-UNKNOWN"));
+    assert!(world.read_replies(client)[0].starts_with("-UNKNOWN"));
 }
 
 #[test]
 fn a_frozen_node_is_noticed_through_the_carrier_and_gets_no_write_on_a_new_channel() {
     let mut world = two_nodes();
-    // Lane 0 carries for both.
+    // Lane 0 is the carrier for both clients' lanes.
     let [tracker, writer] = [1, 2].map(|lane| world.client(member(1, lane)));
     let key = world.key_at(member(0, 0), "key");
     world.ask(tracker, "HELLO 3");
@@ -205,9 +206,9 @@ fn a_frozen_node_is_noticed_through_the_carrier_and_gets_no_write_on_a_new_chann
     world.pass(2000);
     assert_eq!(world.ask(writer, &format!("INCR {key}")), "");
     world.pass(1500);
-    assert!(world.hear(tracker).join(" ").starts_with(">2 $10 invalidate _"));
-    assert_eq!(world.hear(writer).len(), 0);
+    assert!(world.read_replies(tracker).join(" ").starts_with(">2 $10 invalidate _"));
+    assert_eq!(world.read_replies(writer).len(), 0);
     world.stalled.clear();
     world.pass(1000);
-    assert_eq!(world.hear(writer), [":1"]);
+    assert_eq!(world.read_replies(writer), [":1"]);
 }

@@ -13,11 +13,11 @@ fn a_client_gets_an_invalidation_for_every_key_that_it_may_not_cache() {
     assert_eq!(nodes.ask(&mut reader, &format!("GET {key}")), "_");
     assert_eq!(nodes.ask(&mut writer, &format!("SET {key} 1")), "+OK");
     let told = format!(">2 $10 invalidate *1 ${} {key}", key.len());
-    assert_eq!(reader.hear(), told);
+    assert_eq!(reader.read_replies(), told);
     assert_eq!(nodes.ask(&mut reader, &format!("GET {key}")), "$1 1");
     nodes.hand_over(&key, member(0, 1));
-    nodes.come_to_rest();
-    assert_eq!(reader.hear(), ">2 $10 invalidate _", "nobody there hears of changes now");
+    nodes.run_until_idle();
+    assert_eq!(reader.read_replies(), ">2 $10 invalidate _", "nobody there hears of changes now");
 
     let refusal = nodes.ask(&mut writer, "CLIENT TRACKING ON");
     assert!(refusal.starts_with("-ERR") && refusal.contains("CLUSTER SLOTS"), "{refusal}");

@@ -30,7 +30,7 @@ fn cluster(version: u64) -> (Nodes, Client, String) {
     let mut nodes = Nodes::new(2);
     nodes.table.apply(&Entry::Settings(SettingsChange::Upgrade { protocol: 3, hash_seed: 0 }));
     nodes.publish();
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     (0..2).for_each(|node| set_users(&mut nodes, node, version, "-decr"));
     let (mut client, key) = (nodes.client(0), nodes.key_at(1));
     assert_eq!(nodes.ask(&mut client, "AUTH app any"), "+OK");
@@ -47,8 +47,8 @@ fn a_node_with_older_users_holds_a_script_for_a_limited_time() {
     let begun = Instant::now();
     let early = nodes.ask(&mut client, &commands);
     set_users(&mut nodes, 1, 2, "-incr");
-    nodes.come_to_rest();
-    let replies = (early, client.hear());
+    nodes.run_until_idle();
+    let replies = (early, client.read_replies());
     // On a stalled machine, the wait ends first.
     if begun.elapsed() < Duration::from_millis(400) {
         assert_eq!(replies, (String::new(), format!("{DENIED} $1 1")));
@@ -57,8 +57,8 @@ fn a_node_with_older_users_holds_a_script_for_a_limited_time() {
     set_users(&mut nodes, 0, 3, "-decr");
     let mut replies = nodes.ask(&mut client, &commands);
     while replies.is_empty() && begun.elapsed() < Duration::from_secs(30) {
-        nodes.come_to_rest();
-        replies = client.hear();
+        nodes.run_until_idle();
+        replies = client.read_replies();
     }
     assert!(replies.starts_with("-TRYAGAIN") && replies.ends_with(" $1 1"), "{replies}");
     set_users(&mut nodes, 1, 3, "-decr");
@@ -83,13 +83,13 @@ fn a_read_that_waits_for_a_link_is_checked_against_new_users() {
     let state = &mut nodes.nodes[0].lanes[0].state;
     let peer = state.cluster.nodes.as_ref().map(|it| it.number_of(owner));
     state.offer_to_close(peer.expect("it is in the table"));
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     assert_eq!(nodes.ask(&mut client, &format!("GET {key}")), "");
 
     (0..2).for_each(|node| set_users(&mut nodes, node, 2, "-get"));
-    nodes.come_to_rest();
+    nodes.run_until_idle();
     nodes.link_lanes(member(0, 0), owner, Carries::Requests);
     nodes.turn_alone(0);
-    nodes.come_to_rest();
-    assert_eq!(client.hear(), "-NOPERM User app has no permissions to run the 'get' command");
+    nodes.run_until_idle();
+    assert_eq!(client.read_replies(), "-NOPERM User app has no permissions to run the 'get' command");
 }

@@ -19,7 +19,7 @@ impl Scene {
         let mut nodes = Nodes::new(NODES);
         nodes.table.apply(&Entry::Settings(SettingsChange::Upgrade { protocol, hash_seed: 0 }));
         nodes.publish();
-        nodes.come_to_rest();
+        nodes.run_until_idle();
         let (client, key) = (nodes.client(0), nodes.key_at(1));
         let shard = Shard::of(ringlane_base::Slot::of(key.as_bytes()));
         nodes.full_sync(&key, member(2, 0));
@@ -43,8 +43,8 @@ impl Scene {
 
     fn reply(&mut self) -> String {
         loop {
-            self.nodes.come_to_rest();
-            let reply = self.client.hear();
+            self.nodes.run_until_idle();
+            let reply = self.client.read_replies();
             if !reply.is_empty() {
                 return reply;
             }
@@ -56,7 +56,7 @@ impl Scene {
         loop {
             self.nodes.version += 1;
             (1..NODES).for_each(|node| self.nodes.show(node));
-            self.nodes.come_to_rest();
+            self.nodes.run_until_idle();
             if is_reached(&self.nodes.table) {
                 return;
             }

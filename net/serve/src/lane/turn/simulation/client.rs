@@ -9,9 +9,9 @@ use ringlane_resp::{Value, write_command};
 use super::history::{Event, show};
 use super::model::{Call, Request, Word, Words, key_positions, status};
 
-/// What the next reply answers.
+/// The kind of reply that the client expects next.
 enum Awaited {
-    /// MULTI, or a command behind it.
+    /// The status reply to MULTI or to a queued command.
     Status(&'static str),
     Request,
 }
@@ -19,11 +19,11 @@ enum Awaited {
 pub struct Client {
     /// The server's number for the connection.
     pub id: u64,
-    /// Like most client libraries, it reads nothing before it has written its whole pipeline.
+    /// The client writes its whole pipeline before it reads anything, like most client libraries.
     pub writes_first: bool,
     stream: UnixStream,
     unwritten: VecDeque<u8>,
-    /// Requests that are not written whole, each with the count of bytes at its end.
+    /// Requests that have not been fully written, each with the stream offset at which it ends.
     unsent: VecDeque<(usize, Request)>,
     bytes_written: usize,
     unparsed: Vec<u8>,
@@ -33,7 +33,7 @@ pub struct Client {
     answered: usize,
     /// The payloads of the messages that it has received as a subscriber.
     pub messages: Vec<Word>,
-    /// The keys that it was told to forget, or None for all, each with the number of events answered before.
+    /// The invalidations received, each with the number of events answered before it. `None` invalidates all keys.
     pub invalidations: Vec<(usize, Option<Words>)>,
 }
 
@@ -90,7 +90,7 @@ impl Client {
         std::mem::take(&mut self.events)
     }
 
-    /// Writes up to so many bytes. Returns whether the socket took any.
+    /// Writes up to `bytes_max` bytes. Returns whether the socket took any.
     pub fn write(&mut self, bytes_max: usize, now: u64) -> Result<bool, String> {
         let bytes = self.unwritten.make_contiguous();
         if bytes.is_empty() {
@@ -176,7 +176,7 @@ fn without_null_arrays(reply: Value) -> Value {
     }
 }
 
-/// The words of a command, or the EVAL of a script.
+/// Returns the arguments of a command, or those of the EVAL that runs a script.
 fn words_of(call: &Call) -> Words {
     let (commands, declared, spins) = match call {
         Call::Command(words) => return words.clone(),

@@ -5,17 +5,17 @@ use fastrand::Rng;
 
 use super::model::{Call, Request, Word, Words};
 
-/// The position of a `Scenario` in a seed.
+/// The bit position of the `Scenario` in a seed.
 const SCENARIO_SHIFT: u32 = 35;
 /// Hash tags whose slots are on two or more lanes if there are that many, and on three lanes of four.
 const TAGS: [&str; 3] = ["b", "a", "c"];
-/// A pipeline ends once it has so many requests. All clients overlap, so longer ones are often too hard to check.
+/// A pipeline ends once it has this many requests. All clients overlap, so longer ones are often too hard to check.
 const REQUESTS_MIN: usize = 5;
 
 /// What happens besides the contention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// Nothing does.
+    /// Nothing else happens.
     Plain = 1,
     /// Most transactions watch a key.
     Watching,
@@ -59,9 +59,9 @@ impl Scenario {
 pub struct Contention {
     scenario: Scenario,
     random: Rng,
-    /// The strings of each slot.
+    /// The string keys of each slot.
     slots: Vec<Words>,
-    /// It is in the first of the slots.
+    /// The key of a list in the first slot.
     list: Word,
     values: usize,
 }
@@ -74,7 +74,7 @@ impl Contention {
         Self { scenario, random, slots, list: format!("{{{}}}l", TAGS[0]).into(), values: 0 }
     }
 
-    /// Its strings and its lists.
+    /// Returns the string keys and the list keys.
     pub fn keys(&self) -> (Words, Words) {
         (self.slots.concat(), vec![self.list.clone()])
     }
@@ -143,7 +143,7 @@ impl Contention {
         self.spread_keys().swap_remove(0)
     }
 
-    /// A new value. Their lengths vary, so that a write often needs a new cell.
+    /// Returns a unique value. The lengths vary, so that a write often needs a new allocation.
     fn value(&mut self) -> String {
         self.values += 1;
         format!("{};{}", self.values, "x".repeat(self.random.usize(..3) * 20))

@@ -22,7 +22,7 @@ use super::model::{Call, Model, Request, Word, Words, key_positions};
 use crate::multi::bulk_commands::KEYS_AT_ONCE_MAX;
 
 pub const NO_ORDER: &str = "no order of these requests explains their replies";
-/// States after which the search gives up.
+/// The number of visited states after which the search gives up.
 const STATES_MAX: usize = 30_000;
 
 /// A request that has been sent whole. Times count the moves of the simulation.
@@ -36,7 +36,7 @@ pub struct Event {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Guarantee {
-    /// Only bulk commands are one step for each key.
+    /// Every request is atomic, except bulk commands, which are one step for each key.
     OneServer,
     /// As `OneServer`, but a reply that its client has missed may have been OOM, and later requests may still have run.
     ShortOfMemory,
@@ -57,7 +57,7 @@ impl Guarantee {
     }
 }
 
-/// What a step must answer.
+/// The expected reply of a step.
 enum Expected {
     Anything,
     Reply(Value),
@@ -82,7 +82,7 @@ type Steps = u128;
 struct State {
     done: Steps,
     model: Model,
-    /// What the parts of unfinished requests have answered so far.
+    /// The sum of the integer replies so far for each partly executed request.
     sums: BTreeMap<usize, i64>,
 }
 
@@ -171,7 +171,7 @@ impl<'a> Search<'a> {
         let next = (0..self.steps.len()).filter(is_next);
         let (reads, writes): (Vec<usize>, Vec<usize>) =
             next.partition(|at| self.steps[*at].only_reads);
-        // A read that fits changes nothing, so no other choice can be better.
+        // A read whose reply matches changes no state, so no other choice can be better.
         if let Some(after) = reads.into_iter().find_map(|at| self.take(&state, at)) {
             return self.from(after);
         }
@@ -184,7 +184,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// The state after a step, if its reply fits.
+    /// Returns the state after a step, or `None` if the model's reply does not match.
     fn take(&self, state: &State, at: usize) -> Option<State> {
         let (step, mut after) = (&self.steps[at], state.clone());
         after.done |= 1 << at;

@@ -8,7 +8,7 @@ use super::workload::ORDER_SEED;
 use super::world::World;
 use super::{SEARCHED_SEEDS, Seeded, run, seeds_of};
 
-/// The remainders by which a seed chooses its requests.
+/// The values of `seed % 5` that select each workload.
 const PLAIN: u64 = 0;
 const BLOCKING: u64 = 2;
 const MESSAGES: u64 = 3;

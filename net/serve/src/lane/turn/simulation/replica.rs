@@ -13,7 +13,7 @@ use ringlane_resp::Value;
 use super::model::{Call, Request};
 use crate::execute::run::run_here;
 use crate::lane::turn::Lane;
-use crate::lane::turn::harness::{Node, Nodes, member, rests_now};
+use crate::lane::turn::harness::{Node, Nodes, member, would_sleep};
 
 /// Begins the full sync of the second node.
 pub fn attach(nodes: &mut Nodes) {
@@ -31,7 +31,7 @@ pub fn catch_up(node: &mut Node) -> bool {
             lane.turn().expect("the ring works");
             lane.upkeep();
         }
-        has_moved |= !node.lanes.iter_mut().all(rests_now);
+        has_moved |= !node.lanes.iter_mut().all(would_sleep);
         if !node.lanes.iter().any(Lane::is_stream_due) {
             return has_moved;
         }

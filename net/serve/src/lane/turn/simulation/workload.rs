@@ -16,10 +16,11 @@ pub const ONE_SLOT_SEED: u64 = 1 << 34;
 pub const ORDER_SEED: u64 = 1 << 31;
 
 pub const CHANNELS: [&str; 3] = ["foo", "bar", "baz"];
-/// Requests of one client in a round, and keys of a request: `history` takes 128 steps.
+/// The limits on one client's requests in a round, and on the keys of a request. `history` supports at most 128 steps.
 const REQUESTS_MAX: usize = 8;
 const KEYS_MAX: usize = 3;
-/// Keys of a request within one slot, which is one step. They are enough for several parts.
+/// The limit on the keys of a single-slot request, which is one step. It is high enough for the command to be split
+/// into parts.
 const ONE_SLOT_KEYS_MAX: usize = 7;
 /// More than a socket of the simulation holds.
 const FILLER_BYTES: usize = 12_000;
@@ -43,7 +44,7 @@ enum Kind {
     Watch,
 }
 
-/// How often each kind comes in a seed that has it.
+/// The relative frequency of each kind in the seeds that include it.
 const WEIGHTS: [(Kind, usize); 14] = [
     (Kind::StringKey, 6),
     (Kind::ListKey, 4),
@@ -76,10 +77,10 @@ pub struct Workload {
     /// A list of the names of strings, for SORT.
     names: Word,
     kinds: Vec<Kind>,
-    /// Each value has a number of its own, and they rise.
+    /// A counter that gives each value a unique, increasing number.
     values: usize,
     has_long_commands: bool,
-    /// It makes the pipelines instead, in the seeds with a `Scenario`.
+    /// Generates the pipelines in the seeds with a `Scenario`.
     contention: Option<Contention>,
 }
 
@@ -119,7 +120,8 @@ impl Workload {
         self
     }
 
-    /// Makes half of the requests commands on several keys in some seeds, and those within one slot long.
+    /// In seeds with `ONE_SLOT_SEED`, makes half of the requests multi-key commands, and lengthens those within one
+    /// slot.
     pub fn favour_one_slot(mut self, seed: u64) -> Self {
         if seed & ONE_SLOT_SEED != 0 {
             let count = self.kinds.len();
@@ -157,7 +159,7 @@ impl Workload {
         self
     }
 
-    /// Has commands over several lanes contend for a few slots in some seeds.
+    /// In seeds with a `Scenario`, makes multi-lane commands contend for a few slots.
     pub fn contend(mut self, seed: u64) -> Self {
         if let Some(scenario) = Scenario::of(seed) {
             let contention = Contention::new(scenario, self.random.fork());
@@ -253,7 +255,7 @@ impl Workload {
             (Kind::Blocking, _) => format!("BLPOP {list} {other_list} {timeout}"),
             (Kind::Sort, 0 | 1) => format!("RPUSH {names} {string} {other_string}"),
             (Kind::Sort, _) => format!("SORT {names} BY nosort GET *"),
-            // On its own, DBSIZE adds up counts of different moments.
+            // Outside a transaction or script, DBSIZE is not atomic across lanes.
             (Kind::Flush, 0) if within != Within::Pipeline => "DBSIZE".to_owned(),
             (Kind::Flush, _) => "FLUSHDB".to_owned(),
             (Kind::Publish, choice) if within != Within::Script => {

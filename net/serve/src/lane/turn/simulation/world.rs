@@ -28,7 +28,7 @@ use super::model::{Call, Model, Request, SUBSCRIBERS, Word, key_positions};
 use super::replica;
 use super::workload::{CHANNELS, ORDER_SEED, Workload, words};
 use crate::lane::turn::harness::{
-    Node, Nodes, Setup, add_cold_file, connect, left_behind, rests_now,
+    Node, Nodes, Setup, add_cold_file, connect, leaked_state, would_sleep,
 };
 use crate::offload::helpers::{OffloadHelpers, OffloadWorker, Order};
 use crate::shared::state::Shared;
@@ -42,11 +42,11 @@ const CLIENTS_MAX: usize = 5;
 
 /// The states of the replica in one round that are checked against the history.
 const REPLICA_STATES_MAX: usize = 6;
-/// Random moves in which no client reads or writes, after which all parts move in turn.
+/// The number of random moves without client I/O after which scheduling switches to round robin.
 const IDLE_MOVES_MAX: usize = 150;
-/// Moves in turn within which all work must end.
+/// The number of round-robin passes within which all work must end.
 const MOVES_MAX: usize = 50_000;
-/// Ticks without any work after which the server is at rest. They are longer than any timeout.
+/// The number of ticks without work after which the server counts as idle. Together they exceed any timeout.
 const QUIET_TICKS: usize = 4;
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -79,10 +79,10 @@ pub struct World {
     cluster: Nodes,
     /// The round in which the replica is added.
     replica_round: Option<usize>,
-    /// What the replica has held in this round.
+    /// The states that the replica has had in this round, with their times.
     replica_states: Vec<(u64, Value)>,
     worker: OffloadWorker,
-    /// One for each lane, or none.
+    /// One disk for each lane, or none if the seed has no cold values.
     disks: Vec<TestDisk>,
     orders: flume::Receiver<Box<Order>>,
     workload: Workload,
@@ -91,9 +91,9 @@ pub struct World {
     is_busy: bool,
     /// How often the tracking client has checked its cache in this round.
     cache_checks: usize,
-    /// Each kind of move, as often as its weight says.
+    /// The moves to choose from, each repeated according to its weight.
     moves: Vec<Move>,
-    /// One write or read in so many is a disconnection instead.
+    /// Each write or read becomes a disconnection with a probability of one in this number.
     disconnection_odds: u32,
     now: u64,
     clients: Vec<Client>,
@@ -108,7 +108,7 @@ impl World {
         let scenario = Scenario::of(seed);
         let lanes = [1, 2, 2, 3, 4, 4][random.usize(usize::from(scenario.is_some())..6)];
         let elements = ["1", "2", "4", "1024"][random.usize(..4)];
-        // Scripts must not be ended by the leaps of the clock.
+        // Jumps of the simulated clock must not make scripts time out.
         let mut settings =
             vec![("aside-elements", elements), ("script-time-limit", "0"), ("databases", "1")];
         settings.extend(is_replicated.then_some(("join", "127.0.0.1")));
@@ -169,7 +169,7 @@ impl World {
 
     pub fn run(mut self) -> Result<Summary, String> {
         if self.replica_round.is_some() {
-            self.come_to_rest()?;
+            self.run_until_idle()?;
         }
         let has_scenario = self.scenario.is_some();
         if has_scenario {
@@ -177,7 +177,7 @@ impl World {
         } else {
             self.add_subscribers();
         }
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         let (mut model, mut summary, mut trace) =
             (Model::default(), Summary::default(), DefaultHasher::new());
         while summary.rounds < ROUNDS && summary.undecided == 0 {
@@ -214,8 +214,8 @@ impl World {
         }
         self.clients.clear();
         self.subscribers.clear();
-        self.come_to_rest()?;
-        if let Some(what) = self.cluster.nodes[0].lanes.iter().find_map(left_behind) {
+        self.run_until_idle()?;
+        if let Some(what) = self.cluster.nodes[0].lanes.iter().find_map(leaked_state) {
             return Err(format!("{what} after all clients have left"));
         }
         if !self.cluster.nodes[0].shared.permit.try_take() {
@@ -272,13 +272,13 @@ impl World {
         self.cluster.decide_asked() || has_moved
     }
 
-    /// A client of a random lane.
+    /// Connects a client to a random lane.
     fn connect(&mut self) -> Client {
         let at = self.random.usize(..self.cluster.nodes[0].lanes.len());
         self.connect_to(at)
     }
 
-    /// A client of this lane. Its socket holds as little as the kernel allows.
+    /// Connects a client to the lane `at`, with the smallest send buffers that the kernel allows.
     fn connect_to(&mut self, at: usize) -> Client {
         let (lane, mut id) = (&mut self.cluster.nodes[0].lanes[at], 0);
         let stream = connect(lane, PortKind::Main, |session| id = session.id);
@@ -313,7 +313,7 @@ impl World {
         }
         loop {
             self.move_at_random()?;
-            self.come_to_rest()?;
+            self.run_until_idle()?;
             self.close_unread_connections()?;
             let Some(waiting) = self.clients.iter().position(|client| !client.is_done()) else {
                 break;
@@ -346,10 +346,10 @@ impl World {
                 lane.state.close(id);
             }
         }
-        self.come_to_rest()
+        self.run_until_idle()
     }
 
-    /// Ends the wait of a client that has not got all replies. It must have nothing to take.
+    /// Unblocks a client that is still waiting for replies. It fails unless the client is blocked on empty lists.
     fn unblock(&mut self, at: usize) -> Result<(), String> {
         let client = &mut self.clients[at];
         let id = client.id;
@@ -387,7 +387,7 @@ impl World {
         let mut client = self.connect();
         client.queue(request);
         self.clients.push(client);
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         let event = self.clients.pop().and_then(|mut client| client.take_events().pop());
         event
             .filter(|event| event.reply.is_some())
@@ -469,8 +469,8 @@ impl World {
         self.cluster.nodes[0].lanes.iter_mut().for_each(crate::lane::turn::Lane::tick);
     }
 
-    /// Moves all parts in turn until nothing happens any more.
-    fn come_to_rest(&mut self) -> Result<(), String> {
+    /// Runs all components round robin until they are idle.
+    fn run_until_idle(&mut self) -> Result<(), String> {
         let mut quiet = 0;
         for _ in 0..MOVES_MAX {
             self.now += 1;
@@ -479,12 +479,12 @@ impl World {
                 has_moved |= client.write(usize::MAX, self.now)? | client.read(self.now)?;
             }
             for at in 0..self.cluster.nodes[0].lanes.len() {
-                let brought = self.cluster.nodes[0].lanes[at].brought();
+                let input_count = self.cluster.nodes[0].lanes[at].input_count();
                 self.turn(at);
                 self.cluster.nodes[0].lanes[at].upkeep();
-                has_moved |= self.cluster.nodes[0].lanes[at].brought() != brought;
+                has_moved |= self.cluster.nodes[0].lanes[at].input_count() != input_count;
                 has_moved |= self.move_disk(at);
-                has_work |= !rests_now(&mut self.cluster.nodes[0].lanes[at]);
+                has_work |= !would_sleep(&mut self.cluster.nodes[0].lanes[at]);
             }
             if has_moved || !self.orders.is_empty() {
                 quiet = 0;
@@ -500,8 +500,8 @@ impl World {
         Err(format!("the lanes never come to rest\nclients wait for {waiting:#?}"))
     }
 
-    /// All subscribers must have the same messages: each that was answered, and those of one
-    /// connection in their order.
+    /// Checks that all subscribers have received the same messages, including every acknowledged one, and in the order
+    /// in which each connection published them.
     fn check_messages(&mut self, events: &[Event]) -> Result<Vec<Word>, String> {
         let heard: Vec<Vec<Word>> =
             self.subscribers.iter_mut().map(|it| std::mem::take(&mut it.messages)).collect();

@@ -11,11 +11,11 @@ use ringlane_testing::words::{self, Words};
 
 use super::{EVENT, Sent, TWO_NODES};
 
-/// Lines of a random input.
+/// The range of the number of lines in a random input.
 const LINES: std::ops::Range<usize> = 5..80;
 
-/// Commands that others need to do anything, and that would come too seldom by chance.
-const SETTINGS_OF_SCENES: [&str; 31] = [
+/// Commands that set up state for others, and that random generation would produce too rarely.
+const SETUP_COMMANDS: [&str; 31] = [
     "MULTI",
     "MULTI",
     "EXEC",
@@ -64,7 +64,7 @@ const USERS: [&str; 11] = [
     "CLIENT KILL USER ada",
 ];
 
-/// What happens to two nodes.
+/// The cluster events for setups with two nodes.
 const EVENTS: [&str; 6] = ["cut", "link", "link", "move s1", "move {t}l", "move e1"];
 
 const SCRIPTS: [&str; 5] = [
@@ -96,7 +96,7 @@ fn rows() -> &'static [(&'static CommandSpec, Vec<Node>)] {
     })
 }
 
-/// The input of this seed.
+/// Generates the input for a seed.
 pub fn random(seed: u64) -> Vec<u8> {
     let mut words = Words::with_seed(seed);
     // Only every eighth input has a password, because an unauthenticated client can do little.
@@ -132,7 +132,7 @@ pub fn change(input: &[u8], seed: u64) -> Vec<u8> {
             1 if lines.len() > 1 => drop(lines.remove(at)),
             2 => lines.swap(at, other),
             3 => lines.insert(at, lines[other].clone()),
-            // The same at another time, by another client, or sent in another way.
+            // Keeps the command, but changes its client, its encoding or the lanes that run after it.
             4 if !lines[at].is_empty() => lines[at][0] = mark(&mut words.random),
             5 => lines.insert(at + 1, line_about_users(&mut words.random)),
             _ => lines.insert(at + 1, line(&mut words)),
@@ -141,7 +141,7 @@ pub fn change(input: &[u8], seed: u64) -> Vec<u8> {
     lines.join(&b'\n')
 }
 
-/// Mostly whole commands, after most of which everything comes to rest.
+/// Returns a random mark for a line. Most lines are sent as RESP arrays, and half run the lanes until they are idle.
 fn mark(random: &mut Rng) -> u8 {
     let how = if random.u8(..12) == 0 { random.u8(2..4) } else { 0 };
     let moves = if random.bool() { 3 } else { random.u8(4..8) };
@@ -156,7 +156,7 @@ fn line(words: &mut Words) -> Vec<u8> {
     let mark = mark(&mut words.random);
     let mut line = vec![mark];
     if words.random.u8(..4) == 0 {
-        line.extend(words::pick(&mut words.random, &SETTINGS_OF_SCENES).as_bytes());
+        line.extend(words::pick(&mut words.random, &SETUP_COMMANDS).as_bytes());
         return line;
     }
     let rows = rows();
@@ -181,7 +181,7 @@ fn line(words: &mut Words) -> Vec<u8> {
     line
 }
 
-/// The word as people type it: some in quotes, which some forget to close.
+/// Formats an argument of an inline command, sometimes with quotes, which may be unbalanced.
 fn quote(word: &[u8], random: &mut Rng) -> Vec<u8> {
     let mark = if random.bool() { &b"\""[..] } else { b"'" };
     let word: Vec<u8> = word.iter().copied().filter(|byte| *byte != b'\n').collect();
@@ -194,7 +194,7 @@ fn quote(word: &[u8], random: &mut Rng) -> Vec<u8> {
     }
 }
 
-/// The word as `super::words` reads it, or, rarely, something long, or a quote that stays open.
+/// Encodes an argument for `super::words`. Rarely, it returns a long value or an unclosed quote instead.
 fn fold(word: &[u8], random: &mut Rng) -> Vec<u8> {
     match random.u16(..400) {
         0 => return format!("%{}", random.u8(..40)).into_bytes(),

@@ -22,14 +22,14 @@ use ringlane_io::reply_buffer::Stretch;
 use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::parcel::{Parcel, ReturnTo};
 
-use super::super::harness::{Node, Nodes, Setup, connect, identity, member, rests_now};
+use super::super::harness::{Node, Nodes, Setup, connect, identity, member, would_sleep};
 use super::{LINES_MAX, ROUNDS_MAX, Shown, step};
 use crate::nodes::link::write_frame;
 use crate::nodes::wire::{self, Frame};
 
 const LANES: u16 = 2;
 const CLIENTS: usize = 3;
-/// Frames that the neighbour remembers.
+/// The number of received frames that the peer keeps.
 const KEPT_MAX: usize = 256;
 
 /// The neighbour's end of a link.
@@ -44,7 +44,7 @@ struct Neighbour {
     clients: Vec<UnixStream>,
     /// The frames that it has received, each with the lane that sent it.
     heard: Vec<(usize, Vec<u8>)>,
-    /// How much of that it has answered.
+    /// The number of received frames that the peer has answered.
     answered: usize,
 }
 
@@ -57,7 +57,7 @@ pub fn hear(input: &[u8]) {
     let mut scene = Neighbour::new();
     for line in input.split(|byte| *byte == b'\n').take(LINES_MAX) {
         scene.play_line(line);
-        scene.come_to_rest();
+        scene.run_until_idle();
     }
     scene.end();
 }
@@ -74,7 +74,7 @@ impl Neighbour {
         let clients = clients.collect();
         let mut scene = Self { nodes, ends: Vec::new(), clients, heard: Vec::new(), answered: 0 };
         scene.link();
-        scene.come_to_rest();
+        scene.run_until_idle();
         scene
     }
 
@@ -101,7 +101,7 @@ impl Neighbour {
         match line {
             [b'c', command @ ..] => {
                 let client = command.len() % CLIENTS;
-                // One that reads nothing, or has sent too much, is no matter of this test.
+                // A write to a full or closed socket may fail, which does not matter here.
                 let _ = self.clients[client].write_all(&[command, b"\r\n"].concat());
             }
             [b'a', reply @ ..] => self.answer(reply),
@@ -171,7 +171,7 @@ impl Neighbour {
         self.answered = self.heard.len();
     }
 
-    /// Reads what the lanes have said, and what the clients were answered.
+    /// Reads the frames that the lanes have sent, and discards the clients' replies.
     fn listen(&mut self) {
         let mut bytes = [0; 1 << 14];
         for (lane, End { stream, said }) in self.ends.iter_mut().enumerate() {
@@ -192,12 +192,12 @@ impl Neighbour {
         }
     }
 
-    fn come_to_rest(&mut self) {
+    fn run_until_idle(&mut self) {
         let (mut rests, mut ticks) = (0, 0);
         for _ in 0..ROUNDS_MAX {
             self.nodes.lanes().for_each(step);
             self.listen();
-            rests = if self.nodes.lanes().all(rests_now) { rests + 1 } else { 0 };
+            rests = if self.nodes.lanes().all(would_sleep) { rests + 1 } else { 0 };
             if rests < 2 {
                 continue;
             }
@@ -227,9 +227,9 @@ impl Neighbour {
         // The peer may have claimed any table version.
         self.nodes.version = u64::MAX - 1;
         self.nodes.publish();
-        self.come_to_rest();
+        self.run_until_idle();
         self.clients.clear();
-        self.come_to_rest();
+        self.run_until_idle();
         for lane in self.nodes.lanes() {
             let clients = lane.state.shared.clients.load(std::sync::atomic::Ordering::Relaxed);
             assert_eq!(clients, 0, "connections stay");

@@ -52,7 +52,7 @@ pub struct Cluster {
     broken: Vec<(usize, Carries)>,
     /// The node whose lease has ended.
     dead: Option<usize>,
-    /// What replicas have reported after a fence.
+    /// The last effect group that each replica has reported after a fence.
     last_groups: BTreeMap<(Shard, Epoch, Member), GroupId>,
 }
 

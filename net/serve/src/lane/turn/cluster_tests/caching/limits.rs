@@ -29,7 +29,7 @@ pub fn pass(cluster: &mut Cluster, ms: u64) {
             cluster.nodes.turn_alone(node);
         }
     }
-    cluster.nodes.come_to_rest();
+    cluster.nodes.run_until_idle();
 }
 
 #[test]
@@ -57,14 +57,14 @@ fn an_invalidation_that_no_replica_confirms_is_unknown_and_can_be_repeated() {
     cluster.cut(node, Carries::Shards);
     assert_eq!(cluster.nodes.ask(&mut client, "INVALIDATE TAGS t"), "");
     pass(&mut cluster, 4400);
-    assert_eq!(client.hear(), "");
+    assert_eq!(client.read_replies(), "");
     pass(&mut cluster, 100);
-    let reply = client.hear();
+    let reply = client.read_replies();
     assert!(reply.starts_with("-UNKNOWN Some shards have not confirmed"), "{reply}");
     assert_eq!(cluster.nodes.ask(&mut client, "INVALIDATE TAGS t\nGET a"), "");
     cluster.heal();
     pass(&mut cluster, 2000);
-    assert_eq!(client.hear(), "+OK $-1");
+    assert_eq!(client.read_replies(), "+OK $-1");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_full_origin_queue_refuses_loads_and_postpones_writes() {
         let reads = (0..JOBS_MAX / READERS).map(|number| format!("GET row:{{a}}{at}:{number}"));
         reader.send(&reads.collect::<Vec<_>>().join("\n"));
     }
-    cluster.nodes.come_to_rest();
+    cluster.nodes.run_until_idle();
     assert_eq!(jobs.len(), JOBS_MAX);
     let reply = cluster.nodes.ask(&mut client, "GET row:{a}more");
     assert!(reply.starts_with("-ORIGIN ") && reply.contains("too many calls"), "{reply}");

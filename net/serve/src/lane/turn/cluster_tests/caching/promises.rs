@@ -19,7 +19,7 @@ pub const OLDER_THAN_ORIGIN: &str = "a read is older than a delivered write";
 const TAGS: [&str; 3] = ["red", "green", "blue"];
 const LOCK_MS: u64 = 4000;
 /// The errors that a failover may cause.
-const EXCUSES: [&str; 3] = ["UNKNOWN", "CLUSTERDOWN", "NOREPLICAS"];
+const FAILOVER_ERRORS: [&str; 3] = ["UNKNOWN", "CLUSTERDOWN", "NOREPLICAS"];
 
 /// A key with one of its values. None stands for a row that has never been written.
 type Fact = (String, Option<u64>);
@@ -33,7 +33,7 @@ pub enum Meaning {
     Read {
         outdated: Vec<Option<u64>>,
     },
-    /// The same for the values that the origin had replaced when the read began.
+    /// The reply must be none of the values that the origin had already replaced when the read began.
     ReadDelivered {
         replaced: Vec<Option<u64>>,
     },
@@ -111,7 +111,7 @@ impl Promises {
         }
     }
 
-    /// Only one client may send these.
+    /// Returns a random command that creates, invalidates or deletes the class. Only one client may send these.
     pub fn draw_for_class(&mut self, random: &mut Rng) -> Command {
         if !self.has_class {
             ("CLASS SET items item:".to_owned(), Meaning::Class { exists: true })
@@ -170,7 +170,7 @@ impl Promises {
 
     pub fn check(&mut self, meaning: Meaning, reply: &Value) -> Result<(), &'static str> {
         if let Value::Error(text) = reply {
-            let is_excused = EXCUSES.iter().any(|code| text.starts_with(code.as_bytes()));
+            let is_excused = FAILOVER_ERRORS.iter().any(|code| text.starts_with(code.as_bytes()));
             return is_excused.then_some(()).ok_or("an error is unexpected");
         }
         let value = if let Value::Bulk(digits) = reply { Some(number(digits)) } else { None };

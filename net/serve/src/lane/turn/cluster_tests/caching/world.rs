@@ -139,7 +139,7 @@ impl World {
         self.work(40)
     }
 
-    /// The node goes on serving for a while after its replicas have ceased to hear from it.
+    /// Fails a node over. It keeps serving for a while after it has been cut off from its replicas.
     fn fail_over(&mut self, node: usize) -> Checked {
         self.cut(node, Carries::Shards);
         self.work(80)?;
@@ -173,7 +173,7 @@ impl World {
         rows().into_iter().find(is_lost).map_or(Ok(()), |key| Err(format!("{LOST_WRITE}: {key}")))
     }
 
-    /// Lets the clients send commands for up to so many steps.
+    /// Lets the clients send commands for a random number of steps below `steps_max`.
     fn work(&mut self, steps_max: usize) -> Checked {
         for _ in 0..self.random.usize(..steps_max) {
             let at = self.random.usize(..CLIENTS);
@@ -214,7 +214,7 @@ impl World {
         Err(format!("the wait for {what} does not end"))
     }
 
-    /// Gives each part a chance to move.
+    /// Advances the lanes, the control plane, the origin and the clients by one step.
     fn step(&mut self) -> Checked {
         self.steps += 1;
         if self.steps.is_multiple_of(STEPS_PER_TICK) {

@@ -1,4 +1,4 @@
-//! These tests play the origin call by call, while shards are handed over and simulated clocks reach their limits.
+//! These tests answer origin calls one at a time, while shards are handed over and timeouts expire on simulated clocks.
 
 use ringlane_cluster_core::interface::Carries;
 use ringlane_hooks::threshold;
@@ -26,7 +26,7 @@ fn answer(cluster: &mut Cluster, node: usize, answer: &OriginAnswer) -> Vec<Stri
         values.push(String::from_utf8(value.to_vec()).unwrap());
         caching(cluster, node).on_origin_answer(Box::new((job, answer.clone())));
     }
-    cluster.nodes.come_to_rest();
+    cluster.nodes.run_until_idle();
     values
 }
 
@@ -36,7 +36,7 @@ fn a_write_waits_for_the_in_sync_replicas_if_there_are_any() {
     cluster.cut(node, Carries::Shards);
     assert_eq!(cluster.nodes.ask(&mut client, "SET user:{a} 1"), "");
     pass(&mut cluster, 5500);
-    assert!(client.hear().starts_with("-UNKNOWN ") && take_calls(&cluster, node).is_empty());
+    assert!(client.read_replies().starts_with("-UNKNOWN ") && take_calls(&cluster, node).is_empty());
     cluster.heal();
     pass(&mut cluster, 2000);
     assert_eq!(answer(&mut cluster, node, &OriginAnswer::Delivered), ["1"]);
@@ -44,7 +44,7 @@ fn a_write_waits_for_the_in_sync_replicas_if_there_are_any() {
     assert_eq!(cluster.nodes.ask(&mut client, "SET user:{b} 2"), "");
     let alone = node_of(cluster.nodes.owner("{b}"));
     assert_eq!(answer(&mut cluster, alone, &OriginAnswer::Delivered), ["2"]);
-    assert_eq!(client.hear(), "+OK");
+    assert_eq!(client.read_replies(), "+OK");
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn write_throughs_in_a_handover_get_the_answer_of_the_origin() {
     for (at, value) in [(next, "2"), (node, "1"), (node, "2")] {
         assert_eq!(answer(&mut cluster, at, &OriginAnswer::Delivered), [value]);
     }
-    assert_eq!(client.hear(), "+OK +OK");
+    assert_eq!(client.read_replies(), "+OK +OK");
     assert_eq!(caching(&mut cluster, node).deliveries().count(), 0);
 }
 
@@ -71,7 +71,7 @@ fn late_write_throughs_of_a_key_share_a_call() {
     assert_eq!(answer(&mut cluster, node, &OriginAnswer::Delivered), ["1"]);
     assert_eq!(answer(&mut cluster, node, &OriginAnswer::RefusedForNow("no".into())), ["4"]);
     assert_eq!(answer(&mut cluster, node, &OriginAnswer::Delivered), ["3"]);
-    assert_eq!(client.hear(), "+OK +OK +OK -ORIGIN no");
+    assert_eq!(client.read_replies(), "+OK +OK +OK -ORIGIN no");
     assert_eq!(caching(&mut cluster, node).refused_writes().count(), 0);
 }
 
@@ -86,7 +86,7 @@ fn a_refusal_that_may_pass_is_retried_for_five_minutes() {
         assert_eq!(caching(&mut cluster, node).refused_writes().count(), 0);
         assert_eq!(answer(&mut cluster, node, &OriginAnswer::RefusedForNow("no".into())), ["1"]);
         clock::simulated::pass(30_000);
-        cluster.nodes.come_to_rest();
+        cluster.nodes.run_until_idle();
     }
     let caching = caching(&mut cluster, node);
     assert_eq!((caching.deliveries().count(), caching.refused_writes().count()), (0, 1));

@@ -12,14 +12,15 @@ const SEEDS: u64 = 13;
 const ROUNDS: usize = 120;
 const STEPS_PER_ROUND: usize = 25;
 const WRITERS: usize = 8;
-/// The larger node is the smaller member, the greater one, or ties. Each cluster also has two nodes with direct links.
+/// The lane counts of each cluster. The node with more lanes has the lower id or the higher id, or the counts are
+/// equal. Each cluster also has two nodes with direct links.
 const LANES: [[u16; 3]; 3] = [[6, 3, 5], [3, 5, 6], [5, 2, 5]];
 
 /// A client that appends rising numbers to lists on a few lanes.
 struct Writer {
     client: usize,
     keys: Vec<String>,
-    /// The key of each number.
+    /// The index of the key to which each number was appended.
     sent: Vec<usize>,
 }
 
@@ -40,13 +41,13 @@ impl Writer {
 
     /// Checks that each write has one reply, and has run in order and at most once. Returns how many are unknown.
     fn check(&self, world: &mut World) -> usize {
-        let replies = world.hear(self.client);
+        let replies = world.read_replies(self.client);
         assert_eq!(replies.len(), self.sent.len(), "{replies:?}");
         let is_unknown = |number: usize| replies[number].starts_with("-UNKNOWN");
         for (key, name) in self.keys.iter().enumerate() {
             world.send(self.client, &format!("LRANGE {name} 0 -1"));
-            world.come_to_rest();
-            let lines = world.hear(self.client);
+            world.run_until_idle();
+            let lines = world.read_replies(self.client);
             let stored: Vec<usize> = lines.iter().filter_map(|it| it.parse().ok()).collect();
             assert!(lines[0].starts_with('*') && stored.is_sorted_by(|a, b| a < b), "{lines:?}");
             for number in
@@ -84,7 +85,7 @@ fn run_writers(world: &mut World, mut disturb: impl FnMut(&mut World, usize)) ->
             world.tick(20);
         }
     }
-    world.come_to_rest();
+    world.run_until_idle();
     // A direct link that was closed by agreement ends after three silent seconds.
     world.pass(4500);
     writers.iter().map(|writer| writer.check(world)).sum()
@@ -111,7 +112,7 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
     for_each_seed(|seed, lanes| {
         let mut world = World::new(seed, lanes, 3);
         world.is_encrypted = seed % 2 == 1;
-        world.come_to_rest();
+        world.run_until_idle();
         let owner = member(2, world.random.u16(..lanes[2]));
         let [list, guarded, cached] =
             ["list", "watched", "cached"].map(|it| world.key_at(owner, it));
@@ -144,21 +145,21 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
         assert_links_are_shared(&mut world, lanes);
 
         let received: Vec<usize> =
-            world.hear(subscriber).iter().filter_map(|it| it.parse().ok()).collect();
+            world.read_replies(subscriber).iter().filter_map(|it| it.parse().ok()).collect();
         // A node drops messages of other nodes while its lanes are behind, and the limit for that may be tiny too.
         let lanes_there = world.nodes.nodes[2].lanes.iter();
         let dropped: u64 = lanes_there.map(|lane| lane.state.metrics.stats.notices_dropped).sum();
         assert!(received.is_sorted_by(|a, b| a < b), "{received:?}");
         assert_eq!(received.len() + dropped as usize, ROUNDS);
-        let pushes = world.hear(tracker).join(" ");
+        let pushes = world.read_replies(tracker).join(" ");
         assert!(!pushes.contains("invalidate _"), "the cache was flushed: {pushes}");
         assert!(
             pushes.ends_with(&cached) || pushes.contains(&format!(" {ROUNDS}")),
             "stale: {pushes}"
         );
-        assert_eq!(world.hear(blocked).len(), 0);
+        assert_eq!(world.read_replies(blocked).len(), 0);
         world.ask(changer, &format!("RPUSH {list} job"));
-        assert_eq!(world.hear(blocked).pop().as_deref(), Some("job"));
+        assert_eq!(world.read_replies(blocked).pop().as_deref(), Some("job"));
         world.send(watcher, "MULTI");
         world.send(watcher, &format!("INCR {guarded}"));
         assert_eq!(world.ask(watcher, "EXEC"), "+OK +QUEUED *1 :1");
@@ -174,7 +175,7 @@ fn a_write_runs_at_most_once_and_in_order_when_links_break_before_during_and_aft
     for_each_seed(|seed, lanes| {
         let mut world = World::new(seed, lanes, 3);
         world.is_encrypted = seed % 2 == 0;
-        world.come_to_rest();
+        world.run_until_idle();
         world.raise_protocol(4);
         let raised_at = world.random.usize(..ROUNDS / 2);
         let count = run_writers(&mut world, |world, round| {

@@ -1,5 +1,5 @@
-//! This file runs nodes of unequal lanes under simulated clocks, and opens the links that they ask for. A lane has a turn
-//! only if a real one would be awake, so work that wakes nobody stays undone.
+//! This file runs nodes with different lane counts under simulated clocks, and opens the links that they request. A
+//! lane gets a turn only if a real one would be awake, so a missing wake-up leaves work undone.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -17,10 +17,10 @@ use crate::lane::turn::harness::{Node, Nodes, Setup, connect, member};
 use crate::lane::turn::simulation::Seeded;
 use crate::nodes::link::Links;
 
-/// Rounds of all lanes within which everything must come to rest.
+/// The number of rounds within which all lanes must become idle.
 const ROUNDS_MAX: usize = 200_000;
 
-/// Inverts each byte, so that a lane that bypassed it would be found out.
+/// A cipher that inverts each byte, which exposes any lane that bypasses encryption.
 #[derive(Debug)]
 struct Inverting;
 
@@ -87,7 +87,7 @@ impl World {
         world
     }
 
-    /// Changes the table, which no node is shown yet.
+    /// Raises the protocol in the table, without publishing the table to any node yet.
     pub fn raise_protocol(&mut self, protocol: u16) {
         let upgrade = Entry::Settings(SettingsChange::Upgrade { protocol, hash_seed: 1 });
         assert!(self.nodes.table.apply(&upgrade).is_empty());
@@ -136,7 +136,7 @@ impl World {
         self.clients.len() - 1
     }
 
-    /// Sends a command, whose words are separated by spaces.
+    /// Sends a command whose arguments are separated by spaces.
     pub fn send(&mut self, client: usize, command: &str) {
         let unsent = &mut self.clients[client].unsent;
         write!(unsent, "*{}\r\n", command.split(' ').count()).expect("memory");
@@ -146,33 +146,33 @@ impl World {
     }
 
     /// The lines that a client has received since the last call.
-    pub fn hear(&mut self, client: usize) -> Vec<String> {
+    pub fn read_replies(&mut self, client: usize) -> Vec<String> {
         let heard = std::mem::take(&mut self.clients[client].heard);
         String::from_utf8(heard).expect("text").lines().map(str::to_owned).collect()
     }
 
-    /// What comes back without any tick.
+    /// Sends a command, and returns the replies that arrive without any tick.
     pub fn ask(&mut self, client: usize, command: &str) -> String {
         self.send(client, command);
-        self.come_to_rest();
-        self.hear(client).join(" ")
+        self.run_until_idle();
+        self.read_replies(client).join(" ")
     }
 
-    /// Lets time pass, and calls the activities of a tick without running them.
+    /// Advances the clock, and marks the activities of a tick as due without running them.
     pub fn tick(&mut self, ms: u64) {
         clock::simulated::pass(ms);
         self.nodes.lanes().for_each(Lane::tick);
     }
 
-    /// Lets time pass in ticks, after each of which everything comes to rest.
+    /// Advances the clock tick by tick, and runs until all lanes are idle after each.
     pub fn pass(&mut self, ms: u64) {
         for _ in 0..ms.div_ceil(250) {
             self.tick(250);
-            self.come_to_rest();
+            self.run_until_idle();
         }
     }
 
-    /// One lane has a turn, and perhaps one end of a link arrives.
+    /// Runs a turn of a random lane, and sometimes delivers one end of a new link.
     pub fn step(&mut self) {
         let member = self.any_member();
         self.turn(member);
@@ -183,7 +183,7 @@ impl World {
         }
     }
 
-    pub fn come_to_rest(&mut self) {
+    pub fn run_until_idle(&mut self) {
         let mut rests = 0;
         for _ in 0..ROUNDS_MAX {
             let mut is_busy = self.move_bytes_of_clients() || !self.arriving.is_empty();
@@ -254,7 +254,7 @@ impl World {
         }
     }
 
-    /// Does what the control planes would.
+    /// Opens a link between two lanes, as their control planes would.
     fn connect(&mut self, from: Member, to: Member, carries: Carries) {
         let is_opening = self.arriving.iter().any(|(near, link)| {
             link.carries == carries && [(from, to), (to, from)].contains(&(*near, link.peer))

@@ -14,7 +14,7 @@ use crate::lane::turn::simulation::workload::words;
 use crate::lane::turn::simulation::{history, replica};
 use crate::multi::coordinator::grants::send_grants;
 
-/// So many turns take a lane through all that has reached it.
+/// The number of turns that is enough for a lane to process all its input.
 const TURNS: usize = 8;
 /// The lane of the clients and of the keys with the tag `b`. Those with the tag `a` are on the last lane.
 const FIRST: usize = 0;
@@ -23,7 +23,7 @@ impl World {
     /// A lane writes a key and grants it in the same turn.
     pub fn write_before_grant(mut self) -> Result<(), String> {
         replica::attach(&mut self.cluster);
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         self.send("SET {a}s0 first")?;
         self.send("MSET {b}s0 second {a}s0 second")?;
         if rule::holds(Rule::NumberBeforeGrant) {
@@ -44,10 +44,10 @@ impl World {
 
     /// A full sync waits for a slot that two commands share. Both have their numbers when the first releases it.
     pub fn copy_between_releases(mut self) -> Result<(), String> {
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         self.send("MSET {b}s0 old {a}s0 old {a}s1 old")?;
-        self.come_to_rest()?;
-        // This stands for earlier commands, and ends with the last release.
+        self.run_until_idle()?;
+        // This pin stands in for earlier commands, and ends with the last release.
         self.state(self.last()).store.pin(Slot::of(b"a"));
         replica::attach(&mut self.cluster);
         self.turn_all();
@@ -61,10 +61,10 @@ impl World {
     /// A key expires while the release of an MSET is on its way to it, and another client stops watching that key.
     pub fn unwatch_before_release(mut self) -> Result<(), String> {
         replica::attach(&mut self.cluster);
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         for line in ["SET {a}s0 old PX 3600000", "WATCH {a}s0"] {
             self.send(line)?;
-            self.come_to_rest()?;
+            self.run_until_idle()?;
         }
         self.send("MSET {b}s0 new {a}s0 new")?;
         self.turns(self.last());
@@ -83,7 +83,7 @@ impl World {
     pub fn watch_each_other(mut self) -> Result<(), String> {
         self.send("WATCH {a}s0")?;
         self.send("WATCH {a}s1")?;
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         for (client, lines) in
             [(0, ["SET {b}s0 x", "SET {a}s1 x"]), (1, ["SET {b}s1 y", "SET {a}s0 y"])]
         {
@@ -140,7 +140,7 @@ impl World {
     /// A pipeline wakes a move between two lanes, and looks for the element in both lists.
     pub fn read_around_move(mut self) -> Result<(), String> {
         self.send("BLMOVE {a}l {b}l LEFT RIGHT 0")?;
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         self.send("RPUSH {a}l x")?;
         for line in ["LRANGE {a}l 0 -1", "LRANGE {b}l 0 -1"] {
             self.send_from(1, command(line))?;
@@ -152,13 +152,13 @@ impl World {
     pub fn publish_behind_release(mut self) -> Result<(), String> {
         self.add_subscribers();
         self.send("GET {b}s0")?;
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         self.send_at_last(transaction(["APPEND {b}s0 1", "PUBLISH foo 1"]))?;
         self.send_from(0, transaction(["APPEND {b}s0 2", "PUBLISH foo 2"]))?;
         self.check_history()
     }
 
-    /// Has a new client of the last lane send a request, which that lane works on.
+    /// Sends a request from a new client of the last lane, and runs only that lane.
     fn send_at_last(&mut self, request: Request) -> Result<(), String> {
         let mut client = self.connect_to(self.last());
         self.now += 1;
@@ -175,7 +175,7 @@ impl World {
         moves: fn(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
         self.send("SET {b}s1 old")?;
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         let slot = Slot::of(b"a");
         self.state(self.last()).tasks.locks.take(slot);
         self.send_from(0, transaction(["APPEND {b}s1 x", "APPEND {a}s1 x"]))?;
@@ -192,7 +192,7 @@ impl World {
         Ok(())
     }
 
-    /// Moves all lanes and the replica, without waiting for them to rest.
+    /// Runs turns on all lanes and the replica, without waiting for them to become idle.
     fn turn_all(&mut self) {
         for _ in 0..TURNS {
             self.now += 1;
@@ -209,7 +209,7 @@ impl World {
         (0..TURNS).for_each(|_| self.turn(lane));
     }
 
-    /// Has a new client send a command, which only its own lane works on.
+    /// Sends a command from a new client of the first lane, and runs only that lane.
     fn send(&mut self, line: &str) -> Result<(), String> {
         let client = self.connect_to(FIRST);
         self.clients.push(client);
@@ -225,7 +225,7 @@ impl World {
     }
 
     fn check_history(&mut self) -> Result<(), String> {
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         let snapshot = self.ask(self.workload.snapshot())?;
         self.events.extend(self.clients.iter_mut().flat_map(Client::take_events).chain([snapshot]));
         let messages = self.subscribers.first().map_or(&[][..], |it| &it.messages);
@@ -234,7 +234,7 @@ impl World {
     }
 
     fn compare_replica(&mut self) -> Result<(), String> {
-        self.come_to_rest()?;
+        self.run_until_idle()?;
         let snapshot = self.ask(self.workload.snapshot())?;
         self.add_replica_states(&mut vec![snapshot])
     }

@@ -14,11 +14,11 @@ use crate::lane::turn::simulation::history::Event;
 use crate::lane::turn::simulation::model::{Call, Request, Word};
 
 pub const PASSED: &str = "too many commands have passed those that wait for a slot";
-/// The events of a round after which nothing more is evicted, and the checks of the cache in a round. `history` takes
-/// 128 steps.
+/// The number of events in a round after which eviction stops, and the limit on cache checks in a round. `history`
+/// supports at most 128 steps.
 const EVICTIONS_MAX: usize = 16;
 const CACHE_CHECKS_MAX: usize = 30;
-/// The connections of events that no client has sent count down from here.
+/// The connection ids of synthetic events count down from this value.
 const NO_CLIENT: usize = usize::MAX - 1;
 
 impl World {
@@ -90,7 +90,7 @@ impl World {
             self.subscribers[0].queue(command(&format!("GET {key}")));
         }
         self.cache_checks = 0;
-        self.come_to_rest()
+        self.run_until_idle()
     }
 
     /// Has the tracking client send an ECHO, after whose reply its cache must be up to date, and read a key again.
