@@ -1,5 +1,5 @@
-//! Decides whether a command needs cold values, before its handler runs. The caller fetches them. Long compressed values
-//! count as cold here, because they are decompressed behind the same tickets.
+//! Decides whether a command needs cold values, before its handler runs. The caller fetches them. Long compressed
+//! values count as cold here, because they are also made readable in advance, under the same tickets.
 
 use ringlane_base::Database;
 use ringlane_store::{Key, Store};
@@ -10,7 +10,7 @@ pub const TOO_MUCH_COLD_DATA: CommandError = CommandError::Fixed(
     "OOM The command needs more cold data or long compressed values than fit into memory at once. Use fewer keys in one command or transaction.",
 );
 
-/// What a command reads of the values of its keys.
+/// How much of its keys' values a command reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueUse {
     Nothing,
@@ -18,7 +18,8 @@ pub enum ValueUse {
     Bytes,
 }
 
-/// The row decides, unless options such as the GET of SET make the key flags `RW`.
+/// Returns how a command uses its values. The row's flags decide, unless an option such as the GET of SET makes the key
+/// flags `RW`.
 #[inline]
 pub fn value_use(spec: &CommandSpec, args: Args<'_>) -> ValueUse {
     if spec.flags.contains(Flags::VALUE_SIZE) {
@@ -43,7 +44,7 @@ pub enum Availability {
     TooLarge,
 }
 
-/// A command, with all that determines its keys.
+/// A command, with the context that determines which keys it reads.
 #[derive(Clone, Copy)]
 pub struct Reading<'a> {
     pub spec: &'a CommandSpec,
@@ -75,7 +76,7 @@ impl Reading<'_> {
         });
     }
 
-    /// The length of the cold values that the command reads.
+    /// Returns the total length of the cold values that the command reads.
     pub fn cold_bytes(&self, store: &mut Store) -> usize {
         let mut bytes = 0;
         self.visit(store, |store, key| bytes += store.fetch_len(key).unwrap_or(0));
@@ -91,7 +92,7 @@ impl Reading<'_> {
             }
         });
         if bytes > self.limits.cold_bytes_max {
-            // A script then fetches its keys call by call.
+            // A script is not refused, because each of its calls can fetch its own keys.
             if self.spec.runs_script() { Availability::Readable } else { Availability::TooLarge }
         } else if is_readable {
             Availability::Readable

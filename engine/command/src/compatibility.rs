@@ -814,7 +814,7 @@ Redis 8.8 and Valkey 9.1 differ from each other in these cases. The table shows 
 
 ";
 
-/// The page, in Markdown.
+/// Returns the compatibility page in Markdown.
 pub fn page() -> String {
     let mut page = HEAD.to_owned();
     let mut long_notes: Vec<(String, String)> = Vec::new();
@@ -834,7 +834,7 @@ pub fn page() -> String {
             long_notes.push((note.clone(), shown.clone()));
         }
         writeln!(page, "| `{shown}` | {origin} | {supported} | {note} |")
-            .expect("a string takes all");
+            .expect("writing to a string cannot fail");
     }
     page.push_str(FORKS_HEAD);
     forks::write(&mut page);

@@ -6,10 +6,11 @@ use ringlane_store::Store;
 use crate::cold::{ValueUse, value_use};
 use crate::{Args, CommandSpec, HandlerLimits, Keys, Merge};
 
-/// The store's units of work that take as long as one element of `HandlerLimits::claim`.
+/// The number of the store's work units that cost as much as one element in `HandlerLimits::claim`.
 pub(crate) const UNITS_PER_ELEMENT: usize = 2;
 
-/// A command with one key is never offloaded for this reason, because a long value has been decompressed before it runs.
+/// Whether decompressing the command's values would exceed the offload threshold. This is never true of a single-key
+/// command, because a long value is decompressed before the command runs.
 #[inline(always)]
 pub fn decompresses_much(
     store: &Store,
@@ -33,7 +34,7 @@ fn exceeds_limit(
     limits: HandlerLimits,
 ) -> bool {
     let mut units = 0;
-    (spec.merge == Merge::Ordered || spec.may_be_given_much())
+    (spec.merge == Merge::Ordered || spec.may_offload_for_arguments())
         && value_use(spec, args) == ValueUse::Bytes
         && spec.keys_of(args).any(|index| {
             units += store.decompression_units(&store.key(database, &args[index]));

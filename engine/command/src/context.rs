@@ -23,7 +23,7 @@ impl<'a> Args<'a> {
         Self { slices, blobs }
     }
 
-    /// How many there are, the name included.
+    /// Returns the number of arguments, including the command name.
     #[allow(clippy::len_without_is_empty)] // The name is always there.
     #[inline]
     pub fn len(&self) -> usize {
@@ -35,17 +35,17 @@ impl<'a> Args<'a> {
         self.slices.get(index).copied()
     }
 
-    /// All from `start` on; empty beyond the end.
+    /// Returns the arguments from index `start` on, or an empty slice if `start` is out of range.
     #[inline]
     pub fn from(&self, start: usize) -> &'a [&'a [u8]] {
         self.slices.get(start..).unwrap_or_default()
     }
 
-    /// Whether all of them together have more bytes than these.
+    /// Whether the total length of the arguments exceeds `bytes`.
     #[inline]
     pub fn are_longer_than(&self, bytes: usize) -> bool {
         let mut left = bytes;
-        // Told early, which for the usual few is also quicker than a sum.
+        // This exits early, and is faster than a sum for the usual few arguments.
         self.slices.iter().any(|slice| match left.checked_sub(slice.len()) {
             Some(rest) => {
                 left = rest;
@@ -55,13 +55,13 @@ impl<'a> Args<'a> {
         })
     }
 
-    /// Those arguments that arrived in an allocation of their own.
+    /// Returns the large arguments, each of which has its own allocation.
     #[inline]
     pub fn blobs(&self) -> &'a [Bytes] {
         self.blobs
     }
 
-    /// All of them, to outlive the input: large ones are shared, the others copied.
+    /// Returns owned arguments that outlive the input buffer. Large arguments are shared, and the others are copied.
     pub fn to_shared(&self) -> Vec<Bytes> {
         (0..self.len())
             .map(|index| match self.blob(index) {
@@ -71,8 +71,8 @@ impl<'a> Args<'a> {
             .collect()
     }
 
-    /// The allocation that holds argument `index` alone, if it came in one: taking a share of it
-    /// stores the value without copying it.
+    /// Returns the allocation of argument `index`, if it has its own. Cloning the handle stores the value without a
+    /// copy.
     #[inline]
     pub fn blob(&self, index: usize) -> Option<&'a Bytes> {
         if self.blobs.is_empty() {
@@ -95,7 +95,7 @@ impl std::ops::Index<usize> for Args<'_> {
 /// The key by which the command was routed, hashed once when it was parsed.
 #[derive(Clone, Copy, Debug)]
 pub struct RoutedKey {
-    /// Which argument it is: never the name. So two registers hold it, or none.
+    /// The key's argument index. It is never 0, so `Option<RoutedKey>` fits in two registers.
     index: NonZeroU32,
     pub slot: Slot,
     pub hash: KeyHash,
@@ -120,44 +120,44 @@ impl RoutedKey {
 pub struct HandlerLimits {
     /// `proto-max-bulk-len`: the longest string that APPEND, SETRANGE, … may make.
     pub value_bytes_max: usize,
-    /// `databases`.
+    /// `databases`: the number of databases.
     pub databases: u8,
-    /// `hll-sparse-max-bytes`: longer sketches of PFADD are dense.
+    /// `hll-sparse-max-bytes`: the size above which a `HyperLogLog` uses the dense encoding.
     pub hll_sparse_bytes_max: usize,
-    /// `aside-elements`: a command that would go through more elements than these is offloaded
-    /// (`claim`). `usize::MAX` on a helper thread and inside a script, where it may take its time.
+    /// `aside-elements`: a command that would visit more elements than this is offloaded (see `claim`). The limit is
+    /// `usize::MAX` on a helper thread and inside a script.
     pub elements_at_once_max: usize,
     /// The bytes of cold values that one command or transaction may hold on one lane.
     pub cold_bytes_max: usize,
 }
 
-/// Bytes of values that take about as long to copy or to look through as one element to visit.
+/// The number of bytes that take about as long to copy or scan as one element takes to visit.
 const BYTES_PER_ELEMENT: usize = 1024;
-/// The same for bytes that are stored in newly allocated memory.
-const KEPT_BYTES_PER_ELEMENT: usize = 512;
+/// Like `BYTES_PER_ELEMENT`, for bytes that are stored in newly allocated memory.
+const STORED_BYTES_PER_ELEMENT: usize = 512;
 
 impl HandlerLimits {
-    /// The same without a bound on what a command goes through.
+    /// Returns these limits without the offload threshold.
     #[must_use]
     pub fn unbounded(self) -> Self {
         Self { elements_at_once_max: usize::MAX, ..self }
     }
 
-    /// Asks for the time to go through so many elements. A handler asks once it knows how many they
-    /// are, before its first reply byte and its first change.
+    /// Checks that the command may visit this number of elements without being offloaded. A handler must call this
+    /// before it writes any reply or makes any change.
     ///
     /// # Errors
-    /// `CommandError::Offload`: there is no time for that here.
+    /// Returns `CommandError::Offload` if the work exceeds the offload threshold.
     #[inline]
     pub fn claim(&self, elements: usize) -> Result<(), CommandError> {
         if elements > self.elements_at_once_max { Err(CommandError::Offload) } else { Ok(()) }
     }
 
-    /// The same for so many elements of a collection of `length` that takes `bytes`, of which they
-    /// are taken to be like the others.
+    /// Like `claim`, for `elements` elements of a collection with `length` elements and a size of `bytes`. The elements
+    /// are assumed to be of average size.
     ///
     /// # Errors
-    /// As `claim`.
+    /// See `claim`.
     #[inline]
     pub fn claim_of(
         &self,
@@ -169,35 +169,35 @@ impl HandlerLimits {
         self.claim(elements.max(share / BYTES_PER_ELEMENT))
     }
 
-    /// The same for so many bytes of strings.
+    /// Like `claim`, for copying or scanning `bytes` bytes of strings.
     ///
     /// # Errors
-    /// As `claim`.
+    /// See `claim`.
     #[inline]
     pub fn claim_bytes(&self, bytes: usize) -> Result<(), CommandError> {
         self.claim(bytes / BYTES_PER_ELEMENT)
     }
 
-    /// How many bytes may be kept without asking for more time.
+    /// Returns the number of bytes that a command may store without being offloaded.
     #[inline]
-    pub fn kept_bytes_at_once_max(&self) -> usize {
-        self.elements_at_once_max.saturating_mul(KEPT_BYTES_PER_ELEMENT)
+    pub fn stored_bytes_at_once_max(&self) -> usize {
+        self.elements_at_once_max.saturating_mul(STORED_BYTES_PER_ELEMENT)
     }
 
-    /// The same as `claim` for so many bytes that are copied to where they are kept.
+    /// Like `claim`, for `bytes` bytes that are copied into the store.
     ///
     /// # Errors
-    /// As `claim`.
+    /// See `claim`.
     #[inline]
     pub fn claim_kept(&self, bytes: usize) -> Result<(), CommandError> {
-        if bytes > self.kept_bytes_at_once_max() { Err(CommandError::Offload) } else { Ok(()) }
+        if bytes > self.stored_bytes_at_once_max() { Err(CommandError::Offload) } else { Ok(()) }
     }
 
-    /// The same for so many visits to elements of a collection that takes `bytes`, whose lengths are
-    /// these: one among many short ones may be long. They are added up only where it matters.
+    /// Like `claim`, but also counts the actual `lengths` of the visited elements, since one of many short elements may
+    /// be long. The lengths are summed only if the collection's total size, `bytes`, exceeds the threshold.
     ///
     /// # Errors
-    /// As `claim`.
+    /// See `claim`.
     #[inline]
     pub fn claim_each(
         &self,
@@ -219,7 +219,7 @@ impl HandlerLimits {
 }
 
 impl Default for HandlerLimits {
-    /// 512 MiB, 16 databases, 3000 bytes, and all the time that a command wants.
+    /// Allows values of 512 MiB, 16 databases and sparse sketches of 3000 bytes, and never offloads a command.
     fn default() -> Self {
         let hll_sparse_bytes_max = crate::hyperloglog::registers::SPARSE_BYTES_MAX;
         Self {
@@ -232,23 +232,22 @@ impl Default for HandlerLimits {
     }
 }
 
-/// Whether a command that finds nothing may wait for it.
+/// Whether a command that finds no data may block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiting {
-    /// It may answer `CommandError::Blocked`.
+    /// The command may return `CommandError::Blocked`.
     Allowed,
-    /// A command with `Flags::AWAITS_FILL` may answer `CommandError::Offload`, and then runs again with `Allowed`.
+    /// A command with `Flags::AWAITS_FILL` may return `CommandError::Offload`, and then runs again with `Allowed`.
     Later,
-    /// It has waited; its time is over.
+    /// The command was blocked and has timed out.
     Over,
-    /// It may not: inside a transaction or a script.
+    /// The command may not block, for example because it is in a transaction or a script.
     Never,
-    /// It may not, and it can neither take a lease nor ask an origin, because its node has lost its cluster's majority.
+    /// The command may not block, take a lease or call an origin, because its node has lost its cluster's majority.
     Down,
 }
 
-/// One command at its lane: what it may read, change and say. The time is the store's
-/// (`Store::now`), set once a turn.
+/// Everything that a handler needs to run one command. The current time is `Store::now`, which is set once per turn.
 pub struct Context<'a> {
     pub store: &'a mut Store,
     pub args: Args<'a>,
@@ -257,18 +256,18 @@ pub struct Context<'a> {
     pub database: Database,
     pub limits: HandlerLimits,
     pub waiting: Waiting,
-    /// The connection, for its leases. In transactions and scripts it is `ClientId::NOBODY`.
+    /// The client that owns any leases the command takes. In transactions and scripts it is `ClientId::NOBODY`.
     pub client: ClientId,
     /// The lane's interpreter, for the commands that run scripts. None inside a script.
     pub scripts: Scripts<'a>,
-    /// For a command that names keys by patterns: how far it has come, if the caller looks them up.
-    /// None: it looks in the store.
+    /// The state of the pattern lookups of SORT, if the caller performs them. With `None`, the command reads those keys
+    /// directly from the store.
     pub lookups: Option<&'a mut Lookups>,
     pub reply: &'a mut dyn Reply,
 }
 
 impl<'a> Context<'a> {
-    /// Argument `index` as a key of the selected database.
+    /// Returns argument `index` as a key of the selected database.
     #[inline(always)]
     pub fn key(&self, index: usize) -> Key<'a> {
         let bytes = self.args.get(index).expect("arity was checked");
@@ -280,7 +279,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The same for a key that may be created: refused when it is too long to be stored.
+    /// Like `key`, for a key that may be created. Fails if the key is too long to be stored.
     #[inline(always)]
     pub fn new_key(&self, index: usize) -> Result<Key<'a>, CommandError> {
         if self.args[index].len() > KEY_BYTES_MAX {
@@ -294,8 +293,8 @@ impl<'a> Context<'a> {
         if self.store.serves_importer() { Rules::Importer } else { Rules::Client }
     }
 
-    /// Says what the command has just done to the key, by the class and the name that Redis gives the
-    /// event (`notify-keyspace-events`). Nothing but a branch while notifications are off.
+    /// Records a keyspace notification with Redis's class and event name (`notify-keyspace-events`). This costs only
+    /// one branch while notifications are off.
     #[inline]
     pub fn notify(&mut self, class: NoticeClasses, event: &'static str, key: &Key<'_>) {
         self.store.notify(class, event, key);

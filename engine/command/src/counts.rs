@@ -2,15 +2,15 @@
 
 use crate::durations::Durations;
 
-/// Counts of one command.
+/// The counters of one command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommandCounts {
     pub calls: u64,
-    /// Ticks of a cheap clock spent in it.
+    /// The total execution time, in clock ticks.
     pub ticks: u64,
-    /// Answered with an error.
+    /// The calls that ran and returned an error.
     pub failed: u64,
-    /// Refused before it ran.
+    /// The calls that were rejected before they ran.
     pub rejected: u64,
 }
 
@@ -32,7 +32,7 @@ pub struct CommandStats {
 }
 
 impl CommandStats {
-    /// Counts calls, at least one, that have together taken so many ticks.
+    /// Records `calls` calls that took `ticks` in total. `calls` must not be 0.
     #[inline]
     pub fn count(&mut self, calls: u64, ticks: u64, keeps_latency: bool) {
         self.counts.calls += calls;
@@ -42,9 +42,9 @@ impl CommandStats {
         }
     }
 
-    /// Takes back a call that was counted with so many ticks, and has not happened after all.
+    /// Removes a call that was recorded with this duration but did not run after all.
     pub fn take_back(&mut self, ticks: u64) {
-        // Counts may have begun anew since.
+        // The counters may have been reset in the meantime.
         self.counts.calls = self.counts.calls.saturating_sub(1);
         self.counts.ticks = self.counts.ticks.saturating_sub(ticks);
         if let Some(latency) = &mut self.latency {

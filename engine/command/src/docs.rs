@@ -12,7 +12,7 @@
 use crate::spec::{CommandSpec, Keys};
 use crate::{CommandError, Context, Reply, introspect, table};
 
-/// Whole numbers, by the names that rows give them.
+/// The names of the arguments that are documented as integers.
 const INTEGERS: [&str; 29] = [
     "burst",
     "quantity",
@@ -58,7 +58,7 @@ const DOUBLES: [&str; 10] = [
 ];
 const TIMES: [&str; 2] = ["unix-seconds", "unix-milliseconds"];
 
-/// What it takes to write a row with its tree, in elements that a handler may go through at once.
+/// The cost of writing one command's documentation, in the elements of `HandlerLimits::claim`.
 const VISITS_PER_ROW: usize = 24;
 
 /// `COMMAND DOCS [command …]`; unknown names are left out.
@@ -123,7 +123,7 @@ fn write_docs(reply: &mut dyn Reply, specs: &[&CommandSpec]) {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Argument {
     name: String,
-    /// The word that announces it; of a word that stands alone, that word.
+    /// The keyword that precedes the value, or the keyword itself for `Shape::PureToken`.
     token: Option<String>,
     shape: Shape,
     optional: bool,
@@ -219,7 +219,7 @@ fn value_type(name: &str, spec: &CommandSpec) -> &'static str {
     }
 }
 
-/// The arguments that a row's text describes.
+/// Parses the `arguments` syntax of a row.
 fn parse(text: &str) -> Vec<Argument> {
     let spaced = text
         .replace('[', " [ ")
@@ -237,15 +237,15 @@ fn parse(text: &str) -> Vec<Argument> {
     }
 }
 
-/// What stands between two brackets.
+/// The alternatives inside a pair of brackets.
 struct Choices {
     sequences: Vec<Vec<Argument>>,
-    /// It ends with dots.
+    /// Whether the brackets end with `...`.
     repeats: bool,
 }
 
 impl Choices {
-    /// Up to a closing bracket, which is left, or the end.
+    /// Parses up to the end of the input or a closing bracket, which is not consumed.
     fn parse(rest: &mut &[&str]) -> Self {
         let mut choices = Self { sequences: vec![Vec::new()], repeats: false };
         while let Some((&word, after)) = rest.split_first() {
@@ -266,7 +266,7 @@ impl Choices {
                 }
                 word if is_token(word) => {
                     *rest = after;
-                    sequence.push(announced(word, rest));
+                    sequence.push(parse_token(word, rest));
                     continue;
                 }
                 word => sequence.push(value(word)),
@@ -277,7 +277,7 @@ impl Choices {
     }
 }
 
-/// Words in capitals are sent as they stand.
+/// Whether a word of the syntax is a literal keyword. Keywords are in upper case.
 fn is_token(word: &str) -> bool {
     word.bytes().all(|byte| !byte.is_ascii_lowercase())
         && word.bytes().any(|byte| byte.is_ascii_uppercase())
@@ -293,8 +293,8 @@ fn value(name: &str) -> Argument {
     }
 }
 
-/// A token with the values that follow it.
-fn announced(token: &str, rest: &mut &[&str]) -> Argument {
+/// Parses the values that follow a keyword, and returns both as one argument.
+fn parse_token(token: &str, rest: &mut &[&str]) -> Argument {
     let mut values = Vec::new();
     while let Some((&word, after)) = rest.split_first() {
         if word == "<" && values.is_empty() {
@@ -321,7 +321,8 @@ fn announced(token: &str, rest: &mut &[&str]) -> Argument {
     Argument { token: Some(token.to_owned()), ..argument }
 }
 
-/// Several sequences are a choice; a sequence of several arguments is a block.
+/// Combines alternatives into one argument. Several sequences become `Shape::OneOf`, and a sequence of several
+/// arguments becomes `Shape::Block`.
 fn group(sequences: Vec<Vec<Argument>>) -> Argument {
     let mut choices: Vec<Argument> = sequences
         .into_iter()
@@ -336,7 +337,8 @@ fn group(sequences: Vec<Vec<Argument>>) -> Argument {
     Argument { shape: Shape::OneOf(choices), ..value("option") }
 }
 
-/// Adds what brackets hold; if that repeats the end of the sequence, that end is meant several times.
+/// Appends the contents of square brackets as an optional argument. If they repeat the last arguments of `sequence`, as
+/// in `key [key ...]`, those are marked as repeatable instead.
 fn add_optional(sequence: &mut Vec<Argument>, inner: Choices) {
     let repeated = match &inner.sequences[..] {
         [again] if inner.repeats && sequence.ends_with(again) => Some(again.len()),
@@ -362,7 +364,8 @@ fn add_optional(sequence: &mut Vec<Argument>, inner: Choices) {
 mod tests {
     use super::*;
 
-    /// As one line: `name:type`, `=TOKEN`, `?` for optional, `*` for multiple, inner ones in brackets.
+    /// Formats a command's arguments as `TOKEN=name:type`, with `?` for optional, `*` for repeatable, and nested
+    /// arguments in parentheses.
     fn line(name: &str) -> String {
         let spec = table::find(name.as_bytes()).unwrap();
         let lines: Vec<String> =

@@ -6,27 +6,27 @@ use std::fmt;
 use ringlane_base::Millis;
 use ringlane_store::{EditError, OutOfMemory, WrongType};
 
-/// What a command that found nothing to take waits for.
+/// The conditions under which a blocked command is woken.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wait {
-    /// When it is answered with nothing, by the steady clock; None: it waits for ever.
+    /// The deadline on the steady clock, or `None` to block indefinitely.
     pub until: Option<Millis>,
-    /// When it runs again though nothing has changed, by the steady clock: time alone brings what it
-    /// waits for.
+    /// The time on the steady clock at which the command is retried even if no key has changed, as XREADGROUP with
+    /// CLAIM needs.
     pub again: Option<Millis>,
-    /// Whether it runs again, to be refused, when one of its keys goes or becomes of another type.
+    /// Whether the command is woken, so that it can fail, when one of its keys is removed or changes its type.
     pub needs_keys: bool,
-    /// The command's arguments with what depends on now made absolute (`XREAD … $`), if that differs.
+    /// Replacement arguments for the retry, in which relative positions such as the `$` of XREAD are resolved. `None`
+    /// keeps the original arguments.
     pub arguments: Option<Vec<Vec<u8>>>,
 }
 
-/// A refusal. Unless a variant says otherwise the store is unchanged and the connection stays open.
+/// The error of a command. Unless a variant says otherwise, the store is unchanged and the connection stays open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandError {
     /// The key holds another type.
     WrongType,
-    /// The key that something is to move to holds another type: unlike `WrongType`, this ends a
-    /// command that waits.
+    /// The destination key has the wrong type. Unlike `WrongType`, this error ends a blocked command.
     WrongDestination,
     Syntax,
     NotAnInteger,
@@ -36,43 +36,41 @@ pub enum CommandError {
     /// An INCRBYFLOAT would give NaN or infinity.
     NotFinite,
     NoSuchKey,
-    /// COPY or MOVE onto itself.
+    /// The source and the destination of COPY or MOVE are the same.
     SameObject,
-    /// The value would pass `proto-max-bulk-len`.
+    /// The value would exceed `proto-max-bulk-len`.
     StringTooLong,
     /// A key of more than 16 MiB.
     KeyTooLong,
     OffsetOutOfRange,
-    /// An expiry that is not positive or overflows; the command's name in lower case.
+    /// An expiry is not positive, or overflows. The field is the command's name in lower case.
     InvalidExpire(&'static str),
     DatabaseOutOfRange,
     /// `maxmemory` is reached and nothing can be evicted.
     OutOfMemory,
-    /// The command's name in lower case.
+    /// The number of arguments is wrong. The field is the command's name in lower case.
     WrongArity(&'static str),
-    /// More than `spec::SERVER_ARGUMENTS_MAX`; the command's name in lower case.
+    /// There are more than `spec::SERVER_ARGUMENTS_MAX` arguments. The field is the command's name in lower case.
     TooManyArguments(&'static str),
-    /// No refusal: there is nothing to take yet and `Context::waiting` allows it. The
-    /// connection waits until a key of the command changes, and the command runs again.
+    /// Not a failure: the command has found no data, and `Context::waiting` allows it to block. It runs again when one
+    /// of its keys changes.
     Blocked(Box<Wait>),
-    /// No refusal: the command would go through more than a turn has time for (`Context::claim`).
-    /// Nothing was changed and nothing answered; it runs again on a helper thread, where it may
-    /// take its time.
+    /// Not a failure: the command would take too long for one turn (`HandlerLimits::claim`). It has made no change and
+    /// written no reply, and runs again on a helper thread without that limit.
     Offload,
-    /// No refusal: the command wants to know what keys hold that its patterns name
-    /// (`Context::lookups`, which says which). Nothing was changed and nothing answered; it runs again
-    /// once they have been looked up.
+    /// Not a failure: the command needs the values of the keys in `Context::lookups`. It has made no change and written
+    /// no reply, and runs again once the caller has looked them up.
     LooksUp,
-    /// Any other fixed text, with its code: `ERR …`.
+    /// Any other constant message, including its error code (`ERR …`).
     Fixed(&'static str),
-    /// Any other text, with its code: `ERR …`. No line breaks.
+    /// Any other message, including its error code (`ERR …`). It must not contain line breaks.
     Text(String),
-    /// A text that repeats what a client has sent, byte for byte. No line breaks.
+    /// A message that quotes a client's raw bytes. It must not contain line breaks.
     Bytes(Vec<u8>),
 }
 
 impl CommandError {
-    /// What clients are sent.
+    /// Returns the message that is sent to the client.
     pub fn text(&self) -> Cow<'_, [u8]> {
         match self {
             Self::Bytes(text) => Cow::Borrowed(text),

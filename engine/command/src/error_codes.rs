@@ -1,14 +1,14 @@
 //! Counts error replies by their code, which is the first word of the reply (`ERR`, `WRONGTYPE`). The number of
 //! codes is bounded, because a script can invent them.
 
-/// Codes that are told apart, as in Redis.
+/// The maximum number of distinct codes, as in Redis.
 const CODES_MAX: usize = 128;
-/// What later ones are counted under, in Redis's spelling.
+/// Redis's name for the counter of all codes beyond `CODES_MAX`.
 const OVERFLOW: &str = "ERRORSTATS_OVERFLOW";
-/// Bytes of a code that are kept.
+/// The length to which a code is truncated.
 const CODE_BYTES_MAX: usize = 64;
 
-/// Counts by code, in the order in which they first came.
+/// The count of each error code, in the order of first occurrence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ErrorCodes(Vec<(String, u64)>);
 
@@ -19,7 +19,7 @@ impl ErrorCodes {
         self.add(&code_of(text), 1);
     }
 
-    /// The error that was noted with this code will be noted once more by others.
+    /// Reverts one call of `note`, for an error that will be counted again elsewhere.
     #[cold]
     pub fn take_back(&mut self, text: &[u8]) {
         let code = code_of(text);
@@ -36,7 +36,7 @@ impl ErrorCodes {
         self.0.is_empty()
     }
 
-    /// All of them.
+    /// Returns the total number of errors.
     pub fn total(&self) -> u64 {
         self.0.iter().map(|(_, count)| count).sum()
     }
@@ -58,15 +58,15 @@ impl ErrorCodes {
         }
     }
 
-    /// By code, ascending.
+    /// Returns the counts, sorted by code.
     pub fn sorted(mut self) -> Vec<(String, u64)> {
         self.0.sort_unstable();
         self.0
     }
 }
 
-/// The first word of an error, cut to what is kept. It becomes part of a field's name in INFO, so
-/// characters that a parser takes for a separator, a comment or a line end become underscores.
+/// Returns the first word of an error, truncated to `CODE_BYTES_MAX`. It becomes part of a field name in INFO, so
+/// characters that a parser would take for a separator, a comment or a line end become underscores.
 fn code_of(text: &[u8]) -> String {
     let text = text.strip_prefix(b"-").unwrap_or(text);
     let code = text.split(u8::is_ascii_whitespace).next().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use crate::parse::{self, is};
 
-/// Whose answers are compared.
+/// The server with which replies are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// Redis 8.8
@@ -14,29 +14,29 @@ pub enum Origin {
     Valkey,
 }
 
-/// What is not the same.
+/// The kind of difference between two servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Differs {
     /// Both refuse the command, with different messages.
     Refusal,
-    /// The answer, and with it what is stored.
+    /// The reply differs, and so may the stored data.
     Answer,
-    /// These fields of the answer.
+    /// These fields of the reply have different values.
     Fields(&'static [&'static str]),
-    /// These fields, which our answer has not.
+    /// Ringlane's reply lacks these fields.
     Lacks(&'static [&'static str]),
-    /// How its numbers are spelled.
+    /// Numbers are formatted differently.
     Digits,
-    /// The keyspace notifications that are sent.
+    /// The keyspace notifications differ.
     Notice,
 }
 
-/// Commands that the two answer differently.
+/// One case in which the servers behave differently.
 #[derive(Debug)]
 pub struct Fork {
-    /// As their rows name them.
+    /// The affected commands, by their names in the command table.
     commands: &'static [&'static str],
-    /// In which of their calls.
+    /// Returns whether a call with these arguments is affected.
     when: fn(&[&[u8]]) -> bool,
     /// The server that Ringlane follows, or `None` if it follows neither.
     like: Option<Origin>,
@@ -48,7 +48,7 @@ fn always(_: &[&[u8]]) -> bool {
     true
 }
 
-/// How many of the arguments are one of these options.
+/// Counts the arguments that equal one of `options`.
 fn count(args: &[&[u8]], options: &[&str]) -> usize {
     let is_one = |argument: &&&[u8]| options.iter().any(|option| is(argument, option));
     args.iter().skip(1).filter(is_one).count()
@@ -65,27 +65,27 @@ fn has_long_index(args: &[&[u8]]) -> bool {
 }
 
 /// Whether GETEX is given an invalid time.
-fn has_odd_expiry(args: &[&[u8]]) -> bool {
+fn has_invalid_expiry(args: &[&[u8]]) -> bool {
     let is_time = |time: &&[u8]| parse::integer(time).is_ok_and(|it| (1..1 << 46).contains(&it));
     args.get(3).is_some_and(|time| !is_time(time))
 }
 
-/// Whether an option stands behind the word FIELDS.
+/// Whether an option follows the keyword FIELDS.
 fn has_late_option(args: &[&[u8]]) -> bool {
     let fields = args.iter().position(|word| is(word, "fields")).unwrap_or(args.len());
-    has(&args[fields..], &["nx", "xx", "gt", "lt", "fnx", "fxx"]) || has(&args[fields..], LASTING)
+    has(&args[fields..], &["nx", "xx", "gt", "lt", "fnx", "fxx"]) || has(&args[fields..], EXPIRY_OPTIONS)
 }
 
 /// Whether LIMIT has a negative offset.
-fn begins_below_zero(args: &[&[u8]]) -> bool {
+fn has_negative_offset(args: &[&[u8]]) -> bool {
     args.windows(2).any(|pair| is(pair[0], "limit") && pair[1].starts_with(b"-"))
 }
 
-/// Options that say what becomes of an expiry.
-const LASTING: &[&str] = &["ex", "px", "exat", "pxat", "persist", "keepttl"];
+/// The options that set, keep or remove an expiry.
+const EXPIRY_OPTIONS: &[&str] = &["ex", "px", "exat", "pxat", "persist", "keepttl"];
 const FIELD_EXPIRIES: &[&str] = &["hexpire", "hexpireat", "hpexpire", "hpexpireat"];
 /// Commands whose error messages Valkey has reworded.
-const WORDED_ANEW: &[&str] = &[
+const REWORDED_BY_VALKEY: &[&str] = &[
     "bitcount",
     "client|kill",
     "client|list",
@@ -124,7 +124,7 @@ const WORDED_ANEW: &[&str] = &[
 
 const FORKS: &[Fork] = &[
     Fork {
-        commands: WORDED_ANEW,
+        commands: REWORDED_BY_VALKEY,
         when: always,
         like: Some(Origin::Redis),
         differs: Differs::Refusal,
@@ -195,7 +195,7 @@ const FORKS: &[Fork] = &[
     },
     Fork {
         commands: &["getex"],
-        when: has_odd_expiry,
+        when: has_invalid_expiry,
         like: Some(Origin::Redis),
         differs: Differs::Answer,
         how: "A missing key returns null, even if the expiry is invalid.",
@@ -209,7 +209,7 @@ const FORKS: &[Fork] = &[
     },
     Fork {
         commands: &["hgetex", "hsetex"],
-        when: |args| count(args, LASTING) > 1 || count(args, &["fnx", "fxx"]) > 1,
+        when: |args| count(args, EXPIRY_OPTIONS) > 1 || count(args, &["fnx", "fxx"]) > 1,
         like: Some(Origin::Redis),
         differs: Differs::Answer,
         how: "An option may not be repeated.",
@@ -344,7 +344,7 @@ const FORKS: &[Fork] = &[
             "zrevrangebylex",
             "zrevrangebyscore",
         ],
-        when: begins_below_zero,
+        when: has_negative_offset,
         like: Some(Origin::Redis),
         differs: Differs::Answer,
         how: "A LIMIT with a negative offset returns nothing, even in large sets.",
@@ -358,7 +358,7 @@ const FORKS: &[Fork] = &[
     },
 ];
 
-/// How this origin is known to answer the call of a command, by its row's name, otherwise than we do.
+/// Returns the known differences between `origin` and Ringlane for a call. `name` is the command's name in the table.
 pub fn differences<'a>(
     origin: Origin,
     name: &'a str,
@@ -372,7 +372,7 @@ pub fn differences<'a>(
         .map(|fork| fork.differs)
 }
 
-/// The table in Markdown.
+/// Appends the table of differences to `page` in Markdown.
 pub(crate) fn write(page: &mut String) {
     page.push_str("| command | follows | behaviour |\n|---|---|---|\n");
     for fork in FORKS {
@@ -383,7 +383,7 @@ pub(crate) fn write(page: &mut String) {
             .collect();
         let like = fork.like.map_or_else(|| "neither".to_owned(), |origin| format!("{origin:?}"));
         writeln!(page, "| {} | {like} | {} |", names.join(", "), fork.how)
-            .expect("a string takes all");
+            .expect("writing to a string cannot fail");
     }
 }
 
@@ -393,7 +393,7 @@ mod tests {
     use crate::table;
 
     #[test]
-    fn every_fork_is_about_commands_that_are_here() {
+    fn every_fork_names_existing_commands() {
         for name in FORKS.iter().flat_map(|fork| fork.commands) {
             assert!(table::all_with_subcommands().any(|spec| spec.name == *name), "{name}");
         }

@@ -9,7 +9,7 @@ use crate::parse::is;
 use crate::spec::{Access, Arity, Categories, CommandSpec, Flags, Keys, SERVER_ARGUMENTS_MAX};
 use crate::{Args, CommandError, Context, Reply, table};
 
-/// What it takes to write a row, in elements that a handler may go through at once.
+/// The cost of writing one row, in the elements of `HandlerLimits::claim`.
 const VISITS_PER_ROW: usize = 2;
 
 /// `COMMAND`
@@ -34,7 +34,7 @@ pub fn info(context: &mut Context<'_>) -> Result<(), CommandError> {
     write_infos(names.iter().map(|name| table::find_current(name)), context)
 }
 
-/// Each name may be answered with much more than it takes to say it.
+/// Limits the number of command names, because each name can produce a much larger reply.
 pub(crate) fn check_names(args: Args<'_>, command: &'static str) -> Result<(), CommandError> {
     if args.len() <= SERVER_ARGUMENTS_MAX {
         return Ok(());
@@ -42,7 +42,7 @@ pub(crate) fn check_names(args: Args<'_>, command: &'static str) -> Result<(), C
     Err(CommandError::TooManyArguments(command))
 }
 
-/// How many rows one is written with: its subcommands' too.
+/// Returns the number of rows in a command's description, including those of its subcommands.
 pub(crate) fn rows_of(spec: &CommandSpec) -> usize {
     1 + spec.subcommands.len()
 }
@@ -66,8 +66,8 @@ fn write_infos(
     Ok(())
 }
 
-/// One entry of `COMMAND INFO`: name, arity, flags, first key, last key, step, ACL categories,
-/// tips, key specifications, subcommands.
+/// Writes one entry of `COMMAND INFO`: name, arity, flags, first key, last key, step, ACL categories, tips, key
+/// specifications and subcommands.
 pub fn write_info(spec: &CommandSpec, reply: &mut dyn Reply) {
     reply.array(10);
     reply.bulk(spec.name.as_bytes());
@@ -99,11 +99,11 @@ fn write_names(reply: &mut dyn Reply, names: &[&'static str]) {
     }
 }
 
-/// The flags that `COMMAND` prints.
+/// Returns the flags that `COMMAND` reports.
 fn flag_names(spec: &CommandSpec) -> Vec<&'static str> {
     let access = match spec.access {
         Access::Read => Some("readonly"),
-        // Its script may write, but need not.
+        // A command that runs a script does not necessarily write.
         Access::Write if spec.flags.contains(Flags::NO_MANDATORY_KEYS) => None,
         Access::Write => Some("write"),
         Access::Neither => None,
@@ -114,7 +114,7 @@ fn flag_names(spec: &CommandSpec) -> Vec<&'static str> {
     access.into_iter().chain(flags).chain(movable).collect()
 }
 
-/// The ACL categories, each with its `@`.
+/// Returns the command's ACL categories, each with the prefix `@`.
 pub fn category_names(spec: &CommandSpec) -> Vec<&'static str> {
     let admin = spec.flags.contains(Flags::ADMIN) || spec.categories.contains(Categories::ADMIN);
     let fast = spec.flags.contains(Flags::FAST);
@@ -150,8 +150,8 @@ pub fn category_names(spec: &CommandSpec) -> Vec<&'static str> {
     .collect()
 }
 
-/// First key, last key (from the end if negative) and the step between keys; zeros where they
-/// depend on the arguments, as in Redis, but for a first key that does not.
+/// Returns the index of the first key, that of the last key (from the end if negative), and the step between keys. As
+/// in Redis, the range covers only keys at fixed positions, and is all zeros if there are none.
 fn key_range(keys: Keys) -> (i64, i64, i64) {
     match keys {
         Keys::None | Keys::Counted(_) | Keys::CountedPairs(_) | Keys::Streams => (0, 0, 0),
@@ -165,7 +165,7 @@ fn key_range(keys: Keys) -> (i64, i64, i64) {
     }
 }
 
-/// Whether COMMAND GETKEYS must be asked, since the range does not tell every key.
+/// Whether clients need COMMAND GETKEYS, because `key_range` does not cover every key.
 fn has_movable_keys(keys: Keys) -> bool {
     match keys {
         Keys::Counted(_)
@@ -196,7 +196,8 @@ fn write_key_specs(spec: &CommandSpec, reply: &mut dyn Reply) {
             (Keys::CountedPairs(at), _) => write_counted(reply, at, 2),
             (Keys::ToCounted, 1) => write_counted(reply, 2, 1),
             (Keys::Streams, _) => {
-                // Behind the word, a key and an id at least; before it what must be said first.
+                // The shortest call ends with STREAMS, one key and one id, so the keyword cannot appear earlier than
+                // this.
                 let from = spec.arity.least() - 3;
                 write_keyword(
                     reply,
@@ -216,19 +217,19 @@ fn write_key_specs(spec: &CommandSpec, reply: &mut dyn Reply) {
     }
 }
 
-/// The range of the keys that the text at `index`, one of `texts`, is about.
-fn write_range(reply: &mut dyn Reply, keys: Keys, index: usize, texts: usize) {
+/// Writes the key range of key specification `index`. The command has `spec_count` specifications.
+fn write_range(reply: &mut dyn Reply, keys: Keys, index: usize, spec_count: usize) {
     let (first, last, step) = key_range(keys);
-    // Relative to the first key, unless counted from the end; the last text is about all others.
-    let last = if texts == 1 && last >= first { last - first } else { last.min(0) };
-    let last = if index + 1 < texts { 0 } else { last };
+    // `lastkey` is relative to the first key unless it is negative. The last specification covers all remaining keys.
+    let last = if spec_count == 1 && last >= first { last - first } else { last.min(0) };
+    let last = if index + 1 < spec_count { 0 } else { last };
     reply.bulk(b"begin_search");
     write_search(reply, "index", &[("index", first + index as i64)]);
     reply.bulk(b"find_keys");
     write_search(reply, "range", &[("lastkey", last), ("keystep", step), ("limit", 0)]);
 }
 
-/// The keys that argument `at` counts, one every `step` arguments.
+/// Writes a specification of keys that are `step` arguments apart, and whose number is in argument `at`.
 fn write_counted(reply: &mut dyn Reply, at: usize, step: i64) {
     reply.bulk(b"begin_search");
     write_search(reply, "index", &[("index", at as i64)]);
@@ -236,7 +237,7 @@ fn write_counted(reply: &mut dyn Reply, at: usize, step: i64) {
     write_search(reply, "keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", step)]);
 }
 
-/// The keys that follow a word, which stands nowhere before argument `from`.
+/// Writes a specification of the keys that follow a keyword. The search for the keyword starts at argument `from`.
 fn write_keyword(reply: &mut dyn Reply, word: &[u8], from: usize, range: &[(&str, i64)]) {
     reply.bulk(b"begin_search");
     reply.map(2);
@@ -311,7 +312,7 @@ pub fn getkeysandflags(context: &mut Context<'_>) -> Result<(), CommandError> {
     })
 }
 
-/// Each key of the command in the arguments, with the flags that it has there.
+/// Replies with the keys of the command that starts at argument 2, by calling `write` with each key and its flags.
 fn write_keys(
     context: &mut Context<'_>,
     write: impl Fn(&mut dyn Reply, &[u8], &'static str),

@@ -53,8 +53,8 @@ mod options;
 pub mod parse;
 mod several;
 
-/// The version of Redis whose commands and replies are meant: clients decide by it what to send. From 8 on
-/// rueidis and valkey-go find out by a question that a single server refuses whether there is a cluster.
+/// The Redis version that Ringlane reports, from which clients decide which commands to send. From version 8 on,
+/// rueidis and valkey-go detect a cluster with a command that a standalone server refuses.
 pub const REDIS_VERSION: &str = "8.2.0";
 
 pub use context::{Args, Context, HandlerLimits, RoutedKey, Waiting};

@@ -7,8 +7,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const ROWS: i32 = 13;
 const COLUMNS: i32 = 41;
 
-/// `LOLWUT [VERSION version] […]`: the lanes of a ring and the parcels between them, one picture
-/// whatever the version.
+/// `LOLWUT [VERSION version] […]` draws a ring of lanes with parcels between them. The version is ignored.
 pub fn lolwut(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut rng = context.store.fork_rng();
     let mut text = String::new();

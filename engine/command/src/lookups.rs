@@ -11,7 +11,7 @@ use ringlane_store::{CollectionType, Key, Store, TypeName, Value};
 use crate::strings::with_bytes;
 use crate::{CommandError, HandlerLimits};
 
-/// Keys that one command may name by patterns at a time.
+/// The maximum number of keys that a command's patterns may form in one stage.
 pub const FORMED_KEYS_MAX: usize = 1 << 22;
 const TOO_MANY: CommandError =
     CommandError::Fixed("ERR BY or GET would form more than 4194304 keys");
@@ -20,12 +20,12 @@ const TOO_MANY: CommandError =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FormedKeys {
     None,
-    /// Keys of its first key's slot alone: their hash tag says so.
+    /// Only keys in the slot of the command's first key, as the patterns' hash tags guarantee.
     OfItsSlot,
     Any,
 }
 
-/// Byte strings, one after another: as many as there are, they are freed at once.
+/// A list of byte strings in one contiguous buffer, so that they need not be freed one by one.
 #[derive(Debug, Default)]
 pub struct Elements {
     bytes: Vec<u8>,
@@ -56,7 +56,7 @@ impl Elements {
     }
 }
 
-/// What names a key, or a field of a hash, for each element: `weight_*`, `object_*->name`.
+/// A pattern that maps each element to a key or a hash field, such as `weight_*` or `object_*->name`.
 #[derive(Debug)]
 pub(crate) struct Pattern {
     before: Box<[u8]>,
@@ -65,12 +65,12 @@ pub(crate) struct Pattern {
 }
 
 impl Pattern {
-    /// None: it names the same for every element, which is nothing.
+    /// Returns `None` if the pattern has no `*`, in which case it names no key.
     pub(crate) fn parse(pattern: &[u8]) -> Option<Self> {
         let star = pattern.iter().position(|&byte| byte == b'*')?;
         let (before, after) = (&pattern[..star], &pattern[star + 1..]);
         let arrow = after.windows(2).position(|pair| pair == b"->");
-        // An arrow with nothing behind it is part of the name.
+        // A trailing `->` is part of the key name.
         let (after, field) = match arrow.filter(|at| at + 2 < after.len()) {
             Some(at) => (&after[..at], Some(Bytes::copy_from_slice(&after[at + 2..]))),
             None => (after, None),
@@ -79,8 +79,7 @@ impl Pattern {
     }
 }
 
-/// The slot of every key that a pattern can form, if its hash tag says so: the tag must end before
-/// anything is put into the pattern.
+/// Returns the slot of all keys that a pattern can form, if the pattern has a complete hash tag before its first `*`.
 pub(crate) fn pattern_slot(pattern: &[u8]) -> Option<Slot> {
     let fixed = pattern.split(|&byte| byte == b'*').next()?;
     let open = fixed.iter().position(|&byte| byte == b'{')?;
@@ -88,29 +87,29 @@ pub(crate) fn pattern_slot(pattern: &[u8]) -> Option<Slot> {
     (close > open + 1).then(|| Slot::of(fixed))
 }
 
-/// What the elements are, of those that the patterns are put to.
+/// The stage of SORT, which determines the elements to which the patterns are applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// Nothing has been read.
     #[default]
     Fresh,
-    /// All; by what is looked up they are to be ordered.
+    /// The BY pattern is applied to all elements, to get their sort keys.
     Unordered,
-    /// Those that are answered, in order; what is looked up is the answer.
+    /// The GET patterns are applied to the sorted and selected elements, to get the result.
     Chosen,
 }
 
-/// How far a command has come that names keys by patterns.
+/// The progress of a command's pattern lookups.
 #[derive(Debug, Default)]
 pub struct Lookups {
     stage: Stage,
     elements: Elements,
     patterns: Vec<Pattern>,
-    /// For each element what each pattern has named, as far as it has been looked up.
+    /// The values found so far, one per element and pattern.
     found: Vec<Option<Bytes>>,
-    /// The length of the cold values among them.
+    /// The total length of the cold values in `found`.
     cold_bytes: usize,
-    /// They are too long, so nothing more is looked up and the command fails.
+    /// Whether `cold_bytes` has exceeded its limit, so that the lookups stop and the command fails.
     is_refused: bool,
 }
 
@@ -123,10 +122,10 @@ impl Lookups {
         &self.elements
     }
 
-    /// Asks for what these patterns name for each element.
+    /// Starts a stage that looks up every pattern for every element.
     ///
     /// # Errors
-    /// They are too many.
+    /// The patterns would form more than `FORMED_KEYS_MAX` keys.
     pub(crate) fn ask(
         &mut self,
         stage: Stage,
@@ -140,7 +139,7 @@ impl Lookups {
         Ok(())
     }
 
-    /// The elements, and what was found for them: for each, as many as there are patterns.
+    /// Takes the elements and the values found, one per element and pattern.
     pub(crate) fn take(&mut self) -> (Elements, Vec<Option<Bytes>>) {
         (std::mem::take(&mut self.elements), std::mem::take(&mut self.found))
     }
@@ -150,23 +149,23 @@ impl Lookups {
         self.stage != Stage::Fresh
     }
 
-    /// Bytes of what has been found, of this stage.
+    /// Returns the total length of the values found in this stage.
     pub(crate) fn found_bytes(&self) -> usize {
         self.found.iter().flatten().map(Bytes::len).sum()
     }
 
-    /// How many are to be looked up, of this stage.
+    /// Returns the number of lookups in this stage.
     pub fn total(&self) -> usize {
         self.elements.len() * self.patterns.len()
     }
 
-    /// The next that is to be looked up.
+    /// Returns the index of the next lookup, if any remains.
     pub fn next(&self) -> Option<usize> {
         let next = self.found.len();
         (next < self.total() && !self.is_refused).then_some(next)
     }
 
-    /// Counts cold values that have been looked up, and ends the lookups if all of them exceed the limit.
+    /// Adds the length of cold values that were looked up, and ends the lookups if the total exceeds the limit.
     pub fn count_cold(&mut self, bytes: usize, limits: HandlerLimits) {
         self.cold_bytes += bytes;
         self.is_refused |= self.cold_bytes > limits.cold_bytes_max;
@@ -176,7 +175,7 @@ impl Lookups {
         self.is_refused
     }
 
-    /// Writes the name of the key of number `index`; the field that is meant, if it is one of a hash.
+    /// Writes the key of lookup `index` into `name`. Returns the hash field, if the pattern has one.
     pub fn name(&self, index: usize, name: &mut Vec<u8>) -> Option<&Bytes> {
         let count = self.patterns.len();
         let Pattern { before, after, field } = &self.patterns[index % count];
@@ -187,18 +186,19 @@ impl Lookups {
         field.as_ref()
     }
 
-    /// What the next one has named: nothing, until `fill` says otherwise.
+    /// Appends the result of the next lookup. `None` can be a placeholder that `fill` replaces later.
     pub fn push(&mut self, found: Option<Bytes>) {
         self.found.push(found);
     }
 
-    /// What number `index` has named.
+    /// Sets the result of lookup `index`.
     pub fn fill(&mut self, index: usize, found: Option<Bytes>) {
         self.found[index] = found;
     }
 }
 
-/// What a key holds in this store, a string or a field of a hash: whatever else it holds is nothing.
+/// Returns the string at `key`, or the value of `field` in the hash at `key`. A value of another type counts as
+/// missing.
 pub fn look_up(store: &mut Store, key: &Key<'_>, field: Option<&[u8]>) -> Option<Bytes> {
     let now = store.expiry_now();
     match (store.get(key)?, field) {
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_keys_and_no_more() {
+    fn the_number_of_formed_keys_is_limited() {
         let elements = || {
             let mut elements = Elements::default();
             (0..=FORMED_KEYS_MAX / 2).for_each(|_| elements.push(b""));

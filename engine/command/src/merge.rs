@@ -7,39 +7,38 @@ use bytes::Bytes;
 use crate::spec::Handler;
 use crate::{Args, CommandError, Context, Reply, Waiting};
 
-/// How the answers of several lanes become one.
+/// How the replies of several lanes are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merge {
-    /// One key, one lane.
+    /// The command runs on one lane, so there is nothing to combine.
     Single,
-    /// One handler call a key, with the arguments `name key`; the answers as an array in key order.
+    /// The handler is called once per key, with the arguments `name key`. The replies form an array in key order.
     Ordered,
-    /// One handler call a key, with the arguments `name key`; the integers added up.
+    /// The handler is called once per key, with the arguments `name key`. The integer replies are summed.
     Sum,
-    /// The keys must meet: inline when one lane owns them all, otherwise under the slots' locks the
-    /// entries travel to one lane, the handler runs there on a scratch store, and its effects
-    /// travel back.
+    /// The handler needs all keys in one store. It runs inline if one lane owns them all. Otherwise the entries are
+    /// locked and sent to one lane, the handler runs there on a scratch store, and its effects are sent back.
     Together,
-    /// Every lane runs it; the integers are added up (DBSIZE).
+    /// Every lane runs the command, and the integer replies are summed (DBSIZE).
     SpreadSum,
-    /// Every lane runs it; all answer OK (FLUSHALL, SWAPDB).
+    /// Every lane runs the command and replies OK (FLUSHALL, SWAPDB).
     SpreadOk,
-    /// Every lane runs it; the arrays are joined (KEYS).
+    /// Every lane runs the command, and the arrays are concatenated (KEYS).
     SpreadJoin,
     /// The lanes are visited one after another (SCAN: the cursor's slot says which is next).
     Cursor,
-    /// Any one lane that has a key, asked in random order weighted by size (RANDOMKEY).
+    /// The reply comes from one lane that has a key. Lanes are tried in random order, weighted by size (RANDOMKEY).
     Pick,
 }
 
 impl Merge {
-    /// Whether the handler is called once a key.
+    /// Whether the handler is called once per key.
     #[inline]
     pub fn is_by_key(self) -> bool {
         matches!(self, Self::Ordered | Self::Sum)
     }
 
-    /// How many elements a part brings, if the answer is an array.
+    /// Returns the number of elements that a partial reply contributes to an array reply.
     pub fn elements_of(self, part: Option<Head>) -> usize {
         match (self, part) {
             (Self::SpreadJoin, Some(Head::Array(length))) => length,
@@ -59,10 +58,10 @@ impl Merge {
     }
 }
 
-/// Runs a command all of whose keys are in the context's store.
+/// Runs a command whose keys are all in the context's store.
 ///
 /// # Errors
-/// The handler's refusal, which is the whole answer then, whatever has been written.
+/// Returns the handler's error, which must replace any partial reply that has been written.
 #[inline]
 pub fn run(merge: Merge, handler: Handler, context: &mut Context<'_>) -> Result<(), CommandError> {
     if merge.is_by_key() { run_by_key(merge, handler, context) } else { handler(context) }
@@ -84,10 +83,10 @@ fn run_by_key(
         handler(&mut Context {
             store: &mut *context.store,
             args: Args::new(&one, &[]),
-            // Of the first key, which is the first argument there too.
+            // The routed key is the first key, so only the first call uses it. Its index is 1 there too.
             routed: context.routed.take(),
             database: context.database,
-            // What one key is about is little, and is done once.
+            // The work for one key is small and must not be repeated, so it is never offloaded.
             limits: context.limits.unbounded(),
             waiting: Waiting::Never,
             client: context.client,
@@ -102,40 +101,40 @@ fn run_by_key(
     Ok(())
 }
 
-/// How an encoded answer begins.
+/// The header of an encoded reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Head {
     Error,
     Null,
     Integer(i64),
-    /// With its length.
+    /// An array of this length.
     Array(usize),
-    /// A text, a map, …
+    /// Any other type, such as a string or a map.
     Other,
 }
 
-/// What becomes of a part.
+/// What the caller must do with a partial reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// Nothing of it stands in the answer.
+    /// Discard the part.
     Drop,
-    /// It comes behind what is there.
+    /// Append the part to the merged reply.
     Append,
-    /// Its elements come behind what is there, its head does not.
+    /// Append the part's elements without its array header.
     AppendElements,
-    /// It is the answer, instead of what is there.
+    /// Replace the merged reply with the part.
     Replace,
-    /// It is no part of such an answer: `MISFIT` is the answer, instead of what is there.
+    /// Replace the merged reply with the error `MISFIT`, because the part is invalid.
     Refuse,
 }
 
-/// What a client is answered when lanes have sent what cannot be put together.
+/// The error for partial replies that cannot be combined.
 pub const MISFIT: CommandError =
     CommandError::Fixed("ERR the answers of several lanes do not fit together");
 
-/// What an answer consists of so far. What is greater takes the place of what is less.
+/// The content of the merged reply so far. A later variant takes precedence over an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Has {
+enum Content {
     Nothing,
     Null,
     Answer,
@@ -143,31 +142,32 @@ enum Has {
     Refusal,
 }
 
-/// An answer that is put together from parts, which come in their order.
+/// The state of a reply that is merged from partial replies. The parts must be added in order.
 #[derive(Clone, Copy, Debug)]
 pub struct Merging {
     merge: Merge,
-    has: Has,
+    has: Content,
     sum: i64,
 }
 
 impl Merging {
-    /// Begins an answer of so many elements (`Merge::elements_of` all its parts), if it is an array.
+    /// Starts the reply, and writes its header if it is an array. `elements` is the sum of `Merge::elements_of` over
+    /// all parts.
     pub fn begin(merge: Merge, elements: usize, reply: &mut dyn Reply) -> Self {
         if matches!(merge, Merge::Ordered | Merge::SpreadJoin) {
             reply.array(elements);
         }
-        Self { merge, has: Has::Nothing, sum: 0 }
+        Self { merge, has: Content::Nothing, sum: 0 }
     }
 
-    /// Adds the next part, which begins so; None: it is no answer at all.
+    /// Adds the next part, given its header, or `None` if it is malformed. Returns what to do with the part.
     pub fn add(&mut self, part: Option<Head>) -> Use {
         if self.is_refused() {
             return Use::Drop;
         }
         let used = self.use_of(part);
         if used == Use::Refuse || (used == Use::Replace && part == Some(Head::Error)) {
-            self.has = Has::Refusal;
+            self.has = Content::Refusal;
         }
         used
     }
@@ -188,7 +188,7 @@ impl Merging {
                 Merge::Single | Merge::Together | Merge::SpreadOk | Merge::Cursor | Merge::Pick,
                 head,
             ) => {
-                let has = if head == Head::Null { Has::Null } else { Has::Answer };
+                let has = if head == Head::Null { Content::Null } else { Content::Answer };
                 if has <= self.has {
                     return Use::Drop;
                 }
@@ -198,18 +198,18 @@ impl Merging {
         }
     }
 
-    /// Makes the next part, which is an error, the whole answer.
+    /// Makes the next part, which is an error, the whole reply.
     pub fn refuse(&mut self) -> Use {
-        self.has = Has::Refusal;
+        self.has = Content::Refusal;
         Use::Replace
     }
 
-    /// Whether the answer is an error, whatever comes.
+    /// Whether the reply is an error, regardless of later parts.
     pub fn is_refused(&self) -> bool {
-        self.has == Has::Refusal
+        self.has == Content::Refusal
     }
 
-    /// Ends the answer: no part is missing.
+    /// Completes the reply after the last part has been added.
     pub fn finish(&self, reply: &mut dyn Reply) {
         if matches!(self.merge, Merge::Sum | Merge::SpreadSum) && !self.is_refused() {
             reply.integer(self.sum);
@@ -217,10 +217,10 @@ impl Merging {
     }
 }
 
-/// Adds up the integers that a handler answers for its keys.
+/// Sums the integer replies of a handler over its keys.
 struct Sum(i64);
 
-/// A row that says `Merge::Sum` promises a handler that answers with an integer.
+/// Panics, because the handler of a row with `Merge::Sum` must reply with an integer.
 fn not_an_integer() -> ! {
     panic!("a command whose answers are summed answered with something else");
 }
@@ -303,11 +303,11 @@ mod tests {
     const LAST: Option<Head> = Some(Head::Integer(i64::MAX));
     const TWO: Option<Head> = Some(Head::Array(2));
 
-    /// How answers merge, the parts, and what becomes of each.
+    /// The merge mode, the headers of the parts, and the expected action for each part.
     type Case<'a> = (Merge, &'a [Option<Head>], &'a [Use]);
 
     #[test]
-    fn each_part_has_its_use_and_none_that_does_not_fit_panics() {
+    fn parts_are_merged_and_invalid_ones_are_refused() {
         let cases: &[Case<'_>] = &[
             (Merge::Ordered, &[TEXT, ERROR, NULL], &[Append, Append, Append]),
             (Merge::Ordered, &[TEXT, None, NULL], &[Append, Refuse, Drop]),
@@ -322,14 +322,14 @@ mod tests {
             (Merge::Pick, &[NULL, NULL, TEXT, TEXT, NULL], &[Replace, Drop, Replace, Drop, Drop]),
         ];
         for (merge, parts, uses) in cases {
-            let mut merging = Merging { merge: *merge, has: Has::Nothing, sum: 0 };
+            let mut merging = Merging { merge: *merge, has: Content::Nothing, sum: 0 };
             let used: Vec<Use> = parts.iter().map(|part| merging.add(*part)).collect();
             assert_eq!(used, *uses, "{merge:?} of {parts:?}");
         }
     }
 
     #[test]
-    fn arrays_are_as_long_as_what_their_parts_bring() {
+    fn array_lengths_count_the_elements_of_each_part() {
         let elements = |merge: Merge| [TWO, ERROR, None, TWO].map(|part| merge.elements_of(part));
         assert_eq!(elements(Merge::SpreadJoin), [2, 0, 0, 2]);
         assert_eq!(elements(Merge::Ordered), [1, 1, 1, 1]);

@@ -21,7 +21,7 @@ pub enum TimeUnit {
 }
 
 impl TimeUnit {
-    /// The unit that the word of an option names.
+    /// Returns the unit of the option EX, PX, EXAT or PXAT.
     pub fn of_word(word: &[u8]) -> Option<Self> {
         let units = [
             ("ex", Self::Seconds),
@@ -33,28 +33,28 @@ impl TimeUnit {
     }
 }
 
-/// When a write may happen.
+/// The condition under which a write is performed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition<'a> {
     Always,
-    /// `NX`: only if there is no key.
+    /// `NX`: only if the key does not exist.
     Absent,
-    /// `XX`: only if there is one.
+    /// `XX`: only if the key exists.
     Present,
-    /// `IFEQ`: only if the key holds exactly this.
+    /// `IFEQ`: only if the key has this value.
     Equals(&'a [u8]),
-    /// `IFNE`: unless the key holds exactly this.
+    /// `IFNE`: unless the key has this value.
     Differs(&'a [u8]),
-    /// `IFDEQ`: only if the key holds something with this digest.
+    /// `IFDEQ`: only if the key's value has this digest.
     DigestEquals(&'a [u8]),
-    /// `IFDNE`: unless the key holds something with this digest.
+    /// `IFDNE`: unless the key's value has this digest.
     DigestDiffers(&'a [u8]),
     /// `IFVERSION`: only if the key has this version, or is absent if the version is 0.
     Version(&'a [u8]),
 }
 
 impl<'a> Condition<'a> {
-    /// The condition that this word says of the argument behind it.
+    /// Parses a comparison option, such as IFEQ, with its operand.
     pub fn of_value(word: &[u8], value: &'a [u8]) -> Option<Self> {
         if is(word, "ifeq") {
             Some(Self::Equals(value))
@@ -71,7 +71,7 @@ impl<'a> Condition<'a> {
         }
     }
 
-    /// Whether it looks at what the key holds.
+    /// Whether the condition depends on the key's value or version.
     pub fn compares(self) -> bool {
         match self {
             Self::Always | Self::Absent | Self::Present => false,
@@ -84,25 +84,26 @@ impl<'a> Condition<'a> {
     }
 }
 
-/// What becomes of the key's expiry.
+/// The option that controls the key's expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryOption<'a> {
-    /// Nothing was said.
+    /// No expiry option was given.
     Unsaid,
     /// `KEEPTTL`
     Keep,
     /// `PERSIST`
     Persist,
-    /// The argument is read after all options, as in Redis: `SET k v EX x NX XX` is a syntax error.
+    /// An expiry argument, which is parsed after all options, as in Redis. `SET k v EX x NX XX` is therefore a syntax
+    /// error.
     Given(TimeUnit, &'a [u8]),
 }
 
-/// What may follow `SET key value`, and the pairs of MSETEX.
+/// The options of SET and MSETEX.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetOptions<'a> {
     pub condition: Condition<'a>,
     pub expiry: ExpiryOption<'a>,
-    /// `GET`: answer what the key held before.
+    /// `GET`: reply with the previous value.
     pub get: bool,
     is_sliding: bool,
     is_versioned: bool,
@@ -182,7 +183,7 @@ impl<'a> SetOptions<'a> {
             .map_err(|_| CommandError::Fixed("ERR a SLIDING expiry may be at most 49 days"))
     }
 
-    /// Reads the options of MSETEX, from argument `first` on: it neither compares nor gets.
+    /// Parses the options of MSETEX from argument `first` on. MSETEX has neither comparisons nor GET.
     pub fn parse_pairs(args: Args<'a>, first: usize) -> Result<Self, CommandError> {
         let mut options = Self::NONE;
         let mut rest = args.from(first).iter().copied();
@@ -192,7 +193,7 @@ impl<'a> SetOptions<'a> {
         Ok(options)
     }
 
-    /// Takes an option that both commands have, and its value out of `rest`.
+    /// Parses an option that SET and MSETEX share, and consumes its value from `rest`.
     fn take(
         &mut self,
         option: &[u8],
@@ -213,13 +214,13 @@ impl<'a> SetOptions<'a> {
         Ok(())
     }
 
-    /// NX and XX may be said again; whatever compares stands alone.
-    fn restrict(&mut self, said: Condition<'a>) -> Result<(), CommandError> {
-        let again = self.condition == said && !said.compares();
+    /// Sets the condition. NX or XX may be repeated, but any other second condition is a syntax error.
+    fn restrict(&mut self, requested: Condition<'a>) -> Result<(), CommandError> {
+        let again = self.condition == requested && !requested.compares();
         if self.condition != Condition::Always && !again {
             return Err(CommandError::Syntax);
         }
-        self.condition = said;
+        self.condition = requested;
         Ok(())
     }
 }
@@ -229,12 +230,12 @@ pub fn parse_getex(args: Args<'_>) -> Result<ExpiryOption<'_>, CommandError> {
     let mut expiry = ExpiryOption::Unsaid;
     let mut rest = args.from(2).iter().copied();
     while let Some(option) = rest.next() {
-        let said = if is(option, "persist") {
+        let requested = if is(option, "persist") {
             ExpiryOption::Persist
         } else {
             given_expiry(option, rest.next())?
         };
-        expiry = merge_expiry(expiry, said)?;
+        expiry = merge_expiry(expiry, requested)?;
     }
     Ok(expiry)
 }
@@ -247,23 +248,23 @@ pub(crate) fn given_expiry<'a>(
     Ok(ExpiryOption::Given(unit, value.ok_or(CommandError::Syntax)?))
 }
 
-/// Two expiry options agree only if they are the same one.
+/// Returns the later of two expiry options, or a syntax error if they are of different kinds.
 fn merge_expiry<'a>(
     before: ExpiryOption<'a>,
-    said: ExpiryOption<'a>,
+    requested: ExpiryOption<'a>,
 ) -> Result<ExpiryOption<'a>, CommandError> {
-    let compatible = match (before, said) {
+    let compatible = match (before, requested) {
         (ExpiryOption::Unsaid, _)
         | (ExpiryOption::Keep, ExpiryOption::Keep)
         | (ExpiryOption::Persist, ExpiryOption::Persist) => true,
-        (ExpiryOption::Given(before, _), ExpiryOption::Given(said, _)) => before == said,
+        (ExpiryOption::Given(before, _), ExpiryOption::Given(requested, _)) => before == requested,
         (ExpiryOption::Keep | ExpiryOption::Persist | ExpiryOption::Given(..), _) => false,
     };
-    if compatible { Ok(said) } else { Err(CommandError::Syntax) }
+    if compatible { Ok(requested) } else { Err(CommandError::Syntax) }
 }
 
-/// The span or time that SET, SETEX or GETEX names: it must be positive and end within 63 bits of
-/// milliseconds. `name` is the command's, for the error.
+/// Parses the TTL or timestamp of SET, SETEX or GETEX. It must be positive, and the expiry in milliseconds must fit in
+/// an `i64`. `name` is the command's name for the error message.
 pub fn expiry_time(
     unit: TimeUnit,
     text: &[u8],
@@ -277,7 +278,7 @@ pub fn expiry_time(
     due(unit, amount, now).ok_or(CommandError::InvalidExpire(name))
 }
 
-/// When a span that begins now ends, or a time, either possibly past; None on overflow.
+/// Converts a TTL or a timestamp to an expiry, which may be in the past. Returns `None` on overflow.
 pub fn due(unit: TimeUnit, amount: i64, now: Now) -> Option<Due> {
     match unit {
         TimeUnit::Seconds => span(amount.checked_mul(1000)?, now),
@@ -287,19 +288,20 @@ pub fn due(unit: TimeUnit, amount: i64, now: Now) -> Option<Due> {
     }
 }
 
-/// As in Redis, which keeps no spans, one is refused whose end by the wall clock overflows.
+/// Converts a TTL to an expiry on the steady clock. Returns `None` if the corresponding wall-clock time overflows,
+/// because Redis, which stores only timestamps, refuses such a TTL.
 fn span(milliseconds: i64, now: Now) -> Option<Due> {
     milliseconds.checked_add(now.wall.0 as i64)?;
     let end = now.steady.0.saturating_add_signed(milliseconds);
     Some(Due::on(Clock::Steady, Millis(end)))
 }
 
-/// A time before the epoch is as past as the epoch itself.
+/// Converts a Unix timestamp to an expiry. A negative timestamp is clamped to the epoch.
 fn time(milliseconds: i64) -> Due {
     Due::at(Millis(u64::try_from(milliseconds).unwrap_or(0)))
 }
 
-/// What `Store::set` is to do about the expiry.
+/// Converts an expiry option to the `Expiry` that `Store::set` takes.
 pub fn store_expiry(
     option: ExpiryOption<'_>,
     now: Now,

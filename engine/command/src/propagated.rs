@@ -1,4 +1,4 @@
-//! Translates the commands of a log or a replication stream that Ringlane does not have. Those that it has reach their
+//! Translates commands from an AOF or a replication stream that Ringlane does not implement. Other commands reach their
 //! handlers unchanged, under `Rules::Importer`.
 
 use std::borrow::Cow;
@@ -29,10 +29,11 @@ impl Slots {
     }
 }
 
-/// These concern the link, the idempotency records of a stream, or the encoding of a `HyperLogLog`.
+/// The ignored commands. They concern the replication link, a stream's idempotency records, or the encoding of a
+/// `HyperLogLog`.
 const SKIPPED: [&str; 5] = ["ping", "replconf", "xcfgset", "xidmprecord", "pfdebug"];
 
-/// A malformed command is sent as it is, so that the target's refusal names it.
+/// Translates one command of the source. A malformed command is sent unchanged, so that the target's error names it.
 pub fn translate<'a>(words: &'a [&'a [u8]]) -> Step<'a> {
     let translated = match words {
         [name, ..] if SKIPPED.iter().any(|skipped| is(name, skipped)) => Some(Step::Skip),
@@ -42,7 +43,7 @@ pub fn translate<'a>(words: &'a [&'a [u8]]) -> Step<'a> {
         [name, key, group, rest @ ..] if is(name, "xnack") => {
             Some(Step::Send(release::command(key, group, rest).into()))
         }
-        // A primary tells its replicas how a migration of slots stands. The keys come in other commands.
+        // This only reports the state of a slot migration to replicas. The keys arrive in other commands.
         [name, action, ..] if is(name, "cluster") && is(action, "syncslots") => Some(Step::Skip),
         [name, action, slot, ..] if is(name, "cluster") && is(action, "flushslot") => {
             remove_slots(&[slot, slot])

@@ -24,7 +24,7 @@ const GROUPS: [(Group, &str); 16] = [
     (Group::Cluster, "Cluster"),
 ];
 
-/// The page, in Markdown.
+/// Returns the command reference in Markdown.
 pub fn page() -> String {
     let mut page = String::from(
         "# Commands\n\nThis page is generated from the command table (`engine/command/src/rows`), and a test \
@@ -37,7 +37,7 @@ pub fn page() -> String {
             continue;
         }
         write!(page, "\n## {title}\n\n| command | description | complexity | since | ACL |\n|---|---|---|---|---|\n")
-            .expect("a string takes all");
+            .expect("writing to a string cannot fail");
         let of_group = table::all().iter().filter(|spec| spec.group == group);
         for spec in of_group {
             if spec.subcommands.is_empty() {
@@ -64,5 +64,5 @@ fn write_row(page: &mut String, spec: &CommandSpec) {
         spec.complexity,
         spec.since
     )
-    .expect("a string takes all");
+    .expect("writing to a string cannot fail");
 }

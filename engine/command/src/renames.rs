@@ -45,8 +45,7 @@ impl fmt::Display for RenameError {
 
 impl std::error::Error for RenameError {}
 
-/// The commands that have lost their own names, each with its current name, or None if it is
-/// disabled.
+/// The renamed commands, each with its current name, or with `None` if it is disabled.
 #[derive(Default)]
 pub struct Renames(Vec<(&'static CommandSpec, Option<String>)>);
 
@@ -74,7 +73,7 @@ impl Renames {
         Ok(())
     }
 
-    /// Makes these the renames of the process.
+    /// Installs these renames for the whole process.
     ///
     /// # Panics
     /// If renames have been installed before.
@@ -84,7 +83,7 @@ impl Renames {
         }
     }
 
-    /// The command whose current name this is, in any letter case.
+    /// Finds a command by its current name, ignoring case.
     #[inline(never)]
     pub(crate) fn lookup(&self, name: &[u8]) -> Option<&'static CommandSpec> {
         let has_name = |current: &String| current.as_bytes().eq_ignore_ascii_case(name);
@@ -105,25 +104,26 @@ pub fn are_installed() -> bool {
     installed().is_some()
 }
 
-/// The own name of a row's command; for a subcommand, that of its container.
+/// Returns a command's name in the table. For a subcommand, returns the name of its container.
 pub fn own_name(spec: &CommandSpec) -> &'static str {
     spec.name.split_once('|').map_or(spec.name, |(container, _)| container)
 }
 
-/// The current name of the command with this own name. None: it is disabled.
+/// Returns the current name of the command that the table calls `own`, or `None` if it is disabled.
 pub fn current_name(own: &'static str) -> Option<&'static str> {
     let renames = installed().map_or(&[][..], |renames| &renames.0);
     let found = renames.iter().find(|(command, _)| command.name.eq_ignore_ascii_case(own));
     found.map_or(Some(own), |(_, current)| current.as_deref())
 }
 
-/// The name under which the server itself sends the command with this own name. If the command is
-/// disabled that is its own name, which the refusal then shows.
+/// Returns the name that the server must use to send the command `own` itself. For a disabled command this is `own`, so
+/// that the resulting error names it.
 pub fn name_to_send(own: &'static str) -> &'static [u8] {
     current_name(own).unwrap_or(own).as_bytes()
 }
 
-/// Whether this name calls no command, or another one than without renames.
+/// Whether renames are installed and `name` refers either to no command, or to a different command than it originally
+/// did.
 pub fn is_lost(name: &[u8]) -> bool {
     installed().is_some_and(|renames| {
         let own = table::lookup_own(name);

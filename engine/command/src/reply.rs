@@ -4,60 +4,61 @@ use bytes::Bytes;
 
 use crate::CommandError;
 
-/// The answer of one command, in the order it is written. The implementation chooses RESP2 or RESP3.
-/// Every `array`, `map` or `set` is followed by exactly that many elements (a map by twice as many).
+/// A sequential writer of one command's reply. The implementation chooses RESP2 or RESP3. Every `array`, `map` or `set`
+/// must be followed by exactly the announced number of elements (twice as many for a map).
 pub trait Reply {
-    /// `+text`, one line.
+    /// Writes a simple string, `+text`, which must not contain line breaks.
     fn simple(&mut self, text: &'static str);
-    /// `-CODE message`, one line.
+    /// Writes an error, `-CODE message`.
     fn error(&mut self, error: &CommandError);
     fn integer(&mut self, value: i64);
-    /// A string of bytes, copied.
+    /// Writes a bulk string by copying it.
     fn bulk(&mut self, bytes: &[u8]);
-    /// A string of bytes, shared: a large value goes to the socket without being copied.
+    /// Writes a bulk string from a shared buffer, so that a large value reaches the socket without a copy.
     fn blob(&mut self, blob: &Bytes);
-    /// RESP2 `$-1`, RESP3 `_`.
+    /// Writes a null: `$-1` in RESP2, and `_` in RESP3.
     fn null(&mut self);
-    /// RESP2 `*-1`, RESP3 `_`.
+    /// Writes a null array: `*-1` in RESP2, and `_` in RESP3.
     fn null_array(&mut self);
     fn array(&mut self, length: usize);
-    /// RESP2: an array of `2 * pairs`.
+    /// Starts a map, which in RESP2 is an array of `2 * pairs` elements.
     fn map(&mut self, pairs: usize);
-    /// As many pairs follow, each after `pair`: RESP3 an array of arrays of two, RESP2 a flat array.
+    /// Starts a list of pairs, each of which begins with a call of `pair`. It is an array of two-element arrays in
+    /// RESP3, and a flat array in RESP2.
     fn pairs(&mut self, pairs: usize) {
         self.array(2 * pairs);
     }
-    /// A pair of `pairs` follows.
+    /// Starts one pair of the list that `pairs` began.
     fn pair(&mut self) {}
-    /// As many parts follow, each after `part` a name and a value: RESP3 a map, RESP2 an array of arrays
-    /// of two.
+    /// Starts a list of name-value entries, each of which begins with a call of `part`. It is a map in RESP3, and an
+    /// array of two-element arrays in RESP2.
     fn parts(&mut self, parts: usize) {
         self.array(parts);
     }
-    /// A part of `parts` follows.
+    /// Starts one entry of the list that `parts` began.
     fn part(&mut self) {
         self.array(2);
     }
-    /// RESP2: an array.
+    /// Starts a set, which in RESP2 is an array.
     fn set(&mut self, length: usize);
-    /// RESP2: a bulk string of the shortest spelling that reads back the same.
+    /// Writes a double. In RESP2 it is a bulk string with the shortest form that parses to the same value.
     fn double(&mut self, value: f64);
-    /// A bulk string in both versions, spelled as `double` spells it in RESP2.
+    /// Writes a double as a bulk string in both protocol versions.
     fn double_bulk(&mut self, value: f64) {
         self.double(value);
     }
-    /// A double in this spelling. RESP2: a bulk string.
+    /// Writes an already formatted double, which in RESP2 is a bulk string.
     fn spelled_double(&mut self, text: &str) {
         self.bulk(text.as_bytes());
     }
-    /// RESP2: `:1` or `:0`.
+    /// Writes a boolean, which in RESP2 is `:1` or `:0`.
     fn boolean(&mut self, value: bool);
-    /// RESP3 `=txt:`; RESP2: a bulk string.
+    /// Writes a verbatim string of the format `txt`, which in RESP2 is a bulk string.
     fn verbatim(&mut self, text: &str);
-    /// `+text`, one line, of a text that was not known beforehand; its line breaks become blanks.
+    /// Writes a simple string that is computed at run time. Line breaks become spaces.
     fn status(&mut self, text: &[u8]);
-    /// RESP3 `(digits`; RESP2: a bulk string. Line breaks become blanks.
+    /// Writes a big number, which in RESP2 is a bulk string. Line breaks become spaces.
     fn big_number(&mut self, digits: &[u8]);
-    /// RESP3 `=fmt:text` with the first three bytes of `format`; RESP2: a bulk string.
+    /// Writes a verbatim string of the given format, which in RESP2 is a bulk string.
     fn verbatim_as(&mut self, format: [u8; 3], text: &[u8]);
 }

@@ -1,10 +1,8 @@
-//! Defines whose rules decide what a command's arguments may be, and reads numbers by them.
+//! Defines how strictly arguments are validated, and parses numbers accordingly.
 //!
 //! Where Redis's versions and Valkey accept different arguments, a client gets the rules of one of them (`forks`). An
-//! importer repeats commands that its source has already run, so it gets whatever any of them accepts.
-//!
-//! An importer's commands run under `Rules::Importer`, which accepts what any supported source accepts.
-//! `engine/command/src/propagated.rs` translates the commands that Ringlane lacks.
+//! importer replays commands that its source has already run, so `Rules::Importer` accepts whatever any supported
+//! source accepts. `engine/command/src/propagated.rs` translates the commands that Ringlane lacks.
 
 use ringlane_base::number;
 
@@ -38,9 +36,9 @@ fn c_double(text: &[u8]) -> Option<f64> {
     hexadecimal(digits).map(|value| if text.starts_with('-') { -value } else { value })
 }
 
-/// Reads what follows `0x`, such as `1.8p-3`.
+/// Parses the part of a hexadecimal float after `0x`, such as `1.8p-3`.
 fn hexadecimal(text: &str) -> Option<f64> {
-    /// With a greater exponent, any mantissa overflows or vanishes. Half of it is within the range of a double.
+    /// Beyond this exponent, any mantissa overflows or underflows. Half of it is a valid exponent of a double.
     const EXPONENT_MAX: i64 = 2000;
     let (digits, exponent) = text.split_once('p').unwrap_or((text, "0"));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -68,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_importer_has_the_numbers_of_c() {
+    fn only_an_importer_may_use_c_number_syntax() {
         for (text, value) in [
             ("0x10", 16.0),
             ("-0X1.8p1", -3.0),

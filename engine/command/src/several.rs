@@ -9,10 +9,10 @@ use crate::parse::is;
 use crate::strings::extended::Extended;
 use crate::{CommandError, Context, Wait, Waiting};
 
-/// When a command that waits gives up, by the steady clock; None: never.
+/// Parses a timeout in seconds. Returns the deadline on the steady clock, or `None` to block indefinitely.
 ///
 /// # Errors
-/// The argument is no number of seconds, is negative, or leaves the range of 64 bits of milliseconds.
+/// The argument is not a number or is negative, or the deadline in milliseconds overflows an `i64`.
 pub(crate) fn timeout(text: &[u8], now: Now) -> Result<Option<Millis>, CommandError> {
     const OUT_OF_RANGE: CommandError = CommandError::Fixed("ERR timeout is out of range");
     const NEGATIVE: CommandError = CommandError::Fixed("ERR timeout is negative");
@@ -31,7 +31,7 @@ pub(crate) fn timeout(text: &[u8], now: Now) -> Result<Option<Millis>, CommandEr
     }
 }
 
-/// That there is nothing to take yet; where waiting is not allowed, the answer is that of a timeout.
+/// Blocks a command that has found nothing to pop. If blocking is not allowed, replies as on a timeout.
 pub(crate) fn wait(context: &mut Context<'_>, until: Option<Millis>) -> Result<(), CommandError> {
     if context.waiting == Waiting::Allowed {
         return Err(CommandError::Blocked(Box::new(Wait { until, ..Wait::default() })));
@@ -40,8 +40,7 @@ pub(crate) fn wait(context: &mut Context<'_>, until: Option<Millis>) -> Result<(
     Ok(())
 }
 
-/// The first of these arguments that names a value of this type; an earlier one of another type is an
-/// error.
+/// Returns the first existing key among the arguments `keys`, or an error if that key has the wrong type.
 pub(crate) fn first_of<'a>(
     context: &mut Context<'a>,
     type_name: TypeName,
@@ -84,7 +83,7 @@ impl Mpop {
         let count = match context.args.from(end_at + 1) {
             [] => 1,
             [word, count, after @ ..] if is(word, "count") => {
-                // As Redis reads it: what is wrong with the number comes before what follows it.
+                // As in Redis, an invalid count is reported before any surplus arguments.
                 let count = above_zero(count, "ERR count should be greater than 0")?;
                 if !after.is_empty() {
                     return Err(CommandError::Syntax);

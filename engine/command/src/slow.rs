@@ -4,19 +4,19 @@ use ringlane_base::Millis;
 
 use crate::spec::{CommandSpec, REDACTED};
 
-/// Arguments of one command that are shown, as in Redis.
+/// The maximum number of arguments in a SLOWLOG entry, as in Redis.
 pub const ARGS_MAX: usize = 32;
-/// Arguments that are shown of a command with more than `ARGS_MAX`: the last place says how
-/// many are left out.
+/// The number of arguments that are kept if a command has more than `ARGS_MAX`. One more element reports how many were
+/// omitted.
 pub const FIRST_ARGS: usize = ARGS_MAX - 1;
-/// Bytes of one argument that are shown, as in Redis.
+/// The length to which each argument is truncated, as in Redis.
 const ARG_BYTES_MAX: usize = 128;
 
 /// A slow command. The caller adds the client.
 pub struct SlowCommand {
     pub spec: &'static CommandSpec,
     pub ended: Millis,
-    /// Ticks of a cheap clock that it has taken.
+    /// The execution time, in clock ticks.
     pub ticks: u64,
     pub args: Vec<Vec<u8>>,
 }
@@ -26,7 +26,8 @@ impl SlowCommand {
         Self { spec, ended, ticks, args: shortened(spec, args) }
     }
 
-    /// Notes that the command had so many arguments, of which these are the first `FIRST_ARGS`.
+    /// Appends the number of omitted arguments to an entry that holds only the first `FIRST_ARGS`. `arguments` is the
+    /// total count.
     #[must_use]
     pub fn of_many(mut self, arguments: usize) -> Self {
         debug_assert!(self.args.len() == FIRST_ARGS && arguments > ARGS_MAX);
@@ -35,7 +36,7 @@ impl SlowCommand {
     }
 }
 
-/// The arguments as SLOWLOG shows them.
+/// Returns the arguments, truncated and redacted for SLOWLOG.
 fn shortened(spec: &CommandSpec, args: &[&[u8]]) -> Vec<Vec<u8>> {
     let whole = if args.len() > ARGS_MAX { FIRST_ARGS } else { args.len() };
     let mut kept: Vec<Vec<u8>> = (0..whole)
@@ -51,8 +52,8 @@ fn shortened(spec: &CommandSpec, args: &[&[u8]]) -> Vec<Vec<u8>> {
     kept
 }
 
-/// The arguments of a command as SLOWLOG shows them, if it had so many: `first` are all of them,
-/// or at least `FIRST_ARGS`.
+/// Returns a command's arguments as SLOWLOG shows them. `arguments` is their total count. `first` must hold all of
+/// them, or at least `FIRST_ARGS` if there are more than `ARGS_MAX`.
 pub fn told(spec: &CommandSpec, first: &[&[u8]], arguments: usize) -> Vec<Vec<u8>> {
     if arguments <= ARGS_MAX {
         return shortened(spec, &first[..arguments]);
@@ -80,13 +81,13 @@ mod tests {
     use super::*;
     use crate::table;
 
-    /// The arguments that are shown of an existing command.
+    /// Returns the arguments that SLOWLOG shows for a valid command.
     fn shown(args: &[&[u8]]) -> Vec<Vec<u8>> {
         shortened(table::resolve(args).expect("a command"), args)
     }
 
     #[test]
-    fn what_is_shown_is_bounded_and_holds_no_password() {
+    fn arguments_are_truncated_and_redacted() {
         let get = table::resolve(&[b"get", b"key"]).expect("a command");
         let long = [b'x'; 130];
         let many: Vec<&[u8]> = std::iter::repeat_n(&long[..], 40).collect();

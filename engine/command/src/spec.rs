@@ -7,7 +7,7 @@ use ringlane_base::Database;
 
 use crate::{Args, CommandError, Context, FormedKeys, HandlerLimits, Merge, parse, table};
 
-/// How many arguments, the name included.
+/// The number of arguments, including the command name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arity {
     Exactly(usize),
@@ -51,15 +51,17 @@ pub enum Keys {
     AllButLast,
     /// This argument counts the keys that follow it (`LMPOP numkeys key …`, `EVAL script numkeys key …`).
     Counted(usize),
-    /// The same, each key followed by its value (`MSETEX numkeys key value …`).
+    /// Like `Counted`, but each key is followed by its value (`MSETEX numkeys key value …`).
     CountedPairs(usize),
-    /// Argument 1, and as many from argument 3 on as argument 2 says (`ZUNIONSTORE to numkeys key …`).
+    /// Argument 1, and the keys from argument 3 on, whose number is in argument 2 (`ZUNIONSTORE destination numkeys key
+    /// …`).
     ToCounted,
-    /// The first half of what follows the option STREAMS (`XREAD … STREAMS key … id …`).
+    /// The first half of the arguments after STREAMS (`XREAD … STREAMS key … id …`).
     Streams,
-    /// Argument 1, and what follows the last option STORE from argument 2 on (`SORT key … STORE to`).
+    /// Argument 1, and the argument of the last STORE option (`SORT key … STORE destination`).
     AndStore,
-    /// The same for STORE and STOREDIST, after the required arguments (`GEORADIUS key … STORE to`).
+    /// Argument 1, and the argument of the last STORE or STOREDIST after the required arguments (`GEORADIUS key … STORE
+    /// destination`).
     AndStoreDist,
 }
 
@@ -69,9 +71,9 @@ pub type Handler = fn(&mut Context<'_>) -> Result<(), CommandError>;
 /// Where a command runs.
 #[derive(Clone, Copy)]
 pub enum Run {
-    /// The lane that owns the key, on its store.
+    /// The handler runs on the store of the lane that owns the key.
     Store(Handler),
-    /// The lane that holds the connection: sessions, settings, statistics. `net/serve` matches on it.
+    /// `net/serve` runs the command on the connection's lane. Such commands concern sessions, settings or statistics.
     Serve(ServeCommand),
 }
 
@@ -97,7 +99,7 @@ pub enum ServeCommand {
     Info,
     LastSave,
     Latency,
-    /// MEMORY's subcommands but USAGE, which is a row of its own for routing.
+    /// The subcommands of MEMORY other than USAGE, which is routed by its key.
     Memory,
     Module,
     Monitor,
@@ -136,8 +138,8 @@ pub enum ServeCommand {
 }
 
 bitflags! {
-    /// Marks beyond read and write. `COMMAND` prints those that have a name in `NAMES`; by the others the
-    /// server knows how to treat a command without comparing it with any.
+    /// The properties of a command besides its `Access`. `COMMAND` reports those in `NAMES`. The others are internal,
+    /// and spare the server from testing for particular commands.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
     pub struct Flags: u64 {
         /// May need memory: refused with OOM when nothing can be evicted.
@@ -151,41 +153,41 @@ bitflags! {
         const BLOCKING = 1 << 7;
         const SKIP_SLOWLOG = 1 << 8;
         const SKIP_MONITOR = 1 << 9;
-        /// Answered even while something long runs.
+        /// Allowed even while the server is busy with a long operation.
         const ALLOW_BUSY = 1 << 10;
         /// Refused inside MULTI.
         const NO_MULTI = 1 << 11;
-        /// About channels.
+        /// A Pub/Sub command.
         const PUBSUB = 1 << 12;
-        /// What it does is its script's matter: it may name no key, and is neither a read nor a write.
+        /// Runs a script, so it may have no keys, and its script determines whether it reads or writes.
         const NO_MANDATORY_KEYS = 1 << 13;
-        /// No write, but what others are told of: `CLIENT PAUSE … WRITE` holds it too.
+        /// Not a write, but may be propagated to other servers, so `CLIENT PAUSE … WRITE` delays it too.
         const MAY_REPLICATE = 1 << 14;
-        /// About the server, and later commands of the connection need not wait for its answer.
+        /// A server command whose reply the connection's later commands need not wait for.
         const NO_BARRIER = 1 << 15;
         /// Runs at once between MULTI and EXEC, where others are queued.
         const RUNS_IN_MULTI = 1 << 16;
-        /// Ends what MULTI has begun.
+        /// Ends a transaction.
         const ENDS_MULTI = 1 << 17;
-        /// Runs what has been queued since MULTI.
+        /// Runs the commands that were queued since MULTI.
         const RUNS_QUEUED = 1 << 18;
         /// Sends a message to a channel.
         const PUBLISHES = 1 << 19;
-        /// Its answers are messages, which `CLIENT REPLY` does not hold back.
+        /// Replies with push messages, which `CLIENT REPLY` does not suppress.
         const ANSWERS_BY_PUSH = 1 << 20;
-        /// Allowed to a connection that listens to channels in RESP2.
+        /// Allowed on a RESP2 connection in subscriber mode.
         const WHILE_LISTENING = 1 << 21;
-        /// No `CLIENT PAUSE` holds it: it may end the pause, or the server.
+        /// Exempt from `CLIENT PAUSE`, because it may end the pause or stop the server.
         const PASSES_PAUSE = 1 << 22;
-        /// What `CLIENT CACHING` has said holds for the command behind this one too.
+        /// Preserves the `CLIENT CACHING` setting for the next command.
         const KEEPS_CACHING = 1 << 23;
-        /// Argument 1 is the connection's database from then on.
+        /// Selects the database in argument 1 for the connection.
         const SELECTS_DATABASE = 1 << 24;
-        /// Argument 1, if there is one, is the connection's protocol from then on.
+        /// Selects the protocol version in argument 1, if present, for the connection.
         const SELECTS_PROTOCOL = 1 << 25;
-        /// Runs on the store for one key, and does not wait, as most commands. Follows from the rest of the row.
+        /// A non-blocking, single-key command on the store. This flag is derived from the rest of the row.
         const PLAIN = 1 << 26;
-        /// A cluster node refuses it until its table has the protocol that the command needs.
+        /// A cluster node refuses the command until the cluster speaks the node protocol that it needs.
         const NEEDS_UPGRADE = 1 << 27;
         /// A read that no replica answers, because it concerns how the key is used, which only the primary knows.
         const PRIMARY_ONLY = 1 << 30;
@@ -205,15 +207,17 @@ bitflags! {
         const INVALIDATES = 1 << 37;
         /// Every lane runs it as a `caching::Job`, in slices and without locks.
         const JOB = 1 << 38;
-        /// Only `COMMAND` reports this mark of Redis.
+        /// A flag of Redis that `COMMAND` reports, and that has no other effect.
         const NO_ASYNC_LOADING = 1 << 39;
-        /// A write that may change a key of a class with `regions sum`. It leaves an integer or nothing, or checks that.
+        /// A write that is allowed in a class with `regions sum`, because it ensures that the key ends up as an integer
+        /// or absent.
         const KEEPS_INTEGERS = 1 << 44;
         /// It sets each key to the next argument.
         const SETS_NEXT = 1 << 45;
         /// It sets its key to the last argument.
         const SETS_LAST = 1 << 46;
-        /// The primary of its key answers it when there are changes for another region, while later commands go on.
+        /// The key's primary replies once it has changes for another region. Later commands of the connection do not
+        /// wait for it.
         const LONG_POLL = 1 << 40;
         /// A job in which each lane only reports its links to other regions. The reply is the sum of these reports.
         const REPORTS_LINKS = 1 << 48;
@@ -221,7 +225,7 @@ bitflags! {
         const ON_REFUSED_WRITES = 1 << 47;
         /// It never reads the values of its keys, so cold values are not fetched for it. See `cold::value_use`.
         const NO_VALUE = 1 << 49;
-        /// It reads only the size of a value, which a cold entry knows.
+        /// Reads only the size of a value, which is known without fetching a cold value.
         const VALUE_SIZE = 1 << 50;
         /// It imports data, and waits for a lagging cold file instead of evicting keys.
         const IMPORTS = 1 << 51;
@@ -235,7 +239,7 @@ bitflags! {
 }
 
 impl Flags {
-    /// Every mark that `COMMAND` prints, with its name, in Redis's order.
+    /// The flags that `COMMAND` reports, with their names, in Redis's order.
     pub const NAMES: [(Self, &'static str); 15] = [
         (Self::DENYOOM, "denyoom"),
         (Self::ADMIN, "admin"),
@@ -318,19 +322,19 @@ bitflags! {
         const TRANSACTION = 1 << 12;
         const SCRIPTING = 1 << 13;
         const PUBSUB = 1 << 14;
-        /// Of commands without the flag.
+        /// Puts a command without `Flags::ADMIN` into `@admin`.
         const ADMIN = 1 << 15;
-        /// Of commands without the flag, which wait for something other than a key.
+        /// Puts a command without `Flags::BLOCKING` into `@blocking`, because it waits for something other than a key.
         const BLOCKING = 1 << 16;
     }
 }
 
-/// That a command is old, and another does what it does.
+/// The deprecation notice of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deprecated {
-    /// The version of Redis that first said so.
+    /// The version of Redis that deprecated the command.
     pub since: &'static str,
-    /// What to say instead.
+    /// The recommended replacement.
     pub instead: &'static str,
 }
 
@@ -346,7 +350,7 @@ pub enum Secrets {
     OfHello,
     /// Every URL, since it may hold a password.
     Urls,
-    /// So many behind any of these words, which are separated by spaces.
+    /// The given number of arguments after any of these space-separated keywords.
     Behind(&'static str, usize),
 }
 
@@ -376,16 +380,16 @@ pub enum Needs {
     InnerCommand,
 }
 
-/// What is shown in place of a secret argument.
+/// The placeholder for a secret argument.
 pub const REDACTED: &[u8] = b"(redacted)";
 
-/// Arguments of a command about connections or the server, its name included: it looks at all of
-/// them on its connection's lane, while others wait.
+/// The maximum number of arguments of a connection or server command, including its name. Such a command processes all
+/// its arguments on the connection's lane, which stalls other clients.
 pub const SERVER_ARGUMENTS_MAX: usize = 1024;
 
 /// One row of the table, or one subcommand of a row.
 pub struct CommandSpec {
-    /// In lower case, as Redis prints it; a subcommand's is `container|name`.
+    /// The name in lower case, as Redis prints it. A subcommand is named `container|name`.
     pub name: &'static str,
     /// Position in the table, subcommands after all commands: an index below `table::ID_COUNT` for
     /// per-command statistics.
@@ -396,41 +400,40 @@ pub struct CommandSpec {
     pub merge: Merge,
     pub flags: Flags,
     pub group: Group,
-    /// The version of Redis (or Valkey) that first had it.
+    /// The version of Redis (or Valkey) that introduced the command.
     pub since: &'static str,
     pub complexity: &'static str,
     pub summary: &'static str,
     pub deprecated: Option<Deprecated>,
-    /// What follows the name, as documentation writes it; empty if nothing may.
+    /// The syntax of the arguments as it appears in the documentation. It is empty if there are none.
     pub arguments: &'static str,
     pub categories: Categories,
-    /// Which argument names the first field or member, if one does and no option stands before it.
+    /// The argument index of the first field or member, if any, in a call without optional arguments.
     pub member: Option<NonZeroU8>,
-    /// What happens to the keys, in the words of Redis's key specifications (`RW access update`):
-    /// one text for all keys alike, or one for each key. Empty without keys.
+    /// The flags of Redis's key specifications, such as `RW access update`. There is one string for all keys, one per
+    /// key, or none if the command has no keys.
     pub key_flags: &'static [&'static str],
-    /// Hints for clients that spread requests, as in `COMMAND`.
+    /// The command tips of `COMMAND`, which tell cluster clients how to route the request.
     pub tips: &'static [&'static str],
     pub subcommands: &'static [CommandSpec],
-    /// Reads from the arguments, and the number of databases there are, in which of them the second
-    /// key is meant, if an option says so (`COPY … DB n`); for a command of one key, to which
-    /// database it goes (`MOVE key n`).
+    /// Returns the destination database of `COPY … DB n` or `MOVE key n`, given the arguments and the number of
+    /// databases.
     pub second_database: Option<fn(Args<'_>, u8) -> Option<Database>>,
-    /// What happens to the key with these arguments, in the words of `key_flags`, of a command whose
-    /// `key_flags` are `variable_flags`.
+    /// Computes the key flags from the arguments, for a command whose `key_flags` include `variable_flags`.
     pub key_flags_by: Option<fn(Args<'_>) -> &'static str>,
-    /// Which keys its patterns may form, of one that takes patterns.
+    /// For a command that takes key patterns, returns which keys they may form.
     pub formed_keys: Option<FormedKeysOf>,
     pub secrets: Secrets,
     pub needs: Option<Needs>,
     pub run: Run,
 }
 
-/// Reads from the arguments, so many with the name, which keys their patterns may form.
+/// A function that returns which keys a command's patterns may form. It takes the number of arguments, including the
+/// name, and an accessor for them.
 pub type FormedKeysOf = for<'a> fn(usize, &dyn Fn(usize) -> &'a [u8]) -> FormedKeys;
 
 impl CommandSpec {
-    /// Whether `Flags::PLAIN` is due to it.
+    /// Whether the row qualifies for `Flags::PLAIN`.
     pub(crate) const fn is_plain(&self) -> bool {
         matches!((&self.run, self.keys, self.merge), (Run::Store(_), Keys::First, Merge::Single))
             && self.formed_keys.is_none()
@@ -439,12 +442,12 @@ impl CommandSpec {
                 .intersects(Flags::BLOCKING.union(Flags::RUNS_QUEUED).union(Flags::QUORUM))
     }
 
-    /// Whether it changes what others are told of.
+    /// Whether the command may be propagated to other servers.
     pub fn may_replicate(&self) -> bool {
         self.access == Access::Write || self.flags.contains(Flags::MAY_REPLICATE)
     }
 
-    /// Whether it waits for EXEC when it is said after MULTI.
+    /// Whether the command is queued between MULTI and EXEC.
     #[inline]
     pub fn is_queued(&self) -> bool {
         !self.flags.contains(Flags::RUNS_IN_MULTI)
@@ -470,22 +473,21 @@ impl CommandSpec {
         }
     }
 
-    /// Whether the arguments are so many, or so long, that the command is offloaded before its
-    /// handler has looked: whatever it does with them takes its time. Strings are kept as they
-    /// came; their handlers ask for time themselves where they do more.
+    /// Whether the arguments are numerous or long enough to offload the command before its handler runs. The length
+    /// does not count for string commands, which store large values without copying them. Their handlers check the
+    /// limit themselves if they do more.
     #[inline]
     pub fn is_given_much(&self, args: Args<'_>, limits: HandlerLimits) -> bool {
         let many = args.len() > limits.elements_at_once_max;
         let long =
-            || self.group != Group::String && args.are_longer_than(limits.kept_bytes_at_once_max());
-        (many || long()) && self.may_be_given_much()
+            || self.group != Group::String && args.are_longer_than(limits.stored_bytes_at_once_max());
+        (many || long()) && self.may_offload_for_arguments()
     }
 
-    /// Whether the command may be offloaded for its arguments alone, before its handler has looked.
-    /// A helper has a store with the keys of the command and nothing else, has no interpreter, and
-    /// lets no command wait. Commands on keys of any type take few arguments (and SORT may read
-    /// other keys).
-    pub(crate) fn may_be_given_much(&self) -> bool {
+    /// Whether the command may be offloaded because of its arguments alone, before its handler runs. A helper thread
+    /// has only the command's own keys, has no interpreter, and cannot block. Generic commands are excluded because
+    /// they take few arguments, and SORT may read other keys.
+    pub(crate) fn may_offload_for_arguments(&self) -> bool {
         matches!(self.run, Run::Store(_))
             && self.keys != Keys::None
             && !self.merge.is_by_key()
@@ -493,13 +495,13 @@ impl CommandSpec {
             && !matches!(self.group, Group::Scripting | Group::Generic)
     }
 
-    /// Whether it runs a script or a function, over the keys that it names.
+    /// Whether the command runs a script or a function.
     #[inline]
     pub fn runs_script(&self) -> bool {
         matches!(self.group, Group::Scripting) && self.keys != Keys::None
     }
 
-    /// Whether it tells or changes which scripts and functions there are.
+    /// Whether the command inspects or manages the loaded scripts and functions.
     pub fn is_about_scripts(&self) -> bool {
         matches!((self.group, self.keys, self.run), (Group::Scripting, Keys::None, Run::Store(_)))
     }
@@ -509,8 +511,8 @@ impl CommandSpec {
         self.access == Access::Write || self.key_flags.iter().any(|flags| !flags.starts_with("RO"))
     }
 
-    /// Whether a write may change the key that comes at `index` among its keys. Only a source is left alone. A write
-    /// whose keys are all flagged as read-only, as Redis flags those of XREADGROUP, changes them nevertheless.
+    /// Whether a write may change key number `index` of its keys. Only source keys stay unchanged. A write whose keys
+    /// are all flagged as read-only, as Redis flags those of XREADGROUP, changes them nevertheless.
     pub fn writes_key(&self, index: usize) -> bool {
         let is_read_only = |flags: &&str| flags.starts_with("RO");
         self.access == Access::Write
@@ -523,8 +525,8 @@ impl CommandSpec {
         self.name.split_once('|').map_or(self.name, |(_, short)| short)
     }
 
-    /// Whether a command of `count` arguments, the name included, may run. A key without its value
-    /// (MSET) is refused here too, so that nothing behind it meets half a pair.
+    /// Checks the argument count, which includes the name. A key without a value (MSET) is also refused here, so that
+    /// later code never sees an incomplete pair.
     #[inline]
     pub fn check_arity(&self, count: usize) -> Result<(), CommandError> {
         let enough = match self.arity {
@@ -534,21 +536,20 @@ impl CommandSpec {
         if !enough || (self.keys == Keys::Pairs && count.is_multiple_of(2)) {
             return Err(CommandError::WrongArity(self.name));
         }
-        if count > SERVER_ARGUMENTS_MAX && self.is_about_the_server() {
+        if count > SERVER_ARGUMENTS_MAX && self.is_server_command() {
             return Err(CommandError::TooManyArguments(self.name));
         }
         Ok(())
     }
 
-    /// Whether it is about connections or the server, and not about keys, channels or scripts.
-    fn is_about_the_server(&self) -> bool {
+    /// Whether the command concerns connections or the server, rather than keys, channels or scripts.
+    fn is_server_command(&self) -> bool {
         matches!(self.run, Run::Serve(_))
             && matches!(self.group, Group::Connection | Group::Server | Group::Cluster)
     }
 
-    /// The indices of the arguments that are keys, for a command of `count` arguments whose arity was
-    /// checked; `argument` gives each. A number of keys that is malformed or too great gives none: the
-    /// handler refuses it.
+    /// Returns the indices of the key arguments. The command has `count` arguments, which `argument` returns, and its
+    /// arity must have been checked. A malformed or excessive `numkeys` counts as 0, and the handler reports the error.
     #[inline]
     pub fn key_positions<'a>(
         &self,
@@ -579,7 +580,7 @@ impl CommandSpec {
         KeyPositions { first: None, next, end: end.min(count), step }
     }
 
-    /// Which keys it may read besides those that its arguments name.
+    /// Returns which keys the command may read through patterns, besides its key arguments.
     #[inline]
     pub fn formed_keys<'a>(
         &self,
@@ -589,14 +590,14 @@ impl CommandSpec {
         self.formed_keys.map_or(FormedKeys::None, |read| read(count, &argument))
     }
 
-    /// `key_positions` of arguments that stand ready.
+    /// Like `key_positions`, but takes `Args`.
     #[inline]
     pub fn keys_of(&self, args: Args<'_>) -> KeyPositions {
         self.key_positions(args.len(), |index| args.from(index)[0])
     }
 
-    /// In which of the `databases` the key at `position` is meant, where `selected` is the
-    /// connection's. An option that is malformed or out of range is left to the handler to refuse.
+    /// Returns the database of the key in argument `position`, which by default is the connection's `selected`
+    /// database. A malformed or out-of-range option is left for the handler to refuse.
     pub fn key_database(
         &self,
         args: Args<'_>,
@@ -610,14 +611,14 @@ impl CommandSpec {
         }
     }
 
-    /// Whether all it does is to set each of its keys to the value behind it, whatever was there
-    /// (MSET): then the pairs may be written one after another. The key specification says so.
+    /// Whether the command only overwrites each key with the following argument, as MSET does, so that the pairs can be
+    /// written one by one.
     pub fn overwrites_pairs(&self) -> bool {
         self.keys == Keys::Pairs && self.key_flags == ["OW update"]
     }
 
-    /// Every key of the command with the database in which it is meant; a key that goes to another
-    /// database is there twice. Nothing for commands that are not on data.
+    /// Calls `visit` with each key and its database. The key of MOVE is visited in both databases. Does nothing for
+    /// commands that do not run on a store.
     pub fn visit_keys(
         &self,
         args: Args<'_>,
@@ -638,7 +639,7 @@ impl CommandSpec {
         }
     }
 
-    /// What happens to the key that comes at `index` among those of the command with these arguments.
+    /// Returns the flags of key number `index` in a call with these arguments.
     pub fn flags_of_key(&self, args: Args<'_>, index: usize) -> &'static str {
         match self.key_flags_by {
             Some(tell) => tell(args),
@@ -646,7 +647,7 @@ impl CommandSpec {
         }
     }
 
-    /// Whether it is on data, but on whole databases instead of keys.
+    /// Whether the command works on whole databases instead of named keys.
     pub fn is_on_databases(&self) -> bool {
         match self.merge {
             Merge::SpreadSum
@@ -658,7 +659,7 @@ impl CommandSpec {
         }
     }
 
-    /// The subcommand of this name, case ignored.
+    /// Finds a subcommand by name, ignoring case.
     pub fn subcommand(&self, name: &[u8]) -> Option<&'static CommandSpec> {
         self.subcommands.iter().find(|row| row.short_name().as_bytes().eq_ignore_ascii_case(name))
     }
@@ -677,8 +678,8 @@ fn is_secret_of_hello(args: &[&[u8]], index: usize) -> bool {
     is_secret
 }
 
-/// Where a field or member is named, by how the arguments are written (`key [NX | XX] score member`):
-/// the number of the word, those that may be left out not counted.
+/// Returns the argument index of the first `field` or `member` in a syntax such as `key [NX | XX] score member`.
+/// Optional arguments are not counted.
 pub(crate) const fn member_in(arguments: &str) -> Option<NonZeroU8> {
     let text = arguments.as_bytes();
     let (mut at, mut depth, mut word) = (0, 0, 0);
@@ -694,7 +695,7 @@ pub(crate) const fn member_in(arguments: &str) -> Option<NonZeroU8> {
         }
         let (_, from) = text.split_at(start);
         let (this, _) = from.split_at(at - start);
-        // A choice of which one must be made counts where it ends.
+        // A mandatory choice counts as one argument, at its closing bracket.
         if depth == 0 && !matches!(this, [.., b']']) {
             word += 1;
             if matches!(this, b"member" | b"field") {
@@ -706,7 +707,7 @@ pub(crate) const fn member_in(arguments: &str) -> Option<NonZeroU8> {
     None
 }
 
-/// The keys that argument `at` counts, one every `step` arguments.
+/// Returns the start, end and step of the keys whose number is in argument `at`.
 #[cold]
 fn counted<'a>(
     at: usize,
@@ -721,7 +722,8 @@ fn counted<'a>(
     }
 }
 
-/// Skips the names of the group and the consumer as the handler does, because either may be `streams`.
+/// Returns the start, end and step of the keys after STREAMS. Like the handler, this skips the group and consumer
+/// names, because either may be `streams`.
 #[cold]
 fn streams<'a>(count: usize, argument: &impl Fn(usize) -> &'a [u8]) -> (usize, usize, usize) {
     let mut at = 1;
@@ -734,7 +736,8 @@ fn streams<'a>(count: usize, argument: &impl Fn(usize) -> &'a [u8]) -> (usize, u
     (0, 0, 1)
 }
 
-/// Skips keys and patterns as the handlers do, because any of them may be `store`.
+/// Returns the positions of the first key and of the destination, if any. Like the handlers, this skips keys and
+/// patterns, because any of them may be `store`.
 #[cold]
 fn and_store<'a>(
     from: usize,
@@ -756,10 +759,10 @@ fn and_store<'a>(
     }
 }
 
-/// Where the keys stand among the arguments.
+/// An iterator over the argument indices of a command's keys.
 #[derive(Clone, Debug)]
 pub struct KeyPositions {
-    /// Before the regular ones.
+    /// An extra index that precedes the evenly spaced ones.
     first: Option<usize>,
     next: usize,
     end: usize,

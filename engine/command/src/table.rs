@@ -33,7 +33,7 @@ pub fn enabled_with_subcommands() -> impl Iterator<Item = &'static CommandSpec> 
     enabled().flat_map(|row| std::iter::once(row).chain(row.subcommands))
 }
 
-/// The command that clients call by this name, case ignored.
+/// Finds a command by the name that clients use, ignoring case.
 #[inline]
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     match renames::installed() {
@@ -42,7 +42,8 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     }
 }
 
-/// The command whose row has this name, case ignored. No allocation; one probe of a small table.
+/// Finds a command by its name in the table, ignoring case and renames. This probes a small hash table and does not
+/// allocate.
 #[inline]
 pub(crate) fn lookup_own(name: &[u8]) -> Option<&'static CommandSpec> {
     let wanted = Folded::of(name)?;
@@ -59,7 +60,7 @@ pub(crate) fn lookup_own(name: &[u8]) -> Option<&'static CommandSpec> {
     }
 }
 
-/// A command or subcommand by the name of its row, `get` or `config|get`.
+/// Finds a command or subcommand by its name in the table, such as `get` or `config|get`.
 pub fn find(full_name: &[u8]) -> Option<&'static CommandSpec> {
     find_by(full_name, lookup_own)
 }
@@ -79,8 +80,8 @@ fn find_by(
     }
 }
 
-/// The row of a whole command, the subcommand's if it has one, with its arity checked. `args` are
-/// the arguments, the name first.
+/// Returns the row of the command or subcommand that `args` calls, and checks its arity. `args` starts with the command
+/// name.
 #[inline]
 pub fn resolve(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     resolve_by(args, lookup)
@@ -122,13 +123,13 @@ pub fn unknown_command(args: &[&[u8]]) -> CommandError {
     if args.len() > 1 {
         text.extend(b", with args beginning with: ");
     }
-    let mut told = 0;
+    let mut quoted_bytes = 0;
     for argument in args.iter().skip(1) {
-        if told >= UNKNOWN_BYTES_MAX {
+        if quoted_bytes >= UNKNOWN_BYTES_MAX {
             break;
         }
-        let shown = parse::shown(argument, UNKNOWN_BYTES_MAX - told);
-        told += argument.len().min(UNKNOWN_BYTES_MAX - told) + "'' ".len();
+        let shown = parse::shown(argument, UNKNOWN_BYTES_MAX - quoted_bytes);
+        quoted_bytes += argument.len().min(UNKNOWN_BYTES_MAX - quoted_bytes) + "'' ".len();
         text.extend([b"'", &shown[..], b"' "].concat());
     }
     CommandError::Bytes(text)
@@ -141,25 +142,25 @@ fn unknown_subcommand(container: &CommandSpec, name: &[u8]) -> CommandError {
     CommandError::Bytes([b"ERR unknown subcommand '", &name[..], help.as_bytes()].concat())
 }
 
-/// A command's name of 1 to 24 bytes in a form that compares in a few instructions: its first and
-/// last bytes, overlapping, and what is between them, all in lower case.
+/// A command name of 1 to 24 bytes, in lower case and packed into integers, so that it compares in a few instructions.
+/// `head` and `tail` may overlap.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Folded {
     head: u64,
-    /// What neither end covers, of a name of more than 16 bytes.
+    /// Bytes 8 to 15 of a name that is longer than 16 bytes, and otherwise 0.
     middle: u64,
     tail: u64,
     len: u8,
 }
 
-/// Makes capital letters small. Bytes below 64, such as a dot, stay as they are.
+/// Converts eight ASCII bytes to lower case. Bytes below 64, such as a dot, are unchanged.
 #[inline]
 const fn fold(bytes: u64) -> u64 {
     bytes | (bytes & 0x4040_4040_4040_4040) >> 1
 }
 
 impl Folded {
-    /// None for an empty name and for one that is longer than any command's.
+    /// Returns `None` if the name is empty or longer than 24 bytes.
     #[inline]
     const fn of(name: &[u8]) -> Option<Self> {
         let len = name.len();
@@ -189,7 +190,7 @@ impl Folded {
         Some(Self { head: fold(head), middle: fold(middle), tail: fold(tail), len: len as u8 })
     }
 
-    /// Where the name's probe of the index begins.
+    /// Returns the position in `INDEX` at which probing for this name starts.
     #[inline]
     const fn start(self) -> usize {
         let mixed = (self.head ^ self.tail.rotate_left(29) ^ self.len as u64)
@@ -210,7 +211,7 @@ static NAMES: [Folded; COMMAND_COUNT] = {
         let name = COMMANDS[at].name.as_bytes();
         let mut byte = 0;
         while byte < name.len() {
-            // Folding is exact for letters and dots; of `_`, only an unprintable byte is not told apart.
+            // Folding is exact for letters and dots. `_` collides only with the unprintable byte 0x7F.
             assert!(name[byte].is_ascii_lowercase() || matches!(name[byte], b'_' | b'.'));
             byte += 1;
         }
@@ -220,7 +221,7 @@ static NAMES: [Folded; COMMAND_COUNT] = {
     names
 };
 
-/// Open addressing: positions in `COMMANDS`, or `EMPTY`.
+/// A hash table with open addressing, whose entries are positions in `COMMANDS` or `EMPTY`.
 static INDEX: [u16; INDEX_LEN] = {
     let mut index = [EMPTY as u16; INDEX_LEN];
     let mut row = 0;

@@ -1,9 +1,9 @@
 //! This module records the claimed keys of this lane. Coordinated commands on different keys may share a slot, which
-//! `locks` shows as held to everything else until the last of them has left. A key is known by its hash alone, so keys
-//! with one hash, and the namesakes of a key in other databases, only wait for each other.
+//! counts as locked for everything else until the last of them has finished. Keys are identified by their hashes alone.
+//! A collision, or the same name in another database, only causes an unnecessary wait.
 //!
-//! A command that names all its keys, up to 255, *claims* them. Other commands lock whole slots. The keys of a claimed or
-//! locked slot neither expire nor are evicted.
+//! A command that names all its keys, up to 255, *claims* them. Other commands lock whole slots. The keys of a claimed
+//! or locked slot neither expire nor are evicted.
 
 use hashbrown::HashTable;
 use ringlane_base::{KeyHash, Slot};
@@ -12,13 +12,13 @@ use ringlane_hooks::threshold::Threshold;
 use ringlane_message::slots::keys::Listed;
 use smallvec::SmallVec;
 
-/// The commands that may claim keys of a slot before it has been free again. Saves, full syncs and invalidations wait
-/// for that moment.
+/// The maximum number of commands that may claim keys of a slot before it must become free again. Without this limit,
+/// saves, full syncs and invalidations, which wait for a free slot, could starve.
 pub const CLAIMANTS_MAX: Threshold = Threshold::new(4, 2).with_salt(29);
 
 struct Claimed {
     slot: Slot,
-    /// The commands that have claimed keys here since the slot was free, including those that have left.
+    /// The number of commands that have claimed keys since the slot was last free, including finished ones.
     claimants: u16,
     keys: SmallVec<[KeyHash; 2]>,
 }
@@ -27,7 +27,7 @@ struct Claimed {
 #[derive(Default)]
 pub struct Claims(HashTable<Claimed>);
 
-/// Spreads the number of a slot over all bits. A client cannot make this slow, since there are few slots.
+/// Hashes a slot number. Hash flooding is no concern, since there are few slots.
 #[inline]
 pub fn spread(slot: u16) -> u64 {
     u64::from(slot).wrapping_mul(0x9e37_79b9_7f4a_7c15)
@@ -42,7 +42,8 @@ impl Claims {
         self.find(slot).is_some()
     }
 
-    /// Whether a command with these keys may join those that have claims in the slot. False if there are none.
+    /// Whether a command with these keys may share the slot with its current claimants. Returns false if the slot has
+    /// no claims.
     pub fn admits(&self, slot: Slot, keys: &[Listed]) -> bool {
         self.find(slot).is_some_and(|claimed| {
             let has_room = usize::from(claimed.claimants) < CLAIMANTS_MAX.get();
@@ -86,7 +87,7 @@ impl Claims {
         true
     }
 
-    /// The most commands that have shared one of the slots.
+    /// Returns the highest number of claimants of any slot.
     pub fn claimants_max(&self) -> usize {
         self.0.iter().map(|it| usize::from(it.claimants)).max().unwrap_or(0)
     }

@@ -2,8 +2,8 @@
 
 use ringlane_base::{LaneId, Owners, Slot};
 
-/// Sorts items by their slots into groups, one a lane, in ascending order:
-/// `begin` makes a group, `add` adds an item to it.
+/// Groups items by the lane that owns their slot, in ascending order of lane and slot. `begin` creates a group, and
+/// `add` adds an item to it.
 pub fn by_lane<T, G>(
     owners: &Owners,
     mut items: Vec<(Slot, T)>,
@@ -23,7 +23,7 @@ pub fn by_lane<T, G>(
     groups
 }
 
-/// `by_lane` for slots alone, each of which comes once.
+/// Groups distinct slots by the lane that owns them.
 pub fn slots_by_lane(
     owners: &Owners,
     slots: impl Iterator<Item = Slot>,

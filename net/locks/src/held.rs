@@ -5,7 +5,7 @@ use std::cell::Cell;
 use ringlane_base::Slot;
 use ringlane_message::slots::{SlotSet, WORDS};
 
-/// One bit for each slot, since a command with very many keys has nearly all of them.
+/// A bitmap of slots. It is dense because a command with very many keys locks nearly all slots.
 pub(crate) struct SlotBits([Cell<u64>; WORDS]);
 
 impl Default for SlotBits {
@@ -29,7 +29,7 @@ impl SlotBits {
 #[derive(Default)]
 pub struct HeldSlots {
     pub(crate) locked: SlotBits,
-    /// The slots whose next user still waits for another slot.
+    /// The slots that are set aside for a waiter that still needs another slot.
     pub(crate) occupied: SlotBits,
     late_takes: Cell<u64>,
 }
@@ -50,13 +50,13 @@ impl HeldSlots {
         SlotSet::of_words(|word| self.locked.0[word].get())
     }
 
-    /// The first held slot.
+    /// Returns the lowest locked slot.
     pub fn first(&self) -> Option<Slot> {
         let (word, bits) = self.locked.0.iter().enumerate().find(|(_, bits)| bits.get() != 0)?;
         Slot::new((word * 64) as u16 + bits.get().trailing_zeros() as u16)
     }
 
-    /// Notes that a script may have used a slot out of order.
+    /// Records that a script may have used a slot out of queue order.
     #[inline]
     pub fn note_late_take(&self) {
         self.late_takes.set(self.late_takes.get() + 1);

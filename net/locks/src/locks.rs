@@ -1,9 +1,9 @@
-//! This module records the slots of this lane that are held by commands over several lanes or by offloaded commands, and
-//! what waits for them. Other slots are still served.
+//! This module records which slots of this lane are locked by multi-lane or offloaded commands, and which requests wait
+//! for them. Other slots are still served.
 //!
-//! A waiter joins the queues of all its slots when it arrives. It *occupies* each slot at which its turn has come, and
-//! goes on once it has them all. Every slot thus sees its commands in the order of their arrival, however long any of
-//! them waits.
+//! A waiter joins the queues of all its slots when it arrives. It *occupies* each free slot whose queue it heads, and
+//! resumes once it occupies them all. Every slot thus sees its commands in the order of their arrival, however long any
+//! of them waits.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -22,30 +22,30 @@ use smallvec::SmallVec;
 use crate::claims::{Claims, spread};
 use crate::held::HeldSlots;
 
-/// After slots have been given back this many times, `Ask::Look` is answered although they are not all free.
-const PATIENCE: Threshold = Threshold::new(256, 3).with_salt(28);
+/// The number of releases after which `Ask::Look` is answered even if its slots are not all free.
+const LOOK_RELEASES_MAX: Threshold = Threshold::new(256, 3).with_salt(28);
 
-/// The slots of one waiter, each once.
+/// The distinct slots of one waiter.
 pub type Slots = SmallVec<[Slot; 8]>;
 
 /// A request or command that waits for slots, with the lane that has sent it.
 pub enum Waiter {
     /// A single request, alone in its parcel.
     Request(LaneId, Box<Parcel>),
-    /// A transaction whose keys are all of this lane.
+    /// A transaction whose keys all belong to this lane.
     RemoteTransaction(LaneId, Box<RemoteTransaction>),
-    /// Keys to watch: the command that holds the slot has not changed them yet.
+    /// A WATCH request. It waits because the slot's holder has not applied its changes yet.
     Watch(LaneId, Box<WatchRequest>),
     /// Requests that have waited for cold values. The first of them needs this slot.
     Queue(QueueId),
-    /// A command that has its slots or keys when it is resumed, unless it only looks.
+    /// A lock request. Its slots or keys are granted when it resumes, unless it is an `Ask::Look`.
     Lock(LaneId, Box<LockRequest>),
 }
 
-/// A waiter whose turn has come.
+/// A waiter that is ready to run.
 pub struct Resumed {
     pub waiter: Waiter,
-    /// A script may have used slots out of order meanwhile.
+    /// Whether a script may have used slots out of queue order during the wait.
     pub has_met_permit: bool,
 }
 
@@ -55,7 +55,7 @@ type Arrival = u64;
 struct Waiting {
     waiter: Waiter,
     slots: Slots,
-    /// How many of them it does not occupy yet.
+    /// The number of `slots` that the waiter does not occupy yet.
     missing: usize,
     late_takes: u64,
 }
@@ -63,15 +63,15 @@ struct Waiting {
 /// What a waiter does at a reserved slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AtReservation {
-    /// It has no other slot, so it holds nobody up.
+    /// The waiter stays queued. It needs no other slot, so it delays no other command.
     Waits,
-    /// It is a blocked command for which the slot is reserved.
+    /// The waiter skips the queue, because it is a blocked command for which the slot is reserved.
     Passes,
-    /// It may hold a slot that the blocked command needs.
+    /// The waiter ends the reservation, because it may hold another slot that the blocked command needs.
     Ends,
 }
 
-/// A slot with keys that blocked commands are to try first.
+/// The reservation of a slot, which lets blocked commands retry their keys before other requests run.
 #[derive(Default)]
 struct Reservation {
     keys: u32,
@@ -103,21 +103,21 @@ type SlotMap<T> = HashMap<Slot, T, BuildHasherDefault<SlotHasher>>;
 #[derive(Default)]
 pub struct Locks {
     held: Rc<HeldSlots>,
-    /// The held slots that are not held whole.
+    /// The held slots in which only individual keys are claimed.
     claims: Claims,
     reserved: SlotMap<Reservation>,
-    /// Held and occupied slots, and the keys of `reserved`.
+    /// The sum of the numbers of held slots, occupied slots and reserved keys.
     closed_count: usize,
     /// Slots that are held with the permit.
     kept: Box<SlotSet>,
     kept_slots: usize,
     waiting: BTreeMap<Arrival, Waiting>,
-    /// The waiters that do not occupy a slot yet. No queue is empty.
+    /// The waiters of each slot that do not occupy it yet. Empty queues are removed.
     queues: SlotMap<VecDeque<(Arrival, AtReservation)>>,
     arrivals: Arrival,
-    /// The commands that only look, and how often slots have been given back for the first.
+    /// The waiting `Ask::Look` requests. `releases_waited` counts the releases for which the first has waited.
     looking: VecDeque<(LaneId, Box<LockRequest>)>,
-    given_back: usize,
+    releases_waited: usize,
     /// The next waiter of each slot that has become free.
     freed: BTreeSet<(Arrival, Slot)>,
     /// True while the waiters of `freed` are being run.
@@ -126,7 +126,7 @@ pub struct Locks {
 
 /// The state of the slots.
 impl Locks {
-    /// Whether requests must wait for any slot: the one branch that they pay.
+    /// Whether any slot is held, occupied or reserved. If none is, locking costs a request only this branch.
     #[inline]
     pub fn any(&self) -> bool {
         self.closed_count > 0
@@ -150,7 +150,7 @@ impl Locks {
         self.reserved.get(&slot).is_some_and(|it| !it.has_ended)
     }
 
-    /// Whether a waiter is still to use the slot.
+    /// Whether a waiter occupies the slot or is queued for it.
     #[inline]
     pub fn is_awaited(&self, slot: Slot) -> bool {
         self.held.occupied.contains(slot) || self.queues.contains_key(&slot)
@@ -161,33 +161,34 @@ impl Locks {
         !self.holds(slot) && !self.is_awaited(slot)
     }
 
-    /// Whether a key of this slot may be looked up for another client than its holder, which removes it if it has
-    /// expired. In a held slot, that removal could enter the stream behind the holder's write and yet precede it here.
+    /// Whether a client other than the slot's holder may look up one of its keys, which removes the key if it has
+    /// expired. In a held slot, that removal could precede the holder's write locally, but follow it in the replication
+    /// stream.
     #[inline]
     pub fn lets_expire(&self, slot: Slot) -> bool {
         !self.holds(slot) || !rule::holds(Rule::ExpiryWaitsForRelease)
     }
 
-    /// The first slot that is held, or else the first that is reserved.
+    /// Returns the lowest held slot, or else the lowest reserved slot.
     pub fn first_closed(&self) -> Option<Slot> {
         self.held
             .first()
             .or_else(|| self.reserved.keys().copied().filter(|it| self.is_reserved(*it)).min())
     }
 
-    /// The held slots, for readers that look at them while a command has the lane.
+    /// Returns a shared handle to the held slots, which can be read while a running command borrows the lane.
     #[inline]
     pub fn held(&self) -> Rc<HeldSlots> {
         Rc::clone(&self.held)
     }
 
-    /// A number that grows whenever a script may have used a slot out of order.
+    /// Returns a counter that increases whenever a script may have used a slot out of queue order.
     #[inline]
     pub fn late_takes(&self) -> u64 {
         self.held.late_takes()
     }
 
-    /// Whether a release could start a script. Many waiters are not searched.
+    /// Whether releasing a slot could start a script. With many waiters, returns true without searching them.
     #[inline]
     pub fn may_resume_script(&self) -> bool {
         const SEARCHED_MAX: usize = 32;
@@ -200,27 +201,27 @@ impl Locks {
             })
     }
 
-    /// Requests and commands that wait.
+    /// Returns the number of waiting requests and commands.
     pub fn waiting(&self) -> usize {
         self.waiting.len() + self.looking.len()
     }
 
-    /// The most commands that have shared one of the slots that have claims now.
+    /// Returns the highest number of claimants of any slot that currently has claims.
     pub fn claimants_max(&self) -> usize {
         self.claims.claimants_max()
     }
 }
 
-/// Taking and freeing slots. The waiters that may then go on come from `next_freed`.
+/// Locking and releasing slots. `next_freed` returns the waiters that can resume after a release.
 impl Locks {
-    /// Takes a slot that is not held, for a command that is running.
+    /// Locks a free slot for a running command.
     pub fn take(&mut self, slot: Slot) {
         assert!(!self.holds(slot), "the caller has checked that the slot is free");
         self.held.locked.set(slot, true);
         self.closed_count += 1;
     }
 
-    /// Takes all of these slots, if nothing holds or awaits any.
+    /// Locks all these slots if none is held or awaited. Returns whether it succeeded.
     pub fn try_acquire(&mut self, slots: &[Slot]) -> bool {
         let are_vacant = slots.iter().all(|slot| self.is_vacant(*slot));
         if are_vacant {
@@ -340,10 +341,11 @@ impl Locks {
     /// Notes that a command has freed its slots.
     #[inline]
     pub fn note_given_back(&mut self) {
-        self.given_back += usize::from(!self.looking.is_empty());
+        self.releases_waited += usize::from(!self.looking.is_empty());
     }
 
-    /// Has the requests for only this slot wait until `unreserve`, or until any other command has to wait for it.
+    /// Reserves a slot for the blocked commands of one key. Single-slot requests wait until `unreserve` is called, or
+    /// until any other kind of command has to wait for the slot.
     pub fn reserve(&mut self, slot: Slot) {
         let mut queue = self.queues.get(&slot).into_iter().flatten();
         let is_wanted =
@@ -354,7 +356,7 @@ impl Locks {
         self.closed_count += 1;
     }
 
-    /// Lets the requests of a reserved slot go on. `unreserve` must still follow.
+    /// Lets the requests for a reserved slot resume early. `unreserve` must still be called.
     pub fn end_reservation(&mut self, slot: Slot) {
         if let Some(reservation) = self.reserved.get_mut(&slot) {
             reservation.has_ended = true;
@@ -362,7 +364,7 @@ impl Locks {
         }
     }
 
-    /// The blocked commands of a key have tried.
+    /// Undoes one call of `reserve`, after the key's blocked commands have been retried.
     pub fn unreserve(&mut self, slot: Slot) {
         let reservation =
             self.reserved.get_mut(&slot).expect("a key is reserved once, and then let go");
@@ -377,7 +379,7 @@ impl Locks {
 
 /// The queues.
 impl Locks {
-    /// Queues a request that has found one of its slots closed.
+    /// Queues a request because `is_closed` is true for one of its slots.
     pub fn park(&mut self, slots: Slots, waiter: Waiter) {
         let conduct = if slots.len() == 1 { AtReservation::Waits } else { AtReservation::Ends };
         let slots = if rule::holds(Rule::JoinAllQueues) {
@@ -429,7 +431,7 @@ impl Locks {
         }
     }
 
-    /// The waiter whose turn it is at a slot.
+    /// Returns the waiter that may occupy the slot now, if any.
     #[inline]
     fn next_at(&self, slot: Slot) -> Option<Arrival> {
         let queue = self.queues.get(&slot).filter(|_| self.held.is_free(slot))?;
@@ -458,8 +460,8 @@ impl Locks {
         true
     }
 
-    /// Has everything that waits for a slot of the script with the permit give up its other slots. A request stays in
-    /// that one queue. The commands that lock slots are returned, and must be told.
+    /// Makes each waiter for a slot of the permit's holder give up its other slots. An ordinary request stays queued
+    /// for that one slot. Lock requests are removed and returned, and the caller must notify their senders.
     pub fn make_way(&mut self) -> Vec<(LaneId, Box<LockRequest>)> {
         let kept = self.queues.iter().filter(|(slot, _)| self.kept.contains(**slot));
         let met: BTreeMap<Arrival, Slot> =
@@ -498,13 +500,13 @@ impl Locks {
         self.is_resuming = false;
     }
 
-    /// Whether there may be waiters that can go on.
+    /// Whether any waiter may be ready to resume.
     #[inline]
     pub fn has_freed(&self) -> bool {
         !self.freed.is_empty()
     }
 
-    /// The oldest waiter that may go on. It must run before the next call.
+    /// Returns the oldest waiter that can resume. It must run before the next call.
     pub fn next_freed(&mut self) -> Option<Resumed> {
         while let Some((arrival, slot)) = self.freed.pop_first() {
             if self.next_at(slot) != Some(arrival) {
@@ -520,10 +522,10 @@ impl Locks {
             }
         }
         let (_, first) = self.looking.front()?;
-        if self.given_back < PATIENCE.get() && !self.are_free(&first.slots) {
+        if self.releases_waited < LOOK_RELEASES_MAX.get() && !self.are_free(&first.slots) {
             return None;
         }
-        self.given_back = 0;
+        self.releases_waited = 0;
         let (from, request) = self.looking.pop_front()?;
         Some(Resumed { waiter: Waiter::Lock(from, request), has_met_permit: false })
     }

@@ -1,6 +1,6 @@
-//! The permit allows one command at a time, over all lanes, to keep its slots until it ends while it asks for more. A
-//! script needs it if it has written and may touch undeclared keys, and so does a command that has failed to get its
-//! slots for long. This module records which command has the permit; the held slots are in `locks`.
+//! The permit allows one command at a time, across all lanes, to keep its slots while it asks for more. A script needs
+//! it if it has written and may touch undeclared keys, and so does a command that has repeatedly failed to get its
+//! slots. This module grants the permit; the held slots are in `locks`.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -9,12 +9,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use ringlane_base::LaneId;
 use ringlane_message::slots::Holder;
 
-/// A command that has the permit or waits for it: its lane, and its number there.
+/// Identifies a command that has or awaits the permit, by its lane and its id on that lane.
 pub type Holding = (LaneId, Holder);
 
 const FREE: u8 = 0;
 const TAKEN: u8 = 1;
-/// Taken, and another command waits for it.
+/// The permit is taken, and another command waits for it.
 const WANTED: u8 = 2;
 
 /// All lanes share one permit. Taking it or giving it back is one atomic operation while no command waits for it.
@@ -22,20 +22,20 @@ const WANTED: u8 = 2;
 pub struct Permit {
     /// Changes from and to `WANTED` only under the lock of `waiting`.
     state: AtomicU8,
-    /// In the order of their coming; each is a command under way, which bounds them.
+    /// The waiters in order of arrival. The queue is bounded by the number of commands in progress.
     waiting: Mutex<VecDeque<Holding>>,
 }
 
 impl Permit {
-    /// Takes it if it is free.
+    /// Takes the permit if it is free. Returns whether it succeeded.
     #[inline]
     pub fn try_take(&self) -> bool {
         let taken = self.state.compare_exchange(FREE, TAKEN, Ordering::Acquire, Ordering::Relaxed);
         taken.is_ok()
     }
 
-    /// Takes the permit, or queues for it: then `give_back` returns this command when it is its
-    /// turn.
+    /// Takes the permit and returns true, or queues the command. A later `give_back` returns a queued command when it
+    /// gets the permit.
     pub fn take_or_wait(&self, holding: Holding) -> bool {
         let mut waiting = self.waiting();
         loop {
@@ -51,8 +51,7 @@ impl Permit {
         }
     }
 
-    /// Gives the permit back. Returns the command that has it now, if one has waited, which must be
-    /// told.
+    /// Releases the permit. If a command was waiting, returns it as the new holder, which the caller must notify.
     #[inline]
     pub fn give_back(&self) -> Option<Holding> {
         let freed = self.state.compare_exchange(TAKEN, FREE, Ordering::Release, Ordering::Relaxed);
@@ -102,7 +101,7 @@ mod tests {
     unsafe impl Sync for Guarded {}
 
     #[test]
-    fn one_at_a_time_has_it_whatever_the_threads_do() {
+    fn the_permit_is_exclusive_across_threads() {
         const THREADS: u16 = 4;
         const ROUNDS: u64 = 20_000;
         let guarded = Guarded(Permit::default(), UnsafeCell::new(0));

@@ -1,16 +1,16 @@
-//! This state machine decides what a command asks of its lanes. It knows no lanes or slots: it takes each answer and
-//! returns the next step. Every step goes to all lanes at once.
+//! This state machine drives a command's lock requests. It knows no particular lanes or slots: it takes each answer and
+//! returns the next step. Every request is sent to all of the command's lanes at once.
 //!
-//! A command with very many slots would stop most others while it queued behind a slow one, so it first waits until it
-//! has seen them free. A command that has to give way to the script with the permit asks again. After `ROUNDS_MAX`
-//! times it waits for the permit itself, so it finishes whatever other commands do.
+//! A command with very many slots would stall most others while it queued behind a slow one, so it first waits, without
+//! locking, until the slots are free. A command that has to yield to the script with the permit retries. After
+//! `ROUNDS_MAX` attempts it waits for the permit itself, so it cannot starve.
 
 use ringlane_hooks::threshold::Threshold;
 use ringlane_message::slots::{Answer, Ask};
 
 const ROUNDS_MAX: Threshold = Threshold::new(4, 2).with_salt(35);
 
-/// A command with at least this many slots looks at them first.
+/// A command with at least this many slots waits for them to be free before it queues for them.
 const WIDE_SLOTS_MIN: Threshold = Threshold::new(256, 4).with_salt(28);
 
 /// The next step of a command that asks for slots.
@@ -27,7 +27,7 @@ pub enum Next {
 pub struct SlotAcquire {
     lanes: usize,
     next: Next,
-    /// The lanes that have answered in this round.
+    /// The number of lanes that have answered in this round.
     answers: usize,
     gives_way: bool,
     rounds: usize,
@@ -35,7 +35,7 @@ pub struct SlotAcquire {
 }
 
 impl SlotAcquire {
-    /// A command with so many lanes, and so many whole slots.
+    /// Starts the acquisition for a command that involves `lanes` lanes and locks `slots` whole slots.
     #[inline]
     pub fn new(lanes: usize, slots: usize) -> Self {
         let ask = if slots >= WIDE_SLOTS_MIN.get() { Ask::Look } else { Ask::Take };
@@ -43,12 +43,12 @@ impl SlotAcquire {
         Self { lanes, next, answers: 0, gives_way: false, rounds: 0, has_permit: false }
     }
 
-    /// A command that must never give back a slot, so that it needs the permit first.
+    /// Starts the acquisition for a command that must never yield a slot, and so needs the permit first.
     pub fn with_permit(lanes: usize) -> Self {
         Self { next: Next::Permit, ..Self::new(lanes, 0) }
     }
 
-    /// A command that has the permit and all its slots.
+    /// Returns the state of a command that already has the permit and all its slots.
     #[inline]
     pub fn all_taken() -> Self {
         Self { has_permit: true, ..Self::new(0, 0) }
@@ -59,7 +59,7 @@ impl SlotAcquire {
         self.next
     }
 
-    /// Takes the answer of a lane. Returns whether the command must now give back all that it has been granted.
+    /// Records a lane's answer. Returns whether the command must now release all locks that it has been granted.
     pub fn answered(&mut self, answer: Answer) -> bool {
         self.gives_way |= answer == Answer::GaveWay;
         self.answers += 1;
@@ -83,7 +83,7 @@ impl SlotAcquire {
         self.answers > 0
     }
 
-    /// The command has got the permit.
+    /// Records that the command has received the permit.
     pub fn permit(&mut self) {
         debug_assert_eq!(self.next, Next::Permit, "it has waited for it");
         *self = Self { has_permit: true, ..Self::new(self.lanes, 0) };
@@ -93,7 +93,7 @@ impl SlotAcquire {
         self.has_permit
     }
 
-    /// The command has ended. True if it must give back the permit.
+    /// Records that the command has ended. Returns whether it must release the permit.
     pub fn end_permit(&mut self) -> bool {
         std::mem::take(&mut self.has_permit)
     }

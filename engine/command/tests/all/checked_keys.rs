@@ -42,7 +42,7 @@ fn handlers_reach_only_checked_keys() {
     }
 }
 
-/// A command in which options may be repeated, and keys and other values may be named like options.
+/// Generates a command in which options may be repeated, and keys and other values may be named like options.
 fn odd_command(spec: &CommandSpec, nodes: &[Node], words: &mut Words) -> Vec<Vec<u8>> {
     let mut command = grammar::command(spec, nodes, words);
     if words.random.u8(..3) == 0 {
@@ -65,7 +65,7 @@ fn odd_command(spec: &CommandSpec, nodes: &[Node], words: &mut Words) -> Vec<Vec
     command
 }
 
-/// A user that has only the keys that the check asks for, and may write only where reading is not enough.
+/// Returns a user with the minimal key permissions that the ACL check requires for the command.
 fn weakest_user(spec: &CommandSpec, args: &[&[u8]]) -> User {
     let (mut users, mut rules) = (Users::default(), vec![b"+@all".to_vec(), b"db=0".to_vec()]);
     for _ in 0..2 * args.len() + 2 {

@@ -6,8 +6,8 @@ use crate::support::{Lane, NOW, bulk, run_on, script, wait_of};
 const HOUR: u64 = 3_600_000;
 const SET_AHEAD: i64 = HOUR as i64;
 
-/// Commands that give the key `k`, which is there, ten seconds: as a span, and as a time.
-const OF_KEYS: [(&str, &str); 10] = [
+/// Pairs of commands that make the existing key `k` expire in ten seconds, with a TTL and with a timestamp.
+const KEY_EXPIRIES: [(&str, &str); 10] = [
     ("SET k 1 EX 10", "SET k 1 EXAT 1700000010"),
     ("SET k 1 PX 10000", "SET k 1 PXAT 1700000010000"),
     ("SETEX k 10 1", "SET k 1 GET EXAT 1700000010"),
@@ -20,8 +20,8 @@ const OF_KEYS: [(&str, &str); 10] = [
     ("INCREX k BYINT 1 PX 10000", "INCREX k BYINT 1 EXAT 1700000010"),
 ];
 
-/// The same for the field `f` of `k`.
-const OF_FIELDS: [(&str, &str); 6] = [
+/// Like `KEY_EXPIRIES`, for the field `f` of the hash `k`.
+const FIELD_EXPIRIES: [(&str, &str); 6] = [
     ("HEXPIRE k 10 FIELDS 1 f", "HEXPIREAT k 1700000010 FIELDS 1 f"),
     ("HPEXPIRE k 10000 FIELDS 1 f", "HPEXPIREAT k 1700000010000 FIELDS 1 f"),
     ("HGETEX k EX 10 FIELDS 1 f", "HGETEX k EXAT 1700000010 FIELDS 1 f"),
@@ -30,13 +30,13 @@ const OF_FIELDS: [(&str, &str); 6] = [
     ("HSETEX k PX 10000 FIELDS 1 f 2", "HSETEX k PXAT 1700000010000 FIELDS 1 f 2"),
 ];
 
-/// How `k` or its field is asked for what it has left and for when it ends.
-struct Asked {
+/// The commands that return the TTL and the expiry time of `k` or its field.
+struct ExpiryQueries {
     left: &'static str,
     end: &'static str,
 }
 
-impl Asked {
+impl ExpiryQueries {
     fn check(&self, lane: &mut Lane, case: &str, left: i64, end: i64) {
         let answer = |milliseconds: i64, line: &str| {
             if line.starts_with('H') {
@@ -54,7 +54,7 @@ impl Asked {
     }
 }
 
-/// What a command did to a fresh lane, with the clock set ahead or back by an hour.
+/// Runs both commands on a new lane, and then shifts its wall clock by `ahead` milliseconds.
 fn after(setup: &str, command: &str, ahead: i64) -> Lane {
     let mut lane = Lane::default();
     for line in [setup, command] {
@@ -65,47 +65,47 @@ fn after(setup: &str, command: &str, ahead: i64) -> Lane {
     lane
 }
 
-fn check_both(setup: &str, (span, time): (&str, &str), asked: &Asked) {
+fn check_both(setup: &str, (span, time): (&str, &str), queries: &ExpiryQueries) {
     let start = NOW.0 as i64;
     let lane = &mut after(setup, span, SET_AHEAD);
-    asked.check(lane, span, 10_000, start + SET_AHEAD + 10_000);
+    queries.check(lane, span, 10_000, start + SET_AHEAD + 10_000);
     lane.wait(9_999);
-    asked.check(lane, span, 1, start + SET_AHEAD + 10_000);
+    queries.check(lane, span, 1, start + SET_AHEAD + 10_000);
     lane.wait(1);
-    asked.check_gone(lane, span);
+    queries.check_gone(lane, span);
 
     let lane = &mut after(setup, span, -SET_AHEAD);
-    asked.check(lane, span, 10_000, start - SET_AHEAD + 10_000);
+    queries.check(lane, span, 10_000, start - SET_AHEAD + 10_000);
     lane.wait(10_000);
-    asked.check_gone(lane, span);
+    queries.check_gone(lane, span);
 
     let lane = &mut after(setup, time, SET_AHEAD);
-    asked.check_gone(lane, time);
+    queries.check_gone(lane, time);
 
     let lane = &mut after(setup, time, -SET_AHEAD);
-    asked.check(lane, time, 10_000 + SET_AHEAD, start + 10_000);
+    queries.check(lane, time, 10_000 + SET_AHEAD, start + 10_000);
     lane.wait(HOUR + 9_999);
-    asked.check(lane, time, 1, start + 10_000);
+    queries.check(lane, time, 1, start + 10_000);
     lane.wait(1);
-    asked.check_gone(lane, time);
+    queries.check_gone(lane, time);
 }
 
 #[test]
-fn keys_go_by_the_clock_that_their_expiry_was_given_by() {
-    for pair in OF_KEYS {
-        check_both("SET k 1", pair, &Asked { left: "PTTL k", end: "PEXPIRETIME k" });
+fn key_ttls_use_the_steady_clock_and_timestamps_the_wall_clock() {
+    for pair in KEY_EXPIRIES {
+        check_both("SET k 1", pair, &ExpiryQueries { left: "PTTL k", end: "PEXPIRETIME k" });
     }
 }
 
 #[test]
-fn fields_go_by_the_clock_that_their_expiry_was_given_by() {
+fn field_ttls_use_the_steady_clock_and_timestamps_the_wall_clock() {
     let left = "HPTTL k FIELDS 1 f";
     let end = "HPEXPIRETIME k FIELDS 1 f";
     let long = "x".repeat(100);
-    for pair in OF_FIELDS {
-        check_both("HSET k f 1 g 1", pair, &Asked { left, end });
-        // As a large hash, too.
-        check_both(&format!("HSET k f 1 g {long}"), pair, &Asked { left, end });
+    for pair in FIELD_EXPIRIES {
+        check_both("HSET k f 1 g 1", pair, &ExpiryQueries { left, end });
+        // The long value forces the hash table encoding.
+        check_both(&format!("HSET k f 1 g {long}"), pair, &ExpiryQueries { left, end });
     }
 }
 
@@ -131,7 +131,7 @@ fn restored_keys_live_for_their_ttl_or_until_their_time() {
 }
 
 #[test]
-fn a_dump_tells_when_fields_end_by_the_wall_clock() {
+fn dump_stores_field_expiries_as_wall_clock_times() {
     let mut lane = Lane::default();
     run_on(
         &mut lane,
@@ -144,13 +144,13 @@ fn a_dump_tells_when_fields_end_by_the_wall_clock() {
     );
     let payload = bulk(&lane.run(&[b"DUMP", b"h"]));
     assert_eq!(lane.run(&[b"RESTORE", b"restored", b"0", &payload]), b"+OK\r\n");
-    // Now the one ends after 400 seconds, the other after 5,000.
+    // The field `time` now expires in 400 seconds, and `span` in 5,000.
     lane.check("HPTTL restored FIELDS 3 span time other", "[:5000000 :400000 :-1]");
     lane.check("HPEXPIRETIME restored FIELDS 1 span", "[:1700008600000]");
 }
 
 #[test]
-fn what_moves_is_copied_or_kept_stays_with_its_clock() {
+fn moved_copied_and_retained_expiries_keep_their_clock() {
     script(
         "
         SET a 1 PX 10000 => +OK
@@ -205,7 +205,7 @@ fn conditions_compare_what_the_wall_clock_will_show() {
 }
 
 #[test]
-fn what_is_over_is_over_by_its_own_clock() {
+fn past_expiries_are_judged_by_their_own_clock() {
     script(
         "
         clock 3600000
@@ -227,7 +227,7 @@ fn what_is_over_is_over_by_its_own_clock() {
 }
 
 #[test]
-fn who_waits_waits_for_as_long_as_was_said() {
+fn blocking_timeouts_ignore_the_wall_clock() {
     let mut lane = Lane::default();
     for ahead in [SET_AHEAD, -SET_AHEAD] {
         lane.set_clock(ahead);
@@ -244,7 +244,7 @@ fn who_waits_waits_for_as_long_as_was_said() {
 }
 
 #[test]
-fn streams_number_and_date_by_the_wall_clock() {
+fn stream_ids_and_times_use_the_wall_clock() {
     script(
         "
         clock 3600000

@@ -227,7 +227,7 @@ fn counting_fractions_within_bounds() {
 }
 
 #[test]
-fn counters_expire_as_they_are_told() {
+fn increx_applies_expiry_options() {
     script(
         r"
         INCREX k EX 100 => [:1 :1]

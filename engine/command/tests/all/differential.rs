@@ -27,8 +27,8 @@ const DIFFERENT: [(&str, &str); 9] = [
     ),
 ];
 
-/// Families that files of their own compare, with arguments that make sense to them.
-const OF_THEIR_OWN: [Group; 9] = [
+/// The command families that have their own differential tests, with suitable arguments.
+const TESTED_SEPARATELY: [Group; 9] = [
     Group::Scripting,
     Group::Bitmap,
     Group::HyperLogLog,
@@ -55,8 +55,7 @@ const DIFFERENT_ROWS: [(&str, &str); 11] = [
     ("waitaof", "as wait"),
 ];
 
-/// Words that commands are made of: keys, values that sit on the edges of types and ranges,
-/// options in any case, nonsense.
+/// The arguments of random commands: keys, boundary values, options in mixed case, and invalid input.
 struct Dictionary;
 
 impl Dictionary {
@@ -124,7 +123,7 @@ impl Dictionary {
         "ENCODING",
         "REFCOUNT",
     ];
-    /// Far enough from now that the answer does not depend on when it is asked.
+    /// Expiry arguments. Most are far enough from the present that the reply does not depend on timing.
     const TIMES: [&str; 12] = [
         "0",
         "-1",
@@ -156,7 +155,7 @@ impl Dictionary {
 
 const SETTERS_OF_EXPIRY: [&str; 4] = ["expire", "pexpire", "expireat", "pexpireat"];
 
-/// A command that is likely to do something, or any words after a name.
+/// Generates a command that is usually well-formed, and sometimes has arbitrary arguments.
 fn random_command(random: &mut fastrand::Rng, names: &[&'static str]) -> Vec<&'static str> {
     let name = names[random.usize(..names.len())];
     let mut words = vec![name];
@@ -229,7 +228,7 @@ fn random_command(random: &mut fastrand::Rng, names: &[&'static str]) -> Vec<&'s
     words
 }
 
-/// What the two may differ in: the order of KEYS; a remaining time, which runs on at the server.
+/// Normalizes the parts of a reply that may differ, such as the order of KEYS, TTLs and encodings.
 fn comparable(name: &str, answer: &[u8]) -> String {
     let text = show(answer);
     match name {
@@ -248,8 +247,8 @@ fn comparable(name: &str, answer: &[u8]) -> String {
     }
 }
 
-/// The answer, now or later, depends on the millisecond in which the command is run: a duration
-/// that passes while the test runs, or a comparison of two expiries that were both relative.
+/// Whether this or a later reply depends on exactly when the command runs. That is so if a TTL can run out during the
+/// test, or if two relative expiries are compared.
 fn depends_on_the_clock(words: &[&str]) -> bool {
     let any_of = |some: &[&str]| words.iter().any(|word| some.contains(word));
     let timed = any_of(&["EX", "px", "expire", "pexpire", "expireat", "pexpireat"])
@@ -266,14 +265,14 @@ fn answers_are_those_of_redis() {
         let names: Vec<&'static str> = table::all()
             .iter()
             .filter(|spec| matches!(spec.run, ringlane_command::Run::Store(_)))
-            // What it says of the rows is compared row by row.
+            // The output of COMMAND is compared in separate tests.
             .filter(|spec| spec.group != Group::Server)
-            // Neither peer has these.
+            // Neither Redis nor Valkey has these commands.
             .filter(|spec| {
                 !spec.flags.contains(ringlane_command::Flags::NEEDS_UPGRADE)
                     && spec.name != "invalidate"
             })
-            .filter(|spec| !OF_THEIR_OWN.contains(&spec.group))
+            .filter(|spec| !TESTED_SEPARATELY.contains(&spec.group))
             .map(|spec| spec.name)
             .filter(|name| !left_out.contains(name))
             .collect();
@@ -287,7 +286,7 @@ fn answers_are_those_of_redis() {
                     continue;
                 }
                 let args: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-                if !server.is_replica(&args) {
+                if !server.should_match(&args) {
                     continue;
                 }
                 lane.store.begin_turn(wall_clock());
@@ -306,7 +305,7 @@ fn answers_are_those_of_redis() {
     }
 }
 
-/// A number as people and machines spell it, or nearly.
+/// Generates a decimal number in a random notation, which is sometimes malformed.
 fn random_number(random: &mut fastrand::Rng) -> String {
     let digits = |random: &mut fastrand::Rng, most: usize| -> String {
         (0..random.usize(..=most)).map(|_| char::from(random.u8(b'0'..=b'9'))).collect()
@@ -336,7 +335,7 @@ fn sums_of_fractions_are_those_of_redis() {
             let mut finite = 0;
             for step in 0..2_000 {
                 let (before, increment) = (random_number(&mut random), random_number(&mut random));
-                // Else the sum of the last step counts on.
+                // Half of the steps reset the key, and the others add to the previous sum.
                 if random.bool() {
                     let set: [&[u8]; 3] = [b"SET", b"k", before.as_bytes()];
                     assert_eq!(lane.run(&set), server.run(&set));
@@ -395,7 +394,7 @@ fn patterns_match_as_in_redis() {
         };
         for _ in 0..200 {
             let mut key = word(b"aabbc-]^[*\\", 6);
-            // The empty key: Redis's `**` does not match it, though `*` does.
+            // Avoid the empty key, which Redis's `**` does not match although `*` does.
             key.push(b'a');
             let set: [&[u8]; 3] = [b"SET", &key, b"v"];
             assert_eq!(lane.run(&set), server.run(&set));
@@ -410,15 +409,15 @@ fn patterns_match_as_in_redis() {
     }
 }
 
-/// An answer of `COMMAND INFO` as name, then fields; sets and maps without their order.
-fn normal_info(resp: &mut &[u8]) -> Info {
+/// Parses a reply of `COMMAND INFO` into a tree.
+fn parse_info(resp: &mut &[u8]) -> Info {
     let end = resp.windows(2).position(|pair| pair == b"\r\n").expect("a whole line");
     let line = String::from_utf8_lossy(&resp[..end]).into_owned();
     *resp = &resp[end + 2..];
     match &line[..1] {
         "*" => {
             let count: usize = line[1..].parse().expect("a length");
-            Info::Array((0..count).map(|_| normal_info(resp)).collect())
+            Info::Array((0..count).map(|_| parse_info(resp)).collect())
         }
         "$" if &line[1..] != "-1" => {
             let (text, after) = resp.split_at(line[1..].parse().expect("a length"));
@@ -455,12 +454,12 @@ impl Info {
     }
 }
 
-/// The first thing in which two rows of `COMMAND INFO` differ: ours, theirs.
+/// Describes the first difference between Ringlane's and Redis's entry of `COMMAND INFO`.
 fn row_difference(name: &str, ours: &[Info], theirs: &[Info]) -> Option<String> {
     let told = |what: String, ours: &Info, theirs: &Info| {
         (ours != theirs).then(|| format!("{name}: {what}: {ours:?}, in Redis {theirs:?}"))
     };
-    // Name, arity, first key, last key and step in order; flags, categories, tips as sets.
+    // The name, arity and key range must be identical. Flags, categories and tips are compared as sets.
     let in_order = [0, 1, 3, 4, 5].map(|field| (ours[field].clone(), theirs[field].clone(), field));
     let sets = [2, 6, 7].map(|field| (ours[field].sorted(), theirs[field].sorted(), field));
     for (ours, theirs, field) in in_order.into_iter().chain(sets) {
@@ -478,7 +477,7 @@ fn row_difference(name: &str, ours: &[Info], theirs: &[Info]) -> Option<String> 
         ));
     }
     ours.iter().zip(theirs).find_map(|(ours, theirs)| {
-        // Redis adds notes to some.
+        // Redis adds notes to some key specifications.
         let theirs: Vec<_> = match &theirs.array()[0] {
             Info::Text(field) if field == "notes" => theirs.array()[2..].to_vec(),
             Info::Text(_) | Info::Array(_) => theirs.array().to_vec(),
@@ -501,7 +500,7 @@ fn rows_are_those_of_redis() {
                 continue;
             }
             let (ours, theirs) = (lane.run(&request), server.run(&request));
-            let (ours, theirs) = (normal_info(&mut &ours[..]), normal_info(&mut &theirs[..]));
+            let (ours, theirs) = (parse_info(&mut &ours[..]), parse_info(&mut &theirs[..]));
             let (ours, theirs) = (&ours.array()[0], &theirs.array()[0]);
             differing.extend(row_difference(spec.name, ours.array(), theirs.array()));
             compared += 1;
@@ -513,12 +512,12 @@ fn rows_are_those_of_redis() {
 }
 
 #[test]
-fn deprecated_is_what_redis_says() {
+fn deprecations_match_redis() {
     for mut server in Server::all().filter(|server| server.origin == Origin::Redis) {
         let mut lane = Lane::default();
         let since = |docs: Vec<u8>| -> Option<String> {
             let docs = String::from_utf8(docs).expect("text");
-            // Of the command itself: its arguments may be deprecated too.
+            // Skip the arguments, which may have their own deprecation notices.
             let docs = docs.split("$9\r\narguments\r\n").next().expect("there is a first part");
             let (_, behind) = docs.split_once("$16\r\ndeprecated_since\r\n")?;
             assert!(docs.contains("$9\r\ndoc_flags\r\n*1\r\n+deprecated\r\n"), "{docs}");
@@ -542,7 +541,7 @@ fn deprecated_is_what_redis_says() {
 }
 
 #[test]
-fn texts_are_those_of_redis() {
+fn error_messages_match_redis() {
     for mut server in Server::all() {
         let mut lane = Lane::default();
         for line in [
@@ -595,9 +594,9 @@ fn texts_are_those_of_redis() {
             let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             let (ours, theirs) = (lane.run(&args), server.run(&args));
             let known = match line {
-                // Half a pair: Redis names the keys all the same.
+                // Redis returns the keys even though the last pair is incomplete.
                 "COMMAND GETKEYS mset a 1 b" => true,
-                // Valkey announces arguments also where there are none.
+                // Valkey writes "with args beginning with" even if there are no arguments.
                 "foo" => server.origin == Origin::Valkey,
                 _ => false,
             };

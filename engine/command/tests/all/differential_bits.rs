@@ -96,8 +96,8 @@ fn command(random: &mut fastrand::Rng) -> Vec<String> {
     words
 }
 
-/// A number far below the least of a signed field saturates to the greatest in Redis: a subtraction
-/// overflows there.
+/// Whether the command may hit an overflow in Redis, which saturates a value far below a signed field's minimum to the
+/// maximum.
 fn saturates_the_wrong_way(words: &[String]) -> bool {
     let far_below = |word: &String| word.parse::<i64>().is_ok_and(|number| number < -(1 << 61));
     words.iter().any(|word| word.eq_ignore_ascii_case("sat")) && words.iter().any(far_below)
@@ -115,7 +115,7 @@ fn bitmaps_are_those_of_redis() {
                     continue;
                 }
                 let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
-                if !server.is_replica(&args) {
+                if !server.should_match(&args) {
                     continue;
                 }
                 let [ours, theirs] = [lane.run(&args), server.run(&args)]

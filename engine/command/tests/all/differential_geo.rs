@@ -148,7 +148,8 @@ fn command(random: &mut fastrand::Rng) -> Vec<String> {
     }
 }
 
-/// Numbers by their value: coordinates are spelled with 17 digits behind the point, or as many as it takes.
+/// Formats a reply with its numbers rounded, because servers print coordinates either with 17 decimals or in the
+/// shortest form.
 fn by_value(answer: &[u8]) -> String {
     let tell = |word: &str| {
         let text = word.trim_matches(['[', ']', '"']);
@@ -157,7 +158,7 @@ fn by_value(answer: &[u8]) -> String {
     show(answer).split(' ').map(tell).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether the search's answer is sorted.
+/// Whether the search returns sorted results.
 fn is_sorted(words: &[String]) -> bool {
     let sorts = |word: &String| ["ASC", "desc", "COUNT"].contains(&&word[..]);
     words.iter().any(sorts)
@@ -180,13 +181,13 @@ fn geographic_indices_are_those_of_redis() {
             for step in 0..3_000 {
                 let words = command(&mut random);
                 let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
-                if !server.is_replica(&args) {
+                if !server.should_match(&args) {
                     continue;
                 }
                 let [ours, theirs] = [lane.run(&args), server.run(&args)]
                     .map(|answer| server.comparable(&args, by_value(&answer)));
                 let case = format!("seed {seed}, step {step}: {words:?}");
-                // Redis's sort leaves open who of two at one place comes first.
+                // Redis does not define the order of members at the same position.
                 let same = ours == theirs
                     || is_sorted(&words) && in_any_order(&ours) == in_any_order(&theirs);
                 assert!(same, "{case}: {ours} but {theirs}");

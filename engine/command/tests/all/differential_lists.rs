@@ -13,7 +13,7 @@ fn pick<'a>(random: &mut fastrand::Rng, words: &[&'a str]) -> &'a str {
 }
 
 fn key(random: &mut fastrand::Rng) -> String {
-    // The last ones hold a string and nothing.
+    // The last two of `KEYS` are a string and a missing key.
     let any = random.u8(..10) == 0;
     pick(random, if any { &KEYS } else { &KEYS[..3] }).into()
 }
@@ -40,7 +40,7 @@ fn side(random: &mut fastrand::Rng) -> String {
     pick(random, &["LEFT", "right", "Left", "RIGHT", "left", "right", "left", "up"]).into()
 }
 
-/// Names with options, each followed by a value more often than not.
+/// Appends up to two random options from `names`, usually each with a value.
 fn options(random: &mut fastrand::Rng, names: &[&str], words: &mut Vec<String>) {
     for _ in 0..random.u8(..3) {
         words.push(pick(random, names).into());
@@ -50,7 +50,7 @@ fn options(random: &mut fastrand::Rng, names: &[&str], words: &mut Vec<String>) 
     }
 }
 
-/// A time that a server may wait: none of the keys need have anything.
+/// Returns a very short or invalid timeout, because the server blocks if all lists are empty.
 fn time(random: &mut fastrand::Rng) -> String {
     pick(random, &["0.001", "0.001", "0.001", "x", "-1", "nan", ""]).to_owned()
 }
@@ -85,7 +85,7 @@ fn command_of_one_list(random: &mut fastrand::Rng) -> Vec<String> {
         "LPOP" | "RPOP" => words.extend((0..random.u8(..2)).map(|_| index(random))),
         "LRANGE" => words.extend([index(random), index(random)]),
         "LTRIM" => {
-            // Mostly some of it is kept.
+            // Usually, choose a range that keeps part of the list.
             let (from, to) =
                 (random.u8(..3).to_string(), (-i16::from(random.u8(1..4))).to_string());
             let odd = random.u8(..6) == 0;
@@ -152,7 +152,7 @@ fn answers_and_elements_are_those_of_redis() {
             let mut random = fastrand::Rng::with_seed(seed);
             let mut lane = switched_lane();
             server.run(&[b"FLUSHALL"]);
-            // Chunks of a few elements make long lists of short ones.
+            // With small chunks, even short lists use the quicklist encoding.
             let size = ["-2", "-1", "8", "3", "128"][seed as usize % 5];
             server.run(&[b"CONFIG", b"SET", b"list-max-listpack-size", size.as_bytes()]);
             let mut limits = *lane.store.pack_limits();
@@ -163,7 +163,7 @@ fn answers_and_elements_are_those_of_redis() {
             for step in 0..2_500 {
                 let words = command(&mut random);
                 let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
-                if !server.is_replica(&args) {
+                if !server.should_match(&args) {
                     continue;
                 }
                 let (ours, theirs) = (show(&lane.run(&args)), show(&server.run(&args)));

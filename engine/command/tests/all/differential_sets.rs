@@ -8,19 +8,19 @@ use crate::support::peer::{Server, seeds};
 use crate::support::values::switched_lane;
 use crate::support::{Lane, show, sorted};
 
-/// Hashes, then sets, then what is neither.
+/// The keys of hashes. `SETS` are the keys of sets, and `OTHERS` are of neither type.
 const HASHES: [&str; 3] = ["h", "i", "{h}j"];
 const SETS: [&str; 4] = ["s", "t", "{s}u", "v"];
 const OTHERS: [&str; 2] = ["none", "text"];
 
-/// Commands whose answers come in no order.
+/// The commands whose replies are unordered.
 const UNORDERED: [&str; 7] = ["HGETALL", "HKEYS", "HVALS", "SMEMBERS", "SINTER", "SUNION", "SDIFF"];
 
 fn pick<'a>(random: &mut fastrand::Rng, words: &[&'a str]) -> &'a str {
     words[random.usize(..words.len())]
 }
 
-/// A key of this family, or once in a while one of another.
+/// Returns a random key from `family`, or occasionally a key of another type.
 fn key(random: &mut fastrand::Rng, family: &[&str]) -> String {
     match random.u8(..40) {
         0 => pick(random, &OTHERS).into(),
@@ -104,7 +104,7 @@ fn hash_command(random: &mut fastrand::Rng) -> Vec<String> {
         "HGET" | "HSTRLEN" | "HEXISTS" => words.push(element(random)),
         "HMGET" | "HDEL" => words.extend(several(random, element)),
         "HINCRBY" | "HINCRBYFLOAT" => words.extend([element(random), number(random)]),
-        // What is chosen by chance is compared only where there is no choice.
+        // Random replies cannot be compared, so the count is zero or invalid.
         "HRANDFIELD" => words.push(pick(random, &["0", "x", "1.5", "-9223372036854775808"]).into()),
         "HSCAN" => {
             words.push(pick(random, &["x", "-1 ", "1.5"]).into());
@@ -115,11 +115,11 @@ fn hash_command(random: &mut fastrand::Rng) -> Vec<String> {
     words
 }
 
-/// A command with options, in any order and number, about when fields are due.
+/// Generates a field expiry command with any number of options in random order.
 fn timed_command(random: &mut fastrand::Rng) -> Vec<String> {
     let name = pick(random, &["HEXPIREAT", "HPEXPIREAT", "HGETEX", "HSETEX"]);
     let mut words = vec![name.to_owned(), key(random, &HASHES)];
-    // Far enough from now and from each other that nothing depends on when it is asked.
+    // The timestamps are far from the present and from each other, so that replies do not depend on timing.
     let time = |random: &mut fastrand::Rng| {
         pick(random, &["4102444800", "4102444800", "4202444800", "-1", "x"]).to_owned()
     };
@@ -217,9 +217,9 @@ fn set_command(random: &mut fastrand::Rng) -> Vec<String> {
     words
 }
 
-/// Any words after a name of the two families.
+/// Generates a hash or set command with arbitrary arguments.
 fn nonsense(random: &mut fastrand::Rng) -> Vec<String> {
-    // By chance, or by another order.
+    // These commands have random replies, or an order that differs from Redis's.
     let left_out = ["spop", "srandmember", "hrandfield", "hscan", "sscan"];
     let names: Vec<&str> = table::all()
         .iter()
@@ -240,7 +240,7 @@ fn nonsense(random: &mut fastrand::Rng) -> Vec<String> {
 }
 
 fn comparable(name: &str, answer: &[u8]) -> String {
-    // Redis leaves out the line breaks with which a refusal ends.
+    // Redis strips trailing line breaks from an error message.
     let text = show(answer).trim_end().to_owned();
     if UNORDERED.contains(&name) { sorted(&text) } else { text }
 }
@@ -255,7 +255,7 @@ fn answers_are_those_of_redis() {
             server.run(&[b"FLUSHALL"]);
             let mut both = |lane: &mut Lane, words: &[String], case: &str| {
                 let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
-                if !server.is_replica(&args) {
+                if !server.should_match(&args) {
                     return;
                 }
                 let (ours, theirs) = (lane.run(&args), server.run(&args));
@@ -271,7 +271,7 @@ fn answers_are_those_of_redis() {
                     5..10 => set_command(&mut random),
                     10 => nonsense(&mut random),
                     _ if random.u8(..40) > 0 => continue,
-                    // So that small ones come again.
+                    // Deleting keys brings back the packed encodings.
                     _ => vec![
                         "DEL".into(),
                         pick(&mut random, &HASHES).into(),
@@ -301,7 +301,7 @@ fn answers_are_those_of_redis() {
     }
 }
 
-/// All that a walk shows, from 0 to 0, with each of these options.
+/// Runs a complete scan with a MATCH pattern, and returns the distinct elements in sorted order.
 fn walk(
     run: &mut dyn FnMut(&[&[u8]]) -> Vec<u8>,
     name: &str,
@@ -327,7 +327,7 @@ fn walk(
 }
 
 #[test]
-fn walks_show_what_redis_shows() {
+fn scans_match_redis() {
     for mut server in Server::all() {
         for seed in seeds() {
             let mut random = fastrand::Rng::with_seed(seed);

@@ -8,7 +8,7 @@ use crate::support::peer::{Server, seeds};
 use crate::support::values::switched_lane;
 use crate::support::{Lane, show};
 
-/// `l` holds members of one score only: ranges by members have a meaning there.
+/// The keys of the test. All members of `l` have the same score, as lexicographic ranges require.
 const KEYS: [&str; 6] = ["a", "b", "c", "l", "none", "text"];
 
 fn pick<'a>(random: &mut fastrand::Rng, words: &[&'a str]) -> &'a str {
@@ -242,7 +242,7 @@ fn command(random: &mut fastrand::Rng) -> Vec<String> {
     }
 }
 
-/// Numbers by their value: Redis before 7.2 spells them with 17 digits; minus zero is zero here.
+/// Formats a reply with normalized numbers, because Redis before 7.2 prints 17 digits. Negative zero becomes zero.
 fn by_value(answer: &[u8]) -> String {
     let tell = |word: &str| {
         let text = word.trim_matches(['[', ']', '"']);
@@ -256,10 +256,10 @@ fn by_value(answer: &[u8]) -> String {
     words.join(" ")
 }
 
-/// Runs the command at both, unless it would wait, and compares the answers and what is left.
+/// Runs the command on the lane and the server unless it would block, and compares the replies and the resulting sets.
 fn compare(lane: &mut Lane, server: &mut Server, words: &[String], case: &str) {
     let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
-    if !server.is_replica(&args) {
+    if !server.should_match(&args) {
         return;
     }
     lane.may_block = true;
@@ -285,7 +285,7 @@ fn sorted_sets_are_those_of_redis() {
         for seed in seeds() {
             let mut random = fastrand::Rng::with_seed(seed);
             let mut lane = switched_lane();
-            // Half of the runs have large sets nearly always.
+            // In half of the runs, nearly all sets exceed the listpack limit.
             let packed = if seed % 2 == 0 { "128" } else { "8" };
             let set: [&[u8]; 4] =
                 [b"CONFIG", b"SET", b"zset-max-listpack-entries", packed.as_bytes()];

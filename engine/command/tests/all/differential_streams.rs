@@ -255,7 +255,7 @@ fn command(random: &mut fastrand::Rng, top: &mut u64) -> Vec<String> {
     }
 }
 
-/// Numbers after these words are of another kind, or of a time.
+/// The fields whose values depend on the implementation or on the clock.
 const NOT_COMPARED: [&str; 6] = [
     "\"radix-tree-nodes\"",
     "\"idle\"",
@@ -265,7 +265,7 @@ const NOT_COMPARED: [&str; 6] = [
     "\"ms\"",
 ];
 
-/// The answer without what depends on the clock.
+/// Formats a reply with its time-dependent values masked.
 fn comparable(answer: &[u8]) -> String {
     let text = show(answer);
     let tokens: Vec<&str> = text.split(' ').collect();
@@ -275,7 +275,7 @@ fn comparable(answer: &[u8]) -> String {
         let token = tokens[at];
         let number = token.strip_prefix(':').map(|rest| rest.trim_end_matches(']'));
         let timed = at > 0 && NOT_COMPARED.contains(&tokens[at - 1]);
-        // Id, consumer, time, deliveries.
+        // A pending entry has an id, a consumer, a time and a delivery count, so an integer before another is a time.
         let before_a_number = tokens.get(at + 1).is_some_and(|next| next.starts_with(':'));
         match number {
             Some(number) if timed || before_a_number => kept.push(token.replace(number, "time")),
@@ -308,7 +308,7 @@ fn streams_are_those_of_redis() {
                 let words = command(&mut random, &mut top);
                 let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
                 lane.store.begin_turn(wall_clock());
-                if !server.is_replica(&args) {
+                if !server.should_match(&args) {
                     continue;
                 }
                 let case = format!("seed {seed}, step {step}: {words:?}");

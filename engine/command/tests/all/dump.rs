@@ -7,11 +7,11 @@ use crate::support::peer::Server;
 use crate::support::values::switched_lane;
 use crate::support::{Lane, bulk, run_on, show, words};
 
-/// Commands that make values of every type and form, small and large, plain and odd.
-fn makers() -> Vec<(String, Vec<Vec<u8>>)> {
-    let mut makers = Vec::new();
+/// Returns named command sequences that create small, large and unusual values of every type and encoding.
+fn sample_values() -> Vec<(String, Vec<Vec<u8>>)> {
+    let mut sample_values = Vec::new();
     let mut add = |name: &str, lines: Vec<String>| {
-        makers
+        sample_values
             .push((name.to_owned(), lines.iter().map(|line| line.clone().into_bytes()).collect()));
     };
     let many = |command: &str, count: usize, step: &dyn Fn(usize) -> String| -> Vec<String> {
@@ -36,10 +36,10 @@ fn makers() -> Vec<(String, Vec<Vec<u8>>)> {
     add("negative integers", many("RPUSH", 64, &|at| format!("{}", -(1i64 << at.min(62)))));
     add("infinite scores", vec!["ZADD k inf a -inf b 0 c".to_owned()]);
     streams(&mut add);
-    makers
+    sample_values
 }
 
-/// Streams: with names alike and not, long and odd values, gaps, nothing, and groups.
+/// Adds streams with equal and varying field names, boundary values, deleted entries, no entries, and consumer groups.
 fn streams(add: &mut dyn FnMut(&str, Vec<String>)) {
     for count in [1, 3, 99, 100, 101, 2500] {
         let alike = |at| format!("XADD k 5-{} name value{at}", at + 1);
@@ -54,8 +54,8 @@ fn streams(add: &mut dyn FnMut(&str, Vec<String>)) {
     for value in [-8_388_608, 8_388_608, i64::from(i32::MAX), 1 << 31, i64::MAX, i64::MIN] {
         add("stream of an integer", vec![format!("XADD k 1-1 f {value}")]);
     }
-    // Lengths at which the encoding of a string, and that of the way back, change; but those at which Redis
-    // and Valkey do not agree on the latter.
+    // At these lengths, the encoding of a listpack string or of its back length changes. The lengths at which Redis and
+    // Valkey disagree on the back length are omitted.
     for length in [63, 64, 126, 127, 4095, 4096, 16_377, 16_379, 2_097_145, 2_097_147] {
         let value = "v".repeat(length);
         add("stream of a string", vec![format!("XADD k 1-1 f {value}"), "XADD k 1-2 f 1".into()]);
@@ -86,8 +86,8 @@ fn streams(add: &mut dyn FnMut(&str, Vec<String>)) {
     add("stream that is emptied", vec!["XADD k 3-3 a b".to_owned(), "XDEL k 3-3".to_owned()]);
 }
 
-/// What both servers answer alike about a value.
-const QUESTIONS: [&str; 8] = [
+/// The read commands whose replies must be equal on both servers.
+const READ_COMMANDS: [&str; 8] = [
     "TYPE k",
     "GET k",
     "LRANGE k 0 -1",
@@ -98,8 +98,8 @@ const QUESTIONS: [&str; 8] = [
     "XINFO GROUPS k",
 ];
 
-/// All about a stream but how it is packed, and what not every version knows.
-fn about_stream(full: &str) -> String {
+/// Removes the fields that depend on the encoding or the server version from a reply of `XINFO STREAM FULL`.
+fn comparable_stream_info(full: &str) -> String {
     let words: Vec<&str> = full.split(' ').collect();
     let own = ["radix-tree-keys", "radix-tree-nodes", "active-time", "nacked-count"];
     let of_producers = ["idmp-", "pids-", "iids-"];
@@ -113,7 +113,7 @@ fn about_stream(full: &str) -> String {
 }
 
 fn ask(answer: &mut dyn FnMut(&[&[u8]]) -> Vec<u8>) -> Vec<String> {
-    let mut answers: Vec<String> = QUESTIONS
+    let mut answers: Vec<String> = READ_COMMANDS
         .iter()
         .map(|question| {
             let words = words(question);
@@ -121,13 +121,13 @@ fn ask(answer: &mut dyn FnMut(&[&[u8]]) -> Vec<u8>) -> Vec<String> {
             show(&answer(&slices))
         })
         .collect();
-    // In whatever order the table has them.
+    // The order of hash fields is unspecified.
     let fields = show(&answer(&[b"HGETALL", b"k"]));
     let mut fields: Vec<&str> = fields.trim_matches(['[', ']']).split(' ').collect();
     fields.sort_unstable();
     answers.push(fields.join(" "));
     answers
-        .push(about_stream(&show(&answer(&[b"XINFO", b"STREAM", b"k", b"FULL", b"COUNT", b"0"]))));
+        .push(comparable_stream_info(&show(&answer(&[b"XINFO", b"STREAM", b"k", b"FULL", b"COUNT", b"0"]))));
     answers
 }
 
@@ -135,7 +135,7 @@ fn ask(answer: &mut dyn FnMut(&[&[u8]]) -> Vec<u8>) -> Vec<String> {
 fn values_travel_to_redis_and_back() {
     for mut redis in Server::all() {
         redis.run(&[b"CONFIG", b"SET", b"sanitize-dump-payload", b"yes"]);
-        for (name, lines) in makers() {
+        for (name, lines) in sample_values() {
             redis.run(&[b"FLUSHALL"]);
             for line in &lines {
                 let line = std::str::from_utf8(line).expect("text");
@@ -172,7 +172,7 @@ fn fields_keep_their_expiry() {
     assert_eq!(lane.say("HPEXPIRETIME l FIELDS 3 a b c"), before);
 }
 
-/// Which eviction a value comes from can be said once.
+/// IDLETIME is for LRU eviction and FREQ for LFU, so RESTORE accepts only one of them.
 #[test]
 fn idle_time_and_frequency_exclude_each_other() {
     let mut lane = Lane::default();
@@ -193,8 +193,9 @@ fn idle_time_and_frequency_exclude_each_other() {
 }
 
 #[test]
-fn fields_that_are_due_are_not_restored() {
-    // A form whose fields name milliseconds since the first, and one more: `a` at 0, `b` never.
+fn expired_fields_are_not_restored() {
+    // This RDB type stores each field's expiry as its offset from the earliest, plus one. `a` expires at time 0, and
+    // `b` never.
     let form = [24, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut lane = Lane::default();
     let both = [&form[..], &[2, 1, 1, b'a', 1, b'x', 0, 1, b'b', 1, b'y']].concat();
@@ -207,24 +208,24 @@ fn fields_that_are_due_are_not_restored() {
 }
 
 #[test]
-fn a_hash_whose_fields_are_all_due_is_not_dumped() {
+fn a_hash_with_only_expired_fields_is_not_dumped() {
     let mut lane = Lane::default();
     run_on(&mut lane, "HSET k a 1 => :1\nHPEXPIRE k 100 FIELDS 1 a => [:1]");
-    // Nothing has taken it out yet.
+    // The field expires, but is not removed yet.
     lane.wait(1000);
     run_on(&mut lane, "DUMP k => nil");
 }
 
-/// A stream without entries, but with a group that has read up to 3-1 and a consumer, in this form.
+/// Encodes an empty stream as the RDB type `form`. It has a group that has read up to 3-1, with one consumer.
 fn stream_of_form(form: u8) -> Vec<u8> {
     let seen = 1_600_000_000_000u64.to_le_bytes();
     let mut body = vec![form, 0, 0, 3, 1];
     if form != 15 {
-        body.extend([0, 0, 2, 2, 7]); // First, deleted, added.
+        body.extend([0, 0, 2, 2, 7]); // The first id, the highest deleted id, and the entries added.
     }
     body.extend([1, 1, b'g', 3, 1]);
     if form != 15 {
-        body.push(6); // Read.
+        body.push(6); // The number of entries read.
     }
     body.extend([1, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 1]);
     body.extend(seen);
@@ -235,10 +236,11 @@ fn stream_of_form(form: u8) -> Vec<u8> {
     }
     body.extend([1, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 1]);
     if form >= 27 {
-        body.push(0); // Given back.
+        body.push(0); // The number of entries that XNACK released.
     }
     if form >= 26 {
-        // Kept for 100 ms, at most 100: of the producer p1 two entries, of p2 one; added, twice.
+        // The IDMP state has a duration and a maximum size of 100, two entries of producer p1 and one of p2, and the
+        // counts of added ids and duplicates.
         body.extend([0x40, 100, 0x40, 100, 2, 2, b'p', b'1', 2]);
         body.extend([1, b'a', 1, 0, 1, b'b', 1, 1, 2, b'p', b'2', 1, 1, b'c', 2, 0, 3, 0]);
     }
@@ -272,7 +274,8 @@ fn streams_of_every_form_are_read() {
 
 #[test]
 fn released_entries_go_to_a_consumer_without_a_name() {
-    // In the form of 8.8 a group ends with their ids. The one id of its consumer precedes them.
+    // In the format of Redis 8.8, a group ends with the ids of its released entries. The consumer's only pending id
+    // precedes them.
     const ID_LIST_BYTES: usize = 17;
     let mut body = stream_of_form(27);
     let at = body.windows(3).position(|bytes| bytes == [0, 0x40, 100]).unwrap();
@@ -298,7 +301,7 @@ fn a_stream_whose_stored_length_is_too_high_has_its_real_length() {
 }
 
 #[test]
-fn an_unsupported_type_is_told_from_wrong_bytes() {
+fn unsupported_types_and_corrupt_payloads_have_different_errors() {
     for (kind, cause) in [
         (28, ": unsupported type array"),
         (7, ": unsupported type module"),
@@ -310,7 +313,7 @@ fn an_unsupported_type_is_told_from_wrong_bytes() {
     }
 }
 
-/// `DUMP` of a real server: its version, what it holds there, the payload in hexadecimal.
+/// DUMP payloads of real servers: the server's version, a description of the value, and the payload in hexadecimal.
 const PAYLOADS: [(&str, &str, &str); 8] = [
     ("Redis 8.6", "text", "0001760d0033a147011e8dfd0e"),
     ("Redis 8.6", "list", "1201020d0d0000000200816102816202ff0d00ca42833a14f4cc71"),
@@ -376,7 +379,7 @@ fn payloads_of_newer_servers_are_read() {
 }
 
 #[test]
-fn broken_streams_are_refused_or_read_but_never_more() {
+fn corrupt_streams_are_refused_or_restored_consistently() {
     let mut lane = Lane::default();
     for line in [
         "XADD k 1-1 name 1 other 300",
@@ -403,7 +406,7 @@ fn broken_streams_are_refused_or_read_but_never_more() {
             let broken = with_footer(&broken, 10);
             let answer = show(&lane.run(&[b"RESTORE", b"l", b"0", &broken, b"REPLACE"]));
             if answer == "+OK" {
-                // Whatever it is now, it is whole.
+                // A corrupted payload that is accepted must still yield a consistent stream.
                 let again = bulk(&lane.run(&[b"DUMP", b"l"]));
                 assert_eq!(lane.run(&[b"RESTORE", b"m", b"0", &again, b"REPLACE"]), b"+OK\r\n");
                 assert!(!lane.say("XINFO STREAM m FULL").starts_with('-'));
@@ -416,7 +419,8 @@ fn broken_streams_are_refused_or_read_but_never_more() {
     assert!(refused > body.len(), "only {refused} of {} were refused", 4 * body.len());
 }
 
-/// A stream of one node: a name of this many bytes, 2^14 or more, for 700 entries of a few bytes.
+/// Encodes a stream with one node, whose 700 small entries share a field name of `length` bytes. `length` must be at
+/// least 2^14.
 fn stream_of_a_long_name(length: usize) -> Vec<u8> {
     let name = "n".repeat(length);
     let mut node = vec![0xF1];
@@ -450,7 +454,7 @@ fn stream_of_a_long_name(length: usize) -> Vec<u8> {
 }
 
 #[test]
-fn names_that_unfold_without_end_are_refused() {
+fn shared_field_names_that_expand_too_much_are_refused() {
     let mut lane = Lane::default();
     for (length, expected) in [(20_000, "+OK"), (1 << 20, "-ERR Bad data format")] {
         let payload = with_footer(&stream_of_a_long_name(length), 10);
@@ -478,7 +482,7 @@ fn options_and_refusals() {
     assert!(restore(&[b"0", &payload, b"FREQ", b"256", b"REPLACE"]).contains("FREQ"));
     assert!(restore(&[b"0", &payload, b"BOGUS"]).contains("syntax error"));
     assert!(restore(&[b"0", b"short", b"REPLACE"]).contains("version or checksum are wrong"));
-    // One byte after the other is broken; the checksum tells.
+    // The checksum detects the corruption of any single byte.
     for at in 0..payload.len() {
         let mut broken = payload.clone();
         broken[at] ^= 0x55;

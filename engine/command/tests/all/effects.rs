@@ -39,14 +39,14 @@ fn assert_equal(leader: &mut Store, replica_store: &mut Store, context: &str) {
     }
 }
 
-/// Runs a workload and applies its effects after every command. Returns what the leader counted.
+/// Runs a workload and applies its effects after every command. Returns the primary's statistics.
 fn replay(seed: u64, limits: Limits) -> Stats {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut lane = Lane::default();
     lane.store.set_limits(limits);
     lane.store.listen(Listener::Replicas, Detail::Changes);
     let mut copy = replica_store();
-    // Collections of both forms.
+    // Low limits produce both packed and large collections.
     let packed = PackLimits {
         zset_max_listpack_entries: 6,
         list_max_listpack_size: -1,
@@ -60,7 +60,7 @@ fn replay(seed: u64, limits: Limits) -> Stats {
     let mut applied = 0;
     let mut apply = |store: &mut Store, copy: &mut Store| {
         for effect in &store.take_effects() {
-            copy.apply(&effect).expect("it fits what is there");
+            copy.apply(&effect).expect("the effect applies to the replica");
             applied += 1;
         }
     };
@@ -75,7 +75,7 @@ fn replay(seed: u64, limits: Limits) -> Stats {
             copy.begin_turn(lane.store.now());
         }
         if random.u8(..50) == 0 {
-            // Somebody sets the clock, far and a little, back and ahead.
+            // The wall clock jumps forward or back, by seconds or by an hour.
             lane.set_clock([0, 3_600_000, -3_600_000, 7_000, -7_000][random.usize(..5)]);
             copy.begin_turn(lane.store.now());
         }
@@ -86,7 +86,7 @@ fn replay(seed: u64, limits: Limits) -> Stats {
         apply(&mut lane.store, &mut copy);
         let case = format!("seed {seed}, {limits:?}, step {step}: {command}");
         assert_equal(&mut lane.store, &mut copy, &case);
-        // Comparing may have expired keys on both sides: what is gone twice is gone.
+        // The comparison may have expired keys in both stores. Removing them again must be harmless.
         apply(&mut lane.store, &mut copy);
     }
     assert!(applied > 300, "the workload writes: {applied} effects");
@@ -179,7 +179,7 @@ fn reading_and_refused_commands_have_no_effect() {
         let effects = lane.store.take_effects();
         assert!(effects.is_empty(), "{line}: {effects:?}");
     }
-    // The store does tell.
+    // As a control, a real write does record an effect.
     lane.say("SET a 2");
     assert_eq!(lane.store.take_effects().iter().count(), 1);
 }

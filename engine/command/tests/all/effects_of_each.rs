@@ -12,8 +12,8 @@ use ringlane_store::{Budget, Class, Classes, Detail, Limits, Listener, Policy, S
 
 use crate::support::{Lane, elements, words};
 
-/// What must be there first, commands parted by semicolons, and the command. Where it is there twice,
-/// the second is of a large collection or of another option.
+/// The test cases: setup commands, separated by semicolons, and the command under test. Further cases of the same
+/// command cover a large collection or another option.
 pub const LINES: &[(&str, &str)] = &[
     // Strings.
     ("", "APPEND s more"),
@@ -132,7 +132,7 @@ pub const LINES: &[(&str, &str)] = &[
     ("SADD e a b c", "SPOP e 2"),
     ("SADD e a b c", "SREM e a none"),
     ("SADD e a b;SADD f c 1", "SUNIONSTORE g e f"),
-    // Sorted sets and places.
+    // Sorted sets and geospatial indexes.
     ("ZADD z 1 a 2 b 3 c", "BZMPOP 0 2 none z MIN COUNT 2"),
     ("ZADD z 1 a 2 b", "BZPOPMAX none z 0"),
     ("ZADD z 1 a 2 b", "BZPOPMIN none z 0"),
@@ -180,14 +180,14 @@ pub const LINES: &[(&str, &str)] = &[
 pub const GIVEN: &str = "XADD x 1-1 f a;XADD x 2-1 f b;XADD x 3-1 f c;XADD x 4-1 f d;\
                      XGROUP CREATE x g 0;XREADGROUP GROUP g alice COUNT 2 STREAMS x >";
 
-/// A lane, and a second one that follows it by its effects alone.
+/// A primary lane, and a replica that changes only by applying its effects.
 struct Replica {
     lane: Lane,
     copy: Lane,
 }
 
 impl Replica {
-    /// With collections that are large from this many elements on.
+    /// Creates both lanes, with collections that stay packed up to `elements` elements.
     fn with(elements: usize) -> Self {
         let (mut lane, mut copy) = (Lane::default(), Lane::default());
         for store in [&mut lane.store, &mut copy.store] {
@@ -203,7 +203,7 @@ impl Replica {
         Self { lane, copy }
     }
 
-    /// How many effects it had.
+    /// Runs a command and applies its effects to the replica. Returns the number of effects.
     fn run(&mut self, args: &[&[u8]]) -> usize {
         self.lane.run(args);
         let effects = self.lane.store.take_effects();
@@ -220,7 +220,7 @@ impl Replica {
     }
 }
 
-/// All that there is, in an order that does not depend on how it is stored.
+/// Describes all keys and values, in an order that does not depend on how they are stored.
 fn all(lane: &mut Lane) -> Vec<String> {
     let mut lines = Vec::new();
     for database in 0..2 {
@@ -274,7 +274,7 @@ fn every_writing_command_has_effects_that_make_the_same() {
             let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             tried.insert(table::resolve(&args).unwrap().name);
         }
-        // What is restored is what was serialised; its bytes are no line.
+        // RESTORE takes a binary payload, so it cannot be in `LINES`.
         let mut followed = Replica::with(elements);
         followed.say("ZADD z 1 a 2 b 3 c 4 d");
         let restore: [&[u8]; 4] = [b"RESTORE", b"y", b"500", &dumped(&mut followed.lane, "z")];
@@ -283,7 +283,7 @@ fn every_writing_command_has_effects_that_make_the_same() {
         tried.insert("restore");
     }
     let writing = table::all_with_subcommands()
-        // Scripts and libraries are not in a store; what scripts do is what these commands do.
+        // Scripts and libraries are not in a store, and scripts write only through the commands tested here.
         .filter(|spec| spec.access == Access::Write && spec.group != Group::Scripting)
         .filter(|spec| matches!(spec.run, Run::Store(_)) && !spec.flags.contains(Flags::JOB));
     let names: BTreeSet<_> = writing.map(|spec| spec.name).collect();
@@ -399,16 +399,16 @@ fn pull(receiver: &mut Store, sender: &mut Store) {
     }
 }
 
-/// What DUMP answers.
+/// Returns the DUMP payload of a key.
 fn dumped(lane: &mut Lane, key: &str) -> Vec<u8> {
     let reply = lane.run(&[b"DUMP", key.as_bytes()]);
     let start = reply.iter().position(|&byte| byte == b'\n').unwrap() + 1;
     reply[start..reply.len() - 2].to_vec()
 }
 
-/// What time takes is told as well: keys, fields, and who waits no longer.
+/// The expiry of keys and hash fields also produces effects.
 #[test]
-fn what_expires_is_gone_from_both() {
+fn expiry_is_replicated() {
     let mut followed = Replica::with(128);
     for line in [
         "SET s v PX 100",
@@ -428,7 +428,7 @@ fn what_expires_is_gone_from_both() {
     while followed.lane.store.work(Budget { units: 10 }).more {}
     assert_eq!(followed.lane.say("KEYS *"), "[\"h\"]");
     assert_eq!(followed.lane.say("HKEYS h"), "[\"g\"]");
-    // What upkeep took is told with the next command.
+    // The effects of background expiry are applied with those of the next command.
     followed.say("DBSIZE");
     followed.assert_equal("after a while");
 }

@@ -2,7 +2,7 @@
 
 use crate::support::Lane;
 
-/// A type's name, how a value of it is made, its encoding, and how all of it is read.
+/// A type's name, the commands that create a value, its expected encoding, and the command that reads it in full.
 struct Case {
     type_name: &'static str,
     make: &'static [&'static str],
@@ -43,7 +43,7 @@ const CASES: [Case; 10] = [
     },
 ];
 
-/// More than any type keeps in one block.
+/// Returns an element that is too long for any packed encoding.
 fn long() -> String {
     "x".repeat(20_000)
 }

@@ -8,7 +8,7 @@ use ringlane_base::Database;
 use ringlane_store::Budget;
 
 use crate::support::{
-    Lane, NOW, check_full, check_said, compared, elements, run_on, said, script, walk,
+    Lane, NOW, check_full, check_notifications, compared, elements, run_on, notifications_of, script, walk,
 };
 
 const WRONG: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -150,7 +150,7 @@ fn another_type_is_refused_by_every_command() {
 }
 
 #[test]
-fn choose_by_chance() {
+fn random_selection() {
     compared(
         r#"
         HSET h f v => :1
@@ -177,7 +177,7 @@ fn choose_by_chance() {
 }
 
 #[test]
-fn walking() {
+fn scanning() {
     compared(
         r#"
         HSET h a 1 b 2 c 3 => :3
@@ -459,7 +459,7 @@ fn set_with_expiry() {
 #[test]
 fn notices() {
     let mut lane = Lane::default();
-    check_said(
+    check_notifications(
         &mut lane,
         &[
             ("HSET h a 1 b 2 c 3", "hset h"),
@@ -499,10 +499,10 @@ fn notices() {
         ],
     );
     for events in ["hexpired h", "hexpired h,del h", "hexpired stays"] {
-        // The wheel turns every 16 milliseconds.
+        // The timer wheel advances every 16 milliseconds.
         lane.wait(16);
         lane.store.work(Budget { units: 100 });
-        assert_eq!(said(&mut lane, "HLEN none"), events);
+        assert_eq!(notifications_of(&mut lane, "HLEN none"), events);
     }
 }
 
@@ -513,7 +513,7 @@ fn fill(lane: &mut Lane, key: &str, count: usize) {
 }
 
 #[test]
-fn what_is_chosen_is_there_and_every_field_has_its_chance() {
+fn random_fields_exist_and_cover_the_hash() {
     let mut lane = Lane::default();
     for (key, count) in [("few", 100), ("many", 3000)] {
         fill(&mut lane, key, count);
@@ -529,7 +529,7 @@ fn what_is_chosen_is_there_and_every_field_has_its_chance() {
             let picks = elements(&mut lane, &format!("HRANDFIELD {key} -{}", count * factor));
             assert_eq!(picks.len(), count * factor);
             let different = picks.into_iter().collect::<BTreeSet<_>>().len();
-            // By n picks of n 63% are seen, by 9 n all but one in 8,100.
+            // On average, n random picks hit 63% of n fields, and 9n picks miss one field in 8,100.
             let least = if factor == 1 { count / 2 } else { count * 98 / 100 };
             assert!(different > least, "{key}: {different} of {count}");
         }
@@ -559,7 +559,7 @@ fn fields_that_are_due_are_never_chosen() {
 }
 
 #[test]
-fn a_walk_shows_what_stays_whatever_comes_and_goes() {
+fn a_scan_returns_all_stable_elements_despite_writes() {
     let mut lane = Lane::default();
     fill(&mut lane, "h", 5000);
     let mut calls = 0;
@@ -592,10 +592,10 @@ fn a_hash_is_packed_until_a_limit() {
     lane.check("HGET h field:4", "\"4\"");
 }
 
-/// A hash as a person would write it: value and expiry of each field.
+/// A reference model of a hash, with the value and the expiry of each field.
 type Model = BTreeMap<String, (String, Option<u64>)>;
 
-/// One random command on the lane and the model, and whether they agree on the answer.
+/// Runs one random command on the lane and the model, and asserts that the replies match.
 fn step(random: &mut fastrand::Rng, lane: &mut Lane, model: &mut Model, most: u32) {
     let now = lane.store.now().wall.0;
     model.retain(|_, (_, at)| at.is_none_or(|at| at > now));
@@ -607,7 +607,7 @@ fn step(random: &mut fastrand::Rng, lane: &mut Lane, model: &mut Model, most: u3
     assert_eq!(lane.say(&command), expected, "{command}");
 }
 
-/// A command that is about values, and its answer.
+/// Applies a random write to the model. Returns the command and its expected reply.
 fn write(random: &mut fastrand::Rng, model: &mut Model, field: &str, now: u64) -> (String, String) {
     let number = random.i32(-9..10);
     let there = model.contains_key(field);
@@ -654,7 +654,7 @@ fn write(random: &mut fastrand::Rng, model: &mut Model, field: &str, now: u64) -
     }
 }
 
-/// A command that is about expiry, and its answer.
+/// Applies a random expiry command to the model. Returns the command and its expected reply.
 fn expire(
     random: &mut fastrand::Rng,
     model: &mut Model,
@@ -707,7 +707,7 @@ fn hashes_are_maps_whose_fields_go_when_their_time_has_come() {
                 lane.wait(random.u64(..400));
             }
             if random.u8(..20) == 0 {
-                // Some of what is due goes; the answers stay the same.
+                // Removing some expired fields in the background must not change any reply.
                 lane.store.work(Budget { units: random.u32(1..30) });
             }
             step(&mut random, &mut lane, &mut model, most);
@@ -751,7 +751,7 @@ fn very_many_due_fields_go_in_slices() {
     }
     lane.check("HSET h0 stays 1", ":1");
     assert!(!lane.store.work(Budget { units: 100_000 }).more, "nothing is due yet");
-    // The wheel turns every 16 milliseconds.
+    // The timer wheel advances every 16 milliseconds.
     lane.wait(1008);
     let (mut slices, mut more) = (0, true);
     while more {
@@ -760,14 +760,14 @@ fn very_many_due_fields_go_in_slices() {
         more = work.more;
         slices += 1;
         if slices == 10 {
-            // In the middle of it nobody sees what is due.
+            // Expired fields are invisible even while their removal is incomplete.
             lane.check("HGETALL h0", "[\"stays\" \"1\"]");
             lane.check("HGET h1 field:59999", "nil");
             lane.check("HSET h1 field:59999 again", ":1");
         }
     }
     assert!(slices > HASHES * FIELDS / 700, "{slices} slices");
-    // The one that was set anew was still there, out of sight.
+    // One expired field was overwritten before it was removed, so it is not counted.
     assert_eq!(lane.store.stats().expired_fields, (HASHES * FIELDS - 1) as u64);
     lane.check("HLEN h0", ":1");
     lane.check("HGETALL h1", "[\"field:59999\" \"again\"]");
@@ -776,7 +776,7 @@ fn very_many_due_fields_go_in_slices() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_and_changes_nothing() {
+fn writes_to_a_full_store_are_refused_and_change_nothing() {
     let mut lane = Lane::default();
     lane.check("HSET h a 1", ":1");
     check_full(

@@ -6,7 +6,7 @@ use ringlane_command::CommandError;
 use crate::support::{Lane, run_on, script};
 
 #[test]
-fn keys_have_a_greatest_length() {
+fn keys_have_a_maximum_length() {
     let mut lane = Lane::default();
     let key = vec![b'k'; ringlane_store::KEY_BYTES_MAX + 1];
     let refusal = b"-ERR key exceeds the maximum allowed size of 16 MiB\r\n";
@@ -139,7 +139,7 @@ fn expiring() {
 }
 
 #[test]
-fn looking_into_values() {
+fn object_and_memory_usage() {
     script(
         r#"
         SET n 12 => +OK
@@ -210,7 +210,7 @@ fn whole_databases() {
     );
 }
 
-/// The keys of an answer `["cursor" ["key" …]]` and its cursor.
+/// Returns the cursor and the keys of a reply `["cursor" ["key" …]]`.
 fn scan_page(answer: &str) -> (String, Vec<String>) {
     let answer = answer.strip_prefix("[\"").unwrap();
     let (cursor, rest) = answer.split_once("\" [").unwrap();
@@ -235,7 +235,7 @@ fn scan_all(lane: &mut Lane, options: &str) -> Vec<String> {
 }
 
 #[test]
-fn walking_through_keys() {
+fn scanning_keys() {
     let mut lane = Lane::default();
     let mut names: Vec<String> = (0..500).map(|number| format!("key:{number}")).collect();
     for name in &names {
@@ -253,7 +253,7 @@ fn walking_through_keys() {
     listed.sort();
     assert_eq!(listed, some);
     lane.check("KEYS nothing*", "[]");
-    // A cursor that no scan gave may find anything, or nothing.
+    // An arbitrary cursor may return any keys, but must produce a valid reply.
     let mut random = fastrand::Rng::with_seed(3);
     for cursor in [u64::MAX, 1, 1 << 63].into_iter().chain((0..1_000).map(|_| random.u64(..))) {
         scan_page(&lane.say(&format!("SCAN {} COUNT 5", cursor >> (cursor % 64))));
@@ -281,7 +281,7 @@ fn walking_through_keys() {
 }
 
 #[test]
-fn unknown_names_are_told_within_bounds() {
+fn unknown_command_errors_are_truncated() {
     script(
         r#"
         foo => -ERR unknown command 'foo'
@@ -359,8 +359,7 @@ fn introspection() {
     assert!(all.starts_with("[[\"append\" :3 "), "{all}");
 }
 
-/// Commands that answer names are offloaded from some hundred on, and refused from some thousand
-/// on.
+/// COMMAND INFO and COMMAND DOCS are offloaded for hundreds of names, and refused for thousands.
 #[test]
 fn many_names_do_not_hold_a_lane() {
     let mut lane = Lane::default();

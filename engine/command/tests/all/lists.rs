@@ -2,7 +2,7 @@
 
 use ringlane_command::{Wait, table};
 
-use crate::support::{Lane, NOW, check_full, check_said, run_on, script, wait_of};
+use crate::support::{Lane, NOW, check_full, check_notifications, run_on, script, wait_of};
 
 #[test]
 fn push_pop_and_read() {
@@ -223,7 +223,7 @@ fn pops_from_the_first_list_that_has_any() {
 }
 
 #[test]
-fn what_finds_nothing_waits_where_it_may() {
+fn blocking_pops_wait_on_empty_lists() {
     let mut lane = Lane::default();
     let until = |milliseconds| Some(Wait { until: milliseconds, ..Wait::default() });
     for (line, wait) in [
@@ -232,7 +232,7 @@ fn what_finds_nothing_waits_where_it_may() {
         ("BLPOP a 0.0001", until(Some(NOW.plus(1)))),
         ("BLPOP a -0.0001", until(None)),
         ("BLPOP a -0", until(None)),
-        // As strtold reads them.
+        // Timeouts are parsed as by C's `strtold`.
         ("BLPOP a -0.001", until(None)),
         ("BLPOP a 0x10", until(Some(NOW.plus(16_000)))),
         ("BLPOP a 0x1p-7", until(Some(NOW.plus(8)))),
@@ -343,7 +343,7 @@ fn small_lists_are_one_block_until_a_limit() {
 #[test]
 fn notices() {
     let mut lane = Lane::default();
-    check_said(
+    check_notifications(
         &mut lane,
         &[
             ("RPUSH l a b c d", "rpush l"),

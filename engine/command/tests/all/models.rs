@@ -10,14 +10,14 @@ use crate::support::{Lane, NOW, elements};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
-/// How many elements a collection has at most, about.
+/// The approximate maximum length of a collection.
 const ELEMENTS: u32 = 12;
 
 #[derive(Debug)]
 enum Plain {
     Bits(BTreeSet<u32>),
     List(VecDeque<String>),
-    /// With when a field goes.
+    /// The value and the expiry of each field.
     Hash(BTreeMap<String, (String, Option<Due>)>),
     Set(BTreeSet<String>),
     Sorted(BTreeMap<String, i32>),
@@ -27,7 +27,7 @@ enum Plain {
 impl Plain {
     fn is_empty(&self) -> bool {
         match self {
-            // The others are there while they are empty.
+            // Strings and streams still exist when they are empty.
             Self::Bits(_) | Self::Stream(_) => false,
             Self::List(list) => list.is_empty(),
             Self::Hash(hash) => hash.is_empty(),
@@ -51,8 +51,8 @@ struct Run {
     large: usize,
 }
 
-/// The value of this type that the key holds, made if there is none; else all that can be said is
-/// that the type is wrong.
+/// Yields the model's value of this type at the key, and creates it if necessary. If the key has another type, checks
+/// for WRONGTYPE and returns from the caller.
 macro_rules! of_type {
     ($run:ident, $key:ident, $line:ident, $kind:ident) => {{
         let made = ModelEntry { plain: Plain::$kind(Default::default()), expiry: None };
@@ -88,8 +88,8 @@ impl Run {
         self.lane.store.now()
     }
 
-    /// When what lives so long is due: a span from now, or the time that it ends at. With the
-    /// argument that says so, and whether it is a time.
+    /// Chooses a TTL or a timestamp at random for an expiry in `wait` milliseconds. Returns the expiry, the command's
+    /// argument, and whether that is a timestamp.
     fn due(&mut self, wait: u64) -> (Due, u64, bool) {
         let now = self.now();
         if self.rng.bool() {
@@ -103,7 +103,7 @@ impl Run {
         assert_eq!(self.lane.say(line), answer, "{}: {line}", self.case);
     }
 
-    /// The answer's elements in order of their bytes.
+    /// Asserts that the reply has the expected elements, in any order.
     fn expect_all(&mut self, line: &str, mut expected: Vec<String>) {
         let found = elements(&mut self.lane, line);
         let mut found: Vec<String> =
@@ -130,7 +130,7 @@ impl Run {
             3 => self.set(key),
             4 => self.sorted(key),
             5 => self.stream(key),
-            6..28 => self.what_it_holds(key),
+            6..28 => self.command_for_current_type(key),
             28 => self.key(key),
             29 => self.time_passes(),
             _ => {
@@ -140,8 +140,9 @@ impl Run {
         self.settle();
     }
 
-    /// Else most commands would meet another type, and nothing would grow.
-    fn what_it_holds(&mut self, key: &'static str) {
+    /// Runs a command for the key's current type. Otherwise most commands would fail with WRONGTYPE, and no value would
+    /// grow.
+    fn command_for_current_type(&mut self, key: &'static str) {
         match self.model.get(key).map(|held| &held.plain) {
             None => self.key(key),
             Some(Plain::Bits(_)) => self.bits(key),
@@ -153,7 +154,7 @@ impl Run {
         }
     }
 
-    /// What was evicted is gone from the model as well; a collection without elements is no key.
+    /// Removes evicted keys and empty collections from the model, and compares the number of keys.
     fn settle(&mut self) {
         for effect in &self.lane.store.take_effects() {
             if let Effect::Remove { key, cause: Removal::Evicted } = effect {
@@ -185,7 +186,7 @@ impl Run {
             }
         }
         self.model.retain(|_, held| !held.plain.is_empty());
-        // Who is due goes when it is looked at, or by and by: here at once.
+        // Expired keys are removed on access or in the background. Force both now.
         while self.lane.store.work(ringlane_store::Budget { units: 100 }).more {}
         for key in KEYS {
             let there = self.model.contains_key(key);
@@ -352,7 +353,7 @@ impl Run {
         let (line, answer) = match pick {
             0..8 if !absent && pick < stream.len() => {
                 let (id, _) = stream.remove(pick);
-                // Else the next id might be one that was there.
+                // Add an entry first, so that the id of the deleted entry is never reused.
                 stream.push((top + 1, value.clone()));
                 self.expect(
                     &format!("XADD {key} {}-0 f {value}", top + 1),

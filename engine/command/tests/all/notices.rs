@@ -3,10 +3,10 @@
 
 use ringlane_store::NoticeClasses;
 
-use crate::support::{Lane, check_said};
+use crate::support::{Lane, check_notifications};
 
 fn check(rows: &[(&str, &str)]) {
-    check_said(&mut Lane::default(), rows);
+    check_notifications(&mut Lane::default(), rows);
 }
 
 #[test]

@@ -1,7 +1,8 @@
-//! Checks for every row of the command table that only real changes travel, and that only the home region makes them.
+//! Checks for every row of the command table that only real changes are sent to other regions, and that only the home
+//! region makes them.
 //!
-//! Each case runs in every kind of shared class, inside and outside the home region, and both on the key's lane and in a
-//! scratch store. What a link would send is compared with what has happened to the keys.
+//! Each case runs in every kind of shared class, inside and outside the home region, and both on the key's lane and in
+//! a scratch store. The keys that a link would send are compared with those that have changed.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ use crate::support::{Lane, bulk, words};
 /// The number of commands that are generated from the grammar of each row.
 const GENERATED_CASES: usize = 12;
 
-/// These may travel although a key stays equal, because they must replace the concurrent writes of other regions.
+/// These commands may send an unchanged key, because they must override the concurrent writes of other regions.
 const ASSIGNMENTS: &str = "set setex psetex getset mset msetex setrange increx copy rename restore \
     hset hmset hsetex lset del unlink getdel delex invalidate|keys expire pexpire expireat pexpireat getex \
     hexpire hpexpire hexpireat hpexpireat hgetex xsetid xgroup|setid xclaim \
@@ -207,7 +208,7 @@ struct KeyState {
 struct Outcome {
     old: Option<KeyState>,
     new: Option<KeyState>,
-    /// Whether the command has succeeded, and the key is more than a source.
+    /// Whether the command has succeeded, and the key is not merely a source.
     is_written: bool,
     is_sent: bool,
 }
@@ -218,7 +219,7 @@ struct Region {
     scratch: Option<Lane>,
     mode: RegionMode,
     is_home: bool,
-    /// What has been sent of each shard.
+    /// The version vector of the writes already sent, for each shard.
     sent: Vec<VersionVector>,
 }
 
@@ -350,7 +351,7 @@ impl Region {
         (command, names)
     }
 
-    /// Runs a command, in the scratch store if there is one and a transaction may have the command.
+    /// Runs a command. It uses the scratch store if there is one and the command is allowed in a transaction.
     fn run(&mut self, spec: &CommandSpec, args: &[&[u8]], names: &[Name]) -> Option<CommandError> {
         let Some(scratch) = self.scratch.as_mut().filter(|_| !spec.flags.contains(Flags::NO_MULTI))
         else {

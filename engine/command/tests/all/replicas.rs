@@ -17,20 +17,20 @@ use crate::support::lines::{random_line, stream_line};
 use crate::support::{Lane, NOW};
 
 const DATABASE: Database = Database(0);
-/// The names of a tag are of one slot, each of another shard.
+/// The hash tags of the keys. Each tag maps to a different shard.
 const TAGS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 const SLICE_BYTES: usize = 64 << 10;
 
-/// What happens to the first store.
+/// The workload of the primary.
 #[derive(Clone, Copy)]
 struct Load {
     steps: usize,
     tags: usize,
     names_per_tag: usize,
-    /// A command about some of these names.
+    /// Generates a command on some of the given keys.
     line: fn(&mut fastrand::Rng, &[&str]) -> String,
-    /// None: its memory has no limit.
+    /// The eviction policy, or `None` for unlimited memory.
     policy: Option<Policy>,
 }
 
@@ -38,7 +38,7 @@ fn store(seed: u64) -> Store {
     let slots = 0..SLOT_COUNT as u16;
     let options = Options { hash_seed: HashSeed(7), random_seed: seed, databases: 1, slots };
     let mut store = Store::new(options);
-    // Collections of both forms.
+    // Low limits produce both packed and large collections.
     store.set_pack_limits(PackLimits {
         zset_max_listpack_entries: 6,
         list_max_listpack_size: -1,
@@ -53,8 +53,8 @@ fn store(seed: u64) -> Store {
     store
 }
 
-/// Some clients have it kept when they write.
-fn some_dated(random: &mut fastrand::Rng) -> AccessOptions {
+/// Returns options that record the write time in one of six cases.
+fn random_access_options(random: &mut fastrand::Rng) -> AccessOptions {
     AccessOptions { records_write_time: random.u8(..6) == 0, ..AccessOptions::default() }
 }
 
@@ -67,10 +67,10 @@ fn set_roles(store: &mut Store, role: Role) {
     Shard::all().for_each(|shard| store.set_role(shard, role));
 }
 
-/// A store that follows the first one, with clocks of its own.
+/// A replica's store, with its own clocks.
 struct Follower {
     store: Store,
-    /// How far its clocks are ahead of the first one's.
+    /// The offset of this store's wall clock from the primary's, in milliseconds.
     wall_ahead: i64,
     steady_ahead: i64,
 }
@@ -79,7 +79,7 @@ impl Follower {
     fn new(random: &mut fastrand::Rng, role: Role) -> Self {
         let mut store = store(random.u64(..));
         set_roles(&mut store, role);
-        // Its limit is none of the first one's business, which is why it does not heed it.
+        // A replica never evicts by itself, so it must ignore this limit.
         store.set_limits(Limits { bytes_max: Some(1), ..Limits::default() });
         let steady_ahead = random.i64(-1_000_000..1_000_000);
         Self { store, wall_ahead: random.i64(-5_000..5_000), steady_ahead }
@@ -99,11 +99,11 @@ impl Follower {
     }
 }
 
-/// How far the copy of a shard has come.
+/// The progress of a shard's full sync.
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
-    Taken(SyncId),
-    Whole,
+    Syncing(SyncId),
+    Synced,
 }
 
 struct World {
@@ -112,12 +112,12 @@ struct World {
     copier: Follower,
     copies: BTreeMap<Shard, Stage>,
     names: Vec<String>,
-    /// The tag whose keys are at work elsewhere, if any are.
+    /// The index of the hash tag whose keys are checked out, if any.
     checked_out: Option<usize>,
     empty_bytes: usize,
     load: Load,
     copied: usize,
-    /// Keys that have not been compared since.
+    /// The keys that have changed since the last comparison.
     changed: BTreeSet<String>,
     case: String,
 }
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// The names of the keys that are at home.
+    /// Returns the keys that are not checked out.
     fn free(&self) -> Vec<&str> {
         let of_tag = |tag| tag * self.load.names_per_tag..(tag + 1) * self.load.names_per_tag;
         let checked_out = self.checked_out.map(of_tag);
@@ -157,7 +157,7 @@ impl World {
         free.map(|(_, name)| name.as_str()).collect()
     }
 
-    /// Groups go to both; what is being copied may lack what they change.
+    /// Sends the effect groups to both replicas. During a full sync, a shard may still lack the keys that they change.
     fn send(&mut self) {
         let now = self.first.store.now();
         let mut groups = Vec::new();
@@ -169,37 +169,37 @@ impl World {
             assert_eq!(self.follower.follow(now, shard, &group), Ok(()), "{}", self.case);
             let Some(stage) = self.copies.get(&shard) else { continue };
             let fits = self.copier.follow(now, shard, &group);
-            let may_lack = matches!(stage, Stage::Taken(_)) && fits == Err(Misfit::Differs);
+            let may_lack = matches!(stage, Stage::Syncing(_)) && fits == Err(Misfit::Differs);
             assert!(may_lack || fits == Ok(()), "{}: {fits:?}", self.case);
         }
     }
 
-    /// Begins a copy, goes on with it, or forgets it.
+    /// Starts, continues or discards the full sync of a random shard.
     fn copy(&mut self, random: &mut fastrand::Rng) {
         let tag = TAGS[random.usize(..self.load.tags)];
         let shard = Shard::of(Slot::of(tag.as_bytes()));
         let stage = self.copies.get(&shard).copied();
-        let breaks = random.u8(..if stage == Some(Stage::Whole) { 10 } else { 60 }) == 0;
+        let breaks = random.u8(..if stage == Some(Stage::Synced) { 10 } else { 60 }) == 0;
         if !breaks {
             return self.next_sync_part(shard);
         }
-        if let Some(Stage::Taken(id)) = stage {
+        if let Some(Stage::Syncing(id)) = stage {
             self.first.store.end_sync(id);
         }
         self.copier.store.set_role(shard, Role::Absent);
         self.copies.remove(&shard);
     }
 
-    /// Begins a copy, or takes its next part.
+    /// Starts a shard's full sync, or transfers its next part.
     fn next_sync_part(&mut self, shard: Shard) {
         match self.copies.get(&shard) {
             None => {
                 self.copier.store.set_role(shard, Role::Replica);
                 let id = self.first.store.begin_sync(shard);
-                self.copies.insert(shard, Stage::Taken(id));
+                self.copies.insert(shard, Stage::Syncing(id));
             }
-            Some(Stage::Whole) => {}
-            Some(&Stage::Taken(id)) => {
+            Some(Stage::Synced) => {}
+            Some(&Stage::Syncing(id)) => {
                 let (copied, group) = self.first.store.next_sync_part(id, SLICE_BYTES);
                 let now = self.first.store.now();
                 assert_eq!(self.copier.follow(now, shard, &group), Ok(()), "{}", self.case);
@@ -207,7 +207,7 @@ impl World {
                     SyncProgress::Some | SyncProgress::Waits => {}
                     SyncProgress::All => {
                         self.first.store.end_sync(id);
-                        self.copies.insert(shard, Stage::Whole);
+                        self.copies.insert(shard, Stage::Synced);
                         self.copied += 1;
                         self.changed.extend(self.names.iter().cloned());
                     }
@@ -217,7 +217,8 @@ impl World {
         }
     }
 
-    /// Some keys of one slot go to another store, are changed there and come back, while everybody else goes on.
+    /// Checks out the keys of one slot, changes them in another store, and returns them. Commands on other keys run
+    /// meanwhile.
     fn check_out(&mut self, random: &mut fastrand::Rng) {
         let (tag, count) = (random.usize(..self.load.tags), self.load.names_per_tag);
         let names = self.names[tag * count..][..count].to_vec();
@@ -235,7 +236,7 @@ impl World {
         let mut said = String::new();
         for _ in 0..random.usize(..12) {
             let command = (self.load.line)(random, &names);
-            elsewhere.store.set_access_options(some_dated(random));
+            elsewhere.store.set_access_options(random_access_options(random));
             elsewhere.say(&command);
             said.extend(command.chars().take(200).chain([';']));
             self.step(random);
@@ -267,7 +268,7 @@ impl World {
         if random.u8(..8) == 0 {
             self.first.store.work(Budget { units: random.u32(1..100) });
         }
-        self.first.store.set_access_options(some_dated(random));
+        self.first.store.set_access_options(random_access_options(random));
         let flushes = self.checked_out.is_none() && random.u16(..500) == 0;
         let command =
             if flushes { "FLUSHALL".into() } else { (self.load.line)(random, &self.free()) };
@@ -281,7 +282,7 @@ impl World {
         self.compare(random);
     }
 
-    /// Compares the keys that have changed, and at times all.
+    /// Compares the changed keys, and occasionally all keys.
     fn compare(&mut self, random: &mut fastrand::Rng) {
         let now = self.first.store.now();
         let changed = std::mem::take(&mut self.changed);
@@ -290,9 +291,9 @@ impl World {
         for name in free.map(str::to_owned).collect::<Vec<_>>() {
             let name = name.as_bytes();
             let ours = contents(&mut self.first.store, DATABASE, name);
-            // Reading may have found that a key is due.
+            // The read may have expired the key.
             self.send();
-            let whole = self.copies.get(&Shard::of(Slot::of(name))) == Some(&Stage::Whole);
+            let whole = self.copies.get(&Shard::of(Slot::of(name))) == Some(&Stage::Synced);
             for other in [Some(&mut self.follower), whole.then_some(&mut self.copier)] {
                 let Some(other) = other else { continue };
                 other.begin_turn(now, 0);
@@ -303,7 +304,7 @@ impl World {
         }
         for (place, tag) in TAGS.iter().enumerate() {
             if self.checked_out == Some(place) {
-                continue; // Others hear of a slot at work once that has ended.
+                continue; // A checked-out slot is replicated only after it is returned.
             }
             let shard = Shard::of(Slot::of(tag.as_bytes()));
             let counts = |store: &Store| {
@@ -312,14 +313,14 @@ impl World {
             };
             let ours = counts(&self.first.store);
             assert_eq!(ours, counts(&self.follower.store), "{}", self.case);
-            if self.copies.get(&shard) == Some(&Stage::Whole) {
+            if self.copies.get(&shard) == Some(&Stage::Synced) {
                 assert_eq!(ours, counts(&self.copier.store), "{}", self.case);
             }
         }
         assert_eq!((self.follower.store.len(DATABASE), self.copier.store.len(DATABASE)), (0, 0));
     }
 
-    /// The first store is gone, and the follower takes over.
+    /// Promotes the replica, as if the primary had failed.
     fn take_over(mut self) {
         let store = &mut self.follower.store;
         let (keys, expiring) = (self.first.store.len(DATABASE), self.first.store.expires(DATABASE));
@@ -330,7 +331,7 @@ impl World {
             store.begin_turn(store.now().plus(1_000));
             while store.work(Budget { units: 1_000 }).more {}
         }
-        // Some hashes go with their last field.
+        // Some hashes are removed because their last field expires.
         assert!(store.len(DATABASE) <= keys - expiring);
         assert_eq!((store.expires(DATABASE), store.fielded(DATABASE)), (0, 0));
         set_roles(store, Role::Absent);
@@ -339,7 +340,7 @@ impl World {
     }
 }
 
-/// A line of any type; some make values that are copied in parts.
+/// Generates a command for any type. Some commands create values that are synced in several parts.
 fn any_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
     let mut name = || names[random.usize(..names.len())];
     let (one, other) = (name(), name());
@@ -348,7 +349,7 @@ fn any_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
         6..14 => stream_line(random, [one, other]),
         _ => loop {
             let line = random_line(random, names);
-            // There is one database, and who flushes it waits until everything is at home.
+            // There is only one database, and a flush must not run while keys are checked out.
             if !line.starts_with("SELECT") && !line.starts_with("FLUSH") {
                 return line;
             }
@@ -356,7 +357,7 @@ fn any_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
     }
 }
 
-/// A line about a long value, mostly of the type that this key has; it takes several parts to copy.
+/// Generates a command on a value that is long enough to be synced in several parts. It usually matches the key's type.
 fn long_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
     let at = random.usize(..names.len());
     let (one, other, n) = (names[at], names[random.usize(..names.len())], random.u8(..20));
@@ -385,7 +386,7 @@ fn long_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
     }
 }
 
-/// A line about small values, whose number makes segments split, merge and shrink.
+/// Generates a command on small values. The varying number of keys makes segments split, merge and shrink.
 fn small_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
     let mut text = || "v".repeat(random.usize(100..400));
     let value = text();
@@ -452,13 +453,14 @@ fn slots_are_copied_while_their_segments_split_and_merge() {
     }
 }
 
-/// What the follower has of a value goes, and with it the key; the rest of the value is still to come.
+/// Removing the elements that the replica already has also removes its key, although the rest of the value has yet to
+/// arrive.
 #[test]
 fn a_value_changes_between_two_of_its_parts() {
     let long = "v".repeat(30_000);
     let hash = (0..9).fold(String::new(), |line, field| format!("{line} {field} {long}"));
     let list = format!("RPUSH {{a}}1{}", format!(" {long}").repeat(9));
-    // Makes the value, and changes it when a part of it has been copied.
+    // Each case has commands that create the value, and commands that change it once a part has been synced.
     let cases = [
         (vec![format!("HSET {{a}}1{hash}"), "EXPIRE {a}1 100".into()], vec!["HDEL {a}1 COPIED"]),
         (vec![list.clone()], vec!["FLUSHALL", &list]),
@@ -491,7 +493,7 @@ fn a_value_changes_between_two_of_its_parts() {
         for line in changed {
             say(&mut world, &line.replace("COPIED", &copied));
         }
-        while world.copies.get(&shard) != Some(&Stage::Whole) {
+        while world.copies.get(&shard) != Some(&Stage::Synced) {
             world.next_sync_part(shard);
         }
         world.compare(&mut random);

@@ -20,7 +20,7 @@ fn names_are_found_in_any_case_and_nothing_else_is() {
         }
         let bytes = spec.name.as_bytes();
         for at in 0..bytes.len() {
-            // Bytes that share a letter's low bits, and a name that is cut or grown.
+            // A name must not match if it is extended, or if a byte is replaced, even by one with the same low bits.
             for other in [bytes[at] & 0x1f, bytes[at] | 0x80, b'_', b'@', 0, b' '] {
                 let mut name = bytes.to_vec();
                 if name[at] == other {
@@ -53,7 +53,7 @@ fn ids_are_positions_and_names_are_unique() {
     assert_eq!(table::all().len(), COMMAND_COUNT);
 }
 
-/// Whether the lane that holds the connection runs it.
+/// Whether the command runs on the connection's lane.
 fn serves(spec: &ringlane_command::CommandSpec) -> bool {
     matches!(spec.run, Run::Serve(_))
 }
@@ -125,7 +125,7 @@ fn keys_are_found() {
 
 #[test]
 fn secrets_are_found() {
-    // The words that begin with `$` must be hidden, and no others.
+    // Exactly the arguments that begin with `$` must be hidden.
     for line in [
         "AUTH $user $password",
         "HELLO 3 SETNAME name AUTH $user $password SETNAME name",
@@ -150,7 +150,7 @@ fn secrets_are_found() {
 }
 
 #[test]
-fn members_stand_where_the_arguments_say() {
+fn member_positions_follow_from_the_syntax() {
     for (name, position) in [
         ("hset", Some(2)),
         ("hget", Some(2)),
@@ -193,9 +193,9 @@ fn copies_name_the_database_of_their_second_key() {
     assert_eq!(database("RENAME a b", 2), Database(3));
 }
 
-/// `RINGLANE_WRITE=1 cargo test -p ringlane-command --test all rows::` writes the pages anew.
+/// `RINGLANE_WRITE=1 cargo test -p ringlane-command --test all rows::` regenerates the pages.
 #[test]
-fn the_pages_are_the_tables() {
+fn the_generated_pages_are_current() {
     for (name, page) in [
         ("commands.md", ringlane_command::reference::page()),
         ("compatibility.md", ringlane_command::compatibility::page()),

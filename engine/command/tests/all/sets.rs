@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ringlane_command::table;
 use ringlane_store::Budget;
 
-use crate::support::{Lane, check_full, check_said, compared, elements, run_on, walk, words};
+use crate::support::{Lane, check_full, check_notifications, compared, elements, run_on, walk, words};
 
 const WRONG: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
@@ -134,7 +134,7 @@ fn move_and_pop() {
 }
 
 #[test]
-fn choose_by_chance() {
+fn random_selection() {
     compared(
         r#"
         SADD s x => :1
@@ -153,7 +153,7 @@ fn choose_by_chance() {
         SRANDMEMBER => -ERR wrong number of arguments for 'srandmember' command
         "#,
     );
-    // Where Redis would answer until its memory is full.
+    // Redis is not compared here, because it would build a reply until it ran out of memory.
     let mut lane = Lane::default();
     run_on(
         &mut lane,
@@ -228,7 +228,7 @@ fn intersections_unions_and_differences() {
 }
 
 #[test]
-fn walking() {
+fn scanning() {
     compared(
         r#"
         SADD s 1 2 3 => :3
@@ -285,7 +285,7 @@ fn set(lane: &mut Lane, command: &str) -> Members {
     set
 }
 
-/// Sets of each encoding: integers, few words, many words.
+/// Creates an intset, a listpack and a hash table. Returns their keys and sizes.
 fn fill(lane: &mut Lane) -> [(&'static str, usize); 3] {
     let add = |lane: &mut Lane, key: &str, members: &mut dyn Iterator<Item = String>| {
         let members: Vec<_> = members.collect();
@@ -298,7 +298,7 @@ fn fill(lane: &mut Lane) -> [(&'static str, usize); 3] {
 }
 
 #[test]
-fn what_is_popped_was_there_and_goes() {
+fn spop_returns_and_removes_existing_members() {
     let mut lane = Lane::default();
     for (key, count) in fill(&mut lane) {
         let mut left = set(&mut lane, &format!("SMEMBERS {key}"));
@@ -319,7 +319,7 @@ fn what_is_popped_was_there_and_goes() {
 }
 
 #[test]
-fn what_is_chosen_is_there_and_every_member_has_its_chance() {
+fn random_members_exist_and_cover_the_set() {
     let mut lane = Lane::default();
     for (key, count) in fill(&mut lane) {
         let all = set(&mut lane, &format!("SMEMBERS {key}"));
@@ -333,13 +333,13 @@ fn what_is_chosen_is_there_and_every_member_has_its_chance() {
         assert_eq!(picks.len(), count * 10);
         let different: BTreeSet<_> = picks.into_iter().collect();
         assert!(different.is_subset(&all));
-        // A member is missed by 10 n picks of n with a chance of 1 in 22,000.
+        // With n members, 10n random picks miss a given member with a probability of 1 in 22,000.
         assert!(different.len() > count * 99 / 100, "{key}: {} of {count}", different.len());
     }
 }
 
 #[test]
-fn a_walk_shows_what_stays_whatever_comes_and_goes() {
+fn a_scan_returns_all_stable_elements_despite_writes() {
     let mut lane = Lane::default();
     fill(&mut lane);
     let mut calls = 0;
@@ -362,7 +362,7 @@ fn operations_are_those_of_mathematics() {
         let mut lane = Lane::default();
         let mut model: Vec<Members> = Vec::new();
         for key in ["a", "b", "c", "d"] {
-            // From nothing to a table, integers or words, so that they overlap in part.
+            // The sets range from empty to large, hold integers or strings, and partly overlap.
             let most = [1, 20, 200, 1500][random.usize(..4)];
             let word = ["", "m:"][random.usize(..2)];
             let set: Members = (0..random.usize(..most))
@@ -418,7 +418,7 @@ fn keys_are_found_in_every_form() {
 #[test]
 fn notices() {
     let mut lane = Lane::default();
-    check_said(
+    check_notifications(
         &mut lane,
         &[
             ("SADD a 1 2 3 4 5", "sadd a"),
@@ -480,7 +480,7 @@ fn a_large_set_that_was_taken_or_replaced_is_freed_in_slices() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_and_changes_nothing() {
+fn writes_to_a_full_store_are_refused_and_change_nothing() {
     let mut lane = Lane::default();
     lane.check("SADD a 1 2", ":2");
     lane.check("SADD b x", ":1");

@@ -5,10 +5,10 @@ use ringlane_command::CommandError;
 use ringlane_store::types::{Set, SortedSet};
 use ringlane_store::{Options, Store};
 
-use crate::support::{Lane, NOW, check_said, run_on, script};
+use crate::support::{Lane, NOW, check_notifications, run_on, script};
 
 #[test]
-fn elements_by_themselves() {
+fn sorting_by_value() {
     script(
         r#"
         RPUSH l 3 1 10 2 => :4
@@ -39,7 +39,7 @@ fn elements_by_themselves() {
 }
 
 #[test]
-fn elements_by_other_keys_and_answers_from_them() {
+fn sorting_with_by_and_get_patterns() {
     script(
         r#"
         RPUSH l a b c => :3
@@ -80,7 +80,7 @@ fn keys_that_a_pattern_forms_must_be_within_reach() {
             lane.check(line, answer);
         }
     };
-    // One lane of several: what may be elsewhere is refused, a hash tag keeps it here.
+    // A lane that does not own all slots refuses a pattern unless its hash tag keeps the keys local.
     let mut lane = Lane::default();
     let slots = 0..SLOT_COUNT as u16 - 1;
     lane.store =
@@ -98,7 +98,7 @@ fn keys_that_a_pattern_forms_must_be_within_reach() {
             ("SORT_RO {t}l BY {t}w_*", "[\"a\" \"b\"]"),
         ],
     );
-    // The entries of one command: even a key of the same slot is not among them.
+    // A scratch store has only the command's own keys, so even a pattern in the same slot is refused.
     let mut scratch = Lane::default();
     scratch.store.set_scratch(true);
     lines(
@@ -160,7 +160,7 @@ fn decompressing_many_long_values_does_not_hold_a_lane() {
 fn notices() {
     let mut lane = Lane::default();
     lane.say("RPUSH l 2 1");
-    check_said(
+    check_notifications(
         &mut lane,
         &[
             ("SORT l", ""),

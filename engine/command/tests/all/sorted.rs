@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use ringlane_command::Wait;
 
-use crate::support::{Lane, NOW, check_said, elements, run_on, script, wait_of, walk};
+use crate::support::{Lane, NOW, check_notifications, elements, run_on, script, wait_of, walk};
 
 #[test]
 fn add_and_look_up() {
@@ -209,7 +209,7 @@ fn taking_from_the_ends() {
 }
 
 #[test]
-fn what_waits_says_until_when() {
+fn blocking_pops_report_their_deadline() {
     let mut lane = Lane::default();
     let until = |until| Some(Wait { until, ..Wait::default() });
     for (line, wait) in [
@@ -258,7 +258,7 @@ fn places() {
     );
 }
 
-/// The distances are Valkey's, but for less than a millimetre of rounding in places.
+/// The distances equal Valkey's, apart from rounding differences of less than a millimetre.
 #[test]
 fn places_within_a_polygon() {
     script(
@@ -291,7 +291,7 @@ fn places_within_a_polygon() {
 #[test]
 fn notices() {
     let mut lane = Lane::default();
-    check_said(
+    check_notifications(
         &mut lane,
         &[
             ("ZADD z 1 a 2 b 3 c 4 d 5 e 6 f", "zadd z"),
@@ -320,7 +320,7 @@ fn notices() {
     );
 }
 
-/// The strings of the flat array that the command answers.
+/// Runs a command, and returns the strings of its flat array reply.
 fn strings(lane: &mut Lane, command: &str) -> Vec<String> {
     elements(lane, command).into_iter().map(|word| String::from_utf8(word).unwrap()).collect()
 }
@@ -334,7 +334,7 @@ fn filled(count: usize) -> Lane {
 }
 
 #[test]
-fn members_by_chance() {
+fn random_members() {
     for count in [3, 1000] {
         let mut lane = filled(count);
         let different: HashSet<_> =
@@ -362,7 +362,7 @@ fn members_by_chance() {
 }
 
 #[test]
-fn a_walk_meets_every_member() {
+fn a_scan_returns_every_member() {
     for count in [5, 3000] {
         let mut lane = filled(count);
         let seen = walk(&mut lane, "ZSCAN z", "COUNT 50", |_, _| ());
@@ -386,7 +386,7 @@ fn a_walk_meets_every_member() {
     );
 }
 
-/// Members in order, by a plain map.
+/// Returns the model's members, sorted by score and then by name.
 fn ordered(model: &BTreeMap<String, i32>) -> Vec<(i32, String)> {
     let mut all: Vec<_> = model.iter().map(|(member, score)| (*score, member.clone())).collect();
     all.sort();
@@ -404,7 +404,7 @@ fn random_commands_do_what_a_plain_model_does() {
     for seed in 1..=6 {
         let mut random = fastrand::Rng::with_seed(seed);
         let (mut lane, mut model) = (Lane::default(), BTreeMap::new());
-        // Packed all the time, or large soon.
+        // With 60 names the set stays packed, and with 2,000 it soon becomes large.
         let names = [60, 2000][seed as usize % 2];
         for step in 0..4_000 {
             let member = format!("m{}", random.u32(..names));

@@ -6,7 +6,7 @@ use ringlane_store::{Detail, Listener, Options, Store};
 
 use crate::support::contents::contents;
 use crate::support::lines::stream_line;
-use crate::support::{Lane, NOW, check_said, compared, script, wait_of};
+use crate::support::{Lane, NOW, check_notifications, compared, script, wait_of};
 
 #[test]
 fn adding_and_reading() {
@@ -97,7 +97,7 @@ fn groups() {
 
 #[test]
 fn how_far_a_group_is_behind() {
-    // Once all is read nothing is ahead, whatever was trimmed before it was read.
+    // The lag is 0 once the group has read everything, even if unread entries were trimmed.
     compared(
         r#"
         XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD 5 => +OK
@@ -174,7 +174,7 @@ fn references_to_deleted_entries() {
 #[test]
 fn notices() {
     let mut lane = Lane::default();
-    check_said(
+    check_notifications(
         &mut lane,
         &[
             ("XADD s 1 a 1", "xadd s"),
@@ -197,13 +197,13 @@ fn notices() {
 }
 
 #[test]
-fn reads_wait_for_what_comes_after_now() {
+fn blocking_reads_wait_for_new_entries() {
     let mut lane = Lane::default();
     lane.say("XADD s 5-1 a 1");
     let wait = wait_of(&mut lane, "XREAD BLOCK 0 STREAMS s t $ +").unwrap();
     assert_eq!(wait.until, None);
     let arguments = wait.arguments.unwrap().join(&b' ');
-    // The last entry of s, had it been asked for, would have been there.
+    // `$` resolves to the last id of `s`, and `+` on the missing `t` to 0-0. `+` on `s` would not block.
     assert_eq!(String::from_utf8(arguments).unwrap(), "XREAD BLOCK 0 STREAMS s t 5-1 0-0");
     assert!(wait_of(&mut lane, "XREAD BLOCK 0 STREAMS s +").is_none());
     let wait = wait_of(&mut lane, "XREAD BLOCK 30 STREAMS s 5-1").unwrap();
@@ -232,7 +232,7 @@ fn entries_that_have_been_pending_for_long_are_claimed_while_reading() {
         ("XADD s 2-0 f b", "\"2-0\""),
         ("XADD s 3-0 f c", "\"3-0\""),
         ("XGROUP CREATE s g 0", "+OK"),
-        // What is new has been pending for no time, and was given to nobody.
+        // A new entry has an idle time and a delivery count of 0.
         (
             "XREADGROUP GROUP g alice COUNT 1 CLAIM 50 STREAMS s >",
             r#"[["s" [["1-0" ["f" "a"] :0 :0]]]]"#,
@@ -244,7 +244,7 @@ fn entries_that_have_been_pending_for_long_are_claimed_while_reading() {
     }
     lane.wait(60);
     for (line, answer) in [
-        // The longest first, then what is new.
+        // Claimed entries come first, longest idle first, followed by new entries.
         (
             "XREADGROUP GROUP g bob CLAIM 60 STREAMS s >",
             r#"[["s" [["2-0" ["f" "b"] :150 :1] ["1-0" ["f" "a"] :60 :1] ["3-0" ["f" "c"] :0 :0]]]]"#,
@@ -254,18 +254,18 @@ fn entries_that_have_been_pending_for_long_are_claimed_while_reading() {
             r#"[["1-0" "bob" :0 :2] ["2-0" "bob" :0 :2] ["3-0" "bob" :0 :1]]"#,
         ),
         ("XREADGROUP GROUP g alice CLAIM 1 STREAMS s >", "nil"),
-        // No time at all is enough; COUNT counts both kinds.
+        // CLAIM 0 accepts any idle time. COUNT covers both claimed and new entries.
         (
             "XREADGROUP CLAIM 0 COUNT 1 GROUP g alice STREAMS s >",
             r#"[["s" [["1-0" ["f" "a"] :0 :2]]]]"#,
         ),
-        // One's own history is as it was.
+        // CLAIM has no effect when a consumer reads its own history.
         ("XREADGROUP GROUP g alice CLAIM 0 STREAMS s 0", r#"[["s" [["1-0" ["f" "a"]]]]]"#),
-        // What was deleted cannot be given, and stays pending.
+        // Deleted entries cannot be delivered, and stay pending.
         ("XDEL s 1-0 2-0 3-0", ":3"),
         ("XREADGROUP GROUP g carol CLAIM 0 STREAMS s >", "nil"),
         ("XADD s 4-0 f d", "\"4-0\""),
-        // NOACK is about what is new.
+        // NOACK applies only to new entries.
         (
             "XREADGROUP GROUP g carol CLAIM 0 NOACK STREAMS s >",
             r#"[["s" [["4-0" ["f" "d"] :0 :0]]]]"#,
@@ -281,7 +281,7 @@ fn entries_that_have_been_pending_for_long_are_claimed_while_reading() {
     ] {
         lane.check(line, answer);
     }
-    // Who waits is to try again when the entry will have been pending for long enough.
+    // A blocked reader retries when the pending entry reaches the minimum idle time.
     let wait = wait_of(&mut lane, "XREADGROUP GROUP g erin BLOCK 0 CLAIM 500 STREAMS s >").unwrap();
     let again = Some(lane.store.now().steady.plus(500));
     assert_eq!(wait, Wait { again, needs_keys: true, ..Wait::default() });
@@ -339,7 +339,7 @@ fn effects_make_the_same_streams() {
             follower.begin_turn(lane.store.now());
             lane.say(&command);
             for effect in &lane.store.take_effects() {
-                follower.apply(&effect).expect("it fits what is there");
+                follower.apply(&effect).expect("the effect applies to the replica");
                 applied += 1;
             }
             for key in ["s", "t"] {

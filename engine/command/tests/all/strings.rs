@@ -400,7 +400,7 @@ fn strings_combined_bit_by_bit() {
 }
 
 #[test]
-fn fields_of_bits() {
+fn bitfields() {
     script(
         r#"
         BITFIELD k => []
@@ -425,7 +425,7 @@ fn fields_of_bits() {
 }
 
 #[test]
-fn estimates_of_different_elements() {
+fn cardinality_estimates() {
     script(
         r#"
         PFADD k a b c a => :1

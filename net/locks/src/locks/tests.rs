@@ -38,7 +38,7 @@ fn park(locks: &mut Locks, name: u16, slots: &[u16]) {
     );
 }
 
-/// Frees these slots, and returns the waiters that go on.
+/// Releases these slots, and returns the waiters that resume.
 fn release(locks: &mut Locks, slots: &[u16]) -> Vec<u16> {
     for number in slots {
         locks.release(slot(*number));
@@ -61,7 +61,7 @@ fn every_slot_sees_its_waiters_in_the_order_of_their_arrival() {
             if name < 30 && (holders.is_empty() || random.bool()) {
                 let count = random.usize(1..=3);
                 let slots = random.choose_multiple(0..6, count);
-                // The even ones lock their slots.
+                // Even-numbered waiters lock their slots, and the others are ordinary requests.
                 if name.is_multiple_of(2) {
                     ran.extend(gets(&mut locks, name, whole(&slots)).then_some(name));
                 } else if slots.iter().any(|it| locks.is_closed(slot(*it))) {
@@ -117,7 +117,7 @@ fn overlapping_claims_do_not_hold_a_slot_for_ever() {
 }
 
 #[test]
-fn the_blocked_command_passes_the_requests_of_a_reserved_slot_and_others_let_them_go() {
+fn a_reservation_favours_the_blocked_command_until_a_multi_slot_request_ends_it() {
     let mut locks = Locks::default();
     locks.reserve(slot(5));
     park(&mut locks, 1, &[5]);
@@ -131,7 +131,7 @@ fn the_blocked_command_passes_the_requests_of_a_reserved_slot_and_others_let_the
 }
 
 #[test]
-fn a_command_that_looks_holds_nothing_and_its_patience_ends() {
+fn waiting_for_free_slots_locks_nothing_and_is_bounded() {
     let mut locks = Locks::default();
     let look = || LockRequest { ask: Ask::Look, ..whole(&[4, 5]) };
     assert!(gets(&mut locks, 1, look()) && !locks.any());
@@ -139,7 +139,7 @@ fn a_command_that_looks_holds_nothing_and_its_patience_ends() {
     assert!(
         !gets(&mut locks, 1, look()) && !gets(&mut locks, 2, look()) && !locks.is_closed(slot(4))
     );
-    assert_eq!((1..1000).find(|_| release(&mut locks, &[]) == [1]), Some(PATIENCE.get()));
+    assert_eq!((1..1000).find(|_| release(&mut locks, &[]) == [1]), Some(LOOK_RELEASES_MAX.get()));
     assert_eq!(release(&mut locks, &[5]), [2]);
     assert!(!locks.any());
 }
@@ -160,7 +160,7 @@ fn those_that_wait_for_the_script_with_the_permit_give_up_their_other_slots() {
 fn the_script_with_the_permit_never_gives_way() {
     let mut locks = Locks::default();
     let script = |slots| LockRequest { has_permit: true, ..whole(slots) };
-    // The release of the permit's last holder is still on its way.
+    // The previous holder of the permit has sent its release, but it has not arrived yet.
     assert!(gets(&mut locks, 1, script(&[5])) && !gets(&mut locks, 2, script(&[4, 5])));
     assert!(locks.make_way().is_empty());
     assert_eq!(release(&mut locks, &[5]), [2]);

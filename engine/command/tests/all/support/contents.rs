@@ -7,13 +7,14 @@ use ringlane_store::{CollectionType, Metadata, OwnedCollection, OwnedValue, Stor
 /// Value, expiry, and metadata.
 pub type Contents = (Vec<u8>, Option<Due>, Option<Box<Metadata>>);
 
-/// The value as a client sees it (`12` may be stored as a number or, when APPEND made it, as text), and its
-/// times. None: there is no such key, or it is due.
+/// Returns a key's value as a client sees it, with its expiry and metadata, or `None` if the key is missing or expired.
+/// For example, `12` is the same whether it is stored as an integer or as a string.
 pub fn contents(store: &mut Store, database: Database, name: &[u8]) -> Option<Contents> {
     contents_ahead(store, database, name, 0)
 }
 
-/// The same of a store whose steady clock is ahead by so much: what goes by it is given as the other has it.
+/// Like `contents`, for a store whose steady clock is `ahead_ms` ahead. That offset is subtracted from expiries on the
+/// steady clock.
 pub fn contents_ahead(
     store: &mut Store,
     database: Database,
@@ -32,7 +33,7 @@ pub fn contents_ahead(
     Some((text, exported.expiry.map(|due| due.moved(-ahead_ms)), exported.metadata))
 }
 
-/// All that a collection holds, in an order that does not depend on how it is stored.
+/// Formats a collection's elements in an order that does not depend on its encoding.
 fn members(collection: &OwnedCollection, now: Now, ahead_ms: i64) -> String {
     let body = collection.view().body;
     let mut members: Vec<String> = match collection.type_name {

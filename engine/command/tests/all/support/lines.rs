@@ -2,11 +2,11 @@
 
 use super::NOW;
 
-/// Databases that they use.
+/// The number of databases that the generated commands use.
 pub const DATABASES: u8 = 3;
 
-/// A line about some of these keys that mostly succeeds; every family of writing commands but that of
-/// streams is among them.
+/// Generates a command on some of these keys that usually succeeds. It covers every family of write commands except
+/// streams.
 pub fn random_line(random: &mut fastrand::Rng, keys: &[&str]) -> String {
     let mut key = || keys[random.usize(..keys.len())];
     let (k, l, m) = (key(), key(), key());
@@ -112,7 +112,7 @@ fn set_line(random: &mut fastrand::Rng, key: &str, other: &str) -> String {
     }
 }
 
-/// The same of lists, which are long enough at times not to be one block.
+/// Generates a list command. Some elements are long enough to outgrow the packed encoding.
 fn list_line(random: &mut fastrand::Rng, k: &str, l: &str) -> String {
     let small = random.u8(..5);
     let long = "y".repeat(random.usize(..3_000));
@@ -138,7 +138,7 @@ fn list_line(random: &mut fastrand::Rng, k: &str, l: &str) -> String {
     }
 }
 
-/// A line about one of two streams.
+/// Generates a command on one of two streams.
 pub fn stream_line(random: &mut fastrand::Rng, [s, t]: [&str; 2]) -> String {
     let key = [s, t][random.usize(..2)];
     let who = ["alice", "bob"][random.usize(..2)];

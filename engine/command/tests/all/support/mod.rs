@@ -16,7 +16,7 @@ use ringlane_store::{Limits, NoticeClasses, Options, Policy, Store};
 
 pub const NOW: Millis = Millis(1_700_000_000_000);
 
-/// RESP2.
+/// A `Reply` that encodes RESP2 into a buffer.
 #[derive(Default)]
 pub struct Resp2 {
     pub bytes: Vec<u8>,
@@ -102,7 +102,7 @@ pub struct Lane {
     pub store: Store,
     pub database: Database,
     pub limits: HandlerLimits,
-    /// Whether a command may answer that it waits.
+    /// Whether a command may return `CommandError::Blocked`.
     pub may_block: bool,
     pub switch: Option<values::Switch>,
 }
@@ -127,7 +127,7 @@ impl Default for Lane {
 }
 
 impl Lane {
-    /// The answer of a command, its name first.
+    /// Runs a command and returns its encoded reply. `args` starts with the command name.
     pub fn run(&mut self, args: &[&[u8]]) -> Vec<u8> {
         if let Some(mut switch) = self.switch.take() {
             let reply = switch.run(self, args);
@@ -142,7 +142,7 @@ impl Lane {
         reply.bytes
     }
 
-    /// What the command is refused with, if it is.
+    /// Runs a command and returns its error, if any.
     pub fn refusal(&mut self, args: &[&[u8]]) -> Option<CommandError> {
         self.execute(args, &mut Resp2::default()).err()
     }
@@ -201,8 +201,8 @@ impl Lane {
         merge::run(spec.merge, handler, &mut context)
     }
 
-    /// A command as a person types it, and its answer in a readable form: `+OK`, `:1`, `"text"`,
-    /// `nil`, `[a b]`, `-ERR …`.
+    /// Runs a command line, and returns its reply in a readable form: `+OK`, `:1`, `"text"`, `nil`, `[a b]` or `-ERR
+    /// …`.
     pub fn say(&mut self, line: &str) -> String {
         let words = words(line);
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -213,13 +213,13 @@ impl Lane {
         assert_eq!(self.say(line), expected, "{line}");
     }
 
-    /// Later by this many milliseconds.
+    /// Advances both clocks.
     pub fn wait(&mut self, milliseconds: u64) {
         let now = self.store.now().plus(milliseconds);
         self.store.begin_turn(now);
     }
 
-    /// Somebody sets the wall clock: it is ahead of the steady one by so many milliseconds now.
+    /// Sets the wall clock to `ahead` milliseconds after the steady clock.
     pub fn set_clock(&mut self, ahead: i64) {
         let steady = self.store.now().steady;
         let wall = Millis(steady.0.saturating_add_signed(ahead));
@@ -233,8 +233,8 @@ pub fn script(lines: &str) {
     run_on(&mut lane, lines);
 }
 
-/// The same on a lane that holds something already. `wait n`: n milliseconds pass; `clock n`: the wall
-/// clock is set to be so many ahead of the steady one.
+/// Like `script`, on an existing lane. The line `wait n` advances the time by n milliseconds, and `clock n` sets the
+/// wall clock n milliseconds ahead of the steady clock.
 pub fn run_on(lane: &mut Lane, lines: &str) {
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if let Some(milliseconds) = line.strip_prefix("wait ") {
@@ -246,16 +246,16 @@ pub fn run_on(lane: &mut Lane, lines: &str) {
             continue;
         }
         let (command, expected) = line.split_once(" => ").expect("command => answer");
-        // Lines end without blanks in a file; some of Redis's texts do not.
+        // Some of Redis's messages end with a space, which the expected lines omit.
         assert_eq!(lane.say(command.trim()).trim_end(), expected.trim(), "{line}");
     }
 }
 
-/// Commands whose answers come in no order.
+/// The commands whose replies are unordered.
 const UNORDERED: [&str; 5] = ["SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"];
 
-/// Runs lines of `command => answer` on a fresh lane and on the servers that are installed, on each up to
-/// the first write that it does otherwise. Arrays that come in no order are given in that of their bytes.
+/// Checks lines of `command => reply` on a new lane and on each installed server. A server stops at the first write
+/// that it lacks or is known to handle differently. Unordered replies must be listed in byte order.
 pub fn compared(lines: &str) {
     let mut lane = values::switched_lane();
     for (args, line, expected) in commands(lines) {
@@ -264,7 +264,7 @@ pub fn compared(lines: &str) {
     for mut server in peer::Server::all() {
         for (args, line, expected) in commands(lines) {
             let args = slices(&args);
-            if server.is_replica(&args) {
+            if server.should_match(&args) {
                 let theirs = shown(&args, &server.run(&args));
                 let [theirs, expected] =
                     [theirs, expected].map(|answer| server.comparable(&args, answer));
@@ -276,7 +276,7 @@ pub fn compared(lines: &str) {
     }
 }
 
-/// The words of each line's command, the line, and the answer that it expects.
+/// Returns the arguments, the whole line and the expected reply for each line.
 fn commands(lines: &str) -> impl Iterator<Item = (Vec<Vec<u8>>, &str, String)> {
     lines.lines().map(str::trim).filter(|line| !line.is_empty()).map(|line| {
         let (command, expected) = line.split_once(" => ").expect("command => answer");
@@ -288,15 +288,15 @@ fn slices(words: &[Vec<u8>]) -> Vec<&[u8]> {
     words.iter().map(Vec::as_slice).collect()
 }
 
-/// A readable answer, in order if it has none, without blanks at its end.
+/// Formats a reply without trailing spaces, and sorts it if its order is unspecified.
 fn shown(args: &[impl AsRef<[u8]>], answer: &[u8]) -> String {
     let answer = show(answer);
     let unordered = UNORDERED.iter().any(|name| name.as_bytes() == args[0].as_ref());
     if unordered { sorted(&answer) } else { answer }.trim_end().to_owned()
 }
 
-/// Runs the command and gives `event key` of everything that was said, comma-separated.
-pub fn said(lane: &mut Lane, command: &str) -> String {
+/// Runs a command, and returns the pending keyspace notifications as a comma-separated list of `event key`.
+pub fn notifications_of(lane: &mut Lane, command: &str) -> String {
     lane.say(command);
     let notices = lane.store.take_notices();
     let tell = |key: &[u8]| String::from_utf8(key.to_vec()).unwrap();
@@ -305,15 +305,15 @@ pub fn said(lane: &mut Lane, command: &str) -> String {
     told.join(",")
 }
 
-/// Runs commands on a lane that tells everything, each with what it says as `said` gives it.
-pub fn check_said(lane: &mut Lane, rows: &[(&str, &str)]) {
+/// Enables keyspace notifications, and checks those of each command in the format of `notifications_of`.
+pub fn check_notifications(lane: &mut Lane, rows: &[(&str, &str)]) {
     lane.store.set_notice_mask(NoticeClasses::parse("EA").unwrap());
     for (command, events) in rows {
-        assert_eq!(said(lane, command), *events, "{command}");
+        assert_eq!(notifications_of(lane, command), *events, "{command}");
     }
 }
 
-/// From now on the lane is full: each of the commands is refused, since it would grow.
+/// Lowers the memory limit so that the lane stays full, and checks that each command fails with OOM.
 pub fn check_full(lane: &mut Lane, refused: &[&str]) {
     lane.store.set_limits(Limits {
         bytes_max: Some(1),
@@ -325,7 +325,7 @@ pub fn check_full(lane: &mut Lane, refused: &[&str]) {
     }
 }
 
-/// What the command waits for, if it does; answered or refused it is None.
+/// Runs a command, and returns its `Wait` if it blocks.
 pub fn wait_of(lane: &mut Lane, command: &str) -> Option<Wait> {
     let words = words(command);
     let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -344,15 +344,15 @@ pub fn bulk(reply: &[u8]) -> Vec<u8> {
     reply[end + 2..reply.len() - 2].to_vec()
 }
 
-/// The elements of the flat array that the command answers.
+/// Runs a command, and returns the elements of its flat array reply.
 pub fn elements(lane: &mut Lane, command: &str) -> Vec<Vec<u8>> {
     let answer = lane.say(command);
     let list = answer.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     words(list.unwrap_or_else(|| panic!("{command}: {answer}")))
 }
 
-/// All that a scan shows, the one call's elements behind the other's. `between` runs after each
-/// call but the last, with the number of those until now.
+/// Runs a complete scan, and returns the elements of all replies. `between` runs after each call but the last, with the
+/// number of calls so far.
 pub fn walk(
     lane: &mut Lane,
     name: &str,
@@ -374,7 +374,7 @@ pub fn walk(
     seen
 }
 
-/// Words apart by blanks; `"…"` holds blanks, or nothing; `\xNN` a byte, only within quotes.
+/// Splits a line into arguments at spaces. A quoted argument may be empty, or contain spaces and `\xNN` escapes.
 pub fn words(line: &str) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
@@ -404,7 +404,7 @@ fn unescape(word: &str) -> Vec<u8> {
     bytes
 }
 
-/// RESP2 in a readable form.
+/// Formats a RESP2 reply in a readable form.
 pub fn show(answer: &[u8]) -> String {
     let mut rest = answer;
     let text = show_one(&mut rest);
@@ -412,7 +412,7 @@ pub fn show(answer: &[u8]) -> String {
     text
 }
 
-/// A readable array of words without blanks, in order of their bytes; anything else as it is.
+/// Sorts the elements of a formatted array, which must not contain spaces. Other replies are returned unchanged.
 pub fn sorted(answer: &str) -> String {
     let Some(list) = answer.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) else {
         return answer.to_owned();

@@ -8,18 +8,18 @@ use ringlane_command::forks::{Differs, Origin, differences};
 use ringlane_command::{CommandSpec, table};
 use ringlane_testing::{Client, Peer};
 
-/// A server of its own and a connection to it.
+/// A Redis or Valkey process for one test, and a connection to it.
 pub struct Server {
     pub origin: Origin,
     client: Client,
-    /// The commands that were asked for, and whether it has them.
+    /// The cached results of `knows`.
     known: HashMap<&'static str, bool>,
-    /// Runs as long as this is held.
+    /// The server stops when this is dropped.
     _process: Peer,
 }
 
 impl Server {
-    /// One of each origin that is installed, one after the other.
+    /// Starts each installed server in turn.
     pub fn all() -> impl Iterator<Item = Self> {
         Peer::all().map(|process| Self {
             origin: match process.origin {
@@ -32,31 +32,32 @@ impl Server {
         })
     }
 
-    /// The bytes that it answers.
+    /// Runs a command and returns its encoded reply.
     pub fn run(&mut self, args: &[&[u8]]) -> Vec<u8> {
         self.client.send_command(args);
         self.client.reply_bytes()
     }
 
-    /// Whether it has the command.
+    /// Whether the server implements the command.
     pub fn knows(&mut self, name: &'static str) -> bool {
         if let Some(known) = self.known.get(name) {
             return *known;
         }
-        // One null, or a long row.
+        // The reply is a single null for an unknown command, and much longer otherwise.
         let known = self.run(&[b"COMMAND", b"INFO", name.as_bytes()]).len() > 16;
         self.known.insert(name, known);
         known
     }
 
-    /// Whether it is to answer as ours does: it has the command, and we follow it.
-    pub fn is_replica(&mut self, args: &[&[u8]]) -> bool {
+    /// Whether the server should reply as Ringlane does, because it has the command and is not known to differ for this
+    /// call.
+    pub fn should_match(&mut self, args: &[&[u8]]) -> bool {
         let Some(spec) = row_of(args) else { return true };
         self.knows(spec.name)
             && differences(self.origin, spec.name, args).all(|it| it != Differs::Answer)
     }
 
-    /// A readable answer without what this server is known to say otherwise.
+    /// Masks the parts of a formatted reply in which this server is known to differ.
     pub fn comparable(&self, args: &[&[u8]], answer: String) -> String {
         let Some(spec) = row_of(args) else { return answer };
         let mut kept = answer;
@@ -86,7 +87,7 @@ fn row_of(args: &[&[u8]]) -> Option<&'static CommandSpec> {
     Some(args.get(1).and_then(|name| row.subcommand(name)).unwrap_or(row))
 }
 
-/// A readable map, or several, without a field, which is neither the first nor the last.
+/// Removes a field from the maps in a formatted reply. It must be neither the first nor the last field.
 fn without_field(answer: &str, field: &str) -> String {
     let name = format!("\"{field}\"");
     let words: Vec<&str> = answer.split(' ').collect();
@@ -94,7 +95,7 @@ fn without_field(answer: &str, field: &str) -> String {
     (0..words.len()).filter(is_kept).map(|at| words[at]).collect::<Vec<_>>().join(" ")
 }
 
-/// A readable map, or several, without the values of a field.
+/// Masks the value of a field in the maps of a formatted reply.
 fn without_value(answer: &str, field: &str) -> String {
     let mut words: Vec<String> = answer.split(' ').map(str::to_owned).collect();
     for at in 1..words.len() {
@@ -106,13 +107,13 @@ fn without_value(answer: &str, field: &str) -> String {
     words.join(" ")
 }
 
-/// The time, as the server has it too, on both clocks.
+/// Returns the system time, which the server also uses, on both clocks.
 pub fn wall_clock() -> Now {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     Now::both(Millis(since.as_millis() as u64))
 }
 
-/// The seeds of random runs: some, as many as `RINGLANE_SEEDS` says, or the one of `RINGLANE_SEED`.
+/// Returns the seeds of random runs: `RINGLANE_SEED` if it is set, and otherwise 1 to `RINGLANE_SEEDS` (by default 2).
 pub fn seeds() -> std::ops::RangeInclusive<u64> {
     let variable = |name| -> Option<u64> {
         let text = std::env::var(name).ok()?;

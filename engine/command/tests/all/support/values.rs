@@ -11,20 +11,20 @@ use super::peer::seeds;
 const VARIABLE: &str = "RINGLANE_TEST_VALUES";
 const FILE_BYTES: u64 = 16 << 20;
 
-/// The state of a lane that runs under the switch.
+/// The state of a lane whose strings are all compressed or cold.
 pub struct Switch {
     disk: TestDisk,
-    /// The commands that began while some value was compressed.
+    /// The number of commands that began while some value was compressed.
     commands_on_compressed: usize,
 }
 
-/// Returns a lane that follows the variable.
+/// Returns a lane that is configured by `RINGLANE_TEST_VALUES`.
 pub fn switched_lane() -> Lane {
     lane_with(&std::env::var(VARIABLE).unwrap_or_default())
 }
 
-/// Runs a test of strings on a new lane for each seed, and checks that the switch took effect. Without the variable,
-/// the first seed also runs compressed and cold.
+/// Runs a test on a new lane for each seed, and checks that strings were compressed or cold as configured. Without
+/// `RINGLANE_TEST_VALUES`, the first seed also runs in both of those modes.
 pub fn each_seed(mut test: impl FnMut(u64, &mut Lane)) {
     let values = std::env::var(VARIABLE).unwrap_or_default();
     let mut runs: Vec<_> = seeds().map(|seed| (seed, values.as_str())).collect();
