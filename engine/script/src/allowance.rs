@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Scripts that have not written get only this part of the allowance, because they can be aborted safely.
+/// Scripts that have not written get only the allowance divided by this, because they can be aborted safely.
 const UNWRITTEN_PART: usize = 4;
 
 /// A loan grows by multiples of this.
@@ -17,7 +17,8 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    /// Takes the memory that the machine would have left without any loan. The other half is for copies and replies.
+    /// Sets the allowance to half of `bytes`, the memory that the machine would have left without any loan. The other
+    /// half is for copies and replies.
     pub fn set_unused_memory(&self, bytes: usize) {
         self.bytes.store(bytes / 2, Ordering::Relaxed);
     }
@@ -27,11 +28,11 @@ impl Allowance {
     }
 }
 
-/// What one interpreter has borrowed.
+/// The memory that one interpreter has borrowed.
 pub struct Loan {
     allowance: Arc<Allowance>,
     bytes: usize,
-    /// It may grow until all loans together have this size.
+    /// This loan may grow until all loans together have this size.
     ceiling: usize,
 }
 

@@ -8,38 +8,38 @@ use std::sync::Arc;
 use crate::library::Library;
 use crate::update::{ScriptUpdate, Stamp};
 
-/// Deleted libraries that are remembered, so that a server that was away does not bring them back.
+/// The most deleted libraries that are remembered, so that a node that was offline does not restore them.
 const DELETED_MAX: usize = 10_000;
 
 #[derive(Debug)]
 struct Change {
     at: Stamp,
-    /// None: it was deleted.
+    /// `None` if the library was deleted.
     library: Option<Arc<Library>>,
 }
 
 #[derive(Debug, Default)]
 pub struct LibraryCatalogue {
-    /// By the libraries' names.
+    /// The latest change of each library, by name.
     changes: BTreeMap<Vec<u8>, Change>,
     deleted: usize,
-    /// All libraries of before are gone.
+    /// The stamp of the latest flush, which deleted all older libraries.
     flushed: Stamp,
     latest: Stamp,
 }
 
 impl LibraryCatalogue {
-    /// The stamp of a change that `server` makes now.
+    /// Returns the stamp for a change that `server` makes now.
     pub fn next(&self, time_us: u64, server: u64) -> Stamp {
         Stamp { time_us: time_us.max(self.latest.time_us.saturating_add(1)), server }
     }
 
-    /// Whether something as new is known of the library.
+    /// Returns whether a flush, or a change of this library, is known that is at least as recent as `at`.
     pub fn knows(&self, name: &[u8], at: Stamp) -> bool {
         at <= self.flushed || self.changes.get(name).is_some_and(|change| at <= change.at)
     }
 
-    /// Whether the library was there once, as far as that is remembered.
+    /// Returns whether the catalogue remembers that this library was deleted.
     pub fn was_deleted(&self, name: &[u8]) -> bool {
         self.changes.get(name).is_some_and(|change| change.library.is_none())
     }
@@ -70,8 +70,8 @@ impl LibraryCatalogue {
         self.deleted = self.changes.values().filter(|change| change.library.is_none()).count();
     }
 
-    /// The libraries that there are, by name. Where two servers gave one function's name to two libraries, the later
-    /// library is there alone.
+    /// Returns the current libraries, sorted by name. If two nodes have defined the same function name in different
+    /// libraries, only the later library is included.
     pub fn libraries(&self) -> Vec<Arc<Library>> {
         let mut newest: Vec<(Stamp, &Arc<Library>)> = self
             .changes
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
     use crate::library::FunctionEntry;
 
-    #[allow(clippy::unnecessary_wraps, reason = "as changes have it")]
+    #[allow(clippy::unnecessary_wraps, reason = "`record` takes an option")]
     fn library(name: &str, functions: &[&str]) -> Option<Arc<Library>> {
         let entry = |name: &&str| FunctionEntry {
             name: name.as_bytes().to_vec(),
@@ -120,7 +120,8 @@ mod tests {
         Some(Arc::new(Library { name: name.into(), text: name.into(), functions }))
     }
 
-    /// What is there once the changes have come in this order; change `n` was made at `n`.
+    /// Returns the names of the libraries that exist after the changes arrive in `order`. The stamps increase with the
+    /// index in `changes`.
     fn after(order: &[usize], changes: &[(&str, Option<Arc<Library>>)]) -> Vec<Vec<u8>> {
         let mut catalogue = LibraryCatalogue::default();
         for number in order {
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_in_which_changes_come_does_not_matter() {
+    fn the_arrival_order_of_changes_does_not_matter() {
         for (changes, expected) in [
             (vec![("a", library("a", &["f"])), ("a", None)], vec![]),
             (vec![("a", None), ("a", library("a", &["f"]))], vec!["a"]),
@@ -142,7 +143,7 @@ mod tests {
                 vec![("a", library("a", &["f"])), ("*", None), ("b", library("b", &["f"]))],
                 vec!["b"],
             ),
-            // One function in several: the latest has it.
+            // If several libraries define the same function, the latest library wins.
             (
                 vec![
                     ("a", library("a", &["f"])),

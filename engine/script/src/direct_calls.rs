@@ -14,16 +14,16 @@ pub trait LaneStores {
     /// Locks a slot for the script. Returns false if the slot or its store is not available now.
     fn hold(&mut self, slot: Slot) -> bool;
 
-    /// The store of a slot for which `hold` has returned true.
+    /// Returns the store of a slot for which `hold` has returned true.
     fn store_of(&mut self, slot: Slot) -> &mut Store;
 }
 
 /// Where a call runs.
 #[derive(Clone, Copy)]
 pub enum DirectCall {
-    /// On the store of this slot, which has all its keys.
+    /// The call runs on the store of this slot, which has all its keys.
     Whole(Slot),
-    /// Once for each key, wherever that is.
+    /// The call runs once for each key, on the store that has the key.
     ByKey,
 }
 

@@ -30,7 +30,7 @@ pub fn is_known(name: &[u8]) -> bool {
 }
 
 impl ScriptFlags {
-    /// The flags with these names.
+    /// Parses a list of flag names.
     pub fn of<'a>(names: impl Iterator<Item = &'a [u8]>) -> Self {
         let mut flags = Self::default();
         for name in names {
@@ -48,19 +48,19 @@ fn shown(text: &[u8]) -> String {
     ringlane_command::parse::printable(text, 128)
 }
 
-/// The words of a first line, apart by blanks.
+/// Splits a shebang line at whitespace.
 fn words(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty())
 }
 
-/// What stands before the first line break, and where that is; None: there is no line break.
+/// Returns the first line and the offset of its line break, or `None` if there is no line break.
 fn first_line(text: &[u8]) -> Option<(&[u8], usize)> {
     let end = text.iter().position(|byte| *byte == b'\n')?;
     Some((&text[..end], end))
 }
 
-/// The flags of a script, and where its program begins: at the line break, so that lines keep
-/// their numbers.
+/// Returns a script's flags and the offset of its Lua code. The code includes the shebang's line break, so that line
+/// numbers are preserved.
 pub fn of_script(text: &[u8]) -> Result<(ScriptFlags, usize), CommandError> {
     if !text.starts_with(b"#!") {
         return Ok((ScriptFlags { plain: true, ..ScriptFlags::default() }, 0));
@@ -90,7 +90,7 @@ pub fn of_script(text: &[u8]) -> Result<(ScriptFlags, usize), CommandError> {
     Ok((flags, end))
 }
 
-/// The name of a library, and where its program begins.
+/// Returns a library's name and the offset of its Lua code.
 pub fn of_library(text: &[u8]) -> Result<(&[u8], usize), CommandError> {
     if !text.starts_with(b"#!") {
         return Err(CommandError::Fixed("ERR Missing library metadata"));

@@ -9,22 +9,22 @@ use ringlane_base::glob;
 use ringlane_command::{CommandError, Context, Reply, parse};
 
 use crate::flags::{self, FLAG_NAMES, ScriptFlags};
-use crate::host::LaneScripts;
+use crate::host::{Callable, LaneScripts};
 use crate::library::{self, FunctionEntry, Library};
-use crate::named::functions_name_all_keys;
+use crate::named::functions_declare_all_keys;
 use crate::registry::Draft;
 use crate::update::Stamp;
 use crate::vm::{Function, LibraryState, Registered, Style, Vm};
 
-/// What a lane has of the libraries.
+/// The libraries and functions that an interpreter has loaded.
 #[derive(Default)]
 pub struct LaneFunctions {
-    /// `Registry::libraries_version` of what is here.
+    /// The `Registry::libraries_version` at which the libraries were loaded.
     version: u64,
     libraries: Vec<LoadedLibrary>,
-    /// By name in small letters, since Redis finds them in any case.
+    /// The functions by lowercase name, because Redis looks them up case-insensitively.
     functions: HashMap<Vec<u8>, LoadedFunction>,
-    /// Why a library is not here. It is tried again when a function is called that is not here either.
+    /// The error of a library that failed to load. Loading is retried when an unknown function is called.
     failed: Option<CommandError>,
 }
 
@@ -46,13 +46,13 @@ struct LoadedFunction {
     callback: Function,
     flags: ScriptFlags,
     name: String,
-    /// It touches no keys but those that it is given.
-    names_all: bool,
+    /// Whether the function accesses only the keys that are passed to it.
+    declares_keys: bool,
 }
 
 const NOT_FOUND: CommandError = CommandError::Fixed("ERR Function not found");
 
-/// Libraries and functions there may be, and bytes of a library's text: bounds of one server.
+/// The most libraries that a server may have.
 const LIBRARIES_MAX: usize = 10_000;
 
 impl LaneScripts {
@@ -67,19 +67,25 @@ impl LaneScripts {
         let LaneFunctions { functions, failed, .. } = &self.interpreter.functions;
         let absent = || failed.clone().unwrap_or(NOT_FOUND);
         let function = functions.get(&name).cloned().ok_or_else(absent)?;
-        let callback = (function.callback, Style::Function, function.names_all);
-        self.run(context, callback, &function.name, (function.flags, read_only))
+        let callable = Callable {
+            function: function.callback,
+            style: Style::Function,
+            name: &function.name,
+            flags: function.flags,
+            declares_keys: function.declares_keys,
+        };
+        self.run(context, callable, read_only)
     }
 
-    /// Whether there is a function of this name, in a library with such a text.
-    pub(crate) fn is_library_of(&self, name: &[u8], is_such: fn(&[u8]) -> bool) -> bool {
+    /// Returns whether the function `name` exists and the source of its library satisfies `predicate`.
+    pub(crate) fn is_library_of(&self, name: &[u8], predicate: fn(&[u8]) -> bool) -> bool {
         let (_, libraries) = self.registry.libraries();
         let is_it = |entry: &FunctionEntry| entry.name.eq_ignore_ascii_case(name);
         let library = libraries.iter().find(|library| library.functions.iter().any(is_it));
-        library.is_some_and(|library| is_such(&library.text))
+        library.is_some_and(|library| predicate(&library.text))
     }
 
-    /// Loads what has come, forgets what has gone. `wanted` is about to be called.
+    /// Loads new libraries and releases deleted ones. `wanted` is the function that is about to be called.
     fn refresh_functions(&mut self, wanted: &[u8]) {
         let LaneFunctions { version, functions, failed, .. } = &self.interpreter.functions;
         // There may be many restricted users, so each loads only the libraries that it calls.
@@ -113,13 +119,13 @@ impl LaneScripts {
             }
         }
         let functions = kept.iter().flat_map(|loaded| {
-            let names_all = functions_name_all_keys(&loaded.library.text);
+            let declares_keys = functions_declare_all_keys(&loaded.library.text);
             loaded.functions.iter().map(move |entry| {
                 let function = LoadedFunction {
                     callback: entry.callback,
                     flags: ScriptFlags::of(entry.flags.iter().map(Vec::as_slice)),
                     name: String::from_utf8_lossy(&entry.name).into_owned(),
-                    names_all,
+                    declares_keys,
                 };
                 (entry.name.to_ascii_lowercase(), function)
             })
@@ -128,7 +134,7 @@ impl LaneScripts {
         self.interpreter.functions = LaneFunctions { version, libraries: kept, functions, failed };
     }
 
-    /// Runs a library's text; its functions, in the order of their names.
+    /// Runs a library's source, and returns the functions that it registers, sorted by name.
     fn run_library(&mut self, text: &[u8]) -> Result<Vec<Registered>, CommandError> {
         let (_, start) = flags::of_library(text)?;
         let vm = self.vm();
@@ -145,10 +151,10 @@ impl LaneScripts {
         Ok(registered)
     }
 
-    /// Runs a library's text to learn what is in it.
+    /// Runs a library's source to validate it and list its functions.
     fn examine(&mut self, text: &[u8]) -> Result<Library, CommandError> {
         let (name, _) = flags::of_library(text)?;
-        // The text may be any user's, so it neither sees nor changes what scripts have left.
+        // The source may come from any user, so it must neither see nor change the state that scripts have left.
         let before = self.vm().replace_state(LibraryState::seeded(0));
         let registered = self.run_library(text);
         self.vm().replace_state(before);
@@ -166,28 +172,30 @@ impl LaneScripts {
         })
     }
 
-    /// Changes the libraries of all servers. `change` leaves what shall be, or refuses, and then nothing has changed.
+    /// Applies `change` to the libraries, and queues the updates for other nodes. Nothing changes if `change` fails.
     fn change_libraries(
         &mut self,
         change: impl FnOnce(&mut Draft) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let update = self.registry.change_libraries((self.clocks.wall_us)(), change)?;
-        self.tell(update);
+        self.queue_updates(update);
         Ok(())
     }
 
-    /// Takes a library from an RDB file, as older than any change. Returns false if the text is not a library.
+    /// Restores a library from an RDB file, with a stamp older than any change. Returns false if `text` is not a
+    /// library.
     pub fn restore_library(&mut self, text: &[u8]) -> bool {
         self.receive_library(Stamp { time_us: 1, server: 0 }, text)
     }
 
-    /// Another server has this library. False: it is none.
+    /// Records a library received from another node. Returns false if `text` is not a library.
     pub(crate) fn receive_library(&mut self, at: Stamp, text: &[u8]) -> bool {
         let Ok((name, _)) = flags::of_library(text) else { return false };
         if self.registry.knows_library(name, at) {
             return true;
         }
-        // One that does not load here is kept all the same: others may be told of it, and FCALL says what is wrong.
+        // A library that fails to load is still kept, so that it can be sent to other nodes and FCALL can report the
+        // error.
         let library = self.examine(text).unwrap_or_else(|_| Library {
             name: name.to_vec(),
             text: text.to_vec(),
@@ -215,7 +223,7 @@ impl LaneScripts {
                 context.reply.bulk(name);
                 return Ok(());
             }
-            Some(_) => return Err(already_there(name)),
+            Some(_) => return Err(already_exists(name)),
             None => {}
         }
         let library = Arc::new(self.examine(text)?);
@@ -292,7 +300,7 @@ impl LaneScripts {
         });
         context.reply.array(libraries.len());
         for library in &libraries {
-            tell(library, with_code, context.reply);
+            write_library(library, with_code, context.reply);
         }
         Ok(())
     }
@@ -344,7 +352,7 @@ impl LaneScripts {
     }
 }
 
-fn already_there(name: &[u8]) -> CommandError {
+fn already_exists(name: &[u8]) -> CommandError {
     CommandError::Text(format!("ERR Library '{}' already exists", String::from_utf8_lossy(name)))
 }
 
@@ -357,7 +365,7 @@ fn add(
     let there = libraries.iter().position(|one| one.name == library.name);
     match there {
         Some(_) if !replace => {
-            // RESTORE says it without the quotes of LOAD.
+            // Unlike the error of FUNCTION LOAD, that of FUNCTION RESTORE does not quote the name.
             let name = String::from_utf8_lossy(&library.name);
             return Err(CommandError::Text(format!("ERR Library {name} already exists")));
         }
@@ -380,7 +388,7 @@ fn add(
     Ok(())
 }
 
-fn tell(library: &Library, with_code: bool, reply: &mut dyn Reply) {
+fn write_library(library: &Library, with_code: bool, reply: &mut dyn Reply) {
     reply.map(3 + usize::from(with_code));
     reply.bulk(b"library_name");
     reply.bulk(&library.name);

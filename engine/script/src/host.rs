@@ -21,11 +21,11 @@ use crate::allowance::Loan;
 use crate::direct_calls::LaneStores;
 use crate::flags::{self, ScriptFlags};
 use crate::isolation::Isolation;
-use crate::named::{functions_name_all_keys, names_all_keys};
+use crate::named::{functions_declare_all_keys, declares_all_keys};
 use crate::registry::{Kept, Registry, Script, mentions_publish, sha1_hex};
 use crate::rights::Rights;
 use crate::run::{
-    HeavyCall, Listeners, Observed, Published, READ_ONLY_REPLICA, Reach, ReadKey, Run, RunState,
+    HeavyCall, Listeners, Observed, Published, READ_ONLY_REPLICA, KeyScope, ReadKey, Run, RunState,
     StoreKind, Watcher,
 };
 use crate::tape::Tape;
@@ -34,101 +34,112 @@ use crate::update::ScriptUpdate;
 use crate::vm::{Failure, Function, Outcome, Style, Vm};
 use crate::watch::{Clocks, TimeLimits, Watch};
 
-/// The settings that scripts obey.
+/// The settings that limit scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScriptLimits {
     pub time: TimeLimits,
-    /// Bytes that a lane's interpreter may hold. 0: no limit.
+    /// The most bytes that an interpreter may allocate, or 0 for no limit.
     pub memory_bytes_max: usize,
-    /// Whether a script that needs more may use the `Allowance`.
+    /// Whether a script that needs more memory may borrow from the `Allowance`.
     pub may_borrow: bool,
-    /// `script-allow-undeclared-keys`.
+    /// The setting `script-allow-undeclared-keys`.
     pub undeclared: bool,
 }
 
 /// A script that this lane has compiled.
 struct Compiled {
     script: Arc<Script>,
-    /// What errors call it: its SHA-1.
+    /// The script's SHA-1, which identifies it in error messages.
     name: String,
     function: Function,
     flags: ScriptFlags,
-    /// It can touch no key that it does not name.
-    names_all: bool,
+    /// Whether the script is known to access only declared keys.
+    declares_keys: bool,
 }
 
-/// An interpreter and what it has compiled.
+/// A compiled script or library function that is about to run.
+#[derive(Clone, Copy)]
+pub(crate) struct Callable<'a> {
+    pub function: Function,
+    pub style: Style,
+    /// The script's SHA-1 or the function's name, for error messages.
+    pub name: &'a str,
+    pub flags: ScriptFlags,
+    /// Whether the code is known to access only declared keys.
+    pub declares_keys: bool,
+}
+
+/// An interpreter with its compiled scripts and functions.
 #[derive(Default)]
 pub(crate) struct Interpreter {
     pub(crate) vm: Option<Vm>,
     by_sha1: HashMap<[u8; 40], Rc<Compiled>, RandomState>,
-    /// By the hash of the text, so that EVAL needs no SHA-1.
+    /// The scripts by a fast hash of their source, so that EVAL need not compute the SHA-1.
     by_text: HashMap<u64, Rc<Compiled>, RandomState>,
-    /// `Registry::departures` when it was last looked at.
-    departures: u64,
+    /// The value of `Registry::removals` at the last check.
+    removals: u64,
     pub(crate) functions: crate::functions::LaneFunctions,
     isolation: Isolation,
 }
 
-/// A script that was left before its end, with its interpreter: its lane has another one meanwhile.
+/// A suspended script with its interpreter. The lane uses another interpreter meanwhile.
 pub struct PausedScript {
     interpreter: Box<Interpreter>,
     state: RunState,
-    /// What errors call it: its SHA-1, or the function's name.
+    /// The script's SHA-1 or the function's name, for error messages.
     name: String,
     style: Style,
 }
 
 impl PausedScript {
-    /// The command that it waits for.
+    /// Returns the command that the script is waiting for, if any.
     pub fn heavy(&self) -> Option<&HeavyCall> {
         self.state.heavy.as_ref()
     }
 
-    /// Takes the undeclared slots that it has touched on its lane since the last call. None stands for all, and comes
-    /// once.
+    /// Takes the undeclared slots that the script has accessed on its lane since the last call. `None` means all slots,
+    /// and is returned only once.
     pub fn take_touched(&mut self) -> Option<Vec<Slot>> {
-        self.state.reach.touched.take_new()
+        self.state.scope.touched.take_new()
     }
 
-    /// The script continues on a scratch store, and the caller holds its permit.
+    /// Makes the script continue on a scratch store. The caller holds the permit for it.
     pub fn move_to_scratch(&mut self) {
-        self.state.reach.place = StoreKind::Scratch;
+        self.state.scope.place = StoreKind::Scratch;
         self.state.permission = Permission::Given;
     }
 
-    /// Whether the command that it waits for may read this key, which it names by a pattern.
+    /// Checks a key that the pending command has formed from a pattern.
     ///
     /// # Errors
-    /// The refusal.
+    /// The script may not access the key.
     pub fn check_reach(&self, key: &Key<'_>) -> Result<(), CommandError> {
-        self.state.reach.check(key)
+        self.state.scope.check(key)
     }
 
-    /// Whether it has changed anything: then it goes on to its end.
+    /// Returns whether the script has written. If so, it must run to completion.
     pub fn wrote(&self) -> bool {
         self.state.wrote
     }
 
-    /// What errors call it: its SHA-1, or the function's name.
+    /// Returns the script's SHA-1 or the function's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Whether it is a function.
     pub fn is_function(&self) -> bool {
         self.style == Style::Function
     }
 
-    /// Ends it with an error, when it is resumed.
+    /// Makes the script fail with an error when it is resumed.
     pub fn kill(&mut self) {
-        self.interpreter.vm.as_mut().expect("it runs on it").kill();
+        self.interpreter.vm.as_mut().expect("a paused script has an interpreter").kill();
     }
 }
 
-/// Interpreters that are kept though no script runs on them, beside the lane's own.
+/// The most idle interpreters that a lane keeps besides its current one.
 const SPARES_MAX: usize = 1;
-/// Scripts of a lane that may be paused; each holds an interpreter of its own.
+/// The most scripts that may be paused on one lane. Each holds its own interpreter.
 pub const PAUSED_MAX: usize = 32;
 const TOO_MANY_PAUSED: &str =
     "BUSY This lane is already running its limit of 32 scripts. Try again later.";
@@ -160,37 +171,37 @@ pub struct LaneScripts {
     /// See `take_denied`.
     denied: Option<Box<Rights>>,
     pub(crate) interpreter: Box<Interpreter>,
-    #[allow(clippy::vec_box, reason = "it goes in its box to the scripts that are paused")]
+    #[allow(clippy::vec_box, reason = "each box moves into a paused script")]
     spares: Vec<Box<Interpreter>>,
-    /// The script that was just left, until it is taken.
+    /// The script that was just paused, until `take_paused` is called.
     paused: Option<Box<PausedScript>>,
-    /// How many are paused, wherever they are.
+    /// The number of paused scripts, including those that the caller has taken.
     paused_count: usize,
-    /// An interpreter holds what its scripts have left.
+    /// Whether an interpreter needs a garbage collection.
     has_garbage: bool,
     published: Vec<Published>,
-    /// What other servers of the cluster are to be told; None: there are none.
+    /// The updates to send to other nodes, or `None` outside a cluster.
     updates: Option<Vec<Bytes>>,
     /// See `set_repeats`.
     pub(crate) repeats: bool,
-    /// What the script that ended last has read.
+    /// The keys that the last finished script has read.
     reads: HashSet<ReadKey>,
     listeners: Option<Rc<dyn Listeners>>,
     watcher: Option<Rc<dyn Watcher>>,
-    /// Counts of the commands that they have called, by the ids of their rows.
+    /// Statistics of the commands that scripts have called, indexed by command id.
     called: Vec<CommandStats>,
     observed: Observed,
-    /// Commands of the script that ended last that were slow.
+    /// The slow commands of the last finished script.
     slow: VecDeque<SlowCommand>,
     slot_access: Rc<dyn SlotAccess>,
-    /// Of the scratch store on which the commands to come run, if their scripts may touch any key.
+    /// The keys on the scratch store on which the next scripts run, if they may use undeclared keys.
     on_scratch: Option<OnScratch>,
     is_full: bool,
-    /// Scripts and functions that were run.
+    /// The number of script and function executions.
     pub runs: u64,
-    /// Of these, those that were stopped by a limit.
+    /// The number of executions that were aborted by a limit.
     pub interrupted: u64,
-    /// Errors of commands that scripts have called, but for those that they have ended with.
+    /// Counts the errors of commands that scripts have called, except errors that became a script's own reply.
     pub errors: ErrorCodes,
 }
 
@@ -198,7 +209,7 @@ const NO_SCRIPT: CommandError =
     CommandError::Fixed("NOSCRIPT No matching script. Please use EVAL.");
 
 impl LaneScripts {
-    /// The scripts of a lane that owns all slots, until `set_slot_access` says otherwise.
+    /// Creates the script host of a lane, which is assumed to own all slots until `set_slot_access` is called.
     pub fn new(registry: Arc<Registry>, clocks: Clocks) -> Self {
         Self {
             registry,
@@ -236,7 +247,7 @@ impl LaneScripts {
         }
     }
 
-    /// New settings, from the next script on.
+    /// Sets the limits, which apply from the next script on.
     pub fn set_limits(&mut self, limits: ScriptLimits) {
         if limits == self.limits {
             return;
@@ -257,18 +268,18 @@ impl LaneScripts {
         self.watcher = watcher;
     }
 
-    /// From now on what is learnt here is kept for other servers.
+    /// Starts recording changes of scripts and libraries as updates for other nodes.
     pub fn set_tells(&mut self) {
         self.updates.get_or_insert_default();
     }
 
-    /// Clients of a cluster send a change of libraries to each of its parts: whether the next command may be such a
-    /// change that has been made already, which is no error then.
+    /// Sets whether the next command may repeat a library change that is already applied, which then is not an error.
+    /// Cluster clients send such a change to every primary.
     pub fn set_repeats(&mut self, repeats: bool) {
         self.repeats = repeats;
     }
 
-    /// Whether other servers are to be told something.
+    /// Returns whether updates are waiting to be sent to other nodes.
     #[inline]
     pub fn has_updates(&self) -> bool {
         self.updates.as_ref().is_some_and(|update| !update.is_empty())
@@ -279,13 +290,13 @@ impl LaneScripts {
         self.updates.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    pub(crate) fn tell(&mut self, told: impl IntoIterator<Item = Bytes>) {
+    pub(crate) fn queue_updates(&mut self, new: impl IntoIterator<Item = Bytes>) {
         if let Some(update) = &mut self.updates {
-            update.extend(told);
+            update.extend(new);
         }
     }
 
-    /// Takes what another server has told. False: it means nothing to this version.
+    /// Applies an update from another node. Returns false if this version does not understand it.
     pub fn hear(&mut self, update: &[u8]) -> bool {
         match ScriptUpdate::read(update) {
             Some(ScriptUpdate::Script { text, loaded }) => {
@@ -313,18 +324,18 @@ impl LaneScripts {
         self.is_on_replica = is_on_replica;
     }
 
-    /// The rights of the script that has just ended, if some of its calls were denied.
+    /// Takes the rights of the script that has just ended, if some of its calls were denied.
     pub fn take_denied(&mut self) -> Option<Box<Rights>> {
         self.denied.take()
     }
 
-    /// Whose entries the store of the commands to come holds.
+    /// Sets the kind of store on which the next commands run.
     pub fn set_place(&mut self, place: StoreKind) {
         self.place = place;
         self.is_full = false;
     }
 
-    /// They run on a scratch store, where these keys are and others come as scripts turn to them.
+    /// Sets the keys that are already on the scratch store. Others are fetched when a script accesses them.
     pub fn set_scratch(&mut self, on_scratch: OnScratch) {
         self.on_scratch = Some(on_scratch);
     }
@@ -334,12 +345,12 @@ impl LaneScripts {
         self.is_full = is_full;
     }
 
-    /// The keys of that scratch store.
+    /// Returns the keys on the scratch store.
     pub fn scratch(&self) -> Option<&OnScratch> {
         self.on_scratch.as_ref()
     }
 
-    /// The same; the scratch store is left.
+    /// Takes the keys on the scratch store, when the caller stops using that store.
     pub fn take_scratch(&mut self) -> Option<OnScratch> {
         self.on_scratch.take()
     }
@@ -349,12 +360,13 @@ impl LaneScripts {
         self.slot_access = slot_access;
     }
 
-    /// Whether a script may touch keys that it does not name: one that is said as EVAL, EVALSHA and FCALL say it.
+    /// Returns whether a script may access undeclared keys. `source` is the first argument of EVAL, EVALSHA or FCALL.
     pub fn allows_undeclared_keys(&self, source: &[u8]) -> bool {
-        self.limits.undeclared && !self.names_all(source)
+        self.limits.undeclared && !self.declares_keys(source)
     }
 
-    /// Whether such a script, or the library of such a function, mentions PUBLISH.
+    /// Returns whether a script, or a function's library, mentions PUBLISH. `source` is the first argument of EVAL,
+    /// EVALSHA or FCALL.
     pub fn may_publish(&self, source: &[u8]) -> bool {
         let compiled =
             <[u8; 40]>::try_from(source).ok().and_then(|sha1| self.interpreter.by_sha1.get(&sha1));
@@ -366,79 +378,79 @@ impl LaneScripts {
         })
     }
 
-    fn names_all(&self, source: &[u8]) -> bool {
+    fn declares_keys(&self, source: &[u8]) -> bool {
         let Interpreter { by_text, by_sha1, .. } = &*self.interpreter;
         let by_text = by_text.get(&by_text.hasher().hash_one(source));
         if let Some(compiled) = by_text.filter(|it| *it.script.text == *source) {
-            return compiled.names_all;
+            return compiled.declares_keys;
         }
         if let Some(script) = self.registry.find_by_name(source) {
             let compiled = by_sha1.get(&script.sha1);
-            return compiled.map_or_else(|| names_all_keys(&script.text), |it| it.names_all);
+            return compiled.map_or_else(|| declares_all_keys(&script.text), |it| it.declares_keys);
         }
-        names_all_keys(source) || self.is_library_of(source, functions_name_all_keys)
+        declares_all_keys(source) || self.is_library_of(source, functions_declare_all_keys)
     }
 
-    /// Whether scripts have published messages since they were taken last.
+    /// Returns whether scripts have published messages since the last `take_published`.
     #[inline]
     pub fn has_published(&self) -> bool {
         !self.published.is_empty()
     }
 
-    /// The messages that scripts have published, to be sent now.
+    /// Takes the messages that scripts have published, which the caller must send.
     pub fn take_published(&mut self) -> Vec<Published> {
         std::mem::take(&mut self.published)
     }
 
-    /// Counts of the commands that scripts have called, by the ids of their rows.
+    /// Returns statistics of the commands that scripts have called, indexed by command id.
     pub fn called(&self) -> &[CommandStats] {
         &self.called
     }
 
-    /// What is kept of them beside their counts, from the next on.
+    /// Sets how latencies and slow commands are recorded for the calls of scripts.
     pub fn set_observed(&mut self, observed: Observed) {
         self.observed = observed;
     }
 
-    /// The commands that were slow of the script that has just ended, in their order.
+    /// Takes the slow commands of the script that has just ended, oldest first.
     pub fn take_slow(&mut self) -> VecDeque<SlowCommand> {
         std::mem::take(&mut self.slow)
     }
 
-    /// They are counted anew.
+    /// Resets the statistics of the commands that scripts have called.
     pub fn forget_called(&mut self) {
         self.called.fill(CommandStats::default());
     }
 
-    /// The keys that the last script read, if any client uses tracking. See `READS_MAX`.
+    /// Takes the keys that the last script read. They are recorded only if a client uses tracking. See `READS_MAX`.
     pub fn take_reads(&mut self) -> HashSet<ReadKey> {
         std::mem::take(&mut self.reads)
     }
 
-    /// Bytes that the interpreter holds.
+    /// Returns the bytes allocated by the current and spare interpreters.
     pub fn memory_bytes(&self) -> usize {
         let all = self.spares.iter().chain([&self.interpreter]);
         all.filter_map(|it| it.vm.as_ref()).map(Vm::memory_bytes).sum()
     }
 
-    /// Whether interpreters hold much that their scripts have left.
+    /// Returns whether an interpreter has enough garbage to be worth collecting.
     #[inline]
     pub fn has_garbage(&self) -> bool {
         self.has_garbage
     }
 
-    /// Lets go of a part of that, some 100 µs long; not in the middle of a script.
+    /// Collects garbage for about 100 µs. It must not be called while a script runs.
     pub fn collect_some(&mut self) {
         let all = self.spares.iter_mut().chain([&mut self.interpreter]);
-        let mut littered = all.filter_map(|it| it.vm.as_mut()).filter(|vm| vm.has_garbage());
-        match littered.next() {
+        let mut with_garbage = all.filter_map(|it| it.vm.as_mut()).filter(|vm| vm.has_garbage());
+        match with_garbage.next() {
             Some(vm) => vm.collect_some(),
             None => self.has_garbage = false,
         }
     }
 
-    /// Gives back the memory that the interpreters keep for speed; not in the middle of a script. Their garbage is left
-    /// to `collect_some`.
+    /// Frees the memory that the interpreters cache for speed, and leaves their garbage to `collect_some`. It must not
+    /// be called while a script runs.
     pub fn return_memory(&mut self) {
         let all = self.spares.iter_mut().chain([&mut self.interpreter]);
         for vm in all.filter_map(|it| it.vm.as_mut()) {
@@ -447,28 +459,28 @@ impl LaneScripts {
         }
     }
 
-    /// The script that was just left, after a command that has answered `CommandError::Offload`. It is none if
-    /// that was another command.
+    /// Takes the script that was just paused, after a command has returned `CommandError::Offload`. Returns `None` if
+    /// that command was not a script.
     pub fn take_paused(&mut self) -> Option<Box<PausedScript>> {
         self.paused.take()
     }
 
-    /// Whether so many scripts are paused that further ones may soon be refused.
+    /// Returns whether the paused scripts have reached half of their limit, so that new scripts may soon be refused.
     pub fn is_crowded(&self) -> bool {
         self.paused_count >= paused_max() / 2
     }
 
-    /// How many scripts of this lane are paused.
+    /// Returns the number of paused scripts of this lane.
     pub fn paused_count(&self) -> usize {
         self.paused_count
     }
 
-    /// Goes on with a script, whose slots have stayed locked meanwhile. `answer` is that of the command
-    /// that it waits for, if it does, with the ticks that it took.
+    /// Resumes a script whose slots have stayed locked. If its pending command has run elsewhere, `answer` is that
+    /// command's result and its duration in ticks.
     ///
     /// # Errors
-    /// What it ends with, or `CommandError::Offload`: it is paused again, to be taken.
-    #[allow(clippy::boxed_local, reason = "it comes as it was taken")]
+    /// The script's error, or `CommandError::Offload` if it has paused again (see `take_paused`).
+    #[allow(clippy::boxed_local, reason = "`take_paused` returns a box")]
     pub fn resume(
         &mut self,
         mut paused: Box<PausedScript>,
@@ -479,7 +491,7 @@ impl LaneScripts {
     ) -> Result<(), CommandError> {
         std::mem::swap(&mut self.interpreter, &mut paused.interpreter);
         let PausedScript { interpreter, mut state, name, style } = *paused;
-        self.keep(interpreter);
+        self.keep_spare(interpreter);
         self.interpreter.set_limits(self.limits);
         self.paused_count -= 1;
         let heavy = state.heavy.take();
@@ -527,14 +539,14 @@ impl LaneScripts {
         self.stopped(name, style, outcome, state, reply)
     }
 
-    /// Ends a script that has changed nothing, as if it had never run: it begins anew.
+    /// Aborts a script that has not written and rolls back its statistics, so that it can be restarted.
     pub fn abandon(
         &mut self,
         paused: Box<PausedScript>,
         (store, limits): (&mut Store, HandlerLimits),
     ) {
         if let Some(watcher) = &self.watcher {
-            watcher.forget(paused.state.told);
+            watcher.forget(paused.state.watched_calls_at_start);
         }
         let (now, its) = (store.reads(), paused.state.reads);
         store.set_reads(Reads {
@@ -560,7 +572,7 @@ impl LaneScripts {
         self.runs -= 1;
     }
 
-    /// The script waits, with its interpreter, to be taken; the lane gets another.
+    /// Sets the script and its interpreter aside for `take_paused`, and gives the lane another interpreter.
     fn pause(&mut self, name: String, style: Style, state: RunState) -> CommandError {
         let mut spare = self.spares.pop().unwrap_or_default();
         spare.set_limits(self.limits);
@@ -570,14 +582,14 @@ impl LaneScripts {
         CommandError::Offload
     }
 
-    /// Keeps an interpreter that is not needed now, or lets it go.
-    fn keep(&mut self, interpreter: Box<Interpreter>) {
+    /// Keeps an idle interpreter as a spare, or drops it if there are enough.
+    fn keep_spare(&mut self, interpreter: Box<Interpreter>) {
         if interpreter.vm.is_some() && self.spares.len() < SPARES_MAX {
             self.spares.push(interpreter);
         }
     }
 
-    /// A script has come to its end, or is left for a while.
+    /// Writes the reply of a script that has ended, or sets aside one that has paused.
     fn stopped(
         &mut self,
         name: String,
@@ -600,7 +612,7 @@ impl LaneScripts {
                     Ok(()) => vm.answer(reply),
                     Err(failure) => {
                         self.interrupted += u64::from(vm.was_interrupted());
-                        Err(told(failure, &name))
+                        Err(error_reply(failure, &name))
                     }
                 };
                 // The code that sends an error to a client counts it.
@@ -616,7 +628,7 @@ impl LaneScripts {
         }
     }
 
-    /// The interpreter, made if there is none.
+    /// Returns the interpreter, which is created on first use.
     pub(crate) fn vm(&mut self) -> &mut Vm {
         let limits = self.limits;
         let clocks = self.clocks;
@@ -629,18 +641,18 @@ impl LaneScripts {
         })
     }
 
-    /// Drops what was compiled of scripts that are no longer known.
-    fn forget_departed(&mut self) {
-        let departures = self.registry.departures();
+    /// Releases the compiled code of scripts that have been removed from the registry.
+    fn release_removed_scripts(&mut self) {
+        let removals = self.registry.removals();
         let interpreter = &mut *self.interpreter;
-        if departures == interpreter.departures {
+        if removals == interpreter.removals {
             return;
         }
-        interpreter.departures = departures;
+        interpreter.removals = removals;
         let Some(vm) = &mut interpreter.vm else { return };
-        interpreter.by_text.retain(|_, compiled| !compiled.script.is_gone());
+        interpreter.by_text.retain(|_, compiled| !compiled.script.is_removed());
         interpreter.by_sha1.retain(|_, compiled| {
-            let gone = compiled.script.is_gone();
+            let gone = compiled.script.is_removed();
             if gone {
                 vm.release(compiled.function);
             }
@@ -648,7 +660,7 @@ impl LaneScripts {
         });
     }
 
-    /// The script in a text, compiled.
+    /// Returns the script with this source, compiling it if necessary.
     fn by_text(&mut self, text: &[u8]) -> Result<Rc<Compiled>, CommandError> {
         let hash = self.interpreter.by_text.hasher().hash_one(text);
         if let Some(compiled) = self.interpreter.by_text.get(&hash)
@@ -657,13 +669,13 @@ impl LaneScripts {
             self.registry.mark_used(&compiled.script);
             return Ok(Rc::clone(compiled));
         }
-        let compiled = self.learn(sha1_hex(text), text, false)?;
+        let compiled = self.compile_and_register(sha1_hex(text), text, false)?;
         self.interpreter.by_text.insert(hash, Rc::clone(&compiled));
         Ok(compiled)
     }
 
-    /// Compiles a text and makes it known.
-    fn learn(
+    /// Compiles a script and adds it to the registry.
+    fn compile_and_register(
         &mut self,
         sha1: [u8; 40],
         text: &[u8],
@@ -676,20 +688,20 @@ impl LaneScripts {
                 self.registry.mark_used(&script);
                 return Ok(compiled);
             }
-            // It went and came back between two looks.
-            self.forget_departed();
-            return self.remember(script, compiled.flags, None);
+            // The script was removed from the registry and added again since the last check.
+            self.release_removed_scripts();
+            return self.cache_compiled(script, compiled.flags, None);
         }
         let (flags, start) = flags::of_script(text)?;
         let function = self.compile(&text[start..])?;
         let script = self.keep_script(sha1, text, loaded);
-        self.remember(script, flags, Some(function))
+        self.cache_compiled(script, flags, Some(function))
     }
 
     fn keep_script(&mut self, sha1: [u8; 40], text: &[u8], loaded: bool) -> Arc<Script> {
         let Kept { script, is_new_to_peers } = self.registry.keep(sha1, text, loaded);
         if is_new_to_peers && self.updates.is_some() {
-            self.tell([ScriptUpdate::Script { text, loaded }.to_bytes()]);
+            self.queue_updates([ScriptUpdate::Script { text, loaded }.to_bytes()]);
         }
         script
     }
@@ -704,7 +716,7 @@ impl LaneScripts {
         })
     }
 
-    fn remember(
+    fn cache_compiled(
         &mut self,
         script: Arc<Script>,
         flags: ScriptFlags,
@@ -717,14 +729,14 @@ impl LaneScripts {
             self.compile(&script.text[start..])?
         };
         let sha1 = script.sha1;
-        let names_all = names_all_keys(&script.text);
+        let declares_keys = declares_all_keys(&script.text);
         let name = String::from_utf8_lossy(&sha1).into_owned();
-        let compiled = Rc::new(Compiled { script, name, function, flags, names_all });
+        let compiled = Rc::new(Compiled { script, name, function, flags, declares_keys });
         self.interpreter.by_sha1.insert(sha1, Rc::clone(&compiled));
         Ok(compiled)
     }
 
-    /// The script of this SHA-1, compiled.
+    /// Returns the script with this SHA-1, compiling it if necessary.
     fn by_sha1(&mut self, sha1: &[u8]) -> Result<Rc<Compiled>, CommandError> {
         let mut small: [u8; 40] = sha1.try_into().map_err(|_| NO_SCRIPT)?;
         small.make_ascii_lowercase();
@@ -735,7 +747,7 @@ impl LaneScripts {
         let script = self.registry.find(&small).ok_or(NO_SCRIPT)?;
         self.registry.mark_used(&script);
         let (flags, _) = flags::of_script(&script.text)?;
-        self.remember(script, flags, None)
+        self.cache_compiled(script, flags, None)
     }
 
     /// `EVAL` and `EVALSHA`.
@@ -754,9 +766,10 @@ impl LaneScripts {
             ScriptSource::Sha1 => self.by_sha1(name)?,
             ScriptSource::Function => return self.call_function(context, read_only),
         };
-        let (flags, names_all) = (compiled.flags, compiled.names_all);
+        let (flags, declares_keys) = (compiled.flags, compiled.declares_keys);
         let (function, name) = (compiled.function, &compiled.name);
-        self.run(context, (function, Style::Script, names_all), name, (flags, read_only))
+        let callable = Callable { function, style: Style::Script, name, flags, declares_keys };
+        self.run(context, callable, read_only)
     }
 
     fn switch_user(&mut self) {
@@ -766,7 +779,7 @@ impl LaneScripts {
         isolation.switch(self.user.as_deref(), self.runs, vm, functions);
     }
 
-    /// Refuses a script with these flags that may not run now.
+    /// Returns an error if a script with these flags may not run now.
     #[inline]
     fn admit(
         &self,
@@ -795,18 +808,18 @@ impl LaneScripts {
         Ok(())
     }
 
-    /// Runs a function of Lua with the command's keys and arguments.
+    /// Runs a Lua function with the command's keys and arguments.
     pub(crate) fn run(
         &mut self,
         context: &mut Context<'_>,
-        (function, style, names_all): (Function, Style, bool),
-        name: &str,
-        (flags, read_only): (ScriptFlags, bool),
+        callable: Callable<'_>,
+        read_only: bool,
     ) -> Result<(), CommandError> {
+        let Callable { function, style, name, flags, declares_keys } = callable;
         self.admit(context.store, flags, read_only)?;
         let count = parse::integer(&context.args[2]).map_or(0, |count| count as usize);
         let (keys, arguments) = context.args.from(3).split_at(count);
-        let reach = self.reach(keys, context.routed.filter(|it| it.index() == 3), names_all);
+        let scope = self.scope(keys, context.routed.filter(|it| it.index() == 3), declares_keys);
         let state = RunState {
             database: context.database,
             rights: self.user.clone().map(|user| Box::new(Rights::new(user))),
@@ -814,7 +827,7 @@ impl LaneScripts {
             is_on_replica: self.is_on_replica,
             allow_oom: flags.allow_oom,
             resp3: false,
-            reach,
+            scope,
             wrote: false,
             permission: match self.place {
                 StoreKind::Lane => Permission::None,
@@ -823,7 +836,7 @@ impl LaneScripts {
             reads: Reads::default(),
             calls: Vec::new(),
             slow: VecDeque::new(),
-            told: self.watcher.as_ref().map_or(0, |watcher| watcher.told()),
+            watched_calls_at_start: self.watcher.as_ref().map_or(0, |watcher| watcher.told()),
             heavy: None,
             listing: None,
             errors: ErrorCodes::default(),
@@ -850,7 +863,7 @@ impl LaneScripts {
         };
         self.runs += 1;
         let vm = self.interpreter.vm.as_mut().expect("something was compiled");
-        let outcome = vm.run(function, style, (keys, arguments), &mut run);
+        let outcome = vm.run(function, style, keys, arguments, &mut run);
         let state = &mut run.state;
         if matches!(outcome, Outcome::Ended(Ok(()))) && state.errors.is_empty() {
             if let Some(reads) = state.read_keys.take() {
@@ -867,35 +880,36 @@ impl LaneScripts {
         self.stopped(name.to_owned(), style, outcome, state, context.reply)
     }
 
-    /// What a script with these keys may touch. `routed` is the first of them, if it has been hashed.
-    fn reach(&self, keys: &[&[u8]], routed: Option<RoutedKey>, names_all: bool) -> Reach {
+    /// Returns the keys and slots that a script with these declared keys may access. `routed` is the first key, if it
+    /// has already been hashed.
+    fn scope(&self, keys: &[&[u8]], routed: Option<RoutedKey>, declares_keys: bool) -> KeyScope {
         let can_lock_more = self.place == StoreKind::Lane || self.on_scratch.is_some();
-        let mut reach = Reach {
+        let mut scope = KeyScope {
             place: self.place,
             keys: Vec::new(),
             slots: smallvec::SmallVec::new(),
             alone: self.slot_access.is_alone(),
-            uses_undeclared_keys: self.limits.undeclared && can_lock_more && !names_all,
+            uses_undeclared_keys: self.limits.undeclared && can_lock_more && !declares_keys,
             touched: Touched::default(),
         };
         match (self.place, routed) {
-            (StoreKind::Lane, Some(only)) if keys.len() == 1 => reach.slots.push(only.slot),
+            (StoreKind::Lane, Some(only)) if keys.len() == 1 => scope.slots.push(only.slot),
             (StoreKind::Lane, _) => {
-                reach.slots.extend(keys.iter().map(|key| Slot::of(key)));
-                reach.slots.sort_unstable();
-                reach.slots.dedup();
+                scope.slots.extend(keys.iter().map(|key| Slot::of(key)));
+                scope.slots.sort_unstable();
+                scope.slots.dedup();
             }
             (StoreKind::Scratch, _) => {
-                reach.keys.extend(keys.iter().map(|key| Box::from(*key)));
-                reach.keys.sort_unstable();
+                scope.keys.extend(keys.iter().map(|key| Box::from(*key)));
+                scope.keys.sort_unstable();
             }
         }
-        reach
+        scope
     }
 
     fn load(&mut self, context: &mut Context<'_>) -> Result<(), CommandError> {
         let text = context.args.get(2).expect("arity was checked");
-        let compiled = self.learn(sha1_hex(text), text, true)?;
+        let compiled = self.compile_and_register(sha1_hex(text), text, true)?;
         context.reply.bulk(&compiled.script.sha1);
         Ok(())
     }
@@ -925,7 +939,7 @@ impl LaneScripts {
             }
         }
         self.registry.flush_scripts();
-        self.tell([ScriptUpdate::ScriptsFlushed.to_bytes()]);
+        self.queue_updates([ScriptUpdate::ScriptsFlushed.to_bytes()]);
         context.reply.simple("OK");
         Ok(())
     }
@@ -939,14 +953,14 @@ impl Interpreter {
     }
 }
 
-/// Runs the command that the script has called, now that it has what that needed.
+/// Retries a script's pending command, now that its `Needs` are met.
 fn call_again(run: &mut Run<'_>, called: &HeavyCall, clocks: Clocks) -> Result<Tape, CommandError> {
     let mut tape = Tape::default();
     run.call(&called.words(), &mut tape, clocks).map(|()| tape)
 }
 
-/// What a client is told of a failure of a script of this name.
-pub(crate) fn told(failure: Failure, name: &str) -> CommandError {
+/// Converts the failure of the script `name` to an error reply.
+pub(crate) fn error_reply(failure: Failure, name: &str) -> CommandError {
     CommandError::Text(match failure.place {
         Some((source, line)) => format!("{} script: {name}, on {source}:{line}.", failure.text),
         None => failure.text,
@@ -959,7 +973,7 @@ impl ScriptHost for LaneScripts {
         context: &mut Context<'_>,
         command: ScriptCommand,
     ) -> Result<(), CommandError> {
-        self.forget_departed();
+        self.release_removed_scripts();
         self.reads.clear();
         match command {
             ScriptCommand::Run { source, read_only } => self.evaluate(context, source, read_only),

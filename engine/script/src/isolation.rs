@@ -25,7 +25,7 @@ struct Idle {
 #[derive(Default)]
 pub struct Isolation {
     current: Owner,
-    /// The most recent is last.
+    /// The state of the other users, with the most recently active one last.
     idle: VecDeque<Idle>,
 }
 

@@ -15,11 +15,10 @@ pub struct FunctionEntry {
     pub flags: Vec<Vec<u8>>,
 }
 
-/// A library.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Library {
     pub name: Vec<u8>,
-    /// With its first line.
+    /// The source, including the shebang line.
     pub text: Vec<u8>,
     pub functions: Vec<FunctionEntry>,
 }
@@ -34,17 +33,17 @@ impl From<&Registered> for FunctionEntry {
     }
 }
 
-// The form of FUNCTION DUMP is that of Redis's snapshots: for each library a mark and a string; then
-// the version of the form and a checksum.
+// FUNCTION DUMP uses the RDB format: an opcode and a string for each library, followed by the RDB version and a
+// checksum.
 // <https://rdb.fnordig.de/file_format.html>, <https://redis.io/docs/latest/commands/function-dump/>
 
-/// Before each library.
+/// The RDB opcode that precedes each library.
 const MARK: u8 = 245;
-/// The version that is written: Redis 7.0's.
+/// The RDB version that is written, which is that of Redis 7.0.
 const VERSION: u16 = 10;
 const FOOTER_BYTES: usize = 10;
 
-/// All libraries in one string.
+/// Serialises the libraries as the payload of FUNCTION DUMP.
 pub fn dump(libraries: &[Arc<Library>]) -> Vec<u8> {
     let mut payload = Vec::new();
     for library in libraries {
@@ -68,7 +67,7 @@ pub fn dump(libraries: &[Arc<Library>]) -> Vec<u8> {
 
 const DAMAGED: CommandError = CommandError::Fixed("ERR failed loading functions");
 
-/// The texts of the libraries in such a string.
+/// Returns the sources of the libraries in a payload of FUNCTION DUMP.
 pub fn restore(payload: &[u8]) -> Result<Vec<Vec<u8>>, CommandError> {
     const WRONG: CommandError =
         CommandError::Fixed("ERR DUMP payload version or checksum are wrong");
@@ -97,7 +96,7 @@ fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-/// A length, or a way of packing a string.
+/// An RDB length prefix: either a length or the id of a special string encoding.
 enum Length {
     Plain(usize),
     Packed(u8),
@@ -129,7 +128,7 @@ fn plain_length(rest: &mut &[u8]) -> Option<usize> {
 }
 
 fn read_string(rest: &mut &[u8]) -> Option<Vec<u8>> {
-    /// LZF; the others are integers, which no library is.
+    /// The LZF encoding. The other special encodings are integers, which cannot be libraries.
     const COMPRESSED: u8 = 3;
     match read_length(rest)? {
         Length::Plain(length) => take(rest, length).map(<[u8]>::to_vec),
@@ -142,11 +141,10 @@ fn read_string(rest: &mut &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// How much longer than its packed form a text can be: a reference takes three bytes and gives 264.
+/// The maximum expansion ratio of LZF: a back-reference of three bytes yields up to 264.
 const EXPANSION_MAX: usize = 88;
 
-/// LZF: stretches of bytes, and references back to what came before.
-/// <http://oldhome.schmorp.de/marc/liblzf.html>
+/// Decompresses LZF, which consists of literal runs and back-references: <http://oldhome.schmorp.de/marc/liblzf.html>.
 fn decompress(packed: &[u8], length: usize) -> Option<Vec<u8>> {
     if length > packed.len().saturating_mul(EXPANSION_MAX) {
         return None;
@@ -176,7 +174,7 @@ fn decompress(packed: &[u8], length: usize) -> Option<Vec<u8>> {
     (text.len() == length).then_some(text)
 }
 
-/// The checksum of Redis's dumps: CRC-64 by Jones, reflected.
+/// Returns the checksum of Redis's dumps, the reflected CRC-64 with the Jones polynomial.
 fn crc64(bytes: &[u8]) -> u64 {
     /// 0xad93d23594c935a9 with its bits in reverse.
     const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
@@ -201,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_dumped_is_restored_and_damage_is_refused() {
+    fn dumps_round_trip_and_corrupt_ones_are_refused() {
         let long = "y".repeat(70_000);
         for text in ["", "short", &"z".repeat(63), &"z".repeat(64), &long] {
             let payload = dump(&[library(text), library("other")]);
@@ -217,8 +215,8 @@ mod tests {
     }
 
     #[test]
-    fn packed_texts_are_unpacked_within_bounds() {
-        // "ab", then back by 2 for 10 bytes.
+    fn lzf_decompression_checks_bounds() {
+        // The input is the literal "ab", then a back-reference with distance 2 and length 10.
         assert_eq!(decompress(b"\x01ab\xe0\x01\x01", 12).as_deref(), Some(&b"abababababab"[..]));
         for (packed, length) in [
             (&b"\x01ab\xe0\x01\x05"[..], 12),

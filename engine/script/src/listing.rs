@@ -4,19 +4,19 @@
 use ringlane_base::Database;
 
 use crate::tape::Tape;
-use crate::undeclared_keys::Named;
+use crate::undeclared_keys::DatabaseKey;
 
-/// Keys that are fetched with the one that is needed. Their values may be copied, up to 16 KiB each,
-/// within one turn of a lane.
+/// The most keys that are prefetched with the requested one. Their values may be copied, up to 16 KiB each, within one
+/// turn of a lane.
 const KEYS_AHEAD_MAX: usize = 64;
-/// Keys that the script may have passed over since the last one that it was found to need.
+/// The most listed keys that a script may skip between two fetches and still get prefetching.
 const KEYS_SKIPPED_MAX: usize = 512;
 
-/// A reply that lists keys, and how far the script has come in it.
+/// A reply that lists keys, and the script's position in it.
 pub struct Listing {
     database: Database,
     reply: Tape,
-    /// The first item of the reply that the script has not been seen to pass.
+    /// The index of the item after the last key that the script requested.
     next: usize,
 }
 
@@ -25,8 +25,8 @@ impl Listing {
         Self { database, reply: reply.clone(), next: 0 }
     }
 
-    /// The keys that follow this one in the reply; none if it is not among the next ones.
-    pub fn keys_behind(&mut self, (database, key): &Named) -> Vec<Named> {
+    /// Returns the keys that follow `key` in the reply, or none if `key` is not shortly after the current position.
+    pub fn keys_after(&mut self, (database, key): &DatabaseKey) -> Vec<DatabaseKey> {
         let rest = &self.reply.items[self.next..];
         let mut near = rest.iter().take(KEYS_AHEAD_MAX + KEYS_SKIPPED_MAX);
         let found = near.position(|item| self.reply.text_of(*item) == Some(key));

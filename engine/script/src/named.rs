@@ -8,38 +8,38 @@ use std::ops::Range;
 use ringlane_command::spec::Keys;
 use ringlane_command::{CommandSpec, Flags, table};
 
-/// What a script could reach commands or KEYS by, unseen.
-const HIDES: [&[u8]; 8] =
+/// Globals through which a script could call commands or change KEYS without this analysis noticing.
+const REFLECTION_GLOBALS: [&[u8]; 8] =
     [b"_G", b"load", b"loadstring", b"getfenv", b"setfenv", b"rawset", b"rawget", b"setmetatable"];
 
-/// Words of one call, or between brackets: who has more is not looked at any further, since these are
-/// gone through again and again where calls stand within calls.
+/// The most tokens in one call or between brackets. The analysis gives up on longer spans, because nested calls make it
+/// scan them repeatedly.
 const SPAN_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Token<'a> {
     Name(&'a [u8]),
-    /// What stands between the quotes, as written.
+    /// The contents of a string literal, with escapes left as written.
     Text(&'a [u8]),
     Number(&'a [u8]),
     Symbol(u8),
-    /// `==`, `~=`, `<=`, `>=`: no assignment.
-    Compares,
+    /// `==`, `~=`, `<=` or `>=`, which must not be mistaken for an assignment.
+    Comparison,
 }
 
 use Token::{Name, Number, Symbol, Text};
 
-/// The same for a library: whether its functions touch no other keys than those that they are given.
-pub fn functions_name_all_keys(text: &[u8]) -> bool {
-    // Its first line is no Lua.
+/// Returns whether a library's functions access only the keys that are passed to them.
+pub fn functions_declare_all_keys(text: &[u8]) -> bool {
+    // The shebang line is not Lua.
     let begin = text.iter().position(|&byte| byte == b'\n').unwrap_or(text.len());
     let Some(tokens) = tokens(&text[begin..]) else { return false };
     let Some(keys) = name_of_keys(&tokens) else { return false };
-    Look { tokens: &tokens, keys, locals: HashSet::new() }.finds_all_named()
+    KeyAnalysis { tokens: &tokens, keys, locals: HashSet::new() }.uses_only_declared_keys()
 }
 
-/// What all functions of a library call the keys that they are given; None: they do not agree, or the name
-/// may stand for something else.
+/// Returns the name of the keys parameter of a library's functions. Returns `None` if they use different names, or if
+/// the name may refer to something else.
 fn name_of_keys<'a>(tokens: &[Token<'a>]) -> Option<&'a [u8]> {
     let at = |index: usize| tokens.get(index).copied();
     let mut keys = None;
@@ -47,7 +47,7 @@ fn name_of_keys<'a>(tokens: &[Token<'a>]) -> Option<&'a [u8]> {
         if *token != Name(b"function") {
             continue;
         }
-        // `function(keys, …)` where it is registered, or `local function name(keys, …)`.
+        // Accept `function(keys, …)` inside a registration, or `local function name(keys, …)`.
         let (name, first) = match (at(index + 1)?, at(index + 2)?) {
             (Symbol(b'('), Name(first)) => (None, first),
             (Name(name), Symbol(b'(')) => match at(index + 3)? {
@@ -76,7 +76,7 @@ fn name_of_keys<'a>(tokens: &[Token<'a>]) -> Option<&'a [u8]> {
         }
     }
     let keys = keys?;
-    // Nothing else has this name.
+    // The name must not be declared or assigned anywhere else.
     let binds = |index: usize| {
         let before = index.checked_sub(1).and_then(at);
         matches!(before, Some(Name(b"local" | b"for"))) || at(index + 1) == Some(Symbol(b'='))
@@ -85,14 +85,14 @@ fn name_of_keys<'a>(tokens: &[Token<'a>]) -> Option<&'a [u8]> {
     is_free.then_some(keys)
 }
 
-/// Whether all keys that the script can touch are named in KEYS. A single word is no script but the
-/// name of one, of which nothing is known.
-pub fn names_all_keys(text: &[u8]) -> bool {
+/// Returns whether a script can access only the keys in KEYS. A single token is not a script but the name of an unknown
+/// one, so it gives false.
+pub fn declares_all_keys(text: &[u8]) -> bool {
     let Some(tokens) = tokens(text).filter(|tokens| tokens.len() > 1) else { return false };
-    Look { tokens: &tokens, keys: b"KEYS", locals: HashSet::new() }.finds_all_named()
+    KeyAnalysis { tokens: &tokens, keys: b"KEYS", locals: HashSet::new() }.uses_only_declared_keys()
 }
 
-/// The words of a text; None: it has no end, so the compiler refuses it.
+/// Splits Lua source into tokens. Returns `None` for an unterminated string or comment, which the compiler rejects too.
 fn tokens(text: &[u8]) -> Option<Vec<Token<'_>>> {
     let mut tokens = Vec::new();
     let mut at = 0;
@@ -127,7 +127,7 @@ fn tokens(text: &[u8]) -> Option<Vec<Token<'_>>> {
                 length
             }
             b'=' | b'~' | b'<' | b'>' if rest.get(1) == Some(&b'=') => {
-                tokens.push(Token::Compares);
+                tokens.push(Token::Comparison);
                 2
             }
             byte => {
@@ -140,7 +140,8 @@ fn tokens(text: &[u8]) -> Option<Vec<Token<'_>>> {
     Some(tokens)
 }
 
-/// What stands between `[[` and `]]`, and how long it is with these; the inner `None`: it has no end.
+/// Returns the contents of a long bracket such as `[[…]]`, and its length including the delimiters. The inner `None`
+/// means that it is unterminated.
 #[allow(clippy::option_option, reason = "no bracket and no end are different")]
 fn long_bracket(text: &[u8]) -> Option<Option<(&[u8], usize)>> {
     let level = text.get(1..)?.iter().position(|&byte| byte != b'=')?;
@@ -154,7 +155,7 @@ fn long_bracket(text: &[u8]) -> Option<Option<(&[u8], usize)>> {
     Some(found.map(|length| (&text[begin..begin + length], begin + length + end.len())))
 }
 
-/// How long a text in quotes is, with these.
+/// Returns the length of a quoted string, including the quotes.
 fn quoted(text: &[u8]) -> Option<usize> {
     let mut at = 1;
     while *text.get(at)? != text[0] {
@@ -163,15 +164,15 @@ fn quoted(text: &[u8]) -> Option<usize> {
     Some(at + 1)
 }
 
-struct Look<'a> {
+struct KeyAnalysis<'a> {
     tokens: &'a [Token<'a>],
-    /// What the table of keys is called.
+    /// The name of the table of keys.
     keys: &'a [u8],
-    /// Which are a key of KEYS wherever they stand.
+    /// The local variables that always hold an element of KEYS.
     locals: HashSet<&'a [u8]>,
 }
 
-impl<'a> Look<'a> {
+impl<'a> KeyAnalysis<'a> {
     fn at(&self, index: usize) -> Option<Token<'a>> {
         self.tokens.get(index).copied()
     }
@@ -180,24 +181,25 @@ impl<'a> Look<'a> {
         index.checked_sub(1).and_then(|index| self.at(index))
     }
 
-    fn finds_all_named(mut self) -> bool {
+    fn uses_only_declared_keys(mut self) -> bool {
         self.find_locals();
         (0..self.tokens.len()).all(|index| {
             let Name(name) = self.tokens[index] else { return true };
             if self.before(index) == Some(Symbol(b'.'))
                 && self.before(index - 1) != Some(Symbol(b'.'))
             {
-                return true; // A field.
+                return true; // This is a field, not a variable.
             }
             match name {
                 b"redis" | b"server" => self.is_plain_use(index),
                 name if name == self.keys => self.is_parameter(index) || self.is_read_only(index),
-                _ => !HIDES.contains(&name),
+                _ => !REFLECTION_GLOBALS.contains(&name),
             }
         })
     }
 
-    /// `redis.call(…)`, or a function that touches no key.
+    /// Returns whether this use of `redis` calls a command with declared keys only, or names a function that accesses
+    /// no key.
     fn is_plain_use(&self, index: usize) -> bool {
         let (Some(Symbol(b'.')), Some(Name(function))) = (self.at(index + 1), self.at(index + 2))
         else {
@@ -207,7 +209,7 @@ impl<'a> Look<'a> {
             || (self.at(index + 3) == Some(Symbol(b'(')) && self.is_plain_call(index + 4))
     }
 
-    /// The first name behind `function (`.
+    /// Returns whether this token is the first parameter in the definition of a library's function.
     fn is_parameter(&self, index: usize) -> bool {
         self.before(index) == Some(Symbol(b'('))
             && (self.before(index - 1) == Some(Name(b"function"))
@@ -215,7 +217,8 @@ impl<'a> Look<'a> {
             && self.keys != b"KEYS"
     }
 
-    /// `KEYS[…]`, `#KEYS`, `unpack(KEYS)`, `ipairs(KEYS)`, and nothing that could change it.
+    /// Returns whether this use of KEYS cannot change it, like `KEYS[…]` as a value, `#KEYS`, `unpack(KEYS)` or
+    /// `ipairs(KEYS)`.
     fn is_read_only(&self, index: usize) -> bool {
         if let Some(end) = self.element_of_keys(index) {
             return self.at(end) != Some(Symbol(b'='))
@@ -228,7 +231,7 @@ impl<'a> Look<'a> {
                 && matches!(self.before(index - 1), Some(Name(b"unpack" | b"ipairs" | b"pairs"))))
     }
 
-    /// Whether the comma stands before the `=` of an assignment.
+    /// Returns whether the comma at `at` may be on the left side of a multiple assignment.
     fn assigns_several(&self, mut at: usize) -> bool {
         let mut depth = 0i32;
         let end = at + SPAN_MAX;
@@ -248,7 +251,7 @@ impl<'a> Look<'a> {
         false
     }
 
-    /// The place behind `KEYS[…]`.
+    /// Returns the index of the token after `KEYS[…]`, if such an expression starts at `index`.
     fn element_of_keys(&self, index: usize) -> Option<usize> {
         if self.at(index) != Some(Name(self.keys)) || self.at(index + 1) != Some(Symbol(b'[')) {
             return None;
@@ -267,7 +270,7 @@ impl<'a> Look<'a> {
         None
     }
 
-    /// Locals that are given a key of KEYS and never anything else.
+    /// Finds the local variables that are assigned an element of KEYS and never anything else.
     fn find_locals(&mut self) {
         let mut others = HashSet::new();
         let mut at = 0;
@@ -333,7 +336,7 @@ impl<'a> Look<'a> {
         self.locals.retain(|name| !others.contains(name));
     }
 
-    /// The names before an `=`: one, or several with commas between them.
+    /// Returns the comma-separated names before the `=` at index `to`.
     fn assigned(&self, mut to: usize) -> Vec<&'a [u8]> {
         let mut names = Vec::new();
         while let Some(Name(name)) = self.before(to) {
@@ -346,7 +349,7 @@ impl<'a> Look<'a> {
         names
     }
 
-    /// Names with commas between them, and the place behind.
+    /// Returns the comma-separated names that start at `at`, and the index of the token after them.
     fn names(&self, mut at: usize) -> (Vec<&'a [u8]>, usize) {
         let mut names = Vec::new();
         while let Some(Name(name)) = self.at(at) {
@@ -360,19 +363,19 @@ impl<'a> Look<'a> {
         (names, at)
     }
 
-    /// Whether the keys of the command whose arguments begin here are all of KEYS.
+    /// Returns whether the command whose arguments start at `first` takes all its keys from KEYS.
     fn is_plain_call(&self, first: usize) -> bool {
         let Some(arguments) = self.arguments(first) else { return false };
         let words: Vec<&[u8]> = arguments
             .iter()
             .map(|argument| match &self.tokens[argument.clone()] {
                 [Text(text) | Number(text)] => text,
-                _ => &b"\0"[..], // No command has an option like that.
+                _ => &b"\0"[..], // This placeholder matches no option.
             })
             .collect();
         let (Some(Text(name)), 1) = (self.at(first), arguments[0].len()) else { return false };
         let Some(mut spec) = table::lookup(name) else {
-            return !name.contains(&b'\\'); // It will be refused.
+            return !name.contains(&b'\\'); // An unknown command accesses no key.
         };
         if !spec.subcommands.is_empty() {
             let Some(found) = words.get(1).and_then(|name| spec.subcommand(name)) else {
@@ -381,14 +384,14 @@ impl<'a> Look<'a> {
             spec = found;
         }
         let is_key = |position: usize| arguments.get(position).is_some_and(|it| self.is_key(it));
-        is_foreseeable(spec, &words)
+        has_static_key_positions(spec, &words)
             && spec.key_positions(words.len(), |index| words[index]).all(is_key)
-            // The last may stand for several.
+            // The last argument may expand to several values.
             && (!takes_keys_at_its_end(spec) || arguments.last().is_none_or(|it| self.is_key(it)))
             && (spec.keys == Keys::None || words.len() > 1)
     }
 
-    /// The arguments up to the closing bracket.
+    /// Returns the token range of each argument, up to the closing parenthesis.
     fn arguments(&self, first: usize) -> Option<Vec<Range<usize>>> {
         let (mut arguments, mut begin, mut depth) = (Vec::new(), first, 0);
         for (at, token) in self.tokens.iter().enumerate().skip(first).take(SPAN_MAX) {
@@ -409,7 +412,7 @@ impl<'a> Look<'a> {
         None
     }
 
-    /// `KEYS[…]`, a local that is one, `unpack(KEYS)`.
+    /// Returns whether an argument is `KEYS[…]`, a local variable with such a value, or `unpack(KEYS)`.
     fn is_key(&self, argument: &Range<usize>) -> bool {
         match self.tokens[argument.clone()] {
             [Name(name)] => self.locals.contains(name),
@@ -419,12 +422,12 @@ impl<'a> Look<'a> {
     }
 }
 
-/// Whether a command's words tell which are its keys, though some are not known.
-fn is_foreseeable(spec: &CommandSpec, words: &[&[u8]]) -> bool {
+/// Returns whether the positions of a command's keys can be determined from its literal arguments alone.
+fn has_static_key_positions(spec: &CommandSpec, words: &[&[u8]]) -> bool {
     if spec.formed_keys.is_some() || spec.is_on_databases() {
         return false;
     }
-    // In another database the same keys are others.
+    // In another database, a declared name refers to a different key.
     if spec.flags.contains(Flags::SELECTS_DATABASE) || spec.second_database.is_some() {
         return false;
     }
@@ -456,7 +459,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scripts_that_name_their_keys_are_known_by_their_text() {
+    fn scripts_with_only_declared_keys_are_recognised() {
         for text in [
             "return 1",
             "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call(\"del\",KEYS[1]) end",
@@ -471,12 +474,12 @@ mod tests {
             "redis.call('publish', ARGV[1], 'x') return redis.sha1hex('') .. [[redis.call('get', x)]]",
             "return redis.call('object', 'encoding', KEYS[1])",
         ] {
-            assert!(names_all_keys(text.as_bytes()), "{text}");
+            assert!(declares_all_keys(text.as_bytes()), "{text}");
         }
     }
 
     #[test]
-    fn any_text_is_read_to_its_end() {
+    fn arbitrary_source_does_not_panic() {
         let commands = table::all().iter().map(|spec| format!("'{}'", spec.name));
         let words = ["redis", ".", "call", "pcall", "(", ")", "[", "]", "{", "}", ",", "=", "KEYS"]
             .into_iter()
@@ -487,24 +490,24 @@ mod tests {
         let words: Vec<String> = words.map(str::to_owned).chain(commands).collect();
         let mut random = fastrand::Rng::with_seed(7);
         for _ in 0..20_000 {
-            // Calls with too few words, or empty ones, are what is easily forgotten.
+            // Calls with missing or empty arguments are the cases most easily overlooked.
             let mut text = String::from("redis.call(");
             for _ in 0..random.usize(1..12) {
                 text += &words[random.usize(..words.len())];
                 text += ["", " ", ","][random.usize(..3)];
             }
             text += [")", ""][random.usize(..2)];
-            names_all_keys(text.as_bytes());
+            declares_all_keys(text.as_bytes());
         }
         for spec in table::all_with_subcommands() {
             for arguments in ["", ", ''", ", KEYS[1]", ", KEYS[1], ''", ", '', ''", ", 'x', 9"] {
-                names_all_keys(format!("redis.call('{}'{arguments})", spec.name).as_bytes());
+                declares_all_keys(format!("redis.call('{}'{arguments})", spec.name).as_bytes());
             }
         }
     }
 
     #[test]
-    fn scripts_that_may_touch_others_are_not_taken_for_them() {
+    fn possible_undeclared_keys_are_detected() {
         for text in [
             "return redis.call('get', ARGV[1])",
             "return redis.call('get', KEYS[1] .. ':x')",
@@ -537,12 +540,12 @@ mod tests {
             "return _G['red' .. 'is'].call('get', 'x')",
             "return redis.call('get', 'x",
         ] {
-            assert!(!names_all_keys(text.as_bytes()), "{text}");
+            assert!(!declares_all_keys(text.as_bytes()), "{text}");
         }
     }
 
     #[test]
-    fn libraries_whose_functions_touch_what_they_are_given_are_known_too() {
+    fn libraries_with_only_declared_keys_are_recognised() {
         let head = "#!lua name=l\n";
         for text in [
             "redis.register_function('bump', function(keys, args) return redis.call('incrby', keys[1], args[1]) end)",
@@ -550,7 +553,7 @@ mod tests {
             "redis.register_function{function_name='f', flags={'no-writes'}, \
              callback=function(keys, args) local key = keys[1] return redis.call('get', key) end}",
         ] {
-            assert!(functions_name_all_keys(format!("{head}{text}").as_bytes()), "{text}");
+            assert!(functions_declare_all_keys(format!("{head}{text}").as_bytes()), "{text}");
         }
         for text in [
             "redis.register_function('f', function(keys, args) return redis.call('get', args[1]) end)",
@@ -563,7 +566,7 @@ mod tests {
             "redis.register_function('f', function(keys, args) return redis.call('get', KEYS[1]) end)",
             "redis.register_function('f', function(keys) keys[1] = 'x' return redis.call('get', keys[1]) end)",
         ] {
-            assert!(!functions_name_all_keys(format!("{head}{text}").as_bytes()), "{text}");
+            assert!(!functions_declare_all_keys(format!("{head}{text}").as_bytes()), "{text}");
         }
     }
 }

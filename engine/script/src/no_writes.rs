@@ -37,7 +37,7 @@ pub fn writes_nothing(
     asked.is_ok() && no_writes.writes_nothing
 }
 
-/// Looks at what it is asked to run, and leaves it at that.
+/// A script host that only inspects the flags of a script, and does not run it.
 struct NoWrites {
     registry: Arc<Registry>,
     writes_nothing: bool,

@@ -30,18 +30,18 @@ fn without_zeros(text: &str) -> &str {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
 }
 
-/// The integer that a double is, if it is one of 64 bits.
+/// Converts a double to an `i64`, if that is lossless.
 #[inline]
 #[allow(clippy::float_cmp, reason = "whether it is exactly an integer is the question")]
 pub fn exact_integer(value: f64) -> Option<i64> {
-    // 2^63 itself is out of range; the cast saturates, so the comparison tells.
+    // 2^63 is out of range. The cast saturates, so the comparison with `i64::MAX` detects it.
     let integer = value as i64;
     let exact = integer as f64 == value && integer != i64::MAX;
     (exact && (integer != 0 || value.is_sign_positive())).then_some(integer)
 }
 
-/// A number of Lua as an argument of a command: the shortest text that gives the same number, as scores are
-/// spelled; here NaN has a sign.
+/// Appends a Lua number as a command argument. Like a score, it takes the shortest form that round-trips, but NaN keeps
+/// its sign.
 pub fn write_argument(out: &mut Vec<u8>, value: f64) {
     if value.is_nan() && value.is_sign_negative() {
         out.push(b'-');
@@ -49,7 +49,7 @@ pub fn write_argument(out: &mut Vec<u8>, value: f64) {
     ringlane_resp::write_double(out, value);
 }
 
-/// The number that a text spells, as Lua reads it: with space around it, in decimal or hexadecimal digits.
+/// Parses a decimal or hexadecimal number as Lua does, ignoring surrounding whitespace.
 pub fn read(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
     let text = text.trim_matches([' ', '\t', '\n', '\r', '\x0b', '\x0c']);
@@ -68,7 +68,7 @@ pub fn read(text: &[u8]) -> Option<f64> {
     Some(if negative { -value } else { value })
 }
 
-/// A number as C casts it to 64 bits: what does not fit is the least integer.
+/// Casts a double to an `i64` as C does on x86, where NaN and values out of range become `i64::MIN`.
 #[inline]
 pub fn cast_integer(value: f64) -> i64 {
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_spelled_as_c_spells_them() {
+    fn numbers_are_formatted_as_in_c() {
         for (value, digits, expected) in [
             (0.1, 17, "0.10000000000000001"),
             (0.1, 14, "0.1"),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_read_as_lua_reads_them() {
+    fn numbers_are_parsed_as_in_lua() {
         for (text, expected) in [
             ("12", Some(12.0)),
             (" -1.5e3\n", Some(-1500.0)),
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_spelled_as_scores_are() {
+    fn arguments_are_formatted_like_scores() {
         for (value, expected) in [
             (3.0, "3"),
             (-3.0, "-3"),

@@ -3,55 +3,54 @@
 //! bound on the depth. Lua then computes the result and reports any error in the pattern. See
 //! <https://www.lua.org/manual/5.1/manual.html#5.4.1>.
 
-/// Steps between two looks.
-const STEPS_PER_LOOK: usize = 10_000;
-/// A match that takes at most so many steps needs no rehearsal.
-const STEPS_FREE: usize = 100_000;
-/// Steps that no match may pass: so many, and so many for each byte that is searched. Lua's own
-/// matcher cannot be paused, and takes some 100 ms for them.
+const STEPS_PER_TIME_CHECK: usize = 10_000;
+/// A match that takes at most this many steps needs no dry run.
+const UNCHECKED_STEPS_MAX: usize = 100_000;
+/// A match may take this many steps, plus `STEPS_PER_BYTE_MAX` for each byte searched. Lua's own matcher cannot be
+/// paused, and takes about 100 ms for them.
 const STEPS_MAX: usize = 1 << 25;
 const STEPS_PER_BYTE_MAX: usize = 16;
 
-/// Calls within each other, as many as Lua 5.2 and later allow.
+/// The maximum recursion depth, as in Lua 5.2 and later.
 const DEPTH_MAX: u32 = 200;
-/// Captures of one pattern, Lua's bound.
+/// Lua's limit on the captures of one pattern.
 const CAPTURES_MAX: usize = 32;
 
-/// Why a pattern is not matched.
+/// Why a dry run rejects a match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal<Why> {
-    /// It nests too deep for the stack, or would take too many steps.
+    /// The match recurses too deeply for the stack, or would take too many steps.
     TooComplex,
-    /// The look said so.
+    /// The time check has aborted the dry run.
     Stopped(Why),
 }
 
-/// What will be done with a pattern.
+/// The kind of search that uses a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// A plain text is searched.
+    /// A search for a literal substring.
     Plain,
     /// The first match, as in `find` and `match`.
     First,
-    /// All matches from where the last one ended, `^` being no anchor, as in `gmatch`.
+    /// All successive matches, as in `gmatch`, where `^` is not an anchor.
     Each,
-    /// So many matches, as in `gsub`.
+    /// Up to this number of matches, as in `gsub`.
     Replace(usize),
 }
 
-/// Rehearses a match from byte `start` on. `look` is asked every 10,000 steps whether to stop.
-pub fn rehearse<Why>(
+/// Simulates a match from offset `start`. `check_time` is called every 10,000 steps, and can abort it.
+pub fn dry_run<Why>(
     subject: &[u8],
     pattern: &[u8],
     start: usize,
     what: Use,
-    look: &mut dyn FnMut() -> Option<Why>,
+    check_time: &mut dyn FnMut() -> Option<Why>,
 ) -> Result<(), Refusal<Why>> {
     let start = start.min(subject.len());
     if is_cheap(subject.len() - start, pattern, what) {
         return Ok(());
     }
-    // Where Lua 5.1 takes a pattern to end.
+    // Lua 5.1 ends a pattern at the first zero byte.
     let end = pattern.iter().position(|byte| *byte == 0).unwrap_or(pattern.len());
     let mut matcher = Matcher {
         subject,
@@ -60,25 +59,25 @@ pub fn rehearse<Why>(
         level: 0,
         steps: 0,
         left: STEPS_MAX + STEPS_PER_BYTE_MAX * (subject.len() - start),
-        look,
+        check_time,
     };
-    match matcher.rehearse(start, what) {
-        Ok(()) | Err(Stop::Faulty) => Ok(()),
+    match matcher.dry_run(start, what) {
+        Ok(()) | Err(Stop::Malformed) => Ok(()),
         Err(Stop::Complex) => Err(Refusal::TooComplex),
-        Err(Stop::Told(why)) => Err(Refusal::Stopped(why)),
+        Err(Stop::Aborted(why)) => Err(Refusal::Stopped(why)),
     }
 }
 
-/// Whether no match of this pattern in so long a text can be slow or deep.
+/// Returns whether matching this pattern against `subject` bytes is certain to be fast and to recurse little.
 fn is_cheap(subject: usize, pattern: &[u8], what: Use) -> bool {
     let mut cost = (subject + 1).saturating_mul(pattern.len() + 1);
     if what != Use::Plain {
         let loops = pattern.iter().filter(|byte| b"*+-?(b".contains(byte)).count();
-        for _ in 0..loops.min(STEPS_FREE.ilog2() as usize) {
+        for _ in 0..loops.min(UNCHECKED_STEPS_MAX.ilog2() as usize) {
             cost = cost.saturating_mul((subject + 1).max(2));
         }
     }
-    cost <= STEPS_FREE
+    cost <= UNCHECKED_STEPS_MAX
 }
 
 #[derive(Clone, Copy)]
@@ -90,15 +89,15 @@ struct Capture {
 #[derive(Clone, Copy)]
 enum Length {
     Open,
-    /// It captures where it stands.
+    /// A position capture, `()`.
     Position,
     Bytes(usize),
 }
 
 enum Stop<Why> {
-    Faulty,
+    Malformed,
     Complex,
-    Told(Why),
+    Aborted(Why),
 }
 
 struct Matcher<'a, Why> {
@@ -107,13 +106,13 @@ struct Matcher<'a, Why> {
     captures: [Capture; CAPTURES_MAX],
     level: usize,
     steps: usize,
-    /// Steps that it may still take.
+    /// The remaining budget of steps.
     left: usize,
-    look: &'a mut dyn FnMut() -> Option<Why>,
+    check_time: &'a mut dyn FnMut() -> Option<Why>,
 }
 
 impl<Why> Matcher<'_, Why> {
-    fn rehearse(&mut self, start: usize, what: Use) -> Result<(), Stop<Why>> {
+    fn dry_run(&mut self, start: usize, what: Use) -> Result<(), Stop<Why>> {
         let (first, matches_max) = match what {
             Use::Plain => return self.search(start),
             Use::First => (true, 1),
@@ -138,7 +137,7 @@ impl<Why> Matcher<'_, Why> {
         for at in start..self.subject.len() {
             let pairs = self.subject[at..].iter().zip(self.pattern);
             let same = pairs.take_while(|(one, other)| one == other).count();
-            // Lua compares whole words at a time.
+            // Lua compares a machine word at a time.
             self.charge(1 + same / 8)?;
             if same == self.pattern.len() {
                 break;
@@ -149,18 +148,18 @@ impl<Why> Matcher<'_, Why> {
 
     fn charge(&mut self, steps: usize) -> Result<(), Stop<Why>> {
         self.steps += steps;
-        if self.steps >= STEPS_PER_LOOK {
+        if self.steps >= STEPS_PER_TIME_CHECK {
             let Some(left) = self.left.checked_sub(self.steps) else { return Err(Stop::Complex) };
             self.left = left;
             self.steps = 0;
-            if let Some(why) = (self.look)() {
-                return Err(Stop::Told(why));
+            if let Some(why) = (self.check_time)() {
+                return Err(Stop::Aborted(why));
             }
         }
         Ok(())
     }
 
-    /// Where the match of the pattern from `item` on ends that begins at `at`.
+    /// Matches the pattern from offset `item` against the subject from offset `at`. Returns the end of the match.
     fn run(&mut self, mut at: usize, mut item: usize, depth: u32) -> Matched<Why> {
         if depth > DEPTH_MAX {
             return Err(Stop::Complex);
@@ -185,7 +184,7 @@ impl<Why> Matcher<'_, Why> {
                     item = end;
                 }
                 (Some(b'%'), Some(digit)) if digit.is_ascii_digit() => {
-                    let Some(end) = self.again(at, digit)? else { return Ok(None) };
+                    let Some(end) = self.back_reference(at, digit)? else { return Ok(None) };
                     (at, item) = (end, item + 2);
                 }
                 (Some(_), _) => {
@@ -211,7 +210,7 @@ impl<Why> Matcher<'_, Why> {
 
     fn open(&mut self, at: usize, item: usize, length: Length, depth: u32) -> Matched<Why> {
         let level = self.level;
-        *self.captures.get_mut(level).ok_or(Stop::Faulty)? = Capture { start: at, length };
+        *self.captures.get_mut(level).ok_or(Stop::Malformed)? = Capture { start: at, length };
         self.level = level + 1;
         let end = self.run(at, item, depth + 1)?;
         if end.is_none() {
@@ -224,7 +223,7 @@ impl<Why> Matcher<'_, Why> {
         let open = self.captures[..self.level]
             .iter()
             .rposition(|capture| matches!(capture.length, Length::Open))
-            .ok_or(Stop::Faulty)?;
+            .ok_or(Stop::Malformed)?;
         self.captures[open].length = Length::Bytes(at - self.captures[open].start);
         let end = self.run(at, item, depth + 1)?;
         if end.is_none() {
@@ -233,7 +232,7 @@ impl<Why> Matcher<'_, Why> {
         Ok(end)
     }
 
-    /// As many as there are, then fewer.
+    /// Matches a greedy repetition (`*` or `+`), backtracking from the longest run.
     fn longest(&mut self, at: usize, item: usize, end: usize, depth: u32) -> Matched<Why> {
         let mut count = 0;
         while self.fits(at + count, item, end)? {
@@ -250,7 +249,7 @@ impl<Why> Matcher<'_, Why> {
         }
     }
 
-    /// As few as will do.
+    /// Matches a lazy repetition (`-`), starting with the shortest run.
     fn shortest(&mut self, mut at: usize, item: usize, end: usize, depth: u32) -> Matched<Why> {
         loop {
             if let Some(end) = self.run(at, end + 1, depth + 1)? {
@@ -264,8 +263,8 @@ impl<Why> Matcher<'_, Why> {
     }
 
     fn balanced(&mut self, at: usize, pair: usize) -> Matched<Why> {
-        let &[open, close] = self.pattern.get(pair..pair + 2).ok_or(Stop::Faulty)? else {
-            return Err(Stop::Faulty);
+        let &[open, close] = self.pattern.get(pair..pair + 2).ok_or(Stop::Malformed)? else {
+            return Err(Stop::Malformed);
         };
         if self.subject.get(at) != Some(&open) {
             return Ok(None);
@@ -285,10 +284,10 @@ impl<Why> Matcher<'_, Why> {
         Ok(None)
     }
 
-    /// The item behind the set of a frontier that lies at `at`.
+    /// Matches a frontier (`%f[set]`) at `at`. Returns the offset in the pattern after the set.
     fn frontier(&mut self, at: usize, set: usize) -> Matched<Why> {
         if self.pattern.get(set) != Some(&b'[') {
-            return Err(Stop::Faulty);
+            return Err(Stop::Malformed);
         }
         let end = self.item_end(set)?;
         self.charge(end - set)?;
@@ -298,12 +297,12 @@ impl<Why> Matcher<'_, Why> {
         Ok(crossed.then_some(end))
     }
 
-    /// Where the text of an earlier capture ends that is here again.
-    fn again(&mut self, at: usize, digit: u8) -> Matched<Why> {
-        let number = usize::from(digit).checked_sub(usize::from(b'1')).ok_or(Stop::Faulty)?;
-        let capture = self.captures[..self.level].get(number).ok_or(Stop::Faulty)?;
+    /// Matches a back-reference to an earlier capture. Returns the end of the match.
+    fn back_reference(&mut self, at: usize, digit: u8) -> Matched<Why> {
+        let number = usize::from(digit).checked_sub(usize::from(b'1')).ok_or(Stop::Malformed)?;
+        let capture = self.captures[..self.level].get(number).ok_or(Stop::Malformed)?;
         let (start, length) = match capture.length {
-            Length::Open => return Err(Stop::Faulty),
+            Length::Open => return Err(Stop::Malformed),
             Length::Position => return Ok(None),
             Length::Bytes(length) => (capture.start, length),
         };
@@ -312,15 +311,15 @@ impl<Why> Matcher<'_, Why> {
         Ok(same.then_some(at + length))
     }
 
-    /// Where the item ends that begins at `item`, without what says how often.
+    /// Returns the end of the pattern item that starts at `item`, excluding its quantifier.
     fn item_end(&self, item: usize) -> Result<usize, Stop<Why>> {
         let byte = |at: usize| self.pattern.get(at).copied();
         match byte(item) {
-            Some(b'%') => byte(item + 1).map(|_| item + 2).ok_or(Stop::Faulty),
+            Some(b'%') => byte(item + 1).map(|_| item + 2).ok_or(Stop::Malformed),
             Some(b'[') => {
                 let mut at = item + 1 + usize::from(byte(item + 1) == Some(b'^'));
                 loop {
-                    at += match byte(at).ok_or(Stop::Faulty)? {
+                    at += match byte(at).ok_or(Stop::Malformed)? {
                         b'%' => 2,
                         _ => 1,
                     };
@@ -333,7 +332,7 @@ impl<Why> Matcher<'_, Why> {
         }
     }
 
-    /// Whether the byte at `at` is one that the item means.
+    /// Returns whether the subject's byte at `at` matches the pattern item.
     fn fits(&mut self, at: usize, item: usize, end: usize) -> Result<bool, Stop<Why>> {
         self.charge(end - item)?;
         let Some(&byte) = self.subject.get(at) else { return Ok(false) };
@@ -345,7 +344,7 @@ impl<Why> Matcher<'_, Why> {
         })
     }
 
-    /// Whether the set from `[` at `set` to its `]` before `end` has the byte.
+    /// Returns whether the bracketed set at `set..end` of the pattern contains the byte.
     fn in_set(&self, byte: u8, set: usize, end: usize) -> bool {
         let last = end - 1;
         let inverted = self.pattern[set + 1] == b'^';
@@ -370,7 +369,7 @@ impl<Why> Matcher<'_, Why> {
 
 type Matched<Why> = Result<Option<usize>, Stop<Why>>;
 
-/// Whether the class `%letter` has the byte; a capital means all others.
+/// Returns whether the class `%letter` contains the byte. An uppercase letter negates the class.
 fn in_class(byte: u8, letter: u8) -> bool {
     let found = match letter.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
@@ -392,18 +391,18 @@ fn in_class(byte: u8, letter: u8) -> bool {
 mod tests {
     use super::*;
 
-    /// What a rehearsal says that is stopped at its tenth look.
-    fn tenth(subject: &str, pattern: &str, what: Use) -> Result<(), Refusal<()>> {
-        let mut looks = 0;
-        let look = &mut || {
-            looks += 1;
-            (looks == 10).then_some(())
+    /// Returns the result of a dry run that is aborted at its tenth time check.
+    fn run_until_tenth_check(subject: &str, pattern: &str, what: Use) -> Result<(), Refusal<()>> {
+        let mut checks = 0;
+        let check_time = &mut || {
+            checks += 1;
+            (checks == 10).then_some(())
         };
-        rehearse(subject.as_bytes(), pattern.as_bytes(), 0, what, look)
+        dry_run(subject.as_bytes(), pattern.as_bytes(), 0, what, check_time)
     }
 
     #[test]
-    fn what_would_take_long_is_stopped() {
+    fn slow_matches_are_aborted() {
         let text = "a".repeat(100_000);
         let stars = "a*".repeat(50) + "b";
         for (pattern, what) in [
@@ -415,18 +414,18 @@ mod tests {
             ("%ba(", Use::First),
             ("[%d%a]*%d", Use::First),
         ] {
-            assert_eq!(tenth(&text, pattern, what), Err(Refusal::Stopped(())), "{pattern}");
+            assert_eq!(run_until_tenth_check(&text, pattern, what), Err(Refusal::Stopped(())), "{pattern}");
         }
         let half = "a".repeat(50_000) + "b";
-        assert_eq!(tenth(&text, &half, Use::Plain), Err(Refusal::Stopped(())));
+        assert_eq!(run_until_tenth_check(&text, &half, Use::Plain), Err(Refusal::Stopped(())));
     }
 
     #[test]
-    fn what_would_go_deep_is_refused() {
+    fn deeply_recursive_matches_are_refused() {
         let text = "a".repeat(1000);
         for item in ["a?", "a-", "a*"] {
             let pattern = item.repeat(1000);
-            let said = tenth(&text, &pattern, Use::First);
+            let said = run_until_tenth_check(&text, &pattern, Use::First);
             assert_eq!(said, Err(Refusal::TooComplex), "{item}");
         }
     }
@@ -437,11 +436,11 @@ mod tests {
         for pattern in ["(%w+)=(%w+)", "^%s*(.-)%s*$", "%f[%w]%w+", "[^;]+", "(k)(e)y=%1?", "%b=;"]
         {
             for what in [Use::First, Use::Each, Use::Replace(usize::MAX)] {
-                assert_eq!(tenth(&text, pattern, what), Ok(()), "{pattern}");
+                assert_eq!(run_until_tenth_check(&text, pattern, what), Ok(()), "{pattern}");
             }
         }
         for faulty in ["%", "[a", "(", ")", "%1", "%b", "%f", "a*[^", "[%"] {
-            let said = tenth(&"a".repeat(200_000), faulty, Use::First);
+            let said = run_until_tenth_check(&"a".repeat(200_000), faulty, Use::First);
             assert!(said != Err(Refusal::TooComplex), "{faulty}: Lua tells what is wrong");
         }
     }

@@ -14,11 +14,11 @@ use crate::catalogue::LibraryCatalogue;
 use crate::library::Library;
 use crate::update::{ScriptUpdate, Stamp};
 
-/// How many scripts that came by EVAL are kept, as in Redis 7.4; one more, and the one that was not
-/// used for longest goes. Those of SCRIPT LOAD stay.
+/// The most scripts from EVAL that are cached, as in Redis 7.4. Beyond that, the least recently used one is evicted.
+/// Scripts from SCRIPT LOAD are never evicted.
 pub const EVALUATED_MAX: usize = 500;
 
-/// A SHA-1 that is told in 40 small hexadecimal digits. Owns no memory.
+/// A SHA-1 hasher that outputs 40 lowercase hexadecimal digits. It owns no heap memory.
 #[derive(Default)]
 pub struct Sha1Hex(Sha1);
 
@@ -38,35 +38,35 @@ impl Sha1Hex {
     }
 }
 
-/// The SHA-1 of a text.
+/// Returns the SHA-1 of `text` in lowercase hexadecimal.
 pub fn sha1_hex(text: &[u8]) -> [u8; 40] {
     let mut digest = Sha1Hex::default();
     digest.add(text);
     digest.finish()
 }
 
-/// A script that the server knows.
+/// A script in the server's script cache.
 #[derive(Debug)]
 pub struct Script {
     pub sha1: [u8; 40],
     pub text: Box<[u8]>,
     /// See `mentions_publish`.
     pub may_publish: bool,
-    /// By SCRIPT LOAD: stays until SCRIPT FLUSH.
+    /// Whether the script came from SCRIPT LOAD, and so stays until SCRIPT FLUSH.
     loaded: AtomicBool,
-    /// `Registry::age` when it was last used.
+    /// The value of `Registry::age` when the script was last used.
     used: AtomicU64,
-    /// It is no longer known: what a lane compiled of it must go.
+    /// Whether the script has been removed, so that lanes must release its compiled code.
     gone: AtomicBool,
 }
 
-/// Whether a text has the word PUBLISH in any letter case.
+/// Returns whether a script's source contains PUBLISH, ignoring case.
 pub(crate) fn mentions_publish(text: &[u8]) -> bool {
     text.windows(7).any(|word| word[0] | 0x20 == b'p' && word.eq_ignore_ascii_case(b"publish"))
 }
 
 impl Script {
-    pub fn is_gone(&self) -> bool {
+    pub fn is_removed(&self) -> bool {
         self.gone.load(Ordering::Acquire)
     }
 }
@@ -75,31 +75,31 @@ impl Script {
 #[derive(Debug, Default)]
 pub struct Registry {
     pub allowance: Arc<Allowance>,
-    books: RwLock<Books>,
-    /// Counts scripts that came. Between two arrivals, all uses are equally recent.
+    contents: RwLock<Contents>,
+    /// The LRU clock, which counts added scripts. All uses between two additions are equally recent.
     age: AtomicU64,
-    /// Counts scripts that went, so that lanes look which of theirs did.
-    departures: AtomicU64,
-    /// Changes with the libraries.
+    /// Counts evictions and flushes, so that lanes know when to check for removed scripts.
+    removals: AtomicU64,
+    /// Increases whenever the libraries change.
     libraries_version: AtomicU64,
     pub evicted: AtomicU64,
-    /// Names this server in the stamps of its changes.
+    /// Identifies this server in the stamps of its changes.
     server: u64,
 }
 
 #[derive(Debug, Default)]
-struct Books {
+struct Contents {
     scripts: HashMap<[u8; 40], Arc<Script>>,
     evaluated: usize,
     catalogue: LibraryCatalogue,
-    /// The libraries of the catalogue, by name.
+    /// The libraries of the catalogue, sorted by name.
     libraries: Vec<Arc<Library>>,
 }
 
-/// The libraries as a command changes them.
+/// A working copy of the libraries, which a command modifies.
 pub struct Draft {
     pub libraries: Vec<Arc<Library>>,
-    /// All of before were deleted first.
+    /// Whether the command has first deleted all existing libraries.
     pub flushes: bool,
 }
 
@@ -110,41 +110,42 @@ impl Draft {
     }
 }
 
-/// A script that is known by now.
+/// The result of adding a script to the registry.
 pub struct Kept {
     pub script: Arc<Script>,
-    /// Other servers of the cluster may not know it, or not for good.
+    /// Whether other nodes need an update, because the script is new or SCRIPT LOAD has just made it permanent.
     pub is_new_to_peers: bool,
 }
 
 impl Registry {
-    /// `server`: a number that no other server of the cluster has.
+    /// Creates an empty registry. `server` must be unique within the cluster.
     pub fn new(server: u64) -> Self {
         Self { server, ..Self::default() }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Books> {
-        self.books.read().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> RwLockReadGuard<'_, Contents> {
+        self.contents.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Books> {
-        self.books.write().unwrap_or_else(PoisonError::into_inner)
+    fn write(&self) -> RwLockWriteGuard<'_, Contents> {
+        self.contents.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes whenever a script has gone.
+    /// Returns a counter that increases whenever scripts are removed.
     #[inline]
-    pub fn departures(&self) -> u64 {
-        self.departures.load(Ordering::Acquire)
+    pub fn removals(&self) -> u64 {
+        self.removals.load(Ordering::Acquire)
     }
 
-    /// How many libraries there are, and functions in them.
+    /// Returns the number of libraries and the total number of their functions.
     pub fn library_counts(&self) -> (usize, usize) {
-        let books = self.read();
-        let functions = books.libraries.iter().map(|library| library.functions.len()).sum();
-        (books.libraries.len(), functions)
+        let contents = self.read();
+        let functions = contents.libraries.iter().map(|library| library.functions.len()).sum();
+        (contents.libraries.len(), functions)
     }
 
-    /// A script was used. Writes to shared memory only when a script has come since the last time.
+    /// Marks a script as recently used. This writes to shared memory only if a script has been added since its last
+    /// use.
     #[inline]
     pub fn mark_used(&self, script: &Script) {
         let age = self.age.load(Ordering::Relaxed);
@@ -153,25 +154,25 @@ impl Registry {
         }
     }
 
-    /// The script with this SHA-1, in small letters.
+    /// Returns the script with this lowercase SHA-1.
     pub fn find(&self, sha1: &[u8; 40]) -> Option<Arc<Script>> {
         self.read().scripts.get(sha1).cloned()
     }
 
-    /// The script with this SHA-1, as clients write it.
+    /// Returns the script with this SHA-1 from a client, ignoring case.
     pub fn find_by_name(&self, sha1: &[u8]) -> Option<Arc<Script>> {
         let mut small: [u8; 40] = sha1.try_into().ok()?;
         small.make_ascii_lowercase();
         self.find(&small)
     }
 
-    /// Keeps a script: for good if it is `loaded`, else until others push it out.
+    /// Adds a script to the cache. Unless `loaded` is set, newer scripts may evict it.
     pub fn keep(&self, sha1: [u8; 40], text: &[u8], loaded: bool) -> Kept {
-        let mut books = self.write();
-        if let Some(known) = books.scripts.get(&sha1) {
+        let mut contents = self.write();
+        if let Some(known) = contents.scripts.get(&sha1) {
             let script = Arc::clone(known);
             let is_new_to_peers = loaded && !script.loaded.swap(true, Ordering::Relaxed);
-            books.evaluated -= usize::from(is_new_to_peers);
+            contents.evaluated -= usize::from(is_new_to_peers);
             return Kept { script, is_new_to_peers };
         }
         let age = self.age.fetch_add(1, Ordering::Relaxed) + 1;
@@ -184,61 +185,61 @@ impl Registry {
             gone: AtomicBool::new(false),
         });
         if !loaded {
-            books.evaluated += 1;
-            if books.evaluated > EVALUATED_MAX {
-                self.evict(&mut books);
+            contents.evaluated += 1;
+            if contents.evaluated > EVALUATED_MAX {
+                self.evict(&mut contents);
             }
         }
-        books.scripts.insert(sha1, Arc::clone(&script));
+        contents.scripts.insert(sha1, Arc::clone(&script));
         Kept { script, is_new_to_peers: true }
     }
 
-    fn evict(&self, books: &mut Books) {
-        let oldest = books
+    fn evict(&self, contents: &mut Contents) {
+        let oldest = contents
             .scripts
             .values()
             .filter(|script| !script.loaded.load(Ordering::Relaxed))
             .min_by_key(|script| script.used.load(Ordering::Relaxed))
             .map(|script| script.sha1);
-        if let Some(script) = oldest.and_then(|sha1| books.scripts.remove(&sha1)) {
+        if let Some(script) = oldest.and_then(|sha1| contents.scripts.remove(&sha1)) {
             script.gone.store(true, Ordering::Release);
-            books.evaluated -= 1;
-            self.departures.fetch_add(1, Ordering::Release);
+            contents.evaluated -= 1;
+            self.removals.fetch_add(1, Ordering::Release);
             self.evicted.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Forgets all scripts.
+    /// Removes all scripts.
     pub fn flush_scripts(&self) {
-        let mut books = self.write();
-        for script in books.scripts.values() {
+        let mut contents = self.write();
+        for script in contents.scripts.values() {
             script.gone.store(true, Ordering::Release);
         }
-        books.scripts = HashMap::new();
-        books.evaluated = 0;
-        self.departures.fetch_add(1, Ordering::Release);
+        contents.scripts = HashMap::new();
+        contents.evaluated = 0;
+        self.removals.fetch_add(1, Ordering::Release);
     }
 
-    /// How many scripts there are, and the bytes of their texts.
+    /// Returns the number of scripts and the total size of their sources in bytes.
     pub fn scripts(&self) -> (usize, usize) {
-        let books = self.read();
-        (books.scripts.len(), books.scripts.values().map(|script| script.text.len()).sum())
+        let contents = self.read();
+        (contents.scripts.len(), contents.scripts.values().map(|script| script.text.len()).sum())
     }
 
-    /// Changes whenever a library has come or gone.
+    /// Returns a counter that increases whenever the libraries change.
     #[inline]
     pub fn libraries_version(&self) -> u64 {
         self.libraries_version.load(Ordering::Acquire)
     }
 
-    /// All libraries, by name, and the version they are of.
+    /// Returns the current `libraries_version` and all libraries, sorted by name.
     pub fn libraries(&self) -> (u64, Vec<Arc<Library>>) {
-        let books = self.read();
-        (self.libraries_version(), books.libraries.clone())
+        let contents = self.read();
+        (self.libraries_version(), contents.libraries.clone())
     }
 
-    /// Changes the libraries now, at `time_us` by the wall clock. `change` sees all of them and leaves what shall be,
-    /// or refuses, and then nothing has changed. Returns what other servers are to be told.
+    /// Lets `change` modify a copy of the libraries, and commits the result at the wall clock time `time_us`. Nothing
+    /// changes if `change` fails. Returns the updates for other nodes.
     pub fn change_libraries<E>(
         &self,
         time_us: u64,
@@ -255,78 +256,78 @@ impl Registry {
             place.ok().map(|place| Arc::clone(&among[place]))
         };
         let mut updates = Vec::new();
-        let known_times = &mut all.catalogue;
+        let catalogue = &mut all.catalogue;
         if flushes {
-            let at = known_times.next(time_us, self.server);
-            known_times.flush(at);
+            let at = catalogue.next(time_us, self.server);
+            catalogue.flush(at);
             updates.push(ScriptUpdate::LibrariesFlushed { at }.to_bytes());
         }
         for library in before.iter().filter(|it| !flushes && find(&libraries, &it.name).is_none()) {
-            let at = known_times.next(time_us, self.server);
-            known_times.record(&library.name, at, None);
+            let at = catalogue.next(time_us, self.server);
+            catalogue.record(&library.name, at, None);
             updates.push(ScriptUpdate::LibraryDeleted { at, name: &library.name }.to_bytes());
         }
         for library in &libraries {
             let known = find(&before, &library.name).filter(|_| !flushes);
             if !known.is_some_and(|known| Arc::ptr_eq(&known, library)) {
-                let at = known_times.next(time_us, self.server);
-                known_times.record(&library.name, at, Some(Arc::clone(library)));
+                let at = catalogue.next(time_us, self.server);
+                catalogue.record(&library.name, at, Some(Arc::clone(library)));
                 updates.push(ScriptUpdate::Library { at, text: &library.text }.to_bytes());
             }
         }
-        self.set_out(&mut all);
+        self.publish_libraries(&mut all);
         Ok(updates)
     }
 
-    /// Another server has changed a library, or deleted it.
+    /// Records that another node has changed or deleted a library.
     pub fn receive_library(&self, name: &[u8], at: Stamp, library: Option<Arc<Library>>) {
-        let mut books = self.write();
-        books.catalogue.record(name, at, library);
-        self.set_out(&mut books);
+        let mut contents = self.write();
+        contents.catalogue.record(name, at, library);
+        self.publish_libraries(&mut contents);
     }
 
-    /// Another server has deleted all libraries.
+    /// Records that another node has deleted all libraries.
     pub fn receive_flush(&self, at: Stamp) {
-        let mut books = self.write();
-        books.catalogue.flush(at);
-        self.set_out(&mut books);
+        let mut contents = self.write();
+        contents.catalogue.flush(at);
+        self.publish_libraries(&mut contents);
     }
 
-    /// Whether the library was there once.
+    /// Returns whether the catalogue remembers that this library was deleted.
     pub fn was_deleted(&self, name: &[u8]) -> bool {
         self.read().catalogue.was_deleted(name)
     }
 
-    /// Whether something as new is known of a library.
+    /// Returns whether a flush, or a change of this library, is known that is at least as recent as `at`.
     pub fn knows_library(&self, name: &[u8], at: Stamp) -> bool {
         self.read().catalogue.knows(name, at)
     }
 
     /// Publishes the current catalogue to the lanes.
-    fn set_out(&self, books: &mut Books) {
-        books.libraries = books.catalogue.libraries();
+    fn publish_libraries(&self, contents: &mut Contents) {
+        contents.libraries = contents.catalogue.libraries();
         self.libraries_version.fetch_add(1, Ordering::Release);
     }
 
-    /// The libraries and their deletions, as updates.
+    /// Returns the libraries and their deletions as updates.
     pub fn library_updates(&self) -> Vec<Bytes> {
         self.read().catalogue.updates().map(ScriptUpdate::to_bytes).collect()
     }
 
     /// Forgets all libraries as if they had never been loaded, so that no other server deletes its own.
     pub fn forget_libraries(&self) {
-        let mut books = self.write();
-        books.catalogue = LibraryCatalogue::default();
-        self.set_out(&mut books);
+        let mut contents = self.write();
+        contents.catalogue = LibraryCatalogue::default();
+        self.publish_libraries(&mut contents);
     }
 
-    /// Everything that is known here, for a server that may know nothing.
+    /// Returns all libraries and scripts as updates, for a node that may have none of them.
     pub fn all_updates(&self) -> Vec<Bytes> {
-        let books = self.read();
-        let scripts = books.scripts.values().map(|script| ScriptUpdate::Script {
+        let contents = self.read();
+        let scripts = contents.scripts.values().map(|script| ScriptUpdate::Script {
             text: &script.text,
             loaded: script.loaded.load(Ordering::Relaxed),
         });
-        books.catalogue.updates().chain(scripts).map(ScriptUpdate::to_bytes).collect()
+        contents.catalogue.updates().chain(scripts).map(ScriptUpdate::to_bytes).collect()
     }
 }

@@ -25,7 +25,7 @@ impl Rights {
         &self.user
     }
 
-    /// The first calls that were denied, in order.
+    /// Returns the first `DENIALS_MAX` denied calls, in order.
     pub fn denials(&self) -> &[Denial] {
         &self.denials
     }
@@ -49,7 +49,7 @@ impl Rights {
         self.user.check(spec, &complete, database).is_ok()
     }
 
-    /// Checks a call whose arity is right, and records a denial.
+    /// Checks a call whose arity is valid, and records it if it is denied.
     pub(crate) fn check(
         &mut self,
         spec: &CommandSpec,

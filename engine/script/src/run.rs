@@ -30,25 +30,25 @@ use crate::watch::Clocks;
 /// Arguments of a command that a script calls.
 pub type Slices<'a> = SmallVec<[&'a [u8]; 16]>;
 
-/// Whose entries the store of a run holds.
+/// The kind of store on which a script runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreKind {
-    /// A lane's.
+    /// The lane's own store.
     Lane,
-    /// Those of the declared keys and no others: a command over several lanes.
+    /// A temporary store with only the script's keys, for a script that spans several lanes.
     Scratch,
 }
 
-/// Which keys a script may touch.
+/// The keys that a script may access.
 #[derive(Debug)]
-pub struct Reach {
+pub struct KeyScope {
     pub place: StoreKind,
-    /// The keys that the script was given, if it may touch no others, or else their slots; ascending.
+    /// The declared keys on a scratch store. On a lane's store, `slots` has their slots instead. Both are sorted.
     pub keys: Vec<Box<[u8]>>,
     pub slots: SmallVec<[Slot; 8]>,
-    /// Whether the lane owns all slots there are.
+    /// Whether the lane owns all slots.
     pub alone: bool,
-    /// It may touch any key.
+    /// Whether the script may access any key.
     pub uses_undeclared_keys: bool,
     pub touched: Touched,
 }
@@ -58,13 +58,13 @@ pub struct Reach {
 pub struct Published {
     pub channel: Bytes,
     pub payload: Bytes,
-    /// By SPUBLISH.
+    /// Whether the message came from SPUBLISH.
     pub sharded: bool,
 }
 
 /// The subscribers of channels.
 pub trait Listeners {
-    /// How many would receive a message, as far as this lane knows.
+    /// Returns the number of subscribers that would receive a message, as far as this lane knows.
     fn count(&self, channel: &[u8], sharded: bool) -> u32;
 
     /// Whether any client uses tracking, so that the keys which scripts read must be recorded.
@@ -73,22 +73,22 @@ pub trait Listeners {
 
 /// An observer of the commands that scripts call.
 pub trait Watcher {
-    /// A command has run in this database.
+    /// Records a command that has run in `database`.
     fn called(&self, database: Database, args: &[&[u8]]);
-    /// The number of calls that it has recorded and not yet passed on.
+    /// Returns the number of calls that are recorded and not yet passed on.
     fn told(&self) -> usize;
-    /// Discards the calls that were recorded after that count.
-    fn forget(&self, told: usize);
+    /// Discards all but the first `count` recorded calls.
+    fn forget(&self, count: usize);
 }
 
-/// What is kept of the commands that scripts call, beside their counts.
+/// The settings for latency tracking and the slow log of the commands that scripts call.
 #[derive(Clone, Copy, Debug)]
 pub struct Observed {
-    /// Their latencies.
+    /// Whether latencies are recorded.
     pub latencies: bool,
-    /// Those that have taken so many ticks, ...
+    /// A command is slow if it takes at least this many ticks.
     pub slow_ticks: u64,
-    /// ... of each script so many, the newest.
+    /// The most slow commands that are kept for one script. Older ones are dropped.
     pub slow_max: usize,
 }
 
@@ -98,17 +98,17 @@ impl Default for Observed {
     }
 }
 
-/// How many messages of scripts may wait to be sent, of one turn of a lane.
+/// The most messages that scripts may publish in one turn of a lane.
 pub const PUBLISHED_MAX: usize = 10_000;
 
 /// The most calls that are recorded for a script that may have to restart. Further calls are counted twice.
 const CALLS_NOTED_MAX: usize = 10_000;
 
-/// A command that a script has called and that cannot run where it is called.
+/// A command that a script has called, and that must wait or run elsewhere.
 pub struct HeavyCall {
     pub spec: &'static CommandSpec,
     pub database: Database,
-    /// Its name first.
+    /// The command's name, followed by its arguments.
     pub args: Vec<Bytes>,
     pub needs: Needs,
 }
@@ -119,42 +119,42 @@ impl HeavyCall {
     }
 }
 
-/// What a run keeps while it is paused.
+/// The state of a script's execution, which survives pauses.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts about the run")]
 pub struct RunState {
     pub database: Database,
     /// None if the user is unrestricted.
     pub rights: Option<Box<Rights>>,
     pub read_only: bool,
-    /// Its client has connected to a replica.
+    /// Whether the script's client is connected to a replica.
     pub is_on_replica: bool,
-    /// It was declared to run without regard to memory.
+    /// Whether the script has the flag `allow-oom`.
     pub allow_oom: bool,
     /// `redis.setresp(3)` was called.
     pub resp3: bool,
-    pub reach: Reach,
-    /// Whether a command that writes has run, or runs.
+    pub scope: KeyScope,
+    /// Whether a write command has started.
     pub wrote: bool,
     pub permission: Permission,
-    /// `Watcher::told` when it began.
-    pub told: usize,
-    /// What it has read, and the commands that it has called, by the ids of their rows, with the ticks that they took,
-    /// before it had the permit.
+    /// The value of `Watcher::told` when the script began.
+    pub watched_calls_at_start: usize,
+    /// The script's hits and misses before it had the permit. `calls` has the id and ticks of each command in that
+    /// time. A restart subtracts both from the statistics.
     pub reads: Reads,
     pub calls: Vec<(u16, u64)>,
-    /// Its commands that were slow.
+    /// The script's commands for the slow log.
     pub slow: VecDeque<SlowCommand>,
     /// The script waits for this command, which runs elsewhere.
     pub heavy: Option<HeavyCall>,
-    /// What the lanes have answered to its last SCAN or KEYS.
+    /// The reply to the script's last SCAN or KEYS across lanes.
     pub(crate) listing: Option<Box<Listing>>,
-    /// What its commands have answered with errors.
+    /// Counts the errors that the script's commands have returned.
     pub errors: ErrorCodes,
-    /// What its commands have read, if that is noted.
+    /// The keys that the script has read, if any client uses tracking.
     pub read_keys: Option<HashSet<ReadKey>>,
 }
 
-/// Keys of one run that are noted, at most. One that has read so many may have read more.
+/// The most keys that are recorded as read by one script. A set of this size may be incomplete.
 pub const READS_MAX: usize = 1 << 14;
 
 /// A key that a script has read.
@@ -167,16 +167,17 @@ pub struct Run<'a> {
     pub published: &'a mut Vec<Published>,
     pub listeners: Option<&'a dyn Listeners>,
     pub watcher: Option<&'a dyn Watcher>,
-    /// Counts of what scripts have called, by the ids of the commands' rows.
+    /// Statistics of the commands that scripts have called, indexed by command id.
     pub called: &'a mut [CommandStats],
     pub observed: Observed,
     pub slot_access: &'a dyn SlotAccess,
     /// The contents of the scratch store, if a script with undeclared keys runs on one.
     pub on_scratch: Option<&'a OnScratch>,
-    /// The stores on which such a script may run its calls directly, and where the present call does.
+    /// The stores on which a script with undeclared keys may run its calls directly. `direct_call` says where the
+    /// current call runs.
     pub lane_stores: Option<&'a mut dyn LaneStores>,
     pub direct_call: Option<DirectCall>,
-    /// Lanes whose values are on the scratch store have no memory for more.
+    /// Whether the lanes whose values are on the scratch store are out of memory.
     pub is_full: bool,
     pub state: RunState,
 }
@@ -187,14 +188,15 @@ pub const READ_ONLY_REPLICA: CommandError =
 const NOT_FROM_SCRIPT: CommandError =
     CommandError::Fixed("ERR This Redis command is not allowed from script");
 
-/// The command has not run.
+/// The error of a command that was rejected before it ran.
 struct Refused(CommandError);
 
 impl Run<'_> {
-    /// Runs a command that a script calls; its reply goes to the tape.
+    /// Runs a command that a script calls, and writes its reply to the tape.
     ///
     /// # Errors
-    /// Its refusal, in Redis's words; `CommandError::Offload`: it is `RunState::heavy` now.
+    /// The command's error, worded as in Redis, or `CommandError::Offload` if the command now waits in
+    /// `RunState::heavy`.
     pub fn call(
         &mut self,
         slices: &[&[u8]],
@@ -204,13 +206,13 @@ impl Run<'_> {
         let spec = find(slices)?;
         let allowed = self.allow(spec, slices);
         let touches = matches!(spec.run, Runs::Store(_)) || spec.may_replicate();
-        if self.state.reach.uses_undeclared_keys && touches && allowed.is_ok() {
-            self.reach_out(spec, Args::new(slices, &[]))?;
+        if self.state.scope.uses_undeclared_keys && touches && allowed.is_ok() {
+            self.acquire_keys(spec, Args::new(slices, &[]))?;
         }
         let begun = (clocks.ticks)();
         let ran = allowed.and_then(|()| self.call_allowed(spec, slices, reply, clocks));
         if self.state.heavy.is_some() {
-            return Err(CommandError::Offload); // It counts when it has run.
+            return Err(CommandError::Offload); // The command is counted after it has run.
         }
         match ran {
             Err(Refused(error)) => {
@@ -224,7 +226,7 @@ impl Run<'_> {
         }
     }
 
-    /// Counts a command that has run for so many ticks.
+    /// Records a command that took `ticks` in the statistics and, if it was slow, for the slow log.
     #[inline]
     pub fn count(
         &mut self,
@@ -236,7 +238,7 @@ impl Run<'_> {
         let stats = &mut self.called[usize::from(spec.id)];
         stats.count(1, ticks, self.observed.latencies);
         stats.counts.failed += u64::from(failed);
-        if self.is_unsure() && self.state.calls.len() < CALLS_NOTED_MAX {
+        if self.may_restart() && self.state.calls.len() < CALLS_NOTED_MAX {
             self.state.calls.push((spec.id, ticks));
         }
         if ticks >= self.observed.slow_ticks {
@@ -253,13 +255,13 @@ impl Run<'_> {
         }
     }
 
-    /// Whether the script may still have to begin anew.
+    /// Returns whether the script may still have to restart.
     #[inline]
-    fn is_unsure(&self) -> bool {
-        self.state.reach.uses_undeclared_keys && self.state.permission == Permission::None
+    fn may_restart(&self) -> bool {
+        self.state.scope.uses_undeclared_keys && self.state.permission == Permission::None
     }
 
-    /// Whether this script and its user may call the command.
+    /// Checks that this script and its user may call the command.
     fn allow(&mut self, spec: &CommandSpec, slices: &[&[u8]]) -> Result<(), Refused> {
         spec.check_arity(slices.len()).map_err(|_| Refused(WRONG_ARITY))?;
         if spec.flags.contains(Flags::NOSCRIPT) {
@@ -278,7 +280,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The outcome of a command, unless it is refused before it runs.
+    /// Runs a command that `allow` has accepted. The outer error means that it was rejected before it ran.
     fn call_allowed(
         &mut self,
         spec: &'static CommandSpec,
@@ -307,46 +309,46 @@ impl Run<'_> {
                         Availability::TooLarge => return Err(Refused(TOO_MUCH_COLD_DATA)),
                     }
                 }
-                // A script that has written goes on to its end, as in Redis.
-                let goes_on = self.state.wrote || self.state.allow_oom;
-                let asks = spec.flags.contains(Flags::DENYOOM) && !goes_on;
+                // A script that has written runs to completion even if memory is full, as in Redis.
+                let ignores_oom = self.state.wrote || self.state.allow_oom;
+                let asks = spec.flags.contains(Flags::DENYOOM) && !ignores_oom;
                 if asks && (self.is_full || self.store.refuses_writes()) {
                     return Err(Refused(CommandError::OutOfMemory));
                 }
                 self.state.wrote |= spec.access == Access::Write;
                 let (before, reads) = (self.store.passes_limit(), self.store.reads());
-                self.store.set_passes_limit(before || goes_on);
+                self.store.set_passes_limit(before || ignores_oom);
                 let mut outcome = self.handle(spec, handler, args, routed, reply);
                 self.store.set_passes_limit(before);
                 if matches!(outcome, Err(CommandError::Offload)) {
                     self.store.set_reads(reads);
                     if self.state.heavy.is_some() {
-                        return Ok(outcome); // It runs once more when its keys are there.
+                        return Ok(outcome); // The command is retried when its keys have been fetched.
                     }
                     outcome = self.wait_for(Needs::Time, spec, args);
                 }
-                if self.is_unsure() {
+                if self.may_restart() {
                     let (now, sum) = (self.store.reads(), &mut self.state.reads);
                     sum.hits += now.hits - reads.hits;
                     sum.misses += now.misses - reads.misses;
                 }
                 self.note_reads(spec, args);
-                self.show(slices);
+                self.notify_watcher(slices);
                 Ok(outcome)
             }
             Runs::Serve(command) => {
                 let outcome = self.serve(command, spec, args, reply, clocks);
                 if matches!(outcome, Ok(()) | Err(CommandError::Offload)) {
-                    self.show(slices);
+                    self.notify_watcher(slices);
                 }
                 Ok(outcome)
             }
         }
     }
 
-    /// The command has run, as MONITOR shows it.
+    /// Reports an executed command to MONITOR.
     #[inline]
-    fn show(&self, slices: &[&[u8]]) {
+    fn notify_watcher(&self, slices: &[&[u8]]) {
         if let Some(watcher) = self.watcher {
             watcher.called(self.state.database, slices);
         }
@@ -363,7 +365,7 @@ impl Run<'_> {
         }
     }
 
-    /// Refuses keys that are out of reach; the first key, hashed.
+    /// Checks that the script may access the command's keys. Returns the slot and hash of the first key.
     fn check_keys(
         &mut self,
         spec: &CommandSpec,
@@ -372,8 +374,8 @@ impl Run<'_> {
         let mut routed = None;
         for index in spec.keys_of(args) {
             let key = self.store.key(self.state.database, &args[index]);
-            if !self.state.reach.uses_undeclared_keys {
-                self.state.reach.check(&key)?;
+            if !self.state.scope.uses_undeclared_keys {
+                self.state.scope.check(&key)?;
             }
             routed.get_or_insert(RoutedKey::new(index, key.slot, key.hash));
         }
@@ -384,8 +386,8 @@ impl Run<'_> {
             | Merge::SpreadJoin
             | Merge::Cursor
             | Merge::Pick => {
-                let reach = &self.state.reach;
-                if reach.place == StoreKind::Lane && (reach.uses_undeclared_keys || reach.alone) {
+                let scope = &self.state.scope;
+                if scope.place == StoreKind::Lane && (scope.uses_undeclared_keys || scope.alone) {
                     return Ok(None);
                 }
                 Err(CommandError::Text(format!(
@@ -396,7 +398,7 @@ impl Run<'_> {
         }
     }
 
-    /// Runs it here, unless it would take too long.
+    /// Runs the command's handler, or returns `CommandError::Offload` if it would take too long.
     fn handle(
         &mut self,
         spec: &'static CommandSpec,
@@ -429,7 +431,7 @@ impl Run<'_> {
         handling.run(spec.merge, handler, args, routed, reply)
     }
 
-    /// Runs a command here that names keys by patterns, if the script may touch them.
+    /// Runs a command that forms keys from patterns, such as SORT, if the script may access those keys.
     fn handle_with_patterns(
         &mut self,
         spec: &'static CommandSpec,
@@ -448,11 +450,11 @@ impl Run<'_> {
             if outcome != Err(CommandError::LooksUp) {
                 return outcome;
             }
-            // What it may look up within one turn is little, or it had asked for more time.
+            // These lookups fit in one turn, because the handler would otherwise have asked to be offloaded.
             while let Some(index) = lookups.next() {
                 let field = lookups.name(index, &mut name);
                 let key = self.store.key(database, &name);
-                self.state.reach.check(&key)?;
+                self.state.scope.check(&key)?;
                 if let Some(on_scratch) = self.on_scratch {
                     needed.push((database, name[..].into()));
                     if !on_scratch.contains(database, &name) {
@@ -472,14 +474,15 @@ impl Run<'_> {
                 lookups.push(found);
             }
             if lacks_some {
-                // The keys that are there are named too, since they may have to make room for the others.
+                // The keys already on the scratch store are requested too, or they might be moved out to make room for
+                // the missing ones.
                 needed.extend(self.keys_of(spec, args));
                 return self.wait_for(Needs::Keys(needed), spec, args);
             }
         }
     }
 
-    /// Keeps a message that is sent when the script has ended.
+    /// Queues a message, which is sent when the script has ended.
     fn publish(
         &mut self,
         channel: &[u8],
@@ -498,7 +501,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The few commands about the server that make sense within a script.
+    /// Runs one of the few server commands that scripts may call.
     fn serve(
         &mut self,
         command: ServeCommand,
@@ -543,10 +546,10 @@ impl Run<'_> {
     }
 }
 
-/// Runs a command that a script has called on the store of a helper, which holds its keys.
+/// Runs a script's command on the store of a helper thread, which holds the command's keys.
 ///
 /// # Errors
-/// Its refusal, or `CommandError::LooksUp`.
+/// The command's error, or `CommandError::LooksUp`.
 pub fn call_offloaded(
     store: &mut Store,
     spec: &CommandSpec,
@@ -555,7 +558,7 @@ pub fn call_offloaded(
     lookups: Option<&mut Lookups>,
 ) -> Result<Tape, CommandError> {
     let Runs::Store(handler) = spec.run else {
-        unreachable!("only commands on data take their time");
+        unreachable!("only store commands are offloaded");
     };
     let mut tape = Tape::default();
     Handling { store, database, limits: limits.unbounded(), lookups }
@@ -563,7 +566,7 @@ pub fn call_offloaded(
     Ok(tape)
 }
 
-/// What handlers of called commands are given.
+/// The parts of the `Context` for a command that a script calls.
 pub(crate) struct Handling<'a> {
     pub store: &'a mut Store,
     pub database: Database,
@@ -572,7 +575,7 @@ pub(crate) struct Handling<'a> {
 }
 
 impl Handling<'_> {
-    /// As the row's `merge` says.
+    /// Runs the handler, and combines its results as `merge` specifies.
     #[inline]
     fn run(
         &mut self,
@@ -610,7 +613,7 @@ impl Handling<'_> {
 const WRONG_ARITY: CommandError =
     CommandError::Fixed("ERR Wrong number of args calling Redis command from script");
 
-/// The row of a command, with the words that scripts get. Its arity is not checked.
+/// Looks up a command or subcommand, with the error message for scripts if it is unknown. The arity is not checked.
 #[inline]
 pub(crate) fn find(slices: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     const UNKNOWN: CommandError =
@@ -622,7 +625,7 @@ pub(crate) fn find(slices: &[&[u8]]) -> Result<&'static CommandSpec, CommandErro
     Ok(spec)
 }
 
-impl Reach {
+impl KeyScope {
     #[inline]
     fn allows(&self, key: &[u8], slot: Slot) -> bool {
         match self.place {
@@ -634,7 +637,7 @@ impl Reach {
         }
     }
 
-    /// Refuses a key that is out of reach.
+    /// Returns an error if the script may not access the key.
     #[inline]
     pub fn check(&self, key: &Key<'_>) -> Result<(), CommandError> {
         if self.allows(key.bytes, key.slot) { Ok(()) } else { Err(self.refusal(key.bytes)) }

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use ringlane_command::{CommandError, Reply};
 
-/// A stretch of `Tape::bytes`.
+/// A string, as a range of `Tape::bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Text {
     start: usize,
@@ -19,16 +19,16 @@ pub struct Text {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Item {
     Nil,
-    /// The null that stands for a whole array.
+    /// RESP's null array.
     NilArray,
     Bool(bool),
     Integer(i64),
-    /// A number of Lua.
+    /// A Lua number.
     Number(f64),
-    /// A double of RESP.
+    /// A RESP double.
     Double(f64),
     Text(Text),
-    /// A text that is counted by references: `Tape::blobs`.
+    /// A reference-counted string, as an index into `Tape::blobs`.
     Blob(usize),
     Status(Text),
     Error(Text),
@@ -36,9 +36,10 @@ pub enum Item {
     Verbatim([u8; 3], Text),
     Array(usize),
     Set(usize),
-    /// Followed by twice as many items.
+    /// A map with this number of pairs, followed by alternating keys and values.
     Map(usize),
-    /// The heads of replies whose shape depends on the protocol: see the methods of `Reply` with these names.
+    /// This and the next three variants are headers whose shape depends on the protocol. See the methods of `Reply`
+    /// with the same names.
     Pairs(usize),
     Pair,
     Parts(usize),
@@ -47,7 +48,7 @@ pub enum Item {
     JsonNull,
 }
 
-/// Values, one after the other.
+/// A flat sequence of values.
 #[derive(Clone, Default)]
 pub struct Tape {
     pub items: Vec<Item>,
@@ -55,14 +56,14 @@ pub struct Tape {
     pub blobs: Vec<Bytes>,
 }
 
-/// What is kept of a tape's memory between uses, in bytes and in items.
+/// The most bytes of capacity that `Tape::bytes` and `Tape::items` each keep between uses.
 const KEEP_MAX: usize = 64 << 10;
 
 static REPLY_BYTES_MAX: OnceLock<usize> = OnceLock::new();
 
 impl Tape {
-    /// Makes a command's reply take an error in place of each further string once it has so many bytes. Call it once,
-    /// before the first script runs.
+    /// Limits the size of a command's reply. Once it reaches `bytes`, each further string is replaced by an error. Call
+    /// this once, before the first script runs.
     pub fn limit_replies(bytes: usize) {
         REPLY_BYTES_MAX.get_or_init(|| bytes);
     }
@@ -79,7 +80,7 @@ impl Tape {
         }
     }
 
-    /// Bytes that it holds, blobs apart.
+    /// Returns the tape's size in bytes, excluding blobs.
     pub fn size(&self) -> usize {
         self.items.len() * size_of::<Item>() + self.bytes.len()
     }
@@ -89,7 +90,7 @@ impl Tape {
         self.items.push(item);
     }
 
-    /// Copies a text in.
+    /// Copies a string into the buffer, and returns its range.
     #[inline]
     pub fn keep(&mut self, text: &[u8]) -> Text {
         let start = self.bytes.len();
@@ -97,7 +98,7 @@ impl Tape {
         Text { start, end: self.bytes.len() }
     }
 
-    /// The text written to `bytes` since it had this length.
+    /// Returns the range from `start` to the end of the buffer.
     pub fn text_since(&self, start: usize) -> Text {
         Text { start, end: self.bytes.len() }
     }
@@ -113,7 +114,7 @@ impl Tape {
         &self.bytes[text.start..text.end]
     }
 
-    /// The text of an item that is one.
+    /// Returns the bytes of an item, if it is a bulk string.
     pub fn text_of(&self, item: Item) -> Option<&[u8]> {
         match item {
             Item::Text(text) => Some(self.text(text)),
@@ -139,7 +140,7 @@ impl Tape {
         }
     }
 
-    /// Says all of it as an answer.
+    /// Writes all items to `reply`.
     pub fn replay(&self, reply: &mut dyn Reply) {
         for item in &self.items {
             match *item {

@@ -13,19 +13,19 @@ use crate::listing::Listing;
 use crate::run::{HeavyCall, Run, StoreKind};
 use crate::tape::Tape;
 
-/// A key, with the database in which it is meant.
-pub type Named = (Database, Box<[u8]>);
+/// A key with its database.
+pub type DatabaseKey = (Database, Box<[u8]>);
 
 /// What a script needs before the command that it has called can run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Needs {
-    /// More time than its lane has: the command runs elsewhere.
+    /// The command would block the lane for too long, so it runs elsewhere.
     Time,
     /// The cold values of the command's keys, on the script's own lane.
     Values,
-    /// These keys, on a scratch store.
-    Keys(Vec<Named>),
-    /// All slots of all lanes: the command is on whole databases, or forms names of keys.
+    /// These keys must be fetched to a scratch store.
+    Keys(Vec<DatabaseKey>),
+    /// All slots of all lanes, because the command works on whole databases or forms keys from patterns.
     Everything,
     /// The permit, which another command holds. The script has changed nothing, so it restarts.
     Permit,
@@ -33,13 +33,13 @@ pub enum Needs {
 
 /// A lane's view of slot ownership and locks.
 pub trait SlotAccess {
-    /// Whether the lane owns all slots there are.
+    /// Whether the lane owns all slots.
     fn is_alone(&self) -> bool;
     /// Whether the lane owns this slot, and the slot is not locked.
     fn is_free(&self, slot: Slot) -> bool;
     /// Whether no slot of the lane is locked.
     fn is_all_free(&self) -> bool;
-    /// Takes the permit, unless another has it.
+    /// Takes the permit to use undeclared keys. Returns false if another command holds it.
     fn take_permit(&self) -> bool;
     fn give_back_permit(&self);
 }
@@ -70,9 +70,9 @@ impl SlotAccess for AllFree {
 /// The slots that a script has touched on its lane, besides those of its declared keys.
 #[derive(Debug, Default)]
 pub struct Touched {
-    /// A bit for each slot. It is empty until the first.
+    /// A bitmap of the slots, which is allocated when the first is added.
     bits: Vec<u64>,
-    /// Those that the lane has not been told to hold yet.
+    /// The slots that the lane has not been asked to lock yet.
     new: Vec<Slot>,
     has_all: bool,
     are_all_held: bool,
@@ -103,9 +103,9 @@ impl Touched {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
     None,
-    /// It has taken it, and gives it back at its end.
+    /// The script has taken the permit, and releases it when it ends.
     Own,
-    /// The caller holds it.
+    /// The script's caller holds the permit.
     Given,
 }
 
@@ -115,7 +115,7 @@ pub struct OnScratch {
     keys: HashMap<Database, HashSet<Box<[u8]>>>,
     /// The slots of all lanes are locked.
     pub has_all_slots: bool,
-    /// Some keys have come without their cold values.
+    /// Whether some keys were fetched without their cold values.
     pub has_stubs: bool,
 }
 
@@ -124,7 +124,7 @@ impl OnScratch {
         self.keys.get(&database).is_some_and(|keys| keys.contains(key))
     }
 
-    pub fn add(&mut self, (database, key): Named) {
+    pub fn add(&mut self, (database, key): DatabaseKey) {
         self.keys.entry(database).or_default().insert(key);
     }
 
@@ -136,13 +136,12 @@ impl OnScratch {
         self.len() == 0
     }
 
-    /// All of them, which leave.
-    pub fn take(&mut self) -> impl Iterator<Item = Named> + use<> {
+    /// Removes and returns all keys.
+    pub fn take(&mut self) -> impl Iterator<Item = DatabaseKey> + use<> {
         let keys = std::mem::take(&mut self.keys).into_iter();
         keys.flat_map(|(database, keys)| keys.into_iter().map(move |key| (database, key)))
     }
 
-    /// The same, to look at.
     pub fn iter(&self) -> impl Iterator<Item = (Database, &[u8])> {
         self.keys
             .iter()
@@ -151,12 +150,12 @@ impl OnScratch {
 }
 
 impl Run<'_> {
-    /// Sees to it that a command may run now whose keys the script need not have named.
+    /// Ensures that a command whose keys may be undeclared can run now.
     ///
     /// # Errors
-    /// `CommandError::Offload`: it may not yet, for want of what `RunState::heavy` says.
+    /// `CommandError::Offload` if the command must wait. `RunState::heavy` then says what it needs.
     #[cold]
-    pub(crate) fn reach_out(
+    pub(crate) fn acquire_keys(
         &mut self,
         spec: &'static CommandSpec,
         args: Args<'_>,
@@ -164,10 +163,10 @@ impl Run<'_> {
         let words = args.from(0);
         let everything = spec.is_on_databases()
             || spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any;
-        let wants = match self.state.reach.place {
-            _ if matches!(spec.run, Runs::Serve(_)) => None, // A message.
-            StoreKind::Lane => self.look_around(spec, args, everything),
-            StoreKind::Scratch => self.look_on_scratch(spec, args, everything),
+        let wants = match self.state.scope.place {
+            _ if matches!(spec.run, Runs::Serve(_)) => None, // PUBLISH needs no keys.
+            StoreKind::Lane => self.needs_on_lane(spec, args, everything),
+            StoreKind::Scratch => self.needs_on_scratch(spec, args, everything),
         };
         if wants.is_some() || spec.may_replicate() || spec.access == Access::Write {
             self.claim_permit(spec, args)?;
@@ -175,7 +174,7 @@ impl Run<'_> {
         wants.map_or(Ok(()), |needs| self.wait_for(needs, spec, args))
     }
 
-    /// Has the permit from here on.
+    /// Takes the permit if the script does not have it yet.
     fn claim_permit(
         &mut self,
         spec: &'static CommandSpec,
@@ -190,7 +189,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Stops before a command until the run has what it needs.
+    /// Saves the command as pending and returns `CommandError::Offload`, which pauses the script until `needs` is met.
     pub(crate) fn wait_for(
         &mut self,
         mut needs: Needs,
@@ -208,8 +207,8 @@ impl Run<'_> {
         Err(CommandError::Offload)
     }
 
-    /// The command's keys, each in its database.
-    pub(crate) fn keys_of(&self, spec: &CommandSpec, args: Args<'_>) -> Vec<Named> {
+    /// Returns the command's keys with their databases.
+    pub(crate) fn keys_of(&self, spec: &CommandSpec, args: Args<'_>) -> Vec<DatabaseKey> {
         let mut keys = Vec::new();
         let (selected, databases) = (self.state.database, self.limits.databases);
         spec.visit_keys(args, selected, databases, &mut |database, key| {
@@ -218,39 +217,41 @@ impl Run<'_> {
         keys
     }
 
-    /// On a lane: what the command needs besides free slots of that lane, which the run has touched then.
-    fn look_around(
+    /// Returns what a command needs if the lane's own unlocked slots are not enough. Marks the slots that it can use as
+    /// touched.
+    fn needs_on_lane(
         &mut self,
         spec: &CommandSpec,
         args: Args<'_>,
         everything: bool,
     ) -> Option<Needs> {
-        let reach = &mut self.state.reach;
+        let scope = &mut self.state.scope;
         if everything {
-            reach.touched.has_all |= reach.alone && self.slot_access.is_all_free();
-            return if reach.touched.has_all { None } else { Some(Needs::Everything) };
+            scope.touched.has_all |= scope.alone && self.slot_access.is_all_free();
+            return if scope.touched.has_all { None } else { Some(Needs::Everything) };
         }
         for index in spec.keys_of(args) {
             let slot = Slot::of(&args[index]);
-            if !reach.touched.contains(slot) && reach.slots.binary_search(&slot).is_err() {
+            if !scope.touched.contains(slot) && scope.slots.binary_search(&slot).is_err() {
                 if !self.slot_access.is_free(slot) {
                     return Some(Needs::Keys(self.keys_of(spec, args)));
                 }
-                reach.touched.add(slot);
+                scope.touched.add(slot);
             }
         }
         None
     }
 
-    /// Remembers the answer to a call that has run on the lanes, if it lists keys.
+    /// Remembers the reply to a call that has run on the lanes, if it lists keys.
     pub(crate) fn note_listing(&mut self, call: &HeavyCall, reply: &Tape) {
         if matches!(call.spec.merge, Merge::Cursor | Merge::SpreadJoin) {
             self.state.listing = Some(Box::new(Listing::new(call.database, reply)));
         }
     }
 
-    /// At a scratch store: what is not there yet, and what is likely to be needed next.
-    fn look_on_scratch(
+    /// Returns what a command needs before it can run on the scratch store, including keys that are worth prefetching.
+    /// Plans a direct call instead if possible.
+    fn needs_on_scratch(
         &mut self,
         spec: &CommandSpec,
         args: Args<'_>,
@@ -277,7 +278,7 @@ impl Run<'_> {
         }
         let mut keys = self.keys_of(spec, args);
         if let (Some(listing), Some(last)) = (&mut self.state.listing, keys.last()) {
-            keys.extend(listing.keys_behind(last));
+            keys.extend(listing.keys_after(last));
         }
         Some(Needs::Keys(keys))
     }

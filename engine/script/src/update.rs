@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-/// When a library was changed, and by which server: no two changes are alike, and the later one counts.
+/// The time of a library change and the server that made it. Stamps are unique, and the later one wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     /// The wall clock time, but later than every change that the node had received.
@@ -18,7 +18,7 @@ pub struct Stamp {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptUpdate<'a> {
-    /// `loaded`: by SCRIPT LOAD, so that it stays until SCRIPT FLUSH.
+    /// A new script. `loaded` means that it came from SCRIPT LOAD, and so stays until SCRIPT FLUSH.
     Script {
         text: &'a [u8],
         loaded: bool,
@@ -32,7 +32,7 @@ pub enum ScriptUpdate<'a> {
         at: Stamp,
         name: &'a [u8],
     },
-    /// All libraries of before are gone.
+    /// All libraries older than `at` were deleted.
     LibrariesFlushed {
         at: Stamp,
     },

@@ -1,9 +1,9 @@
 //! Limits how long a script may run, per slice and in total. The clocks are passed in as arguments.
 
-/// How many instructions of Lua pass between two looks at the clock: some 50 µs.
-pub const INSTRUCTIONS_PER_LOOK: i32 = 10_000;
-/// How many calls of commands pass between two looks.
-const CALLS_PER_LOOK: u32 = 64;
+/// Lua instructions between checks of the time limit, which take about 50 µs to run.
+pub const INSTRUCTIONS_PER_TIME_CHECK: i32 = 10_000;
+/// Command calls between checks of the time limit.
+const CALLS_PER_TIME_CHECK: u32 = 64;
 
 /// The clocks that scripts need.
 #[derive(Clone, Copy, Debug)]
@@ -14,48 +14,48 @@ pub struct Clocks {
     pub wall_us: fn() -> u64,
     /// A counter that is cheap to read, for the length of slices.
     pub ticks: fn() -> u64,
-    /// Takes what scripts log: Redis's level (0 debug to 3 warning) and the words.
+    /// Logs a script's message at a Redis log level, from 0 (debug) to 3 (warning).
     pub log: fn(u8, &[u8]),
 }
 
-/// Bounds on one script. 0: none.
+/// The limits on one script. 0 means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct TimeLimits {
-    /// CPU time in nanoseconds, of a script that has not written.
+    /// The most CPU time, in nanoseconds, for a script that has not written.
     pub cpu_ns: u64,
-    /// Instructions of Lua, in steps of `INSTRUCTIONS_PER_LOOK`.
+    /// The most Lua instructions, checked in steps of `INSTRUCTIONS_PER_TIME_CHECK`.
     pub instructions: u64,
-    /// Ticks after which a script is paused, so that others are served; then it goes on.
+    /// Ticks after which a script is paused, so that the lane can serve other clients.
     pub slice_ticks: u64,
 }
 
-/// CPU time in nanoseconds of what cannot be paused: the text of a library, when it is loaded.
+/// The most CPU time, in nanoseconds, for work that cannot be paused, such as loading a library.
 const UNPAUSED_NS: u64 = 500_000_000;
 
-/// Watches one script after the other.
+/// Enforces the time and instruction limits on one script at a time.
 #[derive(Clone, Copy, Debug)]
 pub struct Watch {
     clocks: Clocks,
     limits: TimeLimits,
-    /// When the slice was first looked at; a script too short for that is never timed.
+    /// The CPU time at the first check in this slice. A script that ends before any check is never timed.
     begun_ns: Option<u64>,
-    /// CPU time of the slices before.
+    /// The CPU time of the previous slices.
     used_ns: u64,
     slice_begun: Option<u64>,
-    /// It runs where it can be paused.
+    /// Whether the script can be paused.
     pausable: bool,
-    /// Its commands have changed something: from there on no time ends it.
+    /// Whether the script has written, after which the time limit no longer applies.
     wrote: bool,
     instructions: u64,
-    /// Work outside of Lua since the last look, in instructions.
-    unseen: usize,
+    /// Native work since the last time check, in equivalent Lua instructions.
+    unchecked_work: usize,
     calls: u32,
-    overdue: Option<Overdue>,
+    abort_reason: Option<AbortReason>,
 }
 
-/// Which bound a script has passed.
+/// Why a script must be aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Overdue {
+pub enum AbortReason {
     Time,
     Instructions,
     /// SCRIPT KILL or FUNCTION KILL.
@@ -73,9 +73,9 @@ impl Watch {
             pausable: false,
             wrote: false,
             instructions: 0,
-            unseen: 0,
+            unchecked_work: 0,
             calls: 0,
-            overdue: None,
+            abort_reason: None,
         }
     }
 
@@ -83,7 +83,8 @@ impl Watch {
         self.limits = limits;
     }
 
-    /// A script begins. Whether the one before it was stopped, so that Lua looks often.
+    /// Resets the counters for a new script. Returns whether the previous script was aborted, in which case the hook
+    /// still fires at every instruction.
     pub fn begin(&mut self, pausable: bool) -> bool {
         self.pausable = pausable;
         self.begun_ns = None;
@@ -91,51 +92,51 @@ impl Watch {
         self.slice_begun = None;
         self.wrote = false;
         self.instructions = 0;
-        self.unseen = 0;
+        self.unchecked_work = 0;
         self.calls = 0;
-        self.overdue.take().is_some()
+        self.abort_reason.take().is_some()
     }
 
-    /// Another so many instructions have run, or what counts as much: whether the script must end.
-    pub fn after_instructions(&mut self, count: i32) -> Option<Overdue> {
+    /// Counts Lua instructions or equivalent work. Returns the reason to abort the script, if any.
+    pub fn after_instructions(&mut self, count: i32) -> Option<AbortReason> {
         self.instructions += u64::from(count.unsigned_abs());
         if self.limits.instructions > 0 && self.instructions > self.limits.instructions {
-            self.overdue = self.overdue.or(Some(Overdue::Instructions));
+            self.abort_reason = self.abort_reason.or(Some(AbortReason::Instructions));
         }
-        self.look()
+        self.check_time()
     }
 
-    /// A function has worked as long as so many instructions take: whether the script must end.
+    /// Counts native work, measured in Lua instructions. Returns the reason to abort the script, if any.
     #[inline]
-    pub fn after_work(&mut self, instructions: usize) -> Option<Overdue> {
-        self.unseen += instructions;
-        if self.unseen < INSTRUCTIONS_PER_LOOK as usize {
-            return self.overdue;
+    pub fn after_work(&mut self, instructions: usize) -> Option<AbortReason> {
+        self.unchecked_work += instructions;
+        if self.unchecked_work < INSTRUCTIONS_PER_TIME_CHECK as usize {
+            return self.abort_reason;
         }
-        let done = std::mem::take(&mut self.unseen).min(i32::MAX as usize);
+        let done = std::mem::take(&mut self.unchecked_work).min(i32::MAX as usize);
         self.after_instructions(done as i32)
     }
 
-    /// Whether others are to be served then; asked only where the clock was looked at.
+    /// Like `wants_pause`, but reads the clock only if `after_work` has just checked the limits.
     #[inline]
     pub fn wants_pause_after_work(&mut self) -> bool {
-        self.unseen == 0 && self.wants_pause()
+        self.unchecked_work == 0 && self.wants_pause()
     }
 
-    /// A command is called: whether the script must end.
+    /// Counts a command call. Returns the reason to abort the script, if any.
     #[inline]
-    pub fn before_call(&mut self) -> Option<Overdue> {
+    pub fn before_call(&mut self) -> Option<AbortReason> {
         self.calls += 1;
-        if self.calls.is_multiple_of(CALLS_PER_LOOK) { self.look() } else { self.overdue }
+        if self.calls.is_multiple_of(CALLS_PER_TIME_CHECK) { self.check_time() } else { self.abort_reason }
     }
 
-    /// A command is called: whether the script is to be paused before it. One command is within a slice.
+    /// Returns whether the script should pause before a command. It never pauses for its first two commands.
     #[inline]
     pub fn wants_pause_before_call(&mut self) -> bool {
         self.calls > 1 && self.wants_pause()
     }
 
-    /// Whether others are to be served before the script goes on.
+    /// Returns whether the script has used up its slice, and should pause for other clients.
     pub fn wants_pause(&mut self) -> bool {
         if !self.pausable || self.limits.slice_ticks == 0 {
             return false;
@@ -144,68 +145,68 @@ impl Watch {
         now.wrapping_sub(*self.slice_begun.get_or_insert(now)) > self.limits.slice_ticks
     }
 
-    /// The script is paused.
+    /// Stops counting CPU time when the script pauses.
     pub fn pause(&mut self) {
         let Some(begun) = self.begun_ns.take() else { return };
         self.used_ns += (self.clocks.cpu_ns)().saturating_sub(begun);
     }
 
-    /// The script goes on.
+    /// Starts a new slice when the script resumes.
     pub fn resume(&mut self) {
         // The CPU clock takes a system call, and no time limit ends a script that has written.
         self.begun_ns = (!self.wrote).then(self.clocks.cpu_ns);
         self.slice_begun = Some((self.clocks.ticks)());
     }
 
-    /// Something has been changed.
+    /// Records that the script has written.
     pub fn note_written(&mut self) {
         self.wrote = true;
     }
 
-    /// Ends the script when it goes on.
+    /// Aborts the script when it resumes.
     pub fn kill(&mut self) {
-        self.overdue = self.overdue.or(Some(Overdue::Killed));
+        self.abort_reason = self.abort_reason.or(Some(AbortReason::Killed));
     }
 
-    /// Looks at the clock: whether the script must end.
-    pub fn look(&mut self) -> Option<Overdue> {
+    /// Checks the time limit. Returns the reason to abort the script, if any.
+    pub fn check_time(&mut self) -> Option<AbortReason> {
         let limit = match self.limits.cpu_ns {
-            0 if self.pausable => return self.overdue,
+            0 if self.pausable => return self.abort_reason,
             0 => UNPAUSED_NS,
             limit if self.pausable => limit,
             limit => limit.min(UNPAUSED_NS),
         };
-        if self.overdue.is_none() && !self.wrote {
+        if self.abort_reason.is_none() && !self.wrote {
             let now = (self.clocks.cpu_ns)();
             let begun = *self.begun_ns.get_or_insert(now);
             if self.used_ns + now.saturating_sub(begun) > limit {
-                self.overdue = Some(Overdue::Time);
+                self.abort_reason = Some(AbortReason::Time);
             }
         }
-        self.overdue
+        self.abort_reason
     }
 
     pub fn is_pausable(&self) -> bool {
         self.pausable
     }
 
-    pub fn is_overdue(&self) -> bool {
-        self.overdue.is_some()
+    pub fn is_aborted(&self) -> bool {
+        self.abort_reason.is_some()
     }
 
-    /// The bound that the script has passed.
-    pub fn overdue(&self) -> Option<Overdue> {
-        self.overdue
+    /// Returns the reason to abort the script, if one has been found.
+    pub fn abort_reason(&self) -> Option<AbortReason> {
+        self.abort_reason
     }
 
-    /// What a script is told that must end.
-    pub fn words(&self, why: Overdue) -> &'static str {
+    /// Returns the error message for an aborted script.
+    pub fn error_message(&self, why: AbortReason) -> &'static str {
         match why {
-            Overdue::Time => "ERR Script interrupted: it ran for longer than script-time-limit",
-            Overdue::Instructions => {
+            AbortReason::Time => "ERR Script interrupted: it ran for longer than script-time-limit",
+            AbortReason::Instructions => {
                 "ERR Script interrupted: it ran more instructions than script-instruction-limit"
             }
-            Overdue::Killed => "ERR Script killed by user with SCRIPT KILL...",
+            AbortReason::Killed => "ERR Script killed by user with SCRIPT KILL...",
         }
     }
 

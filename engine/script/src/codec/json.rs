@@ -1,28 +1,28 @@
 //! Implements cjson, which encodes and decodes JSON with the options and error messages of the Lua library of that
 //! name: <https://www.kyne.com.au/~mark/software/lua-cjson-manual.html>.
 
-use super::{Fault, Look, STEPS_PER_LOOK, Scratch, TOO_MANY_ITEMS};
+use super::{Fault, TimeCheck, STEPS_PER_TIME_CHECK, Scratch, TOO_MANY_ITEMS};
 use crate::number;
 use crate::tape::{Item, Tape};
 
-/// What `cjson.encode_…` and `cjson.decode_…` set. One set a lane: scripts share it, as in Redis.
+/// The options that `cjson.encode_…` and `cjson.decode_…` set. They persist between scripts, as in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "the switches of the library")]
 pub struct Options {
-    /// Arrays with more holes become objects instead of an error.
+    /// Whether excessively sparse arrays are encoded as objects instead of causing an error.
     pub sparse_convert: bool,
     pub sparse_ratio: usize,
     pub sparse_safe: usize,
     pub encode_max_depth: usize,
     pub decode_max_depth: usize,
-    /// Significant digits.
+    /// The number of significant digits in encoded numbers.
     pub number_precision: usize,
     pub keep_buffer: bool,
     pub encode_invalid_numbers: Invalid,
     pub decode_invalid_numbers: bool,
 }
 
-/// What becomes of numbers that JSON does not have.
+/// How NaN and infinity are encoded, which JSON cannot represent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Invalid {
     Refused,
@@ -56,7 +56,7 @@ impl Options {
 }
 
 /// `cjson.encode(value)`.
-pub fn encode(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
+pub fn encode(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Fault> {
     if scratch.arguments != 1 {
         return Err(scratch.bad_argument(1, "expected 1 argument"));
     }
@@ -65,7 +65,7 @@ pub fn encode(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
         tape: &scratch.input,
         out: &mut scratch.output.bytes,
         options: &scratch.json,
-        look,
+        check_time,
         stopped: false,
     };
     let written = writer.value(0);
@@ -85,16 +85,16 @@ struct Encoder<'a> {
     tape: &'a Tape,
     out: &'a mut Vec<u8>,
     options: &'a Options,
-    look: Look<'a>,
+    check_time: TimeCheck<'a>,
     stopped: bool,
 }
 
 impl Encoder<'_> {
-    /// Writes the value at `at` and returns what comes after it; None: a number that JSON has not,
-    /// or the script is overdue.
+    /// Encodes the value at index `at` of the tape, and returns the index of the next value. Returns `None` for a
+    /// refused NaN or infinity, or if the script must be aborted.
     fn value(&mut self, at: usize) -> Option<usize> {
-        if at % STEPS_PER_LOOK == STEPS_PER_LOOK - 1 {
-            self.pace(STEPS_PER_LOOK)?;
+        if at % STEPS_PER_TIME_CHECK == STEPS_PER_TIME_CHECK - 1 {
+            self.pace(STEPS_PER_TIME_CHECK)?;
         }
         match self.tape.items[at] {
             Item::Bool(true) => self.out.extend_from_slice(b"true"),
@@ -112,7 +112,7 @@ impl Encoder<'_> {
     }
 
     fn pace(&mut self, steps: usize) -> Option<()> {
-        self.stopped |= (self.look)(steps);
+        self.stopped |= (self.check_time)(steps);
         (!self.stopped).then_some(())
     }
 
@@ -163,7 +163,7 @@ impl Encoder<'_> {
     }
 
     fn number(&mut self, value: f64) -> Option<()> {
-        // The common case is spelled without a detour; both agree below 10^precision.
+        // Small integers take a fast path, which gives the same output below 10^precision.
         const SHORT: f64 = 1e9;
         if !value.is_finite() {
             match self.options.encode_invalid_numbers {
@@ -187,11 +187,11 @@ impl Encoder<'_> {
     }
 }
 
-/// Bytes of a string that are written between two looks, and those of one step.
+/// Bytes of a string that are encoded between checks of the time limit.
 const PIECE_BYTES: usize = 64 << 10;
 const BYTES_PER_STEP: usize = 8;
 
-/// The inside of a string. Bytes beyond ASCII are taken as they are.
+/// Appends an escaped string without its quotes. Non-ASCII bytes are copied unchanged.
 fn write_escaped(out: &mut Vec<u8>, text: &[u8]) {
     for &byte in text {
         match byte {
@@ -215,7 +215,7 @@ fn write_escaped(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 /// `cjson.decode(text)`.
-pub fn decode(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
+pub fn decode(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Fault> {
     if scratch.arguments != 1 {
         return Err(scratch.bad_argument(1, "expected 1 argument"));
     }
@@ -227,7 +227,7 @@ pub fn decode(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
         tape: &mut scratch.output,
         options: &scratch.json,
         items_max: scratch.items_max,
-        look,
+        check_time,
         steps: 0,
         stopped: false,
     };
@@ -247,14 +247,14 @@ pub fn decode(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
     }
 }
 
-/// What stands at a place of a text.
+/// A lexical token of JSON.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Token {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    /// Its text is the last that was kept.
+    /// A string whose unescaped bytes have been appended to the tape.
     String(crate::tape::Text),
     Number(f64),
     Boolean(bool),
@@ -266,7 +266,7 @@ enum Token {
 }
 
 impl Token {
-    /// As cjson's errors call it.
+    /// Returns the token's name in cjson's error messages.
     fn name(self) -> &'static str {
         match self {
             Self::ObjectBegin => "T_OBJ_BEGIN",
@@ -288,20 +288,20 @@ impl Token {
 struct Decoder<'a> {
     text: &'a [u8],
     at: usize,
-    /// Where the last token began.
+    /// The offset at which the last token began.
     start: usize,
     tape: &'a mut Tape,
     options: &'a Options,
     items_max: usize,
-    look: Look<'a>,
-    /// Tokens that were read.
+    check_time: TimeCheck<'a>,
+    /// The number of tokens read so far.
     steps: usize,
     stopped: bool,
 }
 
 impl Decoder<'_> {
     fn whole(&mut self) -> Result<(), String> {
-        // As the library: of the encodings of Unicode, only UTF-8 is read.
+        // As in the original library, UTF-8 is the only supported encoding.
         if self.text.len() >= 2 && (self.text[0] == 0 || self.text[1] == 0) {
             return Err("JSON parser does not support UTF-16 or UTF-32".into());
         }
@@ -399,8 +399,8 @@ impl Decoder<'_> {
 
     fn next(&mut self) -> Token {
         self.steps += 1;
-        if self.steps.is_multiple_of(STEPS_PER_LOOK) {
-            self.stopped |= (self.look)(STEPS_PER_LOOK);
+        if self.steps.is_multiple_of(STEPS_PER_TIME_CHECK) {
+            self.stopped |= (self.check_time)(STEPS_PER_TIME_CHECK);
         }
         if self.stopped {
             return Token::Invalid("nothing, for the script is overdue");
@@ -412,7 +412,7 @@ impl Decoder<'_> {
             self.at += 1;
         }
         self.start = self.at;
-        // A zero byte ends the text, as it ends C's.
+        // A zero byte ends the input, as it ends a C string.
         let Some(&byte) = self.text.get(self.at).filter(|byte| **byte != 0) else {
             return Token::End;
         };
@@ -444,7 +444,7 @@ impl Decoder<'_> {
             }
         }
         if self.options.decode_invalid_numbers
-            && let Some((value, length)) = unusual_number(rest)
+            && let Some((value, length)) = special_number(rest)
         {
             self.at += length;
             return Token::Number(value);
@@ -452,8 +452,8 @@ impl Decoder<'_> {
         Token::Invalid("invalid token")
     }
 
-    /// A number as C's `strtod` reads it: hexadecimal and leading zeros too, unless the options
-    /// refuse them.
+    /// Parses a number as C's `strtod` does. Hexadecimal numbers and leading zeros are accepted unless the options
+    /// forbid them.
     fn number(&mut self) -> Token {
         let rest = &self.text[self.at..];
         let unsigned = &rest[usize::from(matches!(rest[0], b'-' | b'+'))..];
@@ -463,7 +463,7 @@ impl Decoder<'_> {
         if strange && !self.options.decode_invalid_numbers {
             return Token::Invalid("invalid number");
         }
-        match unusual_number(rest).or_else(|| usual_number(rest)) {
+        match special_number(rest).or_else(|| decimal_number(rest)) {
             Some((value, length)) => {
                 self.at += length;
                 Token::Number(value)
@@ -530,8 +530,7 @@ impl Decoder<'_> {
     }
 }
 
-/// The letter that `\u` and four hexadecimal digits stand for, or two of those that are a surrogate pair,
-/// and their length.
+/// Parses a `\uXXXX` escape, or two that form a surrogate pair. Returns the character and the number of bytes consumed.
 fn unicode(text: &[u8]) -> Option<(char, usize)> {
     let unit = |at: usize| -> Option<u32> {
         let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;
@@ -551,8 +550,8 @@ fn unicode(text: &[u8]) -> Option<(char, usize)> {
     char::from_u32(joined).map(|letter| (letter, 12))
 }
 
-/// Infinity, NaN and hexadecimal integers, in any case, and their length.
-fn unusual_number(text: &[u8]) -> Option<(f64, usize)> {
+/// Parses infinity, NaN or a hexadecimal integer, ignoring case. Returns the value and the number of bytes consumed.
+fn special_number(text: &[u8]) -> Option<(f64, usize)> {
     let sign = usize::from(matches!(text.first(), Some(b'-' | b'+')));
     let negative = text.first() == Some(&b'-');
     let rest = &text[sign..];
@@ -580,8 +579,8 @@ fn unusual_number(text: &[u8]) -> Option<(f64, usize)> {
     Some((if negative { -value } else { value }, sign + length))
 }
 
-/// A decimal number and its length.
-fn usual_number(text: &[u8]) -> Option<(f64, usize)> {
+/// Parses a decimal number. Returns the value and the number of bytes consumed.
+fn decimal_number(text: &[u8]) -> Option<(f64, usize)> {
     let digits_from = |from: usize| {
         text[from.min(text.len())..].iter().take_while(|byte| byte.is_ascii_digit()).count()
     };
@@ -609,7 +608,7 @@ fn usual_number(text: &[u8]) -> Option<(f64, usize)> {
     spelled.trim_start_matches('+').parse().ok().map(|value| (value, end))
 }
 
-/// The integer that argument 1 is, if it is one of the range; else a fault with cjson's words.
+/// Returns an optional integer argument, or cjson's error if it is not in `1..=max`.
 fn integer_option(
     scratch: &mut Scratch,
     argument: usize,
@@ -623,12 +622,12 @@ fn integer_option(
 }
 
 const DEPTH_OPTION_MAX: usize = i32::MAX as usize;
-/// The deepest that values may be nested in fact, whatever the option says: each level is a frame.
+/// The hard limit on nesting, whatever the options say, because each level takes a stack frame.
 const DEPTH_MAX: usize = 4000;
 
 macro_rules! integer_options {
     ($($(#[$doc:meta])* $name:ident $field:ident up to $max:expr, held to $held:expr;)*) => {
-        $($(#[$doc])* pub fn $name(scratch: &mut Scratch, _: Look<'_>) -> Result<(), Fault> {
+        $($(#[$doc])* pub fn $name(scratch: &mut Scratch, _: TimeCheck<'_>) -> Result<(), Fault> {
             if let Some(value) = integer_option(scratch, 1, $max)? {
                 scratch.json.$field = value.min($held);
             }
@@ -648,7 +647,7 @@ integer_options! {
     encode_number_precision number_precision up to 14, held to 14;
 }
 
-/// The switch that argument 1 is, if it is there.
+/// Parses argument 1 as an optional boolean, `on` or `off`.
 fn flag_option(scratch: &mut Scratch) -> Result<Option<bool>, Fault> {
     match scratch.input.items.first() {
         None | Some(Item::Nil) => Ok(None),
@@ -665,8 +664,8 @@ fn flag_option(scratch: &mut Scratch) -> Result<Option<bool>, Fault> {
     }
 }
 
-/// `cjson.encode_keep_buffer([flag])`: kept and told, of no effect.
-pub fn encode_keep_buffer(scratch: &mut Scratch, _: Look<'_>) -> Result<(), Fault> {
+/// `cjson.encode_keep_buffer([flag])`. The flag is stored and returned, but has no effect.
+pub fn encode_keep_buffer(scratch: &mut Scratch, _: TimeCheck<'_>) -> Result<(), Fault> {
     if let Some(value) = flag_option(scratch)? {
         scratch.json.keep_buffer = value;
     }
@@ -676,7 +675,7 @@ pub fn encode_keep_buffer(scratch: &mut Scratch, _: Look<'_>) -> Result<(), Faul
 }
 
 /// `cjson.decode_invalid_numbers([flag])`.
-pub fn decode_invalid_numbers(scratch: &mut Scratch, _: Look<'_>) -> Result<(), Fault> {
+pub fn decode_invalid_numbers(scratch: &mut Scratch, _: TimeCheck<'_>) -> Result<(), Fault> {
     if let Some(value) = flag_option(scratch)? {
         scratch.json.decode_invalid_numbers = value;
     }
@@ -686,7 +685,7 @@ pub fn decode_invalid_numbers(scratch: &mut Scratch, _: Look<'_>) -> Result<(), 
 }
 
 /// `cjson.encode_invalid_numbers([flag | "null"])`.
-pub fn encode_invalid_numbers(scratch: &mut Scratch, _: Look<'_>) -> Result<(), Fault> {
+pub fn encode_invalid_numbers(scratch: &mut Scratch, _: TimeCheck<'_>) -> Result<(), Fault> {
     let null = scratch.input.items.first().and_then(|item| scratch.input.text_of(*item));
     if null == Some(b"null") {
         scratch.json.encode_invalid_numbers = Invalid::Null;
@@ -704,7 +703,7 @@ pub fn encode_invalid_numbers(scratch: &mut Scratch, _: Look<'_>) -> Result<(), 
 }
 
 /// `cjson.encode_sparse_array([convert[, ratio[, safe]]])`.
-pub fn encode_sparse_array(scratch: &mut Scratch, _: Look<'_>) -> Result<(), Fault> {
+pub fn encode_sparse_array(scratch: &mut Scratch, _: TimeCheck<'_>) -> Result<(), Fault> {
     if let Some(convert) = flag_option(scratch)? {
         scratch.json.sparse_convert = convert;
     }

@@ -8,20 +8,20 @@ pub mod structs;
 use crate::number;
 use crate::tape::{Item, Tape};
 
-/// What a library function works on.
+/// The arguments, results and options of a call to a library function.
 pub struct Scratch {
-    /// The arguments, each a value with all that belongs to it.
+    /// The arguments, including their nested values.
     pub input: Tape,
-    /// How many arguments there are.
+    /// The number of arguments.
     pub arguments: usize,
-    /// What Lua calls their types, in order.
+    /// The Lua type name of each argument.
     pub types: Vec<&'static str>,
-    /// The results, likewise.
+    /// The results, including their nested values.
     pub output: Tape,
     pub results: usize,
-    /// Values that the results may have in all.
+    /// The most items that `output` may hold.
     pub items_max: usize,
-    /// What is wrong, when something is.
+    /// The error message of a failed call.
     pub message: String,
     pub json: json::Options,
 }
@@ -41,30 +41,30 @@ impl Default for Scratch {
     }
 }
 
-/// What a function says whose results would have more than `Scratch::items_max` values.
+/// The error message for results with more than `Scratch::items_max` values.
 pub const TOO_MANY_ITEMS: &str = "the result needs more memory than script-memory-limit allows";
 
-/// Why a function gives no results. The words are in `Scratch::message`.
+/// Why a library function failed. The error message is in `Scratch::message`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// This argument is not what it should be.
+    /// The argument at this position is invalid.
     Argument(usize),
     Failed,
-    /// The script is overdue.
+    /// The script has exceeded a limit or was killed.
     Stopped,
 }
 
-/// Told of work, in steps of some ten nanoseconds: whether to stop.
-pub type Look<'a> = &'a mut dyn FnMut(usize) -> bool;
+/// A callback that takes the work done, in steps of roughly ten nanoseconds, and returns whether the script must be
+/// aborted.
+pub type TimeCheck<'a> = &'a mut dyn FnMut(usize) -> bool;
 
-/// Steps between two looks.
-pub const STEPS_PER_LOOK: usize = 1024;
+pub const STEPS_PER_TIME_CHECK: usize = 1024;
 
-/// One library function.
-pub type Function = fn(&mut Scratch, Look<'_>) -> Result<(), Fault>;
+/// The signature of a library function.
+pub type Function = fn(&mut Scratch, TimeCheck<'_>) -> Result<(), Fault>;
 
 impl Scratch {
-    /// Makes it ready for a call with so many arguments.
+    /// Resets the buffers for a call with the given number of arguments.
     pub fn clear(&mut self, arguments: usize) {
         self.input.clear();
         self.output.clear();
@@ -73,16 +73,17 @@ impl Scratch {
         self.types.clear();
     }
 
-    /// Something is wrong with an argument.
+    /// Stores an error message, and returns the fault for an invalid argument.
     pub fn bad_argument(&mut self, argument: usize, text: impl Into<String>) -> Fault {
         self.message = text.into();
         Fault::Argument(argument)
     }
 
-    /// Argument `argument`, which stands alone in its item, as a number: it is one, or a text that spells one.
+    /// Returns an argument as a number, converting a numeric string. Each argument must occupy a single item of the
+    /// tape.
     ///
     /// # Errors
-    /// It is none.
+    /// The argument is missing or not numeric.
     pub fn number_argument(&mut self, argument: usize) -> Result<f64, Fault> {
         let item = self.input.items.get(argument - 1).copied();
         let number = match item {
@@ -93,16 +94,16 @@ impl Scratch {
         number.ok_or_else(|| self.unexpected(argument, "number"))
     }
 
-    /// The same of one that may be left out.
+    /// Like `number_argument`, but returns `None` if the argument is missing or nil.
     ///
     /// # Errors
-    /// It is there, and no number.
+    /// The argument is present but not numeric.
     pub fn optional_number(&mut self, argument: usize) -> Result<Option<f64>, Fault> {
         let is_left_out = self.types.get(argument - 1).is_none_or(|kind| *kind == "nil");
         if is_left_out { Ok(None) } else { self.number_argument(argument).map(Some) }
     }
 
-    /// The argument is of another type.
+    /// Returns the fault for an argument of the wrong type.
     pub fn unexpected(&mut self, argument: usize, expected: &str) -> Fault {
         let got = self.types.get(argument - 1).unwrap_or(&"no value");
         self.message = format!("{expected} expected, got {got}");

@@ -1,18 +1,18 @@
 //! Implements cmsgpack, which encodes and decodes `MessagePack` like the Lua library of that name:
 //! <https://github.com/msgpack/msgpack/blob/master/spec.md>.
 
-use super::{Fault, Look, STEPS_PER_LOOK, Scratch, TOO_MANY_ITEMS};
+use super::{Fault, TimeCheck, STEPS_PER_TIME_CHECK, Scratch, TOO_MANY_ITEMS};
 use crate::number;
 use crate::tape::{Item, Tape};
 
 /// `cmsgpack.pack(value, ...)`.
-pub fn pack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
+pub fn pack(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Fault> {
     if scratch.arguments == 0 {
         return Err(scratch.bad_argument(0, "MessagePack pack needs input."));
     }
     let start = scratch.output.bytes.len();
     for (index, item) in scratch.input.items.iter().enumerate() {
-        if index % STEPS_PER_LOOK == STEPS_PER_LOOK - 1 && look(STEPS_PER_LOOK) {
+        if index % STEPS_PER_TIME_CHECK == STEPS_PER_TIME_CHECK - 1 && check_time(STEPS_PER_TIME_CHECK) {
             return Err(Fault::Stopped);
         }
         write(&scratch.input, *item, &mut scratch.output.bytes);
@@ -23,14 +23,14 @@ pub fn pack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Writes one item; what belongs to an aggregate follows it on the tape, and so in the output.
+/// Encodes one item. For an aggregate this is only the header, because its elements follow on the tape.
 fn write(tape: &Tape, item: Item, out: &mut Vec<u8>) {
     match item {
         Item::Bool(value) => out.push(if value { 0xc3 } else { 0xc2 }),
         Item::Integer(value) => write_integer(value, out),
         Item::Number(value) => match number::exact_integer(value) {
             Some(integer) => write_integer(integer, out),
-            // Zero keeps no sign.
+            // Negative zero is encoded as the integer 0.
             None if value == 0.0 => out.push(0),
             None => write_float(value, out),
         },
@@ -66,7 +66,7 @@ fn put(mark: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// In four bytes where they hold the number exactly.
+/// Encodes a number as a 32-bit float if that is lossless, and otherwise as a 64-bit float.
 fn write_float(value: f64, out: &mut Vec<u8>) {
     let short = value as f32;
     if f64::from(short).to_bits() == value.to_bits() && !value.is_nan() {
@@ -76,7 +76,8 @@ fn write_float(value: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// A length: within the mark if it is below `fits.1`, else in as few bytes as the marks allow.
+/// Encodes a length. A length below `fits.1` is stored in the marker byte `fits.0`. Others use the first sufficient
+/// (marker, width) of `longer`.
 fn write_length(length: usize, fits: (u8, usize), longer: &[(u8, usize)], out: &mut Vec<u8>) {
     if length < fits.1 {
         return out.push(fits.0 | length as u8);
@@ -87,36 +88,36 @@ fn write_length(length: usize, fits: (u8, usize), longer: &[(u8, usize)], out: &
     put(mark, &bytes[4 - width..], out);
 }
 
-/// How deep values may be nested that are unpacked.
+/// The maximum nesting depth of unpacked values.
 const DEPTH_MAX: usize = 1000;
 
 /// `cmsgpack.unpack(text)`.
-pub fn unpack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
-    unpack_some(scratch, look, 0, 0)
+pub fn unpack(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Fault> {
+    unpack_some(scratch, check_time, 0, 0)
 }
 
 /// `cmsgpack.unpack_one(text[, offset])`.
-pub fn unpack_one(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
+pub fn unpack_one(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Fault> {
     let offset = optional_integer(scratch, 2)?;
-    unpack_some(scratch, look, 1, offset)
+    unpack_some(scratch, check_time, 1, offset)
 }
 
 /// `cmsgpack.unpack_limit(text, limit[, offset])`.
-pub fn unpack_limit(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
+pub fn unpack_limit(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Fault> {
     let limit = scratch.number_argument(2)? as i64;
     let offset = optional_integer(scratch, 3)?;
-    unpack_some(scratch, look, limit, offset)
+    unpack_some(scratch, check_time, limit, offset)
 }
 
 fn optional_integer(scratch: &mut Scratch, argument: usize) -> Result<i64, Fault> {
     Ok(scratch.optional_number(argument)?.map_or(0, |value| value as i64))
 }
 
-/// Unpacks `limit` values from `offset` on, all for 0 and 0. But for that case, the first result is
-/// the offset of what was not unpacked, -1 if nothing is left.
+/// Unpacks up to `limit` values starting at `offset`, or all values if both are 0. Unless both are 0, the first result
+/// is the offset of the remaining input, or -1 if none is left.
 fn unpack_some(
     scratch: &mut Scratch,
-    look: Look<'_>,
+    check_time: TimeCheck<'_>,
     limit: i64,
     offset: i64,
 ) -> Result<(), Fault> {
@@ -133,13 +134,13 @@ fn unpack_some(
     }
     let all = limit == 0 && offset == 0;
     let limit = if all { usize::MAX } else { limit as usize };
-    let told = usize::from(!all);
+    let offset_results = usize::from(!all);
     if !all {
         scratch.output.push(Item::Nil);
     }
     let rest = &text[offset as usize..];
     let items_max = scratch.items_max;
-    let mut reader = Reader { rest, tape: &mut scratch.output, items_max, look, steps: 0 };
+    let mut reader = Reader { rest, tape: &mut scratch.output, items_max, check_time, steps: 0 };
     let mut count = 0;
     let mut outcome = Ok(());
     while count < limit && !reader.rest.is_empty() {
@@ -151,34 +152,34 @@ fn unpack_some(
     }
     let left = reader.rest.len();
     if let Err(what) = outcome {
-        return Err(if what == OVERDUE { Fault::Stopped } else { scratch.failed(what) });
+        return Err(if what == ABORTED { Fault::Stopped } else { scratch.failed(what) });
     }
     if !all {
         let next = if left == 0 { -1 } else { (length - left) as i64 };
         scratch.output.items[0] = Item::Integer(next);
     }
-    scratch.results = count + told;
+    scratch.results = count + offset_results;
     Ok(())
 }
 
 const MISSING: &str = "Missing bytes in input.";
 const BAD: &str = "Bad data format in input.";
-const OVERDUE: &str = "The script is overdue.";
+const ABORTED: &str = "The script is overdue.";
 
 struct Reader<'a> {
     rest: &'a [u8],
     tape: &'a mut Tape,
     items_max: usize,
-    look: Look<'a>,
-    /// Values that were read.
+    check_time: TimeCheck<'a>,
+    /// The number of values read so far.
     steps: usize,
 }
 
 impl Reader<'_> {
     fn value(&mut self, depth: usize) -> Result<(), &'static str> {
         self.steps += 1;
-        if self.steps.is_multiple_of(STEPS_PER_LOOK) && (self.look)(STEPS_PER_LOOK) {
-            return Err(OVERDUE);
+        if self.steps.is_multiple_of(STEPS_PER_TIME_CHECK) && (self.check_time)(STEPS_PER_TIME_CHECK) {
+            return Err(ABORTED);
         }
         if self.tape.items.len() > self.items_max {
             return Err(TOO_MANY_ITEMS);
@@ -201,7 +202,7 @@ impl Reader<'_> {
             0xd0 => Item::Integer(i64::from(self.take::<1>()?[0] as i8)),
             0xd1 => Item::Integer(i64::from(i16::from_be_bytes(self.take()?))),
             0xd2 => Item::Integer(i64::from(i32::from_be_bytes(self.take()?))),
-            // Unsigned numbers from 2^63 on come out negative, as from the library.
+            // Unsigned numbers of 2^63 and above become negative, as in the original library.
             0xcf | 0xd3 => Item::Integer(i64::from_be_bytes(self.take()?)),
             0xc4 | 0xd9 => {
                 let length = self.take::<1>()?[0];
@@ -250,8 +251,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Each element takes a byte at least: a length that cannot be true is refused before anything
-    /// is made.
+    /// Rejects excessive nesting and impossible lengths before anything is allocated. Each element takes at least one
+    /// byte.
     fn check(&self, elements: usize, depth: usize) -> Result<(), &'static str> {
         if elements > self.rest.len() {
             return Err(MISSING);

@@ -1,7 +1,7 @@
 //! Implements struct, which packs values in C layout like the Lua library of that name:
 //! <https://www.inf.puc-rio.br/~roberto/struct/>.
 
-use super::{Fault, Look, STEPS_PER_LOOK, Scratch, TOO_MANY_ITEMS};
+use super::{Fault, TimeCheck, STEPS_PER_TIME_CHECK, Scratch, TOO_MANY_ITEMS};
 use crate::number;
 use crate::tape::Item;
 
@@ -10,49 +10,49 @@ const INTEGER_BYTES_MAX: usize = 32;
 /// The alignment of `!` without a number.
 const ALIGNMENT_DEFAULT: usize = 8;
 
-/// How what follows is laid out.
+/// A parser of format strings, with the current byte order and alignment.
 struct Layout<'a> {
     format: &'a [u8],
     at: usize,
     little: bool,
     alignment: usize,
-    look: Look<'a>,
-    /// Letters of the format that were read.
+    check_time: TimeCheck<'a>,
+    /// The number of format characters read so far.
     steps: usize,
 }
 
-/// One thing to pack or unpack.
+/// One field to pack or unpack.
 #[derive(Clone, Copy)]
-struct Piece {
+struct Field {
     kind: u8,
     size: usize,
 }
 
-/// What is wrong with a format.
-enum Wrong {
-    /// Said of argument 1.
+/// Why the parsing of a format string failed.
+enum FormatError {
+    /// An invalid option, which is reported as an error in argument 1.
     Option(String),
-    Said(String),
-    /// Nothing: the script is overdue.
-    Overdue,
+    Message(String),
+    /// The script has exceeded a limit or was killed.
+    Aborted,
 }
 
-impl Wrong {
+impl FormatError {
     fn fault(self, scratch: &mut Scratch) -> Fault {
         match self {
             Self::Option(text) => scratch.bad_argument(1, text),
-            Self::Said(text) => scratch.failed(text),
-            Self::Overdue => Fault::Stopped,
+            Self::Message(text) => scratch.failed(text),
+            Self::Aborted => Fault::Stopped,
         }
     }
 }
 
 impl<'a> Layout<'a> {
-    fn new(format: &'a [u8], look: Look<'a>) -> Self {
-        Self { format, at: 0, little: true, alignment: 1, look, steps: 0 }
+    fn new(format: &'a [u8], check_time: TimeCheck<'a>) -> Self {
+        Self { format, at: 0, little: true, alignment: 1, check_time, steps: 0 }
     }
 
-    fn number(&mut self, default: usize) -> Result<usize, Wrong> {
+    fn number(&mut self, default: usize) -> Result<usize, FormatError> {
         let rest = &self.format[self.at..];
         let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         if digits == 0 {
@@ -62,17 +62,17 @@ impl<'a> Layout<'a> {
         let text = std::str::from_utf8(&rest[..digits]).expect("digits are ASCII");
         match text.parse::<i32>() {
             Ok(value) => Ok(value as usize),
-            Err(_) => Err(Wrong::Said("integral size overflow".into())),
+            Err(_) => Err(FormatError::Message("integral size overflow".into())),
         }
     }
 
-    /// The next piece; what only changes the layout is done on the way.
-    fn next(&mut self) -> Result<Option<Piece>, Wrong> {
+    /// Returns the next field, after applying any options for byte order and alignment that precede it.
+    fn next(&mut self) -> Result<Option<Field>, FormatError> {
         while let Some(&kind) = self.format.get(self.at) {
             self.at += 1;
             self.steps += 1;
-            if self.steps.is_multiple_of(STEPS_PER_LOOK) && (self.look)(STEPS_PER_LOOK) {
-                return Err(Wrong::Overdue);
+            if self.steps.is_multiple_of(STEPS_PER_TIME_CHECK) && (self.check_time)(STEPS_PER_TIME_CHECK) {
+                return Err(FormatError::Aborted);
             }
             let size = match kind {
                 b'b' | b'B' | b'x' => 1,
@@ -84,7 +84,7 @@ impl<'a> Layout<'a> {
                 b'i' | b'I' => {
                     let size = self.number(4)?;
                     if size > INTEGER_BYTES_MAX {
-                        return Err(Wrong::Said(format!(
+                        return Err(FormatError::Message(format!(
                             "integral size {size} is larger than limit of {INTEGER_BYTES_MAX}"
                         )));
                     }
@@ -98,7 +98,7 @@ impl<'a> Layout<'a> {
                 b'!' => {
                     let alignment = self.number(ALIGNMENT_DEFAULT)?;
                     if !alignment.is_power_of_two() {
-                        return Err(Wrong::Said(format!(
+                        return Err(FormatError::Message(format!(
                             "alignment {alignment} is not a power of 2"
                         )));
                     }
@@ -107,24 +107,24 @@ impl<'a> Layout<'a> {
                 }
                 _ => {
                     let text = format!("invalid format option '{}'", kind as char);
-                    return Err(Wrong::Option(text));
+                    return Err(FormatError::Option(text));
                 }
             };
-            return Ok(Some(Piece { kind, size }));
+            return Ok(Some(Field { kind, size }));
         }
         Ok(None)
     }
 
-    /// How many bytes lie before a piece that begins at `at` or after.
-    fn padding(&self, piece: Piece, at: usize) -> usize {
-        let size = piece.size.min(self.alignment);
-        if size == 0 || piece.kind == b'c' || !size.is_power_of_two() {
+    /// Returns the number of padding bytes that align a field at offset `at`.
+    fn padding(&self, field: Field, at: usize) -> usize {
+        let size = field.size.min(self.alignment);
+        if size == 0 || field.kind == b'c' || !size.is_power_of_two() {
             return 0;
         }
         (size - (at & (size - 1))) & (size - 1)
     }
 
-    /// The bytes of a number, lowest first, in the order that the layout wants.
+    /// Converts between little-endian and the layout's byte order.
     fn order(&self, bytes: &mut [u8]) {
         if !self.little {
             bytes.reverse();
@@ -137,25 +137,25 @@ fn format_of(scratch: &Scratch) -> Vec<u8> {
 }
 
 /// `struct.pack(format, value, ...)`.
-pub fn pack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
+pub fn pack(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Fault> {
     let format = format_of(scratch);
-    // The library puts a nil behind the arguments: that is what a missing one is said to be.
+    // The original library pushes a nil after the arguments, so errors report a missing argument as nil.
     scratch.types.push("nil");
-    let mut layout = Layout::new(&format, look);
+    let mut layout = Layout::new(&format, check_time);
     let mut out = Vec::new();
     let mut argument = 2;
     loop {
-        let piece = match layout.next() {
-            Ok(Some(piece)) => piece,
+        let field = match layout.next() {
+            Ok(Some(field)) => field,
             Ok(None) => break,
             Err(wrong) => return Err(wrong.fault(scratch)),
         };
-        out.resize(out.len() + layout.padding(piece, out.len()), 0);
-        match piece.kind {
+        out.resize(out.len() + layout.padding(field, out.len()), 0);
+        match field.kind {
             b'x' => out.push(0),
             b's' | b'c' => {
                 argument += 1;
-                pack_text(scratch, piece, argument, &mut out)?;
+                pack_text(scratch, field, argument, &mut out)?;
             }
             b'f' => {
                 let mut bytes = (scratch.number_argument(argument)? as f32).to_le_bytes();
@@ -175,7 +175,7 @@ pub fn pack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
                     if value < 0.0 { number::cast_integer(value) as u64 } else { value as u64 };
                 let mut bytes = [0; INTEGER_BYTES_MAX];
                 bytes[..8].copy_from_slice(&bits.to_le_bytes());
-                let bytes = &mut bytes[..piece.size];
+                let bytes = &mut bytes[..field.size];
                 layout.order(bytes);
                 out.extend_from_slice(bytes);
                 argument += 1;
@@ -187,11 +187,11 @@ pub fn pack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// A string, with a zero byte behind it (`s`) or cut to a size (`c`). `next` is the number of the
-/// argument after it, which is what the library's refusals name.
+/// Packs a string, either zero-terminated (`s`) or truncated to a size (`c`). `next` is the position of the following
+/// argument, which the original library reports if the string is too short.
 fn pack_text(
     scratch: &mut Scratch,
-    piece: Piece,
+    field: Field,
     next: usize,
     out: &mut Vec<u8>,
 ) -> Result<(), Fault> {
@@ -211,12 +211,12 @@ fn pack_text(
             text
         }
     };
-    let size = if piece.size == 0 { text.len() } else { piece.size };
+    let size = if field.size == 0 { text.len() } else { field.size };
     if text.len() < size {
         return Err(scratch.bad_argument(next, "string too short"));
     }
     out.extend_from_slice(&text[..size]);
-    if piece.kind == b's' {
+    if field.kind == b's' {
         out.push(0);
     }
     Ok(())
@@ -224,8 +224,8 @@ fn pack_text(
 
 const TOO_SHORT: &str = "data string too short";
 
-/// `struct.unpack(format, text[, position])`: the values, and the position after them.
-pub fn unpack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
+/// `struct.unpack(format, text[, position])`. Returns the values and the position after them.
+pub fn unpack(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Fault> {
     let format = format_of(scratch);
     let text = scratch.input.text_of(scratch.input.items[1]).unwrap_or_default().to_vec();
     let position = scratch.optional_number(3)?.unwrap_or(1.0);
@@ -233,18 +233,18 @@ pub fn unpack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
         return Err(scratch.bad_argument(3, "offset must be 1 or greater"));
     }
     let mut at = position as usize - 1;
-    let mut layout = Layout::new(&format, look);
+    let mut layout = Layout::new(&format, check_time);
     loop {
-        let piece = match layout.next() {
-            Ok(Some(piece)) => piece,
+        let field = match layout.next() {
+            Ok(Some(field)) => field,
             Ok(None) => break,
             Err(wrong) => return Err(wrong.fault(scratch)),
         };
-        at = at.saturating_add(layout.padding(piece, at));
-        let Some(bytes) = text.get(at..).and_then(|rest| rest.get(..piece.size)) else {
+        at = at.saturating_add(layout.padding(field, at));
+        let Some(bytes) = text.get(at..).and_then(|rest| rest.get(..field.size)) else {
             return Err(scratch.bad_argument(2, TOO_SHORT));
         };
-        at += unpack_piece(scratch, &layout, piece, bytes, &text[at..])?;
+        at += unpack_field(scratch, &layout, field, bytes, &text[at..])?;
         if scratch.output.items.len() > scratch.items_max {
             return Err(scratch.failed(TOO_MANY_ITEMS));
         }
@@ -254,17 +254,17 @@ pub fn unpack(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Unpacks one piece from its `bytes`, or from the `rest` of the text; how long it was.
-fn unpack_piece(
+/// Unpacks one field from `bytes`, or from `rest` if its size is variable. Returns the number of bytes consumed.
+fn unpack_field(
     scratch: &mut Scratch,
     layout: &Layout<'_>,
-    piece: Piece,
+    field: Field,
     bytes: &[u8],
     rest: &[u8],
 ) -> Result<usize, Fault> {
-    match piece.kind {
+    match field.kind {
         b'x' => {}
-        b'c' if piece.size == 0 => {
+        b'c' if field.size == 0 => {
             let size = match scratch.output.items.pop() {
                 Some(Item::Integer(size)) => usize::try_from(size).unwrap_or(usize::MAX),
                 Some(Item::Number(size)) if size >= 0.0 => size as usize,
@@ -300,10 +300,10 @@ fn unpack_piece(
         }
         kind => scratch.output.push(integer(kind, layout, bytes)),
     }
-    Ok(piece.size)
+    Ok(field.size)
 }
 
-/// The integer in these bytes, of which the lowest eight count.
+/// Decodes an integer from the eight least significant bytes.
 fn integer(kind: u8, layout: &Layout<'_>, bytes: &[u8]) -> Item {
     let mut ordered = [0; INTEGER_BYTES_MAX];
     let ordered = &mut ordered[..bytes.len()];
@@ -322,21 +322,21 @@ fn integer(kind: u8, layout: &Layout<'_>, bytes: &[u8]) -> Item {
 }
 
 /// `struct.size(format)`.
-pub fn size(scratch: &mut Scratch, look: Look<'_>) -> Result<(), Fault> {
+pub fn size(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Fault> {
     let format = format_of(scratch);
-    let mut layout = Layout::new(&format, look);
+    let mut layout = Layout::new(&format, check_time);
     let mut at = 0;
     loop {
-        let piece = match layout.next() {
-            Ok(Some(piece)) => piece,
+        let field = match layout.next() {
+            Ok(Some(field)) => field,
             Ok(None) => break,
             Err(wrong) => return Err(wrong.fault(scratch)),
         };
-        if piece.size == 0 && matches!(piece.kind, b's' | b'c') {
-            let option = if piece.kind == b's' { "s" } else { "c0" };
+        if field.size == 0 && matches!(field.kind, b's' | b'c') {
+            let option = if field.kind == b's' { "s" } else { "c0" };
             return Err(scratch.bad_argument(1, format!("option '{option}' has no fixed size")));
         }
-        at += layout.padding(piece, at) + piece.size;
+        at += layout.padding(field, at) + field.size;
     }
     scratch.output.push(Item::Integer(at as i64));
     scratch.results = 1;

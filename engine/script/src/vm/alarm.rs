@@ -8,16 +8,16 @@ use mlua_sys::{self as ffi, lua_Debug, lua_State};
 use super::fiber::{self, Pause};
 use super::natives::raise_table;
 use super::{Bridge, memory};
-use crate::watch::{INSTRUCTIONS_PER_LOOK, Overdue};
+use crate::watch::{INSTRUCTIONS_PER_TIME_CHECK, AbortReason};
 
-/// Where the bridge is found by those that have no upvalues.
+/// The address of this static is the bridge's key in Lua's registry, for functions without upvalues.
 static BRIDGE_KEY: u8 = 0;
 
-/// Keeps the bridge's address in the registry.
+/// Stores the bridge's address in Lua's registry.
 ///
 /// # Safety
-/// Protected, in a live state.
-pub unsafe fn remember(state: *mut lua_State, bridge: *mut Bridge) {
+/// The call must be in Lua's protected mode, in a live state.
+pub unsafe fn store_bridge(state: *mut lua_State, bridge: *mut Bridge) {
     // SAFETY: the key's address is unique.
     unsafe {
         ffi::lua_pushlightuserdata(state, (&raw const BRIDGE_KEY).cast_mut().cast());
@@ -26,46 +26,46 @@ pub unsafe fn remember(state: *mut lua_State, bridge: *mut Bridge) {
     }
 }
 
-/// Lets Lua look at the clock now and then.
+/// Installs the hook that periodically checks the time limit.
 ///
 /// # Safety
-/// A live state; may be called at any time.
-pub unsafe fn watch_on(state: *mut lua_State) {
-    // SAFETY: sets fields of the state.
+/// `state` must be live. It may be running.
+pub unsafe fn install_hook(state: *mut lua_State) {
+    // SAFETY: this only sets fields of a live state.
     unsafe {
-        let step = memory::instructions_per_look(state);
+        let step = memory::instructions_per_time_check(state);
         ffi::lua_sethook(state, Some(hook), ffi::LUA_MASKCOUNT, step);
     }
 }
 
-/// Lets Lua look at the clock at its next instruction.
+/// Makes Lua check the time limit at its next instruction.
 ///
 /// # Safety
-/// As `watch_on`.
-pub unsafe fn look_soon(state: *mut lua_State) {
-    // SAFETY: sets fields of the state.
+/// The requirements of `install_hook` apply.
+pub unsafe fn request_time_check(state: *mut lua_State) {
+    // SAFETY: this only sets fields of a live state.
     unsafe { ffi::lua_sethook(state, Some(hook), ffi::LUA_MASKCOUNT, 1) };
 }
 
-/// Looks at the clock, and ends a script that is overdue: an error at every instruction from then
-/// on, so that no `pcall` goes on.
+/// Checks the limits, and collects garbage or pauses if needed. An aborted script gets an error at every further
+/// instruction, so that `pcall` cannot keep it running.
 unsafe extern "C-unwind" fn hook(state: *mut lua_State, _: *mut lua_Debug) {
-    // SAFETY: Lua makes room for hooks; nothing is held when the error leaves.
+    // SAFETY: Lua reserves stack space for hooks, and no frame owns a value that must be dropped.
     unsafe {
-        let bridge = ptr::from_mut(remembered(state));
+        let bridge = ptr::from_mut(stored_bridge(state));
         let step = ffi::lua_gethookcount(state);
-        // A look that is asked for stands for work that is no instruction.
-        let done = if step == 1 { INSTRUCTIONS_PER_LOOK } else { step };
-        let mut overdue = (*bridge).watch.after_instructions(done);
-        if overdue.is_none() && memory::wants_collection(state) {
-            overdue = collect(state, bridge);
+        // A check forced by `request_time_check` follows native work, so it counts as a full interval.
+        let done = if step == 1 { INSTRUCTIONS_PER_TIME_CHECK } else { step };
+        let mut abort_reason = (*bridge).watch.after_instructions(done);
+        if abort_reason.is_none() && memory::wants_collection(state) {
+            abort_reason = collect(state, bridge);
         }
-        if overdue.is_none() && (*bridge).watch.wants_pause() {
+        if abort_reason.is_none() && (*bridge).watch.wants_pause() {
             fiber::pause(bridge, Pause::Time);
-            overdue = (*bridge).watch.overdue();
+            abort_reason = (*bridge).watch.abort_reason();
         }
-        match overdue {
-            None if step != memory::instructions_per_look(state) => watch_on(state),
+        match abort_reason {
+            None if step != memory::instructions_per_time_check(state) => install_hook(state),
             None => {}
             Some(why) => {
                 interrupt(state, &mut *bridge, why);
@@ -74,19 +74,19 @@ unsafe extern "C-unwind" fn hook(state: *mut lua_State, _: *mut lua_Debug) {
     }
 }
 
-/// Lets go of what is garbage, in steps, between which the clock is looked at and others are served: whether
-/// the script must end.
+/// Collects garbage incrementally, with time checks and pauses between the steps. Returns the reason to abort the
+/// script, if any.
 ///
 /// # Safety
-/// Between two instructions, as `fiber::pause`.
-pub unsafe fn collect(state: *mut lua_State, bridge: *mut Bridge) -> Option<Overdue> {
+/// Lua must be between two instructions. The requirements of `fiber::pause` apply.
+pub unsafe fn collect(state: *mut lua_State, bridge: *mut Bridge) -> Option<AbortReason> {
     let mut collection = memory::Collection::default();
-    // SAFETY: the caller vouches for the place; the bridge lives as long as its state.
+    // SAFETY: the caller guarantees that collecting and pausing are allowed. The bridge lives as long as its state.
     unsafe {
         while !collection.step(state) {
-            let overdue = (*bridge).watch.look();
-            if overdue.is_some() {
-                return overdue;
+            let abort_reason = (*bridge).watch.check_time();
+            if abort_reason.is_some() {
+                return abort_reason;
             }
             if (*bridge).watch.wants_pause() {
                 fiber::pause(bridge, Pause::Time);
@@ -96,26 +96,26 @@ pub unsafe fn collect(state: *mut lua_State, bridge: *mut Bridge) -> Option<Over
     None
 }
 
-/// Raises the error of a script that was found to be overdue while nothing could be raised.
+/// Raises the error for a limit that was exceeded in code that could not raise errors.
 ///
 /// # Safety
-/// As `raise_message`.
-pub unsafe fn raise_overdue(state: *mut lua_State, bridge: &mut Bridge) -> i32 {
-    // SAFETY: as above.
+/// The requirements of `raise_message` apply.
+pub unsafe fn raise_abort_error(state: *mut lua_State, bridge: &mut Bridge) -> i32 {
+    // SAFETY: the caller upholds this function's safety requirements.
     unsafe {
-        match bridge.watch.overdue() {
+        match bridge.watch.abort_reason() {
             Some(why) => interrupt(state, bridge, why),
             None => 0,
         }
     }
 }
 
-/// A function has worked as long as so many instructions take: the script ends here if it must, or is paused.
+/// Counts native work, measured in Lua instructions, and aborts or pauses the script if needed.
 ///
 /// # Safety
-/// As `raise_message` and `pause_after`.
-pub unsafe fn worked(state: *mut lua_State, bridge: *mut Bridge, instructions: usize) {
-    // SAFETY: the caller vouches for both.
+/// The requirements of `raise_message` and `pause_after` apply.
+pub unsafe fn count_work(state: *mut lua_State, bridge: *mut Bridge, instructions: usize) {
+    // SAFETY: the caller guarantees that pausing and raising an error are allowed.
     unsafe {
         if let Some(why) = pause_after(bridge, instructions) {
             interrupt(state, &mut *bridge, why);
@@ -123,41 +123,41 @@ pub unsafe fn worked(state: *mut lua_State, bridge: *mut Bridge, instructions: u
     }
 }
 
-/// The same without raising an error: the script is paused if others are to be served; why it must end, if
-/// it must.
+/// Counts native work, and pauses the script if its slice is used up. Unlike `count_work`, it returns the reason to abort
+/// instead of raising an error.
 ///
 /// # Safety
-/// As `fiber::pause`. What of the bridge is read before and after is not written by those who resume the
-/// script: the tapes of results and of the last reply.
-pub unsafe fn pause_after(bridge: *mut Bridge, instructions: usize) -> Option<Overdue> {
-    // SAFETY: the caller vouches for the place; the bridge lives as long as its state.
+/// The requirements of `fiber::pause` apply. The caller may keep using the tapes of results and of the last reply,
+/// because resuming from this pause does not write to them.
+pub unsafe fn pause_after(bridge: *mut Bridge, instructions: usize) -> Option<AbortReason> {
+    // SAFETY: the caller guarantees that pausing is allowed. The bridge lives as long as its state.
     unsafe {
-        let overdue = (*bridge).watch.after_work(instructions);
-        if overdue.is_none() && (*bridge).watch.wants_pause_after_work() {
+        let abort_reason = (*bridge).watch.after_work(instructions);
+        if abort_reason.is_none() && (*bridge).watch.wants_pause_after_work() {
             fiber::pause(bridge, Pause::Time);
-            return (*bridge).watch.overdue();
+            return (*bridge).watch.abort_reason();
         }
-        overdue
+        abort_reason
     }
 }
 
-/// The same in the middle of work that has no bridge at hand.
+/// Calls `count_work` with the bridge from Lua's registry.
 ///
 /// # Safety
-/// As `worked`.
-pub unsafe fn look(state: *mut lua_State, steps: usize) {
-    // SAFETY: as `hook`.
+/// The requirements of `count_work` apply.
+pub unsafe fn count_work_in_state(state: *mut lua_State, steps: usize) {
+    // SAFETY: the reasoning in `hook` applies.
     unsafe {
-        worked(state, ptr::from_mut(remembered(state)), steps);
+        count_work(state, ptr::from_mut(stored_bridge(state)), steps);
     }
 }
 
-/// The bridge that `remember` kept.
+/// Returns the bridge that `store_bridge` has stored.
 ///
 /// # Safety
-/// In a state with room for a value; as `bridge`.
-unsafe fn remembered<'a>(state: *mut lua_State) -> &'a mut Bridge {
-    // SAFETY: `remember` was called when the state was made.
+/// Lua's stack must have room for one value. No other reference to the bridge may be in use.
+unsafe fn stored_bridge<'a>(state: *mut lua_State) -> &'a mut Bridge {
+    // SAFETY: `store_bridge` was called when the state was created.
     unsafe {
         ffi::lua_pushlightuserdata(state, (&raw const BRIDGE_KEY).cast_mut().cast());
         ffi::lua_rawget_(state, ffi::LUA_REGISTRYINDEX);
@@ -167,15 +167,15 @@ unsafe fn remembered<'a>(state: *mut lua_State) -> &'a mut Bridge {
     }
 }
 
-/// Raises the error of an overdue script.
+/// Raises the error that aborts a script.
 ///
 /// # Safety
-/// As `raise_message`.
-pub unsafe fn interrupt(state: *mut lua_State, bridge: &mut Bridge, why: Overdue) -> i32 {
-    // SAFETY: as above.
+/// The requirements of `raise_message` apply.
+pub unsafe fn interrupt(state: *mut lua_State, bridge: &mut Bridge, why: AbortReason) -> i32 {
+    // SAFETY: the caller upholds this function's safety requirements.
     unsafe {
-        look_soon(state);
-        look_soon(bridge.main);
-        raise_table(state, bridge.watch.words(why).as_bytes())
+        request_time_check(state);
+        request_time_check(bridge.main);
+        raise_table(state, bridge.watch.error_message(why).as_bytes())
     }
 }

@@ -16,7 +16,7 @@ const READONLY: &[u8] = b"Attempt to modify a readonly table";
 /// # Safety
 /// Called by Lua; nothing is held that must be dropped.
 pub unsafe fn raise_readonly(state: *mut lua_State) -> i32 {
-    // SAFETY: the text is copied.
+    // SAFETY: Lua copies the message.
     unsafe {
         push_bytes(state, READONLY);
         ffi::lua_error(state)
@@ -34,7 +34,7 @@ pub unsafe extern "C-unwind" fn refuse_write(state: *mut lua_State) -> i32 {
     }
 }
 
-/// `__index` of the globals: none of this name exists.
+/// `__index` of the globals, which raises the error for an undefined global.
 pub unsafe extern "C-unwind" fn missing_global(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua with the table and the key.
     unsafe {
@@ -47,12 +47,12 @@ pub unsafe extern "C-unwind" fn missing_global(state: *mut lua_State) -> i32 {
     }
 }
 
-/// Whether the value is a table that stands for another; that other one is pushed then.
+/// Returns whether the value is a read-only proxy. If so, pushes the real table.
 ///
 /// # Safety
-/// Called by Lua, `index` absolute; there is room for two values.
+/// The caller must have been called by Lua, `index` must be absolute, and the stack must have room for two values.
 unsafe fn push_real(state: *mut lua_State, index: i32) -> bool {
-    // SAFETY: as above. A table without a metatable is none of ours, which is most.
+    // SAFETY: guaranteed by the caller. Most tables have no metatable, and so cannot be proxies.
     unsafe {
         if ffi::lua_type(state, index) != ffi::LUA_TTABLE
             || ffi::lua_getmetatable(state, index) == 0
@@ -73,12 +73,12 @@ unsafe fn push_real(state: *mut lua_State, index: i32) -> bool {
     }
 }
 
-/// Whether the value is a table that stands for another.
+/// Returns whether the value is a read-only proxy of a table.
 ///
 /// # Safety
-/// As `push_real`.
+/// The requirements of `push_real` apply.
 pub unsafe fn is_protected(state: *mut lua_State, index: i32) -> bool {
-    // SAFETY: as `push_real`.
+    // SAFETY: the requirements of `push_real` hold.
     unsafe {
         let protected = push_real(state, index);
         if protected {
@@ -88,13 +88,13 @@ pub unsafe fn is_protected(state: *mut lua_State, index: i32) -> bool {
     }
 }
 
-/// `pcall`: an error that is a table of Redis's gives its words alone, as in Redis.
+/// `pcall`. As in Redis, an error table is replaced by the message in its `err` field.
 pub unsafe extern "C-unwind" fn protected_call(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua; values are moved about on its stack alone.
+    // SAFETY: called by Lua, and only Lua's stack is accessed.
     unsafe {
         ffi::luaL_checkany(state, 1);
         let status = ffi::lua_pcall(state, ffi::lua_gettop(state) - 1, ffi::LUA_MULTRET, 0);
-        // The results may have filled the stack to its end.
+        // The results may have filled the stack.
         ffi::luaL_checkstack_(state, 2, c"too many results".as_ptr());
         if status != ffi::LUA_OK && ffi::lua_type(state, -1) == ffi::LUA_TTABLE {
             push_bytes(state, b"err");
@@ -111,11 +111,11 @@ pub unsafe extern "C-unwind" fn protected_call(state: *mut lua_State) -> i32 {
     }
 }
 
-/// `xpcall(function, handler)`. The handler runs when the error has left the function: were it called
-/// where the error is raised, it would not be watched when that is in the watch itself, and could
-/// run for ever. What Lua gives handlers beyond that, a look at the stack, scripts do not have.
+/// `xpcall(function, handler)`. The handler runs after the stack has unwound. Otherwise an error from the time limit's
+/// hook would run the handler with hooks disabled, and it could loop forever. Scripts lose nothing, because they cannot
+/// inspect the stack anyway.
 pub unsafe extern "C-unwind" fn handled_call(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua; values are moved about on its stack alone.
+    // SAFETY: called by Lua, and only Lua's stack is accessed.
     unsafe {
         ffi::luaL_checkany(state, 2);
         ffi::lua_settop(state, 2);
@@ -156,7 +156,7 @@ pub unsafe extern "C-unwind" fn next(state: *mut lua_State) -> i32 {
 
 /// `pairs(table)`.
 pub unsafe extern "C-unwind" fn pairs(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the bridge as upvalue 1. `next` is found where `pairs` is.
+    // SAFETY: called by Lua with the bridge as upvalue 1. The sandbox has stored `next` in the registry.
     unsafe {
         ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
         ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, bridge(state).references.next);
@@ -222,12 +222,13 @@ pub unsafe extern "C-unwind" fn set_metatable(state: *mut lua_State) -> i32 {
     1
 }
 
-/// Compiles a text, or gives nil and why not. Bytecode is no text: it could do anything.
+/// Compiles source code and pushes the function, or nil and an error message. Bytecode is rejected, because it could
+/// escape the sandbox.
 ///
 /// # Safety
-/// Called by Lua with the bridge as upvalue 1; `text` stays where it is.
+/// The caller must have been called by Lua with the bridge as upvalue 1, and `text` must stay valid.
 unsafe fn compile(state: *mut lua_State, text: &[u8], name: *const c_char) -> i32 {
-    // SAFETY: as above.
+    // SAFETY: the caller upholds this function's safety requirements.
     unsafe {
         if text.first() == Some(&ffi::LUA_SIGNATURE[0]) {
             ffi::lua_pushnil(state);
@@ -247,7 +248,7 @@ unsafe fn compile(state: *mut lua_State, text: &[u8], name: *const c_char) -> i3
 
 /// `loadstring(text[, name])`.
 pub unsafe extern "C-unwind" fn load_string(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua; the text stays on the stack.
+    // SAFETY: called by Lua; the string stays on the stack.
     unsafe {
         let mut length = 0;
         let text = ffi::luaL_checklstring(state, 1, &raw mut length);
@@ -256,7 +257,7 @@ pub unsafe extern "C-unwind" fn load_string(state: *mut lua_State) -> i32 {
     }
 }
 
-/// `load(function[, name])`: the pieces that the function gives, put together.
+/// `load(function[, name])`. Concatenates the strings that the function returns, and compiles them.
 pub unsafe extern "C-unwind" fn load(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua. The buffer keeps what it needs on Lua's stack, above the arguments,
     // and has nothing to drop.
@@ -291,8 +292,8 @@ pub unsafe extern "C-unwind" fn load(state: *mut lua_State) -> i32 {
     }
 }
 
-/// `collectgarbage([what[, value]])`: counts, or takes one step, whatever else is asked for: a lane
-/// cannot be made to stop collecting, nor to collect everything at once.
+/// `collectgarbage([option[, value]])`. It reports the memory in use or runs at most one step, so that a script can
+/// neither stop the collector nor block its lane with a full collection.
 pub unsafe extern "C-unwind" fn collect_garbage(state: *mut lua_State) -> i32 {
     const STEP: i32 = 100;
     const KILOBYTE: f64 = 1024.0;
@@ -322,7 +323,7 @@ pub unsafe extern "C-unwind" fn collect_garbage(state: *mut lua_State) -> i32 {
     1
 }
 
-/// `string.rep(text, count)`: what is too long is refused before it is made.
+/// `string.rep(text, count)`. A result that is too large is rejected before it is allocated.
 pub unsafe extern "C-unwind" fn repeat(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua with the bridge as upvalue 1. The new block belongs to Lua.
     unsafe {
@@ -354,7 +355,7 @@ pub unsafe extern "C-unwind" fn repeat(state: *mut lua_State) -> i32 {
 // ---- Random numbers: the 48-bit generator of POSIX's drand48, as in Redis.
 // <https://pubs.opengroup.org/onlinepubs/9799919799/functions/drand48.html>
 
-/// The state before anything seeded it.
+/// The generator's state before it is seeded.
 pub const RANDOM_START: u64 = 0x1234_ABCD_330E;
 
 fn draw(bridge: &mut Bridge) -> f64 {
@@ -404,20 +405,20 @@ pub unsafe extern "C-unwind" fn random_seed(state: *mut lua_State) -> i32 {
     0
 }
 
-/// The library `bit`, on 32 bits: <https://bitop.luajit.org/api.html>.
+/// The `bit` library of 32-bit operations: <https://bitop.luajit.org/api.html>.
 pub mod bit {
     use mlua_sys::{self as ffi, lua_State};
 
     use crate::vm::stack::push_bytes;
 
-    /// The 32 bits of a number: its low ones, rounded to the nearest integer.
+    /// Rounds an argument to the nearest integer, and returns its low 32 bits.
     ///
     /// # Safety
-    /// Called by Lua.
+    /// The caller must have been called by Lua.
     unsafe fn bits(state: *mut lua_State, argument: i32) -> i32 {
         // Adding 2^52 + 2^51 puts the integer's low bits into those of the double.
         const MAGIC: f64 = 6_755_399_441_055_744.0;
-        // SAFETY: as above.
+        // SAFETY: the caller upholds this function's safety requirements.
         let value = unsafe { ffi::luaL_checknumber(state, argument) };
         (value + MAGIC).to_bits() as i32
     }
@@ -486,9 +487,9 @@ pub mod bit {
         ror: value, by => value.rotate_right(by);
     }
 
-    /// `bit.tohex(value[, digits])`: capital letters for a negative number of digits.
+    /// `bit.tohex(value[, digits])`. A negative number of digits selects uppercase.
     pub unsafe extern "C-unwind" fn tohex(state: *mut lua_State) -> i32 {
-        // SAFETY: called by Lua; the text is on our stack and copied.
+        // SAFETY: called by Lua, which copies the string from the local buffer.
         unsafe {
             let mut value = bits(state, 1) as u32;
             let digits = match ffi::lua_type(state, 2) {

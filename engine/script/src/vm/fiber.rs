@@ -6,31 +6,31 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 
 use super::{Bridge, Failure};
 
-/// Bytes of address space; memory is taken as far as the stack is used. Lua nests 200 calls of C at most,
-/// each of some ten kibibytes.
+/// The virtual size of a script's stack. Only the used part takes memory. Lua nests at most 200 C calls, of roughly 10
+/// KiB each.
 pub const STACK_BYTES: usize = 4 << 20;
 
-/// Why a script was left.
+/// Why a script was paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
-    /// Others are to be served.
+    /// The script has used up its time slice.
     Time,
-    /// It waits for the answer of a command that runs elsewhere.
+    /// The script waits for the reply of a command that runs elsewhere.
     Command,
 }
 
-/// How a script came to stop.
+/// Why a script has returned control to its lane.
 pub enum Stop {
     Ended(Option<Failure>),
     Paused(Pause),
 }
 
-/// What a script says when it leaves its stack.
-pub type Leave = Yielder<(), Pause>;
+/// The handle with which a script suspends its fiber.
+pub type ScriptYielder = Yielder<(), Pause>;
 
 type Fiber = Coroutine<(), Pause, Option<Failure>, DefaultStack>;
 
-/// The script's stack, at work or at rest.
+/// The fiber of the current script, or a spare stack for the next one.
 #[derive(Default)]
 pub struct Fibers {
     running: Option<Fiber>,
@@ -38,34 +38,34 @@ pub struct Fibers {
 }
 
 impl Fibers {
-    /// Runs `script` on the stack, until it ends or is paused. None: there is no memory for a stack.
+    /// Runs `script` on its own stack until it ends or pauses. Returns `None` if no stack can be allocated.
     ///
     /// # Safety
-    /// Whatever `script` refers to lives until it has ended or this is dropped. What its frames own while it is
-    /// paused leaks if it never goes on.
-    pub unsafe fn begin(&mut self, script: impl FnOnce(&Leave) -> Option<Failure>) -> Option<Stop> {
+    /// Everything that `script` borrows must live until it ends or `self` is dropped. Values that its frames own leak
+    /// if it is never resumed.
+    pub unsafe fn begin(&mut self, script: impl FnOnce(&ScriptYielder) -> Option<Failure>) -> Option<Stop> {
         assert!(self.running.is_none(), "a state runs one script at a time");
         let stack = match self.spare.take() {
             Some(stack) => stack,
             None => DefaultStack::new(STACK_BYTES).ok()?,
         };
-        // SAFETY: the caller vouches for what `script` refers to.
-        let fiber = unsafe { Fiber::with_stack_unchecked(stack, |leave, ()| script(leave)) };
+        // SAFETY: the caller guarantees that everything that `script` borrows lives long enough.
+        let fiber = unsafe { Fiber::with_stack_unchecked(stack, |yielder, ()| script(yielder)) };
         self.running = Some(fiber);
         Some(self.resume())
     }
 
-    /// Runs `work` on a stack, to its end: for what nests as deep as a script and is never paused. False, and it did
-    /// not run: there is no memory for a stack.
-    pub fn run_whole(&mut self, work: impl FnOnce()) -> bool {
+    /// Runs `work` to completion on a script's stack, for code that recurses as deeply as a script but never pauses.
+    /// Returns false without running it if no stack can be allocated.
+    pub fn run_to_completion(&mut self, work: impl FnOnce()) -> bool {
         let stack = self.spare.take().or_else(|| DefaultStack::new(STACK_BYTES).ok());
         let Some(stack) = stack else { return false };
-        // SAFETY: what `work` refers to outlives this call, which ends with `work`.
+        // SAFETY: `work` finishes within this call, so its borrows stay valid.
         let mut fiber: Coroutine<(), Pause, (), DefaultStack> =
             unsafe { Coroutine::with_stack_unchecked(stack, |_, ()| work()) };
         match fiber.resume(()) {
             CoroutineResult::Return(()) => self.spare = Some(fiber.into_stack()),
-            CoroutineResult::Yield(_) => unreachable!("it has nothing to leave by"),
+            CoroutineResult::Yield(_) => unreachable!("`work` has no yielder"),
         }
         true
     }
@@ -75,7 +75,7 @@ impl Fibers {
         self.spare = None;
     }
 
-    /// Goes on with the script that was paused.
+    /// Resumes the paused script.
     pub fn resume(&mut self) -> Stop {
         let mut fiber = self.running.take().expect("a script was paused");
         match fiber.resume(()) {
@@ -94,22 +94,23 @@ impl Fibers {
 impl Drop for Fibers {
     fn drop(&mut self) {
         if let Some(fiber) = &mut self.running {
-            // SAFETY: as the caller of `begin` guarantees, nothing relies on what is dropped on the stack.
+            // SAFETY: the caller of `begin` guarantees that the values on the fiber's stack may be leaked.
             unsafe { fiber.force_reset() };
         }
     }
 }
 
-/// Leaves the script until it is resumed. Nothing happens where no script runs on a stack of its own.
+/// Suspends the script until it is resumed. Does nothing if no pausable script is running.
 ///
 /// # Safety
-/// On the stack of the script of this bridge. No reference to the bridge is held: others use it meanwhile.
+/// The caller must run on the stack of this bridge's script. It must hold no reference to the bridge, which other code
+/// uses during the pause.
 pub unsafe fn pause(bridge: *mut Bridge, why: Pause) {
-    // SAFETY: `leave` is the stack's own while it is set.
+    // SAFETY: `yielder` is either null or points to the yielder of the current fiber.
     unsafe {
-        let leave = (*bridge).leave;
-        if let Some(leave) = leave.as_ref() {
-            leave.suspend(why);
+        let yielder = (*bridge).yielder;
+        if let Some(yielder) = yielder.as_ref() {
+            yielder.suspend(why);
         }
     }
 }

@@ -9,14 +9,14 @@ use mlua_sys::{self as ffi, lua_State};
 
 use super::stack;
 
-/// A table as `lobject.h` of Lua 5.1 lays it out. Lua's functions tell what parts it has only by going through them.
+/// The layout of a table in Lua 5.1's `lobject.h`. Lua's API can reveal a table's shape only by iterating over it.
 #[repr(C)]
 struct Table {
     next: *const c_void,
     marks: [u8; 4],
     metatable: *const c_void,
     array: *const c_void,
-    /// The fields that are not in the array. All tables without such fields point to the same place.
+    /// The hash part. All tables without one point to the same dummy node.
     node: *const c_void,
     last_free: *const c_void,
     gray_next: *const c_void,
@@ -26,7 +26,7 @@ struct Table {
 /// The globals KEYS and ARGV.
 #[derive(Clone, Copy)]
 pub struct Inputs {
-    /// In Lua's registry: the table of globals, and the two names, which each run would otherwise have Lua hash.
+    /// Registry references to the table of globals and to the two names, which Lua would otherwise hash for each run.
     globals: i32,
     names: [i32; 2],
     /// `Table::node` of a new table.
@@ -40,12 +40,12 @@ impl Default for Inputs {
 }
 
 impl Inputs {
-    /// Of the table of globals at this index.
+    /// Creates the registry references, for the table of globals at stack index `globals`.
     ///
     /// # Safety
-    /// In a protected call, with room for a value.
+    /// The call must be in Lua's protected mode, with stack space for one value.
     pub unsafe fn new(state: *mut lua_State, globals: i32) -> Self {
-        // SAFETY: the caller's word; what is pushed is popped.
+        // SAFETY: the caller guarantees protected mode and stack space. All pushed values are popped.
         unsafe {
             ffi::lua_pushvalue(state, globals);
             let globals = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
@@ -60,12 +60,14 @@ impl Inputs {
         }
     }
 
-    /// Gives the next script its keys and its arguments.
+    /// Sets KEYS and ARGV for the next script.
     ///
     /// # Safety
-    /// In a protected call of the state that this was made for, with room for four values.
+    /// The call must be in Lua's protected mode, in the state that was passed to `new`, with stack space for four
+    /// values.
     pub unsafe fn set(&self, state: *mut lua_State, inputs: [&[&[u8]]; 2]) {
-        // SAFETY: the caller's word. The address that Lua tells of a table is that of its `Table`.
+        // SAFETY: the caller guarantees protected mode and stack space. For a table, `lua_topointer` returns the
+        // address of its `Table`.
         unsafe {
             ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, self.globals);
             for (name, texts) in self.names.into_iter().zip(inputs) {
@@ -77,7 +79,7 @@ impl Inputs {
                     fill(state, texts);
                 } else {
                     ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
-                    push_texts(state, texts);
+                    push_strings(state, texts);
                     ffi::lua_rawset(state, -4);
                 }
                 ffi::lua_settop(state, -2);
@@ -86,15 +88,15 @@ impl Inputs {
         }
     }
 
-    /// Lets go of the two tables, and so of whatever the last script has put there. That needs no memory. Returns
-    /// whether there were any.
+    /// Removes KEYS and ARGV, so that anything the last script stored in them can be collected. This does not allocate.
+    /// Returns whether either existed.
     ///
     /// # Safety
-    /// The state that this was made for, with room for three values.
+    /// `state` must be the state that was passed to `new`, with stack space for three values.
     #[cold]
     pub unsafe fn forget(&self, state: *mut lua_State) -> bool {
         let mut has_forgotten = false;
-        // SAFETY: the caller's word. Only fields that exist are written.
+        // SAFETY: the caller guarantees stack space. Only existing fields are written, so nothing is allocated.
         unsafe {
             ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, self.globals);
             for name in self.names {
@@ -114,7 +116,7 @@ impl Inputs {
         has_forgotten
     }
 
-    /// Whether a table has so many places for values, and nothing else.
+    /// Returns whether a table has an array part of exactly `length`, and neither a hash part nor a metatable.
     fn is_array(&self, table: &Table, length: usize) -> bool {
         table.metatable.is_null()
             && table.node == self.no_fields
@@ -122,12 +124,12 @@ impl Inputs {
     }
 }
 
-/// Pushes a new table of texts.
+/// Pushes a new array of strings.
 ///
 /// # Safety
-/// In a protected call, with room for two values.
-pub unsafe fn push_texts(state: *mut lua_State, texts: &[&[u8]]) {
-    // SAFETY: the caller's word.
+/// The call must be in Lua's protected mode, with stack space for two values.
+pub unsafe fn push_strings(state: *mut lua_State, texts: &[&[u8]]) {
+    // SAFETY: the caller guarantees protected mode and stack space.
     unsafe {
         ffi::lua_createtable(state, texts.len() as i32, 0);
         fill(state, texts);
@@ -135,10 +137,10 @@ pub unsafe fn push_texts(state: *mut lua_State, texts: &[&[u8]]) {
 }
 
 /// # Safety
-/// In a protected call, with a table on top and room for a value.
+/// The call must be in Lua's protected mode, with a table on top of the stack and space for one value.
 unsafe fn fill(state: *mut lua_State, texts: &[&[u8]]) {
     for (index, text) in texts.iter().enumerate() {
-        // SAFETY: the table is below the text that goes into it.
+        // SAFETY: the table is directly below the pushed string.
         unsafe {
             stack::push_bytes(state, text);
             ffi::lua_rawseti_(state, -2, index as i32 + 1);

@@ -8,48 +8,48 @@ use mlua_sys::{self as ffi, lua_State, lua_getallocf};
 
 use super::blocks::Blocks;
 use crate::allowance::Loan;
-use crate::watch::INSTRUCTIONS_PER_LOOK;
+use crate::watch::INSTRUCTIONS_PER_TIME_CHECK;
 
-/// What a state holds and may hold.
+/// The memory usage and limit of a Lua state.
 pub struct Memory {
     blocks: Blocks,
     pub used: usize,
-    /// Bytes. 0: no limit.
+    /// The limit in bytes, or 0 for no limit.
     limit: usize,
-    /// What it may use beyond that.
+    /// The memory that the state has borrowed beyond `limit`.
     pub loan: Loan,
-    /// Bytes in use beyond which everything that is garbage goes. Lua collects by itself, but at a pace
-    /// that it takes from how often memory is asked for, not from how much: with large strings what is
-    /// garbage would reach the limit long before.
+    /// The usage in bytes above which a full collection is forced. Lua paces its own collector by the number of
+    /// allocations rather than their size, so large garbage strings would reach the limit first.
     collect_beyond: usize,
     /// Bytes in use when the last collection between scripts had ended.
     kept: usize,
-    /// Bytes of large blocks since the clock was last looked at.
+    /// Bytes allocated in large blocks since they last forced a time check.
     recent: usize,
-    /// Bytes of the largest block that was made since `forget_largest`.
+    /// The size of the largest block allocated since `forget_largest`.
     largest: usize,
-    /// The state to interrupt; null while it is made.
+    /// The state to interrupt. It is null while the state is being created.
     pub state: *mut lua_State,
 }
 
-/// Blocks from here on are counted as work.
+/// Allocations of at least this size count towards the next time check.
 const LARGE_BYTES_MIN: usize = 4096;
-/// Bytes of large blocks after which the clock is looked at: some 20 µs of copying.
+/// Bytes of large allocations between time checks, which take about 20 µs to copy.
 const RECENT_BYTES_MAX: usize = 256 << 10;
-/// Bytes beyond what is needed that are worth a collection between scripts.
+/// The least estimated garbage that justifies a collection between scripts.
 const GARBAGE_BYTES_MIN: usize = 1 << 20;
-/// The same on a lane that has little to do.
+/// Replaces `GARBAGE_BYTES_MIN` on an idle lane.
 const IDLE_GARBAGE_BYTES_MIN: usize = 32 << 10;
-/// No script misses so many bytes.
+/// Usage up to this size is too small to affect the next script.
 const SMALL_BYTES_MAX: usize = 4 << 20;
 
 impl Memory {
-    /// A script begins: what others made does not slow it down.
+    /// Resets `largest` for a new script, so that the blocks of earlier scripts do not make its time checks more
+    /// frequent.
     pub fn forget_largest(&mut self) {
         self.largest = 0;
     }
 
-    /// Without a limit.
+    /// Creates the allocator's state, initially without a limit.
     pub fn new(loan: Loan) -> Self {
         Self {
             loan,
@@ -64,8 +64,8 @@ impl Memory {
         }
     }
 
-    /// Bytes that may be used; 0: no limit. The same limit again changes nothing: a script that goes on
-    /// has been found to need what it has.
+    /// Sets the limit in bytes, or 0 for no limit. An unchanged limit keeps the collection threshold, so that a resumed
+    /// script's live data is not scanned again needlessly.
     pub fn set_limit(&mut self, limit: usize) {
         if limit == self.limit {
             return;
@@ -74,8 +74,8 @@ impl Memory {
         self.collect_beyond = if limit == 0 { usize::MAX } else { limit / 2 };
     }
 
-    /// Whether much may be garbage that Lua leaves for long: it waits until twice of what the last script had is
-    /// used, which small ones never do.
+    /// Returns whether there may be much garbage that Lua would not collect soon. Lua waits until the usage has
+    /// doubled, which small scripts after a large one never achieve.
     pub fn has_garbage(&self) -> bool {
         self.used > 2 * self.kept + GARBAGE_BYTES_MIN
             || self.loan.bytes() > self.kept.saturating_sub(self.limit)
@@ -87,18 +87,18 @@ impl Memory {
         self.used > self.kept + IDLE_GARBAGE_BYTES_MIN
     }
 
-    /// Whether so little is in use that no script would miss it.
+    /// Returns whether the usage is too small to affect the next script.
     pub fn is_small(&self) -> bool {
         self.used <= SMALL_BYTES_MAX.min(self.collect_beyond / 4)
     }
 
-    /// Whether so many bytes would fit the limit, but not beside those in use.
-    pub fn is_in_the_way_of(&self, bytes: usize) -> bool {
+    /// Returns whether `bytes` would fit within the limit alone, but not on top of the current usage.
+    pub fn needs_room_for(&self, bytes: usize) -> bool {
         bytes < self.limit && self.used + bytes > self.limit
     }
 
-    /// What is in use is needed, if only by the script that runs: the next collection comes when half of what is
-    /// left is used, or sooner if a loan would let the use more than double.
+    /// Updates the thresholds after a collection, when all memory in use is live. The next collection starts when half
+    /// of the remaining memory is used, or sooner if a loan would let the usage more than double.
     fn collected(&mut self, between_scripts: bool) {
         if between_scripts || self.used < self.kept {
             self.kept = self.used;
@@ -112,34 +112,34 @@ impl Memory {
     }
 }
 
-/// Kibibytes by which one step of a collection is to be ahead: some 100 µs.
+/// The size of one step of Lua's collector in KiB, which takes about 100 µs.
 pub const GARBAGE_KIBIBYTES: i32 = 64;
-/// Ends of cycles after which everything is gone that was garbage when the first began: what is seen in the
-/// middle of one goes with the next.
+/// The collector cycles that must end before all existing garbage is freed. Objects that the current cycle has already
+/// marked are freed only by the next.
 const CYCLES: u32 = 2;
 
-/// A collection that has begun.
+/// An incremental garbage collection in progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Collection {
     cycles: u32,
-    /// Nothing that is garbage is to be left, whether or not there is room for it.
+    /// Whether to free all garbage, even if the usage is already below the threshold.
     is_thorough: bool,
 }
 
 impl Collection {
-    /// One that leaves no garbage, while no script runs.
+    /// Returns a collection that frees all garbage, for use between scripts.
     pub fn thorough() -> Self {
         Self { is_thorough: true, ..Self::default() }
     }
 
-    /// One step of it. Whether it has ended.
+    /// Runs one step. Returns whether the collection has finished.
     ///
     /// # Safety
-    /// Between two instructions of this live state, made with `allocate`.
+    /// `state` must be live and use `allocate`, and Lua must be between two instructions.
     pub unsafe fn step(&mut self, state: *mut lua_State) -> bool {
-        // SAFETY: the caller vouches for the state. Nothing raises an error, which outside of a protected call would
-        // end the process: scripts have no finalizers, and the limit is lifted, since the collector makes a smaller
-        // table of strings before it frees the old one.
+        // SAFETY: the caller guarantees a live state. An error outside a protected call would end the process, but none
+        // can occur: scripts have no finalizers, and the limit is lifted, because the collector allocates a smaller
+        // string table before it frees the old one.
         unsafe {
             let memory = memory_of(state);
             let limit = std::mem::take(&mut (*memory).limit);
@@ -159,58 +159,57 @@ impl Collection {
     }
 }
 
-/// Whether so much is in use that what is garbage should go.
+/// Returns whether the usage is above the threshold for a collection.
 ///
 /// # Safety
-/// A live state, made with `allocate`.
+/// `state` must be live and use `allocate`.
 pub unsafe fn wants_collection(state: *mut lua_State) -> bool {
-    // SAFETY: as said.
+    // SAFETY: the caller guarantees a live state that uses `allocate`.
     unsafe { (*memory_of(state)).used > (*memory_of(state)).collect_beyond }
 }
 
 /// # Safety
-/// A live state, made with `allocate`.
+/// `state` must be live and use `allocate`.
 pub unsafe fn memory_of(state: *mut lua_State) -> *mut Memory {
     let mut memory = ptr::null_mut();
-    // SAFETY: what Lua hands back is what `lua_newstate` was given.
+    // SAFETY: Lua returns the pointer that was passed to `lua_newstate`.
     unsafe { lua_getallocf(state, &raw mut memory) };
     memory.cast()
 }
 
-/// Bytes that instructions may go through between two looks at the clock: one may go through a whole
-/// block, to compare two strings or to find the next key of a table.
-const BYTES_PER_LOOK: usize = 256 << 20;
-/// However large the blocks are.
-const INSTRUCTIONS_PER_LOOK_MIN: i32 = 16;
+/// The most bytes that Lua should scan between time checks. One instruction may scan a whole block, to compare two
+/// strings or to find the next key of a table.
+const SCANNED_BYTES_PER_TIME_CHECK: usize = 256 << 20;
+/// The shortest interval between time checks, however large the blocks are.
+const INSTRUCTIONS_PER_TIME_CHECK_MIN: i32 = 16;
 
-/// How many instructions of Lua pass between two looks at the clock, as long as no block is larger
-/// than those that there are.
+/// Returns the number of Lua instructions between time checks, based on the largest block so far.
 ///
 /// # Safety
-/// A live state, made with `allocate`.
-pub unsafe fn instructions_per_look(state: *mut lua_State) -> i32 {
-    // SAFETY: the state is live; the account is read for a moment.
+/// `state` must be live and use `allocate`.
+pub unsafe fn instructions_per_time_check(state: *mut lua_State) -> i32 {
+    // SAFETY: the state is live, and no reference to its `Memory` is kept.
     let largest = unsafe { (*memory_of(state)).largest };
-    let instructions = i32::try_from(BYTES_PER_LOOK / largest.max(1)).unwrap_or(i32::MAX);
-    instructions.clamp(INSTRUCTIONS_PER_LOOK_MIN, INSTRUCTIONS_PER_LOOK)
+    let instructions = i32::try_from(SCANNED_BYTES_PER_TIME_CHECK / largest.max(1)).unwrap_or(i32::MAX);
+    instructions.clamp(INSTRUCTIONS_PER_TIME_CHECK_MIN, INSTRUCTIONS_PER_TIME_CHECK)
 }
 
-/// The allocation function that Lua is given.
+/// The allocator callback of a Lua state.
 ///
 /// # Safety
-/// Called by Lua alone, with a `Memory` and blocks that this function gave out.
+/// Only Lua may call it, with a pointer to a `Memory` and with blocks that this function has returned.
 pub unsafe extern "C" fn allocate(
     memory: *mut c_void,
     block: *mut c_void,
     old: usize,
     new: usize,
 ) -> *mut c_void {
-    // SAFETY: Lua hands back what `lua_newstate` was given; nothing else uses it meanwhile.
+    // SAFETY: Lua passes the pointer that `lua_newstate` was given, and nothing else uses it during this call.
     let memory = unsafe { &mut *memory.cast::<Memory>() };
     if new == 0 {
         if !block.is_null() {
             memory.used -= old;
-            // SAFETY: the block was made with so many bytes.
+            // SAFETY: the block was allocated with `old` bytes.
             unsafe { memory.blocks.free(block.cast(), old) };
         }
         return ptr::null_mut();
@@ -225,10 +224,10 @@ pub unsafe extern "C" fn allocate(
     {
         return ptr::null_mut();
     }
-    // SAFETY: `new` is not zero; a block that there is was made with `old` bytes.
+    // SAFETY: `new` is not zero, and a non-null block was allocated with `old` bytes.
     let made = unsafe {
         if block.is_null() {
-            memory.blocks.make(new)
+            memory.blocks.allocate(new)
         } else {
             Blocks::resize(block.cast(), old, new)
         }
@@ -244,7 +243,7 @@ pub unsafe extern "C" fn allocate(
         if soon && !memory.state.is_null() {
             memory.recent = 0;
             // SAFETY: setting a hook writes a few fields and is allowed at any time.
-            unsafe { super::alarm::look_soon(memory.state) };
+            unsafe { super::alarm::request_time_check(memory.state) };
         }
     }
     made.cast()

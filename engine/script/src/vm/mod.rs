@@ -30,49 +30,49 @@ use crate::run::Run;
 use crate::tape::{Item, Tape};
 use crate::watch::Watch;
 pub use fiber::STACK_BYTES;
-use fiber::{Fibers, Leave, Stop};
-use inputs::{Inputs, push_texts};
+use fiber::{Fibers, ScriptYielder, Stop};
+use inputs::{Inputs, push_strings};
 pub use memory::GARBAGE_KIBIBYTES;
 use memory::{Collection, Memory};
-use stack::{ITEMS_MAX, OF_COMMAND, Shape};
+use stack::{ITEMS_MAX, COMMAND_ERROR_FIELD, Shape};
 
 pub use fiber::Pause;
 
-/// What the functions that Lua calls can reach. Its address never changes.
+/// The Rust state that native functions access when Lua calls them. Its address never changes.
 pub struct Bridge {
-    /// The run that is under way; null between runs.
+    /// The current run, or null between runs.
     run: *mut Run<'static>,
-    /// How the script that runs leaves its stack; null while none does.
-    leave: *const Leave,
+    /// The handle that suspends the current script, or null if there is none.
+    yielder: *const ScriptYielder,
     main: *mut lua_State,
     /// The reply of the command that was called last.
     reply: Tape,
-    /// The command that ran elsewhere was refused, in the words of `message`.
+    /// Whether the offloaded command has failed. Its error is then in `message`.
     refused: bool,
-    /// What the script returned.
+    /// The script's return value.
     pub result: Tape,
-    /// It has ended with an error that a command had answered.
+    /// Whether the script has ended with an error that one of its commands returned.
     ended_with_error_of_command: bool,
     scratch: Scratch,
-    /// Words of an error on their way into Lua.
+    /// The buffer for an error message that is passed to Lua.
     message: Vec<u8>,
-    /// Arguments of the command that is called, as stretches of Lua's strings and of `numbers`.
+    /// The arguments of the current command, which point into Lua's strings or into `numbers`.
     arguments: Vec<Argument>,
     numbers: Vec<u8>,
-    /// A library that is being loaded.
+    /// The functions registered so far, while a library is being loaded.
     loading: Option<Vec<Registered>>,
     watch: Watch,
     random: u64,
-    /// Bytes of texts that a script may return, or hand to a library, at once.
+    /// The most bytes of strings that a script may return, or pass to one library call.
     bytes_max: usize,
     limits: ScriptLimits,
     references: References,
 }
 
-/// An argument of a command: where its bytes are.
+/// The location of the bytes of a command's argument.
 #[derive(Clone, Copy)]
 enum Argument {
-    /// In a string that stays on Lua's stack during the call.
+    /// A string that stays on Lua's stack during the call.
     Lua(*const u8, usize),
     Number(usize, usize),
 }
@@ -81,17 +81,17 @@ enum Argument {
 #[derive(Clone, Copy, Default)]
 struct References {
     inputs: Inputs,
-    /// What functions see as `_G`.
+    /// The table that library functions see as `_G`.
     function_environment: i32,
     error_handler: i32,
     runner: i32,
     compiler: i32,
     next: i32,
-    /// Table that scripts see → table that it stands for.
+    /// A table that maps each read-only proxy to its real table.
     protected: i32,
 }
 
-/// A function of a library, as `redis.register_function` was given it.
+/// A library function, as passed to `redis.register_function`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registered {
     pub name: Vec<u8>,
@@ -100,26 +100,26 @@ pub struct Registered {
     pub callback: Function,
 }
 
-/// A function of Lua, kept until it is released.
+/// A registry reference to a Lua function, which is valid until `Vm::release`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Function(i32);
 
-/// How a function of Lua gets keys and arguments.
+/// How a Lua function receives keys and arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
-    /// As the globals KEYS and ARGV.
+    /// A script reads the globals KEYS and ARGV.
     Script,
-    /// As its two arguments.
+    /// A library function receives two tables as parameters.
     Function,
-    /// Not at all: a library that registers its functions.
+    /// The top-level code of a library receives nothing, and only registers functions.
     Library,
 }
 
-/// Why a script gave no result.
+/// The error with which a script failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub text: String,
-    /// The chunk and the line, if they are known: `@user_script`, 1.
+    /// The chunk name, such as `@user_script`, and the line number, if they are known.
     pub place: Option<(String, i64)>,
 }
 
@@ -129,12 +129,13 @@ impl Failure {
     }
 }
 
-/// The limit of the allocator for scripts that may use so many bytes, 0 for no limit.
+/// Returns the allocator's limit for scripts that may use `bytes_max`. 0 means no limit.
 fn allocator_limit(bytes_max: usize) -> usize {
     if bytes_max == 0 { 0 } else { bytes_max.saturating_add(BARE_STATE_BYTES) }
 }
 
-/// Values that may be on their way into a state that may use so many bytes, 0 for no limit.
+/// Returns the most values that a library function may produce under a memory limit of `bytes_max`, where 0 means no
+/// limit.
 fn items_max(bytes_max: usize) -> usize {
     if bytes_max == 0 { usize::MAX } else { bytes_max / VALUE_BYTES_MIN }
 }
@@ -150,23 +151,23 @@ impl Bridge {
         self.scratch.items_max = items_max(self.bytes_max);
     }
 
-    /// Keeps the words of a refusal.
-    fn say(&mut self, error: &CommandError) {
+    /// Stores the text of an error in `message`.
+    fn set_error(&mut self, error: &CommandError) {
         self.message.clear();
         self.message.extend_from_slice(&error.text());
     }
 }
 
-/// What became of a script.
+/// The result of running or resuming a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Its result is there to be answered.
+    /// The script has ended. On success, `Vm::answer` writes its reply.
     Ended(Result<(), Failure>),
-    /// It goes on with `Vm::resume`.
+    /// The script is paused until `Vm::resume`.
     Paused(Pause),
 }
 
-/// What scripts can change in the built-in libraries.
+/// The state of the built-in libraries that scripts can change.
 #[derive(Clone, Copy)]
 pub struct LibraryState {
     json: json::Options,
@@ -174,56 +175,55 @@ pub struct LibraryState {
 }
 
 impl LibraryState {
-    /// The initial state. The seed 0 gives the random numbers of a new interpreter.
+    /// Returns the initial state. The seed 0 gives the random numbers of a new interpreter.
     pub fn seeded(seed: u64) -> Self {
         Self { json: json::Options::default(), random: base::RANDOM_START ^ seed << 16 }
     }
 }
 
-/// A state of Lua.
+/// A sandboxed Lua interpreter.
 pub struct Vm {
-    /// Dropped before what its stack refers to.
+    /// This field is first, so that it is dropped before the fields that its stack refers to.
     fibers: Fibers,
     state: *mut lua_State,
     bridge: Box<Bridge>,
     memory: Box<Memory>,
-    /// Of what the last scripts have left.
+    /// The garbage collection that is in progress between scripts.
     collection: Option<Collection>,
 }
 
 impl Drop for Vm {
     fn drop(&mut self) {
-        // The bridge and the allocator's account are still there.
-        // SAFETY: the state was made by `new`, and nothing runs on it.
+        // SAFETY: `new` created the state, and nothing runs on it. `bridge` and `memory` have not been dropped yet.
         unsafe { ffi::lua_close(self.state) };
     }
 }
 
-/// What a protected call is to do.
+/// The inputs and results of a protected call of `compiler` or `runner`.
 struct Job<'a> {
     function: Function,
     style: Style,
     keys: &'a [&'a [u8]],
     arguments: &'a [&'a [u8]],
     failure: Option<Failure>,
-    /// For the compiler: the chunk, its name, whether it sees what functions see.
+    /// The source to compile. Only `compiler` uses it and `name`.
     chunk: &'a [u8],
     name: &'a CStr,
 }
 
-/// What a state takes before any script, about.
+/// The approximate size of a Lua state before any script has run.
 const BARE_STATE_BYTES: usize = 128 << 10;
-/// What a value takes in Lua, at least.
+/// The minimum size of a Lua value.
 const VALUE_BYTES_MIN: usize = 16;
 const NO_MEMORY: &str = "ERR Script needs more memory than script-memory-limit allows";
 
 impl Vm {
-    /// A state with everything that scripts may use. `watch` bounds them in time.
+    /// Creates an interpreter with all libraries that scripts may use. `watch` enforces their time limits.
     pub fn new(watch: Watch, limits: ScriptLimits, loan: Loan) -> Self {
         let memory_bytes_max = limits.memory_bytes_max;
         let mut bridge = Box::new(Bridge {
             run: ptr::null_mut(),
-            leave: ptr::null(),
+            yielder: ptr::null(),
             main: ptr::null_mut(),
             reply: Tape::default(),
             refused: false,
@@ -240,10 +240,9 @@ impl Vm {
             limits,
             references: References::default(),
         });
-        // What Lua itself needs is not held against the scripts.
+        // The limit is set later, because Lua's own memory does not count against scripts.
         let mut memory = Box::new(Memory::new(loan));
-        // SAFETY: the account and the bridge stay where they are and outlive the state; errors of
-        // Lua are caught by `lua_cpcall`.
+        // SAFETY: `memory` and `bridge` are boxed and outlive the state. `lua_cpcall` catches Lua's errors.
         let state = unsafe {
             let state = ffi::lua_newstate(memory::allocate, (&raw mut *memory).cast());
             assert!(!state.is_null(), "there is memory for a state of Lua");
@@ -255,14 +254,14 @@ impl Vm {
         bridge.main = state;
         let mut vm = Self { fibers: Fibers::default(), state, bridge, memory, collection: None };
         vm.memory.set_limit(allocator_limit(memory_bytes_max));
-        // SAFETY: the state lives and nothing runs on it.
-        unsafe { alarm::watch_on(vm.state) };
+        // SAFETY: the state is live and nothing runs on it.
+        unsafe { alarm::install_hook(vm.state) };
         vm
     }
 
     /// Replaces the state of the built-in libraries, and drops the last script's KEYS and ARGV. No script may be paused.
     pub fn replace_state(&mut self, new: LibraryState) -> LibraryState {
-        // SAFETY: the state lives and nothing runs on it.
+        // SAFETY: the state is live and nothing runs on it.
         unsafe { self.bridge.references.inputs.forget(self.state) };
         LibraryState {
             json: std::mem::replace(&mut self.bridge.scratch.json, new.json),
@@ -270,7 +269,7 @@ impl Vm {
         }
     }
 
-    /// Bytes of memory that the state holds.
+    /// Returns the bytes that the Lua state has allocated.
     pub fn memory_bytes(&self) -> usize {
         self.memory.used
     }
@@ -280,26 +279,27 @@ impl Vm {
         self.collection.is_some() || self.memory.has_garbage()
     }
 
-    /// Lets go of a part of that, some 100 µs long, while nothing runs on this state.
+    /// Collects garbage for about 100 µs. No script may be running on this state.
     pub fn collect_some(&mut self) {
         let collection = self.collection.get_or_insert_with(Collection::thorough);
-        // SAFETY: the state lives and nothing runs on it.
+        // SAFETY: the state is live and nothing runs on it.
         if unsafe { collection.step(self.state) } {
             self.collection = None;
         }
     }
 
-    /// Frees what is kept for the next script, and begins a collection if that is worth it. Nothing may run on this state.
+    /// Frees the memory that is cached for the next script, and begins a collection if that is worthwhile. No script
+    /// may be running on this state.
     pub fn return_memory(&mut self) {
         self.fibers.drop_spare();
-        // SAFETY: the state lives and nothing runs on it.
+        // SAFETY: the state is live and nothing runs on it.
         let had_inputs = unsafe { self.bridge.references.inputs.forget(self.state) };
         if self.memory.shrink() || had_inputs {
             self.collection.get_or_insert_with(Collection::thorough);
         }
     }
 
-    /// New limits, also for a script that is paused.
+    /// Sets the limits, which also apply to a paused script.
     pub fn set_limits(&mut self, limits: ScriptLimits) {
         self.bridge.watch.set_limits(limits.time);
         self.bridge.limits = limits;
@@ -313,20 +313,20 @@ impl Vm {
         self.bridge.scratch.items_max = items_max(self.bridge.bytes_max);
     }
 
-    /// What the script is told that must end, if it must.
+    /// Returns the error message if the script must be aborted.
     pub fn interruption(&self) -> Option<&'static str> {
-        self.bridge.watch.overdue().map(|why| self.bridge.watch.words(why))
+        self.bridge.watch.abort_reason().map(|why| self.bridge.watch.error_message(why))
     }
 
     /// Whether the last script was stopped by a limit.
     pub fn was_interrupted(&self) -> bool {
-        self.bridge.watch.is_overdue()
+        self.bridge.watch.is_aborted()
     }
 
-    /// Answers with the values that the last script returned, and lets go of them.
+    /// Writes the last script's result to `reply`, and clears it.
     ///
     /// # Errors
-    /// That is an error.
+    /// The script has returned an error.
     pub fn answer(&mut self, reply: &mut dyn Reply) -> Result<(), CommandError> {
         let result = &mut self.bridge.result;
         if let Some(Item::Error(text)) = result.items.first() {
@@ -339,15 +339,15 @@ impl Vm {
         Ok(())
     }
 
-    /// Whether the last script has ended with an error that a command had answered it.
+    /// Returns whether the last script has ended with an error that one of its commands returned.
     pub fn ended_with_error_of_command(&self) -> bool {
         self.bridge.ended_with_error_of_command
     }
 
-    /// Turns a text into a function. `name` is how errors call it: `@user_script`.
+    /// Compiles source code to a function. `name` is the chunk name in error messages, such as `@user_script`.
     ///
     /// # Errors
-    /// The compiler's words.
+    /// The compiler's error message.
     pub fn compile(
         &mut self,
         chunk: &[u8],
@@ -372,19 +372,20 @@ impl Vm {
         }
     }
 
-    /// Forgets a function.
+    /// Releases a function, so that Lua can collect it.
     pub fn release(&mut self, function: Function) {
         // SAFETY: a reference that `compile` or a registration made; unreferencing writes a number
         // into an existing field, which needs no memory.
         unsafe { ffi::luaL_unref(self.state, ffi::LUA_REGISTRYINDEX, function.0) };
     }
 
-    /// Runs a function; its result is on `result`'s tape.
+    /// Runs a function until it ends or pauses. Its return value is stored in `Bridge::result`.
     pub fn run(
         &mut self,
         function: Function,
         style: Style,
-        (keys, arguments): (&[&[u8]], &[&[u8]]),
+        keys: &[&[u8]],
+        arguments: &[&[u8]],
         run: &mut Run<'_>,
     ) -> Outcome {
         self.bridge.result.clear();
@@ -396,13 +397,13 @@ impl Vm {
         let memory = &raw const *self.memory;
         let bridge = ptr::from_mut(&mut *self.bridge);
         self.bridge.run = ptr::from_mut(run).cast::<Run<'static>>();
-        // SAFETY: the state, its account and the bridge outlive the stack, and what else is captured is moved there:
-        // this frame is gone when a script goes on that was paused. Keys and arguments are read before the
-        // function begins, so before it can be paused. The frames between here and Lua own nothing while
-        // it runs: a failure is noted when it has ended.
+        // SAFETY: the state, `memory` and the bridge outlive the fiber. All other captures are moved to the fiber,
+        // because this frame no longer exists when a paused script resumes. Keys and arguments are read before the
+        // function begins, and so before it can pause. The frames between here and Lua own nothing while it runs,
+        // because a failure is stored only after it has ended.
         let stop = unsafe {
-            self.fibers.begin(move |leave| {
-                (*bridge).leave = leave;
+            self.fibers.begin(move |yielder| {
+                (*bridge).yielder = yielder;
                 let mut job =
                     Job { function, style, keys, arguments, failure: None, chunk: &[], name: c"" };
                 protected(state, runner, &mut job);
@@ -412,7 +413,7 @@ impl Vm {
                 if job.failure.as_ref().is_some_and(|failure| failure.text == NO_MEMORY) {
                     make_room(state, bridge);
                 }
-                (*bridge).leave = ptr::null();
+                (*bridge).yielder = ptr::null();
                 job.failure
             })
         };
@@ -421,11 +422,11 @@ impl Vm {
         self.stopped(stop.unwrap_or_else(no_stack))
     }
 
-    /// Lets go of all that earlier scripts have left, if so many bytes for the next would not fit beside it. That cannot
-    /// be paused: they are borrowed for this call alone.
+    /// Collects all garbage of earlier scripts if `bytes` of input would not fit otherwise. This cannot pause, because
+    /// the input is borrowed only for the current call.
     fn make_room_for(&mut self, bytes: usize) {
-        if self.memory.is_in_the_way_of(bytes) {
-            // SAFETY: the state lives and nothing runs on it.
+        if self.memory.needs_room_for(bytes) {
+            // SAFETY: the state is live and nothing runs on it.
             unsafe { self.bridge.references.inputs.forget(self.state) };
             self.collection = Some(Collection::thorough());
             while self.collection.is_some() {
@@ -434,8 +435,7 @@ impl Vm {
         }
     }
 
-    /// Goes on with the function that was paused. If that was for a command, `answer` is what it has
-    /// answered.
+    /// Resumes the paused function. If it was waiting for a command, `answer` is that command's result.
     pub fn resume(
         &mut self,
         answer: Option<Result<Tape, CommandError>>,
@@ -445,7 +445,7 @@ impl Vm {
             self.bridge.refused = answer.is_err();
             match answer {
                 Ok(tape) => self.bridge.reply = tape,
-                Err(error) => self.bridge.say(&error),
+                Err(error) => self.bridge.set_error(&error),
             }
         }
         if run.state.wrote {
@@ -461,8 +461,8 @@ impl Vm {
     fn stopped(&mut self, stop: Stop) -> Outcome {
         self.restore_bounds();
         self.bridge.run = ptr::null_mut();
-        // In the middle of a slice it may be on its way into Lua. Otherwise a long value on it would live on,
-        // whatever becomes of its key.
+        // Clear the last reply, which would keep a large value alive even after its key is deleted. A script whose
+        // slice has ended may still be converting that reply to Lua values.
         if !matches!(stop, Stop::Paused(Pause::Time)) {
             self.bridge.reply.clear();
         }
@@ -476,17 +476,17 @@ impl Vm {
         }
     }
 
-    /// Ends the function that is paused, with an error, once it goes on.
+    /// Makes the paused function fail with an error when it resumes.
     pub fn kill(&mut self) {
         self.bridge.watch.kill();
-        // SAFETY: sets fields of the state, and at any time.
-        unsafe { alarm::look_soon(self.state) };
+        // SAFETY: this only sets fields of the state, which is allowed at any time.
+        unsafe { alarm::request_time_check(self.state) };
     }
 
-    /// Runs a library's text; what it registers is returned.
+    /// Runs a library's top-level code, and returns the functions that it registers.
     ///
     /// # Errors
-    /// What went wrong; nothing is registered then.
+    /// The code has failed. No function stays registered.
     pub fn load_library(&mut self, function: Function) -> Result<Vec<Registered>, Failure> {
         self.bridge.loading = Some(Vec::new());
         let mut job = Job {
@@ -511,17 +511,17 @@ impl Vm {
     fn begin_watch(&mut self, pausable: bool) {
         self.memory.forget_largest();
         if self.bridge.watch.begin(pausable) {
-            // SAFETY: the state lives and nothing runs on it.
-            unsafe { alarm::watch_on(self.state) };
+            // SAFETY: the state is live and nothing runs on it.
+            unsafe { alarm::install_hook(self.state) };
         }
     }
 
-    /// Calls one of our functions with the job, protected. The stack of the lane is not deep enough for all that Lua
-    /// nests.
+    /// Calls `compiler` or `runner` in protected mode on a separate stack, because the lane's stack is too small for
+    /// Lua's deepest recursion.
     fn protected(&mut self, reference: i32, job: &mut Job<'_>) {
         let (state, bridge) = (self.state, ptr::from_mut(&mut *self.bridge));
-        let has_run = self.fibers.run_whole(|| {
-            // SAFETY: the state and the bridge live.
+        let has_run = self.fibers.run_to_completion(|| {
+            // SAFETY: the state and the bridge are live.
             unsafe {
                 protected(state, reference, job);
                 if job.failure.as_ref().is_some_and(|failure| failure.text == NO_MEMORY) {
@@ -535,12 +535,12 @@ impl Vm {
     }
 }
 
-/// Calls one of our functions with the job, protected.
+/// Calls `compiler` or `runner`, given by its registry reference, with `job` in protected mode.
 ///
 /// # Safety
-/// The state lives, and none of its functions runs.
+/// `state` must be live and not running.
 unsafe fn protected(state: *mut lua_State, reference: i32, job: &mut Job<'_>) {
-    // SAFETY: what is pushed without protection needs no memory. The job lives through the call.
+    // SAFETY: the pushes outside the protected call do not allocate. The job outlives the call.
     let status = unsafe {
         ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, reference);
         ffi::lua_pushlightuserdata(state, ptr::from_mut(job).cast());
@@ -564,26 +564,26 @@ unsafe fn protected(state: *mut lua_State, reference: i32, job: &mut Job<'_>) {
     }
 }
 
-/// A script has failed for want of memory: the next must find room.
+/// Collects garbage after a script has run out of memory, so that the next script has room.
 ///
 /// # Safety
-/// As `alarm::collect`; none of the state's functions runs.
+/// The requirements of `alarm::collect` apply. No Lua function may be running.
 #[cold]
 unsafe fn make_room(state: *mut lua_State, bridge: *mut Bridge) {
-    // SAFETY: the caller vouches for the place.
+    // SAFETY: the caller guarantees that collecting and pausing are allowed.
     unsafe {
         (*bridge).references.inputs.forget(state);
-        // Whatever has stopped the script does not stop this.
+        // Reset the limits, so that one which aborted the script does not abort the collection too.
         (*bridge).watch.begin((*bridge).watch.is_pausable());
         alarm::collect(state, bridge);
     }
 }
 
-/// The bridge that a function of ours was registered with.
+/// Returns the bridge from the upvalue of the running native function.
 ///
 /// # Safety
-/// Called from a C function whose first upvalue is the bridge. The reference must not be held while
-/// another one is made.
+/// The caller must be a C function whose first upvalue is the bridge. The reference must not be held while another one
+/// is created.
 unsafe fn bridge<'a>(state: *mut lua_State) -> &'a mut Bridge {
     // SAFETY: the upvalue is the address of the bridge that owns this state.
     unsafe { &mut *ffi::lua_touserdata(state, ffi::lua_upvalueindex(1)).cast::<Bridge>() }
@@ -591,8 +591,8 @@ unsafe fn bridge<'a>(state: *mut lua_State) -> &'a mut Bridge {
 
 /// Compiles `Job::chunk`. Upvalue 1 is the bridge, argument 1 the job.
 unsafe extern "C-unwind" fn compiler(state: *mut lua_State) -> i32 {
-    // SAFETY: called by `Vm::protected` alone, with a job that lives through the call; between
-    // calls of Lua nothing is held that would have to be dropped.
+    // SAFETY: only `Vm::protected` calls this, with a job that outlives the call. During calls into Lua, no frame owns
+    // a value that must be dropped.
     unsafe {
         let job = &mut *ffi::lua_touserdata(state, 1).cast::<Job<'_>>();
         let bridge = ptr::from_mut(bridge(state));
@@ -628,7 +628,7 @@ unsafe extern "C-unwind" fn compiler(state: *mut lua_State) -> i32 {
 
 /// Runs `Job::function` and reads its result. Upvalue 1 is the bridge, argument 1 the job.
 unsafe extern "C-unwind" fn runner(state: *mut lua_State) -> i32 {
-    // SAFETY: as `compiler`.
+    // SAFETY: the reasoning in `compiler` applies.
     unsafe {
         let job = &mut *ffi::lua_touserdata(state, 1).cast::<Job<'_>>();
         let references = bridge(state).references;
@@ -640,8 +640,8 @@ unsafe extern "C-unwind" fn runner(state: *mut lua_State) -> i32 {
         ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, job.function.0);
         let mut count = 0;
         if job.style == Style::Function {
-            push_texts(state, job.keys);
-            push_texts(state, job.arguments);
+            push_strings(state, job.keys);
+            push_strings(state, job.arguments);
             count = 2;
         }
         let status = ffi::lua_pcall(state, count, 1, handler);
@@ -656,10 +656,10 @@ unsafe extern "C-unwind" fn runner(state: *mut lua_State) -> i32 {
     0
 }
 
-/// Reads the value on top as a reply.
+/// Converts the value on top of the stack to a reply in `Bridge::result`.
 ///
 /// # Safety
-/// In `runner`.
+/// Only `runner` may call this.
 unsafe fn read_result(state: *mut lua_State, job: &mut Job<'_>) {
     // SAFETY: the bridge's tapes are not otherwise in use; the reader owns nothing.
     unsafe {
@@ -670,8 +670,8 @@ unsafe fn read_result(state: *mut lua_State, job: &mut Job<'_>) {
         let read = reader.read(top, 0);
         let bridge = &mut *bridge;
         if read.is_err() {
-            let text = match bridge.watch.overdue() {
-                Some(why) => bridge.watch.words(why).to_owned(),
+            let text = match bridge.watch.abort_reason() {
+                Some(why) => bridge.watch.error_message(why).to_owned(),
                 None => format!("ERR {}", String::from_utf8_lossy(&bridge.message)),
             };
             job.failure = Some(Failure::of(text));
@@ -679,23 +679,23 @@ unsafe fn read_result(state: *mut lua_State, job: &mut Job<'_>) {
     }
 }
 
-/// What the error on top says: a table that the error handler made, or a bare text.
+/// Converts the error on top of the stack, a table from the error handler or a plain string, to a `Failure`.
 ///
 /// # Safety
-/// In `runner`, with an error on top.
+/// Only `runner` may call this, with an error on top of the stack.
 unsafe fn failure_at_top(state: *mut lua_State, status: i32) -> Failure {
     if status == ffi::LUA_ERRMEM {
         return Failure::of(NO_MEMORY);
     }
-    // SAFETY: no text is held while Lua is called that could raise an error: raw reads of a table
-    // with constant names, which the handler has used already, need no memory.
+    // SAFETY: no `String` is owned during a call that could raise an error. The raw reads do not allocate, because the
+    // error handler has already interned the field names.
     unsafe {
         if ffi::lua_type(state, -1) != ffi::LUA_TTABLE {
             let text = stack::bytes_at(state, -1).unwrap_or(b"unknown error");
             return Failure::of(format!("ERR {}", String::from_utf8_lossy(text)));
         }
         let table = ffi::lua_gettop(state);
-        for name in [c"err", c"source", c"line", OF_COMMAND] {
+        for name in [c"err", c"source", c"line", COMMAND_ERROR_FIELD] {
             stack::push_bytes(state, name.to_bytes());
             ffi::lua_rawget_(state, table);
         }

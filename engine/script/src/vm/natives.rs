@@ -7,7 +7,7 @@ use std::ptr;
 
 use mlua_sys::{self as ffi, lua_CFunction, lua_Debug, lua_State};
 
-use super::alarm::{interrupt, look_soon, pause_after, raise_overdue};
+use super::alarm::{interrupt, request_time_check, pause_after, raise_abort_error};
 use super::base::{
     bit, collect_garbage, handled_call, is_protected, load, load_string, next, pairs,
     protected_call, random, random_seed, raw_get, raw_set, repeat, set_metatable,
@@ -22,12 +22,12 @@ use crate::run::{Run, Slices, find};
 use crate::tape::Item;
 use crate::{flags, number};
 
-/// A call of a library that works on more bytes is followed by a look at the clock.
-const BYTES_UNSEEN_MAX: usize = 16 << 10;
+/// A library call that processes more bytes than this is followed by a time check.
+const UNCHECKED_BYTES_MAX: usize = 16 << 10;
 
-/// Bytes that are hashed between two words to the watch.
-const HASHED_AT_ONCE_BYTES: usize = 64 << 10;
-/// What hashing takes, beside an instruction of Lua.
+/// Bytes hashed between checks of the time limit.
+const BYTES_HASHED_PER_TIME_CHECK: usize = 64 << 10;
+/// Bytes that are hashed in the time of one Lua instruction.
 const BYTES_HASHED_PER_INSTRUCTION: usize = 8;
 
 type Functions = &'static [(&'static CStr, lua_CFunction)];
@@ -80,7 +80,7 @@ pub const BIT: Functions = &[
     (c"tohex", bit::tohex),
 ];
 
-/// The functions of the libraries, with what their arguments may be.
+/// The functions of cjson, cmsgpack and struct, each with the conversion of its arguments.
 static LIBRARY: [(codec::Function, Shape); 16] = [
     (json::encode, Shape::Json),
     (json::decode, Shape::Flat),
@@ -157,7 +157,7 @@ unsafe fn library_function(state: *mut lua_State, at: usize, texts: i32) -> i32 
     unsafe {
         let count = ffi::lua_gettop(state);
         let (function, shape) = LIBRARY[at];
-        // cjson counts its arguments before it looks at them.
+        // `cjson.decode` checks the number of arguments before their types.
         for argument in 1..=(if at == 1 && count != 1 { 0 } else { texts }) {
             ffi::luaL_checklstring(state, argument, ptr::null_mut());
         }
@@ -166,20 +166,20 @@ unsafe fn library_function(state: *mut lua_State, at: usize, texts: i32) -> i32 
         for argument in 1..=count {
             (*bridge).scratch.types.push(type_name(ffi::lua_type(state, argument)));
             if Bridge::reader(bridge, state, shape).read(argument, 0).is_err() {
-                if (*bridge).watch.is_overdue() {
-                    return raise_overdue(state, &mut *bridge);
+                if (*bridge).watch.is_aborted() {
+                    return raise_abort_error(state, &mut *bridge);
                 }
                 return raise_message(state, &mut *bridge);
             }
         }
-        // Nothing else accesses the scratch store of a paused script.
+        // Nothing else accesses `Bridge::scratch` while the script is paused.
         let scratch = &mut (*bridge).scratch;
         let outcome = function(scratch, &mut |steps| pause_after(bridge, steps).is_some());
-        if (*bridge).scratch.input.size() + (*bridge).scratch.output.size() > BYTES_UNSEEN_MAX {
-            look_soon(state);
+        if (*bridge).scratch.input.size() + (*bridge).scratch.output.size() > UNCHECKED_BYTES_MAX {
+            request_time_check(state);
         }
         match outcome {
-            _ if (*bridge).watch.is_overdue() => raise_overdue(state, &mut *bridge),
+            _ if (*bridge).watch.is_aborted() => raise_abort_error(state, &mut *bridge),
             Ok(()) => {
                 let (mut at, results) = (0, (*bridge).scratch.results);
                 for _ in 0..results {
@@ -209,7 +209,7 @@ unsafe fn library_function(state: *mut lua_State, at: usize, texts: i32) -> i32 
     }
 }
 
-/// What Lua calls a type.
+/// Returns the name of a Lua type.
 fn type_name(kind: i32) -> &'static str {
     match kind {
         ffi::LUA_TNIL => "nil",
@@ -223,12 +223,12 @@ fn type_name(kind: i32) -> &'static str {
     }
 }
 
-/// Raises the bridge's message, with the place of the caller before it.
+/// Raises `Bridge::message` as an error, prefixed with the source location of the calling Lua code.
 ///
 /// # Safety
-/// Called by Lua; nothing is held that must be dropped.
+/// The caller must have been called by Lua, and must own no value that has to be dropped.
 unsafe fn raise_message(state: *mut lua_State, bridge: &mut Bridge) -> i32 {
-    // SAFETY: the message is copied before the error leaves.
+    // SAFETY: the message is copied before the error is raised.
     unsafe {
         ffi::luaL_where(state, 1);
         push_bytes(state, &bridge.message);
@@ -237,19 +237,19 @@ unsafe fn raise_message(state: *mut lua_State, bridge: &mut Bridge) -> i32 {
     }
 }
 
-/// Raises a text as the table that errors of Redis's functions are.
+/// Raises the table `{err = text}`, the form of errors in the `redis` API.
 ///
 /// # Safety
-/// As `raise_message`.
+/// The requirements of `raise_message` apply.
 pub unsafe fn raise_table(state: *mut lua_State, text: &[u8]) -> i32 {
-    // SAFETY: as above.
+    // SAFETY: the caller upholds this function's safety requirements.
     unsafe {
         push_field(state, c"err", text);
         ffi::lua_error(state)
     }
 }
 
-/// Makes every error a table that says where it happened. Argument 1 is the error.
+/// Converts an error to a table with its source location. Argument 1 is the error.
 pub unsafe extern "C-unwind" fn error_handler(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua as a handler; `place` is plain data that Lua fills.
     unsafe {
@@ -305,13 +305,13 @@ unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> i32 {
     unsafe { command(state, false) }
 }
 
-/// `redis.call` and `redis.pcall`: they differ in what becomes of an error.
+/// Implements `redis.call`, which raises errors, and `redis.pcall`, which returns them.
 ///
 /// # Safety
-/// Called by Lua with the bridge as upvalue 1.
+/// The caller must have been called by Lua with the bridge as upvalue 1.
 unsafe fn command(state: *mut lua_State, raise: bool) -> i32 {
-    // SAFETY: the arguments stay on the stack while the command runs; `perform` calls no Lua and
-    // drops what it makes.
+    // SAFETY: the arguments stay on the stack while the command runs. `perform` does not call Lua, and drops its
+    // temporaries before it returns.
     unsafe {
         let bridge = ptr::from_mut(bridge(state));
         if (*bridge).watch.wants_pause_before_call() {
@@ -362,22 +362,23 @@ unsafe fn command(state: *mut lua_State, raise: bool) -> i32 {
     1
 }
 
-/// A command has answered the script with an error.
+/// Counts an error that a command has returned to the script.
 ///
 /// # Safety
-/// As `perform`.
+/// The requirements of `perform` apply.
 #[cold]
 unsafe fn note_error(run: *mut Run<'static>, text: &[u8]) {
-    // SAFETY: the run lives until `Vm::run` returns, and takes no part in what Lua holds.
+    // SAFETY: the run is valid until `Vm::run` or `Vm::resume` returns, and does not alias Lua's memory.
     unsafe { (*run).state.errors.note(text) };
 }
 
-/// Notes where the arguments of a command are; the refusal if one is none.
+/// Collects a command's arguments in `Bridge::arguments`. Returns an error message if the call or an argument is
+/// invalid.
 ///
 /// # Safety
-/// As `command`.
+/// The requirements of `command` apply.
 unsafe fn gather(state: *mut lua_State, bridge: &mut Bridge) -> Result<(), &'static [u8]> {
-    // SAFETY: the types are asked before the values are read, so nothing is converted in place.
+    // SAFETY: the types are checked before the values are read, so nothing is converted in place.
     unsafe {
         let count = ffi::lua_gettop(state);
         if bridge.run.is_null() {
@@ -409,28 +410,28 @@ unsafe fn gather(state: *mut lua_State, bridge: &mut Bridge) -> Result<(), &'sta
     Ok(())
 }
 
-/// What became of a command.
+/// The outcome of a command that a script has called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Performed {
-    /// Its reply is on the bridge's tape.
+    /// The reply is in `Bridge::reply`.
     Answered,
-    /// The words of its refusal are the bridge's message.
+    /// The command has failed, and its error is in `Bridge::message`.
     Refused,
-    /// So are those about arguments that make no command.
+    /// The arguments do not form a command, and the error is in `Bridge::message`.
     Misused,
-    /// It runs elsewhere: either is so once the script goes on, as `Bridge::refused` says.
+    /// The command runs elsewhere. When the script resumes, `Bridge::refused` says whether it has failed.
     Offload,
 }
 
-/// Runs the command.
+/// Runs the command whose arguments `gather` has collected.
 ///
 /// # Safety
-/// The arguments that `gather` noted are still on the stack.
+/// The arguments must still be on Lua's stack.
 unsafe fn perform(bridge: &mut Bridge) -> Performed {
     let mut slices = Slices::new();
-    // SAFETY: the caller vouches for the stack.
+    // SAFETY: the caller guarantees that the arguments are still on Lua's stack.
     unsafe { add_gathered(&bridge.arguments, &bridge.numbers, &mut slices) };
-    // SAFETY: the run lives until `Vm::run` returns, and takes no part in what Lua holds.
+    // SAFETY: the run is valid until `Vm::run` or `Vm::resume` returns, and does not alias Lua's memory.
     let run = unsafe { &mut *bridge.run };
     bridge.reply.clear();
     let had_written = run.state.wrote;
@@ -440,28 +441,28 @@ unsafe fn perform(bridge: &mut Bridge) -> Performed {
         bridge.watch.note_written();
     }
     if run.state.wrote && !had_written {
-        // SAFETY: the state lives, and Lua does not allocate meanwhile.
+        // SAFETY: the state is live, and Lua does not allocate meanwhile.
         bridge.set_bounds(unsafe { &mut *super::memory::memory_of(bridge.main) }, true);
     }
     match outcome {
         Ok(()) => Performed::Answered,
         Err(CommandError::Offload) => Performed::Offload,
         Err(error) => {
-            bridge.say(&error);
+            bridge.set_error(&error);
             Performed::Refused
         }
     }
 }
 
-/// Appends the arguments that `gather` noted.
+/// Appends the arguments that `gather` has collected to `slices`.
 ///
 /// # Safety
-/// They stay on the stack for as long as `slices` is used.
+/// The arguments must stay on Lua's stack for as long as `slices` is used.
 #[inline]
 unsafe fn add_gathered<'a>(arguments: &[Argument], numbers: &'a [u8], slices: &mut Slices<'a>) {
     for argument in arguments {
         slices.push(match *argument {
-            // SAFETY: the caller vouches for the stack.
+            // SAFETY: the caller guarantees that the string is still on Lua's stack.
             Argument::Lua(start, length) => unsafe { std::slice::from_raw_parts(start, length) },
             Argument::Number(start, end) => &numbers[start..end],
         });
@@ -470,7 +471,7 @@ unsafe fn add_gathered<'a>(arguments: &[Argument], numbers: &'a [u8], slices: &m
 
 // ---- Redis's other functions
 
-/// The table of an error: `-CODE words`, `CODE words` or `words`.
+/// `redis.error_reply`. Returns an error table for `-CODE message`, `CODE message` or `message`.
 unsafe extern "C-unwind" fn error_reply(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua with the bridge as upvalue 1.
     unsafe {
@@ -513,7 +514,7 @@ unsafe extern "C-unwind" fn sha1hex(state: *mut lua_State) -> i32 {
         }
         let text = bytes_at(state, 1).unwrap_or_default();
         let mut digest = crate::registry::Sha1Hex::default();
-        for piece in text.chunks(HASHED_AT_ONCE_BYTES) {
+        for piece in text.chunks(BYTES_HASHED_PER_TIME_CHECK) {
             tables::work(state, piece.len() / BYTES_HASHED_PER_INSTRUCTION);
             digest.add(piece);
         }
@@ -524,7 +525,7 @@ unsafe extern "C-unwind" fn sha1hex(state: *mut lua_State) -> i32 {
 
 unsafe extern "C-unwind" fn log(state: *mut lua_State) -> i32 {
     const LEVELS: f64 = 4.0;
-    // SAFETY: called by Lua with the bridge as upvalue 1; `write_log` drops what it makes.
+    // SAFETY: called by Lua with the bridge as upvalue 1. The log callback drops its temporaries before it returns.
     unsafe {
         let count = ffi::lua_gettop(state);
         if count < 2 {
@@ -567,7 +568,7 @@ unsafe extern "C-unwind" fn set_resp(state: *mut lua_State) -> i32 {
     0
 }
 
-/// Effects are replicated, not scripts: there is nothing to choose, but the arguments are checked.
+/// `redis.set_repl`. It only validates its argument, because a script's effects are always replicated.
 unsafe extern "C-unwind" fn set_repl(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua.
     unsafe {
@@ -588,7 +589,7 @@ unsafe extern "C-unwind" fn replicate_commands(state: *mut lua_State) -> i32 {
     1
 }
 
-/// No debugger ever listens.
+/// `redis.breakpoint`. Returns false, because there is no debugger.
 unsafe extern "C-unwind" fn breakpoint(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua.
     unsafe { ffi::lua_pushboolean(state, 0) };
@@ -599,7 +600,7 @@ unsafe extern "C-unwind" fn nothing(_: *mut lua_State) -> i32 {
     0
 }
 
-/// Whether the script's user may run a command.
+/// `redis.acl_check_cmd`. Returns whether the script's user may run a command.
 unsafe extern "C-unwind" fn acl_check_cmd(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua with the bridge as upvalue 1. The slices are dropped before Lua is called again.
     unsafe {
@@ -632,8 +633,8 @@ const WRONG_REGISTRATION: &[u8] = b"wrong number of arguments to redis.register_
 
 /// `redis.register_function(name, callback)` or with one table of named arguments.
 unsafe extern "C-unwind" fn register_function(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the bridge as upvalue 1. What is made is moved into the bridge
-    // before Lua is called again; `read_registration` drops the rest.
+    // SAFETY: called by Lua with the bridge as upvalue 1. `read_registration` moves each allocation into the bridge, or
+    // drops it, before Lua is called again.
     unsafe {
         if bridge(state).loading.is_none() {
             let text = b"ERR redis.register_function can only be called on FUNCTION LOAD command";
@@ -649,7 +650,7 @@ unsafe extern "C-unwind" fn register_function(state: *mut lua_State) -> i32 {
                 return raise_registration(state, text);
             }
         } else {
-            // The same as a table of two named arguments.
+            // Convert the two positional arguments to a table of named arguments.
             ffi::lua_createtable(state, 0, 2);
             ffi::lua_pushvalue(state, 1);
             ffi::lua_setfield(state, -2, c"function_name".as_ptr());
@@ -666,9 +667,9 @@ unsafe extern "C-unwind" fn register_function(state: *mut lua_State) -> i32 {
 }
 
 /// # Safety
-/// As `raise_message`.
+/// The requirements of `raise_message` apply.
 unsafe fn raise_registration(state: *mut lua_State, text: &'static [u8]) -> i32 {
-    // SAFETY: as above.
+    // SAFETY: the caller upholds this function's safety requirements.
     unsafe {
         let bridge = bridge(state);
         bridge.message.clear();
@@ -678,18 +679,17 @@ unsafe fn raise_registration(state: *mut lua_State, text: &'static [u8]) -> i32 
     }
 }
 
-/// Reads the named arguments in the table at 1 and adds the function to those of the library.
+/// Reads the named arguments from the table at stack index 1, and adds the function to the library.
 ///
 /// # Safety
-/// In `register_function`.
+/// Only `register_function` may call this.
 unsafe fn read_registration(
     state: *mut lua_State,
     bridge: &mut Bridge,
     by_position: bool,
 ) -> Result<(), &'static [u8]> {
-    // SAFETY: the callback is put into the registry first, while nothing is held; after that only
-    // raw reads of values that exist follow, which need no memory but for the names of the fields,
-    // interned before.
+    // SAFETY: the new entry is stored in the bridge before its fields are read, so no frame owns a value that must be
+    // dropped if Lua raises an error.
     unsafe {
         let loading = bridge.loading.as_mut().expect("asked by the caller");
         loading.push(Registered {
@@ -716,13 +716,13 @@ unsafe fn read_registration(
 }
 
 /// # Safety
-/// In `read_registration`; `into` belongs to the bridge, so that an error of Lua leaks nothing.
+/// Only `read_registration` may call this. `into` must belong to the bridge, so that a Lua error leaks nothing.
 unsafe fn read_fields(
     state: *mut lua_State,
     into: &mut Registered,
     by_position: bool,
 ) -> Result<(), &'static [u8]> {
-    // SAFETY: keys and values are looked at where they stand, and taken off after.
+    // SAFETY: keys and values are read while they are on the stack, and popped afterwards.
     unsafe {
         ffi::lua_pushnil(state);
         while ffi::lua_next(state, 1) != 0 {
@@ -787,9 +787,9 @@ unsafe fn read_fields(
 }
 
 /// # Safety
-/// In `read_fields`, with the table of flags on top.
+/// Only `read_fields` may call this, with the table of flags on top of the stack.
 unsafe fn read_flags(state: *mut lua_State, into: &mut Registered) -> Result<(), &'static [u8]> {
-    // SAFETY: as `read_fields`.
+    // SAFETY: the reasoning in `read_fields` applies.
     unsafe {
         let mut at = 1;
         loop {

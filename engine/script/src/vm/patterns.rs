@@ -8,8 +8,8 @@ use mlua_sys::{self as ffi, lua_CFunction, lua_State};
 
 use super::alarm::{self, interrupt};
 use super::{Bridge, bridge, tables};
-use crate::pattern::{Refusal, Use, rehearse};
-use crate::watch::INSTRUCTIONS_PER_LOOK;
+use crate::pattern::{Refusal, Use, dry_run};
+use crate::watch::INSTRUCTIONS_PER_TIME_CHECK;
 
 const GUARDS: [(&CStr, lua_CFunction); 5] = [
     (c"find", find),
@@ -20,18 +20,18 @@ const GUARDS: [(&CStr, lua_CFunction); 5] = [
     (c"gsub", replace),
 ];
 
-/// Bytes that are searched in the time of an instruction of Lua.
+/// Bytes that are searched in the time of one Lua instruction.
 const BYTES_PER_INSTRUCTION: usize = 16;
 
-/// Bytes of a pattern that `find` takes for a plain text when there are none of these.
+/// The special characters of patterns. `find` does a literal search if the pattern has none.
 const SPECIALS: &[u8] = b"^$*+?.([%-";
 
-/// Puts the guards into the string library of the globals at 1.
+/// Wraps the pattern functions of the string library. The globals are at stack index 1.
 ///
 /// # Safety
-/// A state with its base libraries, inside a protected call.
+/// The call must be in Lua's protected mode, and the base libraries must be loaded.
 pub unsafe fn guard(state: *mut lua_State, bridge: *mut Bridge) {
-    // SAFETY: as above; nothing is held.
+    // SAFETY: the caller guarantees protected mode, and no frame owns a value that must be dropped.
     unsafe {
         ffi::lua_getfield_(state, 1, c"string".as_ptr());
         tables::guard(state, ffi::lua_gettop(state), bridge, &GUARDS);
@@ -40,7 +40,7 @@ pub unsafe fn guard(state: *mut lua_State, bridge: *mut Bridge) {
 }
 
 unsafe extern "C-unwind" fn find(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the upvalues that `guard` gave.
+    // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe {
         let is_plain = ffi::lua_toboolean(state, 4) != 0;
         let is_plain = is_plain || !text(state, 2).iter().any(|byte| SPECIALS.contains(byte));
@@ -49,17 +49,17 @@ unsafe extern "C-unwind" fn find(state: *mut lua_State) -> i32 {
 }
 
 unsafe extern "C-unwind" fn first(state: *mut lua_State) -> i32 {
-    // SAFETY: as `find`.
+    // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe { guarded(state, start(state), Use::First) }
 }
 
 unsafe extern "C-unwind" fn each(state: *mut lua_State) -> i32 {
-    // SAFETY: as `find`.
+    // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe { guarded(state, 0, Use::Each) }
 }
 
 unsafe extern "C-unwind" fn replace(state: *mut lua_State) -> i32 {
-    // SAFETY: as `find`.
+    // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe {
         let matches_max = match ffi::lua_isnumber(state, 4) {
             0 => usize::MAX,
@@ -69,9 +69,9 @@ unsafe extern "C-unwind" fn replace(state: *mut lua_State) -> i32 {
     }
 }
 
-/// The text of an argument; nothing if it is none, which Lua's function then tells.
+/// Returns an argument as a string. An invalid argument gives an empty slice, and Lua's own function reports it later.
 unsafe fn text<'a>(state: *mut lua_State, index: i32) -> &'a [u8] {
-    // SAFETY: the text stays on the stack while the function runs.
+    // SAFETY: the string stays on the stack while the function runs.
     unsafe {
         let mut length = 0;
         let start = ffi::lua_tolstring(state, index, &raw mut length);
@@ -79,9 +79,9 @@ unsafe fn text<'a>(state: *mut lua_State, index: i32) -> &'a [u8] {
     }
 }
 
-/// Where argument 3 lets a search begin; below 0 it counts from the end.
+/// Returns the start offset of a search from argument 3. A negative position counts from the end.
 unsafe fn start(state: *mut lua_State) -> usize {
-    // SAFETY: as `find`.
+    // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe {
         let from = ffi::lua_tonumber(state, 3);
         if from < 0.0 {
@@ -92,17 +92,18 @@ unsafe fn start(state: *mut lua_State) -> usize {
     }
 }
 
-/// Rehearses, then lets Lua's own function answer, in this very frame: its errors tell the place.
+/// Does the dry run, and then calls Lua's own function in the same Lua frame, so that its errors have the right source
+/// location.
 unsafe fn guarded(state: *mut lua_State, start: usize, what: Use) -> i32 {
-    // SAFETY: the upvalues are the bridge and a function of C that has none itself. What `rehearse`
-    // takes are borrows and numbers: nothing is left to drop when an error leaves.
+    // SAFETY: the upvalues are the bridge and a C function without upvalues. `dry_run` takes only references and
+    // numbers, so nothing needs dropping if an error is raised.
     unsafe {
         let bridge = ptr::from_mut(bridge(state));
-        // What is too short to be rehearsed takes time all the same.
+        // Searches that are too short for a dry run still count as work.
         tables::work(state, (text(state, 1).len() + text(state, 2).len()) / BYTES_PER_INSTRUCTION);
-        // What is searched stays on the stack of the script while it is paused.
-        let look = &mut || alarm::pause_after(bridge, INSTRUCTIONS_PER_LOOK as usize);
-        match rehearse(text(state, 1), text(state, 2), start, what, look) {
+        // The subject and the pattern stay on Lua's stack while the script is paused.
+        let check_time = &mut || alarm::pause_after(bridge, INSTRUCTIONS_PER_TIME_CHECK as usize);
+        match dry_run(text(state, 1), text(state, 2), start, what, check_time) {
             Ok(()) => {}
             Err(Refusal::TooComplex) => {
                 return ffi::luaL_error(state, c"pattern too complex".as_ptr());

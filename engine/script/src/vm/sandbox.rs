@@ -8,7 +8,7 @@ use ringlane_command::REDIS_VERSION;
 
 use super::{Bridge, Inputs, alarm, base, compiler, natives, patterns, runner, tables};
 
-/// Globals of Lua that scripts do not get, as in Redis.
+/// The standard Lua globals that are hidden from scripts, as in Redis.
 const DENIED: [&CStr; 12] = [
     c"dofile",
     c"loadfile",
@@ -27,18 +27,18 @@ const DENIED: [&CStr; 12] = [
 /// This server's own version.
 const SERVER_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// `major << 16 | minor << 8 | patch` of a version.
+/// Encodes a version as `major << 16 | minor << 8 | patch`.
 fn version_number(version: &str) -> f64 {
     let parts = version.split('.').map(|part| part.parse::<u32>().expect("versions are numbers"));
     f64::from(parts.fold(0, |number, part| number << 8 | part))
 }
 
-/// Builds everything in a new state. Argument 1 is the bridge.
+/// Builds the sandbox in a new state. Argument 1 is the bridge.
 ///
 /// # Safety
-/// Called once, protected, in a state that nothing has run in.
+/// It must be called once, in protected mode, before anything else runs in the state.
 pub unsafe extern "C-unwind" fn build(state: *mut lua_State) -> i32 {
-    // SAFETY: the bridge is a light userdata that outlives the state; what is pushed is popped.
+    // SAFETY: the bridge is a light userdata that outlives the state. All pushed values are popped.
     unsafe {
         let bridge = ffi::lua_touserdata(state, 1).cast::<Bridge>();
         ffi::lua_settop(state, 0);
@@ -51,8 +51,9 @@ pub unsafe extern "C-unwind" fn build(state: *mut lua_State) -> i32 {
             ffi::lua_pushcclosure(state, open, 0);
             ffi::lua_call(state, 0, 0);
         }
-        alarm::remember(state, bridge);
-        // The head of the list of free references, which `Vm::release` could not make at the limit of memory.
+        alarm::store_bridge(state, bridge);
+        // Create the head of the free list of references now, because `Vm::release` could not allocate it at the memory
+        // limit.
         ffi::lua_pushnumber(state, 0.0);
         ffi::lua_rawseti_(state, ffi::LUA_REGISTRYINDEX, 0);
         let mut references = super::References::default();
@@ -60,7 +61,7 @@ pub unsafe extern "C-unwind" fn build(state: *mut lua_State) -> i32 {
         references.protected = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
         (*bridge).references = references;
 
-        // The real globals stand at 1 for the rest of this function.
+        // The real globals stay at stack index 1 for the rest of this function.
         ffi::lua_pushvalue(state, ffi::LUA_GLOBALSINDEX);
         for name in DENIED {
             ffi::lua_pushnil(state);
@@ -115,15 +116,15 @@ pub unsafe extern "C-unwind" fn build(state: *mut lua_State) -> i32 {
     0
 }
 
-/// Puts functions into the table at `table`, each with the bridge as its upvalue 1 and its own
-/// number as upvalue 2.
+/// Adds functions to the table at stack index `table`, each with the bridge as upvalue 1 and its index in `functions`
+/// as upvalue 2.
 unsafe fn add(
     state: *mut lua_State,
     table: i32,
     bridge: *mut Bridge,
     functions: &[(&'static CStr, lua_CFunction)],
 ) {
-    // SAFETY: as `build`.
+    // SAFETY: this runs within the protected call of `build`.
     unsafe {
         for (index, (name, function)) in functions.iter().enumerate() {
             ffi::lua_pushlightuserdata(state, bridge.cast());
@@ -134,14 +135,14 @@ unsafe fn add(
     }
 }
 
-/// Puts functions into the library of this name, which is made if there is none.
+/// Adds functions to a library, which is created if it does not exist.
 unsafe fn extend(
     state: *mut lua_State,
     bridge: *mut Bridge,
     library: &'static CStr,
     functions: &[(&'static CStr, lua_CFunction)],
 ) {
-    // SAFETY: as `build`.
+    // SAFETY: this runs within the protected call of `build`.
     unsafe {
         ffi::lua_getfield_(state, 1, library.as_ptr());
         if ffi::lua_type(state, -1) == ffi::LUA_TNIL {
@@ -156,7 +157,7 @@ unsafe fn extend(
     }
 }
 
-/// The constants that libraries tell of themselves.
+/// Sets the constants of cjson and cmsgpack, such as `_VERSION` and `cjson.null`.
 unsafe fn describe_libraries(state: *mut lua_State) {
     const TEXTS: [(&CStr, &CStr, &CStr); 5] = [
         (c"cjson", c"_NAME", c"cjson"),
@@ -165,7 +166,7 @@ unsafe fn describe_libraries(state: *mut lua_State) {
         (c"cmsgpack", c"_VERSION", c"lua-cmsgpack 0.4.0"),
         (c"cmsgpack", c"_DESCRIPTION", c"MessagePack for Lua"),
     ];
-    // SAFETY: as `build`.
+    // SAFETY: this runs within the protected call of `build`.
     unsafe {
         for (library, name, text) in TEXTS {
             ffi::lua_getfield_(state, 1, library.as_ptr());
@@ -180,9 +181,9 @@ unsafe fn describe_libraries(state: *mut lua_State) {
     }
 }
 
-/// Replaces the table on top by one that stands for it.
+/// Replaces the table on top of the stack with a read-only proxy.
 unsafe fn protect(state: *mut lua_State, bridge: *mut Bridge) {
-    // SAFETY: as `build`; the real table is at `real`.
+    // SAFETY: this runs within the protected call of `build`; the real table is at `real`.
     unsafe {
         let real = ffi::lua_gettop(state);
         ffi::lua_createtable(state, 0, 0);
@@ -204,18 +205,18 @@ unsafe fn protect(state: *mut lua_State, bridge: *mut Bridge) {
     }
 }
 
-/// The metatable on top is not shown and cannot be replaced.
+/// Prevents scripts from reading or replacing the metatable on top of the stack.
 unsafe fn hide_metatable(state: *mut lua_State) {
-    // SAFETY: as `build`.
+    // SAFETY: this runs within the protected call of `build`.
     unsafe {
         ffi::lua_pushboolean(state, 0);
         ffi::lua_setfield(state, -2, c"__metatable".as_ptr());
     }
 }
 
-/// Methods of strings go through the protected library.
+/// Hides the metatable of strings, through which scripts could modify the real string library.
 unsafe fn protect_strings(state: *mut lua_State) {
-    // SAFETY: as `build`; the string library has given strings a metatable.
+    // SAFETY: this runs within the protected call of `build`; the string library has given strings a metatable.
     unsafe {
         super::stack::push_bytes(state, b"");
         if ffi::lua_getmetatable(state, -1) != 0 {
@@ -228,7 +229,7 @@ unsafe fn protect_strings(state: *mut lua_State) {
 
 /// Pushes the globals of functions: a copy of those of scripts, with a `redis` of their own.
 unsafe fn push_functions_globals(state: *mut lua_State, bridge: *mut Bridge) {
-    // SAFETY: as `build`.
+    // SAFETY: this runs within the protected call of `build`.
     unsafe {
         ffi::lua_createtable(state, 0, 40);
         let copy = ffi::lua_gettop(state);
@@ -245,7 +246,7 @@ unsafe fn push_functions_globals(state: *mut lua_State, bridge: *mut Bridge) {
     }
 }
 
-/// Pushes a protected table of Redis's own functions.
+/// Pushes the read-only `redis` table.
 unsafe fn push_redis(state: *mut lua_State, bridge: *mut Bridge, for_functions: bool) {
     const NUMBERS: [(&CStr, f64); 9] = [
         (c"LOG_DEBUG", 0.0),
@@ -258,7 +259,7 @@ unsafe fn push_redis(state: *mut lua_State, bridge: *mut Bridge, for_functions: 
         (c"REPL_REPLICA", 2.0),
         (c"REPL_ALL", 3.0),
     ];
-    // SAFETY: as `build`.
+    // SAFETY: this runs within the protected call of `build`.
     unsafe {
         ffi::lua_createtable(state, 0, 32);
         let table = ffi::lua_gettop(state);
@@ -290,9 +291,9 @@ unsafe fn push_redis(state: *mut lua_State, bridge: *mut Bridge, for_functions: 
     }
 }
 
-/// Gives globals the table on top as `redis`, and as `server`, its name in Valkey.
+/// Pops a table and stores it in `globals` as `redis`, and as `server`, its name in Valkey.
 unsafe fn share_redis(state: *mut lua_State, globals: i32) {
-    // SAFETY: as `build`.
+    // SAFETY: this runs within the protected call of `build`.
     unsafe {
         ffi::lua_pushvalue(state, -1);
         ffi::lua_setfield(state, globals, c"server".as_ptr());
@@ -300,9 +301,9 @@ unsafe fn share_redis(state: *mut lua_State, globals: i32) {
     }
 }
 
-/// Lets reads of globals that do not exist fail, and pushes the table that stands for them.
+/// Makes reads of undefined globals fail, and pushes a read-only proxy of the globals.
 unsafe fn seal_globals(state: *mut lua_State, globals: i32, bridge: *mut Bridge) {
-    // SAFETY: as `build`.
+    // SAFETY: this runs within the protected call of `build`.
     unsafe {
         ffi::lua_createtable(state, 0, 2);
         ffi::lua_pushlightuserdata(state, bridge.cast());

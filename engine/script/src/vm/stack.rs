@@ -10,22 +10,22 @@ use super::{Bridge, alarm};
 use crate::number;
 use crate::tape::{Item, Tape};
 
-/// How deep values may be nested that scripts return.
+/// The maximum nesting depth of a script's return value.
 pub const REPLY_DEPTH_MAX: usize = 1000;
-/// How deep `cmsgpack` packs; deeper values become nil, as in Redis.
+/// The maximum nesting depth that `cmsgpack` packs. Deeper values become nil, as in Redis.
 pub const PACK_DEPTH_MAX: usize = 16;
-/// How many values one script may return, or hand to a library, at once.
+/// The most values that a script may return, or pass to one library call.
 pub const ITEMS_MAX: usize = 1 << 20;
 
-/// The field that marks the table of an error as that of a command, which has been counted. Redis's name.
-pub const OF_COMMAND: &CStr = c"ignore_error_stats_update";
+/// The field that marks an error table as a command's error, which has already been counted. Redis uses the same name.
+pub const COMMAND_ERROR_FIELD: &CStr = c"ignore_error_stats_update";
 
-/// Values that are moved between two words to the watch.
+/// Values converted between checks of the time limit.
 const ITEMS_PER_TIME_CHECK: usize = 1024;
-/// What one takes, beside an instruction of Lua.
+/// The cost of converting one value, in Lua instructions.
 const INSTRUCTIONS_PER_ITEM: usize = 4;
 
-/// How items become values.
+/// How the items of a tape are converted to Lua values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LuaConversion {
     /// A command's reply as RESP2: false for null, an array for a map.
@@ -36,58 +36,58 @@ pub enum LuaConversion {
     Plain,
 }
 
-/// Why values were not read. The words are in the bridge's message.
+/// The failure to convert Lua values to a tape. The error is in `Bridge::message`, unless the script was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreadable;
 
-/// Which values are read, and how tables are understood.
+/// How Lua values, especially tables, are converted to the items of a tape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// What a script returns, for a reply; booleans are kept apart in RESP3.
+    /// A script's return value. Booleans stay booleans only in RESP3.
     Reply {
         resp3: bool,
     },
     Json,
     Pack,
-    /// Texts and numbers alone.
+    /// Scalar values only. Tables become nil.
     Flat,
 }
 
 /// # Safety
 /// `state` is a live state with room for a value; the frame has nothing to drop.
 pub unsafe fn push_bytes(state: *mut lua_State, bytes: &[u8]) {
-    // SAFETY: pointer and length are a slice's; Lua copies the bytes.
+    // SAFETY: the pointer and length come from a slice, and Lua copies the bytes.
     unsafe { ffi::lua_pushlstring_(state, bytes.as_ptr().cast(), bytes.len()) };
 }
 
-/// The bytes of a string on the stack. A number is turned into one, where it stands.
+/// Returns the bytes of a string on the stack. A number is converted to a string in place.
 ///
 /// # Safety
-/// `index` is valid; the slice is not used once the value has left the stack.
+/// `index` must be valid, and the slice must not be used after the value is popped.
 pub unsafe fn bytes_at<'a>(state: *mut lua_State, index: i32) -> Option<&'a [u8]> {
     let mut length = 0;
-    // SAFETY: the caller vouches for `index`; Lua gives a pointer with its length, or null.
+    // SAFETY: the caller guarantees that `index` is valid. Lua returns a pointer with its length, or null.
     unsafe {
         let start = ffi::lua_tolstring(state, index, &raw mut length);
         (!start.is_null()).then(|| std::slice::from_raw_parts(start.cast(), length))
     }
 }
 
-/// Pushes the value at `at` of a tape with all that belongs to it; returns what comes after it.
+/// Pushes the value at index `at` of a tape, including nested values. Returns the index of the next value.
 ///
 /// # Safety
-/// `state` is live and inside a protected call; no frame up to it has anything to drop.
+/// `state` must be live and inside a protected call. No frame up to that call may own a value that must be dropped.
 pub unsafe fn push_item(
     state: *mut lua_State,
     tape: &Tape,
     at: usize,
     conversion: LuaConversion,
 ) -> usize {
-    // SAFETY: room is made first; each branch leaves one value more on the stack.
+    // SAFETY: stack space is reserved first, and each branch pushes exactly one value.
     unsafe {
         ffi::luaL_checkstack_(state, 6, c"too many nested values".as_ptr());
         if at % ITEMS_PER_TIME_CHECK == ITEMS_PER_TIME_CHECK - 1 {
-            alarm::look(state, ITEMS_PER_TIME_CHECK * INSTRUCTIONS_PER_ITEM);
+            alarm::count_work_in_state(state, ITEMS_PER_TIME_CHECK * INSTRUCTIONS_PER_ITEM);
         }
         match tape.items[at] {
             Item::Nil | Item::NilArray => match conversion {
@@ -147,10 +147,10 @@ pub unsafe fn push_item(
 }
 
 /// # Safety
-/// As `push_item`, with room for three values.
+/// The requirements of `push_item` apply, with room for three values.
 unsafe fn push_double(state: *mut lua_State, value: f64, conversion: LuaConversion) {
     const TEXT_BYTES_MAX: usize = 40;
-    // SAFETY: room is there; the text is copied.
+    // SAFETY: the caller guarantees stack space, and Lua copies the string.
     unsafe {
         match conversion {
             LuaConversion::Plain => ffi::lua_pushnumber(state, value),
@@ -173,12 +173,12 @@ unsafe fn push_double(state: *mut lua_State, value: f64, conversion: LuaConversi
     }
 }
 
-/// A table with one field that holds a text.
+/// Pushes a table with one string field.
 ///
 /// # Safety
-/// As `push_item`, with room for two values.
+/// The requirements of `push_item` apply. The stack must have room for two values.
 pub unsafe fn push_field(state: *mut lua_State, name: &'static CStr, text: &[u8]) {
-    // SAFETY: room is there.
+    // SAFETY: the caller guarantees stack space.
     unsafe {
         ffi::lua_createtable(state, 0, 1);
         push_bytes(state, text);
@@ -186,21 +186,21 @@ pub unsafe fn push_field(state: *mut lua_State, name: &'static CStr, text: &[u8]
     }
 }
 
-/// The table of an error that a command has answered.
+/// Pushes the error table for an error that a command has returned.
 ///
 /// # Safety
-/// As `push_item`, with room for two values.
+/// The requirements of `push_item` apply. The stack must have room for two values.
 pub unsafe fn push_error_of_command(state: *mut lua_State, text: &[u8]) {
-    // SAFETY: room is there.
+    // SAFETY: the caller guarantees stack space.
     unsafe {
         push_field(state, c"err", text);
         ffi::lua_pushboolean(state, 1);
-        ffi::lua_setfield(state, -2, OF_COMMAND.as_ptr());
+        ffi::lua_setfield(state, -2, COMMAND_ERROR_FIELD.as_ptr());
     }
 }
 
 /// # Safety
-/// As `push_item`, with room for two values.
+/// The requirements of `push_item` apply, with room for two values.
 unsafe fn push_array(
     state: *mut lua_State,
     tape: &Tape,
@@ -208,7 +208,7 @@ unsafe fn push_array(
     length: usize,
     conversion: LuaConversion,
 ) -> usize {
-    // SAFETY: the table is below each element; elements are as many as announced.
+    // SAFETY: the table is directly below each pushed element, and the tape has `length` elements.
     unsafe {
         ffi::lua_createtable(state, length as i32, 0);
         for index in 1..=length {
@@ -220,7 +220,7 @@ unsafe fn push_array(
 }
 
 /// # Safety
-/// As `push_item`, with room for three values.
+/// The requirements of `push_item` apply, with room for three values.
 unsafe fn push_set(
     state: *mut lua_State,
     tape: &Tape,
@@ -228,7 +228,7 @@ unsafe fn push_set(
     length: usize,
     conversion: LuaConversion,
 ) -> usize {
-    // SAFETY: as `push_array`; a member that cannot be a key (nil) is left out.
+    // SAFETY: the reasoning in `push_array` applies; a member that cannot be a key (nil) is left out.
     unsafe {
         ffi::lua_createtable(state, 0, 1);
         ffi::lua_createtable(state, 0, length as i32);
@@ -243,7 +243,7 @@ unsafe fn push_set(
 }
 
 /// # Safety
-/// As `push_item`, with room for three values.
+/// The requirements of `push_item` apply, with room for three values.
 unsafe fn push_map(
     state: *mut lua_State,
     tape: &Tape,
@@ -251,7 +251,7 @@ unsafe fn push_map(
     pairs: usize,
     conversion: LuaConversion,
 ) -> usize {
-    // SAFETY: as `push_array`.
+    // SAFETY: the reasoning in `push_array` applies.
     unsafe {
         if conversion == LuaConversion::Resp3 {
             ffi::lua_createtable(state, 0, 1);
@@ -269,13 +269,12 @@ unsafe fn push_map(
     at
 }
 
-/// Puts key and value, which are on top, into the table below them; a key that none can be (nil,
-/// NaN) is left out.
+/// Pops a key and a value, and stores them in the table below. A nil or NaN key is skipped, because Lua forbids it.
 ///
 /// # Safety
-/// The stack has a table and two values above it.
+/// The stack must have a table with two values above it.
 unsafe fn set_unless_nil(state: *mut lua_State) {
-    // SAFETY: as above.
+    // SAFETY: the caller upholds this function's safety requirements.
     unsafe {
         let unfit = match ffi::lua_type(state, -2) {
             ffi::LUA_TNIL => true,
@@ -290,30 +289,30 @@ unsafe fn set_unless_nil(state: *mut lua_State) {
     }
 }
 
-/// Reads values off the stack onto a tape. The script is paused on the way when others are to be served.
+/// Copies values from Lua's stack to a tape. It pauses the script whenever the time slice is used up.
 pub struct Reader<'a> {
     pub state: *mut lua_State,
     pub tape: &'a mut Tape,
     pub message: &'a mut Vec<u8>,
     pub shape: Shape,
     pub json: crate::codec::json::Options,
-    /// Bytes of texts that may be read in all.
+    /// The most bytes of strings that may be read in total.
     pub bytes_max: usize,
-    /// What the watch is told through. It owns tape and message, which rest while the script is paused.
+    /// The bridge, for time checks. It owns `tape` and `message`, which do not change while the script is paused.
     pub bridge: *mut Bridge,
 }
 
 impl Reader<'_> {
-    /// Tells the watch, once in so many values; an overdue script reads no further.
+    /// Reports the work every `ITEMS_PER_TIME_CHECK` values. Fails if the script must be aborted.
     ///
     /// # Safety
-    /// As `read`.
+    /// The requirements of `read` apply.
     #[inline]
     unsafe fn pace(&mut self, index: usize) -> Result<(), Unreadable> {
         if index % ITEMS_PER_TIME_CHECK != ITEMS_PER_TIME_CHECK - 1 {
             return Ok(());
         }
-        // SAFETY: on the stack of the script, as `read`; whoever resumes it writes neither tape nor message.
+        // SAFETY: this runs on the script's stack, and resuming the script writes neither `tape` nor `message`.
         match unsafe {
             alarm::pause_after(self.bridge, ITEMS_PER_TIME_CHECK * INSTRUCTIONS_PER_ITEM)
         } {
@@ -322,7 +321,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Says why not.
+    /// Stores an error message, and returns the error.
     fn refuse(&mut self, text: &str) -> Result<(), Unreadable> {
         self.message.clear();
         self.message.extend_from_slice(text.as_bytes());
@@ -339,7 +338,8 @@ impl Reader<'_> {
             return self.refuse("too many or too large values");
         }
         let state = self.state;
-        // SAFETY: the caller vouches for `index`; a number stays one, since its type is asked first.
+        // SAFETY: the caller guarantees that `index` is valid. The type is checked first, so no number is converted to
+        // a string in place.
         unsafe {
             self.pace(self.tape.items.len())?;
             let item = match ffi::lua_type(state, index) {
@@ -371,12 +371,12 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// A function, a thread or something of ours.
+    /// Reads a function, coroutine or userdata as nil. For JSON, all but `cjson.null` are errors.
     ///
     /// # Safety
-    /// As `read`.
+    /// The requirements of `read` apply.
     unsafe fn read_other(&mut self, index: i32, kind: i32) -> Result<(), Unreadable> {
-        // SAFETY: as `read`; type names are static texts.
+        // SAFETY: the requirements of `read` hold, and type names are static strings.
         unsafe {
             if self.shape == Shape::Json {
                 let null = kind == ffi::LUA_TLIGHTUSERDATA
@@ -398,9 +398,9 @@ impl Reader<'_> {
     }
 
     /// # Safety
-    /// As `read`; the value is a table.
+    /// The requirements of `read` apply; the value is a table.
     unsafe fn read_table(&mut self, index: i32, depth: usize) -> Result<(), Unreadable> {
-        // SAFETY: as `read`; room is made before anything is pushed.
+        // SAFETY: the requirements of `read` hold; stack space is reserved before anything is pushed.
         unsafe {
             if ffi::lua_checkstack(self.state, 8) == 0 {
                 return self.refuse("reached lua stack limit");
@@ -416,12 +416,12 @@ impl Reader<'_> {
                     Ok(())
                 }
                 Shape::Pack => {
-                    let extent = self.extent(index)?;
-                    match extent {
-                        Extent::Array { length, count } if length == count => {
+                    let table_kind = self.table_kind(index)?;
+                    match table_kind {
+                        TableKind::Array { length, count } if length == count => {
                             self.read_elements(index, length, depth)
                         }
-                        Extent::Array { .. } | Extent::Object => self.read_pairs(index, depth),
+                        TableKind::Array { .. } | TableKind::Object => self.read_pairs(index, depth),
                     }
                 }
                 Shape::Flat => {
@@ -432,23 +432,23 @@ impl Reader<'_> {
         }
     }
 
-    /// A table as Redis understands what scripts return: a field may name another type.
+    /// Converts a table to a reply as Redis does. A field such as `err`, `ok` or `map` selects the reply's type.
     ///
     /// # Safety
-    /// As `read_table`.
+    /// The requirements of `read_table` apply.
     unsafe fn read_reply_table(&mut self, index: i32, depth: usize) -> Result<(), Unreadable> {
         let state = self.state;
-        // SAFETY: as `read`; what is pushed is taken off again, but after a refusal, when the whole
-        // stack goes.
+        // SAFETY: the requirements of `read` hold. All pushed values are popped, except after an error, when the whole
+        // stack is discarded.
         unsafe {
             if let Some(text) = self.field_text(index, c"err") {
-                self.field(index, OF_COMMAND);
+                self.field(index, COMMAND_ERROR_FIELD);
                 let of_command = ffi::lua_toboolean(state, -1) != 0;
                 ffi::lua_settop(state, -2);
                 if depth == 0 {
                     (*self.bridge).ended_with_error_of_command = of_command;
                 } else if !of_command {
-                    // Among other values, it is not counted anywhere else.
+                    // An error that is nested in a reply is not counted anywhere else.
                     (*(*self.bridge).run).state.errors.note(self.tape.text(text));
                 }
                 self.tape.push(Item::Error(text));
@@ -501,16 +501,16 @@ impl Reader<'_> {
         }
     }
 
-    /// The elements up to the first nil.
+    /// Reads a table's elements up to the first nil, as an array.
     ///
     /// # Safety
-    /// As `read_table`.
+    /// The requirements of `read_table` apply.
     unsafe fn read_sequence(&mut self, index: i32, depth: usize) -> Result<(), Unreadable> {
         let state = self.state;
         let header = self.tape.items.len();
         self.tape.push(Item::Array(0));
         let mut length = 0;
-        // SAFETY: as `read`.
+        // SAFETY: the requirements of `read` hold.
         unsafe {
             loop {
                 ffi::lua_rawgeti_(state, index, length as i32 + 1);
@@ -527,10 +527,10 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Elements 1 to `length`, nil or not.
+    /// Reads the elements 1 to `length`, including nils, as an array.
     ///
     /// # Safety
-    /// As `read_table`.
+    /// The requirements of `read_table` apply.
     unsafe fn read_elements(
         &mut self,
         index: i32,
@@ -539,7 +539,7 @@ impl Reader<'_> {
     ) -> Result<(), Unreadable> {
         let state = self.state;
         self.tape.push(Item::Array(length));
-        // SAFETY: as `read`.
+        // SAFETY: the requirements of `read` hold.
         unsafe {
             for element in 1..=length {
                 ffi::lua_rawgeti_(state, index, element as i32);
@@ -550,16 +550,16 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// All pairs, as a map.
+    /// Reads all pairs of a table as a map.
     ///
     /// # Safety
-    /// As `read_table`.
+    /// The requirements of `read_table` apply.
     unsafe fn read_pairs(&mut self, index: i32, depth: usize) -> Result<(), Unreadable> {
         let state = self.state;
         let header = self.tape.items.len();
         self.tape.push(Item::Map(0));
         let mut pairs = 0;
-        // SAFETY: as `read`; the key stays on the stack as it is.
+        // SAFETY: the requirements of `read` hold; the key stays on the stack as it is.
         unsafe {
             ffi::lua_pushnil(state);
             while ffi::lua_next(state, index) != 0 {
@@ -577,16 +577,16 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// All keys, as a set.
+    /// Reads all keys of a table as a set.
     ///
     /// # Safety
-    /// As `read_table`.
+    /// The requirements of `read_table` apply.
     unsafe fn read_members(&mut self, index: i32, depth: usize) -> Result<(), Unreadable> {
         let state = self.state;
         let header = self.tape.items.len();
         self.tape.push(Item::Set(0));
         let mut members = 0;
-        // SAFETY: as `read`.
+        // SAFETY: the requirements of `read` hold.
         unsafe {
             ffi::lua_pushnil(state);
             while ffi::lua_next(state, index) != 0 {
@@ -600,7 +600,7 @@ impl Reader<'_> {
     }
 
     /// # Safety
-    /// As `read_table`.
+    /// The requirements of `read_table` apply.
     unsafe fn read_json_table(&mut self, index: i32, depth: usize) -> Result<(), Unreadable> {
         let depth = depth + 1;
         if depth > self.json.encode_max_depth {
@@ -609,10 +609,10 @@ impl Reader<'_> {
             self.message.extend_from_slice(text.as_bytes());
             return Err(Unreadable);
         }
-        // SAFETY: as `read`. The recursion counts levels itself.
+        // SAFETY: the requirements of `read` hold. The callees increment the depth themselves.
         unsafe {
-            match self.extent(index)? {
-                Extent::Array { length, count } if length > 0 => {
+            match self.table_kind(index)? {
+                TableKind::Array { length, count } if length > 0 => {
                     if self.json.is_sparse(length, count) {
                         if !self.json.sparse_convert {
                             let text = "Cannot serialise table: excessively sparse array";
@@ -622,15 +622,15 @@ impl Reader<'_> {
                     }
                     self.read_elements(index, length, depth - 1)
                 }
-                Extent::Array { .. } | Extent::Object => self.read_pairs(index, depth - 1),
+                TableKind::Array { .. } | TableKind::Object => self.read_pairs(index, depth - 1),
             }
         }
     }
 
     /// # Safety
-    /// As `read`.
+    /// The requirements of `read` apply.
     unsafe fn check_json_key(&mut self, index: i32) -> Result<(), Unreadable> {
-        // SAFETY: as `read`.
+        // SAFETY: the requirements of `read` hold.
         unsafe {
             let kind = ffi::lua_type(self.state, index);
             if kind == ffi::LUA_TSTRING || kind == ffi::LUA_TNUMBER {
@@ -645,14 +645,14 @@ impl Reader<'_> {
         Err(Unreadable)
     }
 
-    /// What a table's keys look like.
+    /// Scans a table's keys to classify it as an array or an object.
     ///
     /// # Safety
-    /// As `read_table`.
-    unsafe fn extent(&mut self, index: i32) -> Result<Extent, Unreadable> {
+    /// The requirements of `read_table` apply.
+    unsafe fn table_kind(&mut self, index: i32) -> Result<TableKind, Unreadable> {
         let state = self.state;
         let (mut length, mut count) = (0.0_f64, 0);
-        // SAFETY: as `read`.
+        // SAFETY: the requirements of `read` hold.
         unsafe {
             ffi::lua_pushnil(state);
             while ffi::lua_next(state, index) != 0 {
@@ -664,21 +664,21 @@ impl Reader<'_> {
                 };
                 if key < 1.0 || key.fract() != 0.0 || key > f64::from(i32::MAX) {
                     ffi::lua_settop(state, -2);
-                    return Ok(Extent::Object);
+                    return Ok(TableKind::Object);
                 }
                 length = length.max(key);
                 count += 1;
             }
         }
-        Ok(Extent::Array { length: length as usize, count })
+        Ok(TableKind::Array { length: length as usize, count })
     }
 
-    /// Pushes a field, raw, and tells its type.
+    /// Pushes a field without calling metamethods, and returns its type.
     ///
     /// # Safety
-    /// As `read_table`.
+    /// The requirements of `read_table` apply.
     unsafe fn field(&self, index: i32, name: &'static CStr) -> i32 {
-        // SAFETY: as `read`.
+        // SAFETY: the requirements of `read` hold.
         unsafe {
             push_bytes(self.state, name.to_bytes());
             ffi::lua_rawget_(self.state, index);
@@ -686,12 +686,12 @@ impl Reader<'_> {
         }
     }
 
-    /// The text of a field, if it is a string.
+    /// Copies a field to the tape's buffer and returns its range, if it is a string.
     ///
     /// # Safety
-    /// As `read_table`.
+    /// The requirements of `read_table` apply.
     unsafe fn field_text(&mut self, index: i32, name: &'static CStr) -> Option<crate::tape::Text> {
-        // SAFETY: as `read`; the text is copied before the value leaves the stack.
+        // SAFETY: the requirements of `read` hold, and the string is copied before it is popped.
         unsafe {
             let is_text = self.field(index, name) == ffi::LUA_TSTRING;
             let text = is_text.then(|| self.tape.keep(bytes_at(self.state, -1).expect("a string")));
@@ -701,9 +701,9 @@ impl Reader<'_> {
     }
 }
 
-/// What a table's keys look like.
-enum Extent {
-    /// Positive integers: the greatest, and how many there are.
+/// Whether a table is an array or an object, judging by its keys.
+enum TableKind {
+    /// All keys are positive integers. `length` is the greatest key, and `count` is the number of keys.
     Array {
         length: usize,
         count: usize,
@@ -712,12 +712,13 @@ enum Extent {
 }
 
 impl Bridge {
-    /// A reader onto one of its tapes: of library arguments, or of results.
+    /// Returns a reader that writes to the tape for the script's result or for a library's arguments, depending on
+    /// `shape`.
     ///
     /// # Safety
-    /// Nothing else refers to the bridge while the reader lives, but to be paused.
+    /// While the reader exists, the bridge may otherwise be used only to pause and resume the script.
     pub unsafe fn reader<'a>(bridge: *mut Self, state: *mut lua_State, shape: Shape) -> Reader<'a> {
-        // SAFETY: the caller vouches for it; the fields are different ones.
+        // SAFETY: the caller guarantees exclusive access, and the borrowed fields are disjoint.
         unsafe {
             let tape = match shape {
                 Shape::Reply { .. } => &mut (*bridge).result,

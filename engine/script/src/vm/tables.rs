@@ -25,54 +25,54 @@ pub const TABLE: Guards = &[
 pub const STRING: Guards = &[(c"byte", byte), (c"char", char)];
 pub const GLOBALS: Guards = &[(c"unpack", unpack)];
 
-/// Elements that are gone through between two words to the watch.
+/// Elements processed between checks of the time limit.
 const ELEMENTS_PER_TIME_CHECK: usize = 1024;
-/// Shorter tables are sorted as Lua sorts them, and paid for beforehand.
+/// Tables up to this length are sorted without counting comparisons. Their estimated cost is charged in advance.
 const SHORT_ELEMENTS_MAX: usize = 1000;
-/// Comparisons of an element of a short table, about.
+/// The approximate number of comparisons per element when a short table is sorted.
 const SHORT_COMPARISONS: usize = 10;
-/// Texts longer than that are worth a word to the watch each.
-const BYTES_PER_TIME_CHECK: usize = 512;
-/// Bytes that are copied in the time of an instruction of Lua, first touch included.
+/// `table.concat` counts the copying of each string longer than this as additional work.
+const SHORT_STRING_BYTES_MAX: usize = 512;
+/// Bytes that are copied in the time of one Lua instruction, including page faults.
 const BYTES_COPIED_PER_INSTRUCTION: usize = 8;
-/// Values that a function of Lua can get or give at once (`LUAI_MAXCSTACK`).
+/// The most values that a C function can receive or return (`LUAI_MAXCSTACK`).
 const VALUES_MAX: f64 = 8000.0;
 
-/// Tells the watch of work worth so many instructions; an overdue script ends here.
+/// Counts native work, measured in Lua instructions, and aborts or pauses the script if needed.
 ///
 /// # Safety
-/// Called by Lua with the bridge as upvalue 1; nothing is held that must be dropped.
+/// The caller must have been called by Lua with the bridge as upvalue 1, and must own no value that has to be dropped.
 pub unsafe fn work(state: *mut lua_State, instructions: usize) {
-    // SAFETY: as above.
+    // SAFETY: the caller upholds this function's safety requirements.
     unsafe {
-        alarm::worked(state, ptr::from_mut(bridge(state)), instructions);
+        alarm::count_work(state, ptr::from_mut(bridge(state)), instructions);
     }
 }
 
-/// Tells the watch of element `index`, once in so many.
+/// Counts the work of a loop whenever `index` is a multiple of `ELEMENTS_PER_TIME_CHECK`.
 ///
 /// # Safety
-/// As `work`.
+/// The requirements of `work` apply.
 #[inline]
 pub unsafe fn work_on(state: *mut lua_State, index: usize) {
     if index.is_multiple_of(ELEMENTS_PER_TIME_CHECK) {
-        // SAFETY: as above.
+        // SAFETY: the caller upholds this function's safety requirements.
         unsafe { work(state, ELEMENTS_PER_TIME_CHECK) };
     }
 }
 
-/// Puts guards in front of functions of the table at `table`: each gets the bridge as its upvalue 1
-/// and the function that it guards as upvalue 2.
+/// Replaces functions of the table at stack index `table` with wrappers. Each gets the bridge as upvalue 1 and the
+/// original function as upvalue 2.
 ///
 /// # Safety
-/// A state with its base libraries, inside a protected call; `table` is absolute.
+/// The call must be in Lua's protected mode, the base libraries must be loaded, and `table` must be an absolute index.
 pub unsafe fn guard(
     state: *mut lua_State,
     table: i32,
     bridge: *mut super::Bridge,
     guards: &[(&'static CStr, lua_CFunction)],
 ) {
-    // SAFETY: as above; nothing is held.
+    // SAFETY: the caller guarantees protected mode, and no frame owns a value that must be dropped.
     unsafe {
         for (name, guard) in guards {
             ffi::lua_pushlightuserdata(state, bridge.cast());
@@ -87,12 +87,12 @@ pub unsafe fn guard(
     }
 }
 
-/// Lets the guarded function answer, in this very frame: its errors tell the place.
+/// Calls the original function in the same Lua frame, so that its errors have the right source location.
 ///
 /// # Safety
-/// Called by Lua with the upvalues that `guard` gave.
+/// The caller must have been called by Lua with the upvalues that `guard` has set.
 pub unsafe fn guarded(state: *mut lua_State) -> i32 {
-    // SAFETY: the guarded function is one of C that has no upvalues itself.
+    // SAFETY: the original is a C function without upvalues.
     unsafe {
         match ffi::lua_tocfunction(state, ffi::lua_upvalueindex(2)) {
             Some(own) => own(state),
@@ -101,10 +101,10 @@ pub unsafe fn guarded(state: *mut lua_State) -> i32 {
     }
 }
 
-/// `table.sort(table[, comparison])`. What Lua's own sort does between two comparisons is little, so
-/// it is enough that these are counted: those of a function of Lua are.
+/// `table.sort(table[, comparison])`. Lua's sort does little between comparisons, so it is enough to count those. The
+/// hook already counts a comparison function that is written in Lua.
 unsafe extern "C-unwind" fn sort(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the upvalues that `guard` gave.
+    // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe {
         ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
         let kind = ffi::lua_type(state, 2);
@@ -126,7 +126,7 @@ unsafe extern "C-unwind" fn sort(state: *mut lua_State) -> i32 {
     }
 }
 
-/// Compares as upvalue 2 does, or by the order of the values if that is nil.
+/// Counts one comparison, and performs it with the function in upvalue 2, or with `<` if that is nil.
 unsafe extern "C-unwind" fn counted_comparison(state: *mut lua_State) -> i32 {
     const INSTRUCTIONS: usize = 4;
     // SAFETY: called by Lua's sort with two values.
@@ -147,7 +147,7 @@ unsafe extern "C-unwind" fn counted_comparison(state: *mut lua_State) -> i32 {
 
 /// `table.concat(table[, separator[, from[, to]]])`.
 unsafe extern "C-unwind" fn concat(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the upvalues that `guard` gave. The buffer keeps what it needs on
+    // SAFETY: called by Lua with the upvalues set by `guard`. The buffer keeps what it needs on
     // Lua's stack, above the arguments, and has nothing to drop.
     unsafe {
         let mut length = 0;
@@ -165,13 +165,13 @@ unsafe extern "C-unwind" fn concat(state: *mut lua_State) -> i32 {
         for index in from..=to {
             work_on(state, index as usize);
             ffi::lua_rawgeti_(state, 1, index);
-            // What is long is copied more than once, on the way to the whole.
+            // Long strings are copied more than once while the result is built.
             let element_bytes = ffi::lua_objlen(state, -1);
-            if element_bytes > BYTES_PER_TIME_CHECK {
+            if element_bytes > SHORT_STRING_BYTES_MAX {
                 work(state, element_bytes / BYTES_COPIED_PER_INSTRUCTION);
             }
             if ffi::lua_isstring(state, -1) == 0 {
-                // Lua's own function says what is wrong with it.
+                // Let Lua's own function raise the error for this element.
                 ffi::lua_settop(state, 2);
                 ffi::lua_pushnumber(state, f64::from(index));
                 ffi::lua_pushnumber(state, f64::from(index));
@@ -240,9 +240,9 @@ pub unsafe extern "C-unwind" fn insert(state: *mut lua_State) -> i32 {
     0
 }
 
-/// `table.maxn(table)`: the greatest number among the keys.
+/// `table.maxn(table)`. Returns the greatest numeric key.
 unsafe extern "C-unwind" fn greatest_index(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the upvalues that `guard` gave.
+    // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe {
         ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
         let mut greatest = 0.0_f64;
@@ -261,10 +261,10 @@ unsafe extern "C-unwind" fn greatest_index(state: *mut lua_State) -> i32 {
     1
 }
 
-/// Calls the function at 2 with the two values on top, which stay below its result; whether that is
-/// not nil.
+/// Calls the function at stack index 2 with the two top values, which stay below its result. Returns whether the result
+/// is not nil.
 unsafe fn call_with_two(state: *mut lua_State) -> bool {
-    // SAFETY: as the callers.
+    // SAFETY: the callers are called by Lua, have checked the function, and have pushed two values.
     unsafe {
         ffi::lua_pushvalue(state, 2);
         ffi::lua_pushvalue(state, -3);
@@ -276,7 +276,7 @@ unsafe fn call_with_two(state: *mut lua_State) -> bool {
 
 /// `table.foreach(table, function)`.
 unsafe extern "C-unwind" fn each_pair(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the upvalues that `guard` gave.
+    // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe {
         ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
         ffi::luaL_checktype(state, 2, ffi::LUA_TFUNCTION);
@@ -296,7 +296,7 @@ unsafe extern "C-unwind" fn each_pair(state: *mut lua_State) -> i32 {
 
 /// `table.foreachi(table, function)`.
 unsafe extern "C-unwind" fn each_element(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the upvalues that `guard` gave.
+    // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe {
         ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
         ffi::luaL_checktype(state, 2, ffi::LUA_TFUNCTION);
@@ -313,10 +313,10 @@ unsafe extern "C-unwind" fn each_element(state: *mut lua_State) -> i32 {
     0
 }
 
-/// `unpack(table[, from[, to]])`. Lua's own counts the values in 32 bits, and tells that they were too many by
-/// a sum that has wrapped, which compilers take for impossible.
+/// `unpack(table[, from[, to]])`. Lua's own version counts the values in 32 bits and relies on signed overflow to
+/// detect too many, a check that C compilers may remove.
 unsafe extern "C-unwind" fn unpack(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the upvalues that `guard` gave; room is made before anything is pushed.
+    // SAFETY: called by Lua with the upvalues set by `guard`; stack space is reserved before anything is pushed.
     unsafe {
         ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
         let from = ffi::luaL_optnumber(state, 2, 1.0) as i32;
@@ -341,7 +341,7 @@ unsafe extern "C-unwind" fn unpack(state: *mut lua_State) -> i32 {
 
 /// `string.byte(text[, from[, to]])`.
 unsafe extern "C-unwind" fn byte(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the upvalues that `guard` gave; Lua's function checks arguments.
+    // SAFETY: called by Lua with the upvalues set by `guard`; Lua's function checks arguments.
     unsafe {
         if ffi::lua_gettop(state) > 2 {
             work(state, bytes_at(state, 1).map_or(0, <[u8]>::len).min(VALUES_MAX as usize));
@@ -352,21 +352,21 @@ unsafe extern "C-unwind" fn byte(state: *mut lua_State) -> i32 {
 
 /// `string.char(code, ...)`.
 unsafe extern "C-unwind" fn char(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua with the upvalues that `guard` gave; Lua's function checks arguments.
+    // SAFETY: called by Lua with the upvalues set by `guard`; Lua's function checks arguments.
     unsafe {
         work(state, ffi::lua_gettop(state) as usize);
         guarded(state)
     }
 }
 
-/// A text on its way to the compiler.
+/// The source code that the compiler has not read yet.
 struct Source {
     text: *const u8,
     left: usize,
     bridge: *mut super::Bridge,
 }
 
-/// Bytes that the compiler gets between two words to the watch.
+/// Bytes compiled between checks of the time limit.
 const SOURCE_PIECE_BYTES: usize = 4096;
 
 unsafe extern "C-unwind" fn next_piece(
@@ -374,8 +374,8 @@ unsafe extern "C-unwind" fn next_piece(
     source: *mut std::ffi::c_void,
     length: *mut usize,
 ) -> *const std::ffi::c_char {
-    // SAFETY: called by `lua_load` within `compile`, whose source it is; the compiler catches the
-    // error of an overdue script as one of its own.
+    // SAFETY: `lua_load` calls this with the `Source` from `compile`. It catches the error that aborts a script like a
+    // compilation error.
     unsafe {
         let source = &mut *source.cast::<Source>();
         let bridge = &mut *source.bridge;
@@ -390,15 +390,14 @@ unsafe extern "C-unwind" fn next_piece(
     }
 }
 
-/// Longer texts are not compiled: Lua's compiler counts brackets, lines and what lies between quotes in 32 bits.
+/// The maximum size of source code, because Lua's compiler counts brackets, lines and string lengths in 32 bits.
 const SOURCE_BYTES_MAX: usize = 1 << 29;
 
-/// Compiles a text, which is not bytecode; the function, or what is wrong, is pushed. The status is
-/// Lua's. The collector rests meanwhile: the compiler holds the name of the text, and more, where the collector
-/// does not look.
+/// Compiles source code, which must not be bytecode. Pushes the function or the error, and returns Lua's status code.
+/// The collector is stopped meanwhile, because the compiler holds objects that are not rooted, such as the chunk name.
 ///
 /// # Safety
-/// In a protected call; `text` stays where it is, `bridge` is the state's.
+/// The call must be in Lua's protected mode, `text` must stay valid, and `bridge` must belong to `state`.
 pub unsafe fn compile(
     state: *mut lua_State,
     bridge: *mut super::Bridge,
@@ -420,12 +419,12 @@ pub unsafe fn compile(
     }
 }
 
-/// Pushes the words of the error that the compiler has left on top in place of it, if that is a table.
+/// Replaces an error table on top of the stack with the message in its `err` field.
 ///
 /// # Safety
-/// After `compile` has failed.
+/// `compile` must have just failed.
 pub unsafe fn flatten_error(state: *mut lua_State) {
-    // SAFETY: as above.
+    // SAFETY: the caller upholds this function's safety requirements.
     unsafe {
         if ffi::lua_type(state, -1) == ffi::LUA_TTABLE {
             push_bytes(state, b"err");
@@ -441,7 +440,6 @@ mod tests {
     use crate::vm::{Style, Vm};
     use crate::watch::{Clocks, TimeLimits, Watch};
 
-    /// Whether Lua's registry has room for another field depends on the number of functions.
     fn vm_with(watch: Watch, memory_bytes_max: usize) -> Vm {
         let limits = crate::ScriptLimits {
             time: crate::TimeLimits::default(),
@@ -455,6 +453,7 @@ mod tests {
     #[test]
     fn releasing_a_function_takes_no_memory() {
         let clocks = Clocks { cpu_ns: || 0, wall_us: || 0, ticks: || 0, log: |_, _| {} };
+        // Whether Lua's registry has room for another field depends on the number of functions.
         for others in 0..40 {
             let mut vm = vm_with(Watch::new(clocks, TimeLimits::default()), 1 << 20);
             let mut compile = || vm.compile(b"return 1", c"script", Style::Script).ok();
@@ -470,7 +469,7 @@ mod tests {
     fn texts_that_the_compiler_cannot_count_are_refused() {
         let clocks = Clocks { cpu_ns: || 0, wall_us: || 0, ticks: || 0, log: |_, _| {} };
         let mut vm = vm_with(Watch::new(clocks, TimeLimits::default()), 0);
-        // It is never read, so it takes no memory.
+        // The zeroed buffer is never read, so it takes no physical memory.
         let text = vec![0; SOURCE_BYTES_MAX + 1];
         let failure = vm.compile(&text, c"@text", Style::Script).expect_err("it is too long");
         assert_eq!(failure.text, "chunk is too long");

@@ -18,7 +18,7 @@ const SCRIPTS: [&str; 9] = [
 ];
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// All that there is.
+/// Returns the type, expiry and contents of every key.
 fn all(lane: &mut Lane) -> String {
     let read = "local all = {} for _, key in ipairs(KEYS) do \
         local kind = redis.call('TYPE', key).ok \

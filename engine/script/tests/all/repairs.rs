@@ -3,8 +3,8 @@
 
 use crate::support::{Lane, limits};
 
-/// The answer begins so.
-fn begins(lane: &mut Lane, script: &str, expected: &str) {
+/// Asserts that the script's reply starts with `expected`.
+fn assert_reply_starts_with(lane: &mut Lane, script: &str, expected: &str) {
     let answer = lane.eval(script, &[], &[]);
     let begin: String = answer.chars().take(200).collect();
     assert!(answer.starts_with(expected), "{script}: {begin}");
@@ -16,7 +16,7 @@ fn unpack_counts_beyond_32_bits() {
     for range in ["-2, 2147483647", "0, 2147483647", "-2147483648, -2", "-1e300, 1e300", "1, 8001"]
     {
         let script = format!("return {{unpack({{1, 2, 3}}, {range})}}");
-        begins(&mut lane, &script, "-ERR user_script:1: too many results to unpack");
+        assert_reply_starts_with(&mut lane, &script, "-ERR user_script:1: too many results to unpack");
     }
     for (values, expected) in [
         ("unpack({1, 2, 3}, -1, 5)", ":7"),
@@ -33,7 +33,8 @@ fn unpack_counts_beyond_32_bits() {
 
 #[test]
 fn nothing_is_collected_while_a_text_is_compiled() {
-    // A weak table forgets what has been collected. The strings of a text are many times what the state holds.
+    // A weak table reveals whether a collection has run. The source's strings are many times larger than the rest of
+    // the heap.
     let script = "local lost = 0 \
         for round = 1, 20 do \
             local texts = {} \
@@ -47,7 +48,7 @@ fn nothing_is_collected_while_a_text_is_compiled() {
         end \
         return lost < 3";
     Lane::new().check(script, ":1");
-    // Garbage goes as before once it is compiled.
+    // Garbage collection resumes after compilation.
     let mut lane = Lane::new();
     let mut limits = limits();
     limits.time.instructions = 0;
@@ -70,8 +71,8 @@ fn types_without_a_table_share_no_metatable_that_scripts_can_change() {
         "cjson.null",
     ] {
         let script = format!("getmetatable({value}).__index = function() return 1 end");
-        begins(&mut lane, &script, "-ERR user_script:1: attempt to index a ");
-        begins(
+        assert_reply_starts_with(&mut lane, &script, "-ERR user_script:1: attempt to index a ");
+        assert_reply_starts_with(
             &mut lane,
             &format!("return setmetatable({value}, {{}})"),
             "-ERR user_script:1: bad",
@@ -83,8 +84,8 @@ fn types_without_a_table_share_no_metatable_that_scripts_can_change() {
 #[test]
 fn scripts_have_no_finalizers_and_a_state_may_end_at_any_time() {
     let mut lane = Lane::new();
-    begins(&mut lane, "return newproxy(true)", "-ERR user_script:1: Script attempted to access");
-    // A table's is never called.
+    assert_reply_starts_with(&mut lane, "return newproxy(true)", "-ERR user_script:1: Script attempted to access");
+    // The `__gc` metamethod of a table is never called.
     lane.check(
         "local ran = 0 \
          for i = 1, 1e5 do setmetatable({}, {__gc = function() ran = ran + 1 end}) end return ran",
@@ -128,7 +129,7 @@ fn numbers_of_the_libraries_may_be_as_large_as_they_like() {
         ("return table.concat({1}, ',', -2147483648, 2147483647)", "invalid value (nil) at index"),
         ("return string.format('%100d', 1)", "invalid format"),
     ] {
-        begins(&mut lane, script, &format!("-ERR user_script:1: {expected}"));
+        assert_reply_starts_with(&mut lane, script, &format!("-ERR user_script:1: {expected}"));
     }
 }
 
@@ -147,10 +148,10 @@ fn whatever_nests_ends_with_an_error() {
         "local t = {} for i = 1, 5000 do t = {t} end return cjson.encode(t)",
         "local t = {} for i = 1, 5000 do t = {t} end return t",
     ] {
-        begins(&mut lane, script, "-ERR ");
+        assert_reply_starts_with(&mut lane, script, "-ERR ");
     }
-    // As deep as the options go, also where a library's text runs: on the stack of the lane.
-    // Frames are several times as large with AddressSanitizer.
+    // The deepest nesting that the options allow must also work while a library is loaded. Frames are several times as
+    // large with AddressSanitizer.
     let depth = if cfg!(feature = "sanitizer") { 1000 } else { 3900 };
     let deep = format!(
         "cjson.encode_max_depth(1e6) cjson.decode_max_depth(1e6) \
@@ -178,7 +179,7 @@ fn what_libraries_make_counts_before_it_reaches_lua() {
         "return select('#', struct.unpack(('b'):rep(8000000), ('x'):rep(8000000)))",
     ] {
         let expected = "-ERR user_script:1: the result needs more memory";
-        begins(&mut lane, script, expected);
+        assert_reply_starts_with(&mut lane, script, expected);
     }
 }
 
@@ -186,13 +187,13 @@ fn what_libraries_make_counts_before_it_reaches_lua() {
 fn an_error_without_words_is_one() {
     let mut lane = Lane::new();
     for script in ["error({})", "error({err = {}})", "error(setmetatable({}, {__index = error}))"] {
-        begins(&mut lane, script, "-ERR unknown error");
+        assert_reply_starts_with(&mut lane, script, "-ERR unknown error");
     }
-    begins(&mut lane, "return redis.error_reply({})", "-ERR wrong number or type of arguments");
-    // Fields are read as they are, whatever a metamethod would do.
+    assert_reply_starts_with(&mut lane, "return redis.error_reply({})", "-ERR wrong number or type of arguments");
+    // Fields are read raw, without calling metamethods.
     for script in ["return t", "error(t)"] {
         let table = "local t = setmetatable({err = 'CODE words'}, {__index = error}) ";
-        begins(&mut lane, &format!("{table}{script}"), "-CODE words");
+        assert_reply_starts_with(&mut lane, &format!("{table}{script}"), "-CODE words");
     }
 }
 
@@ -254,8 +255,8 @@ fn functions_and_scripts_may_be_forgotten_while_they_run() {
         let mut pauses = 0;
         while let Some(paused) = lane.scripts.take_paused() {
             pauses += 1;
-            assert_eq!(lane.say("FUNCTION FLUSH"), "+OK");
-            assert_eq!(lane.say("SCRIPT FLUSH"), "+OK");
+            assert_eq!(lane.run_line("FUNCTION FLUSH"), "+OK");
+            assert_eq!(lane.run_line("SCRIPT FLUSH"), "+OK");
             lane.check("local t = {} for i = 1, 100 do t[i] = {i} end return #t", ":100");
             while lane.scripts.has_garbage() {
                 lane.scripts.collect_some();
@@ -265,7 +266,7 @@ fn functions_and_scripts_may_be_forgotten_while_they_run() {
         assert_eq!(answer, "\"kept\"");
         assert!(pauses > 0);
     }
-    assert_eq!(lane.say("FCALL slow 0"), "-ERR Function not found");
+    assert_eq!(lane.run_line("FCALL slow 0"), "-ERR Function not found");
 }
 
 #[test]
@@ -273,5 +274,5 @@ fn there_is_no_debugger_to_be_left_behind() {
     let mut lane = Lane::new();
     lane.check("return redis.breakpoint()", "nil");
     lane.check("return redis.debug('x')", "nil");
-    begins(&mut lane, "return debug.getinfo(1)", "-ERR user_script:1: Script attempted to access");
+    assert_reply_starts_with(&mut lane, "return debug.getinfo(1)", "-ERR user_script:1: Script attempted to access");
 }

@@ -45,8 +45,8 @@ fn values_become_replies_as_in_redis() {
     }
 }
 
-/// A script's SHA-1 and place stand behind every error; `…` stands for the SHA-1 here.
-fn told(lane: &mut Lane, script: &str) -> String {
+/// Runs a script and returns its reply, with the SHA-1 in an error replaced by `…`.
+fn eval_without_sha1(lane: &mut Lane, script: &str) -> String {
     let answer = lane.eval(script, &[], &[]);
     let digits = |word: &str| word.len() == 41 && word.ends_with(',');
     answer
@@ -58,9 +58,9 @@ fn told(lane: &mut Lane, script: &str) -> String {
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "a table")]
-fn errors_are_told_as_in_redis() {
+fn error_messages_match_redis() {
     let mut lane = Lane::new();
-    lane.say("SET text abc");
+    lane.run_line("SET text abc");
     for (script, expected) in [
         (
             "return foo",
@@ -140,12 +140,12 @@ fn errors_are_told_as_in_redis() {
         ("#!lua flags=nosuch\nreturn 1", "-ERR Unexpected flag in script shebang: nosuch"),
         ("return loadstring(string.dump(function() return 5 end)) == nil", ":1"),
     ] {
-        assert_eq!(told(&mut lane, script), expected, "{script}");
+        assert_eq!(eval_without_sha1(&mut lane, script), expected, "{script}");
     }
 }
 
 #[test]
-fn nothing_outside_of_the_sandbox_is_there() {
+fn the_sandbox_hides_unsafe_globals() {
     let mut lane = Lane::new();
     for name in [
         "os", "io", "debug", "package", "require", "module", "dofile", "loadfile", "print",
@@ -180,7 +180,7 @@ fn commands_that_wait_do_not_wait_in_a_script() {
         let script = format!("return redis.call({call})");
         assert_eq!(lane.eval(&script, &["k", "l"], &[]), "nil", "{call}");
     }
-    lane.say("RPUSH k a b");
+    lane.run_line("RPUSH k a b");
     let script =
         "return {redis.call('blpop',KEYS[1],0)[2], redis.call('brpoplpush',KEYS[1],KEYS[2],0)}";
     assert_eq!(lane.eval(script, &["k", "l"], &[]), "*[\"a\" \"b\"]");
@@ -260,21 +260,21 @@ fn garbage_does_not_count_as_memory_that_a_script_needs() {
     let mut lane = Lane::new();
     let mebibyte = "local s = string.rep('x', 1048576) ";
     for (script, expected) in [
-        // 100 MiB in all, of which one lives at a time.
+        // This allocates 100 MiB in total, but only 1 MiB is live at a time.
         ("local n = 0 for i = 1, 100 do local t = s .. i n = n + #t end return n", ":104857792"),
         ("local t for i = 1, 2000 do t = string.rep('y', 50000) .. i end return #t", ":50004"),
         (
             "local t = '' for i = 1, 1024 do t = t .. string.rep('z', 1024) end return #t",
             ":1048576",
         ),
-        // As much in small pieces, and while a third of the limit is in use.
+        // This creates as much garbage in small objects, while a third of the limit is in use.
         (
             "local kept = {} for i = 1, 200000 do kept[i] = 'kept ' .. i end \
              for i = 1, 60 do local t = s .. i end \
              for i = 1, 1000000 do local t = {i} end return #kept",
             ":200000",
         ),
-        // In a coroutine, which has a hook of its own.
+        // This allocates in a coroutine, which has its own hook.
         (
             "return coroutine.wrap(function() \
              for i = 1, 200 do local t = s .. i for j = 1, 20000 do end end return 1 end)()",
@@ -287,7 +287,7 @@ fn garbage_does_not_count_as_memory_that_a_script_needs() {
 }
 
 #[test]
-fn long_values_that_a_script_has_read_are_let_go() {
+fn long_values_that_a_script_has_read_are_released() {
     let mut lane = Lane::new();
     lane.run(&[b"SETRANGE", b"k", b"999999", b"x"]);
     let scripts = [
@@ -304,7 +304,7 @@ fn long_values_that_a_script_has_read_are_let_go() {
 }
 
 #[test]
-fn keys_out_of_reach_are_refused_by_name() {
+fn undeclared_keys_are_refused_by_name() {
     let mut lane = Lane::new();
     let mut limits = support::limits();
     limits.undeclared = false;
@@ -329,22 +329,22 @@ fn scripts_are_known_to_all_lanes_and_forgotten_together() {
     let mut other = Lane::sharing(registry);
     let sha1 = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
     let missing = "-NOSCRIPT No matching script. Please use EVAL.";
-    assert_eq!(other.say(&format!("EVALSHA {sha1} 0")), missing);
+    assert_eq!(other.run_line(&format!("EVALSHA {sha1} 0")), missing);
     lane.check("return 1", ":1");
-    assert_eq!(other.say(&format!("EVALSHA {sha1} 0")), ":1");
-    assert_eq!(other.say(&format!("EVALSHA {} 0", sha1.to_uppercase())), ":1");
-    assert_eq!(other.say(&format!("SCRIPT SHOW {sha1}")), "\"return 1\"");
-    assert_eq!(other.say("SCRIPT SHOW x"), "-NOSCRIPT No matching script.");
-    assert_eq!(other.say(&format!("SCRIPT EXISTS {sha1} x")), "*[:1 :0]");
-    assert_eq!(lane.say("SCRIPT FLUSH"), "+OK");
-    assert_eq!(other.say(&format!("EVALSHA {sha1} 0")), missing);
-    assert_eq!(lane.say(&format!("EVALSHA {sha1} 0")), missing);
+    assert_eq!(other.run_line(&format!("EVALSHA {sha1} 0")), ":1");
+    assert_eq!(other.run_line(&format!("EVALSHA {} 0", sha1.to_uppercase())), ":1");
+    assert_eq!(other.run_line(&format!("SCRIPT SHOW {sha1}")), "\"return 1\"");
+    assert_eq!(other.run_line("SCRIPT SHOW x"), "-NOSCRIPT No matching script.");
+    assert_eq!(other.run_line(&format!("SCRIPT EXISTS {sha1} x")), "*[:1 :0]");
+    assert_eq!(lane.run_line("SCRIPT FLUSH"), "+OK");
+    assert_eq!(other.run_line(&format!("EVALSHA {sha1} 0")), missing);
+    assert_eq!(lane.run_line(&format!("EVALSHA {sha1} 0")), missing);
     other.check("return 1", ":1");
-    assert_eq!(lane.say(&format!("EVALSHA {sha1} 0")), ":1");
+    assert_eq!(lane.run_line(&format!("EVALSHA {sha1} 0")), ":1");
 }
 
 #[test]
-fn of_evaluated_scripts_the_least_used_go_and_loaded_ones_stay() {
+fn eval_scripts_are_evicted_by_lru_and_loaded_ones_stay() {
     let mut lane = Lane::new();
     assert_eq!(lane.run(&[b"SCRIPT", b"LOAD", b"return 'kept'"]).len(), 42);
     lane.check("return 'used'", "\"used\"");
@@ -358,7 +358,7 @@ fn of_evaluated_scripts_the_least_used_go_and_loaded_ones_stay() {
     }
     let known: Vec<_> = ["return 'kept'", "return 'used'", "return 'first'"]
         .iter()
-        .map(|text| lane.say(&format!("SCRIPT EXISTS {}", sha1(text))))
+        .map(|text| lane.run_line(&format!("SCRIPT EXISTS {}", sha1(text))))
         .collect();
     assert_eq!(known, ["*[:1]", "*[:1]", "*[:0]"]);
 }
@@ -369,7 +369,7 @@ fn work_outside_of_lua_counts_as_instructions_do() {
     let mut limits = support::limits();
     limits.time.instructions = 1_000_000;
     lane.scripts.set_limits(limits);
-    // A table of 50,000 elements costs some 200,000 instructions; forty calls alone hardly any.
+    // Building a table of 50,000 elements takes about 200,000 instructions, while forty calls take hardly any.
     let make = "local t = {} for i = 1, 50000 do t[i] = i % 7 == 0 and '' or 'x' end ";
     lane.check(&format!("{make} return #t"), ":50000");
     lane.check("local n = 0 for i = 1, 40 do n = n + #tostring(i) end return n", ":71");
@@ -403,7 +403,7 @@ fn work_outside_of_lua_counts_as_instructions_do() {
         let said = lane.eval(&format!("{make} for i = 1, 40 do {call} end return 1"), &[], &[]);
         assert!(said.starts_with("-ERR Script interrupted: "), "{call}: {said}");
     }
-    // A reply is work as well.
+    // Converting the result to a reply also counts as work.
     let said = lane.eval(
         &format!("{make} local u = {{}} for i = 1, 40 do u[i] = t end return u"),
         &[],
@@ -413,7 +413,7 @@ fn work_outside_of_lua_counts_as_instructions_do() {
 }
 
 #[test]
-fn guarded_functions_answer_as_those_of_lua() {
+fn wrapped_functions_behave_like_the_originals() {
     let mut lane = Lane::new();
     for (script, expected) in [
         ("return table.concat({1, 2, 'x'}, '-')", "\"1-2-x\""),
@@ -473,12 +473,12 @@ fn patterns_neither_run_for_ever_nor_end_the_stack() {
         "string.rep('a',100000):gsub('a*b','')",
         "pcall(string.find,string.rep('a',100000),string.rep('a',50000)..'b',1,true)",
     ] {
-        let said = told(&mut lane, &format!("return {call}"));
+        let said = eval_without_sha1(&mut lane, &format!("return {call}"));
         assert!(said.starts_with("-ERR Script interrupted: "), "{call}: {said}");
     }
     for item in ["a?", "a-", "a*"] {
         for function in ["find", "match", "gsub"] {
-            let said = told(
+            let said = eval_without_sha1(
                 &mut lane,
                 &format!(
                     "return string.{function}(string.rep('a',300000),string.rep('{item}',300000),'')"
@@ -487,14 +487,14 @@ fn patterns_neither_run_for_ever_nor_end_the_stack() {
             assert!(said.contains("user_script:1: pattern too complex"), "{item}: {said}");
         }
     }
-    // So many steps that Lua, which cannot be paused, would take seconds.
+    // These matches would take seconds in Lua's matcher, which cannot be paused.
     limits.time.instructions = 1_000_000_000;
     lane.scripts.set_limits(limits);
     for call in ["find(s,'.-.-b')", "match(s,'a*a*a*b')", "gsub(s,'a-a-b','')"] {
-        let said = told(&mut lane, &format!("local s = string.rep('a',5000) return string.{call}"));
+        let said = eval_without_sha1(&mut lane, &format!("local s = string.rep('a',5000) return string.{call}"));
         assert!(said.contains("pattern too complex"), "{call}: {said}");
     }
-    // Much text is no fault.
+    // A long subject alone is not an error.
     lane.check("return #(string.rep('ab ',5000000):gsub('%s*b%s*',''))", ":5000000");
     for (script, expected) in [
         ("return {('a=1, b=2'):find('(%w)=(%d)', 3)}", "*[:6 :8 \"b\" \"2\"]"),
@@ -519,19 +519,20 @@ fn libraries_at_work_on_much_are_looked_at() {
     let mut limits = support::limits();
     limits.time.instructions = 1_000_000;
     lane.scripts.set_limits(limits);
-    // Far fewer instructions than the limit: each call counts as a look.
+    // These loops run far fewer instructions than the limit, but each call forces a time check, which counts as a full
+    // interval.
     for (before, call) in [
         ("local s=string.rep('x',100000)", "redis.sha1hex(s)"),
         ("local t={} for i=1,5000 do t[i]=i end", "cjson.encode(t)"),
         ("local s='['..string.rep('1,',9999)..'1]'", "cjson.decode(s)"),
         ("local t={} for i=1,5000 do t[i]=i end", "cmsgpack.pack(t)"),
     ] {
-        let said = told(&mut lane, &format!("{before} for i=1,200 do {call} end return 1"));
+        let said = eval_without_sha1(&mut lane, &format!("{before} for i=1,200 do {call} end return 1"));
         assert!(said.starts_with("-ERR Script interrupted: "), "{call}: {said}");
     }
 }
 
-/// A lane whose scripts are paused as soon as they can be, and what they take to end then.
+/// A lane that pauses its scripts at every opportunity.
 struct Pausing(Lane);
 
 impl Pausing {
@@ -543,14 +544,14 @@ impl Pausing {
         Self(lane)
     }
 
-    /// The answer of a script, and how often it was paused.
+    /// Runs a script to completion. Returns its reply and the number of pauses.
     fn eval(&mut self, script: &str, keys: &[&str]) -> (String, usize) {
         let mut answer = self.0.eval(script, keys, &[]);
         let mut pauses = 0;
         while let Some(paused) = self.0.scripts.take_paused() {
             assert_eq!(answer, format!("-{}", ringlane_command::CommandError::Offload));
             pauses += 1;
-            // The lane is free for others meanwhile.
+            // The lane can run other scripts during the pause.
             let between = self.0.eval("return KEYS[1] .. ARGV[1]", &["other"], &["!"]);
             assert_eq!(between, "\"other!\"");
             answer = self.0.resume(paused, None);
@@ -564,7 +565,7 @@ fn a_script_is_paused_wherever_it_is_and_goes_on() {
     let mut lane = Pausing::new();
     for (script, expected) in [
         ("local n = 0 for i = 1, 1e5 do n = n + i end return {n, KEYS[1]}", "*[:5000050000 \"k\"]"),
-        // Within pcall, a function of C that calls Lua, a metamethod, an iterator, a coroutine.
+        // Scripts also pause inside pcall, a C function that calls Lua, a metamethod, an iterator and a coroutine.
         ("local _, n = pcall(function() for i = 1, 1e5 do end return 7 end) return n", ":7"),
         (
             "local text = string.gsub('abc', '.', function(c) for i = 1, 5e4 do end return c .. c end) \
@@ -600,7 +601,7 @@ fn a_script_is_paused_wherever_it_is_and_goes_on() {
         assert!(answer.starts_with(expected), "{script}: {answer}");
         assert!(pauses > 0, "{script}");
     }
-    // While a long reply becomes a table, and while a long text is hashed.
+    // Scripts pause while a long reply is converted to a table, and while a long string is hashed.
     for number in 0..50 {
         let members: Vec<String> = (0..1000).map(|it| (1000 * number + it).to_string()).collect();
         let words = [vec!["SADD".into(), "s".into()], members].concat();
@@ -611,7 +612,7 @@ fn a_script_is_paused_wherever_it_is_and_goes_on() {
     let (answer, pauses_of_members) = lane.eval("return #redis.call('smembers', KEYS[1])", &["s"]);
     assert_eq!(answer, ":50000");
     assert!(pauses_of_members > 8);
-    // While it is returned, and while a library reads it, works on it and makes a value of it.
+    // Scripts pause while a large table is returned, and while a library encodes or decodes it.
     for (returned, expected, more) in [
         ("all", "*[\"", 8),
         ("#cjson.encode(all)", ":388891", 12),
@@ -634,7 +635,7 @@ fn a_script_is_paused_wherever_it_is_and_goes_on() {
 }
 
 #[test]
-fn a_script_that_has_written_is_not_ended_by_time_and_another_is() {
+fn the_time_limit_aborts_only_scripts_that_have_not_written() {
     let mut lane = Lane::new();
     let mut limits = support::limits();
     limits.time.cpu_ns = 1;
@@ -650,13 +651,13 @@ fn a_script_that_has_written_is_not_ended_by_time_and_another_is() {
 fn what_large_scripts_have_left_goes_between_scripts() {
     const STEPS_MAX: usize = 100_000;
     let mut lane = Lane::new();
-    // Also of one that was paused, whose interpreter is not the one that runs next.
+    // This also covers a paused script, whose interpreter is not the one that runs next.
     let mut pausing = Pausing::new();
     let large = "local t = {} for i = 1, 20000 do t[i] = i .. string.rep('x', 1000) end return #t";
     lane.check(large, ":20000");
     assert_eq!(pausing.eval(large, &[]).0, ":20000");
     for lane in [&mut lane, &mut pausing.0] {
-        // Scripts that need little do not make Lua collect it.
+        // Small scripts do not make Lua collect the garbage.
         for _ in 0..100 {
             lane.check("return 1", ":1");
         }
@@ -687,7 +688,7 @@ fn a_paused_script_can_be_killed() {
     }
     assert!(answer.starts_with("-ERR Script killed by user"), "{answer}");
     lane.0.check("return 1", ":1");
-    // One that never goes on goes with its lane.
+    // A script that is never resumed is dropped with its lane.
     lane.0.eval(script, &[], &[]);
     assert_eq!(lane.0.scripts.paused_count(), 1);
 }
@@ -696,7 +697,7 @@ fn a_paused_script_can_be_killed() {
 fn a_heavy_call_waits_for_its_answer() {
     let mut lane = Lane::new();
     for member in 0..3000 {
-        lane.say(&format!("SADD s {member}"));
+        lane.run_line(&format!("SADD s {member}"));
     }
     lane.elements_at_once_max = 1024;
     let script = "local before = redis.call('scard', KEYS[1]) \
@@ -727,7 +728,7 @@ fn a_heavy_call_waits_for_its_answer() {
 }
 
 #[test]
-fn a_script_finds_nothing_of_what_the_last_one_did_to_keys_and_argv() {
+fn changes_to_keys_and_argv_do_not_leak_to_the_next_script() {
     const ALL: &str = "local all = {} \
         for _, input in ipairs({KEYS, ARGV}) do \
             all[#all + 1] = #input .. ' ' .. tostring(getmetatable(input)) \
@@ -773,7 +774,7 @@ fn scripts_are_flushed_at_the_limit_of_memory() {
     let mut lane = Lane::new();
     let answer = lane.eval("for i = 1, 1e8 do ARGV[1] = {ARGV[1]} end", &[], &["a"]);
     assert!(answer.contains("script-memory-limit"), "{answer}");
-    assert_eq!(lane.say("SCRIPT FLUSH"), "+OK");
+    assert_eq!(lane.run_line("SCRIPT FLUSH"), "+OK");
     lane.check("return 1", ":1");
 }
 
@@ -789,7 +790,7 @@ fn what_a_script_has_put_into_its_arguments_leaves_room_for_the_next() {
 }
 
 #[test]
-fn arguments_of_more_than_half_of_the_memory_follow_each_other_and_then_go() {
+fn successive_arguments_over_half_the_memory_limit_fit_and_are_freed() {
     let (mut lane, bytes) = (Lane::new(), support::limits().memory_bytes_max * 6 / 10);
     let library = "#!lua name=l\nredis.register_function('f', function(_, a) return #a[1] end)";
     assert_eq!(lane.run(&["FUNCTION", "LOAD", library].map(str::as_bytes)), "\"l\"");

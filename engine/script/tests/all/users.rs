@@ -24,7 +24,7 @@ fn user(name: &str) -> Option<Arc<User>> {
 
 fn restricted_lane() -> Lane {
     let mut lane = Lane::new();
-    assert_eq!(lane.say("MSET own:1 mine other:1 secret"), "+OK");
+    assert_eq!(lane.run_line("MSET own:1 mine other:1 secret"), "+OK");
     assert_eq!(lane.run(&[b"FUNCTION", b"LOAD", LIBRARY.as_bytes()]), "\"library\"");
     lane.scripts.set_user(user("app"));
     lane
@@ -62,9 +62,9 @@ fn each_call_is_checked() {
     ] {
         lane.check(&format!("return redis.pcall({call})"), expected);
     }
-    assert_eq!(lane.say("FCALL read 0 other:1"), NO_KEY);
+    assert_eq!(lane.run_line("FCALL read 0 other:1"), NO_KEY);
     lane.scripts.set_user(None);
-    assert_eq!(lane.say("FCALL read 0 other:1"), "\"secret\"");
+    assert_eq!(lane.run_line("FCALL read 0 other:1"), "\"secret\"");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_script_can_ask_what_it_may_call() {
     for call in ["", "'nothing'", "'config', 'nothing'", "'get', {}"] {
         assert!(lane.eval(&format!("redis.acl_check_cmd({call})"), &[], &[]).starts_with("-ERR"));
     }
-    // The arity is not checked, so the keys of any row may be missing.
+    // The arity is not checked, so any command may lack its keys.
     for spec in ringlane_command::table::all_with_subcommands() {
         let mut words: Vec<&str> = spec.name.split('|').collect();
         for _ in 0..6 {
@@ -132,7 +132,7 @@ fn a_paused_script_keeps_its_user() {
     assert!(lane.scripts.take_denied().is_some());
 }
 
-/// This is the kind of CVE-2022-24735 and CVE-2025-46818.
+/// Covers vulnerabilities like CVE-2022-24735 and CVE-2025-46818.
 #[test]
 fn no_code_can_be_left_for_another_user() {
     let mut lane = restricted_lane();
@@ -169,28 +169,28 @@ fn no_code_can_be_left_for_another_user() {
 #[test]
 fn each_user_has_its_own_state() {
     let mut lane = restricted_lane();
-    assert_eq!(lane.say("FCALL keep 0 first"), "nil");
+    assert_eq!(lane.run_line("FCALL keep 0 first"), "nil");
     let random = lane.eval("math.randomseed(5) return math.random(1e9)", &[], &[]);
     lane.eval("cjson.encode_number_precision(2) math.randomseed(5)", &[], &["private"]);
     for other in [user("other"), None] {
         lane.scripts.set_user(other);
-        assert_eq!(lane.say("FCALL inputs 0"), "nil");
-        assert_eq!(lane.say("FCALL keep 0 second"), "nil");
+        assert_eq!(lane.run_line("FCALL inputs 0"), "nil");
+        assert_eq!(lane.run_line("FCALL keep 0 second"), "nil");
         lane.check("return cjson.encode(1234)", "\"1234\"");
         assert_ne!(lane.eval("return math.random(1e9)", &[], &["private"]), random);
     }
     let reader = b"#!lua name=reader\nerror(loadstring('return ARGV[1]')())";
     assert!(!lane.run(&[b"FUNCTION", b"LOAD", reader]).contains("private"));
     lane.scripts.set_user(user("app"));
-    assert_eq!(lane.say("FCALL keep 0 first"), "\"first\"");
+    assert_eq!(lane.run_line("FCALL keep 0 first"), "\"first\"");
     lane.check("return math.random(1e9)", &random);
 
     for number in 0..IDLE_USERS_MAX {
         lane.scripts.set_user(user(&number.to_string()));
-        assert_eq!(lane.say("FCALL keep 0 third"), "nil");
+        assert_eq!(lane.run_line("FCALL keep 0 third"), "nil");
     }
     for (user, kept) in [(user("app"), "nil"), (None, "\"second\"")] {
         lane.scripts.set_user(user);
-        assert_eq!(lane.say("FCALL keep 0"), kept);
+        assert_eq!(lane.run_line("FCALL keep 0"), kept);
     }
 }

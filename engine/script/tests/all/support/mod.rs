@@ -13,7 +13,7 @@ use ringlane_store::{Options, Store};
 
 pub const NOW: Millis = Millis(1_700_000_000_000);
 
-/// CPU time of the thread, which tests advance by running.
+/// Returns the time since this thread's first call, as a substitute for CPU time.
 fn cpu_ns() -> u64 {
     std::thread_local! {
         static BEGUN: std::time::Instant = std::time::Instant::now();
@@ -32,11 +32,11 @@ pub struct Lane {
     pub store: Store,
     pub scripts: LaneScripts,
     pub database: Database,
-    /// Commands that go through more claim in vain.
+    /// Commands that process more elements return `CommandError::Offload`.
     pub elements_at_once_max: usize,
 }
 
-/// The usual limits, with which only a runaway script is stopped.
+/// Returns the default limits of the tests, which stop only a runaway script.
 pub fn limits() -> ScriptLimits {
     ScriptLimits {
         may_borrow: false,
@@ -51,7 +51,7 @@ impl Lane {
         Self::sharing(Arc::default())
     }
 
-    /// A lane whose scripts are known to others.
+    /// Creates a lane that shares its script registry with other lanes.
     pub fn sharing(registry: Arc<Registry>) -> Self {
         let mut store = Store::new(Options {
             hash_seed: HashSeed(7),
@@ -70,16 +70,16 @@ impl Lane {
         self.scripts.set_place(place);
     }
 
-    /// The answer of a command, its name first.
+    /// Runs a command, given as its name and arguments, and returns the reply.
     pub fn run(&mut self, args: &[&[u8]]) -> String {
-        let mut shown = Shown::default();
+        let mut shown = ReadableReply::default();
         if let Err(error) = self.execute(args, &mut shown) {
             return format!("-{error}");
         }
         shown.text()
     }
 
-    fn execute(&mut self, args: &[&[u8]], reply: &mut Shown) -> Result<(), CommandError> {
+    fn execute(&mut self, args: &[&[u8]], reply: &mut ReadableReply) -> Result<(), CommandError> {
         let spec = table::resolve(args)?;
         let Run::Store(handler) = spec.run else { panic!("{} is not a lane's", spec.name) };
         let limits = self.limits();
@@ -104,13 +104,13 @@ impl Lane {
         }
     }
 
-    /// Goes on with a script that was paused.
+    /// Resumes a paused script.
     pub fn resume(
         &mut self,
         paused: Box<PausedScript>,
         answer: Option<Result<Tape, CommandError>>,
     ) -> String {
-        let mut shown = Shown::default();
+        let mut shown = ReadableReply::default();
         let limits = self.limits();
         let answer = answer.map(|answer| (answer, 0));
         match self.scripts.resume(paused, answer, (&mut self.store, limits), None, &mut shown) {
@@ -119,13 +119,13 @@ impl Lane {
         }
     }
 
-    /// A command in words.
-    pub fn say(&mut self, line: &str) -> String {
+    /// Runs a command whose arguments are separated by spaces.
+    pub fn run_line(&mut self, line: &str) -> String {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         self.run(&args)
     }
 
-    /// A script with keys and arguments.
+    /// Runs a script with EVAL.
     pub fn eval(&mut self, script: &str, keys: &[&str], arguments: &[&str]) -> String {
         let count = keys.len().to_string();
         let mut args: Vec<&[u8]> = vec![b"EVAL", script.as_bytes(), count.as_bytes()];
@@ -138,13 +138,13 @@ impl Lane {
     }
 }
 
-/// An answer in a readable form: `+OK`, `:1`, `"text"`, `nil`, `[a b]`, `{a:b}`, `-ERR …`.
+/// A reply in a readable form: `+OK`, `:1`, `"text"`, `nil`, `*[a b]`, `%[a b]`, `-ERR …`.
 #[derive(Default)]
-pub struct Shown {
+pub struct ReadableReply {
     parts: Vec<String>,
 }
 
-impl Shown {
+impl ReadableReply {
     fn add(&mut self, part: impl Into<String>) {
         self.parts.push(part.into());
     }
@@ -170,7 +170,7 @@ fn quoted(text: &[u8]) -> String {
     format!("\"{}\"", text.escape_ascii()).replace('#', "\\x23")
 }
 
-impl Reply for Shown {
+impl Reply for ReadableReply {
     fn simple(&mut self, text: &'static str) {
         self.add(format!("+{text}"));
     }
