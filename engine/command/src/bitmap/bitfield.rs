@@ -12,10 +12,10 @@ const BAD_TYPE: CommandError = CommandError::Fixed(
     "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
 );
 
-/// A field of 64 bits that begins within a byte reaches into nine.
+/// The most bytes that a field can span. An unaligned 64-bit field spans nine.
 const WINDOW_BYTES: usize = 9;
 
-/// `i1` to `i64`, `u1` to `u63`.
+/// The integer type of a field: `i1` to `i64`, or `u1` to `u63`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Width {
     signed: bool,
@@ -43,13 +43,13 @@ impl Width {
         (1 << (self.bits - u32::from(self.signed))) - 1
     }
 
-    /// The integer that the lowest bits are.
+    /// Interprets the low bits of `raw` as an integer of this type.
     fn read(self, raw: i128) -> i128 {
         let shift = 128 - self.bits;
         if self.signed { raw << shift >> shift } else { ((raw as u128) << shift >> shift) as i128 }
     }
 
-    /// What is to be written for this result; None: nothing, since it does not fit.
+    /// Applies the overflow policy to `result`. Returns None if it is out of range and the policy is FAIL.
     fn fit(self, result: i128, overflow: Overflow) -> Option<i128> {
         if (self.least()..=self.most()).contains(&result) {
             return Some(result);
@@ -80,7 +80,7 @@ enum Action {
 struct Field {
     action: Action,
     width: Width,
-    /// Of its first bit.
+    /// The offset of the field's first bit.
     offset: u64,
 }
 
@@ -93,8 +93,8 @@ impl Field {
         ((self.offset + u64::from(self.width.bits) - 1) >> 3) as usize
     }
 
-    /// How many bits of the window follow the field.
-    fn bits_behind(self) -> u32 {
+    /// Returns the number of bits that follow the field in its window of `WINDOW_BYTES`.
+    fn trailing_bits(self) -> u32 {
         WINDOW_BYTES as u32 * 8 - (self.offset & 7) as u32 - self.width.bits
     }
 }
@@ -104,7 +104,7 @@ pub fn bitfield(context: &mut Context<'_>) -> Result<(), CommandError> {
     let fields = parse_fields(context.args, context.limits.value_bytes_max)?;
     let writes = fields.iter().filter(|field| field.action != Action::Get);
     let Some(last) = writes.map(|field| field.last_byte()).max() else {
-        return answer_reads(context, &fields);
+        return reply_to_reads(context, &fields);
     };
     let key = context.new_key(1)?;
     let value = context.store.get_to_change(&key);
@@ -140,10 +140,10 @@ pub fn bitfield_ro(context: &mut Context<'_>) -> Result<(), CommandError> {
     if fields.iter().any(|field| field.action != Action::Get) {
         return Err(CommandError::Fixed("ERR BITFIELD_RO only supports the GET subcommand"));
     }
-    answer_reads(context, &fields)
+    reply_to_reads(context, &fields)
 }
 
-/// What BITFIELD does to its key with these arguments.
+/// Returns the key flags of BITFIELD, which depend on whether any of its operations writes.
 pub fn key_flags(args: Args<'_>) -> &'static str {
     let mut rest = args.from(2);
     loop {
@@ -156,14 +156,14 @@ pub fn key_flags(args: Args<'_>) -> &'static str {
     }
 }
 
-fn answer_reads(context: &mut Context<'_>, fields: &[Field]) -> Result<(), CommandError> {
+fn reply_to_reads(context: &mut Context<'_>, fields: &[Field]) -> Result<(), CommandError> {
     let key = context.key(1);
     let value = context.store.get(&key);
     let reply = &mut *context.reply;
     reply.array(fields.len());
     let mut answer = |bytes: &[u8]| {
         for field in fields {
-            let raw = window(bytes, field.first_byte()) >> field.bits_behind();
+            let raw = window(bytes, field.first_byte()) >> field.trailing_bits();
             reply.integer(field.width.read(raw) as i64);
         }
     };
@@ -217,14 +217,14 @@ fn parse_overflow(word: &[u8]) -> Result<Overflow, CommandError> {
     }
 }
 
-/// The bytes from `first` on as one integer, the first the highest; zeros beyond the end.
+/// Returns `WINDOW_BYTES` bytes from index `first` as a big-endian integer, padded with zeros past the string's end.
 fn window(bytes: &[u8], first: usize) -> i128 {
     let there = bytes.get(first..).unwrap_or_default();
     (0..WINDOW_BYTES).fold(0, |sum, at| sum << 8 | i128::from(there.get(at).copied().unwrap_or(0)))
 }
 
-/// Does what is to be done to a field of a string that is long enough for it. None: the result does
-/// not fit, and OVERFLOW FAIL leaves the field alone.
+/// Runs one operation on a string that is long enough for the field. Returns None if the result overflows and OVERFLOW
+/// FAIL leaves the field unchanged.
 fn run(
     store: &mut Store,
     key: &Key<'_>,
@@ -238,10 +238,10 @@ fn run(
         Some(value) => with_bytes(value, |bytes| window(bytes, first))?,
         None => 0,
     };
-    let old = width.read(before >> field.bits_behind());
+    let old = width.read(before >> field.trailing_bits());
     let (wanted, overflow) = match action {
         Action::Get => return Ok(Some(old as i64)),
-        // The source's range check overflows for such a value, and takes it to be too high.
+        // The range check of the import's source server overflows for such a value, and treats it as too high.
         Action::Set(value, Overflow::Saturate)
             if rules == Rules::Importer
                 && width.signed
@@ -250,15 +250,15 @@ fn run(
         {
             (width.most(), Overflow::Saturate)
         }
-        // As in Redis: a negative number for an unsigned field is one beyond its range.
+        // As in Redis, a negative value for an unsigned field counts as above the field's range.
         Action::Set(value, overflow) if width.signed => (i128::from(value), overflow),
         Action::Set(value, overflow) => (i128::from(value as u64), overflow),
         Action::Increment(by, overflow) => (old + i128::from(by), overflow),
     };
     let Some(new) = width.fit(wanted, overflow) else { return Ok(None) };
     if new != old {
-        let mask = ((1_i128 << width.bits) - 1) << field.bits_behind();
-        let after = before & !mask | (new << field.bits_behind()) & mask;
+        let mask = ((1_i128 << width.bits) - 1) << field.trailing_bits();
+        let after = before & !mask | (new << field.trailing_bits()) & mask;
         let bytes = after.to_be_bytes();
         let window = &bytes[bytes.len() - WINDOW_BYTES..];
         store.set_range(key, first, &window[..=field.last_byte() - first])?;

@@ -13,13 +13,13 @@ enum Operation {
     Or,
     Xor,
     Not,
-    /// What the first has and none of the others.
+    /// The bits that are set in the first source and in no other.
     Diff,
-    /// What any of the others has and the first has not.
+    /// The bits that are clear in the first source and set in at least one other.
     Diff1,
-    /// What the first has and any of the others.
+    /// The bits that are set in the first source and in at least one other.
     AndOr,
-    /// What exactly one of them has.
+    /// The bits that are set in exactly one source.
     One,
 }
 
@@ -39,7 +39,7 @@ impl Operation {
         .find_map(|(name, operation)| is(word, name).then_some(operation))
     }
 
-    /// Whether so many sources will do.
+    /// Checks that the operation accepts `count` source keys.
     fn check_sources(self, count: usize) -> Result<(), CommandError> {
         let least = |name| {
             let text = format!("ERR BITOP {name} must be called with at least two source keys.");
@@ -97,37 +97,37 @@ fn combine(operation: Operation, sources: &[Bytes]) -> Vec<u8> {
         Operation::And => {
             for other in others {
                 let (common, beyond) = first.split_at_mut(other.len());
-                each_word(common, other, |a, b| a & b);
+                combine_words(common, other, |a, b| a & b);
                 beyond.fill(0);
             }
         }
         Operation::Or => or_all(&mut first, others),
         Operation::Xor => {
             for other in others {
-                each_word(&mut first, other, |a, b| a ^ b);
+                combine_words(&mut first, other, |a, b| a ^ b);
             }
         }
         Operation::Not => {
             let same = vec![0; length];
-            each_word(&mut first, &same, |a, _| !a);
+            combine_words(&mut first, &same, |a, _| !a);
         }
         Operation::Diff | Operation::Diff1 | Operation::AndOr => {
             let mut any = vec![0; length];
             or_all(&mut any, others);
             match operation {
-                Operation::Diff => each_word(&mut first, &any, |a, b| a & !b),
-                Operation::Diff1 => each_word(&mut first, &any, |a, b| !a & b),
-                _ => each_word(&mut first, &any, |a, b| a & b),
+                Operation::Diff => combine_words(&mut first, &any, |a, b| a & !b),
+                Operation::Diff1 => combine_words(&mut first, &any, |a, b| !a & b),
+                _ => combine_words(&mut first, &any, |a, b| a & b),
             }
         }
         Operation::One => {
             let mut several = vec![0; length];
             for other in others {
                 let seen = &first[..other.len()];
-                each_word_of_three(&mut several, seen, other);
-                each_word(&mut first, other, |a, b| a | b);
+                add_common_bits(&mut several, seen, other);
+                combine_words(&mut first, other, |a, b| a | b);
             }
-            each_word(&mut first, &several, |a, b| a & !b);
+            combine_words(&mut first, &several, |a, b| a & !b);
         }
     }
     first
@@ -135,13 +135,13 @@ fn combine(operation: Operation, sources: &[Bytes]) -> Vec<u8> {
 
 fn or_all(into: &mut [u8], sources: &[Bytes]) {
     for source in sources {
-        each_word(into, source, |a, b| a | b);
+        combine_words(into, source, |a, b| a | b);
     }
 }
 
-/// Combines as many bytes of `into` as `other` has.
+/// Combines `other` into the first `other.len()` bytes of `into`, eight bytes at a time.
 #[inline]
-fn each_word(into: &mut [u8], other: &[u8], combine: impl Fn(u64, u64) -> u64) {
+fn combine_words(into: &mut [u8], other: &[u8], combine: impl Fn(u64, u64) -> u64) {
     let (words, rest) = into[..other.len()].as_chunks_mut::<8>();
     let (other_words, other_rest) = other.as_chunks::<8>();
     for (word, other) in words.iter_mut().zip(other_words) {
@@ -152,8 +152,8 @@ fn each_word(into: &mut [u8], other: &[u8], combine: impl Fn(u64, u64) -> u64) {
     }
 }
 
-/// Adds to `several` the bits that both have.
-fn each_word_of_three(several: &mut [u8], a: &[u8], b: &[u8]) {
+/// Computes `several |= a & b`.
+fn add_common_bits(several: &mut [u8], a: &[u8], b: &[u8]) {
     let (words, rest) = several[..b.len()].as_chunks_mut::<8>();
     let (a_words, a_rest) = a.as_chunks::<8>();
     let (b_words, b_rest) = b.as_chunks::<8>();
@@ -170,11 +170,11 @@ fn each_word_of_three(several: &mut [u8], a: &[u8], b: &[u8]) {
 mod tests {
     use super::*;
 
-    /// A byte of the result, of the sources' bytes at its place.
-    type OfBytes<'f> = dyn Fn(&[u8]) -> u8 + 'f;
+    /// Computes one byte of the result from the sources' bytes at the same index.
+    type ByteOperation<'f> = dyn Fn(&[u8]) -> u8 + 'f;
 
     #[test]
-    fn every_operation_is_as_byte_by_byte() {
+    fn every_operation_matches_a_bytewise_model() {
         let mut random = fastrand::Rng::with_seed(9);
         for _ in 0..2_000 {
             let sources: Vec<Bytes> = (0..random.usize(2..5))
@@ -194,7 +194,7 @@ mod tests {
                     byte | u8::from(count == 1) << bit
                 })
             };
-            let cases: [(Operation, &OfBytes<'_>); 7] = [
+            let cases: [(Operation, &ByteOperation<'_>); 7] = [
                 (Operation::And, &|all| all.iter().fold(0xff, |a, b| a & b)),
                 (Operation::Or, &|all| or(all)),
                 (Operation::Xor, &|all| all.iter().fold(0, |a, b| a ^ b)),

@@ -15,13 +15,13 @@ const BAD_OFFSET: CommandError =
     CommandError::Fixed("ERR bit offset is not an integer or out of range");
 const BAD_BIT: CommandError = CommandError::Fixed("ERR bit is not an integer or out of range");
 
-/// A bit offset whose byte lies below `value_bytes_max`.
+/// Parses a bit offset, whose byte index must be below `value_bytes_max`.
 pub(crate) fn bit_offset(text: &[u8], value_bytes_max: usize) -> Result<u64, CommandError> {
     let offset = parse::integer(text).map_err(|_| BAD_OFFSET)?;
     checked_offset(offset, value_bytes_max)
 }
 
-/// `#n` counts in fields of `bits`, as BITFIELD has it.
+/// Parses an offset of BITFIELD, where `#n` means `n` times the field width `bits`.
 pub(crate) fn field_offset(
     text: &[u8],
     bits: u32,
@@ -37,7 +37,7 @@ fn checked_offset(offset: i64, value_bytes_max: usize) -> Result<u64, CommandErr
     if offset >> 3 >= value_bytes_max as u64 { Err(BAD_OFFSET) } else { Ok(offset) }
 }
 
-/// The byte at an index and the string's length; zero beyond it and for a key that is not there.
+/// Returns the byte at `index`, or zero past the end, and the string's length. A missing key counts as an empty string.
 fn byte_at(value: Option<Value<'_>>, index: usize) -> Result<(u8, usize), CommandError> {
     value.map_or(Ok((0, 0)), |value| {
         with_bytes(value, |bytes| (bytes.get(index).copied().unwrap_or(0), bytes.len()))
@@ -58,7 +58,7 @@ pub fn setbit(context: &mut Context<'_>) -> Result<(), CommandError> {
     let patched = bytes_to_patch(value, index, 1);
     let shift = 7 - (offset & 7);
     let before = byte >> shift & 1;
-    // A bit that is there and is so already: nothing changes.
+    // Nothing is written if the bit exists and already has this value.
     if index >= length || before != bit {
         context.limits.claim_kept(patched)?;
         let byte = byte & !(1 << shift) | bit << shift;
@@ -78,21 +78,21 @@ pub fn getbit(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// What follows the key or the bit: from where to where, and in which unit.
+/// The range arguments of BITCOUNT and BITPOS.
 #[derive(Clone, Copy)]
 struct Span {
     start: i64,
-    /// None: to the end.
+    /// The inclusive end, or None for the end of the string.
     end: Option<i64>,
-    /// Counted in bits, not bytes.
+    /// Whether `start` and `end` count bits rather than bytes.
     in_bits: bool,
 }
 
 impl Span {
     const WHOLE: Self = Self { start: 0, end: None, in_bits: false };
 
-    /// The bits from the first to one beyond the last, of a string of so many bytes; empty if the
-    /// first lies behind the last. Negative positions count from the end.
+    /// Returns the range of bit offsets in a string of `length` bytes, which is empty if the start is after the end.
+    /// Negative positions count from the end.
     fn bits(self, length: usize) -> std::ops::Range<u64> {
         let total = length as i64 * if self.in_bits { 8 } else { 1 };
         let place = |position: i64| if position < 0 { (total + position).max(0) } else { position };
@@ -130,8 +130,7 @@ pub fn bitcount(context: &mut Context<'_>) -> Result<(), CommandError> {
         _ => return Err(CommandError::Syntax),
     };
     let key = context.key(1);
-    // Both from the end and the wrong way round: nothing, even where the string is too short to
-    // tell them apart.
+    // A reversed range of two negative positions is empty, even if the string is so short that both are clamped to 0.
     let crossed = span.start < 0 && span.end.is_some_and(|end| end < 0 && span.start > end);
     let count = match context.store.get(&key) {
         None => 0,
@@ -145,7 +144,7 @@ pub fn bitcount(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The ones among these bits of the string.
+/// Counts the set bits in a range of bit offsets.
 fn count_bits(bytes: &[u8], bits: std::ops::Range<u64>) -> u64 {
     if bits.is_empty() {
         return 0;
@@ -157,12 +156,12 @@ fn count_bits(bytes: &[u8], bits: std::ops::Range<u64>) -> u64 {
     whole - u64::from(before.count_ones()) - u64::from(behind.count_ones())
 }
 
-/// The bits of a byte from this one on.
+/// Returns the mask for the first byte of a bit range that begins at `start`.
 fn head_mask(start: u64) -> u8 {
     0xff >> (start & 7)
 }
 
-/// The bits of a byte below this end.
+/// Returns the mask for the last byte of a bit range whose exclusive end is `end`.
 fn tail_mask(end: u64) -> u8 {
     !(0xff_u16 >> (((end - 1) & 7) + 1)) as u8
 }
@@ -194,7 +193,7 @@ pub fn bitpos(context: &mut Context<'_>) -> Result<(), CommandError> {
         }
         context.limits.claim_bytes(((bits.end - bits.start) >> 3) as usize)?;
         let end = bits.end;
-        // Zeros follow a string for ever, unless the end was said.
+        // Without an explicit end, the string counts as padded with zeros.
         let beyond = (!bit && span.end.is_none()).then_some(end);
         Ok::<_, CommandError>(find_bit(bytes, bits, bit).or(beyond))
     })??;
@@ -215,10 +214,10 @@ fn position_span(args: Args<'_>) -> Result<Span, CommandError> {
     })
 }
 
-/// The first of these bits that is as wanted. The range is not empty.
+/// Returns the offset of the first bit in the range that equals `wanted`. The range must not be empty.
 fn find_bit(bytes: &[u8], bits: std::ops::Range<u64>, wanted: bool) -> Option<u64> {
     let (first, last) = ((bits.start >> 3) as usize, ((bits.end - 1) >> 3) as usize);
-    // Looking for ones, in the complement if zeros are wanted.
+    // To find a zero, the bytes are inverted and searched for a one.
     let flip = if wanted { 0 } else { 0xff };
     let byte_of = |index: usize| {
         let head = if index == first { head_mask(bits.start) } else { 0xff };
@@ -234,8 +233,8 @@ fn find_bit(bytes: &[u8], bits: std::ops::Range<u64>, wanted: bool) -> Option<u6
     }
     let middle = bytes.get(first + 1..last).unwrap_or_default();
     let (words, _) = middle.as_chunks::<8>();
-    let dull = u64::from_ne_bytes([flip; 8]);
-    let skipped = words.iter().take_while(|word| u64::from_ne_bytes(**word) == dull).count();
+    let filler = u64::from_ne_bytes([flip; 8]);
+    let skipped = words.iter().take_while(|word| u64::from_ne_bytes(**word) == filler).count();
     (first + 1 + skipped * 8..=last).find_map(found)
 }
 
@@ -248,15 +247,15 @@ mod tests {
     }
 
     #[test]
-    fn counting_and_finding_are_as_bit_by_bit() {
+    fn counting_and_finding_match_a_bitwise_model() {
         let mut random = fastrand::Rng::with_seed(5);
         for _ in 0..4_000 {
             let length = random.usize(1..60);
-            let dull = random.bool();
+            let filler = random.bool();
             let bytes: Vec<u8> = (0..length)
                 .map(|_| match random.u8(..20) {
                     0 => random.u8(..),
-                    _ if dull => 0,
+                    _ if filler => 0,
                     _ => 0xff,
                 })
                 .collect();

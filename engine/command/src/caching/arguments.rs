@@ -12,7 +12,7 @@ use ringlane_store::{
 use crate::parse::printable;
 use crate::{CommandError, Reply};
 
-/// The bytes of an argument that an error repeats.
+/// The most bytes of an argument that an error message quotes.
 const SHOWN_BYTES_MAX: usize = 64;
 
 pub const NOT_UPGRADED: CommandError = CommandError::Fixed(
@@ -24,7 +24,7 @@ pub fn no_such_class(name: &[u8]) -> CommandError {
     CommandError::Text(format!("ERR no such class '{}'", printable(name, SHOWN_BYTES_MAX)))
 }
 
-/// Reads a version or a token. `kind` says which.
+/// Parses a version or a token. `kind` is its name in the error message.
 pub fn stamp(kind: &str, text: &[u8]) -> Result<Stamp, CommandError> {
     Stamp::parse(text).ok_or_else(|| {
         CommandError::Text(format!("ERR invalid {kind} '{}'", printable(text, SHOWN_BYTES_MAX)))
@@ -56,7 +56,8 @@ pub fn milliseconds(
     })
 }
 
-/// Reads options that each have a number of milliseconds, in the order of their names.
+/// Parses options that each take a number of milliseconds. `options` lists their names and maximums, and the values are
+/// returned in the same order.
 pub fn durations<const N: usize>(
     words: &[&[u8]],
     options: [(&str, u64); N],

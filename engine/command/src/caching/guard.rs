@@ -10,13 +10,15 @@ use super::leases::origin_error;
 use super::regions::{check_regions, restricts_writes};
 use crate::{Access, Args, CommandError, CommandSpec, Flags, Keys};
 
-const OF_OUTBOX: CommandError =
+const OUTBOX_IS_READ_ONLY: CommandError =
     CommandError::Fixed("ERR the key holds writes that wait for an origin, and is read-only");
 
+/// Checks that the classes of a command's keys allow its writes.
+///
 /// # Errors
-/// The command would change a value without its origin, outside its home region, or to something other than a counter
-/// in a class of counters. Or its key has no URL at the origin, or its class has no memory left. A command that has been
-/// admitted (`Store::set_admitted`) is never refused.
+/// Fails if the command would bypass a key's origin, write outside the key's home region, or store a non-integer in a
+/// class of counters. Also fails if a key has no URL at the origin, or its class has no memory left. A command that has
+/// been admitted (`Store::set_admitted`) is never refused.
 #[inline(always)]
 pub fn check_write(
     store: &Store,
@@ -54,7 +56,7 @@ pub fn may_refuse(store: &Store, spec: &CommandSpec) -> bool {
         && spec.access == Access::Write
 }
 
-/// A quick test that spares most commands the search for their keys.
+/// Returns true if no class can refuse the command. This fast check saves most commands from iterating over their keys.
 #[inline]
 fn is_unrestricted(store: &Store, spec: &CommandSpec, args: Args<'_>) -> bool {
     spec.keys == Keys::First
@@ -103,7 +105,7 @@ fn check_key(
 ) -> Result<(), CommandError> {
     let key = &args[position];
     if database == Database(0) && key.starts_with(OUTBOX_PREFIX) {
-        return Err(OF_OUTBOX);
+        return Err(OUTBOX_IS_READ_ONLY);
     }
     let Some((index, class)) = store.classes().find(key) else {
         return Ok(());

@@ -9,13 +9,13 @@ use super::refused::RefusedJob;
 use crate::parse::{self, is};
 use crate::{Args, CommandError, Context};
 
-/// The most keys of one `INVALIDATE KEYS`.
+/// The maximum number of keys in one `INVALIDATE KEYS`.
 const KEYS_MAX: usize = 1024;
 
-/// What each lane has to do.
+/// A parsed command that every lane runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Job {
-    /// Invalidate these tags, once all keys have those of their classes.
+    /// Invalidate these tags, once every key has been tagged with its class.
     Tags(Vec<Vec<u8>>),
     Pattern(Vec<u8>),
     /// Apply invalidations that travel between regions.
@@ -23,7 +23,8 @@ pub enum Job {
     Refused(RefusedJob),
     /// Report the key patterns.
     Census,
-    /// Wait until this version of the classes applies to all keys, and answer the count, or OK.
+    /// Wait until this version of the classes applies to all keys, and then reply with `count`, or with OK if it is
+    /// None.
     Classes {
         version: u64,
         count: Option<i64>,
@@ -39,7 +40,7 @@ impl Job {
         Self::parse(args, classes).map(drop)
     }
 
-    /// Reads a command whose arity has been checked.
+    /// Parses a command whose arity has been checked.
     pub fn parse(args: Args<'_>, classes: &Classes) -> Result<Self, CommandError> {
         if args.len() == 1 {
             Ok(Self::Census)
@@ -65,7 +66,7 @@ impl Job {
     }
 }
 
-/// The handler of jobs, which is reached only where no job can run.
+/// Refuses a job. This handler is reached only where jobs cannot run, such as in a transaction.
 pub fn refuse_job(_: &mut Context<'_>) -> Result<(), CommandError> {
     Err(CommandError::Fixed("ERR Command not allowed inside a transaction"))
 }

@@ -13,16 +13,18 @@ use crate::strings::conditional::allows;
 use crate::strings::{length_of, new_value, write_value};
 use crate::{CommandError, Context, Wait, Waiting};
 
-/// The lease of a load. It outlasts the longest wait in an origin's queue and the longest call together.
+/// The duration of the lease for a load from an origin. It exceeds the longest wait in the origin's queue plus the
+/// longest call.
 const LOAD_MS_MAX: u64 = 65_000;
-/// A read waits for the running load and, if that turns out to be void, for the next.
+/// The most loads that a read waits for: the running one, and one more if that one's lease is voided.
 const AWAITED_LOADS_MAX: u64 = 2;
 
 pub fn origin_error(reason: &str) -> CommandError {
     CommandError::Text(format!("ORIGIN {}", reason.replace(['\r', '\n'], " ")))
 }
 
-/// Has the command wait for a value, and try again at the end of the present lease. Returns `Ok` if it may not wait.
+/// Blocks the command until the key has a value, with a retry when the current lease ends. Returns `Ok` if the command
+/// may not block.
 fn wait(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -44,7 +46,8 @@ fn wait(
     }
 }
 
-/// Applies the key's class to a plain read. Returns true if that has answered it. `takes_lease` is false for MGET.
+/// Applies the lease or origin of the key's class to a plain read. Returns true if the reply has been written.
+/// `takes_lease` is false for MGET.
 #[inline(always)]
 pub fn answer_by_class(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, CommandError> {
     if context.store.classes().uses(ClassUses::FILLS) {
@@ -81,7 +84,7 @@ fn fill_miss(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, Comma
     if lease_ms == 0 || !takes_lease {
         return Ok(false);
     }
-    // A lease is taken only in the second attempt, after which the lane tells the connection of it.
+    // The lease is taken only on the command's second attempt, after which the lane reports it to the connection.
     let is_early = context.waiting == Waiting::Later;
     let (holder, only_looks) = (Holder::PlainClient(context.client), only_looks || is_early);
     match context.store.lease(&key, LeaseTerms { holder, lease_ms, stale_ms, only_looks }) {
@@ -99,7 +102,7 @@ fn fill_miss(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, Comma
     Ok(miss(context, &key))
 }
 
-/// Applies a class with an origin to a plain read. Returns true if that has answered it.
+/// Handles a plain read in a class with an origin. Returns true if the reply has been written.
 fn load(context: &mut Context<'_>, key: &Key<'_>, terms: LeaseTerms) -> Result<bool, CommandError> {
     let now = context.store.now().steady;
     let end = match context.store.lease(key, terms) {
@@ -113,7 +116,8 @@ fn load(context: &mut Context<'_>, key: &Key<'_>, terms: LeaseTerms) -> Result<b
     Err(origin_error("the value was not loaded in time, or too many reads are waiting"))
 }
 
-/// Answers a read whose value could not be brought into the cache. An undelivered write needs no room to be returned.
+/// Replies to a read whose value could not be cached. An undelivered write of the key is served from the outbox, which
+/// needs no memory. Otherwise the read fails.
 fn answer_failure(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -125,7 +129,7 @@ fn answer_failure(
     Ok(true)
 }
 
-/// Answers with null, and returns true.
+/// Counts a miss, replies with null, and returns true.
 fn miss(context: &mut Context<'_>, key: &Key<'_>) -> bool {
     context.store.count_miss(key);
     context.reply.null();
@@ -198,7 +202,7 @@ fn get_or_lease(
         Lookup::Miss(token) => ("miss", Some(token)),
         Lookup::Absent => ("absent", None),
         Lookup::Failed(reason) => {
-            // An undelivered write needs no room to be returned.
+            // An undelivered write can be served from the outbox, even if there is no memory to cache it.
             context.store.count_miss(&key);
             let value = context.store.undelivered(&key).and_then(|write| write.value);
             let value = value.ok_or_else(|| origin_error(&reason))?;

@@ -7,10 +7,10 @@ use crate::{Args, CommandError};
 const COUNT_DEFAULT: u16 = 100;
 const COUNT_MAX: u16 = 1000;
 
-/// What each lane has to do with its refused writes.
+/// An operation that every lane applies to its refused writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RefusedJob {
-    /// Report this many of the oldest.
+    /// List the oldest refused writes, up to this count.
     List(u16),
     Retry(Selection),
     Discard(Selection),
@@ -52,7 +52,7 @@ fn selection(args: Args<'_>) -> Result<Selection, CommandError> {
     match args.from(2) {
         [word] if is(word, "all") => Ok(Selection::All),
         [word, keys @ ..] if is(word, "keys") && !keys.is_empty() => {
-            // As in `INVALIDATE KEYS`, the keys then begin at the third word.
+            // Without the command's name, the keys start at index 2, as in `INVALIDATE KEYS`.
             check_key_count(Args::new(args.from(1), &[]))?;
             Ok(Selection::Keys(keys.iter().map(|key| key.to_vec()).collect()))
         }

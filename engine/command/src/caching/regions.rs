@@ -64,7 +64,7 @@ pub fn check_carried(store: &mut Store, from: &Key<'_>, to: &Key<'_>) -> Result<
     Ok(())
 }
 
-/// The name and the address come first, so that a client can follow them.
+/// Builds a WRONGREGION error. The home region's name and address come first, so that a client can redirect.
 #[cold]
 fn wrong_region(store: &Store, class: &Class, home: &str) -> CommandError {
     let (address, remark) = store

@@ -70,7 +70,7 @@ pub fn throttle(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut debt_ns = (full_at_ns.max(0) as u64).saturating_sub(now_ns);
     let mut used = debt_ns.div_ceil(interval_ns);
     let is_limited = used + quantity > limit;
-    // The debt exceeds the product, so nothing overflows.
+    // The debt of a limited request exceeds `spare * interval_ns`, so this cannot overflow.
     let retry_ns = limit
         .checked_sub(quantity)
         .filter(|_| is_limited)

@@ -4,8 +4,8 @@ use crc::{CRC_64_REDIS, Crc, Table};
 
 pub static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// Returns the checksum of a message after some of its bytes, which were zeros, have become `bytes`. They are followed
-/// by `following` others. This works because the checksum is linear: it has no initial or final constant.
+/// Updates a message's checksum after a run of zeros has been overwritten with `bytes`. `following` is the number of
+/// bytes after the run. This works because the CRC is linear: it has no initial or final constant.
 pub fn with_filled(checksum: u64, bytes: &[u8], mut following: u64) -> u64 {
     // A following byte multiplies the difference by x^8.
     let (mut difference, mut factor) = (CRC.checksum(bytes).reverse_bits(), 1 << 8);
@@ -18,7 +18,7 @@ pub fn with_filled(checksum: u64, bytes: &[u8], mut following: u64) -> u64 {
     checksum ^ difference.reverse_bits()
 }
 
-/// Multiplies two polynomials modulo that of the checksum.
+/// Multiplies two polynomials modulo the CRC polynomial.
 fn multiply(a: u64, b: u64) -> u64 {
     (0..64)
         .rev()

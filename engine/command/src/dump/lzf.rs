@@ -34,9 +34,9 @@ const LITERALS_MAX: usize = 32;
 const MATCH_BYTES_MAX: usize = 264;
 const DISTANCE_MAX: usize = 8192;
 const TABLE_BITS: u32 = 13;
-/// Shorter strings gain too little for the time that an attempt takes.
+/// The shortest string that is compressed. Shorter ones save too little to be worth the time.
 const TEXT_BYTES_MIN: usize = 64;
-/// The result must be shorter by this much, which pays for its second length.
+/// The minimum saving, which covers the extra length field of a compressed string.
 const GAIN_BYTES_MIN: usize = 8;
 
 pub struct Compressor {
@@ -52,7 +52,7 @@ impl Default for Compressor {
 }
 
 impl Compressor {
-    /// Returns None if the text is better left as it is.
+    /// Returns the compressed bytes, or None if compression is not worthwhile.
     #[inline]
     pub fn compress(&mut self, text: &[u8]) -> Option<&[u8]> {
         if text.len() < TEXT_BYTES_MIN {
@@ -66,14 +66,14 @@ impl Compressor {
         })
     }
 
-    /// Encodes a part of a text, even if that makes it longer. The results for all parts together encode the whole text.
+    /// Compresses one part of a string, even if that makes it longer. The concatenated results encode the whole string.
     pub fn compress_part(&mut self, part: &[u8]) -> &[u8] {
         let rest = self.write_matches(part);
         self.write_literals(rest);
         &self.packed
     }
 
-    /// Forgets earlier texts, so that the same parts give the same results again.
+    /// Clears the hash table, so that compressing the same parts again gives the same output.
     pub fn restart(&mut self) {
         self.table.fill(0);
     }
@@ -90,7 +90,7 @@ impl Compressor {
             if !(1..=DISTANCE_MAX.min(at)).contains(&distance)
                 || word_at(at - distance) != Some(word)
             {
-                // The steps grow in data that does not repeat.
+                // The search skips ahead faster in incompressible data.
                 misses += 1;
                 at += 1 + misses / 32;
                 continue;

@@ -29,19 +29,19 @@ use crate::hash::growth;
 use crate::parse::{self, is};
 use crate::{CommandError, Context};
 
-/// The form of Redis 7.0, which every later server understands, and Valkey too.
+/// The RDB version of Redis 7.0, which all later versions of Redis and Valkey can read.
 const VERSION: u16 = 10;
-/// The form of Redis 7.4, which knows expiries of fields.
+/// The RDB version of Redis 7.4, which added the expiry of hash fields.
 const VERSION_WITH_FIELD_EXPIRY: u16 = 12;
-/// The latest form of Redis that is understood, that of 8.8.
+/// The newest supported RDB version of Redis, which is that of Redis 8.8.
 const VERSION_MAX: u16 = 14;
-/// The form of Valkey 9.
+/// The RDB version of Valkey 9.
 const VERSION_VALKEY: u16 = 80;
-/// Bytes of a payload that take as long to restore as one element of a collection to answer.
+/// The number of payload bytes that cost as much to restore as one element costs to return.
 const BYTES_PER_ELEMENT: usize = 8;
-/// A checksum of a byte takes as long as copying so many.
-const VISITS_PER_BYTE: usize = 4;
-/// Version and checksum.
+/// The cost of checksumming a byte, relative to copying it.
+const CHECKSUM_COST_PER_BYTE: usize = 4;
+/// The size of a payload's footer, which holds the RDB version and the checksum.
 const FOOTER_BYTES: usize = 10;
 
 /// `DUMP key`
@@ -50,7 +50,7 @@ pub fn dump(context: &mut Context<'_>) -> Result<(), CommandError> {
     let now = context.store.now();
     let found = context.store.peek_shape(&key).is_some();
     context.store.looked_up(&key, found);
-    let Some(value) = context.store.peek(&key).filter(|value| !is_spent(*value, now)) else {
+    let Some(value) = context.store.peek(&key).filter(|value| !is_fully_expired(*value, now)) else {
         context.reply.null();
         return Ok(());
     };
@@ -59,7 +59,7 @@ pub fn dump(context: &mut Context<'_>) -> Result<(), CommandError> {
             (large.len(), large.bytes())
         }
         Value::Collection(_) | Value::Text(_) | Value::Integer(_) => (1, 0),
-        Value::Blob(blob) => (1, blob.len() * VISITS_PER_BYTE),
+        Value::Blob(blob) => (1, blob.len() * CHECKSUM_COST_PER_BYTE),
     };
     context.limits.claim_of(elements, elements, bytes)?;
     let mut payload = Vec::new();
@@ -69,13 +69,14 @@ pub fn dump(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Whether every field of a hash is due: it is about to go, and an empty hash cannot be restored.
-fn is_spent(value: Value<'_>, now: Now) -> bool {
+/// Whether the value is a hash whose fields have all expired. It is about to be removed, and an empty hash cannot be
+/// restored.
+fn is_fully_expired(value: Value<'_>, now: Now) -> bool {
     matches!(value, Value::Collection(view) if view.type_name == TypeName::Hash
         && Hash::view(view.body, now).iter().next().is_none())
 }
 
-/// The payload of a type and value in the form of this version.
+/// Returns a DUMP payload: `body`, followed by the RDB version and the checksum.
 pub fn with_footer(body: &[u8], version: u16) -> Vec<u8> {
     let mut payload = Vec::with_capacity(body.len() + FOOTER_BYTES);
     payload.extend_from_slice(body);
@@ -85,7 +86,7 @@ pub fn with_footer(body: &[u8], version: u16) -> Vec<u8> {
     payload
 }
 
-/// The payload without its footer, and the version of its form.
+/// Verifies a payload's footer, and returns the body and the RDB version.
 fn checked(payload: &[u8]) -> Result<(&[u8], u16), CommandError> {
     const WRONG: CommandError =
         CommandError::Fixed("ERR DUMP payload version or checksum are wrong");
@@ -94,22 +95,22 @@ fn checked(payload: &[u8]) -> Result<(&[u8], u16), CommandError> {
     }
     let (body, footer) = payload.split_at(payload.len() - FOOTER_BYTES);
     let version = u16::from_le_bytes([footer[0], footer[1]]);
-    let said = u64::from_le_bytes(*footer.last_chunk().expect("ten bytes"));
+    let declared = u64::from_le_bytes(*footer.last_chunk().expect("ten bytes"));
     let whole = &payload[..payload.len() - 8];
     // Redis writes a zero where checksums are turned off.
-    let fine = said == 0 || said == CRC.checksum(whole);
-    if !fine || !is_known(version) {
+    let is_valid = declared == 0 || declared == CRC.checksum(whole);
+    if !is_valid || !is_known(version) {
         return Err(WRONG);
     }
     Ok((body, version))
 }
 
-/// Whether this version of the form is understood.
+/// Whether this RDB version is supported.
 pub fn is_known(version: u16) -> bool {
     version <= VERSION_MAX || version == VERSION_VALKEY
 }
 
-/// What stands behind `RESTORE key ttl payload`.
+/// The options that follow `RESTORE key ttl payload`.
 struct Options<'a> {
     replace: bool,
     absolute: bool,
@@ -119,7 +120,7 @@ struct Options<'a> {
 impl<'a> Options<'a> {
     fn parse(options: &'a [&'a [u8]]) -> Result<Self, CommandError> {
         let mut parsed = Self { replace: false, absolute: false, annotations: None };
-        // A value had either of them under one eviction policy or the other, never both.
+        // IDLETIME and FREQ exclude each other, because they belong to different eviction policies.
         let (mut idle, mut used) = (false, false);
         let mut rest = options.iter();
         while let Some(option) = rest.next() {
@@ -146,7 +147,7 @@ impl<'a> Options<'a> {
                 parsed.annotations.get_or_insert_default().sliding_ms = Some(ms as u32);
             } else if is(option, "idletime") && !used {
                 idle = true;
-                // Taken and checked: the eviction bits of a new key say that it was just used.
+                // The value is validated but ignored. A new key's eviction bits mark it as just used.
                 let seconds = parse::integer(rest.next().ok_or(CommandError::Syntax)?)?;
                 if seconds < 0 {
                     let text = "ERR Invalid IDLETIME value, must be >= 0";
@@ -187,11 +188,11 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     if options.annotations.is_some_and(|it| it.sliding_ms.is_some()) && expiry.is_none() {
         return Err(CommandError::Fixed("ERR syntax error: SLIDING needs a TTL"));
     }
-    // Elements are taken to be short: a command that is offloaded for nothing has lost little.
+    // The estimate assumes short elements, because offloading a command unnecessarily costs little.
     let payload = &context.args[3];
     match payload.first() {
         Some(&rdb_type::TEXT) | None => {
-            context.limits.claim_bytes(payload.len() * VISITS_PER_BYTE)?;
+            context.limits.claim_bytes(payload.len() * CHECKSUM_COST_PER_BYTE)?;
         }
         Some(_) => context.limits.claim(payload.len() / BYTES_PER_ELEMENT)?,
     }
@@ -208,7 +209,7 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     check_flags(context.store, &key, flags)?;
     let now = context.store.expiry_now();
-    let restored = restored.without_due_fields(now);
+    let restored = restored.without_expired_fields(now);
     let Some(restored) = restored.filter(|_| expiry.is_none_or(|at| !at.is_due(now))) else {
         if options.replace && context.store.remove(&key, Removal::Deleted) {
             context.notify(NoticeClasses::GENERIC, "del", &key);
@@ -235,7 +236,7 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Tells a type that Ringlane lacks from wrong bytes.
+/// Returns the error for a payload that cannot be decoded, distinguishing an unsupported type from corrupt data.
 #[cold]
 fn unreadable(body: &[u8], version: u16) -> CommandError {
     match body.first() {
@@ -247,7 +248,7 @@ fn unreadable(body: &[u8], version: u16) -> CommandError {
     }
 }
 
-/// About how many bytes a value takes whose payload has so many.
+/// Estimates the memory that a restored value needs.
 fn room_for(restored: &Restored, payload_bytes: usize) -> usize {
     let room = payload_bytes + growth(&[b""]);
     match restored {
@@ -257,7 +258,7 @@ fn room_for(restored: &Restored, payload_bytes: usize) -> usize {
     }
 }
 
-/// Makes the value at a key that may be there. Memory is refused before the old value is removed, or not at all.
+/// Stores the value at a key that may exist. An out-of-memory error can occur only before the old value is removed.
 fn replace(
     store: &mut Store,
     key: &Key<'_>,
@@ -274,7 +275,7 @@ fn replace(
     store.with_context(context, |store| put(store, key, restored, room))
 }
 
-/// Makes the value at a key that is not there.
+/// Stores the value at a key that does not exist.
 fn put(
     store: &mut Store,
     key: &Key<'_>,

@@ -10,11 +10,11 @@ use ringlane_store::types::Item;
 
 use super::read::Bytes;
 
-/// The number of elements in a header that says that there are more.
+/// The element count in a header when the real count does not fit.
 const UNCOUNTED: u16 = u16::MAX;
 const END: u8 = 0xFF;
 
-/// The elements of a listpack as text.
+/// Returns the elements of a listpack as strings.
 pub fn listpack(block: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut elements = Vec::new();
     visit_listpack(block, &mut |element| {
@@ -24,12 +24,12 @@ pub fn listpack(block: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(elements)
 }
 
-/// Visits the elements of a listpack as text, until it turns out to be malformed or `visit` returns None.
+/// Visits the elements of a listpack as strings. Stops if the listpack is malformed or `visit` returns None.
 pub fn visit_listpack(block: &[u8], visit: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let mut bytes = Bytes(block);
-    let said = u32::from_le_bytes(bytes.array()?);
+    let declared = u32::from_le_bytes(bytes.array()?);
     let count = u16::from_le_bytes(bytes.array()?);
-    if usize::try_from(said).ok()? != block.len() {
+    if usize::try_from(declared).ok()? != block.len() {
         return None;
     }
     let mut found = 0;
@@ -38,14 +38,14 @@ pub fn visit_listpack(block: &[u8], visit: &mut dyn FnMut(&[u8]) -> Option<()>) 
         visit(listpack_entry(&mut bytes)?.bytes(&mut itoa::Buffer::new()))?;
         found += 1;
         let length = before - bytes.0.len();
-        // Of a length that just fits into fewer bytes Redis takes one more, and Valkey from 9.1 on does not.
+        // For a back length at a size boundary, Redis uses one byte more than necessary. Valkey 9.1 and later do not.
         let shorter = back_bytes(length - 1) < back_bytes(length) && bytes.0.first() == Some(&0x7F);
         bytes.take(back_bytes(length) - usize::from(shorter))?;
     }
     is_finished(&bytes, count, found).then_some(())
 }
 
-/// Bytes of the length that is written behind an entry of so many bytes.
+/// Returns the size of the back length that follows an entry of `length` bytes.
 fn back_bytes(length: usize) -> usize {
     match length {
         0..=127 => 1,
@@ -56,7 +56,7 @@ fn back_bytes(length: usize) -> usize {
     }
 }
 
-/// A listpack that is written element after element.
+/// A builder of a listpack.
 #[derive(Default)]
 pub struct Listpack {
     entries: Vec<u8>,
@@ -64,7 +64,7 @@ pub struct Listpack {
 }
 
 impl Listpack {
-    /// Bytes so far.
+    /// Returns the size of the entries in bytes.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -76,12 +76,12 @@ impl Listpack {
         }
     }
 
-    /// In the shortest encoding that holds it.
+    /// Appends an integer in its shortest encoding.
     pub fn integer(&mut self, integer: i64) {
         let bytes = integer.to_le_bytes();
         match integer {
             0..=127 => self.entry(&[bytes[0]], &[]),
-            // 13 bits, the higher ones first.
+            // This encoding has 13 bits, with the high bits first.
             -4096..=4095 => self.entry(&[0xC0 | bytes[1] & 0x1F, bytes[0]], &[]),
             -0x8000..=0x7FFF => self.entry(&[0xF1], &bytes[..2]),
             -0x80_0000..=0x7F_FFFF => self.entry(&[0xF2], &bytes[..3]),
@@ -104,7 +104,8 @@ impl Listpack {
         self.entries.extend_from_slice(head);
         self.entries.extend_from_slice(data);
         let length = head.len() + data.len();
-        // Seven bits a byte, the highest first; all but the first are marked.
+        // The back length has seven bits per byte, most significant first. All bytes but the first have their top bit
+        // set.
         for place in (0..back_bytes(length)).rev() {
             let mark = if place + 1 == back_bytes(length) { 0 } else { 0x80 };
             self.entries.push((length >> (7 * place)) as u8 & 0x7F | mark);
@@ -112,13 +113,13 @@ impl Listpack {
         self.count += 1;
     }
 
-    /// The elements of another behind these.
+    /// Appends the elements of `other`.
     pub fn append(&mut self, other: &Self) {
         self.entries.extend_from_slice(&other.entries);
         self.count += other.count;
     }
 
-    /// The whole block.
+    /// Returns the encoded listpack, with its header and terminator.
     pub fn finish(self) -> Vec<u8> {
         let length = (self.entries.len() + 7) as u32;
         let count = u16::try_from(self.count).unwrap_or(UNCOUNTED);
@@ -151,13 +152,13 @@ fn listpack_entry<'a>(bytes: &mut Bytes<'a>) -> Option<Item<'a>> {
     bytes.take(length).map(Item::Text)
 }
 
-/// The elements of a ziplist as text.
+/// Returns the elements of a ziplist as strings.
 pub fn ziplist(block: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut bytes = Bytes(block);
-    let said = u32::from_le_bytes(bytes.array()?);
+    let declared = u32::from_le_bytes(bytes.array()?);
     let tail = u32::from_le_bytes(bytes.array()?);
     let count = u16::from_le_bytes(bytes.array()?);
-    if usize::try_from(said).ok()? != block.len() || usize::try_from(tail).ok()? >= block.len() {
+    if usize::try_from(declared).ok()? != block.len() || usize::try_from(tail).ok()? >= block.len() {
         return None;
     }
     let mut elements = Vec::new();
@@ -187,7 +188,7 @@ fn ziplist_entry(bytes: &mut Bytes<'_>) -> Option<Vec<u8>> {
     bytes.take(length).map(<[u8]>::to_vec)
 }
 
-/// The elements, if the block ends behind them and had said so many.
+/// Returns the elements if only the terminator remains and their number matches the header's `count`.
 fn finished(bytes: &Bytes<'_>, count: u16, elements: Vec<Vec<u8>>) -> Option<Vec<Vec<u8>>> {
     is_finished(bytes, count, elements.len()).then_some(elements)
 }
@@ -196,7 +197,7 @@ fn is_finished(bytes: &Bytes<'_>, count: u16, found: usize) -> bool {
     bytes.0 == [END] && (count == UNCOUNTED || usize::from(count) == found)
 }
 
-/// The fields and values of a zipmap in turn.
+/// Returns the alternating fields and values of a zipmap.
 pub fn zipmap(block: &[u8]) -> Option<Vec<Vec<u8>>> {
     const LONG: u8 = 254;
     let mut bytes = Bytes(block);
@@ -214,7 +215,7 @@ pub fn zipmap(block: &[u8]) -> Option<Vec<Vec<u8>>> {
     finished(&bytes, if pairs < LONG { 2 * u16::from(pairs) } else { UNCOUNTED }, elements)
 }
 
-/// The members of an intset as text.
+/// Returns the members of an intset as strings.
 pub fn intset(block: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut bytes = Bytes(block);
     let width = u32::from_le_bytes(bytes.array()?);

@@ -5,7 +5,7 @@ use ringlane_store::TypeName;
 
 use super::VERSION_VALKEY;
 
-/// The server whose encoding of expiring hash fields a file has.
+/// Selects whether expiring hash fields use Redis's or Valkey's encoding.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flavour {
     #[default]
@@ -16,7 +16,7 @@ pub enum Flavour {
 pub const TEXT: u8 = 0;
 pub const LIST: u8 = 1;
 pub const SET: u8 = 2;
-/// Scores as texts.
+/// A sorted set whose scores are encoded as strings.
 pub const SORTED_TEXT_SCORES: u8 = 3;
 pub const HASH: u8 = 4;
 pub const SORTED: u8 = 5;
@@ -34,22 +34,22 @@ pub const LIST_ZIPLISTS: u8 = 14;
 pub const STREAM_5: u8 = 15;
 pub const HASH_LISTPACK: u8 = 16;
 pub const SORTED_LISTPACK: u8 = 17;
-/// A list of listpacks, and of long elements by themselves.
+/// A list whose nodes are listpacks or single long elements.
 pub const LIST_LISTPACKS: u8 = 18;
 pub const STREAM_7_0: u8 = 19;
 pub const SET_LISTPACK: u8 = 20;
 pub const STREAM_7_2: u8 = 21;
-/// Of Redis before its 7.4 was out, each field with its expiry; of Valkey 9, by a form of its own.
+/// A hash with field expiries, from prereleases of Redis 7.4. Valkey 9 uses the same code for its own encoding.
 pub const HASH_EXPIRY_EARLY: u8 = 22;
 pub const HASH_LISTPACK_EXPIRY_EARLY: u8 = 23;
-/// The expiries relative to the first one.
+/// A hash whose field expiries are relative to the earliest one.
 pub const HASH_EXPIRY: u8 = 24;
 pub const HASH_LISTPACK_EXPIRY: u8 = 25;
 pub const STREAM_8_6: u8 = 26;
 pub const STREAM_8_8: u8 = 27;
 pub const ARRAY: u8 = 28;
 
-/// Every form of a stream.
+/// The type codes of all stream encodings.
 pub const STREAMS: [u8; 5] = [STREAM_5, STREAM_7_0, STREAM_7_2, STREAM_8_6, STREAM_8_8];
 
 /// Whether Ringlane has the type that this code means in this version of the format.

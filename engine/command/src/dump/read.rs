@@ -8,7 +8,7 @@ use ringlane_base::{Due, Millis, Now};
 use super::stream::{self, RestoredStream};
 use super::{VERSION_VALKEY, lzf, packed, rdb_type};
 
-/// A value that was read.
+/// A decoded value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Restored {
     Text(Vec<u8>),
@@ -20,7 +20,7 @@ pub enum Restored {
 }
 
 impl Restored {
-    /// Whether it is a collection that cannot exist. Only a stream may have no elements.
+    /// Whether this is an empty collection, which cannot be stored. A stream may have no entries, so it never counts.
     pub fn is_empty(&self) -> bool {
         match self {
             Self::Text(_) | Self::Stream(_) => false,
@@ -30,8 +30,8 @@ impl Restored {
         }
     }
 
-    /// What is left at this instant, if anything is: fields that are due are gone.
-    pub fn without_due_fields(mut self, now: Now) -> Option<Self> {
+    /// Removes the expired fields of a hash. Returns None if no field remains.
+    pub fn without_expired_fields(mut self, now: Now) -> Option<Self> {
         if let Self::Hash(fields) = &mut self {
             fields.retain(|(.., expiry)| expiry.is_none_or(|at| !at.is_due(now)));
             if fields.is_empty() {
@@ -42,13 +42,13 @@ impl Restored {
     }
 }
 
-/// Field, value, and when the field is due.
+/// A hash field's name, value and expiry.
 pub type Field = (Vec<u8>, Vec<u8>, Option<Due>);
 
-/// A string may unfold to this many bytes at most.
+/// The maximum size of a decompressed string.
 pub const TEXT_BYTES_MAX: usize = 512 << 20;
 
-/// Bytes that are read from their beginning. Every method gives None where they end too early.
+/// A cursor over encoded bytes. Every method returns None if the input is truncated.
 pub struct Bytes<'a>(pub &'a [u8]);
 
 impl<'a> Bytes<'a> {
@@ -68,7 +68,7 @@ impl<'a> Bytes<'a> {
         self.take(N)?.try_into().ok()
     }
 
-    /// A length, or the number of a special encoding.
+    /// Reads a length as `Ok`, or the code of a special string encoding as `Err`.
     #[inline]
     fn length_or_encoding(&mut self) -> Option<Result<u64, u8>> {
         let first = self.byte()?;
@@ -86,7 +86,7 @@ impl<'a> Bytes<'a> {
         self.length_or_encoding()?.ok()
     }
 
-    /// How many elements follow, each of at least so many bytes: never more than there can be.
+    /// Reads an element count. Returns None if the remaining input cannot hold that many elements of `bytes_min` bytes.
     pub fn count(&mut self, bytes_min: usize) -> Option<usize> {
         let count = usize::try_from(self.length()?).ok()?;
         (count.checked_mul(bytes_min)? <= self.0.len()).then_some(count)
@@ -123,7 +123,7 @@ impl<'a> Bytes<'a> {
                 let packed = usize::try_from(self.length()?).ok()?;
                 let length = usize::try_from(self.length()?).ok()?;
                 let packed = self.take(packed).filter(|packed| !packed.is_empty())?;
-                // LZF unfolds a byte to less than 264.
+                // LZF expands its input by a factor of less than 264.
                 if length > TEXT_BYTES_MAX || length > packed.len().saturating_mul(264) {
                     return None;
                 }
@@ -140,13 +140,13 @@ impl<'a> Bytes<'a> {
     }
 }
 
-/// The value of a payload's body; None: it is not well-formed, or of a type that is not known.
+/// Decodes a payload's body. Returns None if it is malformed, an empty collection, or of an unknown type.
 pub fn value(bytes: &[u8], version: u16) -> Option<Restored> {
     let (kind, rest) = bytes.split_first()?;
     body(*kind, rest, version).filter(|restored| !restored.is_empty())
 }
 
-/// The value that follows a type code. It may be an empty collection.
+/// Decodes the value that follows a type code. It may be an empty collection.
 pub fn body(kind: u8, body: &[u8], version: u16) -> Option<Restored> {
     let mut bytes = Bytes(body);
     typed(kind, version, &mut bytes).filter(|_| bytes.0.is_empty())
@@ -177,7 +177,7 @@ fn typed(kind: u8, version: u16, bytes: &mut Bytes<'_>) -> Option<Restored> {
             Restored::Stream(Box::new(stream::read(kind, bytes)?))
         }
         rdb_type::SET_LISTPACK => distinct_set(packed::listpack(&bytes.string()?)?)?,
-        // Valkey 9's own form, by a number that Redis had used before its 7.4 was out.
+        // Valkey 9 reuses a type code from prereleases of Redis 7.4 for its own encoding.
         rdb_type::HASH_EXPIRY_EARLY if version == VERSION_VALKEY => valkey_hash(bytes)?,
         rdb_type::HASH_EXPIRY_EARLY => {
             hash(bytes, |bytes| bytes.length().map(|at| (at > 0).then_some(Due::at(Millis(at)))))?
@@ -217,7 +217,7 @@ fn quicklist(
     Some(Restored::List(elements))
 }
 
-/// Members, if none is there twice.
+/// Builds a set, or returns None if there is a duplicate member.
 fn distinct_set(members: Vec<Vec<u8>>) -> Option<Restored> {
     is_distinct(members.iter()).then_some(Restored::Set(members))
 }
@@ -228,9 +228,9 @@ fn is_distinct<'a>(items: impl ExactSizeIterator<Item = &'a Vec<u8>>) -> bool {
 }
 
 fn distinct_sorted(members: Vec<(Vec<u8>, f64)>) -> Option<Restored> {
-    let fine = members.iter().all(|(_, score)| !score.is_nan())
+    let is_valid = members.iter().all(|(_, score)| !score.is_nan())
         && is_distinct(members.iter().map(|(member, _)| member));
-    fine.then_some(Restored::Sorted(members))
+    is_valid.then_some(Restored::Sorted(members))
 }
 
 fn distinct_hash(fields: Vec<Field>) -> Option<Restored> {
@@ -243,7 +243,7 @@ fn sorted(bytes: &mut Bytes<'_>, score: fn(&mut Bytes<'_>) -> Option<f64>) -> Op
     distinct_sorted((0..count).map(member).collect::<Option<_>>()?)
 }
 
-/// A score as text, in the form before Redis 3.2.
+/// Reads a score that is encoded as a string, as in old versions of Redis.
 fn old_score(bytes: &mut Bytes<'_>) -> Option<f64> {
     match bytes.byte()? {
         253 => None,
@@ -253,7 +253,7 @@ fn old_score(bytes: &mut Bytes<'_>) -> Option<f64> {
     }
 }
 
-/// Members and scores in turn, as text.
+/// Builds a sorted set from alternating members and scores.
 fn sorted_of(items: Vec<Vec<u8>>) -> Option<Restored> {
     if !items.len().is_multiple_of(2) {
         return None;
@@ -279,7 +279,7 @@ fn hash(
     distinct_hash(fields)
 }
 
-/// Field, value and a signed time in 8 bytes, negative for none.
+/// Reads a hash in Valkey's encoding. Each field and value is followed by an 8-byte expiry, which is negative for none.
 fn valkey_hash(bytes: &mut Bytes<'_>) -> Option<Restored> {
     let count = bytes.count(10)?;
     let mut fields = Vec::with_capacity(count);
@@ -291,7 +291,7 @@ fn valkey_hash(bytes: &mut Bytes<'_>) -> Option<Restored> {
     distinct_hash(fields)
 }
 
-/// Fields and values in turn.
+/// Builds a hash from alternating fields and values.
 fn hash_of(items: Vec<Vec<u8>>) -> Option<Restored> {
     if !items.len().is_multiple_of(2) {
         return None;
@@ -304,7 +304,7 @@ fn hash_of(items: Vec<Vec<u8>>) -> Option<Restored> {
     distinct_hash(fields)
 }
 
-/// Fields, values and times in turn, 0 for none.
+/// Builds a hash from triples of field, value and expiry. An expiry of 0 means none.
 fn hash_with_times(items: Vec<Vec<u8>>) -> Option<Restored> {
     if !items.len().is_multiple_of(3) {
         return None;

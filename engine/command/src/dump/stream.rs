@@ -13,8 +13,8 @@
 //! entries are relative to their node's id. Since 8.6, the producers' idempotency records follow:
 //!
 //! ```text
-//! behind the groups: | milliseconds kept | most kept | producers | added | found twice |
-//! producer:          | name | kept: name, id ..        ids as two numbers, 8 and a length
+//! after the groups:  | duration | maximum size | producers | ids added | duplicates |
+//! producer:          | name | records: idempotency id, entry id .. |        entry ids as two lengths
 //! ```
 //!
 //! These records are skipped, because XADD does not support IDMP. Since 8.8, a group ends with the ids of the
@@ -37,17 +37,17 @@ use crate::stream::release::NOBODY;
 const DELETED: i64 = 1;
 const SAME_NAMES: i64 = 2;
 
-/// A node is full with so many entries or bytes: Redis's own defaults.
+/// The limits on the entries and bytes of a stream node, which are Redis's defaults.
 const NODE_ENTRIES_MAX: usize = 100;
 const NODE_BYTES_MAX: usize = 4096;
-/// The longest node that Redis makes.
+/// The size of the largest stream node that Redis creates.
 const LISTPACK_BYTES_MAX: usize = 1 << 30;
-/// A group whose number of read entries is not known.
+/// The encoding of a group's `entries-read` when it is unknown.
 const READ_UNKNOWN: u64 = u64::MAX;
-/// Counters above this are refused: they could not count on.
+/// The largest counter that is accepted, so that later increments cannot overflow.
 const COUNT_MAX: u64 = i64::MAX as u64;
 
-/// A stream that was read.
+/// A decoded stream.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RestoredStream {
     nodes: Vec<Node>,
@@ -55,7 +55,7 @@ pub struct RestoredStream {
     deleted: StreamId,
     added: u64,
     groups: Vec<RestoredGroup>,
-    /// Bytes of all entries, each with its names.
+    /// The total size of all entries, counting the field names once per entry.
     pub bytes: usize,
 }
 
@@ -68,7 +68,7 @@ struct Node {
 #[derive(Clone, Debug, PartialEq)]
 struct Entry {
     id: StreamId,
-    /// Whether `items` are the values of the node's names; else they are name, value, name, ….
+    /// Whether `items` holds only the values for the node's field names. Otherwise it alternates names and values.
     same_names: bool,
     items: Vec<Vec<u8>>,
 }
@@ -82,14 +82,14 @@ struct RestoredGroup {
     released: Vec<PendingEntry>,
 }
 
-/// An id, when its entry was delivered, and how often.
+/// A pending entry's id, delivery time and delivery count.
 type PendingEntry = (StreamId, Millis, u64);
 
-/// What the payload says of how many entries a group has read.
+/// A group's `entries-read` counter in a payload.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Read {
-    /// Nothing, in the first form: it is estimated.
-    Unsaid,
+    /// The encoding of Redis 5 lacks the counter, so it is estimated.
+    Absent,
     Unknown,
     Known(u64),
 }
@@ -102,10 +102,10 @@ struct RestoredConsumer {
     pending: Vec<PendingEntry>,
 }
 
-/// Writes the value without its type.
+/// Writes a stream without its type code.
 ///
 /// # Errors
-/// An entry that is too long for a node.
+/// Fails if an entry is too long for a node.
 pub fn write(
     stream: StreamView<'_>,
     encoding: &mut Encoding,
@@ -169,7 +169,7 @@ pub fn write_nodes(
     Ok(count)
 }
 
-/// Writes what follows the nodes, which hold the entries of `extent`.
+/// Writes the metadata and consumer groups that follow the nodes. `extent` describes the entries in those nodes.
 pub fn write_end(stream: StreamView<'_>, extent: Extent, out: &mut Vec<u8>) {
     length(extent.entries, out);
     id(stream.last_id(), out);
@@ -183,7 +183,8 @@ pub fn write_end(stream: StreamView<'_>, extent: Extent, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes an end of the form of Redis 7.0 that suits any nodes, for a part of a stream that is not its last.
+/// Writes a placeholder trailer in the encoding of Redis 7.0, which is valid after any nodes. It ends each part of a
+/// split stream but the last.
 pub fn write_open_end(out: &mut Vec<u8>) {
     length(COUNT_MAX, out);
     for end in [StreamId::MAX, StreamId::MIN, StreamId::MIN] {
@@ -227,7 +228,7 @@ fn raw_id(id: StreamId, out: &mut Vec<u8>, as_string: bool) {
     out.extend_from_slice(&id.seq.to_be_bytes());
 }
 
-/// A node that takes entries.
+/// A builder of one stream node.
 struct NodeWriter<'a> {
     first: StreamEntry<'a>,
     entries: Listpack,
@@ -282,7 +283,7 @@ impl<'a> NodeWriter<'a> {
     }
 }
 
-/// Reads the value behind its type, which is one of the forms above.
+/// Decodes a stream. `form` is its type code, one of `rdb_type::STREAMS`.
 pub fn read(form: u8, bytes: &mut Bytes<'_>) -> Option<RestoredStream> {
     let payload = bytes.0.len();
     let mut stream = RestoredStream {
@@ -301,8 +302,8 @@ pub fn read(form: u8, bytes: &mut Bytes<'_>) -> Option<RestoredStream> {
         stream.bytes = stream.bytes.checked_add(node.bytes())?;
         stream.nodes.push(node);
     }
-    // Names are written once a node and are there once an entry: no more may come of them than of a
-    // string that is folded.
+    // Field names are encoded once per node but restored once per entry. This expansion is bounded like that of a
+    // compressed string.
     if stream.bytes > TEXT_BYTES_MAX.max(payload.saturating_mul(264)) {
         return None;
     }
@@ -315,7 +316,7 @@ pub fn read(form: u8, bytes: &mut Bytes<'_>) -> Option<RestoredStream> {
     }
     stream.added = entries as u64;
     if form != rdb_type::STREAM_5 {
-        bytes.lengths_id()?; // The first is where the first entry is.
+        bytes.lengths_id()?; // The first id is ignored, because the entries determine it.
         stream.deleted = bytes.lengths_id()?;
         stream.added = bytes.length().filter(|added| *added <= COUNT_MAX)?;
     }
@@ -324,13 +325,13 @@ pub fn read(form: u8, bytes: &mut Bytes<'_>) -> Option<RestoredStream> {
         stream.groups.push(read_group(form, bytes)?);
     }
     if form >= rdb_type::STREAM_8_6 {
-        pass_producers(bytes)?;
+        skip_producers(bytes)?;
     }
     is_distinct(&stream.groups, |group| &group.name).then_some(stream)
 }
 
-/// Passes over what producers have said of their entries.
-fn pass_producers(bytes: &mut Bytes<'_>) -> Option<()> {
+/// Skips the producers' idempotency records.
+fn skip_producers(bytes: &mut Bytes<'_>) -> Option<()> {
     bytes.length()?;
     bytes.length()?;
     for _ in 0..bytes.count(2)? {
@@ -353,7 +354,8 @@ impl Node {
     }
 }
 
-/// A node from the elements of its listpack. Its ids must go up from `above`, which goes with them.
+/// Decodes a node from the elements of its listpack. Each id must be greater than `above`, which is then set to that
+/// id.
 fn read_node(base: StreamId, elements: Vec<Vec<u8>>, above: &mut StreamId) -> Option<Node> {
     let mut elements = Elements(elements.into_iter());
     let (count, gone) = (elements.count()?, elements.count()?);
@@ -363,7 +365,7 @@ fn read_node(base: StreamId, elements: Vec<Vec<u8>>, above: &mut StreamId) -> Op
         return None;
     }
     let mut entries = Vec::new();
-    let mut found_gone = 0;
+    let mut deleted_found = 0;
     while elements.0.len() > 0 {
         let before = elements.0.len();
         let flags = elements.integer()?;
@@ -377,7 +379,7 @@ fn read_node(base: StreamId, elements: Vec<Vec<u8>>, above: &mut StreamId) -> Op
             return None;
         }
         if flags & DELETED != 0 {
-            found_gone += 1;
+            deleted_found += 1;
             continue;
         }
         if id <= *above {
@@ -386,10 +388,10 @@ fn read_node(base: StreamId, elements: Vec<Vec<u8>>, above: &mut StreamId) -> Op
         *above = id;
         entries.push(Entry { id, same_names, items });
     }
-    (entries.len() == count && found_gone == gone).then_some(Node { names, entries })
+    (entries.len() == count && deleted_found == gone).then_some(Node { names, entries })
 }
 
-/// The elements of a node that are still to come.
+/// The unread elements of a node's listpack.
 struct Elements(std::vec::IntoIter<Vec<u8>>);
 
 impl Elements {
@@ -410,7 +412,7 @@ fn read_group(form: u8, bytes: &mut Bytes<'_>) -> Option<RestoredGroup> {
     let name = bytes.string()?.into_owned();
     let last = bytes.lengths_id()?;
     let read = match form {
-        rdb_type::STREAM_5 => Read::Unsaid,
+        rdb_type::STREAM_5 => Read::Absent,
         _ => match bytes.length()? {
             READ_UNKNOWN => Read::Unknown,
             read if read <= COUNT_MAX => Read::Known(read),
@@ -436,8 +438,8 @@ fn read_group(form: u8, bytes: &mut Bytes<'_>) -> Option<RestoredGroup> {
     }
     let released =
         if form >= rdb_type::STREAM_8_8 { take_pending(bytes, &mut pending)? } else { Vec::new() };
-    let fine = pending.is_empty() && is_distinct(&consumers, |consumer| &consumer.name);
-    fine.then_some(RestoredGroup { name, last, read, consumers, released })
+    let is_valid = pending.is_empty() && is_distinct(&consumers, |consumer| &consumer.name);
+    is_valid.then_some(RestoredGroup { name, last, read, consumers, released })
 }
 
 /// Reads a list of ids, and removes their entries from those of the group, so that no other list can have them.
@@ -458,24 +460,24 @@ fn is_distinct<T>(items: &[T], name: fn(&T) -> &Vec<u8>) -> bool {
 }
 
 impl Bytes<'_> {
-    /// An id in 16 bytes.
+    /// Reads an id that is encoded as 16 big-endian bytes.
     fn id(&mut self) -> Option<StreamId> {
         let (ms, seq) = (self.array()?, self.array()?);
         Some(StreamId { ms: u64::from_be_bytes(ms), seq: u64::from_be_bytes(seq) })
     }
 
-    /// An id as two lengths.
+    /// Reads an id that is encoded as two lengths.
     fn lengths_id(&mut self) -> Option<StreamId> {
         Some(StreamId { ms: self.length()?, seq: self.length()? })
     }
 
-    /// A time in milliseconds since 1970, negative for never.
+    /// Reads a Unix time in milliseconds, which is negative for never.
     fn time(&mut self) -> Option<i64> {
         self.array().map(i64::from_le_bytes)
     }
 }
 
-/// None: never.
+/// Returns None for a negative time, which means never.
 fn millis(time: i64) -> Option<Millis> {
     u64::try_from(time).ok().map(Millis)
 }
@@ -493,7 +495,7 @@ impl RestoredStream {
         fits
     }
 
-    /// Makes it of a stream that is empty.
+    /// Adds the decoded entries, metadata and groups to `stream`, which is empty or holds only earlier parts.
     pub fn put(&self, stream: &mut Edit<'_, Stream>) {
         for node in &self.nodes {
             for entry in &node.entries {
@@ -510,7 +512,7 @@ impl RestoredStream {
         stream.set_state(self.last, self.added, self.deleted);
         for group in &self.groups {
             let read = match group.read {
-                Read::Unsaid => stream.view().distance(group.last),
+                Read::Absent => stream.view().distance(group.last),
                 Read::Unknown => None,
                 Read::Known(read) => Some(read),
             };

@@ -20,10 +20,10 @@ const REDIS_FIELD_EXPIRY_MS_MAX: u64 = (1 << 48) - 1;
 /// A long string is read in parts of this size.
 const PART_BYTES: u64 = 32 << 10;
 
-/// Writes type and value; returns the version of the form.
+/// Writes the type code and the value, and returns the RDB version that they need.
 ///
 /// # Errors
-/// A stream with an entry that is too long for the form.
+/// Fails if a stream entry is too long for the format.
 pub fn value(value: Value<'_>, now: Now, out: &mut Vec<u8>) -> Result<u16, CommandError> {
     let type_at = out.len();
     out.push(0);
@@ -31,11 +31,11 @@ pub fn value(value: Value<'_>, now: Now, out: &mut Vec<u8>) -> Result<u16, Comma
     Ok(Encoding::version_of(out[type_at]))
 }
 
-/// What precedes the elements of a collection.
+/// The header that precedes the elements of a collection.
 #[derive(Clone, Copy)]
 pub struct Head {
     pub type_name: TypeName,
-    /// The elements of a stream are its nodes.
+    /// The number of elements, or of nodes for a stream.
     pub count: u64,
     /// No field of a hash expires before this time of the wall clock. None if no field expires.
     pub first_expiry: Option<Millis>,
@@ -46,13 +46,13 @@ impl Head {
     pub fn of(view: CollectionView<'_>, now: Now) -> Self {
         let (mut count, mut first_expiry) = (0, None);
         match view.type_name {
-            TypeName::String => unreachable!("a string is no collection"),
+            TypeName::String => unreachable!("a string is not a collection"),
             TypeName::List => count = List::view(view.body, now).len() as u64,
             TypeName::Set => count = Set::view(view.body, now).len() as u64,
             TypeName::SortedSet => count = SortedSet::view(view.body, now).len() as u64,
             TypeName::Stream => count = stream::count_nodes(Stream::view(view.body, now)),
             TypeName::Hash => {
-                // Those that are due are not shown, so they are counted by walking.
+                // Expired fields are omitted, so the count requires a scan.
                 let fields = Hash::view(view.body, now).fields().inspect(|_| count += 1);
                 first_expiry = fields.filter_map(|it| Some(it.expiry?.wall(now))).min();
             }
@@ -69,7 +69,7 @@ pub struct Encoding {
 }
 
 impl Encoding {
-    /// The version that a type from `body` needs.
+    /// Returns the RDB version needed for a type code that `body` has returned.
     #[inline]
     pub fn version_of(kind: u8) -> u16 {
         match kind {
@@ -108,14 +108,14 @@ impl Encoding {
         }
         let head = Head::of(view, now);
         self.head(head, out);
-        self.elements(view, (head.first_expiry, now), out, &mut |_| ())?;
+        self.elements(view, head.first_expiry, now, out, &mut |_| ())?;
         Ok(self.kind_of(head))
     }
 
     #[inline]
     pub fn kind_of(&self, head: Head) -> u8 {
         match (head.type_name, head.first_expiry, self.flavour) {
-            (TypeName::String, ..) => unreachable!("a string is no collection"),
+            (TypeName::String, ..) => unreachable!("a string is not a collection"),
             (TypeName::List, ..) => rdb_type::LIST,
             (TypeName::Set, ..) => rdb_type::SET,
             (TypeName::SortedSet, ..) => rdb_type::SORTED,
@@ -139,7 +139,8 @@ impl Encoding {
     pub fn elements(
         &mut self,
         view: CollectionView<'_>,
-        (first_expiry, now): (Option<Millis>, Now),
+        first_expiry: Option<Millis>,
+        now: Now,
         out: &mut Vec<u8>,
         drain: &mut impl FnMut(&mut Vec<u8>),
     ) -> Result<u64, CommandError> {
@@ -149,7 +150,7 @@ impl Encoding {
             drain(out);
         };
         match view.type_name {
-            TypeName::String => unreachable!("a string is no collection"),
+            TypeName::String => unreachable!("a string is not a collection"),
             TypeName::List => List::view(view.body, now).iter().for_each(|element| {
                 self.item(element, out);
                 end_element(out);
@@ -186,10 +187,10 @@ impl Encoding {
         now: Now,
         out: &mut Vec<u8>,
     ) {
-        // The form knows times of the wall clock alone: a span becomes the time at which it ends.
+        // The format stores only Unix times, so a relative expiry is converted.
         let expiry = field.expiry.map(|at| at.wall(now));
         if let (Some(first), Flavour::Redis) = (first_expiry, self.flavour) {
-            // Relative to the first, and one more, since 0 means none.
+            // The expiry is stored relative to the earliest one, plus 1, because 0 means none.
             let capped = |at: Millis| at.0.min(REDIS_FIELD_EXPIRY_MS_MAX);
             length(expiry.map_or(0, |at| capped(at) - capped(first) + 1), out);
         }
@@ -200,8 +201,8 @@ impl Encoding {
         }
     }
 
-    /// Like `string`, but it holds only a part of the text at a time. It reads the text twice, because the length of the
-    /// compressed form comes first. `drain` is as for `elements`.
+    /// Like `string`, but holds only one part of the string in memory at a time. It reads the input twice, because the
+    /// compressed length comes first. `drain` is as for `elements`.
     pub fn long_string(
         &mut self,
         text: &mut (impl Read + Seek),
@@ -231,7 +232,7 @@ impl Encoding {
         self.string(item.bytes(&mut itoa::Buffer::new()), out);
     }
 
-    /// Writes a string, which is compressed if that is wanted and pays.
+    /// Writes a string, and compresses it if compression is enabled and saves space.
     #[inline]
     pub fn string(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         let compressor = self.compressor.as_mut().filter(|_| bytes.len() <= TEXT_BYTES_MAX);
@@ -259,14 +260,14 @@ pub fn visit_parts(
     Ok(())
 }
 
-/// A string behind its length.
+/// Writes a length-prefixed string.
 #[inline]
 pub fn string(bytes: &[u8], out: &mut Vec<u8>) {
     length(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
-/// A length: 6, 14, 32 or 64 bits, big-endian, the two highest bits of the first byte telling which.
+/// Writes a big-endian length of 6, 14, 32 or 64 bits. The first byte indicates the width.
 #[inline]
 pub fn length(length: u64, out: &mut Vec<u8>) {
     if length < 1 << 6 {

@@ -7,23 +7,23 @@
 
 use std::f64::consts::PI;
 
-/// Bits of each of the two, at most.
+/// The maximum number of bits per coordinate.
 pub const STEP_MAX: u8 = 26;
 const LONGITUDES: Range = Range { min: -180.0, max: 180.0 };
 const LATITUDES: Range = Range { min: -85.051_128_78, max: 85.051_128_78 };
-/// Of geohashes as others write them.
+/// The latitude range of standard geohash strings.
 const STANDARD_LATITUDES: Range = Range { min: -90.0, max: 90.0 };
-/// Metres.
+/// The earth's radius in metres.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
 /// Half of the equator's length in the projection, in metres: a radius that reaches everywhere.
 const MERCATOR_MAX: f64 = 20_037_726.37;
-/// Latitudes beyond which cells are so narrow that a larger one is taken, and a larger one again.
+/// The latitudes at which cells become too narrow. A search uses cells one step coarser beyond each of them.
 const NARROW_LATITUDES: [f64; 2] = [66.0, 80.0];
 const RADIANS_PER_DEGREE: f64 = PI / 180.0;
-/// The digits of geohashes in text.
+/// The base-32 alphabet of geohash strings.
 const DIGITS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 
-/// A cell and those around it, by how far they are to the east and to the north, in Redis's order.
+/// The eastward and northward offsets of a cell and its eight neighbours, in Redis's order.
 const AROUND: [(i32, i32); 9] =
     [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
@@ -38,13 +38,13 @@ impl Range {
         (self.min..=self.max).contains(&value)
     }
 
-    /// Which of `2^step` equal parts a value is in.
+    /// Divides the range into `2^step` equal parts, and returns the index of the part that contains `value`.
     fn part(self, value: f64, step: u8) -> u32 {
         let share = (value - self.min) / (self.max - self.min);
         (share * (1u64 << step) as f64) as u32
     }
 
-    /// The part of this number.
+    /// Returns the part with index `number` out of `2^step` equal parts.
     fn part_at(self, number: u32, step: u8) -> Self {
         let (parts, width) = ((1u64 << step) as f64, self.max - self.min);
         Self {
@@ -53,7 +53,7 @@ impl Range {
         }
     }
 
-    /// From the least of these to the greatest.
+    /// Returns the smallest range that contains all the values.
     fn around(values: impl Iterator<Item = f64>) -> Self {
         values.fold(Self { min: f64::INFINITY, max: f64::NEG_INFINITY }, |range, value| Self {
             min: range.min.min(value),
@@ -65,7 +65,7 @@ impl Range {
         self.max - self.min
     }
 
-    /// How far it reaches from a value within, to the farther side.
+    /// Returns the distance from a value in the range to the farther end.
     fn reach(self, from: f64) -> f64 {
         (self.max - from).max(from - self.min)
     }
@@ -75,7 +75,7 @@ impl Range {
     }
 }
 
-/// A place in degrees.
+/// A position in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Point {
     pub longitude: f64,
@@ -83,23 +83,23 @@ pub struct Point {
 }
 
 impl Point {
-    /// Whether the projection has it.
+    /// Whether the point is within the limits of the projection.
     pub fn is_valid(self) -> bool {
         LONGITUDES.contains(self.longitude) && LATITUDES.contains(self.latitude)
     }
 
-    /// The place that a score stands for: the middle of its smallest cell.
+    /// Decodes a score as the centre of its smallest cell.
     pub fn of_score(score: f64) -> Self {
         Cell::of_bits(score as u64, STEP_MAX).middle()
     }
 
-    /// The score of the place.
+    /// Returns the point's 52-bit geohash as a score.
     pub fn score(self) -> f64 {
         Cell::of(self, STEP_MAX).bits() as f64
     }
 
-    /// The middle of these places: the mean of the directions from the earth's centre in which they lie.
-    pub fn middle_of(places: &[Self]) -> Self {
+    /// Returns the centroid of the points, which is the mean of their directions from the earth's centre.
+    pub fn centroid_of(places: &[Self]) -> Self {
         let mut sum = [0.0; 3];
         for place in places {
             let (east, north) =
@@ -116,7 +116,7 @@ impl Point {
         }
     }
 
-    /// Metres to another place on the sphere, by the haversine.
+    /// Returns the haversine distance to `other` in metres.
     pub fn distance(self, other: Self) -> f64 {
         let from = self.longitude * RADIANS_PER_DEGREE;
         let to = other.longitude * RADIANS_PER_DEGREE;
@@ -127,19 +127,19 @@ impl Point {
         let from = self.latitude * RADIANS_PER_DEGREE;
         let to = other.latitude * RADIANS_PER_DEGREE;
         let north = ((to - from) / 2.0).sin();
-        // Each step rounded by itself, as in Redis: a fused one would give other digits.
+        // Each operation is rounded separately, as in Redis. A fused multiply-add would give different digits.
         let half_chord = north * north + from.cos() * to.cos() * east * east;
         2.0 * EARTH_RADIUS * half_chord.sqrt().asin()
     }
 
-    /// Metres to another place of the same longitude.
+    /// Returns the north-south distance to `other` in metres.
     fn distance_north(self, other: Self) -> f64 {
         let (from, to) = (self.latitude, other.latitude);
         EARTH_RADIUS * (to * RADIANS_PER_DEGREE - from * RADIANS_PER_DEGREE).abs()
     }
 
-    /// The geohash of eleven digits, as geohash.org has it. The last digit would take more bits than
-    /// there are and is 0.
+    /// Returns the 11-character geohash that geohash.org uses. The last character is always 0, because 52 bits do not
+    /// fill it.
     pub fn to_text(self) -> [u8; 11] {
         let longitude = LONGITUDES.part(self.longitude, STEP_MAX);
         let latitude = STANDARD_LATITUDES.part(self.latitude, STEP_MAX);
@@ -171,14 +171,14 @@ impl Cell {
     }
 
     fn of_bits(bits: u64, step: u8) -> Self {
-        Self { longitude: every_other(bits >> 1), latitude: every_other(bits), step }
+        Self { longitude: even_bits(bits >> 1), latitude: even_bits(bits), step }
     }
 
     fn bits(self) -> u64 {
         spread(self.longitude) << 1 | spread(self.latitude)
     }
 
-    /// The scores of the places within: the first, and the first behind them.
+    /// Returns the half-open range of the scores in this cell.
     pub fn scores(self) -> (f64, f64) {
         let shift = 2 * (STEP_MAX - self.step);
         ((self.bits() << shift) as f64, ((self.bits() + 1) << shift) as f64)
@@ -199,10 +199,10 @@ impl Cell {
         }
     }
 
-    /// The cell so many cells to the east and to the north, around the map's edges.
+    /// Returns the cell at the given offsets, wrapping around at the map's edges.
     fn neighbour(self, east: i32, north: i32) -> Self {
         let moved = |number: u32, by: i32| match by {
-            // As it is: a place on the map's last edge is in a cell behind all others.
+            // The index is not masked, because a point on the map's upper limit has an index one past the last cell.
             0 => number,
             by => number.wrapping_add_signed(by) & ((1 << self.step) - 1),
         };
@@ -214,7 +214,7 @@ impl Cell {
     }
 }
 
-/// Moves each bit to twice its place.
+/// Moves bit `i` to bit `2 * i`.
 fn spread(number: u32) -> u64 {
     let mut bits = u64::from(number);
     for (shift, mask) in [
@@ -229,8 +229,8 @@ fn spread(number: u32) -> u64 {
     bits
 }
 
-/// Takes every other bit, from the lowest on.
-fn every_other(bits: u64) -> u32 {
+/// Extracts the even bits. This is the inverse of `spread`.
+fn even_bits(bits: u64) -> u32 {
     let mut bits = bits & 0x5555_5555_5555_5555;
     for (shift, mask) in [
         (1, 0x3333_3333_3333_3333),
@@ -244,7 +244,7 @@ fn every_other(bits: u64) -> u32 {
     bits as u32
 }
 
-/// What an area looks like; extents in metres.
+/// The shape of a search area, with dimensions in metres.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Shape {
     Circle {
@@ -254,13 +254,13 @@ pub enum Shape {
         width: f64,
         height: f64,
     },
-    /// The corners, in order; straight lines on the map of degrees join them, the last with the first.
+    /// A closed polygon with its vertices in order. Its edges are straight lines in longitude and latitude.
     Polygon {
         corners: Vec<Point>,
     },
 }
 
-/// What is looked for: a shape around a place.
+/// A search area, which is a shape around a centre.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Area<'a> {
     pub centre: Point,
@@ -268,7 +268,7 @@ pub struct Area<'a> {
 }
 
 impl Area<'_> {
-    /// The distance of a place within from the centre, in metres; None if it is outside.
+    /// Returns a point's distance from the centre in metres, or None if the point is outside the area.
     pub fn distance_within(self, place: Point) -> Option<f64> {
         match *self.shape {
             Shape::Circle { radius } => {
@@ -291,7 +291,7 @@ impl Area<'_> {
         }
     }
 
-    /// The degrees that the area covers, about: longitudes and latitudes.
+    /// Returns the approximate bounding box, as ranges of longitude and latitude.
     fn bounds(self) -> (Range, Range) {
         let (half_width, half_height) = match *self.shape {
             Shape::Circle { radius } => (radius, radius),
@@ -305,7 +305,7 @@ impl Area<'_> {
         };
         let Point { longitude, latitude } = self.centre;
         let north = half_height / EARTH_RADIUS / RADIANS_PER_DEGREE;
-        // At the edge that is nearer to a pole, where a degree of longitude is shortest.
+        // The width is computed at the edge nearer to a pole, where a degree of longitude is shortest.
         let edge = if latitude < 0.0 { latitude - north } else { latitude + north };
         let east =
             half_width / EARTH_RADIUS / (edge * RADIANS_PER_DEGREE).cos() / RADIANS_PER_DEGREE;
@@ -315,7 +315,7 @@ impl Area<'_> {
         )
     }
 
-    /// How fine the cells are of which nine cover the area, by the circle around it.
+    /// Estimates the precision at which nine cells cover the area, from the radius of its bounding circle.
     fn step(self) -> u8 {
         let mut radius = match *self.shape {
             Shape::Circle { radius } => radius,
@@ -338,21 +338,22 @@ impl Area<'_> {
         step.clamp(1, i32::from(STEP_MAX)) as u8
     }
 
-    /// The same of a polygon, by its degrees: it may reach around a pole, where metres say little.
+    /// Computes `step` for a polygon. It uses degrees, because a polygon may extend around a pole, where metres are
+    /// misleading.
     fn step_of_polygon(self) -> u8 {
         let (longitudes, latitudes) = self.bounds();
-        let middle = self.inmost();
+        let middle = self.clamped_centre();
         let fits = |step: &u8| {
             let cells = (1_u64 << step) as f64;
             longitudes.reach(middle.longitude) <= LONGITUDES.width() / cells
                 && latitudes.reach(middle.latitude) <= LATITUDES.width() / cells
         };
-        // Four cells are the whole map, and each of them is beside the others.
+        // Step 1 always works, because the map then has four cells that are all neighbours.
         (2..=STEP_MAX).rev().find(fits).unwrap_or(1)
     }
 
-    /// The place within the bounds that is nearest to the centre: that of a polygon may be outside.
-    fn inmost(self) -> Point {
+    /// Returns the centre, clamped to the bounding box. A polygon's centroid may lie outside that box.
+    fn clamped_centre(self) -> Point {
         match self.shape {
             Shape::Circle { .. } | Shape::Box { .. } => self.centre,
             Shape::Polygon { .. } => {
@@ -366,11 +367,11 @@ impl Area<'_> {
         }
     }
 
-    /// The cells to look into, in Redis's order: the centre's own, then those around it that the area
-    /// may reach.
+    /// Returns the cells to search, in Redis's order: the centre's cell, and then the neighbours that the area may
+    /// overlap.
     pub fn cells(self) -> impl Iterator<Item = Cell> {
         let (longitudes, latitudes) = self.bounds();
-        let middle = self.inmost();
+        let middle = self.clamped_centre();
         let mut cell = Cell::of(middle, self.step());
         let falls_short = cell.neighbour(0, 1).latitudes().max < latitudes.max
             || cell.neighbour(0, -1).latitudes().min > latitudes.min
@@ -379,7 +380,7 @@ impl Area<'_> {
         if cell.step > 1 && falls_short {
             cell = Cell::of(middle, cell.step - 1);
         }
-        // A cell that reaches beyond the area on one side has no use for its neighbours there.
+        // If the cell extends beyond the area on one side, its neighbours on that side need no search.
         let useless = |east: i32, north: i32| {
             (north < 0 && cell.latitudes().min < latitudes.min)
                 || (north > 0 && cell.latitudes().max > latitudes.max)
@@ -389,7 +390,7 @@ impl Area<'_> {
         let mut cells: Vec<Cell> = Vec::with_capacity(AROUND.len());
         for (east, north) in AROUND {
             let neighbour = cell.neighbour(east, north);
-            // On a map of few cells some are neighbours on both sides.
+            // With very coarse cells, the same cell can be the neighbour on both sides.
             let skipped = cell.step >= 2 && useless(east, north);
             if !skipped && !cells.contains(&neighbour) {
                 cells.push(neighbour);
@@ -399,7 +400,7 @@ impl Area<'_> {
     }
 }
 
-/// Whether a line to the east crosses the edges between the corners an odd number of times.
+/// Whether a point is inside a polygon, which is true if an eastward ray from it crosses an odd number of edges.
 fn is_within(place: Point, corners: &[Point]) -> bool {
     let mut within = false;
     let mut from = corners[corners.len() - 1];
@@ -425,12 +426,12 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         for _ in 0..1000 {
             let number = rng.u32(..);
-            assert_eq!(every_other(spread(number)), number);
+            assert_eq!(even_bits(spread(number)), number);
         }
     }
 
     #[test]
-    fn a_place_comes_back_within_a_metre() {
+    fn a_point_round_trips_within_a_metre() {
         let mut rng = fastrand::Rng::with_seed(2);
         for _ in 0..1000 {
             let place =
@@ -439,8 +440,7 @@ mod tests {
         }
     }
 
-    /// No place within an area is outside its cells, however near to a pole or to the date line
-    /// short of crossing it.
+    /// Every point in an area is in one of its cells, if the area crosses neither a pole nor the date line.
     #[test]
     fn cells_cover_the_area() {
         let mut rng = fastrand::Rng::with_seed(3);
@@ -461,7 +461,7 @@ mod tests {
                 },
             };
             let centre = match &shape {
-                Shape::Polygon { corners } => Point::middle_of(corners),
+                Shape::Polygon { corners } => Point::centroid_of(corners),
                 Shape::Circle { .. } | Shape::Box { .. } => centre,
             };
             let area = Area { centre, shape: &shape };
@@ -479,7 +479,7 @@ mod tests {
         assert!(within > 5_000, "{within}");
     }
 
-    /// Corners all around the map have their middle anywhere, even at a pole.
+    /// The centroid of vertices that are spread over the map can be anywhere, even at a pole.
     #[test]
     fn cells_cover_polygons_of_any_extent() {
         let mut rng = fastrand::Rng::with_seed(4);
@@ -490,7 +490,7 @@ mod tests {
         let mut within = 0;
         for _ in 0..5_000 {
             let corners: Vec<Point> = (0..rng.u8(3..8)).map(|_| anywhere(&mut rng)).collect();
-            let (centre, shape) = (Point::middle_of(&corners), Shape::Polygon { corners });
+            let (centre, shape) = (Point::centroid_of(&corners), Shape::Polygon { corners });
             let area = Area { centre, shape: &shape };
             let place = anywhere(&mut rng);
             if area.distance_within(place).is_some() {

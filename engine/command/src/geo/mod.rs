@@ -13,8 +13,8 @@ use crate::sorted::add_scored;
 use crate::sorted::score::score;
 use crate::{CommandError, Context, Reply, Rules};
 
-/// Reads two arguments as a place.
-pub(crate) fn parse_place(
+/// Parses and validates a longitude and a latitude.
+pub(crate) fn parse_point(
     longitude: &[u8],
     latitude: &[u8],
     rules: Rules,
@@ -29,7 +29,7 @@ pub(crate) fn parse_place(
     Ok(place)
 }
 
-/// Metres in a unit.
+/// Parses a unit of distance, and returns its length in metres.
 pub(crate) fn parse_unit(text: &[u8]) -> Result<f64, CommandError> {
     [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)]
         .into_iter()
@@ -37,18 +37,18 @@ pub(crate) fn parse_unit(text: &[u8]) -> Result<f64, CommandError> {
         .ok_or(CommandError::Fixed("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 
-/// Where a member is.
-pub(crate) fn place_of(set: SortedView<'_>, member: &[u8]) -> Option<Point> {
+/// Returns a member's position.
+pub(crate) fn position_of(set: SortedView<'_>, member: &[u8]) -> Option<Point> {
     set.score(member).map(Point::of_score)
 }
 
-/// Writes a distance with four digits behind the point, whole or not.
+/// Writes a distance with exactly four decimal places.
 pub(crate) fn write_distance(reply: &mut dyn Reply, distance: f64) {
     reply.bulk(format!("{distance:.4}").as_bytes());
 }
 
 /// Writes longitude and latitude.
-pub(crate) fn write_place(reply: &mut dyn Reply, place: Point) {
+pub(crate) fn write_point(reply: &mut dyn Reply, place: Point) {
     reply.array(2);
     for degrees in [place.longitude, place.latitude] {
         reply.double(degrees);
@@ -66,29 +66,30 @@ pub fn geoadd(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let members: Vec<(f64, &[u8])> = places
         .chunks_exact(3)
-        .map(|three| Ok((parse_place(three[0], three[1], context.rules())?.score(), three[2])))
+        .map(|three| Ok((parse_point(three[0], three[1], context.rules())?.score(), three[2])))
         .collect::<Result<_, CommandError>>()?;
     add_scored(context, options, &members)
 }
 
 /// `GEOPOS key [member …]`
 pub fn geopos(context: &mut Context<'_>) -> Result<(), CommandError> {
-    reply_places(context, |reply, place| match place {
-        Some(place) => write_place(reply, place),
+    reply_positions(context, |reply, place| match place {
+        Some(place) => write_point(reply, place),
         None => reply.null_array(),
     })
 }
 
 /// `GEOHASH key [member …]`
 pub fn geohash(context: &mut Context<'_>) -> Result<(), CommandError> {
-    reply_places(context, |reply, place| match place {
+    reply_positions(context, |reply, place| match place {
         Some(place) => reply.bulk(&place.to_text()),
         None => reply.null(),
     })
 }
 
-/// An array with an element for each member that is named: where it is, if it is there.
-fn reply_places(
+/// Replies with one array element per requested member. `write` receives the member's position, or None if it is
+/// missing.
+fn reply_positions(
     context: &mut Context<'_>,
     write: impl Fn(&mut dyn Reply, Option<Point>),
 ) -> Result<(), CommandError> {
@@ -97,7 +98,7 @@ fn reply_places(
     let members = context.args.from(2);
     context.reply.array(members.len());
     for member in members {
-        write(context.reply, view.and_then(|set| place_of(set, member)));
+        write(context.reply, view.and_then(|set| position_of(set, member)));
     }
     Ok(())
 }
@@ -111,7 +112,7 @@ pub fn geodist(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let key = context.key(1);
     let view = context.store.view::<SortedSet>(&key)?;
-    let place = |at: usize| view.and_then(|set| place_of(set, &context.args[at]));
+    let place = |at: usize| view.and_then(|set| position_of(set, &context.args[at]));
     match (place(2), place(3)) {
         (Some(from), Some(to)) => write_distance(context.reply, from.distance(to) / metres),
         (None, _) | (_, None) => context.reply.null(),

@@ -4,27 +4,27 @@
 use ringlane_store::types::{Edge, Item, SortedSet, SortedView};
 
 use crate::geo::geohash::{Area, Point, Shape};
-use crate::geo::{parse_place, parse_unit, place_of, write_distance, write_place};
+use crate::geo::{parse_point, parse_unit, position_of, write_distance, write_point};
 use crate::hash::write_item;
 use crate::parse::{self, is, printable};
 use crate::sorted::score::float;
 use crate::sorted::store_members;
 use crate::{Args, CommandError, Context, Reply, Rules};
 
-/// Bytes of the command's name that an error text repeats: all of it.
+/// The most bytes of the command's name that an error message quotes. Every name fits.
 const NAME_BYTES_MAX: usize = 32;
 
 /// The cost of computing a member's distance, in units of returning one element.
 const VISITS: usize = 2;
-/// Corners of a polygon that take as long to look at as one member to answer.
+/// The number of polygon vertices that cost as much to check as one member costs to return.
 const CORNERS_PER_VISIT: usize = 8;
 const CORNERS_MIN: usize = 3;
 
-/// How a command of the family is called.
+/// The syntax of a search command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// `GEORADIUS key longitude latitude radius unit …`
-    AroundPlace,
+    AroundPoint,
     /// `GEORADIUSBYMEMBER key member radius unit …`
     AroundMember,
     /// `GEOSEARCH key …`
@@ -42,10 +42,10 @@ impl Form {
         if self == Form::SearchStore { 2 } else { 1 }
     }
 
-    /// Where the options begin.
+    /// Returns the index of the first optional argument.
     fn options(self) -> usize {
         match self {
-            Form::AroundPlace => 6,
+            Form::AroundPoint => 6,
             Form::AroundMember => 5,
             Form::Search => 2,
             Form::SearchStore => 3,
@@ -59,44 +59,44 @@ enum Order {
     Farthest,
 }
 
-/// What a search goes around.
+/// The centre of a search.
 #[derive(Clone, Copy, PartialEq)]
 enum Centre {
     Point(Point),
     Member(Point),
-    /// The middle of a polygon.
-    Middle(Point),
-    /// A member of an index that is not there.
-    Nowhere,
+    /// The centroid of a polygon.
+    Centroid(Point),
+    /// The centre is given as a member, but the key does not exist.
+    MissingKey,
 }
 
-/// What is told of each member found, besides its name.
+/// The options WITHDIST, WITHHASH and WITHCOORD, which add details to each member in the reply.
 #[derive(Clone, Copy, Default)]
-struct Shown {
+struct ReplyFields {
     distance: bool,
     hash: bool,
     place: bool,
 }
 
-impl Shown {
+impl ReplyFields {
     fn count(self) -> usize {
         usize::from(self.distance) + usize::from(self.hash) + usize::from(self.place)
     }
 }
 
-/// What a search command asks for.
+/// The parsed arguments of a search command.
 struct Request {
     rules: Rules,
     centre: Option<Centre>,
     shape: Option<Shape>,
-    /// Metres in the unit of distances.
+    /// The length of the distance unit in metres.
     unit: f64,
-    shown: Shown,
-    /// `ANY`: the first that are found will do.
+    shown: ReplyFields,
+    /// `ANY`: the search stops at the first `count` matches.
     any: bool,
     order: Option<Order>,
     count: Option<usize>,
-    /// The argument that is the destination.
+    /// The argument index of the destination key.
     store_at: Option<usize>,
     /// The destination's scores are distances.
     store_distances: bool,
@@ -107,7 +107,7 @@ impl Request {
         float(text, self.rules, CommandError::Fixed(refusal))
     }
 
-    /// `radius unit`
+    /// Parses `radius unit`.
     fn set_circle(&mut self, radius: &[u8], unit: &[u8]) -> Result<(), CommandError> {
         let radius = self.distance(radius, "ERR need numeric radius")?;
         if radius < 0.0 {
@@ -118,7 +118,7 @@ impl Request {
         Ok(())
     }
 
-    /// `width height unit`
+    /// Parses `width height unit`.
     fn set_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Result<(), CommandError> {
         let width = self.distance(width, "ERR need numeric width")?;
         let height = self.distance(height, "ERR need numeric height")?;
@@ -130,8 +130,8 @@ impl Request {
         Ok(())
     }
 
-    /// `num-vertices longitude latitude [longitude latitude ...]`, of which `words` are what is there;
-    /// says how many arguments it took.
+    /// Parses `num-vertices longitude latitude [longitude latitude ...]`, and returns the number of arguments consumed.
+    /// `words` holds all arguments after `count`.
     fn set_polygon(&mut self, count: &[u8], words: &[&[u8]]) -> Result<usize, CommandError> {
         let count = parse::integer(count)
             .map_err(|_| CommandError::Fixed("ERR invalid number of vertices"))?;
@@ -144,9 +144,9 @@ impl Request {
         }
         let corners = pairs[..count]
             .iter()
-            .map(|[longitude, latitude]| parse_place(longitude, latitude, self.rules));
+            .map(|[longitude, latitude]| parse_point(longitude, latitude, self.rules));
         let corners = corners.collect::<Result<Vec<Point>, CommandError>>()?;
-        self.centre = Some(Centre::Middle(Point::middle_of(&corners)));
+        self.centre = Some(Centre::Centroid(Point::centroid_of(&corners)));
         self.shape = Some(Shape::Polygon { corners });
         Ok(1 + 2 * count)
     }
@@ -157,9 +157,9 @@ impl Request {
         member: &[u8],
     ) -> Result<(), CommandError> {
         self.centre = Some(match set {
-            None => Centre::Nowhere,
+            None => Centre::MissingKey,
             Some(set) => Centre::Member(
-                place_of(set, member)
+                position_of(set, member)
                     .ok_or(CommandError::Fixed("ERR could not decode requested zset member"))?,
             ),
         });
@@ -178,7 +178,7 @@ impl Request {
             centre: None,
             shape: None,
             unit: 1.0,
-            shown: Shown::default(),
+            shown: ReplyFields::default(),
             any: false,
             order: None,
             count: None,
@@ -186,13 +186,13 @@ impl Request {
             store_distances: false,
         };
         match form {
-            Form::AroundPlace => {
-                request.centre = Some(Centre::Point(parse_place(&args[2], &args[3], rules)?));
+            Form::AroundPoint => {
+                request.centre = Some(Centre::Point(parse_point(&args[2], &args[3], rules)?));
                 request.set_circle(&args[4], &args[5])?;
             }
             Form::AroundMember => {
                 request.set_member(set, &args[2])?;
-                // Without an index Redis does not look at the radius.
+                // Redis does not validate the radius if the key is missing.
                 if set.is_some() {
                     request.set_circle(&args[3], &args[4])?;
                 }
@@ -211,7 +211,7 @@ impl Request {
         Ok(request)
     }
 
-    /// Options without arguments that all forms have.
+    /// Parses a flag that all search commands accept. Returns None for any other argument.
     fn set_option(&mut self, args: Args<'_>, at: usize) -> Option<()> {
         let option = &args[at];
         match option {
@@ -226,7 +226,7 @@ impl Request {
         Some(())
     }
 
-    /// COUNT, if that is what stands there; says how many arguments it took.
+    /// Parses COUNT, and returns the number of its values. Any other option is a syntax error.
     fn set_count(&mut self, args: Args<'_>, at: usize) -> Result<usize, CommandError> {
         match args.from(at) {
             [option, count, ..] if is(option, "count") => {
@@ -241,7 +241,7 @@ impl Request {
         }
     }
 
-    /// The options of GEORADIUS; says how many arguments follow one.
+    /// Parses an option of GEORADIUS, and returns the number of its values.
     fn set_store_option(
         &mut self,
         args: Args<'_>,
@@ -258,7 +258,7 @@ impl Request {
         self.set_count(args, at)
     }
 
-    /// The options of GEOSEARCH; says how many arguments follow one.
+    /// Parses an option of GEOSEARCH, and returns the number of its values.
     fn set_search_option(
         &mut self,
         args: Args<'_>,
@@ -266,9 +266,9 @@ impl Request {
         form: Form,
         set: Option<SortedView<'_>>,
     ) -> Result<usize, CommandError> {
-        let by_place = matches!(self.centre, Some(Centre::Point(_) | Centre::Middle(_)));
+        let by_place = matches!(self.centre, Some(Centre::Point(_) | Centre::Centroid(_)));
         let by_member =
-            matches!(self.centre, Some(Centre::Member(_) | Centre::Nowhere | Centre::Middle(_)));
+            matches!(self.centre, Some(Centre::Member(_) | Centre::MissingKey | Centre::Centroid(_)));
         let round = matches!(self.shape, None | Some(Shape::Circle { .. }));
         let square = matches!(self.shape, None | Some(Shape::Box { .. }));
         match args.from(at) {
@@ -277,7 +277,7 @@ impl Request {
                 Ok(1)
             }
             [option, longitude, latitude, ..] if is(option, "fromlonlat") && !by_member => {
-                self.centre = Some(Centre::Point(parse_place(longitude, latitude, self.rules)?));
+                self.centre = Some(Centre::Point(parse_point(longitude, latitude, self.rules)?));
                 Ok(2)
             }
             [option, radius, unit, ..] if is(option, "byradius") && round => {
@@ -290,7 +290,7 @@ impl Request {
             }
             [option, count, corners @ ..]
                 if is(option, "bypolygon")
-                    && matches!(self.centre, None | Some(Centre::Middle(_)))
+                    && matches!(self.centre, None | Some(Centre::Centroid(_)))
                     && matches!(self.shape, None | Some(Shape::Polygon { .. })) =>
             {
                 self.set_polygon(count, corners)
@@ -303,7 +303,7 @@ impl Request {
         }
     }
 
-    /// Refuses what does not go together, and what is missing.
+    /// Checks for conflicting and missing options.
     fn check(&self, args: Args<'_>, form: Form) -> Result<(), CommandError> {
         if self.store_at.is_some() && self.shown.count() > 0 {
             return Err(CommandError::Fixed(if form == Form::SearchStore {
@@ -332,18 +332,18 @@ impl Request {
         Ok(())
     }
 
-    /// Where it looks, if anywhere.
+    /// Returns the search area, or None if the shape or the centre is unknown.
     fn area(&self) -> Option<Area<'_>> {
         let shape = self.shape.as_ref()?;
         match self.centre? {
-            Centre::Point(centre) | Centre::Member(centre) | Centre::Middle(centre) => {
+            Centre::Point(centre) | Centre::Member(centre) | Centre::Centroid(centre) => {
                 Some(Area { centre, shape })
             }
-            Centre::Nowhere => None,
+            Centre::MissingKey => None,
         }
     }
 
-    /// How many elements it takes as long to visit.
+    /// Estimates the cost of the search, in units of returning one element.
     fn visits(&self, set: SortedView<'_>) -> usize {
         let Some(area) = self.area() else { return 0 };
         let rank = |score| set.rank_of(Edge::Score { score, behind: false });
@@ -356,7 +356,7 @@ impl Request {
         members.saturating_mul(visits)
     }
 
-    /// What the search finds, in the order asked for; empty without an index.
+    /// Returns the matching members in the requested order.
     fn find<'a>(&self, set: SortedView<'a>) -> Vec<Found<'a>> {
         let Some(area) = self.area() else { return Vec::new() };
         let enough = if self.any { self.count.unwrap_or(usize::MAX) } else { usize::MAX };
@@ -375,7 +375,7 @@ impl Request {
                 }
             }
         }
-        // Some of all would be any of them: the nearest ones are meant.
+        // COUNT without ANY selects the nearest members, so it implies ASC.
         let nearest = self.count.is_some() && !self.any;
         match self.order.or(nearest.then_some(Order::Nearest)) {
             Some(Order::Nearest) => found.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
@@ -400,7 +400,7 @@ impl Request {
                 reply.integer(found.score as i64);
             }
             if self.shown.place {
-                write_place(reply, found.place);
+                write_point(reply, found.place);
             }
         }
     }
@@ -447,7 +447,7 @@ pub fn geosearch(context: &mut Context<'_>) -> Result<(), CommandError> {
     search(context, Form::Search, false)
 }
 
-/// `GEOSEARCHSTORE to key …`, as GEOSEARCH, `[STOREDIST]`
+/// `GEOSEARCHSTORE destination key … [STOREDIST]`, with the search options of GEOSEARCH.
 pub fn geosearchstore(context: &mut Context<'_>) -> Result<(), CommandError> {
     search(context, Form::SearchStore, false)
 }
@@ -455,20 +455,20 @@ pub fn geosearchstore(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `GEORADIUS key longitude latitude radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]]
 /// [ASC | DESC] [STORE to | STOREDIST to]`
 pub fn georadius(context: &mut Context<'_>) -> Result<(), CommandError> {
-    search(context, Form::AroundPlace, true)
+    search(context, Form::AroundPoint, true)
 }
 
-/// `GEORADIUS_RO`, as GEORADIUS but for STORE and STOREDIST
+/// Implements `GEORADIUS_RO`, which is GEORADIUS without STORE and STOREDIST.
 pub fn georadius_ro(context: &mut Context<'_>) -> Result<(), CommandError> {
-    search(context, Form::AroundPlace, false)
+    search(context, Form::AroundPoint, false)
 }
 
-/// `GEORADIUSBYMEMBER key member radius unit …`, as GEORADIUS
+/// `GEORADIUSBYMEMBER key member radius unit …`, with the options of GEORADIUS.
 pub fn georadiusbymember(context: &mut Context<'_>) -> Result<(), CommandError> {
     search(context, Form::AroundMember, true)
 }
 
-/// `GEORADIUSBYMEMBER_RO`, as GEORADIUSBYMEMBER but for STORE and STOREDIST
+/// Implements `GEORADIUSBYMEMBER_RO`, which is GEORADIUSBYMEMBER without STORE and STOREDIST.
 pub fn georadiusbymember_ro(context: &mut Context<'_>) -> Result<(), CommandError> {
     search(context, Form::AroundMember, false)
 }

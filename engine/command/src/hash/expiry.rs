@@ -5,18 +5,18 @@ use ringlane_base::{Due, Now};
 use ringlane_store::types::{Edit, Hash, HashView};
 use ringlane_store::{Key, NoticeClasses};
 
-use crate::hash::{claim_values, growth, notify_gone, write_or_null};
+use crate::hash::{claim_values, growth, notify_if_deleted, write_or_null};
 use crate::keys::expiry::ExpireFlags;
 use crate::options::{TimeUnit, due};
 use crate::parse::{self, is};
 use crate::{Args, CommandError, Context, Rules};
 
-/// The latest time at which a field may be due, as in Redis: 46 bits of milliseconds. Valkey has no limit.
+/// The latest expiry of a field, which is 46 bits of milliseconds as in Redis. Valkey has no limit.
 const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 
-/// The fields after `FIELDS numfields`, which stands behind the key. Valkey accepts any word for FIELDS.
+/// Parses `FIELDS numfields field …` directly after the key. Valkey accepts any argument in place of FIELDS.
 fn fields(args: Args<'_>, rules: Rules) -> Result<&[&[u8]], CommandError> {
-    const NO_POSITIVE: CommandError =
+    const NOT_POSITIVE: CommandError =
         CommandError::Fixed("ERR Number of fields must be a positive integer");
     let [word, rest @ ..] = args.from(2) else { return Err(CommandError::Syntax) };
     if !is(word, "fields") && rules == Rules::Client {
@@ -24,22 +24,22 @@ fn fields(args: Args<'_>, rules: Rules) -> Result<&[&[u8]], CommandError> {
             "ERR Mandatory argument FIELDS is missing or not at the right position",
         ));
     }
-    let [count, fields @ ..] = rest else { return Err(NO_POSITIVE) };
+    let [count, fields @ ..] = rest else { return Err(NOT_POSITIVE) };
     match parse::integer(count) {
         Ok(1..) if parse::integer(count) == Ok(fields.len() as i64) => Ok(fields),
         Ok(1..) => Err(CommandError::Fixed(
             "ERR The `numfields` parameter must match the number of arguments",
         )),
-        Ok(_) | Err(_) => Err(NO_POSITIVE),
+        Ok(_) | Err(_) => Err(NOT_POSITIVE),
     }
 }
 
-/// How much of an unknown argument an error tells.
-const WORD_BYTES_MAX: usize = 128;
+/// The most bytes of an unknown argument that an error message quotes.
+const QUOTED_BYTES_MAX: usize = 128;
 
-/// The fields that `FIELDS numfields` names among options, before it or behind the fields. Each takes `width`
-/// arguments. `count` reads their number; `option` an option, with what belongs to it from the rest, and says
-/// whether it knows it.
+/// Parses `FIELDS numfields …` with options before or after it, and returns the fields, each of which takes `width`
+/// arguments. `count` parses `numfields`. `option` parses one option, consumes its values, and returns false if the
+/// option is unknown.
 fn fields_among_options<'a>(
     mut rest: &'a [&'a [u8]],
     width: usize,
@@ -47,33 +47,33 @@ fn fields_among_options<'a>(
     mut option: impl FnMut(&'a [u8], &mut &'a [&'a [u8]]) -> Result<bool, CommandError>,
 ) -> Result<&'a [&'a [u8]], CommandError> {
     let mut fields = None;
-    while let [word, behind @ ..] = rest {
-        rest = behind;
+    while let [word, after @ ..] = rest {
+        rest = after;
         if is(word, "fields") {
             if fields.is_some() {
                 return Err(CommandError::Fixed("ERR FIELDS keyword specified multiple times"));
             }
-            let length = count(behind)?.saturating_mul(width);
-            let (named, behind) = behind[1..]
+            let length = count(after)?.saturating_mul(width);
+            let (named, after) = after[1..]
                 .split_at_checked(length)
                 .ok_or(CommandError::Fixed("ERR wrong number of arguments"))?;
-            (fields, rest) = (Some(named), behind);
+            (fields, rest) = (Some(named), after);
         } else if !option(word, &mut rest)? {
-            let word = parse::printable(word, WORD_BYTES_MAX);
+            let word = parse::printable(word, QUOTED_BYTES_MAX);
             return Err(CommandError::Text(format!("ERR unknown argument: {word}")));
         }
     }
     fields.ok_or(CommandError::Fixed("ERR missing FIELDS argument"))
 }
 
-/// A number of fields, which is positive and has 31 bits.
+/// Parses `numfields`, which must be a positive `i32`.
 fn field_count(text: &[u8]) -> Option<usize> {
     let count = parse::integer(text).ok().and_then(|count| i32::try_from(count).ok());
     count.and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0)
 }
 
-/// When fields are due by this argument: for a client not negative, and not later than `EXPIRY_MS_MAX`. `name` is
-/// the command's, for the error.
+/// Parses the expiry of fields. A client's value must be neither negative nor later than `EXPIRY_MS_MAX`. `name` is the
+/// command's name for the error message.
 fn field_expiry(
     unit: TimeUnit,
     text: &[u8],
@@ -90,22 +90,23 @@ fn field_expiry(
     at.ok_or(CommandError::InvalidExpire(name))
 }
 
-/// `HEXPIRE key seconds [NX | XX | GT | LT] FIELDS numfields field [field …]`, the condition also at the end
+/// `HEXPIRE key seconds [NX | XX | GT | LT] FIELDS numfields field [field …]`. The condition may also follow the
+/// fields.
 pub fn hexpire(context: &mut Context<'_>) -> Result<(), CommandError> {
     expire(context, TimeUnit::Seconds, "hexpire")
 }
 
-/// `HPEXPIRE`, in milliseconds.
+/// Like `hexpire`, but takes milliseconds.
 pub fn hpexpire(context: &mut Context<'_>) -> Result<(), CommandError> {
     expire(context, TimeUnit::Milliseconds, "hpexpire")
 }
 
-/// `HEXPIREAT`, in seconds since the Unix epoch.
+/// Like `hexpire`, but takes a Unix time in seconds.
 pub fn hexpireat(context: &mut Context<'_>) -> Result<(), CommandError> {
     expire(context, TimeUnit::UnixSeconds, "hexpireat")
 }
 
-/// `HPEXPIREAT`, in milliseconds since the Unix epoch.
+/// Like `hexpire`, but takes a Unix time in milliseconds.
 pub fn hpexpireat(context: &mut Context<'_>) -> Result<(), CommandError> {
     expire(context, TimeUnit::UnixMilliseconds, "hpexpireat")
 }
@@ -119,7 +120,7 @@ fn expire(
     context.store.glance::<Hash>(&key)?;
     let (now, rules) = (context.store.now(), context.rules());
     let at = field_expiry(unit, &context.args[2], now, rules, name)?;
-    let count = |behind: &[&[u8]]| match behind {
+    let count = |after: &[&[u8]]| match after {
         [] | [_] => Err("ERR FIELDS requires at least numfields and one field argument"),
         [count, ..] => {
             field_count(count).ok_or("ERR Parameter `numFields` should be greater than 0")
@@ -129,7 +130,7 @@ fn expire(
     let fields = fields_among_options(
         context.args.from(3),
         1,
-        |behind| count(behind).map_err(CommandError::Fixed),
+        |after| count(after).map_err(CommandError::Fixed),
         |word, _| {
             let known = ["nx", "xx", "gt", "lt"].iter().any(|condition| is(word, condition));
             if known {
@@ -152,13 +153,14 @@ fn expire(
     }
     if answers.contains(&2) {
         context.notify(NoticeClasses::HASH, "hdel", &key);
-        notify_gone(context, &key);
+        notify_if_deleted(context, &key);
     }
     write_integers(context, &answers);
     Ok(())
 }
 
-/// -2: no such field; 0: a condition forbids it; 1: it is set; 2: the time is past, the field gone.
+/// Sets a field's expiry. Returns -2 if the field is missing, 0 if the condition fails, 1 if the expiry was set, and 2
+/// if the field was deleted because the time is in the past.
 fn expire_field(hash: &mut Edit<'_, Hash>, field: &[u8], flags: ExpireFlags, at: Due) -> i64 {
     match hash.view().expiry(field) {
         None => -2,
@@ -206,26 +208,26 @@ pub fn hpersist(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// `HTTL key FIELDS numfields field [field …]`
 pub fn httl(context: &mut Context<'_>) -> Result<(), CommandError> {
-    // Rounded up, as Redis rounds the time of fields.
+    // Redis rounds the TTL of a field up.
     times(context, |at, now| at.left_ms(now).div_ceil(1000))
 }
 
-/// `HPTTL`, in milliseconds.
+/// Like `httl`, but replies in milliseconds.
 pub fn hpttl(context: &mut Context<'_>) -> Result<(), CommandError> {
     times(context, Due::left_ms)
 }
 
-/// `HEXPIRETIME`, in seconds since the Unix epoch.
+/// Like `httl`, but replies with Unix times in seconds.
 pub fn hexpiretime(context: &mut Context<'_>) -> Result<(), CommandError> {
     times(context, |at, now| at.wall(now).0.div_ceil(1000))
 }
 
-/// `HPEXPIRETIME`, in milliseconds since the Unix epoch.
+/// Like `httl`, but replies with Unix times in milliseconds.
 pub fn hpexpiretime(context: &mut Context<'_>) -> Result<(), CommandError> {
     times(context, |at, now| at.wall(now).0)
 }
 
-fn times(context: &mut Context<'_>, tell: fn(Due, Now) -> u64) -> Result<(), CommandError> {
+fn times(context: &mut Context<'_>, convert: fn(Due, Now) -> u64) -> Result<(), CommandError> {
     let key = context.key(1);
     let (now, rules) = (context.store.now(), context.rules());
     let view = context.store.view::<Hash>(&key)?;
@@ -235,7 +237,7 @@ fn times(context: &mut Context<'_>, tell: fn(Due, Now) -> u64) -> Result<(), Com
         context.reply.integer(match view.and_then(|hash: HashView<'_>| hash.expiry(field)) {
             None => -2,
             Some(None) => -1,
-            Some(Some(at)) => tell(at, now) as i64,
+            Some(Some(at)) => convert(at, now) as i64,
         });
     }
     Ok(())
@@ -249,7 +251,7 @@ pub fn hgetdel(context: &mut Context<'_>) -> Result<(), CommandError> {
     claim_values(context.limits, view, fields)?;
     let reply = &mut *context.reply;
     reply.array(fields.len());
-    // One after another: a field that is named twice is gone the second time.
+    // The fields are processed in order, so a repeated field is null the second time.
     let removed = context.store.edit::<Hash, _>(&key, 0, |hash| {
         let mut take = |field: &&&[u8]| {
             write_or_null(reply, hash.view().get(field));
@@ -259,7 +261,7 @@ pub fn hgetdel(context: &mut Context<'_>) -> Result<(), CommandError> {
     })?;
     if removed > 0 {
         context.notify(NoticeClasses::HASH, "hdel", &key);
-        notify_gone(context, &key);
+        notify_if_deleted(context, &key);
     }
     Ok(())
 }
@@ -278,30 +280,30 @@ fn write_values(
     Ok(())
 }
 
-/// What becomes of the fields' expiry.
+/// The requested change to the fields' expiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wanted {
-    /// Nothing was said.
-    Unsaid,
+enum ExpiryChange {
+    /// No expiry option was given.
+    Unspecified,
     Keep,
     Never,
     At(Due),
 }
 
-/// How HGETEX and HSETEX say what becomes of the expiry.
-struct ExpiryWords {
+/// The syntax of the expiry options of HGETEX or HSETEX.
+struct ExpirySyntax {
     command: &'static str,
-    /// The word that goes without a time, and what it means.
-    untimed: (&'static str, Wanted),
-    /// The refusal of more than one.
-    several: &'static str,
+    /// The option that takes no time (PERSIST or KEEPTTL), and its meaning.
+    untimed: (&'static str, ExpiryChange),
+    /// The error message for more than one expiry option.
+    conflict_error: &'static str,
 }
 
-impl ExpiryWords {
-    /// Reads an option, and its time from the rest; whether it was one.
+impl ExpirySyntax {
+    /// Parses an expiry option, and consumes its time from `rest`. Returns false for any other argument.
     fn take(
         &self,
-        wanted: &mut Wanted,
+        wanted: &mut ExpiryChange,
         word: &[u8],
         rest: &mut &[&[u8]],
         now: Now,
@@ -311,61 +313,61 @@ impl ExpiryWords {
         if unit.is_none() && !is(word, self.untimed.0) {
             return Ok(false);
         }
-        if *wanted != Wanted::Unsaid && rules == Rules::Client {
-            return Err(CommandError::Fixed(self.several));
+        if *wanted != ExpiryChange::Unspecified && rules == Rules::Client {
+            return Err(CommandError::Fixed(self.conflict_error));
         }
         *wanted = self.untimed.1;
         if let Some(unit) = unit {
-            let (amount, behind) =
+            let (amount, after) =
                 rest.split_first().ok_or(CommandError::Fixed("ERR missing expire time"))?;
-            *rest = behind;
-            *wanted = Wanted::At(field_expiry(unit, amount, now, rules, self.command)?);
+            *rest = after;
+            *wanted = ExpiryChange::At(field_expiry(unit, amount, now, rules, self.command)?);
         }
         Ok(true)
     }
 
     /// Reads the number of fields.
-    fn count(&self, behind: &[&[u8]]) -> Result<usize, CommandError> {
-        let count = behind.first().ok_or(CommandError::WrongArity(self.command))?;
+    fn count(&self, after: &[&[u8]]) -> Result<usize, CommandError> {
+        let count = after.first().ok_or(CommandError::WrongArity(self.command))?;
         field_count(count).ok_or(CommandError::Fixed("ERR invalid number of fields"))
     }
 }
 
-const HGETEX: ExpiryWords = ExpiryWords {
+const HGETEX: ExpirySyntax = ExpirySyntax {
     command: "hgetex",
-    untimed: ("persist", Wanted::Never),
-    several: "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
+    untimed: ("persist", ExpiryChange::Never),
+    conflict_error: "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
 };
 
-const HSETEX: ExpiryWords = ExpiryWords {
+const HSETEX: ExpirySyntax = ExpirySyntax {
     command: "hsetex",
-    untimed: ("keepttl", Wanted::Keep),
-    several: "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
+    untimed: ("keepttl", ExpiryChange::Keep),
+    conflict_error: "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
 };
 
-/// `HGETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST] FIELDS numfields field [field …]`, the options also at the
-/// end
+/// `HGETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST] FIELDS numfields field [field …]`. The options may also
+/// follow the fields.
 pub fn hgetex(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     context.store.glance::<Hash>(&key)?;
     let (now, rules) = (context.store.now(), context.rules());
-    let mut wanted = Wanted::Unsaid;
+    let mut wanted = ExpiryChange::Unspecified;
     let fields = fields_among_options(
         context.args.from(2),
         1,
-        |behind| HGETEX.count(behind),
+        |after| HGETEX.count(after),
         |word, rest| HGETEX.take(&mut wanted, word, rest, now, rules),
     )?;
     let expiry = match wanted {
-        Wanted::Unsaid | Wanted::Keep => return write_values(context, &key, fields),
-        Wanted::Never => None,
-        Wanted::At(at) => Some(at),
+        ExpiryChange::Unspecified | ExpiryChange::Keep => return write_values(context, &key, fields),
+        ExpiryChange::Never => None,
+        ExpiryChange::At(at) => Some(at),
     };
     let past = expiry.is_some_and(|at| at.is_due(context.store.expiry_now()));
     claim_values(context.limits, context.store.glance::<Hash>(&key)?, fields)?;
     let reply = &mut *context.reply;
-    // Nothing is answered before there is room, and one after another: a field that is named twice is
-    // gone the second time if its time is past.
+    // The reply starts only after the memory check has passed. The fields are processed in order, so with an expiry in
+    // the past, a repeated field is null the second time.
     let changed = context.store.edit::<Hash, _>(&key, fields.len() * 8, |hash| {
         reply.array(fields.len());
         let mut change = |field: &&&[u8]| {
@@ -386,7 +388,7 @@ pub fn hgetex(context: &mut Context<'_>) -> Result<(), CommandError> {
             Some(_) => "hexpire",
         };
         context.notify(NoticeClasses::HASH, event, &key);
-        notify_gone(context, &key);
+        notify_if_deleted(context, &key);
     }
     Ok(())
 }
@@ -395,31 +397,31 @@ pub fn hgetex(context: &mut Context<'_>) -> Result<(), CommandError> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Presence {
     Any,
-    /// `FNX`: none of them may be there.
+    /// `FNX`: none of the fields may exist.
     Absent,
-    /// `FXX`: all of them must be there.
+    /// `FXX`: all of the fields must exist.
     Present,
 }
 
-/// What `HSETEX` is asked for.
+/// The parsed arguments of `HSETEX`.
 struct SetRequest<'a> {
-    /// `NX`, `XX` of Valkey: whether the key must be there.
+    /// Whether the key must exist (Valkey's `XX`) or must not exist (`NX`).
     key: Option<bool>,
     presence: Presence,
-    wanted: Wanted,
+    wanted: ExpiryChange,
     /// Fields, each followed by its value.
     pairs: &'a [&'a [u8]],
 }
 
 impl<'a> SetRequest<'a> {
-    /// Reads the arguments from the second on.
+    /// Parses the arguments after the key.
     fn parse(args: Args<'a>, now: Now, rules: Rules) -> Result<Self, CommandError> {
         let mut request =
-            Self { key: None, presence: Presence::Any, wanted: Wanted::Unsaid, pairs: &[] };
+            Self { key: None, presence: Presence::Any, wanted: ExpiryChange::Unspecified, pairs: &[] };
         request.pairs = fields_among_options(
             args.from(2),
             2,
-            |behind| HSETEX.count(behind),
+            |after| HSETEX.count(after),
             |word, rest| {
                 Ok(HSETEX.take(&mut request.wanted, word, rest, now, rules)?
                     || request.restrict(word, rules)?)
@@ -428,15 +430,15 @@ impl<'a> SetRequest<'a> {
         Ok(request)
     }
 
-    /// Reads a condition; whether it was one.
+    /// Parses NX, XX, FNX or FXX. Returns false for any other argument.
     fn restrict(&mut self, word: &[u8], rules: Rules) -> Result<bool, CommandError> {
         let absent = is(word, "fnx");
         if is(word, "nx") || is(word, "xx") {
-            let there = is(word, "xx");
-            if self.key.is_some_and(|said| said != there) {
+            let exists = is(word, "xx");
+            if self.key.is_some_and(|given| given != exists) {
                 return Err(CommandError::Syntax);
             }
-            self.key = Some(there);
+            self.key = Some(exists);
         } else if absent || is(word, "fxx") {
             if self.presence != Presence::Any && rules == Rules::Client {
                 return Err(CommandError::Fixed(
@@ -451,39 +453,39 @@ impl<'a> SetRequest<'a> {
     }
 }
 
-/// `HSETEX key [NX | XX] [FNX | FXX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] FIELDS numfields field
-/// value …`, the options also at the end
+/// `HSETEX key [NX | XX] [FNX | FXX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] FIELDS numfields field value …`. The
+/// options may also follow the fields.
 pub fn hsetex(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (now, rules) = (context.store.now(), context.rules());
     let SetRequest { key: key_wanted, presence, wanted, pairs } =
         SetRequest::parse(context.args, now, rules)?;
     let key = context.new_key(1)?;
-    let there = context.store.view_to_change::<Hash>(&key)?.is_some();
-    if key_wanted.is_some_and(|wanted| wanted != there) {
+    let exists = context.store.view_to_change::<Hash>(&key)?.is_some();
+    if key_wanted.is_some_and(|wanted| wanted != exists) {
         context.reply.integer(0);
         return Ok(());
     }
-    let past = matches!(wanted, Wanted::At(at) if at.is_due(context.store.expiry_now()));
+    let past = matches!(wanted, ExpiryChange::At(at) if at.is_due(context.store.expiry_now()));
     let set = context.store.edit::<Hash, _>(&key, growth(pairs), |hash| {
-        let there = |pair: &[&[u8]]| hash.view().contains(pair[0]);
+        let exists = |pair: &[&[u8]]| hash.view().contains(pair[0]);
         let allowed = match presence {
             Presence::Any => true,
-            Presence::Absent => !pairs.chunks_exact(2).any(there),
-            Presence::Present => pairs.chunks_exact(2).all(there),
+            Presence::Absent => !pairs.chunks_exact(2).any(exists),
+            Presence::Present => pairs.chunks_exact(2).all(exists),
         };
         for pair in pairs.chunks_exact(2).filter(|_| allowed) {
             let (field, value) = (pair[0], pair[1]);
             match wanted {
-                Wanted::Keep => {
+                ExpiryChange::Keep => {
                     hash.set_keeping_expiry(field, value);
                 }
-                Wanted::Unsaid | Wanted::Never => {
+                ExpiryChange::Unspecified | ExpiryChange::Never => {
                     hash.set(field, value);
                 }
-                Wanted::At(_) if past => {
+                ExpiryChange::At(_) if past => {
                     hash.remove(field);
                 }
-                Wanted::At(at) => {
+                ExpiryChange::At(at) => {
                     hash.set(field, value);
                     hash.expire(field, Some(at));
                 }
@@ -493,10 +495,10 @@ pub fn hsetex(context: &mut Context<'_>) -> Result<(), CommandError> {
     })?;
     if set {
         context.notify(NoticeClasses::HASH, "hset", &key);
-        if let Wanted::At(_) = wanted {
+        if let ExpiryChange::At(_) = wanted {
             context.notify(NoticeClasses::HASH, if past { "hdel" } else { "hexpire" }, &key);
         }
-        notify_gone(context, &key);
+        notify_if_deleted(context, &key);
     }
     context.reply.integer(i64::from(set));
     Ok(())

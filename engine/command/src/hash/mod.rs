@@ -9,14 +9,14 @@ use ringlane_store::{Key, NoticeClasses};
 
 use crate::keys::keyspace::{ScanRequest, scan_cursor};
 use crate::parse::{self, is};
-use crate::set::{Count, Identity, is_few};
+use crate::set::{Count, Identity, is_small_sample};
 use crate::strings::extended::Extended;
 use crate::{CommandError, Context, HandlerLimits, Reply};
 
-/// Bytes that a field takes beside its own and its value's, at most, about.
+/// An approximate upper bound on the bytes that a field needs besides its name and value.
 const FIELD_OVERHEAD: usize = 64;
 
-/// Bytes by which a collection may grow that takes these arguments.
+/// Estimates the most bytes by which a collection grows when these arguments are added.
 pub(crate) fn growth(args: &[&[u8]]) -> usize {
     args.iter().map(|argument| argument.len() + FIELD_OVERHEAD).sum()
 }
@@ -27,7 +27,7 @@ pub(crate) fn write_item(reply: &mut dyn Reply, item: Item<'_>) {
     reply.bulk(item.bytes(&mut itoa::Buffer::new()));
 }
 
-/// Writes a value, or that there is none.
+/// Writes a value, or null if there is none.
 pub(crate) fn write_or_null(reply: &mut dyn Reply, item: Option<Item<'_>>) {
     match item {
         Some(item) => write_item(reply, item),
@@ -35,8 +35,8 @@ pub(crate) fn write_or_null(reply: &mut dyn Reply, item: Option<Item<'_>>) {
     }
 }
 
-/// Says that the key went, if it did.
-pub(crate) fn notify_gone(context: &mut Context<'_>, key: &Key<'_>) {
+/// Sends the `del` notification if the key no longer exists.
+pub(crate) fn notify_if_deleted(context: &mut Context<'_>, key: &Key<'_>) {
     let is_noticed = context.store.is_noticed(NoticeClasses::GENERIC);
     if is_noticed && context.store.peek(key).is_none() {
         context.notify(NoticeClasses::GENERIC, "del", key);
@@ -128,7 +128,7 @@ pub fn hgetall(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Asks for the time to answer the values of these fields.
+/// Checks the cost of returning these fields' values against the handler's limits.
 pub(crate) fn claim_values(
     limits: HandlerLimits,
     view: Option<HashView<'_>>,
@@ -139,12 +139,12 @@ pub(crate) fn claim_values(
     limits.claim_each(0, hash.bytes(), values.map(|value| value.len()))
 }
 
-/// Asks for the time to go through a hash.
+/// Checks the cost of scanning the whole hash against the handler's limits.
 fn claim_all(limits: HandlerLimits, view: Option<HashView<'_>>) -> Result<(), CommandError> {
     view.map_or(Ok(()), |hash| limits.claim_of(hash.len(), hash.len(), hash.bytes()))
 }
 
-/// How many fields are shown: those that are due and still stand are not.
+/// Returns the number of fields, excluding those that have expired but are not removed yet.
 fn live_len(hash: HashView<'_>) -> usize {
     if hash.next_expiry().is_none() { hash.len() } else { hash.iter().count() }
 }
@@ -182,7 +182,7 @@ pub fn hdel(context: &mut Context<'_>) -> Result<(), CommandError> {
     })?;
     if removed > 0 {
         context.notify(NoticeClasses::HASH, "hdel", &key);
-        notify_gone(context, &key);
+        notify_if_deleted(context, &key);
     }
     context.reply.integer(removed as i64);
     Ok(())
@@ -200,7 +200,7 @@ pub fn hexists(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `HLEN key`
 pub fn hlen(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    // Only the primary removes expired fields, and a replica may be without one for long.
+    // Only the primary removes expired fields, and a replica may have no primary for a long time.
     let is_replica =
         !context.store.is_primary_of(Shard::of(key.slot)) || context.store.is_scratch();
     let now = context.store.expiry_now();
@@ -277,7 +277,7 @@ pub fn hincrbyfloat(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// How many fields may be asked for together with their values, as in Redis.
+/// The largest count that HRANDFIELD accepts with WITHVALUES, as in Redis.
 const RANDOM_MAX: i64 = i64::MAX / 2;
 
 /// `HRANDFIELD key [count [WITHVALUES]]`
@@ -308,15 +308,15 @@ pub fn hrandfield(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let chosen = match (view, count) {
         (None, _) => Vec::new(),
-        (Some(hash), Count::Picks(count)) => pick(hash, count, now, &mut rng),
-        (Some(hash), Count::Different(count)) => choose(hash, count, &mut rng),
+        (Some(hash), Count::WithRepeats(count)) => pick(hash, count, now, &mut rng),
+        (Some(hash), Count::Distinct(count)) => choose(hash, count, &mut rng),
     };
     claim_shown(context.limits, view, &chosen, with_values)?;
     write_chosen(context.reply, &chosen, with_values);
     Ok(())
 }
 
-/// Asks for the time to answer these fields of a hash, with their values or without.
+/// Checks the cost of returning these fields, and optionally their values, against the handler's limits.
 fn claim_shown(
     limits: HandlerLimits,
     view: Option<HashView<'_>>,
@@ -330,14 +330,14 @@ fn claim_shown(
     limits.claim_each(0, view.map_or(0, HashView::bytes), lengths)
 }
 
-/// So many fields, each of them anyone; none if there is none.
+/// Returns `count` random fields, which may repeat. The result is empty if the hash has no live field.
 fn pick<'a>(
     hash: HashView<'a>,
     count: usize,
     now: Now,
     rng: &mut fastrand::Rng,
 ) -> Vec<(Item<'a>, Item<'a>)> {
-    // Where fields are due that still stand, picking one may have to look for one that is not.
+    // If the hash still holds expired fields, each pick could need a scan, so the live fields are collected once.
     if count >= hash.len() || hash.next_expiry().is_due(now) {
         let all: Vec<_> = hash.iter().collect();
         let count = if all.is_empty() { 0 } else { count };
@@ -346,18 +346,18 @@ fn pick<'a>(
     (0..count).map_while(|_| hash.random(rng)).collect()
 }
 
-/// Different fields by chance.
+/// Returns up to `count` distinct random fields.
 fn choose<'a>(
     hash: HashView<'a>,
     count: usize,
     rng: &mut fastrand::Rng,
 ) -> Vec<(Item<'a>, Item<'a>)> {
-    // Fields that are due and still stand could make trying endless.
-    if hash.next_expiry().is_none() && is_few(count, hash.len()) {
+    // With expired fields, fewer than `count` may be live, and this loop would never end.
+    if hash.next_expiry().is_none() && is_small_sample(count, hash.len()) {
         let mut chosen = Vec::with_capacity(count);
         let mut seen = std::collections::HashSet::with_capacity(count);
         while chosen.len() < count {
-            let (field, value) = hash.random(rng).expect("there are more than are chosen");
+            let (field, value) = hash.random(rng).expect("the collection is not empty");
             if seen.insert(Identity::of(field)) {
                 chosen.push((field, value));
             }
@@ -398,7 +398,7 @@ pub fn hscan(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Ok(());
     };
     let request = ScanRequest::parse_fields(cursor, context.args.from(3))?;
-    // A walk hashes what it passes, answered or not.
+    // A scan hashes every field that it visits, even if the field is not returned.
     context.limits.claim_of(request.count.min(hash.len()), hash.len(), hash.bytes())?;
     let mut found = Vec::new();
     let next = hash.scan(request.cursor, request.count, &mut |field, value| {

@@ -10,7 +10,7 @@ use crate::hyperloglog::registers::{Corrupted, Registers, Sketch};
 use crate::strings::{already_shares, with_bytes};
 use crate::{CommandError, Context};
 
-/// What merging a sketch takes: as long as answering so many elements of a collection.
+/// The cost of merging one sketch, in units of returning one element.
 const VISITS_PER_SKETCH: usize = 64;
 
 const NOT_A_SKETCH: CommandError =
@@ -22,12 +22,12 @@ impl From<Corrupted> for CommandError {
     }
 }
 
-/// A copy of the key's sketch; None if there is no such key.
+/// Returns a copy of the key's sketch, or None if the key does not exist.
 fn sketch_of(context: &mut Context<'_>, key: &Key<'_>) -> Result<Option<Sketch>, CommandError> {
     read_sketch(context.store.get(key))
 }
 
-/// The same of one that is about to be changed.
+/// Like `sketch_of`, but looks the key up for a write.
 fn sketch_to_change(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -44,7 +44,8 @@ fn put(store: &mut Store, key: &Key<'_>, sketch: &Sketch) -> Result<(), OutOfMem
     store.set(key, NewValue::Text(sketch.bytes()), Expiry::Keep)
 }
 
-/// Whether the cached estimate may change by itself. GET shows it, so it must stay equal in all regions that have a copy.
+/// Whether the cached estimate may be updated locally. GET exposes it, so it must stay equal in all regions that have a
+/// copy.
 fn has_own_estimate(store: &Store, key: &Key<'_>) -> bool {
     store.sharing(key.bytes) != RegionMode::Copy
 }
@@ -53,12 +54,12 @@ fn has_own_estimate(store: &Store, key: &Key<'_>) -> bool {
 pub fn pfadd(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
     let elements = context.args.from(2);
-    // Most elements of a large sketch change nothing, and then nothing is copied.
-    let settled = match context.store.peek(&key) {
+    // Most additions to a large sketch change no register. This check avoids copying the sketch for them.
+    let is_unchanged = match context.store.peek(&key) {
         Some(value) => with_bytes(value, |bytes| registers::dense_has_all(bytes, elements))?,
         None => false,
     };
-    if settled {
+    if is_unchanged {
         context.store.touch(&key);
         context.reply.integer(0);
         return Ok(());
@@ -66,12 +67,12 @@ pub fn pfadd(context: &mut Context<'_>) -> Result<(), CommandError> {
     let old = sketch_to_change(context, &key)?;
     let mut changed = old.is_none();
     let sketch = old.unwrap_or_else(Sketch::empty);
-    let mut sketch = sketch.sparse_up_to(context.limits.hll_sparse_bytes_max);
+    let mut sketch = sketch.with_sparse_limit(context.limits.hll_sparse_bytes_max);
     for element in elements {
         changed |= sketch.add(element)?;
     }
     if changed {
-        sketch.forget_estimate();
+        sketch.invalidate_estimate();
         put(context.store, &key, &sketch)?;
         context.notify(NoticeClasses::STRING, "pfadd", &key);
     }
@@ -79,7 +80,7 @@ pub fn pfadd(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `PFCOUNT key [key …]`: of several keys, the estimate of their union.
+/// `PFCOUNT key [key …]`. For several keys, it estimates the cardinality of their union.
 pub fn pfcount(context: &mut Context<'_>) -> Result<(), CommandError> {
     let estimate = match context.args.len() {
         2 => count_one(context)?,
@@ -99,19 +100,19 @@ pub fn pfcount(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The estimate of one key, which remembers it until it changes.
+/// Returns the estimate for one key, and caches it in the value's header.
 fn count_one(context: &mut Context<'_>) -> Result<u64, CommandError> {
     let key = context.key(1);
     let Some(mut sketch) = sketch_of(context, &key)? else { return Ok(0) };
-    if let Some(estimate) = sketch.known_estimate() {
+    if let Some(estimate) = sketch.cached_estimate() {
         return Ok(estimate);
     }
     let mut registers = Registers::default();
     sketch.merge_into(&mut registers)?;
     let estimate = registers.estimate();
     if has_own_estimate(context.store, &key) {
-        sketch.remember_estimate(estimate);
-        // No longer than before; if there is no room all the same, it is computed again next time.
+        sketch.cache_estimate(estimate);
+        // The value does not grow. If the write still runs out of memory, the next call recomputes the estimate.
         let _ = context.store.quietly_if(true, |store| put(store, &key, &sketch));
     }
     Ok(estimate)
@@ -131,14 +132,14 @@ pub fn pfmerge(context: &mut Context<'_>) -> Result<(), CommandError> {
         }
     }
     let merged = sketch_to_change(context, &to)?.unwrap_or_else(Sketch::empty);
-    let mut merged = merged.sparse_up_to(context.limits.hll_sparse_bytes_max);
+    let mut merged = merged.with_sparse_limit(context.limits.hll_sparse_bytes_max);
     if dense {
         merged.make_dense()?;
     }
     merged.raise(&union)?;
     let is_same = already_shares(context.store, &to, merged.bytes());
     if !is_same || has_own_estimate(context.store, &to) {
-        merged.forget_estimate();
+        merged.invalidate_estimate();
     }
     context.store.quietly_if(is_same, |store| put(store, &to, &merged))?;
     context.notify(NoticeClasses::STRING, "pfadd", &to);

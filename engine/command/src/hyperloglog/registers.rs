@@ -14,10 +14,10 @@
 //! Flajolet et al. 2007 and, for the estimate, Ertl, "New cardinality estimation algorithms for `HyperLogLog`
 //! sketches", 2017, algorithm 6.
 
-/// Registers are chosen by so many bits.
+/// The number of hash bits that select a register.
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
-/// Bits of the hash that remain: no register passes one more.
+/// The number of remaining hash bits. A register's value is at most one more than this.
 const VALUE_BITS: usize = 64 - INDEX_BITS as usize;
 /// Bits of a dense register.
 const REGISTER_BITS: usize = 6;
@@ -29,21 +29,20 @@ const HEADER_BYTES: usize = 16;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * REGISTER_BITS / 8;
-/// A sparse one that would grow beyond this becomes dense, unless told otherwise
-/// (`hll-sparse-max-bytes`).
+/// The default of `hll-sparse-max-bytes`, the size above which a sparse sketch becomes dense.
 pub const SPARSE_BYTES_MAX: usize = 3000;
 
 const HASH_SEED: u64 = 0xadc8_3b19;
 
-/// The longest runs of a byte or two.
+/// The longest runs of zeros and of other values that one byte can encode.
 const ZERO_RUN_MAX: usize = 64;
 const VALUE_RUN_MAX: usize = 4;
 /// The greatest value of a sparse register.
 const SPARSE_VALUE_MAX: u8 = 32;
-/// How many runs, from the one before a change on, may have become mergeable.
+/// The number of runs that are checked for merging after a change, starting with the preceding run.
 const MERGE_SCAN: usize = 5;
 
-/// The bytes are no well-formed sketch. Nothing was changed.
+/// The error for a malformed sketch. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupted;
 
@@ -68,8 +67,8 @@ fn hash(bytes: &[u8]) -> u64 {
     state ^ state >> 47
 }
 
-/// The register that the element chooses, and the value it brings: 1 to 51.
-fn place(element: &[u8]) -> (usize, u8) {
+/// Returns the index of an element's register, and the element's value for it, from 1 to 51.
+fn register_and_value(element: &[u8]) -> (usize, u8) {
     let hash = hash(element);
     let rest = hash >> INDEX_BITS | 1 << VALUE_BITS;
     (hash as usize & (REGISTERS - 1), rest.trailing_zeros() as u8 + 1)
@@ -80,12 +79,12 @@ fn place(element: &[u8]) -> (usize, u8) {
 struct Run {
     value: u8,
     registers: usize,
-    /// Of its code.
+    /// The size of the run's encoding.
     bytes: usize,
 }
 
 impl Run {
-    /// The run that the bytes, at least one, begin with.
+    /// Decodes the run at the start of `bytes`, which must not be empty.
     fn read(bytes: &[u8]) -> Result<Self, Corrupted> {
         let head = bytes[0];
         let low = usize::from(head & 0x3f);
@@ -116,20 +115,20 @@ impl Run {
     }
 }
 
-/// Where a register of dense ones stands: the byte with its lowest bit, and which bit that is.
-fn dense_place(index: usize) -> (usize, u32) {
+/// Returns the byte index and the bit offset of a dense register's lowest bit.
+fn dense_position(index: usize) -> (usize, u32) {
     (index * REGISTER_BITS / 8, (index * REGISTER_BITS % 8) as u32)
 }
 
 fn dense_get(registers: &[u8], index: usize) -> u8 {
-    let (at, shift) = dense_place(index);
+    let (at, shift) = dense_position(index);
     // The last register ends with the last byte.
     let next = registers.get(at + 1).copied().unwrap_or(0);
     (u16::from_le_bytes([registers[at], next]) >> shift) as u8 & 0x3f
 }
 
 fn dense_set(registers: &mut [u8], index: usize, value: u8) {
-    let (at, shift) = dense_place(index);
+    let (at, shift) = dense_position(index);
     let next = registers.get(at + 1).copied().unwrap_or(0);
     let pair = u16::from_le_bytes([registers[at], next]);
     let [low, high] = (pair & !(0x3f << shift) | u16::from(value) << shift).to_le_bytes();
@@ -139,7 +138,7 @@ fn dense_set(registers: &mut [u8], index: usize, value: u8) {
     }
 }
 
-/// Whether these are the bytes of a sketch, as far as the header tells.
+/// Whether the bytes have a valid header and, for a dense sketch, the right length.
 fn is_sketch(bytes: &[u8]) -> bool {
     bytes.len() >= HEADER_BYTES
         && bytes.starts_with(MAGIC)
@@ -155,17 +154,17 @@ pub fn dense_has_all(bytes: &[u8], elements: &[&[u8]]) -> bool {
     is_sketch(bytes)
         && bytes[ENCODING_AT] == DENSE
         && elements.iter().all(|element| {
-            let (index, value) = place(element);
+            let (index, value) = register_and_value(element);
             dense_get(&bytes[HEADER_BYTES..], index) >= value
         })
 }
 
-/// A sketch in the form it is stored in, and how many bytes it may have while it is sparse.
+/// An encoded sketch, and the size limit of its sparse encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sketch(Vec<u8>, usize);
 
 impl Sketch {
-    /// One that has seen nothing: a single run of zeros.
+    /// Returns an empty sketch, which is a single run of zeros.
     pub fn empty() -> Self {
         let mut bytes = vec![0; HEADER_BYTES];
         bytes[..MAGIC.len()].copy_from_slice(MAGIC);
@@ -174,13 +173,13 @@ impl Sketch {
         Self(bytes, SPARSE_BYTES_MAX)
     }
 
-    /// A copy of these bytes; None if they are no sketch.
+    /// Copies an encoded sketch. Returns None if `is_sketch` rejects the bytes.
     pub fn of(bytes: &[u8]) -> Option<Self> {
         is_sketch(bytes).then(|| Self(bytes.to_vec(), SPARSE_BYTES_MAX))
     }
 
-    /// The same with another bound for its sparse form, in bytes.
-    pub fn sparse_up_to(self, bytes_max: usize) -> Self {
+    /// Sets the size limit of the sparse encoding.
+    pub fn with_sparse_limit(self, bytes_max: usize) -> Self {
         Self(self.0, bytes_max)
     }
 
@@ -196,27 +195,27 @@ impl Sketch {
         *self.0[ESTIMATE_AT..].first_chunk().expect("the header is whole")
     }
 
-    /// The remembered estimate, unless it is out of date.
-    pub fn known_estimate(&self) -> Option<u64> {
+    /// Returns the cached estimate, unless it is stale.
+    pub fn cached_estimate(&self) -> Option<u64> {
         i64::from_le_bytes(self.estimate_word()).try_into().ok()
     }
 
-    pub fn remember_estimate(&mut self, estimate: u64) {
+    pub fn cache_estimate(&mut self, estimate: u64) {
         self.0[ESTIMATE_AT..HEADER_BYTES].copy_from_slice(&estimate.to_le_bytes());
     }
 
     /// Marks the estimate as out of date; its other bits stay, as in Redis.
-    pub fn forget_estimate(&mut self) {
+    pub fn invalidate_estimate(&mut self) {
         self.0[HEADER_BYTES - 1] |= 0x80;
     }
 
-    /// Lets it see an element; whether that changed a register.
+    /// Adds an element, and returns whether a register changed.
     pub fn add(&mut self, element: &[u8]) -> Result<bool, Corrupted> {
-        let (index, value) = place(element);
+        let (index, value) = register_and_value(element);
         self.raise_one(index, value)
     }
 
-    /// Raises every register to what it is there at least.
+    /// Raises each register to at least its value in `registers`.
     pub fn raise(&mut self, registers: &Registers) -> Result<(), Corrupted> {
         for (index, &value) in registers.0.iter().enumerate() {
             if value > 0 {
@@ -226,7 +225,7 @@ impl Sketch {
         Ok(())
     }
 
-    /// Raises a register to at least this; whether it was less.
+    /// Raises a register to at least `value`, and returns whether it changed.
     fn raise_one(&mut self, index: usize, value: u8) -> Result<bool, Corrupted> {
         if self.is_dense() {
             let registers = &mut self.0[HEADER_BYTES..];
@@ -245,7 +244,7 @@ impl Sketch {
         self.raise_one(index, value)
     }
 
-    /// The same in the sparse form; None: it would become too long.
+    /// Implements `raise_one` for the sparse encoding. Returns None if the sketch would exceed its size limit.
     fn raise_sparse(&mut self, index: usize, value: u8) -> Result<Option<bool>, Corrupted> {
         let (mut at, mut before, mut first) = (HEADER_BYTES, None, 0);
         let run = loop {
@@ -268,11 +267,11 @@ impl Sketch {
         }
         self.0.splice(at..at + run.bytes, parts);
         self.merge_runs(before.unwrap_or(HEADER_BYTES));
-        self.forget_estimate();
+        self.invalidate_estimate();
         Ok(Some(true))
     }
 
-    /// Joins neighbouring runs of the same value, in a few runs from this one on.
+    /// Merges adjacent runs of the same value, checking up to `MERGE_SCAN` runs from the byte offset `from`.
     fn merge_runs(&mut self, from: usize) {
         let mut at = from;
         for _ in 0..MERGE_SCAN {
@@ -296,7 +295,7 @@ impl Sketch {
         }
     }
 
-    /// Gives every register its six bits.
+    /// Converts the sketch to the dense encoding.
     pub fn make_dense(&mut self) -> Result<(), Corrupted> {
         if self.is_dense() {
             return Ok(());
@@ -315,7 +314,7 @@ impl Sketch {
         Ok(())
     }
 
-    /// Raises the registers to what they are here at least.
+    /// Raises each of `registers` to at least its value in this sketch.
     pub fn merge_into(&self, registers: &mut Registers) -> Result<(), Corrupted> {
         let mut rest = &self.0[HEADER_BYTES..];
         if self.is_dense() {
@@ -337,7 +336,7 @@ impl Sketch {
     }
 }
 
-/// Registers with a byte each.
+/// Unpacked registers, one per byte.
 pub struct Registers(Box<[u8; REGISTERS]>);
 
 impl Default for Registers {
@@ -347,7 +346,7 @@ impl Default for Registers {
 }
 
 impl Registers {
-    /// How many different elements were seen, about.
+    /// Estimates the number of distinct elements.
     pub fn estimate(&self) -> u64 {
         /// 1 / (2 ln 2), the limit of the correction for many registers.
         const ALPHA: f64 = 0.5 / std::f64::consts::LN_2;
@@ -366,8 +365,8 @@ impl Registers {
     }
 }
 
-/// The share of registers that are zero, as Ertl's series weighs it; infinite for all.
-// Comparisons mean equality: the series ends when a term no longer changes the sum.
+/// Computes Ertl's sigma function of the fraction of registers that are zero. It is infinite if all are zero.
+// The exact comparison is intended: the series ends when a term no longer changes the sum.
 #[allow(clippy::float_cmp)]
 fn sigma(share: f64) -> f64 {
     if share == 1.0 {
@@ -385,8 +384,8 @@ fn sigma(share: f64) -> f64 {
     }
 }
 
-/// The share of registers that are not full, likewise.
-#[allow(clippy::float_cmp)] // As above.
+/// Computes Ertl's tau function of the fraction of registers that are not saturated.
+#[allow(clippy::float_cmp)] // The exact comparison is intended, as in `sigma`.
 fn tau(share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;
@@ -408,7 +407,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dense_registers_stand_side_by_side() {
+    fn dense_registers_do_not_overlap() {
         let mut random = fastrand::Rng::with_seed(3);
         let mut bytes = vec![0; REGISTERS * REGISTER_BITS / 8];
         let mut model = vec![0; REGISTERS];
@@ -423,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn sparse_is_what_dense_is() {
+    fn sparse_and_dense_encodings_agree() {
         let mut random = fastrand::Rng::with_seed(4);
         for _ in 0..200 {
             let mut sparse = Sketch::empty();
@@ -441,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn estimates_are_near() {
+    fn estimates_are_accurate() {
         let mut sketch = Sketch::empty();
         let mut seen = 0_u32;
         for target in [0_u32, 1, 10, 100, 1_000, 10_000, 100_000, 1_000_000] {
@@ -458,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_make_it_panic() {
+    fn corrupt_sketches_cause_no_panic() {
         let mut random = fastrand::Rng::with_seed(6);
         let mut refused = 0;
         for _ in 0..3_000 {

@@ -27,17 +27,17 @@ pub fn pexpireat(context: &mut Context<'_>) -> Result<(), CommandError> {
     expire_generic(context, TimeUnit::UnixMilliseconds, "pexpireat")
 }
 
-/// Which keys an expiry may be set on.
+/// The conditions under which an expiry is set.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-#[allow(clippy::struct_excessive_bools)] // The four options as they are written, combined freely.
+#[allow(clippy::struct_excessive_bools)] // There is one flag per option, and they can be combined.
 pub(crate) struct ExpireFlags {
-    /// `NX`: those without one.
+    /// `NX`: only if the key has no expiry.
     without: bool,
-    /// `XX`: those with one.
+    /// `XX`: only if the key has an expiry.
     with: bool,
-    /// `GT`: those that would live longer; a key without an expiry lives for ever already.
+    /// `GT`: only if the new expiry is later. A key without an expiry has an infinite TTL.
     longer: bool,
-    /// `LT`: those that would live shorter.
+    /// `LT`: only if the new expiry is earlier.
     shorter: bool,
 }
 
@@ -74,7 +74,8 @@ impl ExpireFlags {
         Ok(flags)
     }
 
-    /// Spans and times are compared by what the wall clock will show, unless it is changed.
+    /// Whether the conditions allow replacing `current` with `wanted`. Relative and absolute expiries are compared as
+    /// Unix times, assuming that the wall clock is not adjusted.
     pub(crate) fn allow(self, current: Option<Due>, wanted: Due, now: Now) -> bool {
         match current {
             None => !self.with && !self.longer,
@@ -89,7 +90,7 @@ impl ExpireFlags {
     }
 }
 
-/// How much of an unknown option an error tells.
+/// The most bytes of an unknown option that an error message quotes.
 const OPTION_BYTES_MAX: usize = 128;
 
 fn expire_generic(
@@ -118,12 +119,12 @@ fn expire_generic(
 /// `PERSIST key`
 pub fn persist(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    let mortal = context.store.expiry(&key).flatten().is_some();
-    if mortal {
+    let has_expiry = context.store.expiry(&key).flatten().is_some();
+    if has_expiry {
         context.store.set_expiry(&key, None);
         context.notify(NoticeClasses::GENERIC, "persist", &key);
     }
-    context.reply.integer(i64::from(mortal));
+    context.reply.integer(i64::from(has_expiry));
     Ok(())
 }
 
@@ -132,25 +133,25 @@ const NO_EXPIRY: i64 = -1;
 
 /// `TTL key`: rounded to the nearest second.
 pub fn ttl(context: &mut Context<'_>) -> Result<(), CommandError> {
-    ask(context, |at, now| to_seconds(at.left_ms(now)));
+    reply_expiry(context, |at, now| to_seconds(at.left_ms(now)));
     Ok(())
 }
 
 /// `PTTL key`
 pub fn pttl(context: &mut Context<'_>) -> Result<(), CommandError> {
-    ask(context, Due::left_ms);
+    reply_expiry(context, Due::left_ms);
     Ok(())
 }
 
 /// `EXPIRETIME key`: rounded to the nearest second.
 pub fn expiretime(context: &mut Context<'_>) -> Result<(), CommandError> {
-    ask(context, |at, now| to_seconds(at.wall(now).0));
+    reply_expiry(context, |at, now| to_seconds(at.wall(now).0));
     Ok(())
 }
 
 /// `PEXPIRETIME key`
 pub fn pexpiretime(context: &mut Context<'_>) -> Result<(), CommandError> {
-    ask(context, |at, now| at.wall(now).0);
+    reply_expiry(context, |at, now| at.wall(now).0);
     Ok(())
 }
 
@@ -158,14 +159,14 @@ fn to_seconds(milliseconds: u64) -> u64 {
     milliseconds.saturating_add(500) / 1000
 }
 
-fn ask(context: &mut Context<'_>, tell: fn(Due, Now) -> u64) {
+fn reply_expiry(context: &mut Context<'_>, convert: fn(Due, Now) -> u64) {
     let key = context.key(1);
     let expiry = context.store.expiry(&key);
     context.store.looked_up(&key, expiry.is_some());
     let answer = match expiry {
         None => NO_KEY,
         Some(None) => NO_EXPIRY,
-        Some(Some(at)) => tell(at, context.store.now()) as i64,
+        Some(Some(at)) => convert(at, context.store.now()) as i64,
     };
     context.reply.integer(answer);
 }

@@ -7,12 +7,11 @@ use ringlane_store::{ClassUses, Store, TypeName};
 use crate::parse::{self, is};
 use crate::{Args, CommandError, Context, Merge, Reply};
 
-/// Keys that SCAN looks at in one go, whatever COUNT says, so that it does not hold its lane for long:
-/// who wants more goes on from the cursor.
+/// The cap on SCAN's COUNT, so that one call does not block its lane for long. The client continues from the cursor.
 pub const SCAN_KEYS_MAX: usize = 2048;
-/// What COUNT is if it is not given.
+/// The default of COUNT.
 const SCAN_KEYS_DEFAULT: usize = 10;
-/// Keys that KEYS looks at between two looks at the clock of its caller.
+/// The number of keys that KEYS scans between its caller's checks of the time limit.
 pub const KEYS_STEP: usize = 1024;
 
 /// Tells whether a restricted user may learn the name of a key.
@@ -21,7 +20,7 @@ pub type Visible<'a> = &'a dyn Fn(&[u8]) -> bool;
 /// The handler of a command that lists keys, for a restricted user.
 pub type FilteredHandler = fn(&mut Context<'_>, Visible<'_>) -> Result<(), CommandError>;
 
-/// Returns that handler for KEYS, SCAN and RANDOMKEY, and None for all other commands.
+/// Returns the `FilteredHandler` of KEYS, SCAN or RANDOMKEY, and None for all other commands.
 pub fn filtered_handler(merge: Merge) -> Option<FilteredHandler> {
     match merge {
         Merge::SpreadJoin => Some(keys_where),
@@ -36,7 +35,8 @@ pub fn filtered_handler(merge: Merge) -> Option<FilteredHandler> {
     }
 }
 
-/// It looks at no more keys than SCAN does, so it may miss those of a user who has very few among many.
+/// Implements RANDOMKEY for a restricted user. It checks at most `SCAN_KEYS_MAX` keys, so it may find none if very few
+/// are visible to the user.
 #[allow(clippy::unnecessary_wraps, reason = "the shape of all handlers")]
 fn random_where(context: &mut Context<'_>, is_visible: Visible<'_>) -> Result<(), CommandError> {
     let key = context.store.random_key_where(context.database, SCAN_KEYS_MAX, is_visible);
@@ -47,7 +47,7 @@ fn random_where(context: &mut Context<'_>, is_visible: Visible<'_>) -> Result<()
     Ok(())
 }
 
-/// `DBSIZE`, of this lane's store.
+/// Implements `DBSIZE` for this lane's store.
 pub fn dbsize(context: &mut Context<'_>) -> Result<(), CommandError> {
     let count =
         if context.store.is_passive() { 0 } else { context.store.visible_len(context.database) };
@@ -55,7 +55,7 @@ pub fn dbsize(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `FLUSHALL [ASYNC | SYNC]`. Both mean the same: gone at once, freed in slices.
+/// `FLUSHALL [ASYNC | SYNC]`. In both modes, the keys disappear at once and their memory is freed in slices.
 pub fn flushall(context: &mut Context<'_>) -> Result<(), CommandError> {
     check_flush_mode(context.args)?;
     flush(context.store, None);
@@ -63,7 +63,8 @@ pub fn flushall(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A passive store, such as that of a loading cluster node, is the primary of none of its keys.
+/// Flushes the store unless it is passive. A passive store, such as that of a loading cluster node, is not the primary
+/// of any key.
 fn flush(store: &mut Store, database: Option<Database>) {
     if !store.is_passive() {
         store.flush(database);
@@ -114,7 +115,8 @@ pub fn swapdb(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// What is no number is told at once; what is no database only after both numbers were read.
+/// Parses an index of SWAPDB. The outer error is for an invalid number. The inner error is for an index out of range,
+/// and is reported only after both indexes have been parsed.
 fn swap_index(
     text: &[u8],
     databases: u8,
@@ -128,8 +130,8 @@ fn swap_index(
     }
 }
 
-/// `KEYS pattern`, of this lane's store, at one go. A lane that must not be held calls
-/// [`KeySearch::step`] itself.
+/// Runs `KEYS pattern` on this lane's store without yielding. A lane that must not block calls [`KeySearch::step`]
+/// instead.
 pub fn keys(context: &mut Context<'_>) -> Result<(), CommandError> {
     keys_where(context, &|_| true)
 }
@@ -155,7 +157,7 @@ fn keys_where(context: &mut Context<'_>, is_visible: Visible<'_>) -> Result<(), 
     Ok(())
 }
 
-/// What KEYS looks for.
+/// The parameters of a KEYS search.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySearch<'a> {
     pub database: Database,
@@ -163,8 +165,8 @@ pub struct KeySearch<'a> {
 }
 
 impl KeySearch<'_> {
-    /// Looks at some `keys_max` keys from `cursor` on and gives those that match the pattern to
-    /// `take`. Returns where to go on, 0 at the end. Starts with 0.
+    /// Scans about `keys_max` keys from `cursor`, which is 0 at first, and passes the matches to `take`. Returns the
+    /// next cursor, or 0 at the end.
     pub fn step(
         self,
         store: &mut Store,
@@ -180,7 +182,7 @@ impl KeySearch<'_> {
     }
 }
 
-/// What SCAN was asked for.
+/// The parsed arguments of SCAN, SSCAN, HSCAN or ZSCAN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanRequest<'a> {
     pub cursor: u64,
@@ -193,15 +195,15 @@ pub struct ScanRequest<'a> {
     pub with_type: bool,
 }
 
-/// What is walked through.
+/// The kind of item that a scan iterates over.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scanned {
     Keys,
-    /// Of a set.
+    /// The members of a set.
     Members,
-    /// Of a hash, each with its value.
+    /// The fields of a hash, with their values.
     Fields,
-    /// Of a sorted set, each with its score.
+    /// The members of a sorted set, with their scores.
     Scored,
 }
 
@@ -211,18 +213,18 @@ impl<'a> ScanRequest<'a> {
         Self::parse_options(scan_cursor(&args[1])?, args.from(2), Scanned::Keys)
     }
 
-    /// What follows the cursor of SSCAN: `[MATCH pattern] [COUNT count]`. Redis reads the
-    /// cursor, then looks at the key, then reads these.
+    /// Parses the options of SSCAN: `[MATCH pattern] [COUNT count]`. The cursor is parsed separately, because Redis
+    /// looks up the key between the two steps.
     pub fn parse_elements(cursor: u64, options: &[&'a [u8]]) -> Result<Self, CommandError> {
         Self::parse_options(cursor, options, Scanned::Members)
     }
 
-    /// The same of HSCAN, with `[NOVALUES]`.
+    /// Like `parse_elements`, but for HSCAN, which also accepts NOVALUES.
     pub fn parse_fields(cursor: u64, options: &[&'a [u8]]) -> Result<Self, CommandError> {
         Self::parse_options(cursor, options, Scanned::Fields)
     }
 
-    /// The same of ZSCAN, with `[NOSCORES]`.
+    /// Like `parse_elements`, but for ZSCAN, which also accepts NOSCORES.
     pub fn parse_scored(cursor: u64, options: &[&'a [u8]]) -> Result<Self, CommandError> {
         Self::parse_options(cursor, options, Scanned::Scored)
     }
@@ -282,13 +284,13 @@ impl<'a> ScanRequest<'a> {
         Ok(request)
     }
 
-    /// Whether an element is asked for.
+    /// Whether an element passes the MATCH filter.
     pub fn wants_element(&self, element: Item<'_>) -> bool {
         self.pattern
             .is_none_or(|pattern| glob::matches(pattern, element.bytes(&mut itoa::Buffer::new())))
     }
 
-    /// The answer of a scan of what is not there.
+    /// Writes the reply for a scan of a missing key.
     pub fn write_nothing(reply: &mut dyn Reply) {
         reply.array(2);
         reply.bulk(b"0");
@@ -302,8 +304,8 @@ impl<'a> ScanRequest<'a> {
     }
 }
 
-/// A SCAN cursor: decimal digits within 64 bits, with blanks and a sign before them if need be, as C reads
-/// them; a negative number counts from 2^64 down, but is refused without a blank.
+/// Parses a 64-bit SCAN cursor. Like C's `strtoull`, it accepts leading whitespace and a sign. A negative number wraps
+/// around, but is refused unless whitespace precedes it.
 pub fn scan_cursor(text: &[u8]) -> Result<u64, CommandError> {
     const REFUSAL: CommandError = CommandError::Fixed("ERR invalid cursor");
     let unsigned = |digits: &[u8]| {
@@ -321,7 +323,7 @@ pub fn scan_cursor(text: &[u8]) -> Result<u64, CommandError> {
     }
 }
 
-/// `SCAN`, of this lane's store: its cursor is 0 when this store is through.
+/// Implements `SCAN` for this lane's store. The returned cursor is 0 once this store has been fully scanned.
 pub fn scan(context: &mut Context<'_>) -> Result<(), CommandError> {
     scan_where(context, |_| true)
 }
@@ -348,7 +350,7 @@ fn scan_where(
     Ok(())
 }
 
-/// Keys one behind the other in one allocation: their number must be told before the first.
+/// Keys concatenated in one buffer. They are collected first, because the reply starts with their count.
 #[derive(Default)]
 struct KeyList {
     bytes: Vec<u8>,

@@ -24,7 +24,7 @@ pub(crate) fn delete(context: &mut Context<'_>, key: &Key<'_>) -> bool {
     removed
 }
 
-/// `DEL key`, `UNLINK key`, called once a key.
+/// Implements `DEL` and `UNLINK`. It is called once per key.
 pub fn del_one(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     let removed = delete(context, &key);
@@ -32,7 +32,7 @@ pub fn del_one(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `EXISTS key`, called once a key.
+/// Implements `EXISTS`. It is called once per key.
 pub fn exists_one(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     let found = context.store.contains(&key) && !context.store.is_leased_to(&key, context.client);
@@ -40,7 +40,7 @@ pub fn exists_one(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `TOUCH key`, called once a key.
+/// Implements `TOUCH`. It is called once per key.
 pub fn touch_one(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     let found = context.store.touch(&key);
@@ -52,7 +52,7 @@ pub fn touch_one(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `TYPE key`
 pub fn type_of(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    // `object` leaves no mark, as in Redis: asking for the type is no use of the value.
+    // `object` does not mark the key as used. As in Redis, TYPE does not count as an access.
     let object = context.store.object(&key);
     context.store.looked_up(&key, object.is_some());
     let name = object.map_or("none", |object| object.type_name.name());
@@ -89,7 +89,7 @@ pub fn renamenx(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The database that MOVE names, if there is such a one.
+/// Returns the destination database of MOVE, if it is valid.
 pub fn move_database(args: Args<'_>, databases: u8) -> Option<Database> {
     parse::database(&args[2], databases).ok()
 }
@@ -112,7 +112,7 @@ pub fn move_key(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// What follows the keys of COPY: another database, and REPLACE.
+/// Parses the options of COPY. Returns the destination database, and whether REPLACE was given.
 fn copy_options(args: Args<'_>, databases: u8) -> Result<(Option<Database>, bool), CommandError> {
     let mut database = None;
     let mut replace = false;
@@ -130,7 +130,7 @@ fn copy_options(args: Args<'_>, databases: u8) -> Result<(Option<Database>, bool
     Ok((database, replace))
 }
 
-/// The database that COPY's `DB` names, if all its options are in order.
+/// Returns the database of COPY's `DB` option, if all options are valid.
 pub fn copy_database(args: Args<'_>, databases: u8) -> Option<Database> {
     copy_options(args, databases).ok()?.0
 }
@@ -163,7 +163,7 @@ pub fn copy(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `RANDOMKEY`, of this lane's store.
+/// Implements `RANDOMKEY` for this lane's store.
 pub fn random(context: &mut Context<'_>) -> Result<(), CommandError> {
     match context.store.random_key(context.database).filter(|_| !context.store.is_passive()) {
         Some(key) => context.reply.bulk(&key),

@@ -21,7 +21,7 @@ pub fn freq(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `OBJECT IDLETIME key`: seconds.
+/// `OBJECT IDLETIME key`. The reply is in seconds.
 pub fn idletime(context: &mut Context<'_>) -> Result<(), CommandError> {
     if let Some(object) = look_up(context) {
         context.reply.integer(object.idle_seconds as i64);
@@ -29,7 +29,7 @@ pub fn idletime(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `OBJECT LASTUPDATED key`: milliseconds since 1970, or null where that is not kept.
+/// `OBJECT LASTUPDATED key`. The reply is a Unix time in milliseconds, or null if none was recorded.
 pub fn last_updated(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(2);
     match context.store.updated(&key) {
@@ -39,7 +39,7 @@ pub fn last_updated(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `OBJECT REFCOUNT key`: a value belongs to one key.
+/// `OBJECT REFCOUNT key`. The count is always 1, because each value belongs to one key.
 pub fn refcount(context: &mut Context<'_>) -> Result<(), CommandError> {
     if look_up(context).is_some() {
         context.reply.integer(1);
@@ -47,7 +47,7 @@ pub fn refcount(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`: the account is exact, so samples change nothing.
+/// `MEMORY USAGE key [SAMPLES count]`. Sizes are tracked exactly, so SAMPLES has no effect.
 pub fn memory_usage(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut rest = context.args.from(3).iter();
     while let Some(option) = rest.next() {
@@ -59,22 +59,22 @@ pub fn memory_usage(context: &mut Context<'_>) -> Result<(), CommandError> {
             return Err(CommandError::Syntax);
         }
     }
-    if let Some(object) = look(context) {
+    if let Some(object) = object_or_null(context) {
         context.reply.integer(object.bytes as i64);
     }
     Ok(())
 }
 
-/// The same, counted as a hit or a miss. As in Redis, the miss sends no notification.
+/// Like `object_or_null`, but counts a hit or a miss. As in Redis, the miss sends no notification.
 fn look_up(context: &mut Context<'_>) -> Option<ObjectInfo> {
-    let object = look(context);
+    let object = object_or_null(context);
     let found = u64::from(object.is_some());
     context.store.add_reads(Reads { hits: found, misses: 1 - found });
     object
 }
 
-/// The key in argument 2; answers null if there is none.
-fn look(context: &mut Context<'_>) -> Option<ObjectInfo> {
+/// Returns information about the key in argument 2. Replies with null if the key does not exist.
+fn object_or_null(context: &mut Context<'_>) -> Option<ObjectInfo> {
     let key = context.key(2);
     let object = context.store.object(&key);
     if object.is_none() {

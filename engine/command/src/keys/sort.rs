@@ -22,23 +22,23 @@ use crate::lookups::{Elements, FormedKeys, Lookups, Pattern, Stage, look_up, pat
 use crate::parse::{self, is};
 use crate::{CommandError, Context, Rules};
 
-/// What follows the key.
+/// The options of SORT.
 struct Options<'a> {
     by: Option<&'a [u8]>,
-    /// What is answered for each element; none: the element.
+    /// The GET patterns. Without any, the elements themselves are returned.
     get: Vec<&'a [u8]>,
     start: i64,
-    /// Negative: all.
+    /// The count of LIMIT. A negative count means no limit.
     count: i64,
     descending: bool,
     alpha: bool,
-    /// Which argument is the key to store to.
+    /// The argument index of the STORE destination.
     store: Option<usize>,
     rules: Rules,
 }
 
-/// Which keys the patterns among these arguments form (`count` of them, the name included). Of
-/// arguments that are refused, any.
+/// Returns which keys the BY and GET patterns can refer to. `count` is the number of arguments, including the command's
+/// name. The result is unspecified for invalid arguments.
 pub fn formed_keys<'a>(count: usize, argument: &dyn Fn(usize) -> &'a [u8]) -> FormedKeys {
     let mut formed = FormedKeys::None;
     let own = Slot::of(argument(1));
@@ -51,7 +51,7 @@ pub fn formed_keys<'a>(count: usize, argument: &dyn Fn(usize) -> &'a [u8]) -> Fo
     formed
 }
 
-/// Refuses what Valkey refuses to a user who may not read all keys: every GET, and a BY that forms keys.
+/// Refuses every GET, and any BY pattern with `*`, as Valkey does for a user who may not read all keys.
 pub fn refuse_patterns(words: &[&[u8]]) -> Result<(), CommandError> {
     let refusal = patterns(words.len(), |at| words[at]).find_map(|(option, pattern)| {
         if is(option, "get") {
@@ -92,10 +92,10 @@ fn patterns<'a>(
 }
 
 impl<'a> Options<'a> {
-    fn parse(context: &Context<'a>, writes: bool, here: bool) -> Result<Self, CommandError> {
+    fn parse(context: &Context<'a>, writes: bool, is_local: bool) -> Result<Self, CommandError> {
         let args = context.args;
         let check =
-            |pattern, refusal| if here { check_reach(context, pattern, refusal) } else { Ok(()) };
+            |pattern, refusal| if is_local { check_reach(context, pattern, refusal) } else { Ok(()) };
         let mut options = Self {
             by: None,
             get: Vec::new(),
@@ -123,11 +123,11 @@ impl<'a> Options<'a> {
                 options.store = Some(at + 1);
                 at += 1;
             } else if let (true, Some(pattern)) = (is(option, "by"), next) {
-                check(pattern, NOT_BY)?;
+                check(pattern, BY_CROSS_SLOT)?;
                 options.by = Some(pattern);
                 at += 1;
             } else if let (true, Some(pattern)) = (is(option, "get"), next) {
-                check(pattern, NOT_GET)?;
+                check(pattern, GET_CROSS_SLOT)?;
                 options.get.push(pattern);
                 at += 1;
             } else {
@@ -138,22 +138,22 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Whether the order of the collection is kept: BY a name that no element changes.
+    /// Whether sorting is skipped, because the BY pattern has no `*`.
     fn keeps_order(&self) -> bool {
         self.by.is_some_and(|pattern| !pattern.contains(&b'*'))
     }
 
-    /// What BY names for each element, if its elements are to be ordered by that.
+    /// Returns the BY pattern, if the elements are sorted by other keys.
     fn weights(&self) -> Option<Pattern> {
         self.by.and_then(Pattern::parse)
     }
 
-    /// What GET names for each element, but for the element itself.
+    /// Returns the GET patterns that need a lookup, which excludes `#`.
     fn answers(&self) -> Vec<Pattern> {
         self.get.iter().filter_map(|pattern| Pattern::parse(pattern)).collect()
     }
 
-    /// Which of `length` elements are answered.
+    /// Returns the range that LIMIT selects out of `length` elements.
     fn range(&self, length: usize) -> Range<usize> {
         let start = usize::try_from(self.start).unwrap_or(0).min(length);
         let end = match usize::try_from(self.count) {
@@ -164,16 +164,16 @@ impl<'a> Options<'a> {
     }
 }
 
-const NOT_BY: CommandError = CommandError::Fixed(
+const BY_CROSS_SLOT: CommandError = CommandError::Fixed(
     "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may be in \
      different slots.",
 );
-const NOT_GET: CommandError = CommandError::Fixed(
+const GET_CROSS_SLOT: CommandError = CommandError::Fixed(
     "ERR GET option of SORT denied in cluster mode when keys formed by the pattern may be in \
      different slots.",
 );
 
-/// Refuses a pattern that may form keys which this store does not have although they exist.
+/// Refuses a pattern that may refer to keys outside this store.
 fn check_reach(
     context: &Context<'_>,
     pattern: &[u8],
@@ -198,20 +198,20 @@ pub fn sort_ro(context: &mut Context<'_>) -> Result<(), CommandError> {
 fn run(context: &mut Context<'_>, writes: bool) -> Result<(), CommandError> {
     let mut own = Lookups::default();
     let elsewhere = context.lookups.take();
-    let here = elsewhere.is_none();
+    let is_local = elsewhere.is_none();
     let lookups = elsewhere.unwrap_or(&mut own);
-    let options = Options::parse(context, writes, here)?;
+    let options = Options::parse(context, writes, is_local)?;
     if lookups.stage() == Stage::Fresh {
-        begin(context, &options, lookups, here)?;
+        begin(context, &options, lookups, is_local)?;
     }
     if lookups.stage() == Stage::Unordered {
-        await_found(context, lookups, here)?;
+        resolve_lookups(context, lookups, is_local)?;
         context.limits.claim(lookups.total().saturating_mul(2))?;
         let (elements, found) = lookups.take();
         let chosen = sorted(&options, &elements, Some(&found), Order::Options)?;
         lookups.ask(Stage::Chosen, chosen, options.answers())?;
     }
-    await_found(context, lookups, here)?;
+    resolve_lookups(context, lookups, is_local)?;
     let answers = lookups.elements().len().saturating_mul(options.get.len().max(1));
     context.limits.claim(answers)?;
     context.limits.claim_bytes(lookups.found_bytes())?;
@@ -224,16 +224,16 @@ fn run(context: &mut Context<'_>, writes: bool) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Looks up what is still to be, or has the caller do it.
-fn await_found(
+/// Performs the pending lookups in this store if `is_local` is true, and otherwise asks the caller to perform them.
+fn resolve_lookups(
     context: &mut Context<'_>,
     lookups: &mut Lookups,
-    here: bool,
+    is_local: bool,
 ) -> Result<(), CommandError> {
     if lookups.is_refused() {
         return Err(TOO_MUCH_COLD_DATA);
     }
-    if lookups.next().is_some() && !here {
+    if lookups.next().is_some() && !is_local {
         return Err(CommandError::LooksUp);
     }
     let (mut name, mut bytes, mut units) = (Vec::new(), 0, 0);
@@ -256,15 +256,15 @@ fn await_found(
     Ok(())
 }
 
-/// Reads the elements, and asks for what they are to be ordered by, or answered with.
+/// Loads the elements, and requests the lookups for BY, or those for GET if BY needs none.
 fn begin(
     context: &mut Context<'_>,
     options: &Options<'_>,
     lookups: &mut Lookups,
-    here: bool,
+    is_local: bool,
 ) -> Result<(), CommandError> {
     let key = context.key(1);
-    claim(context, &key, options, here)?;
+    claim(context, &key, options, is_local)?;
     let chosen = match load(context.store, &key, options)? {
         Loaded::InOrder(elements) => elements,
         Loaded::Unsorted(elements, order) => match options.weights() {
@@ -277,13 +277,13 @@ fn begin(
     lookups.ask(Stage::Chosen, chosen, options.answers())
 }
 
-/// Asks for the time to go through all elements, twice as long as to answer them, and for what is
-/// looked up for them here.
+/// Checks the cost of the sort against the handler's limits. Sorting an element costs twice as much as returning it,
+/// and lookups in this store are added.
 fn claim(
     context: &mut Context<'_>,
     key: &Key<'_>,
     options: &Options<'_>,
-    here: bool,
+    is_local: bool,
 ) -> Result<(), CommandError> {
     let store = &*context.store;
     let (length, bytes) = match (store.glance::<List>(key), store.glance::<Set>(key)) {
@@ -297,7 +297,7 @@ fn claim(
     let read = if options.keeps_order() { chosen } else { length };
     let mut elements = read.saturating_mul(2);
     context.limits.claim_of(elements, length, bytes)?;
-    if here {
+    if is_local {
         let weights = if options.weights().is_some() { length } else { 0 };
         let answers = chosen.saturating_mul(options.answers().len());
         elements = elements.saturating_add(weights).saturating_add(answers);
@@ -305,16 +305,16 @@ fn claim(
     context.limits.claim(elements)
 }
 
-/// What elements are ordered by.
+/// The sort order of the elements.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
     Options,
-    /// Byte by byte: a set that is stored without an order gets one.
+    /// Lexicographic order, which makes the result deterministic when an unsorted set is stored.
     Bytes,
 }
 
 enum Loaded {
-    /// What is answered, as it is answered.
+    /// The selected elements, already in their final order.
     InOrder(Elements),
     Unsorted(Elements, Order),
 }
@@ -389,15 +389,15 @@ fn set_elements(members: SetView<'_>, options: &Options<'_>, keeps: bool) -> Loa
     Loaded::InOrder(collect(members.iter().skip(range.start).take(range.len())))
 }
 
-/// What an element is compared by.
+/// The sort key of an element.
 enum Weight<'a> {
     Score(f64),
-    /// None: what BY names is not there; before all others.
+    /// The value of the BY key. A missing key is None, and sorts first.
     Text(Option<&'a [u8]>),
     Itself,
 }
 
-/// The elements that are answered, in order; `found` is what BY has named for each, if it does.
+/// Sorts the elements and applies LIMIT. If there is a BY pattern, `found` holds its value for each element.
 fn sorted(
     options: &Options<'_>,
     elements: &Elements,
@@ -433,7 +433,7 @@ fn sorted(
     Ok(chosen)
 }
 
-/// A number up to a zero byte; an empty text is 0.
+/// Parses a sort weight, stopping at the first NUL byte. An empty string is 0.
 fn score(text: &[u8], rules: Rules) -> Result<f64, CommandError> {
     const REFUSAL: CommandError =
         CommandError::Fixed("ERR One or more scores can't be converted into double");
@@ -442,19 +442,19 @@ fn score(text: &[u8], rules: Rules) -> Result<f64, CommandError> {
         return Ok(0.0);
     }
     let value = rules.double(text).ok_or(REFUSAL)?;
-    // Beyond the range of a double it is an error, unless it was meant.
+    // A number that overflows a double is an error, but an explicit `inf` is allowed.
     let digits = || text.iter().any(u8::is_ascii_digit);
     if value.is_infinite() && digits() && rules == Rules::Client { Err(REFUSAL) } else { Ok(value) }
 }
 
-/// What is answered: for each chosen element, itself or what each GET names.
+/// The result of SORT: each selected element, or the values of its GET patterns.
 struct Answers<'a> {
     options: &'a Options<'a>,
     elements: &'a Elements,
     found: &'a [Option<Bytes>],
 }
 
-/// One of them.
+/// One item in the result of SORT.
 enum Answer<'a> {
     Element(&'a [u8]),
     Found(&'a Bytes),
@@ -466,7 +466,7 @@ impl Answers<'_> {
         self.elements.len() * self.options.get.len().max(1)
     }
 
-    /// Hands over each, in order.
+    /// Passes each item of the result to `take`, in order.
     fn visit(&self, mut take: impl FnMut(Answer<'_>)) {
         let mut found = self.found.iter();
         for element in self.elements.iter() {
@@ -496,7 +496,7 @@ impl Answers<'_> {
     }
 }
 
-/// Puts the answers into a list in place of whatever the key held; what is not there is empty.
+/// Replaces the destination key with a list of the results. Missing values become empty strings.
 fn store_answers(
     context: &mut Context<'_>,
     at: usize,
@@ -537,7 +537,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_patterns_form_is_known_from_the_arguments() {
+    fn pattern_keys_are_classified_from_the_arguments() {
         for (line, formed) in [
             ("SORT l", FormedKeys::None),
             ("SORT l BY nosort GET # GET x", FormedKeys::None),
@@ -561,7 +561,7 @@ mod tests {
         for (text, value) in [
             ("", Some(0.0)),
             ("1.5", Some(1.5)),
-            ("  7", None), // As sorting refuses it.
+            ("  7", None), // SORT refuses leading whitespace.
             ("+2", Some(2.0)),
             ("-inf", Some(f64::NEG_INFINITY)),
             ("1e999", None),

@@ -8,17 +8,17 @@ pub mod search;
 use ringlane_store::types::{Item, List, ListView};
 use ringlane_store::{CollectionType, End, Key, NoticeClasses, Removal, Store, TypeName, Value};
 
-use crate::hash::notify_gone;
+use crate::hash::notify_if_deleted;
 use crate::parse::{self, is};
 use crate::{CommandError, Context, Reply, Rules};
 
-/// What an element takes in a list besides its bytes, at most: lengths to walk by, both ways.
+/// The most bytes that a list element needs besides its data, for the lengths that allow iterating in both directions.
 const ELEMENT_OVERHEAD: usize = 10;
 
-/// Elements that are compared in the time that one takes to be answered.
-pub(crate) const LOOKS_PER_ELEMENT: usize = 8;
+/// The number of comparisons that cost as much as returning one element.
+pub(crate) const COMPARISONS_PER_ELEMENT: usize = 8;
 
-/// By how many bytes a list may grow that takes these elements.
+/// Estimates the most bytes by which a list grows when these elements are added.
 pub(crate) fn growth(elements: &[&[u8]]) -> usize {
     elements.iter().map(|element| element.len() + ELEMENT_OVERHEAD).sum()
 }
@@ -29,7 +29,7 @@ pub(crate) fn write_item(reply: &mut dyn Reply, item: Item<'_>) {
     reply.bulk(item.bytes(&mut itoa::Buffer::new()));
 }
 
-/// The list, for a command that is going to write: no hit, no miss, no use.
+/// Looks up a list for a write, without counting a hit or a miss or marking the key as used.
 pub(crate) fn peek<'s>(
     store: &'s mut Store,
     key: &Key<'_>,
@@ -46,7 +46,7 @@ pub(crate) fn peek<'s>(
     }
 }
 
-/// LEFT or RIGHT.
+/// Parses LEFT or RIGHT.
 pub(crate) fn parse_end(argument: &[u8]) -> Result<End, CommandError> {
     if is(argument, "left") {
         Ok(End::Front)
@@ -57,7 +57,7 @@ pub(crate) fn parse_end(argument: &[u8]) -> Result<End, CommandError> {
     }
 }
 
-/// What a push to this end is called in notices.
+/// Returns the name of the keyspace event for a push to this end.
 pub(crate) fn push_event(end: End) -> &'static str {
     match end {
         End::Front => "lpush",
@@ -65,8 +65,8 @@ pub(crate) fn push_event(end: End) -> &'static str {
     }
 }
 
-/// Says that elements were taken from this end, and that the key went if nothing is left.
-pub(crate) fn notify_taken(context: &mut Context<'_>, key: &Key<'_>, end: End) {
+/// Sends the notification for a pop from this end, followed by `del` if the list is now empty.
+pub(crate) fn notify_popped(context: &mut Context<'_>, key: &Key<'_>, end: End) {
     let event = match end {
         End::Front => "lpop",
         End::Back => "rpop",
@@ -74,10 +74,10 @@ pub(crate) fn notify_taken(context: &mut Context<'_>, key: &Key<'_>, end: End) {
     notify_shrunk(context, key, event);
 }
 
-/// Says `event`, and that the key went if nothing is left.
+/// Sends the notification `event`, followed by `del` if the list is now empty.
 pub(crate) fn notify_shrunk(context: &mut Context<'_>, key: &Key<'_>, event: &'static str) {
     context.notify(NoticeClasses::LIST, event, key);
-    notify_gone(context, key);
+    notify_if_deleted(context, key);
 }
 
 /// `LPUSH key element [element …]`
@@ -152,13 +152,13 @@ fn pop(context: &mut Context<'_>, end: End, name: &'static str) -> Result<(), Co
     Ok(())
 }
 
-/// An integer that is not negative, or a refusal with this text.
+/// Parses a non-negative integer, or fails with the error message `refusal`.
 pub(crate) fn positive(text: &[u8], refusal: &'static str) -> Result<usize, CommandError> {
     let number = parse::integer(text).ok().and_then(|number| usize::try_from(number).ok());
     number.ok_or(CommandError::Fixed(refusal))
 }
 
-/// Answers the element at the end of a list and takes it away; null if there is no list.
+/// Pops one element and writes it as the reply. Replies with null if the key does not exist.
 pub(crate) fn pop_one(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -172,13 +172,13 @@ pub(crate) fn pop_one(
         Ok::<_, CommandError>(list.pop_with(end, |item| write_item(reply, item)))
     })??;
     match popped {
-        Some(()) => notify_taken(context, key, end),
+        Some(()) => notify_popped(context, key, end),
         None => context.reply.null(),
     }
     Ok(())
 }
 
-/// Asks for the time to take so many elements from an end of a list.
+/// Checks the cost of popping `count` elements against the handler's limits.
 pub(crate) fn claim_pop(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -194,8 +194,7 @@ pub(crate) fn claim_pop(
     limits.claim_each(items.len(), list.bytes(), items.map(|item| item.len()))
 }
 
-/// Answers an array of up to `count` elements of a list that is there, those nearest to the end
-/// first, and takes them away.
+/// Pops up to `count` elements from an existing list, and writes them as an array in pop order.
 pub(crate) fn pop_several(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -219,7 +218,7 @@ pub(crate) fn pop_several(
         }
     })?;
     context.store.free_in_slices(garbage);
-    notify_taken(context, key, end);
+    notify_popped(context, key, end);
     Ok(())
 }
 
@@ -231,8 +230,7 @@ pub fn llen(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The first index and the number of the elements from `start` to `end`, both included and counted
-/// from the end if negative.
+/// Converts an inclusive range to its first index and its length. Negative indexes count from the end.
 fn resolve_range(start: i64, end: i64, length: usize) -> (usize, usize) {
     let length = length as i64;
     let from_end = |index: i64| if index < 0 { index.saturating_add(length) } else { index };
@@ -240,7 +238,7 @@ fn resolve_range(start: i64, end: i64, length: usize) -> (usize, usize) {
     if first > last { (0, 0) } else { (first as usize, (last - first) as usize + 1) }
 }
 
-/// The index from the front, counted from the end if negative; None: before the front.
+/// Resolves an index that counts from the end if it is negative. Returns None if it is before the first element.
 fn resolve_index(index: i64, length: usize) -> Option<usize> {
     let index = if index < 0 { index.saturating_add(length as i64) } else { index };
     usize::try_from(index).ok()
@@ -313,8 +311,8 @@ pub fn linsert(context: &mut Context<'_>) -> Result<(), CommandError> {
         context.reply.integer(0);
         return Ok(());
     };
-    // To look at an element takes little of the time of answering one.
-    context.limits.claim_of(list.len() / LOOKS_PER_ELEMENT, list.len(), list.bytes())?;
+    // Comparing an element costs much less than returning it.
+    context.limits.claim_of(list.len() / COMPARISONS_PER_ELEMENT, list.len(), list.bytes())?;
     let pivot = Item::of(pivot);
     let Some(index) = list.iter().position(|item| item == pivot) else {
         context.reply.integer(-1);
@@ -338,7 +336,7 @@ pub fn ltrim(context: &mut Context<'_>) -> Result<(), CommandError> {
     if let Some(list) = peek(context.store, &key)? {
         let (first, count) = resolve_range(start, end, list.len());
         if count == 0 {
-            // The whole value goes at once, and is freed in slices.
+            // The key is removed at once, and its memory is freed in slices.
             context.store.remove(&key, Removal::Deleted);
         } else {
             let trimmed = context.store.edit::<List, _>(&key, 0, |list| list.trim(first, count));

@@ -10,12 +10,12 @@ use crate::list::{self, claim_pop, growth, parse_end, peek, pop_one, pop_several
 use crate::several::{Mpop, first_of, timeout, wait};
 use crate::{CommandError, Context, Waiting};
 
-/// What to do when there is nothing to take.
+/// The behaviour of a move when the source list is empty.
 #[derive(Clone, Copy)]
-enum Otherwise {
-    /// Null.
-    Answer,
-    /// Wait until then.
+enum IfEmpty {
+    /// Reply with null.
+    ReplyNull,
+    /// Block until this deadline, or indefinitely if it is None.
     Wait(Option<Millis>),
 }
 
@@ -29,69 +29,69 @@ struct Ends {
 /// `LMOVE source destination LEFT | RIGHT LEFT | RIGHT`
 pub fn lmove(context: &mut Context<'_>) -> Result<(), CommandError> {
     let ends = Ends { from: parse_end(&context.args[3])?, to: parse_end(&context.args[4])? };
-    move_element(context, ends, Otherwise::Answer)
+    move_element(context, ends, IfEmpty::ReplyNull)
 }
 
 /// `RPOPLPUSH source destination`
 pub fn rpoplpush(context: &mut Context<'_>) -> Result<(), CommandError> {
-    move_element(context, Ends { from: End::Back, to: End::Front }, Otherwise::Answer)
+    move_element(context, Ends { from: End::Back, to: End::Front }, IfEmpty::ReplyNull)
 }
 
 /// `BLMOVE source destination LEFT | RIGHT LEFT | RIGHT timeout`
 pub fn blmove(context: &mut Context<'_>) -> Result<(), CommandError> {
     let ends = Ends { from: parse_end(&context.args[3])?, to: parse_end(&context.args[4])? };
     let until = timeout(&context.args[5], context.store.now())?;
-    move_element(context, ends, Otherwise::Wait(until))
+    move_element(context, ends, IfEmpty::Wait(until))
 }
 
 /// `BRPOPLPUSH source destination timeout`
 pub fn brpoplpush(context: &mut Context<'_>) -> Result<(), CommandError> {
     let until = timeout(&context.args[3], context.store.now())?;
-    move_element(context, Ends { from: End::Back, to: End::Front }, Otherwise::Wait(until))
+    move_element(context, Ends { from: End::Back, to: End::Front }, IfEmpty::Wait(until))
 }
 
 fn move_element(
     context: &mut Context<'_>,
     ends: Ends,
-    otherwise: Otherwise,
+    if_empty: IfEmpty,
 ) -> Result<(), CommandError> {
     let (from, to) = (context.key(1), context.new_key(2)?);
     let limits = context.limits;
     let element = peek(context.store, &from)?.and_then(|list| list.peek(ends.from));
     if let Some(element) = element {
-        // It is taken, kept and answered.
+        // The element is copied out of the source, into the destination and into the reply.
         limits.claim_kept(element.len().saturating_mul(2))?;
     }
     let Some(element) = element.map(|item| item.to_vec()) else {
-        return match otherwise {
-            Otherwise::Answer => {
+        return match if_empty {
+            IfEmpty::ReplyNull => {
                 context.reply.null();
                 Ok(())
             }
-            // BLMOVE's timeout is an array that is not there, as that of the others; inside a
-            // transaction it is LMOVE.
-            Otherwise::Wait(_) if context.waiting == Waiting::Never => {
+            // In a transaction, BLMOVE replies with null, like LMOVE. On a timeout it replies with a null array, like
+            // the other blocking commands.
+            IfEmpty::Wait(_) if context.waiting == Waiting::Never => {
                 context.reply.null();
                 Ok(())
             }
-            Otherwise::Wait(until) => wait(context, until),
+            IfEmpty::Wait(until) => wait(context, until),
         };
     };
     if from.bytes == to.bytes {
         rotate(context, &from, &element, ends)?;
     } else {
-        // The push comes first: if memory is refused, nothing has changed.
+        // The push comes first, so that an out-of-memory error leaves both lists unchanged.
         let grows = growth(&[&element]);
         if peek(context.store, &to).is_err() {
             return Err(CommandError::WrongDestination);
         }
         context.store.edit::<List, _>(&to, grows, |list| list.push(ends.to, &element))?;
-        // Making room may have evicted the source; what moved is its rest.
+        // The push may have evicted the source list. Then only the moved element survives.
         if peek(context.store, &from)?.is_some() {
             context.store.edit::<List, _>(&from, 0, |list| list.pop_with(ends.from, |_| ()))?;
         }
         context.notify(NoticeClasses::LIST, push_event(ends.to), &to);
-        list::notify_taken(context, &from, ends.from);
+        list::notify_popped(context, &from, ends.from);
     }
     context.reply.bulk(&element);
     Ok(())
@@ -112,7 +112,7 @@ fn rotate(
         });
     })?;
     context.notify(NoticeClasses::LIST, push_event(ends.to), key);
-    list::notify_taken(context, key, ends.from);
+    list::notify_popped(context, key, ends.from);
     Ok(())
 }
 
@@ -158,7 +158,7 @@ pub fn blmpop(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
 }
 
-/// Answers the key and an array of its elements.
+/// Pops up to `count` elements, and replies with the key and an array of them.
 fn pop_keyed(
     context: &mut Context<'_>,
     key: &Key<'_>,

@@ -5,16 +5,16 @@ use ringlane_store::types::{Item, List};
 use crate::parse::{self, is};
 use crate::{CommandError, Context, list};
 
-/// What follows the element of LPOS.
+/// The options of LPOS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LposOptions {
-    /// From the back.
+    /// Whether the search starts at the tail, because RANK is negative.
     reverse: bool,
-    /// Matches to pass over.
+    /// The number of matches to skip.
     skip: u64,
-    /// None: one, which is not answered as an array. 0: all.
+    /// The number of matches to return, or 0 for all. With None, the reply is a single index instead of an array.
     count: Option<usize>,
-    /// Elements to look at, 0: all.
+    /// The most elements to compare (MAXLEN), or 0 for no limit.
     len_max: usize,
 }
 
@@ -59,17 +59,17 @@ pub fn lpos(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut found = Vec::new();
     if let Some(list) = context.store.view::<List>(&key)? {
         let length = list.len();
-        let looks = if options.len_max == 0 { length } else { options.len_max.min(length) };
-        context.limits.claim_of(looks / list::LOOKS_PER_ELEMENT, length, list.bytes())?;
+        let comparisons = if options.len_max == 0 { length } else { options.len_max.min(length) };
+        context.limits.claim_of(comparisons / list::COMPARISONS_PER_ELEMENT, length, list.bytes())?;
         let items = if options.reverse { list.iter_rev() } else { list.iter() };
-        let look = if options.len_max == 0 { length } else { options.len_max };
+        let scan_limit = if options.len_max == 0 { length } else { options.len_max };
         let wanted = match options.count {
             None => 1,
             Some(0) => usize::MAX,
             Some(count) => count,
         };
         let skip = usize::try_from(options.skip).unwrap_or(usize::MAX);
-        let matches = items.enumerate().take(look).filter(|&(_, item)| item == element);
+        let matches = items.enumerate().take(scan_limit).filter(|&(_, item)| item == element);
         for (at, _) in matches.skip(skip).take(wanted) {
             found.push(if options.reverse { length - 1 - at } else { at });
         }
@@ -87,14 +87,14 @@ pub fn lpos(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Elements that are removed together.
+/// A run of adjacent elements that are removed together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Run {
     index: usize,
     count: usize,
 }
 
-/// The places of up to `most` elements that match, from the front or the back, as runs in ascending
+/// Finds up to `most` matching elements from the head or the tail, and returns their indexes as runs in ascending
 /// order.
 fn matches(
     list: ringlane_store::types::ListView<'_>,
@@ -131,7 +131,7 @@ pub fn lrem(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let runs = match list::peek(context.store, &key)? {
         Some(list) => {
-            // As many runs as it finds are cut out one by one, which moves what stands behind.
+            // Each run is removed separately, which shifts the elements after it, so every element counts at full cost.
             context.limits.claim_of(list.len(), list.len(), list.bytes())?;
             matches(list, element, count < 0, most)
         }
@@ -140,7 +140,7 @@ pub fn lrem(context: &mut Context<'_>) -> Result<(), CommandError> {
     let removed: usize = runs.iter().map(|run| run.count).sum();
     if removed > 0 {
         let garbage = context.store.edit::<List, _>(&key, 0, |list| {
-            // From the back, so that the indices of what is left to remove stay true.
+            // Removing from the back keeps the indexes of the remaining runs valid.
             runs.iter().rev().filter_map(|run| list.remove(run.index, run.count)).collect()
         });
         let garbage: Vec<_> = garbage?;

@@ -1,4 +1,4 @@
-//! Implements `MC.COUNT`. Its counters are unsigned, wrap upwards and stop at 0.
+//! Implements `MC.COUNT`. Its counters are unsigned. Increments wrap around, and decrements stop at 0.
 
 use ringlane_base::short_cas::matches;
 use ringlane_store::{Expiry, Key, NewValue, NoticeClasses, Value};

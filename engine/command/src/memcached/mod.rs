@@ -24,10 +24,12 @@ use twox_hash::XxHash3_64;
 use crate::Context;
 use crate::strings::with_bytes;
 
-/// Every stamp since February 1970 has more bits than this.
+/// The width of a digest that serves as a CAS value. Every stamp since February 1970 is wider, so the two cannot
+/// collide.
 const DIGEST_BITS: u32 = 52;
 
-/// The stamp, or a digest of the value if there is none, because a read must not become a write.
+/// Returns an item's CAS value, which is its stamp or else a digest of its value. Assigning a stamp here would turn a
+/// read into a write.
 #[inline]
 fn cas_of(item: &Item<'_>) -> u64 {
     let digest = || with_bytes(item.value, XxHash3_64::oneshot).unwrap_or(0) >> (64 - DIGEST_BITS);

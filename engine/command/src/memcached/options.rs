@@ -6,9 +6,9 @@ use ringlane_store::Expiry;
 
 use crate::{Args, CommandError};
 
-/// Greater times are dates.
+/// The longest relative expiry. As in memcached, larger values are Unix times.
 const DURATION_SECONDS_MAX: u32 = 30 * 24 * 60 * 60;
-/// Longer options are a syntax error.
+/// The maximum length of the options argument. A longer one is a syntax error.
 const OPTIONS_BYTES_MAX: usize = 256;
 
 /// An expiry in seconds: 0 for none, a duration, or a Unix time.
@@ -32,7 +32,7 @@ impl Time {
     }
 }
 
-/// What `MC.STORE` does.
+/// The operation of `MC.STORE`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
     #[default]
@@ -42,7 +42,7 @@ pub enum Mode {
     Append,
     Prepend,
     Delete,
-    /// It does nothing, because the value has turned out to be malformed.
+    /// Nothing is stored, because the value turned out to be malformed.
     Cancel,
 }
 
@@ -57,14 +57,14 @@ bitflags! {
         const REPORTS_LEASE = 1 << 4;
         const OMITS_VALUE = 1 << 5;
         const LEAVES_NO_TRACE = 1 << 6;
-        /// The read is one of many, so it neither takes nor awaits the lease of a class.
+        /// The read is part of a multi-key request, so it neither takes nor awaits the lease of a class.
         const AMONG_MANY = 1 << 7;
         /// A deletion, or a write with an outdated CAS value, leaves a stale value.
         const INVALIDATES = 1 << 8;
         /// A deletion leaves an empty value.
         const EMPTIES = 1 << 9;
         const DECREMENTS = 1 << 10;
-        /// These two mean that `t` or `R` stands before `T`, and so concerns the old expiry.
+        /// This flag and the next mean that `t` or `R`, respectively, precedes `T`, and so refers to the old expiry.
         const REPORTS_OLD_TTL = 1 << 11;
         const REFRESHES_BY_OLD_TTL = 1 << 12;
     }
@@ -78,9 +78,9 @@ pub struct Options {
     pub ttl: Option<Time>,
     /// A missing key is created or leased until this time.
     pub if_missing: Option<Time>,
-    /// Of `N` and `T`, the later one is the expiry of a new item.
+    /// The expiry of a new item, from whichever of `N` and `T` appears last.
     pub first_ttl: Time,
-    /// What `t` reports of a new item if `N` or `T` stands behind it, because memcached applies flags in their order.
+    /// The TTL that `t` reports for a new item if `N` or `T` follows it, because memcached applies flags in order.
     pub early_ttl: Option<Time>,
     /// A value that expires before this time is leased.
     pub refresh: Option<Time>,

@@ -16,7 +16,7 @@ pub fn get(context: &mut Context<'_>) -> Result<(), CommandError> {
     if options.ttl.or(options.if_missing).or(options.refresh).is_some() {
         return Err(CommandError::Syntax);
     }
-    // A reader that does not want the value is not going to compute it.
+    // A client that does not ask for the value will not compute it, so it takes no lease.
     if answer_by_class(context, !options.has(Switches::AMONG_MANY | Switches::OMITS_VALUE))? {
         return Ok(());
     }

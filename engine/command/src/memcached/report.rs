@@ -4,7 +4,7 @@ use ringlane_base::{Due, Now};
 
 use crate::Reply;
 
-/// This holds each field once, with its longest number.
+/// The size of a report's buffer, which has room for every field with its longest number.
 const REPORT_BYTES_MAX: usize = 160;
 
 /// Why a write has changed nothing.
@@ -32,7 +32,7 @@ impl Refusal {
 pub enum Field {
     Flags = b'f',
     Cas = b'c',
-    /// It is left out if the item does not expire.
+    /// The remaining TTL, which is omitted if the item does not expire.
     TtlSeconds = b't',
     ValueBytes = b's',
     MemoryBytes = b'b',

@@ -81,7 +81,7 @@ fn drop_outdated(context: &mut Context<'_>, key: &Key<'_>, options: &Options) {
     }
 }
 
-/// What `MC.STORE` does to its key with these arguments. `RW` has a cold value fetched first.
+/// Returns the key flags of `MC.STORE` for these arguments. With `RW`, a cold value is fetched before the command runs.
 pub fn key_flags(args: Args<'_>) -> &'static str {
     let reads = Options::parse(args, 3).is_ok_and(|it| {
         it.cas.is_some() || matches!(it.mode, Mode::Append | Mode::Prepend | Mode::Delete)
@@ -94,7 +94,8 @@ fn writes_to_origin(store: &Store, key: &Key<'_>) -> bool {
     store.classes().write_mode(key.database, key.bytes) != WriteMode::No
 }
 
-/// Refuses what neither an origin nor a counter that regions share can represent.
+/// Refuses operations that are not supported for a key that is written to an origin, or for a counter shared between
+/// regions.
 #[inline]
 fn check_class(
     context: &Context<'_>,
@@ -124,7 +125,7 @@ fn check_class(
 
 fn put(context: &mut Context<'_>, key: &Key<'_>, expiry: Expiry, options: &Options) -> Outcome {
     let value = new_value(context.args, 2);
-    put_with(context, key, (value, expiry), Some(stamped(Some(options.flags)))).map(Ok)
+    put_with(context, key, value, expiry, Some(stamped(Some(options.flags)))).map(Ok)
 }
 
 /// Neither `add` nor `replace` overwrites a key of another type.
@@ -213,7 +214,7 @@ fn extend(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcom
         limits.claim_kept(bytes)?;
         let (text, flags) = (with_bytes(item.value, |old| [added, old].concat())?, item.flags);
         context.store.mark_fresh(key);
-        put_with(context, key, (NewValue::Text(&text), Expiry::Keep), Some(stamped(Some(flags))))?;
+        put_with(context, key, NewValue::Text(&text), Expiry::Keep, Some(stamped(Some(flags))))?;
     }
     Ok(Ok(()))
 }
@@ -228,8 +229,8 @@ fn remove(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcom
         return Ok(Err(Refusal::OtherCas));
     }
     if options.has(Switches::EMPTIES) {
-        let empty = (NewValue::Text(b""), options.ttl.unwrap_or_default().expiry(now));
-        put_with(context, key, empty, Some(stamped(Some(options.flags))))?;
+        let expiry = options.ttl.unwrap_or_default().expiry(now);
+        put_with(context, key, NewValue::Text(b""), expiry, Some(stamped(Some(options.flags))))?;
     } else if options.has(Switches::INVALIDATES) {
         // Writing the value again raises the stamp, voids the lease and tells other regions, but no origin.
         let (old, intent) =

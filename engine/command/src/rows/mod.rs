@@ -91,7 +91,7 @@ static SUBCOMMANDS: [CommandSpec; SUBCOMMAND_COUNT] = {
     rows
 };
 
-/// Fills the arrays until each element is overwritten.
+/// The initial value of the arrays' elements, all of which are overwritten.
 const PLACEHOLDER: CommandSpec = numbered(declared(0), 0);
 
 /// The command at this position of the table, as its family declares it.

@@ -5,21 +5,21 @@ pub mod rows;
 
 use crate::{CommandError, Context, parse};
 
-/// Where the text of a script is found.
+/// How a command identifies the script to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptSource {
-    /// Argument 1 is the text.
+    /// Argument 1 is the source code.
     Text,
-    /// Argument 1 is the SHA-1 of a text that the server knows.
+    /// Argument 1 is the SHA-1 digest of a cached script.
     Sha1,
     /// Argument 1 is the name of a function.
     Function,
 }
 
-/// What the interpreter is asked to do.
+/// A command that the interpreter executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptCommand {
-    /// Argument 2 counts the keys that follow; the others are arguments of the script.
+    /// Runs a script. Argument 2 is the number of keys that follow it, and the rest are the script's arguments.
     Run {
         source: ScriptSource,
         read_only: bool,
@@ -38,10 +38,10 @@ pub enum ScriptCommand {
 
 /// A lane's interpreter.
 pub trait ScriptHost {
-    /// Runs one of its commands, whose arity and number of keys were checked.
+    /// Runs a scripting command whose arity and number of keys have been checked.
     ///
     /// # Errors
-    /// A refusal. What a script had written before it failed stays written, as in Redis.
+    /// Returns the error reply if the command fails. As in Redis, a failed script's writes are not rolled back.
     fn run(
         &mut self,
         context: &mut Context<'_>,
@@ -52,16 +52,16 @@ pub trait ScriptHost {
 /// A lane's interpreter, borrowed for one command.
 pub type Scripts<'a> = Option<&'a mut (dyn ScriptHost + 'static)>;
 
-fn ask(context: &mut Context<'_>, command: ScriptCommand) -> Result<(), CommandError> {
-    const NONE_HERE: CommandError = CommandError::Fixed("ERR scripts cannot be run here");
+fn run_on_host(context: &mut Context<'_>, command: ScriptCommand) -> Result<(), CommandError> {
+    const NO_INTERPRETER: CommandError = CommandError::Fixed("ERR scripts cannot be run here");
     if let ScriptCommand::Run { source, .. } = command {
         check_keys(context, source)?;
     }
-    let host = context.scripts.take().ok_or(NONE_HERE)?;
+    let host = context.scripts.take().ok_or(NO_INTERPRETER)?;
     host.run(context, command)
 }
 
-/// The number of keys, as far as the arguments can tell.
+/// Checks `numkeys` against the number of arguments.
 fn check_keys(context: &Context<'_>, source: ScriptSource) -> Result<(), CommandError> {
     let keys = parse::integer(&context.args[2]).map_err(|error| match source {
         ScriptSource::Text | ScriptSource::Sha1 => error,
@@ -77,17 +77,17 @@ fn check_keys(context: &Context<'_>, source: ScriptSource) -> Result<(), Command
     Ok(())
 }
 
-macro_rules! asked {
+macro_rules! host_handlers {
     ($($(#[$doc:meta])* $name:ident => $command:expr;)*) => {
         $($(#[$doc])* pub fn $name(context: &mut Context<'_>) -> Result<(), CommandError> {
-            ask(context, $command)
+            run_on_host(context, $command)
         })*
     };
 }
 
 use ScriptSource::{Function, Sha1, Text};
 
-asked! {
+host_handlers! {
     /// `EVAL script numkeys [key ...] [arg ...]`.
     eval => ScriptCommand::Run { source: Text, read_only: false };
     /// `EVAL_RO`: EVAL without commands that write.

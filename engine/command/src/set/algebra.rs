@@ -12,7 +12,7 @@ use crate::list::positive;
 use crate::parse::is;
 use crate::{CommandError, Context, HandlerLimits};
 
-/// What becomes of several sets.
+/// An operation that combines several sets.
 #[derive(Clone, Copy)]
 enum Operation {
     Intersection,
@@ -64,20 +64,20 @@ pub fn sintercard(context: &mut Context<'_>) -> Result<(), CommandError> {
             [..] => return Err(CommandError::Syntax),
         };
     }
-    // LIMIT 0: without a limit.
+    // LIMIT 0 means no limit.
     let limit = if limit == 0 { usize::MAX } else { limit };
     let keys = use_keys(context, 2..2 + keys)?;
     let sets = glance_all(context.store, &keys)?;
     claim(context.limits, Operation::Intersection, &sets)?;
-    let count = common(&sets).map_or(0, |common| common.take(limit).count());
+    let count = intersection_of(&sets).map_or(0, |members| members.take(limit).count());
     context.reply.integer(count as i64);
     Ok(())
 }
 
-/// The keys, each used and counted as a hit or a miss.
+/// Returns the keys at these argument positions. Each is marked as used, and counted as a hit or a miss.
 ///
 /// # Errors
-/// One of them holds another type.
+/// Fails if a key holds another type.
 fn use_keys<'a>(
     context: &mut Context<'a>,
     positions: std::ops::Range<usize>,
@@ -91,7 +91,7 @@ fn use_keys<'a>(
     Ok(keys)
 }
 
-/// The sets of the keys, None for one that is not there.
+/// Returns each key's set, or None for a missing key.
 fn glance_all<'s>(
     store: &'s Store,
     keys: &[Key<'_>],
@@ -99,7 +99,8 @@ fn glance_all<'s>(
     keys.iter().map(|key| Ok(store.glance::<Set>(key)?)).collect()
 }
 
-/// Asks for the time that the operation takes: a member is looked up, copied, put into a table.
+/// Checks the cost of the operation against the handler's limits. A member may be looked up, copied and inserted into a
+/// table.
 fn claim(
     limits: HandlerLimits,
     operation: Operation,
@@ -108,7 +109,7 @@ fn claim(
     let lens = || sets.iter().map(|set| set.map_or(0, SetView::len));
     let all =
         || (lens().sum::<usize>(), sets.iter().flatten().map(|set| set.bytes()).sum::<usize>());
-    // Members and their bytes, which are hashed for each set that they are looked for in.
+    // Each member is hashed once for every set in which it is looked up.
     let for_each_set = |set: SetView<'_>| {
         (set.len().saturating_mul(sets.len()), set.bytes().saturating_mul(sets.len()))
     };
@@ -118,7 +119,7 @@ fn claim(
             smallest.flatten().map_or((0, 0), for_each_set)
         }
         Operation::Union => all(),
-        // Either each member of the first is looked for in the others, or these become one.
+        // Either each member of the first set is looked up in all others, or the others are merged first.
         Operation::Difference => match sets[0] {
             None => (0, 0),
             Some(first) => for_each_set(first).min(all()),
@@ -128,23 +129,23 @@ fn claim(
     limits.claim_bytes(bytes)
 }
 
-/// The members that are in all sets; None if there are none for sure.
-fn common<'s>(sets: &[Option<SetView<'s>>]) -> Option<impl Iterator<Item = Item<'s>>> {
+/// Returns the members that are in all sets, or None if a key is missing.
+fn intersection_of<'s>(sets: &[Option<SetView<'s>>]) -> Option<impl Iterator<Item = Item<'s>>> {
     let mut sets: Vec<SetView<'s>> = sets.iter().copied().collect::<Option<_>>()?;
-    // A member that is not in the smallest need not be looked for anywhere; the next smallest are most
-    // likely to exclude one.
+    // Only members of the smallest set can be in the result. The other sets are checked from small to large, because
+    // smaller ones are more likely to exclude a member.
     sets.sort_by_key(|set| set.len());
     let smallest = sets.remove(0);
     Some(smallest.iter().filter(move |member| sets.iter().all(|set| set.contains_item(*member))))
 }
 
-/// The members of the first set that no other has.
-fn only_first<'s>(sets: &[Option<SetView<'s>>]) -> Vec<Item<'s>> {
+/// Returns the members of the first set that are in no other set.
+fn difference_of<'s>(sets: &[Option<SetView<'s>>]) -> Vec<Item<'s>> {
     let (Some(first), others) = (sets[0], &sets[1..]) else { return Vec::new() };
     let mut others: Vec<SetView<'s>> = others.iter().flatten().copied().collect();
     let together: usize = others.iter().map(|other| other.len()).sum();
     if together < first.len().saturating_mul(others.len()) / 2 {
-        // Asking one set that has them all costs less than asking many small ones.
+        // One lookup in the union of the other sets is cheaper than lookups in many small sets.
         let mut excluded = SetTable::with_capacity(together);
         for member in others.iter().flat_map(|other| other.iter()) {
             excluded.insert(member.bytes(&mut itoa::Buffer::new()));
@@ -152,13 +153,13 @@ fn only_first<'s>(sets: &[Option<SetView<'s>>]) -> Vec<Item<'s>> {
         let stays = |member: &Item<'_>| !excluded.contains(member.bytes(&mut itoa::Buffer::new()));
         return first.iter().filter(stays).collect();
     }
-    // The largest is most likely to have a member.
+    // The largest set is checked first, because it is the most likely to contain a member.
     others.sort_by_key(|other| std::cmp::Reverse(other.len()));
     let stays = |member: &Item<'_>| !others.iter().any(|other| other.contains_item(*member));
     first.iter().filter(stays).collect()
 }
 
-/// A set of these members.
+/// Builds a set from these members.
 fn set_of<'a>(members: impl Iterator<Item = Item<'a>>, store: &Store) -> Set {
     let limits: &PackLimits = store.pack_limits();
     let mut value = Set::empty();
@@ -181,9 +182,9 @@ fn answer(context: &mut Context<'_>, operation: Operation) -> Result<(), Command
     let members: &mut dyn Iterator<Item = Item<'_>> = match operation {
         Operation::Intersection | Operation::Difference => {
             let found: Vec<_> = match operation {
-                Operation::Difference => only_first(&sets),
+                Operation::Difference => difference_of(&sets),
                 Operation::Intersection | Operation::Union => {
-                    common(&sets).map_or(Vec::new(), Iterator::collect)
+                    intersection_of(&sets).map_or(Vec::new(), Iterator::collect)
                 }
             };
             context.reply.set(found.len());
@@ -212,9 +213,9 @@ fn store(
     let sets = glance_all(context.store, &keys)?;
     claim(context.limits, operation, &sets)?;
     let result = match operation {
-        Operation::Intersection => set_of(common(&sets).into_iter().flatten(), context.store),
+        Operation::Intersection => set_of(intersection_of(&sets).into_iter().flatten(), context.store),
         Operation::Union => union_of(&sets, context.store),
-        Operation::Difference => set_of(only_first(&sets).into_iter(), context.store),
+        Operation::Difference => set_of(difference_of(&sets).into_iter(), context.store),
     };
     let length = result.as_view().len();
     if length == 0 {

@@ -7,19 +7,19 @@ pub mod rows;
 use ringlane_store::types::{Item, Set, SetView};
 use ringlane_store::{Key, NoticeClasses, Removal};
 
-use crate::hash::{notify_gone, write_item};
+use crate::hash::{notify_if_deleted, write_item};
 use crate::keys::keyspace::{ScanRequest, scan_cursor};
 use crate::list::positive;
 use crate::{CommandError, Context, parse};
 
-/// Bytes that a member takes beside its own, at most, about.
+/// An approximate upper bound on the bytes that a member needs besides its data.
 const MEMBER_OVERHEAD: usize = 32;
 
-/// Members or fields that one SRANDMEMBER, HRANDFIELD or ZRANDMEMBER with a negative count answers:
-/// more are refused, since each of them costs memory, whatever the collection holds.
+/// The most results that a negative count may request from SRANDMEMBER, HRANDFIELD or ZRANDMEMBER. Each result takes
+/// memory, however small the collection is.
 pub(crate) const PICKS_MAX: u64 = 1 << 20;
 
-/// By how many bytes a set may grow that takes these members.
+/// Estimates the most bytes by which a set grows when these members are added.
 pub(crate) fn growth(members: &[&[u8]]) -> usize {
     members.iter().map(|member| member.len() + MEMBER_OVERHEAD).sum()
 }
@@ -47,7 +47,7 @@ pub fn srem(context: &mut Context<'_>) -> Result<(), CommandError> {
     })?;
     if removed > 0 {
         context.notify(NoticeClasses::SET, "srem", &key);
-        notify_gone(context, &key);
+        notify_if_deleted(context, &key);
     }
     context.reply.integer(removed as i64);
     Ok(())
@@ -110,13 +110,13 @@ pub fn smove(context: &mut Context<'_>) -> Result<(), CommandError> {
         context.reply.integer(i64::from(there));
         return Ok(());
     }
-    // The new place comes first: if memory is refused, nothing has changed.
+    // The insertion comes first, so that an out-of-memory error leaves both sets unchanged.
     let growth = growth(&[member]);
     let added = context.store.edit::<Set, _>(&to, growth, |set| set.insert(member))?;
-    // Making room may have evicted the source; what moved is its rest.
+    // The insertion may have evicted the source set. Then only the moved member survives.
     context.store.edit::<Set, _>(&from, 0, |set| set.remove(member))?;
     context.notify(NoticeClasses::SET, "srem", &from);
-    notify_gone(context, &from);
+    notify_if_deleted(context, &from);
     if added {
         context.notify(NoticeClasses::SET, "sadd", &to);
     }
@@ -143,7 +143,7 @@ pub fn spop(context: &mut Context<'_>) -> Result<(), CommandError> {
         limits.claim_of(length, length, bytes)?;
         return pop_all(context, &key, length);
     }
-    // What is taken one by one costs more than what is only read.
+    // Removing members one by one costs more than reading them.
     limits.claim(count.saturating_mul(2))?;
     let chosen = choose(set, count, &mut rng);
     limits.claim_each(0, bytes, chosen.iter().map(Item::len))?;
@@ -177,11 +177,11 @@ fn pop_one(context: &mut Context<'_>, key: &Key<'_>) -> Result<(), CommandError>
     context.store.edit::<Set, _>(key, 0, |set| set.remove(&member))?;
     context.reply.bulk(&member);
     context.notify(NoticeClasses::SET, "spop", key);
-    notify_gone(context, key);
+    notify_if_deleted(context, key);
     Ok(())
 }
 
-/// The whole value goes at once, and is freed in slices.
+/// Replies with all members and removes the key. Its memory is freed in slices.
 fn pop_all(context: &mut Context<'_>, key: &Key<'_>, length: usize) -> Result<(), CommandError> {
     context.reply.set(length);
     let Some(set) = context.store.glance::<Set>(key)? else { return Ok(()) };
@@ -215,7 +215,7 @@ pub fn srandmember(context: &mut Context<'_>) -> Result<(), CommandError> {
         }
         return Ok(());
     };
-    let mut pick = || set.random(&mut rng).expect("a set that is there has a member");
+    let mut pick = || set.random(&mut rng).expect("a stored set is not empty");
     let chosen = match count {
         None => {
             let member = pick();
@@ -223,8 +223,8 @@ pub fn srandmember(context: &mut Context<'_>) -> Result<(), CommandError> {
             write_item(reply, member);
             return Ok(());
         }
-        Some(Count::Picks(count)) => (0..count).map(|_| pick()).collect(),
-        Some(Count::Different(count)) => choose(set, count, &mut rng),
+        Some(Count::WithRepeats(count)) => (0..count).map(|_| pick()).collect(),
+        Some(Count::Distinct(count)) => choose(set, count, &mut rng),
     };
     context.limits.claim_each(0, set.bytes(), chosen.iter().map(Item::len))?;
     reply.array(chosen.len());
@@ -234,47 +234,48 @@ pub fn srandmember(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// What such a command is asked for.
+/// The count argument of SRANDMEMBER or HRANDFIELD.
 #[derive(Clone, Copy)]
 pub(crate) enum Count {
-    /// So many different ones, or all there are.
-    Different(usize),
-    /// So many, each of them anyone.
-    Picks(usize),
+    /// Up to this number of distinct elements.
+    Distinct(usize),
+    /// Exactly this number of elements, which may repeat.
+    WithRepeats(usize),
 }
 
 impl Count {
-    /// Of so many, how many are gone through: all are shuffled where many are asked for.
+    /// Returns the number of elements that sampling visits. A large distinct sample shuffles all `length` elements.
     pub(crate) fn visits(self, length: usize) -> usize {
         match self {
-            Self::Picks(picks) => picks,
-            Self::Different(count) if is_few(count, length) => count,
-            Self::Different(_) => length,
+            Self::WithRepeats(picks) => picks,
+            Self::Distinct(count) if is_small_sample(count, length) => count,
+            Self::Distinct(_) => length,
         }
     }
 
-    /// A negative one asks for picks.
+    /// Converts a count argument. A negative count allows repeats.
     ///
     /// # Errors
-    /// For more than `PICKS_MAX`.
+    /// Fails if a negative count requests more than `PICKS_MAX` elements.
     pub(crate) fn of(count: i64) -> Result<Self, CommandError> {
         if count >= 0 {
-            return Ok(Self::Different(usize::try_from(count).unwrap_or(usize::MAX)));
+            return Ok(Self::Distinct(usize::try_from(count).unwrap_or(usize::MAX)));
         }
         match count.unsigned_abs() {
-            picks if picks <= PICKS_MAX => Ok(Self::Picks(picks as usize)),
+            picks if picks <= PICKS_MAX => Ok(Self::WithRepeats(picks as usize)),
             _ => Err(CommandError::Fixed("ERR value is out of range")),
         }
     }
 }
 
-/// Whether so many of so many are better found by trying than by shuffling all: trying costs little
-/// while few are chosen, and what is small is shuffled quickly.
-pub(crate) fn is_few(count: usize, length: usize) -> bool {
+/// Whether rejection sampling is faster than a full shuffle for choosing `count` of `length` elements. That holds for
+/// small samples of large collections.
+pub(crate) fn is_small_sample(count: usize, length: usize) -> bool {
     length > 128 && count < length / 3
 }
 
-/// Tells elements of one collection apart by where they stand, however long they are.
+/// Identifies an element within one collection. Strings are compared by address, so the cost does not depend on their
+/// length.
 #[derive(PartialEq, Eq, Hash)]
 pub(crate) enum Identity {
     Text(*const u8),
@@ -290,13 +291,13 @@ impl Identity {
     }
 }
 
-/// Different members by chance.
+/// Returns up to `count` distinct random members.
 fn choose<'a>(set: SetView<'a>, count: usize, rng: &mut fastrand::Rng) -> Vec<Item<'a>> {
-    if is_few(count, set.len()) {
+    if is_small_sample(count, set.len()) {
         let mut seen = std::collections::HashSet::with_capacity(count);
         let mut chosen = Vec::with_capacity(count);
         while chosen.len() < count {
-            let member = set.random(rng).expect("there are more than are chosen");
+            let member = set.random(rng).expect("the collection is not empty");
             if seen.insert(Identity::of(member)) {
                 chosen.push(member);
             }
@@ -320,7 +321,7 @@ pub fn sscan(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Ok(());
     };
     let request = ScanRequest::parse_elements(cursor, context.args.from(3))?;
-    // A walk hashes what it passes, answered or not.
+    // A scan hashes every member that it visits, even if the member is not returned.
     context.limits.claim_of(request.count.min(set.len()), set.len(), set.bytes())?;
     let mut found = Vec::new();
     let next = set.scan(request.cursor, request.count, &mut |member| {

@@ -13,7 +13,7 @@ use crate::sorted::score::float;
 use crate::sorted::{Scored, VISITS_PER_MEMBER, store_members, write_members};
 use crate::{CommandError, Context, HandlerLimits, Rules};
 
-/// What is made of the sets.
+/// An operation that combines several sorted sets.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Union,
@@ -21,7 +21,7 @@ enum Operation {
     Difference,
 }
 
-/// How the scores of a member become one.
+/// The AGGREGATE option, which combines a member's scores from several sets.
 #[derive(Clone, Copy)]
 enum Aggregate {
     Sum,
@@ -32,7 +32,7 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    /// What a member of this score counts for, in a set of this weight.
+    /// Returns the contribution of a member with this score in a set with this weight.
     fn weighted(self, score: f64, weight: f64) -> f64 {
         match self {
             Self::Sum | Self::Least | Self::Greatest => weight * score,
@@ -42,7 +42,7 @@ impl Aggregate {
 
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
-            // Infinities of both signs: nothing, as in Redis.
+            // The sum of opposite infinities is 0, as in Redis.
             Self::Sum | Self::Count => or_zero(a + b),
             Self::Least => {
                 if b < a {
@@ -62,12 +62,12 @@ impl Aggregate {
     }
 }
 
-/// A weighted score that is no number counts as 0, as in Redis.
+/// Replaces NaN with 0, as Redis does for weighted scores.
 fn or_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// A set to read, of either type.
+/// An input, which is a sorted set, a plain set or a missing key.
 #[derive(Clone, Copy)]
 enum Source<'a> {
     None,
@@ -76,13 +76,13 @@ enum Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Asks for it for the first time.
+    /// Looks up an input for the first time, which counts as an access.
     fn of(context: &'a mut Context<'_>, key: &Key<'_>) -> Result<Self, CommandError> {
         let now = context.store.now();
         Self::read(context.store.get(key), now)
     }
 
-    /// The same again, which is no further use.
+    /// Like `of`, but does not count as another access.
     fn again(context: &'a mut Context<'_>, key: &Key<'_>) -> Result<Self, CommandError> {
         let now = context.store.now();
         Self::read(context.store.peek(key), now)
@@ -136,7 +136,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// One of the sets: its key's argument, its weight, its length.
+/// An input set, with the argument index of its key, its weight and its size.
 #[derive(Clone, Copy)]
 struct Input {
     key: usize,
@@ -150,13 +150,13 @@ struct Request {
     inputs: Vec<Input>,
     aggregate: Aggregate,
     with_scores: bool,
-    /// Members that ZINTERCARD counts at most.
+    /// The LIMIT of ZINTERCARD.
     limit: usize,
 }
 
-/// How a command of the family is called.
+/// Whether a command returns, stores or counts the resulting members.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Answer {
+enum Output {
     Members,
     /// The destination is argument 1.
     Store,
@@ -164,15 +164,15 @@ enum Answer {
 }
 
 impl Request {
-    /// Reads the arguments; `name` is the command's in lower case. The keys are looked at before the
-    /// options, so that a wrong type is told first, as in Redis.
+    /// Parses the arguments. `name` is the command's name in lower case. The keys are checked before the options, so
+    /// that WRONGTYPE takes precedence, as in Redis.
     fn parse(
         context: &mut Context<'_>,
         operation: Operation,
-        answer: Answer,
+        output: Output,
         name: &'static str,
     ) -> Result<Self, CommandError> {
-        let first = if answer == Answer::Store { 3 } else { 2 };
+        let first = if output == Output::Store { 3 } else { 2 };
         let args = context.args;
         let count = parse::integer(&args[first - 1])?;
         if count < 1 {
@@ -198,16 +198,16 @@ impl Request {
             with_scores: false,
             limit: usize::MAX,
         };
-        request.parse_options(args.from(first + count), answer, context.rules())?;
+        request.parse_options(args.from(first + count), output, context.rules())?;
         request.claim(context.limits)?;
         if operation != Operation::Difference {
-            // The sums of scores come out as in Redis, which begins with the smallest set.
+            // Redis starts with the smallest set. The same order gives the same floating-point sums.
             request.inputs.sort_by_key(|input| input.len);
         }
         Ok(request)
     }
 
-    /// Asks for the time that it takes to go through the sets and to make the result.
+    /// Checks the cost of scanning the sets and building the result against the handler's limits.
     fn claim(&self, limits: HandlerLimits) -> Result<(), CommandError> {
         let for_each_input = |input: &Input| {
             let times = self.inputs.len();
@@ -231,10 +231,10 @@ impl Request {
     fn parse_options(
         &mut self,
         mut rest: &[&[u8]],
-        answer: Answer,
+        output: Output,
         rules: Rules,
     ) -> Result<(), CommandError> {
-        let takes_weights = self.operation != Operation::Difference && answer != Answer::Count;
+        let takes_weights = self.operation != Operation::Difference && output != Output::Count;
         while let [option, after @ ..] = rest {
             rest = after;
             if takes_weights && is(option, "weights") && rest.len() >= self.inputs.len() {
@@ -255,10 +255,10 @@ impl Request {
                     _ => return Err(CommandError::Syntax),
                 };
                 rest = after;
-            } else if answer == Answer::Members && is(option, "withscores") {
+            } else if output == Output::Members && is(option, "withscores") {
                 self.with_scores = true;
             } else if let (true, [limit, after @ ..]) =
-                (answer == Answer::Count && is(option, "limit"), rest)
+                (output == Output::Count && is(option, "limit"), rest)
             {
                 self.limit = match positive(limit, "ERR LIMIT can't be negative")? {
                     0 => usize::MAX,
@@ -272,7 +272,7 @@ impl Request {
         Ok(())
     }
 
-    /// The members of the result, in no order.
+    /// Returns the members of the result, unsorted.
     fn run(&self, context: &mut Context<'_>) -> Result<Vec<Scored>, CommandError> {
         match self.operation {
             Operation::Union => self.union(context),
@@ -345,7 +345,7 @@ fn members(
     operation: Operation,
     name: &'static str,
 ) -> Result<(), CommandError> {
-    let request = Request::parse(context, operation, Answer::Members, name)?;
+    let request = Request::parse(context, operation, Output::Members, name)?;
     let mut members = request.run(context)?;
     members.sort_unstable_by(|a, b| {
         a.1.partial_cmp(&b.1).expect("no score is NaN").then_with(|| a.0.cmp(&b.0))
@@ -360,7 +360,7 @@ fn store(
     operation: Operation,
     name: &'static str,
 ) -> Result<(), CommandError> {
-    let request = Request::parse(context, operation, Answer::Store, name)?;
+    let request = Request::parse(context, operation, Output::Store, name)?;
     let members = request.run(context)?;
     let to = context.new_key(1)?;
     store_members(context, &to, members.iter().map(|(member, score)| (&member[..], *score)), name)
@@ -371,7 +371,7 @@ pub fn zunion(context: &mut Context<'_>) -> Result<(), CommandError> {
     members(context, Operation::Union, "zunion")
 }
 
-/// `ZINTER`, as ZUNION
+/// Implements `ZINTER`, which has the arguments of ZUNION.
 pub fn zinter(context: &mut Context<'_>) -> Result<(), CommandError> {
     members(context, Operation::Intersection, "zinter")
 }
@@ -386,7 +386,7 @@ pub fn zunionstore(context: &mut Context<'_>) -> Result<(), CommandError> {
     store(context, Operation::Union, "zunionstore")
 }
 
-/// `ZINTERSTORE`, as ZUNIONSTORE
+/// Implements `ZINTERSTORE`, which has the arguments of ZUNIONSTORE.
 pub fn zinterstore(context: &mut Context<'_>) -> Result<(), CommandError> {
     store(context, Operation::Intersection, "zinterstore")
 }
@@ -399,7 +399,7 @@ pub fn zdiffstore(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `ZINTERCARD numkeys key [key …] [LIMIT limit]`
 pub fn zintercard(context: &mut Context<'_>) -> Result<(), CommandError> {
     let operation = Operation::Intersection;
-    let request = Request::parse(context, operation, Answer::Count, "zintercard")?;
+    let request = Request::parse(context, operation, Output::Count, "zintercard")?;
     let count = request.run(context)?.len().min(request.limit);
     context.reply.integer(count as i64);
     Ok(())

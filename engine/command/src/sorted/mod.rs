@@ -14,23 +14,23 @@ use ringlane_store::{
     CollectionType, Edit, Expiry, Key, NewValue, NoticeClasses, OwnedCollection, Removal, TypeName,
 };
 
-use crate::hash::{notify_gone, write_item};
+use crate::hash::{notify_if_deleted, write_item};
 use crate::keys::keyspace::{ScanRequest, scan_cursor};
 use crate::parse::{self, is};
 use crate::set::PICKS_MAX;
 use crate::sorted::score::{Span, score};
 use crate::{Args, CommandError, Context, HandlerLimits, Reply};
 
-/// Bytes that a member takes beside its own, at most, about: its score, its place in the table.
+/// An approximate upper bound on the bytes that a member needs for its score and its table entry.
 const MEMBER_OVERHEAD: usize = 32;
 
-/// What putting a member into a sorted set, or taking it out, takes: as long as answering so many.
+/// The cost of inserting or removing a member, in units of returning one element.
 pub(crate) const VISITS_PER_MEMBER: usize = 4;
 
-/// A member and its score, apart from the set.
+/// An owned copy of a member, with its score.
 pub(crate) type Scored = (Vec<u8>, f64);
 
-/// Which members ZADD touches.
+/// Whether ZADD may add new members, update existing ones, or both.
 #[derive(Clone, Copy, PartialEq)]
 enum Condition {
     Always,
@@ -40,7 +40,7 @@ enum Condition {
     Present,
 }
 
-/// Which scores ZADD gives to members that have one.
+/// The direction in which ZADD may change an existing score.
 #[derive(Clone, Copy, PartialEq)]
 enum Direction {
     Any,
@@ -54,7 +54,7 @@ enum Direction {
 struct AddOptions {
     condition: Condition,
     direction: Direction,
-    /// `CH`: count the members whose score changed too.
+    /// `CH`: the reply also counts members whose score changed.
     count_changed: bool,
     /// `INCR`
     increment: bool,
@@ -68,7 +68,7 @@ impl AddOptions {
         increment: false,
     };
 
-    /// Reads the options of ZADD, and says which argument comes behind them.
+    /// Parses the options of ZADD. Also returns the index of the first argument after them.
     fn parse(args: Args<'_>) -> Result<(Self, usize), CommandError> {
         let mut options = Self::NONE;
         let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
@@ -117,7 +117,7 @@ impl AddOptions {
         Ok((options, at))
     }
 
-    /// The score that a member gets, None if it is to be left alone.
+    /// Returns a member's new score, or None if the options prevent the update.
     fn new_score(self, before: Option<f64>, given: f64) -> Result<Option<f64>, CommandError> {
         let Some(before) = before else {
             return Ok((self.condition != Condition::Present).then_some(given));
@@ -137,18 +137,18 @@ impl AddOptions {
         Ok(wanted.then_some(score))
     }
 
-    /// Whether nothing depends on the score that a member has.
+    /// Whether the update is unconditional, so that the old score need not be looked up.
     fn is_plain(self) -> bool {
         self.condition == Condition::Always && self.direction == Direction::Any && !self.increment
     }
 }
 
-/// What came of adding members.
+/// The result of adding members.
 #[derive(Clone, Copy, Default)]
 struct Additions {
     added: i64,
     changed: i64,
-    /// The score that the last member has got; None if it was left alone.
+    /// The new score of the last member, or None if it was skipped.
     score: Option<f64>,
 }
 
@@ -157,7 +157,8 @@ impl Additions {
         &mut self,
         set: &mut Edit<'_, SortedSet>,
         options: AddOptions,
-        (given, member): (f64, &[u8]),
+        given: f64,
+        member: &[u8],
     ) -> Result<(), CommandError> {
         let before = if options.is_plain() { None } else { set.view().score(member) };
         self.score = options.new_score(before, given)?;
@@ -190,7 +191,7 @@ fn add(
     let additions = context.store.edit::<SortedSet, _>(&key, growth, |set| {
         let mut additions = Additions::default();
         for pair in pairs.chunks_exact(2) {
-            additions.add(set, options, (score(pair[0], rules)?, pair[1]))?;
+            additions.add(set, options, score(pair[0], rules)?, pair[1])?;
         }
         Ok::<_, CommandError>(additions)
     })??;
@@ -214,13 +215,13 @@ pub fn zadd(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Adds members whose scores are known, as ZADD would. `options`: the words that ZADD takes.
+/// Adds members with already parsed scores, as ZADD would. `options` holds option arguments of ZADD.
 pub(crate) fn add_scored(
     context: &mut Context<'_>,
     options: &[&[u8]],
     members: &[(f64, &[u8])],
 ) -> Result<(), CommandError> {
-    // The pair stands for those that come.
+    // The parser requires a score and a member, so a dummy pair is appended.
     let words: Vec<&[u8]> = [&[&b"zadd"[..], b"key"][..], options, &[b"0", b"member"]].concat();
     let (options, _) = AddOptions::parse(Args::new(&words, &[]))?;
     let key = context.new_key(1)?;
@@ -229,7 +230,7 @@ pub(crate) fn add_scored(
     let mut additions = Additions::default();
     if !(absent && options.condition == Condition::Present) {
         context.store.edit::<SortedSet, _>(&key, growth, |set| {
-            members.iter().try_for_each(|member| additions.add(set, options, *member))
+            members.iter().try_for_each(|&(given, member)| additions.add(set, options, given, member))
         })??;
     }
     if additions.added + additions.changed > 0 {
@@ -248,16 +249,16 @@ pub fn zincrby(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A score, or null.
+/// Writes a score, or null if there is none.
 fn write_score(reply: &mut dyn Reply, score: Option<f64>) {
     match score {
-        // A sum of zeros is no minus zero, as the set has it.
+        // Adding 0.0 turns -0.0 into 0.0, which matches the stored score.
         Some(score) => reply.double(score + 0.0),
         None => reply.null(),
     }
 }
 
-/// Asks for the time of so many visits to these members of the set.
+/// Checks the cost of `visits` element visits, and of these members' bytes, against the handler's limits.
 pub(crate) fn claim_members<'a>(
     limits: HandlerLimits,
     visits: usize,
@@ -267,7 +268,7 @@ pub(crate) fn claim_members<'a>(
     limits.claim_each(visits, set.bytes(), members.map(|(member, _)| member.len()))
 }
 
-/// Members, with their scores or without.
+/// Writes an array of members, optionally with their scores.
 pub(crate) fn write_members<'a>(
     reply: &mut dyn Reply,
     members: impl ExactSizeIterator<Item = (Item<'a>, f64)>,
@@ -286,8 +287,8 @@ pub(crate) fn write_members<'a>(
     }
 }
 
-/// Puts a set of these members in the place of whatever the key holds, without an expiry; without
-/// members the key goes. Answers how many there are.
+/// Replaces the key with a sorted set of these members and no expiry, or deletes it if there are no members. Replies
+/// with their count.
 pub(crate) fn store_members<'m>(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -327,7 +328,7 @@ pub fn zrem(context: &mut Context<'_>) -> Result<(), CommandError> {
     })?;
     if removed > 0 {
         context.notify(NoticeClasses::SORTED_SET, "zrem", &key);
-        notify_gone(context, &key);
+        notify_if_deleted(context, &key);
     }
     context.reply.integer(removed as i64);
     Ok(())
@@ -451,8 +452,8 @@ pub fn zrandmember(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Some of the ranks below `len` by chance: with repetitions if the count is negative, else
-/// different ones; all of them in order if there are not more.
+/// Returns random ranks below `len`, which may repeat only if `count` is negative. If `count` is at least `len`,
+/// returns all ranks in order.
 fn choose(len: usize, count: i64, rng: &mut fastrand::Rng) -> Vec<usize> {
     if count < 0 {
         return (0..count.unsigned_abs()).map(|_| rng.usize(..len)).collect();
@@ -461,8 +462,8 @@ fn choose(len: usize, count: i64, rng: &mut fastrand::Rng) -> Vec<usize> {
     if count >= len {
         return (0..len).collect();
     }
-    // Robert Floyd's sampling (Programming Pearls, CACM 30(9), 1987): each choice is of one rank
-    // more, and that one stands in for a rank that was chosen before.
+    // This is Robert Floyd's sampling (Programming Pearls, CACM 30(9), 1987). Each step draws from `0..=top`, and takes
+    // `top` itself if the drawn rank has already been chosen.
     let mut seen = HashSet::with_capacity(count);
     let mut chosen: Vec<usize> = (len - count..len)
         .map(|top| {
@@ -487,7 +488,7 @@ pub fn zscan(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Ok(());
     };
     let request = ScanRequest::parse_scored(cursor, context.args.from(3))?;
-    // A walk hashes what it passes, answered or not.
+    // A scan hashes every member that it visits, even if the member is not returned.
     context.limits.claim_of(request.count.min(set.len()), set.len(), set.bytes())?;
     let mut found: Vec<(Item<'_>, f64)> = Vec::new();
     let next = set.scan(request.cursor, request.count, |member, score| {

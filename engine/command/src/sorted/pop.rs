@@ -5,14 +5,14 @@
 use ringlane_store::types::SortedSet;
 use ringlane_store::{End, Key, NoticeClasses, TypeName};
 
-use crate::hash::notify_gone;
+use crate::hash::notify_if_deleted;
 use crate::list::positive;
 use crate::parse::is;
 use crate::several::{Mpop, first_of, timeout, wait};
 use crate::sorted::{Scored, VISITS_PER_MEMBER, claim_members};
 use crate::{CommandError, Context, Reply};
 
-/// Takes up to `count` members from one end, and says so.
+/// Pops up to `count` members from one end, and sends the notifications.
 fn take(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -36,7 +36,7 @@ fn take(
             End::Back => "zpopmax",
         };
         context.notify(NoticeClasses::SORTED_SET, event, key);
-        notify_gone(context, key);
+        notify_if_deleted(context, key);
     }
     Ok(taken)
 }
@@ -68,7 +68,7 @@ fn pop(context: &mut Context<'_>, end: End) -> Result<(), CommandError> {
     if count.is_some() {
         reply.pairs(taken.len());
     } else {
-        // One member and its score: no pair in a list of pairs, whatever the protocol.
+        // Without a count, the reply is a flat array of member and score in both RESP2 and RESP3.
         reply.array(2 * taken.len());
     }
     for scored in &taken {
@@ -105,7 +105,7 @@ fn pop_first(context: &mut Context<'_>, end: End) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// MIN or MAX.
+/// Parses MIN or MAX.
 fn parse_end(argument: &[u8]) -> Result<End, CommandError> {
     if is(argument, "min") {
         Ok(End::Front)
@@ -116,7 +116,7 @@ fn parse_end(argument: &[u8]) -> Result<End, CommandError> {
     }
 }
 
-/// Takes members from the first sorted set and answers them; false if there is none.
+/// Pops members from the first non-empty sorted set and writes the reply. Returns false if all keys are missing.
 fn pop_several(context: &mut Context<'_>, mpop: Mpop) -> Result<bool, CommandError> {
     let Some(key) = first_of(context, TypeName::SortedSet, mpop.keys)? else { return Ok(false) };
     let taken = take(context, &key, mpop.end, mpop.count)?;

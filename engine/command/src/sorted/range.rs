@@ -6,13 +6,13 @@ use std::ops::Range;
 use ringlane_store::NoticeClasses;
 use ringlane_store::types::{SortedIter, SortedSet, SortedView};
 
-use crate::hash::notify_gone;
+use crate::hash::notify_if_deleted;
 use crate::parse::{self, is};
 use crate::sorted::score::Span;
 use crate::sorted::{VISITS_PER_MEMBER, claim_members, store_members, write_members};
 use crate::{Args, CommandError, Context, Rules};
 
-/// By what a range is meant.
+/// The kind of a range's bounds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
     Rank,
@@ -20,31 +20,31 @@ enum By {
     Member,
 }
 
-/// How a command of the family is called: what it says by its name is no option.
+/// The syntax of a range command. A setting that the command's name implies is not accepted as an option.
 #[derive(Clone, Copy)]
 struct Form {
-    /// Where the key of the set stands; the bounds follow.
+    /// The argument index of the source key. The bounds follow it.
     key: usize,
-    /// None: an option says it.
+    /// The kind of range, or None if the options select it.
     by: Option<By>,
     reverse: Option<bool>,
-    /// ZRANGESTORE: WITHSCORES is no option.
+    /// True for ZRANGESTORE, which does not accept WITHSCORES.
     stores: bool,
 }
 
-/// What a range command asks for.
+/// The parsed arguments of a range command.
 struct Request<'a> {
     bounds: Bounds<'a>,
     reverse: bool,
-    /// Members that are left out first; a negative number leaves out all.
+    /// The number of members to skip. A negative offset skips all.
     offset: i64,
-    /// Members at most; all if it is negative.
+    /// The most members to return. A negative value means no limit.
     limit: i64,
     with_scores: bool,
 }
 
 enum Bounds<'a> {
-    /// Counted from the end if negative, both included.
+    /// Inclusive ranks. Negative ranks count from the end.
     Ranks {
         start: i64,
         stop: i64,
@@ -87,7 +87,7 @@ impl<'a> Request<'a> {
             ));
         }
         let (first, second) = (&args.from(form.key)[1], &args.from(form.key)[2]);
-        // The greater bound comes first where the walk is downward.
+        // A reverse range names its upper bound first.
         let (min, max) = if reverse { (second, first) } else { (first, second) };
         let bounds = match by {
             By::Rank => {
@@ -99,7 +99,7 @@ impl<'a> Request<'a> {
         Ok(Self { bounds, reverse, offset, limit, with_scores })
     }
 
-    /// The members asked for, in the order asked for.
+    /// Returns the selected members in the requested order.
     fn select(&self, set: SortedView<'a>) -> SortedIter<'a> {
         let ranks = match self.bounds {
             Bounds::Span(span) => span.ranks(set),
@@ -113,7 +113,7 @@ impl<'a> Request<'a> {
                 };
             }
         };
-        // Further than any set is long: all are left out.
+        // A negative offset becomes `usize::MAX`, and so skips all members.
         let offset = usize::try_from(self.offset).unwrap_or(usize::MAX).min(ranks.len());
         let count = usize::try_from(self.limit).unwrap_or(usize::MAX).min(ranks.len() - offset);
         if self.reverse {
@@ -124,7 +124,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The places from `start` to `stop`, both included and counted from the end if negative, of `len`.
+/// Converts inclusive ranks to a range within `len` members. Negative ranks count from the end.
 fn resolve(start: i64, stop: i64, len: usize) -> Range<usize> {
     let len = len as i64;
     let from = if start < 0 { start.saturating_add(len).max(0) } else { start };
@@ -238,7 +238,7 @@ fn remove(
     })?;
     if removed > 0 {
         context.notify(NoticeClasses::SORTED_SET, event, &key);
-        notify_gone(context, &key);
+        notify_if_deleted(context, &key);
     }
     context.reply.integer(removed as i64);
     Ok(())

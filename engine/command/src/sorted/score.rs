@@ -6,23 +6,23 @@ use ringlane_store::types::{Edge, SortedView};
 
 use crate::{CommandError, Rules};
 
-/// A finite or infinite number that its type can hold: what overflows or vanishes is refused to a client.
+/// Parses a double, which may be infinite. A client's number is refused if it overflows, or underflows to zero.
 pub fn float(text: &[u8], rules: Rules, refusal: CommandError) -> Result<f64, CommandError> {
     let Some(value) = rules.double(text) else { return Err(refusal) };
     let overflows = value.is_infinite() && text.iter().any(u8::is_ascii_digit);
-    if (overflows || (value == 0.0 && vanishes(text))) && rules == Rules::Client {
+    if (overflows || (value == 0.0 && underflows(text))) && rules == Rules::Client {
         return Err(refusal);
     }
     Ok(value)
 }
 
-/// Whether a number that was read as zero is none: it has a digit above 0 before its exponent.
-fn vanishes(text: &[u8]) -> bool {
+/// Whether a number that was parsed as zero has underflowed, which means that its mantissa has a non-zero digit.
+fn underflows(text: &[u8]) -> bool {
     let mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
     mantissa.into_iter().any(|byte| matches!(byte, b'1'..=b'9'))
 }
 
-/// A score, a weight of one place, a coordinate.
+/// Parses a score or a coordinate.
 pub fn score(text: &[u8], rules: Rules) -> Result<f64, CommandError> {
     float(text, rules, CommandError::NotAFloat)
 }
@@ -32,7 +32,7 @@ pub fn score(text: &[u8], rules: Rules) -> Result<f64, CommandError> {
 enum Bound<'a> {
     /// Before all members.
     First,
-    /// Behind all of them.
+    /// After all members.
     Last,
     At(Edge<'a>),
 }
@@ -55,7 +55,7 @@ pub struct Span<'a> {
 }
 
 impl<'a> Span<'a> {
-    /// `min max`: numbers, each included unless a `(` stands before it.
+    /// Parses two score bounds. Each is inclusive unless it starts with `(`.
     pub fn of_scores(min: &[u8], max: &[u8], rules: Rules) -> Result<Self, CommandError> {
         let (min, min_excluded) = score_bound(min, rules)?;
         let (max, max_excluded) = score_bound(max, rules)?;
@@ -65,20 +65,20 @@ impl<'a> Span<'a> {
         })
     }
 
-    /// `min max`: `-`, `+`, `[member` or `(member`.
+    /// Parses two lexicographic bounds. Each is `-`, `+`, `[member` or `(member`.
     pub fn of_members(min: &'a [u8], max: &'a [u8]) -> Result<Self, CommandError> {
         Ok(Self { from: member_bound(min, false)?, to: member_bound(max, true)? })
     }
 
-    /// The ranks of the members within.
+    /// Returns the ranks of the members in the range.
     pub fn ranks(self, set: SortedView<'_>) -> std::ops::Range<usize> {
         let from = self.from.rank(set);
         from..self.to.rank(set).max(from)
     }
 }
 
-/// A bound and whether it is excluded. More is taken than as a score, as in Redis: nothing at all for 0,
-/// and what overflows for infinity.
+/// Parses a score bound, and whether it is exclusive. As in Redis, this is more lenient than for a score: an empty
+/// string is 0, and an overflow is infinity.
 fn score_bound(text: &[u8], rules: Rules) -> Result<(f64, bool), CommandError> {
     let (text, excluded) = text.strip_prefix(b"(").map_or((text, false), |rest| (rest, true));
     if text.is_empty() {
@@ -88,8 +88,8 @@ fn score_bound(text: &[u8], rules: Rules) -> Result<(f64, bool), CommandError> {
     Ok((value, excluded))
 }
 
-/// The place of a bound; `upper`: whether it is the range's end, so that an included member stands
-/// before it.
+/// Parses a lexicographic bound. `upper` is true for the end of the range, where an inclusive bound lies after its
+/// member.
 fn member_bound(text: &[u8], upper: bool) -> Result<Bound<'_>, CommandError> {
     match text {
         b"-" => Ok(Bound::First),

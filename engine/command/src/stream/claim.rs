@@ -9,18 +9,18 @@ use crate::stream::group::{find_group, no_key_or_group};
 use crate::stream::{claim_bytes_of, id, interval_start, release, write_entry, write_id};
 use crate::{Args, CommandError, Context, Reply};
 
-/// Pending entries that XAUTOCLAIM looks at for each that it may answer.
+/// The most pending entries that XAUTOCLAIM scans, as a multiple of COUNT.
 const ATTEMPTS_PER_ENTRY: u64 = 10;
 
-/// What taking over and answering an entry takes: as long as answering so many elements.
+/// The cost of claiming and returning an entry, in units of returning one element.
 const VISITS_PER_CLAIM: usize = 4;
-/// Pending entries that are looked at in the time that one element takes to be answered.
-const LOOKS_PER_VISIT: usize = 4;
+/// The number of pending entries that cost as much to scan as one element costs to return.
+const PENDING_SCANS_PER_VISIT: usize = 4;
 
 /// The options of XCLAIM.
 #[derive(Clone, Copy, Default)]
 struct Options {
-    /// Milliseconds since the Unix epoch, as given; None: now.
+    /// The delivery time from IDLE or TIME, in Unix milliseconds and not yet validated. None means now.
     delivered_at: Option<i64>,
     deliveries: Option<u64>,
     force: bool,
@@ -76,7 +76,7 @@ fn unrecognised(option: &[u8]) -> CommandError {
     CommandError::Text(format!("ERR Unrecognized XCLAIM option '{option}'"))
 }
 
-/// Group, consumer, and the least time in milliseconds that an entry must have been with another.
+/// Parses the group, the consumer and the minimum idle time in milliseconds.
 fn claimant<'a>(args: Args<'a>, command: &str) -> Result<Claimant<'a>, CommandError> {
     let idle_ms = parse::integer(args.from(4)[0]).map_err(|_| {
         CommandError::Text(format!("ERR Invalid min-idle-time argument for {command}"))
@@ -96,24 +96,24 @@ struct Claimant<'a> {
 }
 
 impl Claimant<'_> {
-    /// Notes that the consumer is here; whether it is new.
-    fn enter(self, stream: &mut Edit<'_, Stream>) -> bool {
+    /// Updates the consumer's seen time, and creates the consumer if necessary. Returns whether it was created.
+    fn mark_seen(self, stream: &mut Edit<'_, Stream>) -> bool {
         stream.see_consumer(self.group, self.consumer)
     }
 
-    fn has_got(self, stream: &mut Edit<'_, Stream>) {
+    fn mark_active(self, stream: &mut Edit<'_, Stream>) {
         let now = stream.now.wall;
         stream.set_consumer(self.group, self.consumer, now, Some(now));
     }
 }
 
-fn announce(context: &mut Context<'_>, key: &Key<'_>, new: bool) {
+fn notify_new_consumer(context: &mut Context<'_>, key: &Key<'_>, new: bool) {
     if new {
         context.notify(NoticeClasses::STREAM, "xgroup-createconsumer", key);
     }
 }
 
-/// The ids and, if asked for, the entries.
+/// Writes the claimed entries, or only their ids with JUSTID.
 fn write_claimed(
     reply: &mut dyn Reply,
     stream: &Edit<'_, Stream>,
@@ -137,7 +137,7 @@ pub fn xclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
     if find_group(context, &key, group)?.is_none() {
         return Err(no_key_or_group(&key, group));
     }
-    if release::is_meant(context) {
+    if release::is_xnack(context) {
         return release::release(context);
     }
     let claimant = claimant(context.args, "XCLAIM")?;
@@ -150,12 +150,12 @@ pub fn xclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let reply = &mut *context.reply;
     let new = context.store.edit::<Stream, _>(&key, 0, |stream| {
-        let group = stream.view().group(claimant.group).expect("it was found before");
+        let group = stream.view().group(claimant.group).expect("the group was checked to exist");
         if options.last > group.last {
             let read = group.read;
             stream.set_group(claimant.group, options.last, read);
         }
-        let new = claimant.enter(stream);
+        let new = claimant.mark_seen(stream);
         let mut claimed = Vec::with_capacity(ids.len());
         for id in ids {
             if claim(stream, claimant, id, options) {
@@ -163,16 +163,16 @@ pub fn xclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
             }
         }
         if !claimed.is_empty() {
-            claimant.has_got(stream);
+            claimant.mark_active(stream);
         }
         write_claimed(reply, stream, &claimed, options.just_id);
         new
     })?;
-    announce(context, &key, new);
+    notify_new_consumer(context, &key, new);
     Ok(())
 }
 
-/// Whether the entry is the claimant's now.
+/// Tries to claim one entry, and returns whether it succeeded.
 fn claim(
     stream: &mut Edit<'_, Stream>,
     claimant: Claimant<'_>,
@@ -181,7 +181,7 @@ fn claim(
 ) -> bool {
     let now = stream.now.wall;
     let there = stream.view().get(id).is_some();
-    let group = stream.view().group(claimant.group).expect("it was found before");
+    let group = stream.view().group(claimant.group).expect("the group was checked to exist");
     let given = group.pending_of(id).map(|(_, given)| given);
     if !there {
         stream.settle(claimant.group, id);
@@ -190,7 +190,7 @@ fn claim(
     let before = match given {
         Some(given) if now.since(given.delivered_at) < claimant.idle_ms => return false,
         Some(given) => given.deliveries,
-        // One that is made here counts as given out once before.
+        // A pending entry that FORCE creates counts as delivered once already.
         None if options.force => 1,
         None => return false,
     };
@@ -201,7 +201,7 @@ fn claim(
     true
 }
 
-/// The options of XAUTOCLAIM.
+/// Parses the options of XAUTOCLAIM. Returns COUNT, and whether JUSTID was given.
 fn auto_options(arguments: &[&[u8]]) -> Result<(u64, bool), CommandError> {
     const BAD_COUNT: CommandError = CommandError::Fixed("ERR COUNT must be > 0");
     let (mut count, mut just_id) = (100, false);
@@ -211,7 +211,7 @@ fn auto_options(arguments: &[&[u8]]) -> Result<(u64, bool), CommandError> {
             just_id = true;
         } else if is(option, "count") {
             let number = parse::integer(rest.next().ok_or(CommandError::Syntax)?);
-            // As much as there may be in a reply, in Redis.
+            // This is Redis's upper limit for COUNT.
             let most = i64::MAX as u64 / 16;
             count = number.ok().and_then(|number| u64::try_from(number).ok()).ok_or(BAD_COUNT)?;
             if !(1..=most).contains(&count) {
@@ -224,13 +224,13 @@ fn auto_options(arguments: &[&[u8]]) -> Result<(u64, bool), CommandError> {
     Ok((count, just_id))
 }
 
-/// What XAUTOCLAIM does with the entries that it looks at.
+/// The result of XAUTOCLAIM's scan of the pending entries.
 #[derive(Default)]
 struct Chosen {
-    /// With the number of deliveries before.
+    /// The ids to claim, with their previous delivery counts.
     claimed: Vec<(StreamId, u64)>,
     gone: Vec<StreamId>,
-    /// Where the next call is to begin.
+    /// The cursor for the next call.
     next: StreamId,
 }
 
@@ -241,7 +241,7 @@ fn choose(
     count: u64,
 ) -> Chosen {
     let view = stream.view();
-    let group = view.group(claimant.group).expect("it was found before");
+    let group = view.group(claimant.group).expect("the group was checked to exist");
     let mut chosen = Chosen::default();
     let mut left = count;
     let mut attempts = count.saturating_mul(ATTEMPTS_PER_ENTRY);
@@ -274,17 +274,17 @@ pub fn xautoclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let most = usize::try_from(count).unwrap_or(usize::MAX);
     let answered = group.pending_len().min(most).saturating_mul(VISITS_PER_CLAIM);
-    let looks = group.pending_len().min(most.saturating_mul(ATTEMPTS_PER_ENTRY as usize));
-    limits.claim(answered.saturating_add(looks / LOOKS_PER_VISIT))?;
+    let scanned = group.pending_len().min(most.saturating_mul(ATTEMPTS_PER_ENTRY as usize));
+    limits.claim(answered.saturating_add(scanned / PENDING_SCANS_PER_VISIT))?;
     if !just_id {
-        let pending = group.pending_range(start, StreamId::MAX).take(looks);
+        let pending = group.pending_range(start, StreamId::MAX).take(scanned);
         let idle = |given: &Pending| now.since(given.delivered_at) >= claimant.idle_ms;
         let claimed = pending.filter(|(.., given)| idle(given)).take(most);
         claim_bytes_of(limits, stream, claimed.filter_map(|(id, ..)| stream.get(id)))?;
     }
     let reply = &mut *context.reply;
     let new = context.store.edit::<Stream, _>(&key, 0, |stream| {
-        let new = claimant.enter(stream);
+        let new = claimant.mark_seen(stream);
         let chosen = choose(stream, claimant, start, count);
         let now = stream.now.wall;
         for id in &chosen.gone {
@@ -296,7 +296,7 @@ pub fn xautoclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
             stream.deliver(claimant.group, *id, delivery);
         }
         if !chosen.claimed.is_empty() {
-            claimant.has_got(stream);
+            claimant.mark_active(stream);
         }
         let claimed: Vec<StreamId> = chosen.claimed.iter().map(|(id, _)| *id).collect();
         reply.array(3);
@@ -308,6 +308,6 @@ pub fn xautoclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
         }
         new
     })?;
-    announce(context, &key, new);
+    notify_new_consumer(context, &key, new);
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::parse::{self, is};
 use crate::stream::{id, ids, interval_end, interval_start, write_id};
 use crate::{CommandError, Context};
 
-/// A group that is missing, or its key is.
+/// Returns the error for a missing key or group.
 pub(crate) fn no_key_or_group(key: &Key<'_>, group: &[u8]) -> CommandError {
     CommandError::Text(format!(
         "NOGROUP No such key '{}' or consumer group '{}'",
@@ -17,7 +17,7 @@ pub(crate) fn no_key_or_group(key: &Key<'_>, group: &[u8]) -> CommandError {
     ))
 }
 
-/// A group that is missing in a stream that is there.
+/// Returns the error for a missing group of an existing stream.
 pub(crate) fn no_group(key: &Key<'_>, group: &[u8]) -> CommandError {
     CommandError::Text(format!(
         "NOGROUP No such consumer group '{}' for key name '{}'",
@@ -26,7 +26,7 @@ pub(crate) fn no_group(key: &Key<'_>, group: &[u8]) -> CommandError {
     ))
 }
 
-/// The group of the stream at the key.
+/// Returns the stream and its group, or None if either is missing.
 pub(crate) fn find_group<'s>(
     context: &'s mut Context<'_>,
     key: &Key<'_>,
@@ -36,7 +36,7 @@ pub(crate) fn find_group<'s>(
     Ok(stream.and_then(|stream| stream.group(group).map(|group| (stream, group))))
 }
 
-/// A subcommand with arguments that make no sense.
+/// Returns the error for a subcommand with invalid arguments.
 pub(crate) fn bad_subcommand(container: &str, name: &[u8]) -> CommandError {
     CommandError::Text(format!(
         "ERR unknown subcommand or wrong number of arguments for '{}'. Try {container} HELP.",
@@ -44,7 +44,7 @@ pub(crate) fn bad_subcommand(container: &str, name: &[u8]) -> CommandError {
     ))
 }
 
-/// What follows the id of XGROUP CREATE and SETID.
+/// The options of XGROUP CREATE and SETID.
 #[derive(Default)]
 struct Options {
     make_stream: bool,
@@ -73,13 +73,13 @@ impl Options {
         Ok(options)
     }
 
-    /// How many entries the group has read: no more than there ever were.
+    /// Returns ENTRIESREAD, capped at the number of entries ever added to the stream.
     fn read_of(&self, stream: StreamView<'_>) -> Option<u64> {
         self.read.map(|read| read.min(stream.entries_added()))
     }
 }
 
-/// The stream that a subcommand of XGROUP is about.
+/// Returns the stream for an XGROUP subcommand, or an error if the key is missing.
 fn existing<'s>(
     context: &'s mut Context<'_>,
     key: &Key<'_>,
@@ -90,7 +90,7 @@ fn existing<'s>(
     ))
 }
 
-/// Its group.
+/// Returns the group for an XGROUP subcommand, or an error if the key or the group is missing.
 fn existing_group<'s>(
     context: &'s mut Context<'_>,
     key: &Key<'_>,
@@ -99,7 +99,7 @@ fn existing_group<'s>(
     existing(context, key)?.group(group).ok_or_else(|| no_group(key, group))
 }
 
-/// `$` or an id.
+/// Parses an id, where `$` means the stream's last id.
 fn start_id(text: &[u8], stream: Option<StreamView<'_>>) -> Result<StreamId, CommandError> {
     match text {
         b"$" => Ok(stream.map_or(StreamId::MIN, StreamView::last_id)),
@@ -157,7 +157,7 @@ pub fn destroy(context: &mut Context<'_>) -> Result<(), CommandError> {
     let pending = existing(context, &key)?.group(group).map(Group::pending_len);
     let known = pending.is_some();
     if let Some(pending) = pending {
-        context.limits.claim(pending / LOOKS_PER_VISIT)?;
+        context.limits.claim(pending / PENDING_SCANS_PER_VISIT)?;
         context.store.edit::<Stream, _>(&key, 0, |stream| stream.remove_group(group))?;
         context.notify(NoticeClasses::STREAM, "xgroup-destroy", &key);
     }
@@ -186,8 +186,8 @@ pub fn delete_consumer(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (group, consumer) = (context.args.from(3)[0], context.args.from(4)[0]);
     let known = existing_group(context, &key, group)?.consumer(consumer).map(Consumer::pending_len);
     let mut pending = 0;
-    if let Some(doomed) = known {
-        context.limits.claim(doomed / LOOKS_PER_VISIT)?;
+    if let Some(to_remove) = known {
+        context.limits.claim(to_remove / PENDING_SCANS_PER_VISIT)?;
         pending = context
             .store
             .edit::<Stream, _>(&key, 0, |stream| stream.remove_consumer(group, consumer))?
@@ -245,8 +245,8 @@ pub fn xpending(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Pending entries that are looked at, or forgotten, in the time that one element takes to be answered.
-const LOOKS_PER_VISIT: usize = 4;
+/// The number of pending entries that cost as much to scan or remove as one element costs to return.
+const PENDING_SCANS_PER_VISIT: usize = 4;
 
 /// Which of the pending entries XPENDING shows.
 struct Filter<'a> {
@@ -268,7 +268,7 @@ impl<'a> Filter<'a> {
         };
         let (start, end, count, consumer) = match rest {
             [start, end, count] => (start, end, count, None),
-            // More is not minded, as in Redis.
+            // Extra arguments are ignored, as in Redis.
             [start, end, count, consumer, ..] => (start, end, count, Some(*consumer)),
             _ => return Err(CommandError::Syntax),
         };
@@ -282,17 +282,17 @@ impl<'a> Filter<'a> {
         })
     }
 
-    /// How many pending entries are looked at, at most; several in the time that one is answered.
+    /// Returns the worst-case cost, in units of returning one element. With IDLE, all pending entries may be scanned.
     fn visits(&self, group: &Group) -> usize {
         let all = match self.consumer {
             None => group.pending_len(),
             Some(name) => group.consumer(name).map_or(0, Consumer::pending_len),
         };
         let answered = all.min(self.count);
-        if self.idle_ms == 0 { answered } else { answered + all / LOOKS_PER_VISIT }
+        if self.idle_ms == 0 { answered } else { answered + all / PENDING_SCANS_PER_VISIT }
     }
 
-    /// Id, consumer, milliseconds since it was given out, how often it was.
+    /// Returns the id, consumer, idle time in milliseconds and delivery count of each matching entry.
     fn shown<'g>(&self, group: &'g Group, now_ms: u64) -> Vec<(StreamId, &'g [u8], u64, u64)>
     where
         'a: 'g,
@@ -316,7 +316,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// How much is pending, from which id to which, and how much of it each consumer has.
+/// Writes the summary form of XPENDING: the total count, the lowest and highest id, and each consumer's count.
 fn write_summary(reply: &mut dyn crate::Reply, group: &Group) {
     let mut range = group.pending_range(StreamId::MIN, StreamId::MAX);
     let first = range.next().map(|(id, _, _)| id);

@@ -8,8 +8,7 @@ use crate::stream::group::{bad_subcommand, no_group};
 use crate::stream::{VISITS_PER_ENTRY, claim_bytes_of, write_entries, write_entry, write_id};
 use crate::{CommandError, Context, Reply};
 
-/// Entries that FULL shows of the stream and of each list of what is pending, unless COUNT says
-/// otherwise.
+/// The default COUNT of FULL, which limits the stream's entries and each list of pending entries.
 const FULL_COUNT: usize = 10;
 
 fn number(reply: &mut dyn Reply, name: &str, value: u64) {
@@ -17,7 +16,7 @@ fn number(reply: &mut dyn Reply, name: &str, value: u64) {
     reply.integer(value as i64);
 }
 
-/// A number, or null where it is not known.
+/// Writes a field whose value is an integer, or null if it is unknown.
 fn known(reply: &mut dyn Reply, name: &str, value: Option<i64>) {
     reply.bulk(name.as_bytes());
     match value {
@@ -43,12 +42,12 @@ fn named(reply: &mut dyn Reply, name: &str) {
 /// `XINFO STREAM key [FULL [COUNT count]]`
 pub fn stream(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(2);
-    // Before the options: as Redis does it.
+    // As in Redis, the key is checked before the options.
     context.store.view::<Stream>(&key)?.ok_or(CommandError::NoSuchKey)?;
     let full = full_count(context)?;
     let stream = context.store.glance::<Stream>(&key)?.ok_or(CommandError::NoSuchKey)?;
     if let Some(count) = full {
-        // Each pending entry is told twice: of its group and of its consumer.
+        // Each pending entry is listed twice, under its group and under its consumer.
         let pending = stream.groups().map(|(_, group)| 2 * group.pending_len().min(count));
         let visits =
             pending.sum::<usize>() + stream.len().min(count).saturating_mul(VISITS_PER_ENTRY);
@@ -60,7 +59,7 @@ pub fn stream(context: &mut Context<'_>) -> Result<(), CommandError> {
     let reply = &mut *context.reply;
     reply.map(if full.is_some() { 9 } else { 10 });
     number(reply, "length", stream.len() as u64);
-    // Redis's words for the blocks and what finds them.
+    // These fields describe Redis's radix tree. Here they are derived from the number of blocks.
     number(reply, "radix-tree-keys", stream.blocks() as u64);
     number(reply, "radix-tree-nodes", stream.blocks() as u64 + 1);
     named_id(reply, "last-generated-id", stream.last_id());
@@ -83,7 +82,7 @@ pub fn stream(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// How many entries FULL shows; None: it was not said.
+/// Returns the number of entries that FULL shows, or None without FULL.
 fn full_count(context: &Context<'_>) -> Result<Option<usize>, CommandError> {
     match context.args.from(3) {
         [] => Ok(None),

@@ -24,14 +24,14 @@ pub(crate) const BAD_START: CommandError =
     CommandError::Fixed("ERR invalid start ID for the interval");
 const BAD_END: CommandError = CommandError::Fixed("ERR invalid end ID for the interval");
 
-/// What an entry and each of its fields take in a stream besides their bytes, at most.
+/// The most bytes that an entry, and each of its fields, need besides their data.
 const ENTRY_OVERHEAD: usize = 32;
 const FIELD_OVERHEAD: usize = 5;
 
-/// What answering an entry takes: as long as so many elements of another collection.
+/// The cost of returning a stream entry, in units of returning one element of another collection.
 pub(crate) const VISITS_PER_ENTRY: usize = 2;
 
-/// A number of up to 64 bits; as in Redis, blanks, a plus and zeros may lead it.
+/// Parses a `u64`. As in Redis, leading whitespace, a plus sign and leading zeros are allowed.
 fn number(text: &[u8]) -> Option<u64> {
     let text = text.trim_ascii_start();
     let digits = text.strip_prefix(b"+").unwrap_or(text);
@@ -39,7 +39,7 @@ fn number(text: &[u8]) -> Option<u64> {
     if all { str::from_utf8(digits).ok()?.parse().ok() } else { None }
 }
 
-/// `ms` or `ms-seq`, and for XADD `ms-*`.
+/// Splits `ms` or `ms-seq` into the milliseconds and the unparsed sequence, which may be `*` for XADD.
 fn split_id(text: &[u8]) -> Result<(u64, Option<&[u8]>), CommandError> {
     let (ms, seq) = match text.iter().position(|&byte| byte == b'-') {
         Some(at) => (&text[..at], Some(&text[at + 1..])),
@@ -48,19 +48,19 @@ fn split_id(text: &[u8]) -> Result<(u64, Option<&[u8]>), CommandError> {
     Ok((number(ms).ok_or(BAD_ID)?, seq))
 }
 
-/// An id; without a sequence it has `seq`.
+/// Parses an id whose sequence defaults to `seq`.
 pub(crate) fn id_or(text: &[u8], seq: u64) -> Result<StreamId, CommandError> {
     let (ms, given) = split_id(text)?;
     let seq = given.map_or(Ok(seq), |given| number(given).ok_or(BAD_ID))?;
     Ok(StreamId { ms, seq })
 }
 
-/// An id; without a sequence it is the first of its millisecond.
+/// Parses an id whose sequence defaults to 0.
 pub(crate) fn id(text: &[u8]) -> Result<StreamId, CommandError> {
     id_or(text, 0)
 }
 
-/// An end of an interval, and whether it is left out itself.
+/// Parses a bound of an interval, and whether it is exclusive.
 fn interval_id(text: &[u8], seq: u64) -> Result<(StreamId, bool), CommandError> {
     match text {
         b"-" => Ok((StreamId::MIN, false)),
@@ -95,13 +95,13 @@ pub(crate) fn write_id(reply: &mut dyn Reply, id: StreamId) {
     reply.bulk(&text[..end]);
 }
 
-/// An entry as all commands answer it: its id, then names and values in turn.
+/// Writes an entry as an array of its id and its alternating field names and values.
 pub(crate) fn write_entry(reply: &mut dyn Reply, entry: StreamEntry<'_>) {
     reply.array(2);
     write_entry_parts(reply, entry);
 }
 
-/// The id, and the fields with their values.
+/// Like `write_entry`, but without the header of the outer array.
 pub(crate) fn write_entry_parts(reply: &mut dyn Reply, entry: StreamEntry<'_>) {
     write_id(reply, entry.id);
     reply.array(2 * entry.len());
@@ -132,7 +132,7 @@ impl NewId {
         }
     }
 
-    /// The id of the next entry, after `last`.
+    /// Returns the id for the new entry, which must be greater than `last`.
     fn choose(self, last: StreamId, now_ms: u64) -> Result<StreamId, CommandError> {
         const EXHAUSTED: CommandError = CommandError::Fixed(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
@@ -172,7 +172,7 @@ pub fn xadd(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Err(CommandError::Fixed(text));
     }
     let key = context.new_key(1)?;
-    // A source replaces `*` with the entry's id, unless it has dropped the entry as a duplicate.
+    // An import's source server replaces `*` with the entry's id, unless it has dropped the entry as a duplicate.
     let is_duplicate = options.is_idempotent && wanted == NewId::Next;
     if is_duplicate || (options.no_stream && context.store.peek(&key).is_none()) {
         context.reply.null();
@@ -249,8 +249,8 @@ fn range(context: &mut Context<'_>, backward: bool) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// Asks for the time to answer up to `count` of these entries of the stream; looks at no more of them
-/// than there is time for.
+/// Checks the cost of returning up to `count` of these entries against the handler's limits. It stops counting once the
+/// limit is exceeded.
 pub(crate) fn claim_entries<'a>(
     limits: HandlerLimits,
     stream: StreamView<'_>,
@@ -265,7 +265,7 @@ pub(crate) fn claim_entries<'a>(
     claim_bytes_of(limits, stream, entries.take(count))
 }
 
-/// Asks for the time to answer the bytes of these entries of the stream.
+/// Checks the total size of these entries against the handler's limits.
 pub(crate) fn claim_bytes_of<'a>(
     limits: HandlerLimits,
     stream: StreamView<'_>,
@@ -275,13 +275,13 @@ pub(crate) fn claim_bytes_of<'a>(
     limits.claim_each(0, stream.bytes(), parts.map(|(name, value)| name.len() + value.len()))
 }
 
-/// An array of at most so many of the entries; how many.
+/// Writes an array of up to `count` entries, and returns its length.
 pub(crate) fn write_entries<'a>(
     reply: &mut dyn Reply,
     entries: impl Iterator<Item = StreamEntry<'a>> + Clone,
     count: usize,
 ) -> usize {
-    // Walked through twice: their number comes first.
+    // The entries are iterated twice, because the reply starts with their count.
     let length = entries.clone().take(count).count();
     reply.array(length);
     for entry in entries.take(length) {
@@ -290,7 +290,7 @@ pub(crate) fn write_entries<'a>(
     length
 }
 
-/// All of these arguments as ids.
+/// Parses each argument as an id.
 pub(crate) fn ids(arguments: &[&[u8]]) -> Result<Vec<StreamId>, CommandError> {
     arguments.iter().map(|argument| id(argument)).collect()
 }

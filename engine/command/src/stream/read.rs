@@ -11,25 +11,26 @@ use crate::stream::{
 };
 use crate::{Args, CommandError, Context, HandlerLimits, Reply, Wait, Waiting};
 
-/// What is to be done where there is nothing to read.
+/// The BLOCK option, which applies when there is nothing to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Block {
     No,
-    ForEver,
+    Forever,
     Until(Millis),
 }
 
 /// The options of XREAD and XREADGROUP.
 struct Options<'a> {
-    /// As many entries of each stream at most; 0: all.
+    /// The most entries per stream, or 0 for no limit.
     count: usize,
     block: Block,
-    /// Group and consumer.
+    /// The names of the group and the consumer.
     group: Option<(&'a [u8], &'a [u8])>,
     no_acknowledge: bool,
-    /// Entries that have been pending for so many milliseconds are given too, whichever consumer has them.
+    /// The minimum idle time of CLAIM, in milliseconds. Entries that have been pending that long are also delivered,
+    /// whichever consumer owns them.
     claim: Option<u64>,
-    /// The index of the first key, and how many there are.
+    /// The argument index of the first key, and the number of keys.
     first: usize,
     streams: usize,
 }
@@ -62,12 +63,12 @@ impl<'a> Options<'a> {
             } else if is(word, "group") && after.len() >= 2 {
                 options.group = Some((after[0], after[1]));
                 at += 2;
-                only_of_groups("GROUP", of_group)?;
+                require_xreadgroup("GROUP", of_group)?;
             } else if is(word, "noack") {
                 options.no_acknowledge = true;
-                only_of_groups("NOACK", of_group)?;
+                require_xreadgroup("NOACK", of_group)?;
             } else if is(word, "claim") && !after.is_empty() {
-                only_of_groups("CLAIM", of_group)?;
+                require_xreadgroup("CLAIM", of_group)?;
                 options.claim = Some(idle_time(after[0])?);
                 at += 1;
             } else {
@@ -85,7 +86,7 @@ impl<'a> Options<'a> {
     }
 }
 
-fn only_of_groups(option: &str, of_group: bool) -> Result<(), CommandError> {
+fn require_xreadgroup(option: &str, of_group: bool) -> Result<(), CommandError> {
     if of_group {
         return Ok(());
     }
@@ -104,7 +105,7 @@ fn unbalanced(of_group: bool) -> CommandError {
     })
 }
 
-/// For how long an entry must have been pending to be claimed, in milliseconds.
+/// Parses the minimum idle time of CLAIM, in milliseconds.
 fn idle_time(text: &[u8]) -> Result<u64, CommandError> {
     let idle = parse::integer(text)
         .map_err(|_| CommandError::Fixed("ERR min-idle-time is not an integer or out of range"))?;
@@ -112,13 +113,13 @@ fn idle_time(text: &[u8]) -> Result<u64, CommandError> {
         .map_err(|_| CommandError::Fixed("ERR min-idle-time must be a positive integer"))
 }
 
-/// When a wait of so many milliseconds ends, by the steady clock.
+/// Converts the timeout of BLOCK, in milliseconds, to a deadline on the steady clock.
 fn timeout(text: &[u8], now: Now) -> Result<Block, CommandError> {
     const NO_INTEGER: CommandError =
         CommandError::Fixed("ERR timeout is not an integer or out of range");
     match parse::integer(text).map_err(|_| NO_INTEGER)? {
         ..0 => Err(CommandError::Fixed("ERR timeout is negative")),
-        0 => Ok(Block::ForEver),
+        0 => Ok(Block::Forever),
         wait @ 1.. => match wait.checked_add(now.wall.0 as i64) {
             Some(_) => Ok(Block::Until(now.steady.plus(wait as u64))),
             None => Err(CommandError::Fixed("ERR timeout is out of range")),
@@ -126,11 +127,11 @@ fn timeout(text: &[u8], now: Now) -> Result<Block, CommandError> {
     }
 }
 
-/// From where on a stream is read.
+/// The position from which a stream is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum From {
+enum ReadFrom {
     After(StreamId),
-    /// `>`: what the group has not given out.
+    /// `>`: the entries that have not been delivered to the group.
     New,
 }
 
@@ -154,12 +155,12 @@ pub fn xread(context: &mut Context<'_>) -> Result<(), CommandError> {
         }
     }
     if served.is_empty() {
-        return nothing(context, options.block, Wait::default(), &made_absolute);
+        return block_or_reply_null(context, options.block, Wait::default(), &made_absolute);
     }
     for (index, after) in &served {
         let key = context.key(*index);
-        let stream = context.store.glance::<Stream>(&key)?.expect("it was there");
-        let from = after.next().expect("something stands behind it");
+        let stream = context.store.glance::<Stream>(&key)?.expect("its existence was checked");
+        let from = after.next().expect("a greater id exists");
         let entries = stream.range(from, StreamId::MAX);
         claim_entries(context.limits, stream, entries, limit(options.count))?;
     }
@@ -168,8 +169,8 @@ pub fn xread(context: &mut Context<'_>) -> Result<(), CommandError> {
         let key = context.key(index);
         context.reply.part();
         context.reply.bulk(key.bytes);
-        let stream = context.store.view::<Stream>(&key)?.expect("it was there");
-        let from = after.next().expect("something stands behind it");
+        let stream = context.store.view::<Stream>(&key)?.expect("its existence was checked");
+        let from = after.next().expect("a greater id exists");
         write_entries(context.reply, stream.range(from, StreamId::MAX), limit(options.count));
     }
     Ok(())
@@ -179,7 +180,7 @@ fn limit(count: usize) -> usize {
     if count == 0 { usize::MAX } else { count }
 }
 
-/// The id behind which XREAD reads.
+/// Returns the id after which XREAD starts to read.
 fn after_id(text: &[u8], stream: Option<StreamView<'_>>) -> Result<StreamId, CommandError> {
     let last = || stream.map_or(StreamId::MIN, StreamView::last_id);
     match text {
@@ -196,9 +197,10 @@ fn after_id(text: &[u8], stream: Option<StreamView<'_>>) -> Result<StreamId, Com
     }
 }
 
-/// There is nothing to read: waits, for more than time if `wait` says so, if that was asked for and may
-/// be. `made_absolute`: arguments whose meaning depends on when they are read, with what they mean now.
-fn nothing(
+/// Handles a read that found nothing. It blocks with the conditions in `wait` if BLOCK was given and blocking is
+/// allowed, and otherwise replies with null. `made_absolute` holds the index and the resolved id of each `$` or `+`
+/// argument, so that a retry reads from the same position.
+fn block_or_reply_null(
     context: &mut Context<'_>,
     block: Block,
     mut wait: Wait,
@@ -206,9 +208,9 @@ fn nothing(
 ) -> Result<(), CommandError> {
     let may_wait = context.waiting == Waiting::Allowed;
     wait.until = match block {
-        Block::ForEver if may_wait => None,
+        Block::Forever if may_wait => None,
         Block::Until(at) if may_wait => Some(at),
-        Block::No | Block::ForEver | Block::Until(_) => {
+        Block::No | Block::Forever | Block::Until(_) => {
             context.reply.null_array();
             return Ok(());
         }
@@ -228,7 +230,7 @@ fn nothing(
 /// STREAMS key [key …] id [id …]`
 pub fn xreadgroup(context: &mut Context<'_>) -> Result<(), CommandError> {
     let options = Options::parse(context.args, true, context.store.now())?;
-    let (group, consumer) = options.group.expect("it is not missing");
+    let (group, consumer) = options.group.expect("XREADGROUP requires GROUP");
     let (now, mut served, mut idle) = (context.store.now(), Vec::new(), Vec::new());
     let mut wait = Wait { needs_keys: true, ..Wait::default() };
     for index in 0..options.streams {
@@ -246,7 +248,7 @@ pub fn xreadgroup(context: &mut Context<'_>) -> Result<(), CommandError> {
         let from = from_id(text.expect("as many ids as keys"))?;
         let fresh = stream.last().is_some_and(|top| top.id > known.last);
         let claimable_at = options.claim.and_then(|idle| claimable_at(stream, known, idle, now));
-        if from != From::New || fresh || claimable_at.is_some_and(|at| at <= now.steady) {
+        if from != ReadFrom::New || fresh || claimable_at.is_some_and(|at| at <= now.steady) {
             served.push((options.first + index, from));
         } else {
             wait.again = wait.again.into_iter().chain(claimable_at).min();
@@ -255,15 +257,15 @@ pub fn xreadgroup(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     for (index, from) in &served {
         let key = context.key(*index);
-        let stream = context.store.glance::<Stream>(&key)?.expect("it was there");
-        let known = stream.group(group).expect("it was there");
+        let stream = context.store.glance::<Stream>(&key)?.expect("its existence was checked");
+        let known = stream.group(group).expect("its existence was checked");
         claim_reading(context.limits, stream, known, consumer, *from, &options)?;
     }
     let waits =
         served.is_empty() && options.block != Block::No && context.waiting == Waiting::Allowed;
     see_consumer(context, &options, &idle, waits)?;
     if served.is_empty() {
-        return nothing(context, options.block, wait, &[]);
+        return block_or_reply_null(context, options.block, wait, &[]);
     }
     context.reply.parts(served.len());
     for (index, from) in served {
@@ -274,16 +276,16 @@ pub fn xreadgroup(context: &mut Context<'_>) -> Result<(), CommandError> {
             context.notify(NoticeClasses::STREAM, "xgroup-createconsumer", &key);
         }
         match from {
-            From::New => deliver(context, &key, &options)?,
-            From::After(after) => repeat(context, &key, &options, after)?,
+            ReadFrom::New => deliver(context, &key, &options)?,
+            ReadFrom::After(after) => redeliver(context, &key, &options, after)?,
         }
     }
     Ok(())
 }
 
-fn from_id(text: &[u8]) -> Result<From, CommandError> {
+fn from_id(text: &[u8]) -> Result<ReadFrom, CommandError> {
     match text {
-        b">" => Ok(From::New),
+        b">" => Ok(ReadFrom::New),
         b"$" => Err(CommandError::Fixed(
             "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history \
              of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ \
@@ -295,19 +297,19 @@ fn from_id(text: &[u8]) -> Result<From, CommandError> {
              ID would just return an empty result set.",
         )),
         _ => Ok(match id(text)? {
-            // Behind the greatest id there is no history: Redis takes it for `>`.
-            StreamId::MAX => From::New,
-            after => From::After(after),
+            // No entry can follow the maximum id, and Redis treats it as `>`.
+            StreamId::MAX => ReadFrom::New,
+            after => ReadFrom::After(after),
         }),
     }
 }
 
-/// The group of a stream that was found before.
+/// Returns a group that is known to exist.
 fn group_of<'s>(stream: StreamView<'s>, name: &[u8]) -> &'s Group {
-    stream.group(name).expect("it was found before")
+    stream.group(name).expect("the group was checked to exist")
 }
 
-/// Whether the group does not know the consumer.
+/// Whether the consumer does not exist in the group yet.
 fn is_new(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -318,16 +320,16 @@ fn is_new(
     Ok(stream.is_some_and(|stream| group_of(stream, group).consumer(consumer).is_none()))
 }
 
-/// Notes that a consumer has tried these keys, where there is nothing for it. A command that goes on
-/// to wait changes nothing but for a new consumer: it runs again whenever the stream changes, and
-/// must not wake others by that.
+/// Updates the consumer's seen time in the streams that had nothing to deliver. A command that is about to block only
+/// creates a missing consumer. It reruns whenever the stream changes, so any other write would wake the other blocked
+/// clients.
 fn see_consumer(
     context: &mut Context<'_>,
     options: &Options<'_>,
     keys: &[usize],
     waits: bool,
 ) -> Result<(), CommandError> {
-    let (group, consumer) = options.group.expect("it is not missing");
+    let (group, consumer) = options.group.expect("XREADGROUP requires GROUP");
     for &index in keys {
         let key = context.key(index);
         let new = is_new(context, &key, group, consumer)?;
@@ -342,17 +344,17 @@ fn see_consumer(
     Ok(())
 }
 
-/// Claims the time and room that reading this stream for the group takes.
+/// Checks the cost of this group read against the handler's limits.
 fn claim_reading(
     limits: HandlerLimits,
     stream: StreamView<'_>,
     known: &Group,
     consumer: &[u8],
-    from: From,
+    from: ReadFrom,
     options: &Options<'_>,
 ) -> Result<(), CommandError> {
     match from {
-        From::New => {
+        ReadFrom::New => {
             if options.claim.is_some() {
                 let pending = known.pending_len().min(limit(options.count));
                 limits.claim(pending.saturating_mul(VISITS_PER_ENTRY))?;
@@ -364,7 +366,7 @@ fn claim_reading(
             let entries = stream.range(start, StreamId::MAX);
             claim_entries(limits, stream, entries, limit(options.count))?;
         }
-        From::After(after) => {
+        ReadFrom::After(after) => {
             let pending = known.consumer(consumer).map_or(0, Consumer::pending_len);
             let visits = pending.min(limit(options.count)).saturating_mul(VISITS_PER_ENTRY);
             limits.claim(visits)?;
@@ -377,22 +379,22 @@ fn claim_reading(
     Ok(())
 }
 
-/// When the entry that has been pending for longest, and is still there, may be claimed, by the steady
-/// clock. Entries are dated by that of the wall; what is left until then is waited.
+/// Returns when the longest-pending entry that still exists can be claimed. Delivery times use the wall clock, and the
+/// remaining wait is converted to the steady clock.
 fn claimable_at(stream: StreamView<'_>, group: &Group, idle: u64, now: Now) -> Option<Millis> {
     let mut pending = group.pending_by_age();
     let (_, oldest) = pending.find(|(id, _)| stream.get(*id).is_some())?;
     Some(now.steady.plus(oldest.delivered_at.plus(idle).since(now.wall)))
 }
 
-/// Gives the consumer entries that the group has not given out; before them, with CLAIM, those that have
-/// been pending for long enough, the longest first.
+/// Delivers new entries to the consumer. With CLAIM, entries that have been idle long enough are delivered before them,
+/// longest idle first.
 fn deliver(
     context: &mut Context<'_>,
     key: &Key<'_>,
     options: &Options<'_>,
 ) -> Result<(), CommandError> {
-    let (group, consumer) = options.group.expect("it is not missing");
+    let (group, consumer) = options.group.expect("XREADGROUP requires GROUP");
     let reply = &mut *context.reply;
     context.store.edit::<Stream, _>(key, 0, |stream| {
         let (view, now) = (stream.view(), stream.now.wall);
@@ -443,14 +445,14 @@ fn deliver(
     Ok(())
 }
 
-/// Gives the consumer again what it has not acknowledged.
-fn repeat(
+/// Redelivers the consumer's pending entries whose ids are greater than `after`.
+fn redeliver(
     context: &mut Context<'_>,
     key: &Key<'_>,
     options: &Options<'_>,
     after: StreamId,
 ) -> Result<(), CommandError> {
-    let (group, consumer) = options.group.expect("it is not missing");
+    let (group, consumer) = options.group.expect("XREADGROUP requires GROUP");
     let reply = &mut *context.reply;
     context.store.edit::<Stream, _>(key, 0, |stream| {
         let (view, now) = (stream.view(), stream.now.wall);
@@ -466,7 +468,7 @@ fn repeat(
                 write_entry(reply, entry);
                 again.push((id, given.deliveries + 1));
             } else {
-                write_gone(reply, id);
+                write_deleted(reply, id);
             }
         }
         stream.see_consumer(group, consumer);
@@ -477,7 +479,7 @@ fn repeat(
     Ok(())
 }
 
-/// An entry with how long it was pending, in milliseconds, and how often it was given out before.
+/// Writes an entry with its idle time in milliseconds and its previous delivery count.
 fn write_claimed(reply: &mut dyn Reply, entry: StreamEntry<'_>, idle: u64, deliveries: u64) {
     reply.array(4);
     write_entry_parts(reply, entry);
@@ -485,8 +487,8 @@ fn write_claimed(reply: &mut dyn Reply, entry: StreamEntry<'_>, idle: u64, deliv
     reply.integer(i64::try_from(deliveries).unwrap_or(i64::MAX));
 }
 
-/// An entry that is pending but no longer there.
-fn write_gone(reply: &mut dyn Reply, id: StreamId) {
+/// Writes a pending entry that has been deleted from the stream.
+fn write_deleted(reply: &mut dyn Reply, id: StreamId) {
     reply.array(2);
     write_id(reply, id);
     reply.null_array();

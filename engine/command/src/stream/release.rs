@@ -12,7 +12,7 @@ use crate::{CommandError, Context, Rules};
 
 /// The name of the consumer that has the released entries.
 pub const NOBODY: &[u8] = b"";
-/// It stands where XCLAIM has its minimum idle time.
+/// The marker that replaces the minimum idle time in an XCLAIM that encodes an XNACK.
 const MARK: &[u8] = b"XNACK";
 
 /// The command that an importer sends for `XNACK key group …`.
@@ -20,12 +20,13 @@ pub fn command<'a>(key: &'a [u8], group: &'a [u8], rest: &[&'a [u8]]) -> Vec<&'a
     [&[&b"XCLAIM"[..], key, group, NOBODY, MARK], rest].concat()
 }
 
-/// Whether this XCLAIM stands for an XNACK.
-pub fn is_meant(context: &Context<'_>) -> bool {
+/// Whether this XCLAIM encodes an XNACK.
+pub fn is_xnack(context: &Context<'_>) -> bool {
     context.rules() == Rules::Importer && &context.args[4] == MARK
 }
 
-/// `SILENT | FAIL | FATAL IDS numids id [id …] [RETRYCOUNT count] [FORCE]`, for a group that exists.
+/// Applies XNACK to an existing group. Its arguments are `SILENT | FAIL | FATAL IDS numids id [id …] [RETRYCOUNT count]
+/// [FORCE]`.
 pub fn release(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (key, group, mode) = (context.key(1), context.args.from(2)[0], context.args.from(5)[0]);
     let count = |text: &[u8]| usize::try_from(parse::integer(text)?).or(Err(CommandError::Syntax));

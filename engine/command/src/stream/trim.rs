@@ -8,20 +8,20 @@ use crate::parse::{self, is};
 use crate::stream::{id, ids};
 use crate::{Args, CommandError, Context, HandlerLimits, Rules};
 
-/// Entries that a trim to about a threshold takes out at most, unless LIMIT says otherwise: those of
-/// this many blocks, or so many.
+/// The default LIMIT of an approximate trim, in blocks. It is capped at `TRIM_ENTRIES_MAX` entries, and is
+/// `TRIM_ENTRIES` if blocks have no entry limit.
 const TRIM_BLOCKS: u64 = 100;
 const TRIM_ENTRIES: u64 = 10_000;
 const TRIM_ENTRIES_MAX: u64 = 1_000_000;
 
-/// What becomes of an entry's places in the lists of what is pending, when it is to be deleted.
+/// How a deletion treats an entry's references in the groups' pending entries lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum References {
-    /// They stay.
+    /// `KEEPREF`: the references are kept.
     Keep,
-    /// They go with it.
+    /// `DELREF`: the references are deleted with the entry.
     Delete,
-    /// An entry that some group has yet to read or to acknowledge stays itself.
+    /// `ACKED`: the entry is deleted only if every group has read and acknowledged it.
     Acknowledged,
 }
 
@@ -33,17 +33,17 @@ impl References {
     }
 }
 
-/// What stands before the id of XADD, and all of XTRIM.
+/// The options of XTRIM, or those before the id of XADD.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     pub no_stream: bool,
-    /// An importer's XADD has IDMP or IDMPAUTO. Its source has already looked for a duplicate.
+    /// Whether an importer's XADD has IDMP or IDMPAUTO. The source server has already checked for a duplicate.
     pub is_idempotent: bool,
     pub references: References,
     to: Option<TrimTo>,
-    about: bool,
+    is_approximate: bool,
     limit: Option<u64>,
-    /// The index behind them.
+    /// The index of the first argument after the options.
     pub end: usize,
 }
 
@@ -54,7 +54,7 @@ impl Options {
             is_idempotent: false,
             references: References::Keep,
             to: None,
-            about: false,
+            is_approximate: false,
             limit: None,
             end: 2,
         };
@@ -63,7 +63,7 @@ impl Options {
             if let Some(references) = References::parse(word) {
                 match (referenced, adds) {
                     (false, _) => (options.references, referenced) = (references, true),
-                    // As Redis does it: a second one is taken for the id.
+                    // As in Redis, XADD treats a second such option as the id.
                     (true, true) => break,
                     (true, false) => return Err(CommandError::Syntax),
                 }
@@ -88,13 +88,13 @@ impl Options {
             options.end += 1;
         }
         // A primary replaces `~` with the exact threshold that it has reached, but leaves LIMIT in the command.
-        if rules == Rules::Importer && !options.about {
+        if rules == Rules::Importer && !options.is_approximate {
             options.limit = None;
         }
         Ok(options)
     }
 
-    /// Reads what follows MAXLEN or MINID; how many arguments.
+    /// Parses the arguments of MAXLEN or MINID, and returns how many it consumed.
     fn threshold(&mut self, by_length: bool, after: &[&[u8]]) -> Result<usize, CommandError> {
         if self.to.is_some() {
             return Err(CommandError::Fixed(
@@ -102,7 +102,7 @@ impl Options {
             ));
         }
         let marked = after.len() >= 2 && matches!(after[0], b"~" | b"=");
-        self.about = marked && after[0] == b"~";
+        self.is_approximate = marked && after[0] == b"~";
         let value = after[usize::from(marked)];
         self.to = Some(if by_length {
             let negative = CommandError::Fixed("ERR The MAXLEN argument must be >= 0.");
@@ -113,7 +113,7 @@ impl Options {
         Ok(1 + usize::from(marked))
     }
 
-    /// The trim that they ask for.
+    /// Validates the options, and returns the requested trim, if any.
     pub fn trim(&self, limits: &PackLimits) -> Result<Option<Trim>, CommandError> {
         let Some(to) = self.to else {
             return match self.limit {
@@ -124,55 +124,55 @@ impl Options {
             };
         };
         let entries_max = match self.limit {
-            Some(_) if !self.about => {
+            Some(_) if !self.is_approximate => {
                 return Err(CommandError::Fixed(
                     "ERR syntax error, LIMIT cannot be used without the special ~ option",
                 ));
             }
             Some(limit) => limit,
-            None if self.about => match limits.stream_node_max_entries as u64 {
+            None if self.is_approximate => match limits.stream_node_max_entries as u64 {
                 0 => TRIM_ENTRIES,
                 entries => entries.saturating_mul(TRIM_BLOCKS).min(TRIM_ENTRIES_MAX),
             },
             None => 0,
         };
-        Ok(Some(Trim { to, whole_blocks: self.about, entries_max }))
+        Ok(Some(Trim { to, whole_blocks: self.is_approximate, entries_max }))
     }
 }
 
-/// Entries that go with their block in the time that one element takes to be answered.
+/// The number of entries that cost as much to drop in whole blocks as one element costs to return.
 const ENTRIES_PER_VISIT: usize = 8;
 
-/// Asks for the time to trim; looks at no more entries than there is time for.
+/// Checks the cost of the trim against the handler's limits. It stops counting once the limit is exceeded.
 pub(crate) fn claim(
     limits: HandlerLimits,
     stream: StreamView<'_>,
     trim: Trim,
     references: References,
 ) -> Result<(), CommandError> {
-    let entries_a_visit = if references == References::Keep { ENTRIES_PER_VISIT } else { 1 };
-    let most = limits.elements_at_once_max.saturating_add(1).saturating_mul(entries_a_visit);
-    let doomed = match trim.to {
+    let entries_per_visit = if references == References::Keep { ENTRIES_PER_VISIT } else { 1 };
+    let most = limits.elements_at_once_max.saturating_add(1).saturating_mul(entries_per_visit);
+    let to_remove = match trim.to {
         TrimTo::Length(length) => stream.len().saturating_sub(length as usize),
         TrimTo::Id(id) if limits.elements_at_once_max < usize::MAX => {
             id.previous().map_or(0, |last| stream.range(StreamId::MIN, last).take(most).count())
         }
         TrimTo::Id(_) => 0,
     };
-    let doomed = match usize::try_from(trim.entries_max) {
-        Ok(bound @ 1..) => doomed.min(bound),
-        Ok(0) | Err(_) => doomed,
+    let to_remove = match usize::try_from(trim.entries_max) {
+        Ok(bound @ 1..) => to_remove.min(bound),
+        Ok(0) | Err(_) => to_remove,
     };
-    // A trim may have to pass over every pending entry.
+    // With ACKED, a trim may have to skip every pending entry.
     let passed = if references == References::Acknowledged {
         stream.groups().map(|(_, group)| group.pending_len()).sum()
     } else {
         0
     };
-    limits.claim(doomed / entries_a_visit + passed / ENTRIES_PER_VISIT)
+    limits.claim(to_remove / entries_per_visit + passed / ENTRIES_PER_VISIT)
 }
 
-/// Trims; how many entries went.
+/// Trims the stream, and returns the number of removed entries.
 pub(crate) fn run(stream: &mut Edit<'_, Stream>, trim: Trim, references: References) -> u64 {
     if references == References::Keep {
         return stream.trim(trim);
@@ -182,7 +182,7 @@ pub(crate) fn run(stream: &mut Edit<'_, Stream>, trim: Trim, references: Referen
     let view = stream.view();
     let up_to = |last| view.range(StreamId::MIN, last).map(|entry| entry.id);
     let due: Vec<StreamId> = match trim.to {
-        // Later entries go in place of those that have to stay.
+        // Later entries are removed in place of those that are still referenced.
         TrimTo::Length(length) if references == References::Acknowledged && !trim.whole_blocks => {
             let read = view.groups().map(|(_, group)| group.last).min().unwrap_or(StreamId::MAX);
             let surplus = view.len() - length as usize;
@@ -193,13 +193,13 @@ pub(crate) fn run(stream: &mut Edit<'_, Stream>, trim: Trim, references: Referen
     let known = stream.view().max_deleted_id();
     let gone = due.into_iter().filter(|id| delete(stream, *id, references) == Outcome::Deleted);
     let gone = gone.count() as u64;
-    // What is trimmed does not count as deleted one by one.
+    // Unlike XDEL, trimming does not advance the maximum deleted id, so its old value is restored.
     let (last, added) = (stream.view().last_id(), stream.view().entries_added());
     stream.quietly_if(gone == 0, |stream| stream.set_state(last, added, known));
     gone
 }
 
-/// What became of an entry that was to be deleted, with the number that XDELEX answers.
+/// The result of deleting one entry. The discriminant is the code in the reply of XDELEX.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Missing = -1,
@@ -260,16 +260,16 @@ pub fn xtrim(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `[KEEPREF | DELREF | ACKED] IDS numids id [id …]`, in either order; the ids as they were given.
+/// Parses `[KEEPREF | DELREF | ACKED]` and `IDS numids id [id …]`, in either order. The ids are returned unparsed.
 fn references_and_ids<'s, 'a>(
     arguments: &'s [&'a [u8]],
 ) -> Result<(References, &'s [&'a [u8]]), CommandError> {
     let (mut references, mut listed, mut rest) = (None, None, arguments);
     while let [word, after @ ..] = rest {
         rest = after;
-        let said = References::parse(word);
-        if references.is_none() && said.is_some() {
-            references = said;
+        let parsed = References::parse(word);
+        if references.is_none() && parsed.is_some() {
+            references = parsed;
         } else if let ([count, after @ ..], true, None) = (after, is(word, "ids"), listed) {
             let positive = CommandError::Fixed("ERR Number of IDs must be a positive integer");
             let count = parse::integer(count).ok().filter(|count| *count > 0);
@@ -289,7 +289,7 @@ fn references_and_ids<'s, 'a>(
 /// `XDELEX key [KEEPREF | DELREF | ACKED] IDS numids id [id …]`
 pub fn xdelex(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    // Its type is looked at before the options, and the ids only where there is something to delete.
+    // The key's type is checked before the options. The ids are parsed only if the stream exists.
     let known = context.store.view_to_change::<Stream>(&key)?.is_some();
     let (references, listed) = references_and_ids(context.args.from(2))?;
     let outcomes: Vec<Outcome> = if known {
@@ -327,7 +327,7 @@ pub fn xackdel(context: &mut Context<'_>) -> Result<(), CommandError> {
                 }
                 let outcome = delete(stream, id, references);
                 deleted |= outcome == Outcome::Deleted;
-                // One that is gone already is as good as deleted.
+                // A pending entry that is no longer in the stream is reported as deleted.
                 if outcome == Outcome::Missing { Outcome::Deleted } else { outcome }
             };
             ids.iter().map(|id| outcome(*id)).collect()

@@ -14,12 +14,12 @@ use crate::{Args, CommandError, Context};
 /// The hexadecimal digits of a 64-bit digest.
 const DIGEST_DIGITS: usize = 16;
 
-/// XXH3 of 64 bits and no seed, as DIGEST answers it.
+/// Returns the unseeded 64-bit XXH3 hash in hexadecimal, which is the reply of DIGEST.
 fn digest_of(bytes: &[u8]) -> String {
     format!("{:0DIGEST_DIGITS$x}", XxHash3_64::oneshot(bytes))
 }
 
-/// Whether the key is as the condition wants it. A value is compared only with a string.
+/// Whether the key meets the condition. A condition on the value requires a string.
 pub(crate) fn allows(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -43,10 +43,10 @@ pub(crate) fn allows(
     };
     let of_digest = matches!(condition, Condition::DigestEquals(_) | Condition::DigestDiffers(_));
     let Some(value) = store.get(key).filter(|_| !is_hidden) else { return Ok(!wanted) };
-    // Texts of different lengths are told apart at once.
+    // Comparing strings of different lengths reads none of their bytes.
     let length = value.text_len().unwrap_or(0);
-    let looks = if of_digest || length == expected.len() { length } else { 0 };
-    limits.claim_bytes(looks)?;
+    let compared_bytes = if of_digest || length == expected.len() { length } else { 0 };
+    limits.claim_bytes(compared_bytes)?;
     with_bytes(value, |bytes| {
         if !of_digest {
             return Ok((bytes == expected) == wanted);
@@ -94,7 +94,7 @@ pub fn delex(context: &mut Context<'_>) -> Result<(), CommandError> {
         context.reply.integer(deleted.into());
         return Ok(());
     }
-    // As Redis does it: the key, its type, then the condition's name.
+    // The checks are in Redis's order: the key's existence, its type, and then the condition's name.
     let Some(value) = context.store.peek(&key) else {
         context.reply.integer(0);
         return Ok(());
@@ -109,12 +109,12 @@ pub fn delex(context: &mut Context<'_>) -> Result<(), CommandError> {
     delete_if(context, condition)
 }
 
-/// What DELEX does to its key with these arguments.
+/// Returns the key flags of DELEX for these arguments.
 pub fn delex_key_flags(args: Args<'_>) -> &'static str {
     if args.len() > 2 { "RW delete" } else { "RM delete" }
 }
 
-/// Deletes the key if it is there and as the condition wants it; answers how many went.
+/// Deletes the key if it meets the condition, and replies with the number of deleted keys.
 fn delete_if(context: &mut Context<'_>, condition: Condition<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     let deleted = allows(context, &key, condition)? && delete(context, &key);

@@ -30,7 +30,7 @@ pub fn decrby(context: &mut Context<'_>) -> Result<(), CommandError> {
     add(context, increment)
 }
 
-/// The integer that a value is, 0 for none.
+/// Returns a stored value as an integer, or 0 for a missing key.
 #[inline]
 pub(crate) fn integer_of(value: Option<Value<'_>>) -> Result<i64, CommandError> {
     match value {
@@ -57,8 +57,8 @@ fn add(context: &mut Context<'_>, increment: i64) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `INCRBYFLOAT key increment`: the sum in 80-bit extended precision and its spelling, digit for
-/// digit as Redis gives them on x86-64.
+/// `INCRBYFLOAT key increment`. The sum uses 80-bit extended precision, so that its digits match those of Redis on
+/// x86-64.
 pub fn incrbyfloat(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
     let before = match context.store.peek(&key) {

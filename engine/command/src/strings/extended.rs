@@ -9,13 +9,13 @@ use std::cmp::Ordering;
 
 use num_bigint::{BigInt, BigUint, Sign};
 
-/// The longest text that is read as a number, as in Redis (`MAX_LONG_DOUBLE_CHARS`).
+/// The longest string that is parsed as a number, as in Redis (`MAX_LONG_DOUBLE_CHARS`).
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 const MANTISSA_BITS: i64 = 64;
 /// The exponent of the mantissa's lowest bit, for the largest finite and for subnormal numbers.
 const EXPONENT_MAX: i64 = 16_383 - (MANTISSA_BITS - 1);
 const EXPONENT_MIN: i64 = -16_382 - (MANTISSA_BITS - 1);
-/// Beyond these powers of ten every number overflows, or underflows to nothing.
+/// Beyond these powers of ten, every number overflows, or underflows to zero.
 const DECIMAL_EXPONENT_MAX: i64 = 4_950;
 const DECIMAL_EXPONENT_MIN: i64 = -5_000;
 /// Digits after the point, as Redis prints (`%.17Lf`).
@@ -47,17 +47,15 @@ impl Extended {
         Self { negative: false, magnitude: Magnitude::Finite { mantissa: 0, exponent: 0 } };
     pub const ONE: Self =
         Self { negative: false, magnitude: Magnitude::Finite { mantissa: 1, exponent: 0 } };
-    /// The finite one that is farthest above zero, and farthest below.
+    /// The largest finite number.
     pub const MAX: Self = Self {
         negative: false,
         magnitude: Magnitude::Finite { mantissa: u64::MAX, exponent: EXPONENT_MAX },
     };
     pub const LEAST: Self = Self { negative: true, ..Self::MAX };
 
-    /// Reads all of `text`: an optional sign, digits with an optional point, an optional power of
-    /// ten; the same in hexadecimal after `0x`, with a power of two after `p`; or an infinity by
-    /// name. None for anything else, for what overflows and for what is too small to be told from
-    /// nothing.
+    /// Parses all of `text` as an optionally signed decimal number, a hexadecimal number (`0x`, with a binary exponent
+    /// after `p`), `inf` or `infinity`. Returns None for invalid syntax, an overflow, or an underflow to zero.
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
@@ -83,7 +81,7 @@ impl Extended {
         }
     }
 
-    /// The sum, rounded; None if it is infinite or no number.
+    /// Returns the rounded sum, or None if it is infinite or NaN.
     pub fn plus(self, other: Self) -> Option<Self> {
         let (Magnitude::Finite { exponent: a, .. }, Magnitude::Finite { exponent: b, .. }) =
             (self.magnitude, other.magnitude)
@@ -101,12 +99,12 @@ impl Extended {
         Self { negative: !self.negative, ..self }
     }
 
-    /// The difference, rounded; None if it is infinite or no number.
+    /// Returns the rounded difference, or None if it is infinite or NaN.
     pub fn minus(self, other: Self) -> Option<Self> {
         self.plus(other.negated())
     }
 
-    /// Which of the two is greater; the two zeros are equal.
+    /// Compares two numbers. Positive and negative zero are equal.
     pub fn compare(self, other: Self) -> Ordering {
         let sign = |number: Self| if number.negative { -1 } else { 1 };
         match (self.magnitude, other.magnitude) {
@@ -129,7 +127,7 @@ impl Extended {
         BigInt::from_biguint(sign, BigUint::from(mantissa) << (own - exponent) as u64)
     }
 
-    /// In thousandths, rounded up; None beyond 64 bits.
+    /// Returns the number times 1000, rounded up, or None if that does not fit an `i64`.
     pub fn thousandths_up(self) -> Option<i64> {
         let Magnitude::Finite { mantissa, exponent } = self.magnitude else { return None };
         let sign = if self.negative { Sign::Minus } else { Sign::Plus };
@@ -137,7 +135,7 @@ impl Extended {
         let whole = if exponent >= 0 {
             value << exponent as u64
         } else {
-            // Shifting rounds down.
+            // A shift rounds down, so negating before and after it rounds up.
             -((-value) >> exponent.unsigned_abs())
         };
         i64::try_from(whole).ok()
@@ -147,7 +145,7 @@ impl Extended {
         self.negative
     }
 
-    /// With at most 17 decimals, zeros at the end removed, never `-0`.
+    /// Formats the number with at most 17 decimals and no trailing zeros. The result is never `-0`.
     pub fn to_text(self) -> String {
         let Magnitude::Finite { mantissa, exponent } = self.magnitude else {
             return if self.negative { "-inf".into() } else { "inf".into() };
@@ -170,7 +168,7 @@ impl Extended {
 }
 
 impl Decimal<'_> {
-    /// The nearest extended number.
+    /// Returns the nearest `Extended`, or None on an overflow or an underflow to zero.
     fn round(&self) -> Option<Extended> {
         let digits: Vec<u8> = self.whole.iter().chain(self.fraction).copied().collect();
         let first = digits.iter().position(|&digit| digit != b'0');
@@ -179,8 +177,7 @@ impl Decimal<'_> {
         };
         let digits = &digits[first..];
         let exponent = self.exponent - self.fraction.len() as i64;
-        // The place of the first digit decides whether the number can exist at all, before any
-        // power of ten is computed.
+        // The leading digit's position is range-checked first, which avoids computing a huge power of ten.
         let leading = exponent + digits.len() as i64;
         if !(DECIMAL_EXPONENT_MIN..=DECIMAL_EXPONENT_MAX).contains(&leading) {
             return None;
@@ -190,7 +187,7 @@ impl Decimal<'_> {
         let rounded = if exponent >= 0 {
             round(self.negative, &(value * power), 0, false)?
         } else {
-            // Enough bits that the quotient has more than a mantissa's.
+            // The shift makes the quotient wider than a mantissa, so that it can be rounded.
             let shift = (power.bits() as i64 - value.bits() as i64 + MANTISSA_BITS + 2).max(0);
             let value = value << shift as u64;
             let quotient = &value / &power;
@@ -207,7 +204,7 @@ impl Extended {
     }
 }
 
-/// `digits[.digits][p exponent]` after `0x`, as C's `strtold` reads it.
+/// Parses `digits[.digits][p exponent]` after `0x`, as C's `strtold` does.
 fn parse_hexadecimal(negative: bool, text: &[u8]) -> Option<Extended> {
     let end = text.iter().position(|byte| matches!(byte, b'p' | b'P')).unwrap_or(text.len());
     let (mantissa, exponent) = text.split_at(end);
@@ -229,7 +226,7 @@ fn parse_hexadecimal(negative: bool, text: &[u8]) -> Option<Extended> {
         return Some(Extended { negative, ..Extended::ZERO });
     }
     let exponent = exponent - 4 * fraction.len() as i64;
-    // The place of the first bit decides whether the number can exist at all, before it is shifted.
+    // The leading bit's position is range-checked first, which avoids a huge shift.
     let leading = exponent + value.bits() as i64;
     if !(EXPONENT_MIN - 1..=EXPONENT_MAX + MANTISSA_BITS).contains(&leading) {
         return None;
@@ -255,7 +252,7 @@ fn split_decimal(negative: bool, text: &[u8]) -> Option<Decimal<'_>> {
     (digits_only && some).then_some(Decimal { negative, whole, fraction, exponent })
 }
 
-/// An exponent, held to a range in which sums cannot overflow.
+/// Parses an exponent, and clamps it so that later additions cannot overflow.
 fn parse_exponent(text: &[u8]) -> Option<i64> {
     const BOUND: i64 = 1_000_000;
     let (negative, digits) = match text {
@@ -271,8 +268,8 @@ fn parse_exponent(text: &[u8]) -> Option<i64> {
     Some(if negative { -magnitude } else { magnitude })
 }
 
-/// `value * 2^exponent` with a 64-bit mantissa, to nearest even; `inexact` says that a little more
-/// than `value` is meant. None if it overflows.
+/// Rounds `value * 2^exponent` to a 64-bit mantissa, with ties to even. `inexact` means that the true value is slightly
+/// above `value`. Returns None on an overflow.
 fn round(negative: bool, value: &BigUint, exponent: i64, inexact: bool) -> Option<Extended> {
     let excess = (value.bits() as i64 - MANTISSA_BITS).max(EXPONENT_MIN - exponent);
     let (mut mantissa, mut exponent) = if excess <= 0 {
@@ -298,7 +295,7 @@ fn round(negative: bool, value: &BigUint, exponent: i64, inexact: bool) -> Optio
     Some(Extended { negative, magnitude: Magnitude::Finite { mantissa, exponent } })
 }
 
-/// `value / 2^shift` to the nearest integer, ties to even.
+/// Returns `value / 2^shift`, rounded to the nearest integer with ties to even.
 fn divide_to_even(value: &BigUint, shift: u64) -> BigUint {
     let quotient = value >> shift;
     let cut = value - (&quotient << shift);
@@ -317,7 +314,7 @@ mod tests {
 
     #[test]
     fn sums_are_those_of_a_long_double() {
-        // The answers of INCRBYFLOAT on redis-server 7.0.15, x86-64.
+        // These are the replies of INCRBYFLOAT on redis-server 7.0.15, x86-64.
         for (a, b, expected) in [
             ("10.5", "0.1", "10.6"),
             ("5.0e3", "2.0e2", "5200"),

@@ -13,30 +13,30 @@ use crate::strings::extended::Extended;
 use crate::strings::{already_shares, with_bytes};
 use crate::{Args, CommandError, Context};
 
-/// What is counted in, by the increment: everything is of this kind.
+/// The numeric type of the counter, the increment and the bounds. BYINT or BYFLOAT selects it.
 trait Number: Copy {
     const ZERO: Self;
     const ONE: Self;
     const LEAST: Self;
     const GREATEST: Self;
-    /// What keyspace notices call it.
+    /// The name of the keyspace event.
     const EVENT: &'static str;
 
-    /// Reads an argument, which errors call `name`.
+    /// Parses an argument. `name` identifies it in the error message.
     fn argument(text: &[u8], name: &str) -> Result<Self, CommandError>;
 
-    /// The number that a value is, 0 for none.
+    /// Returns a stored value as a number, or 0 for a missing key.
     fn stored(value: Option<Value<'_>>) -> Result<Self, CommandError>;
 
     fn compare(self, other: Self) -> Ordering;
 
-    /// The sum; the error says past which end of the range it is.
+    /// Returns the sum, or the direction of the overflow as the error.
     fn plus(self, other: Self) -> Result<Self, Ordering>;
 
-    /// By how much the number has grown since it was `before`.
+    /// Returns `self - before`.
     fn since(self, before: Self) -> Result<Self, CommandError>;
 
-    /// What is stored.
+    /// Formats the number for storing.
     fn text(self) -> String;
 
     fn answer(self, context: &mut Context<'_>);
@@ -124,7 +124,7 @@ impl Number for Extended {
     }
 }
 
-/// What INCREX is asked for; numbers as they were written, since the kind may come last.
+/// The arguments of INCREX. The numbers stay unparsed, because the option that selects their type may come last.
 #[derive(Default)]
 struct Request<'a> {
     by_integer: Option<&'a [u8]>,
@@ -133,37 +133,37 @@ struct Request<'a> {
     upper: Option<&'a [u8]>,
     saturate: bool,
     expiry: Option<ExpiryOption<'a>>,
-    /// `ENX`: an expiry that is there stays.
+    /// `ENX`: an existing expiry is kept.
     unless_expiring: bool,
-    /// `NX`, `XX`: whether the key must be there.
+    /// Whether the key must exist (`XX`) or must not exist (`NX`).
     presence: Option<bool>,
 }
 
 impl<'a> Request<'a> {
-    /// Reads the arguments behind the key. Nothing may be said twice.
+    /// Parses the arguments after the key. A repeated option is a syntax error.
     fn parse(args: Args<'a>) -> Result<Self, CommandError> {
         let mut request = Self::default();
         let mut rest = args.from(2).iter().copied();
         while let Some(option) = rest.next() {
             if is(option, "byint") {
-                once(&mut request.by_integer, rest.next())?;
+                set_once(&mut request.by_integer, rest.next())?;
             } else if is(option, "byfloat") {
-                once(&mut request.by_float, rest.next())?;
+                set_once(&mut request.by_float, rest.next())?;
             } else if is(option, "lbound") {
-                once(&mut request.lower, rest.next())?;
+                set_once(&mut request.lower, rest.next())?;
             } else if is(option, "ubound") {
-                once(&mut request.upper, rest.next())?;
+                set_once(&mut request.upper, rest.next())?;
             } else if is(option, "saturate") && !request.saturate {
                 request.saturate = true;
             } else if is(option, "enx") && !request.unless_expiring {
                 request.unless_expiring = true;
             } else if is(option, "nx") || is(option, "xx") {
-                once(&mut request.presence, Some(is(option, "xx")))?;
+                set_once(&mut request.presence, Some(is(option, "xx")))?;
             } else if is(option, "persist") {
-                once(&mut request.expiry, Some(ExpiryOption::Persist))?;
+                set_once(&mut request.expiry, Some(ExpiryOption::Persist))?;
             } else {
                 let given = given_expiry(option, rest.next())?;
-                once(&mut request.expiry, Some(given))?;
+                set_once(&mut request.expiry, Some(given))?;
             }
         }
         let both = request.by_integer.is_some() && request.by_float.is_some();
@@ -176,23 +176,23 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
-    /// What becomes of the key's expiry. None: it stays.
+    /// Returns the key's new expiry, or None to keep the current one.
     fn expiry(&self, now: Now) -> Result<Option<Expiry>, CommandError> {
         self.expiry.map(|option| options::store_expiry(option, now, "increx")).transpose()
     }
 }
 
-/// Takes what was said, unless it was said before or lacks its argument.
-fn once<T>(place: &mut Option<T>, said: Option<T>) -> Result<(), CommandError> {
+/// Stores an option's value. Fails if the option is repeated or its value is missing.
+fn set_once<T>(place: &mut Option<T>, value: Option<T>) -> Result<(), CommandError> {
     match place {
-        None => *place = Some(said.ok_or(CommandError::Syntax)?),
+        None => *place = Some(value.ok_or(CommandError::Syntax)?),
         Some(_) => return Err(CommandError::Syntax),
     }
     Ok(())
 }
 
-/// `INCREX key [NX | XX] [BYINT integer | BYFLOAT float] [LBOUND bound] [UBOUND bound] [SATURATE]
-/// [EX s | PX ms | EXAT s | PXAT ms | PERSIST] [ENX]`: answers the number and by how much it grew.
+/// `INCREX key [NX | XX] [BYINT integer | BYFLOAT float] [LBOUND bound] [UBOUND bound] [SATURATE] [EX s | PX ms | EXAT
+/// s | PXAT ms | PERSIST] [ENX]`. Replies with the new value and the applied increment.
 pub fn increx(context: &mut Context<'_>) -> Result<(), CommandError> {
     let request = Request::parse(context.args)?;
     match request.by_float {
@@ -225,7 +225,7 @@ fn count<N: Number>(
     let expiry = request.expiry(context.store.now())?;
     let key = context.new_key(1)?;
     let value = context.store.peek(&key);
-    let there = value.is_some();
+    let existed = value.is_some();
     let before = N::stored(value)?;
     let bound = match before.plus(increment) {
         Err(Ordering::Less) => Err(lower),
@@ -238,7 +238,7 @@ fn count<N: Number>(
         Ok(sum) => Some(sum),
         Err(bound) => request.saturate.then_some(bound),
     };
-    let refused = request.presence.is_some_and(|wanted| wanted != there);
+    let refused = request.presence.is_some_and(|wanted| wanted != existed);
     let Some(after) = after.filter(|_| !refused) else {
         answer(context, before, N::ZERO);
         return Ok(());
@@ -246,7 +246,7 @@ fn count<N: Number>(
     let grown = after.since(before)?;
     let expires = context.store.expiry(&key).flatten().is_some();
     let expiry = expiry.filter(|_| !(request.unless_expiring && expires));
-    put(context, &key, after, expiry, there, expires)?;
+    put(context, &key, after, expiry, existed, expires)?;
     answer(context, after, grown);
     Ok(())
 }
@@ -257,14 +257,14 @@ fn answer<N: Number>(context: &mut Context<'_>, number: N, grown: N) {
     grown.answer(context);
 }
 
-/// Stores the number, or removes the key if its time is past; and says so. `there`, `expires`: whether
-/// the key was there, and with an expiry.
+/// Stores the number, or removes the key if the expiry is in the past, and sends the notifications. `existed` and
+/// `expires` describe the key before the command.
 fn put<N: Number>(
     context: &mut Context<'_>,
     key: &Key<'_>,
     number: N,
     expiry: Option<Expiry>,
-    there: bool,
+    existed: bool,
     expires: bool,
 ) -> Result<(), CommandError> {
     let text = number.text();
@@ -275,7 +275,7 @@ fn put<N: Number>(
     context.store.quietly_if(is_same, |store| store.set_incremented(key, value, expiry_now))?;
     let event = match expiry {
         Some(Expiry::At(at)) if at.is_due(context.store.expiry_now()) => {
-            if there {
+            if existed {
                 context.notify(NoticeClasses::GENERIC, "del", key);
             }
             return Ok(());

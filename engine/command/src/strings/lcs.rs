@@ -9,10 +9,10 @@ use crate::parse::{self, is};
 use crate::strings::with_bytes;
 use crate::{Args, CommandError, Context};
 
-/// The most bytes in either string: two such take 4 million steps (rows times words a row), some 12 ms
-/// of CPU time, and 32 MiB for the rows. Redis refuses what needs more than the memory that it may have.
+/// The maximum length of each string. Two strings of this length take 4 million steps (rows times words per row), about
+/// 12 ms of CPU time, and 32 MiB for the rows. Redis limits only the memory that is needed.
 const BYTES_MAX: usize = 1 << 14;
-/// Steps in the time that it takes to go through one element.
+/// The number of steps that cost as much as returning one element.
 const STEPS_PER_ELEMENT: usize = 64;
 
 const TOO_LONG: CommandError = CommandError::Fixed("ERR String too long for LCS");
@@ -92,7 +92,7 @@ pub fn lcs(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A copy of the string, empty if there is no such key; None if it is too long.
+/// Returns a copy of a key's string, or None if it is too long. A missing key counts as an empty string.
 fn text_of(context: &mut Context<'_>, index: usize) -> Result<Option<Vec<u8>>, CommandError> {
     const NO_STRING: CommandError =
         CommandError::Fixed("ERR The specified keys must contain string values");
@@ -103,13 +103,13 @@ fn text_of(context: &mut Context<'_>, index: usize) -> Result<Option<Vec<u8>>, C
 }
 
 struct Matrix {
-    /// Row after row, `words` each; none if only the length was wanted.
+    /// The concatenated rows, each of `words` words. It is empty if only the length is needed.
     rows: Vec<u64>,
     words: usize,
     length: usize,
 }
 
-/// `length` bytes that both strings have in common, from these places on.
+/// A common substring of `length` bytes, which starts at the offsets `a` and `b` in the two strings.
 struct Range {
     a: usize,
     b: usize,
@@ -118,7 +118,7 @@ struct Range {
 
 struct Trace {
     subsequence: Vec<u8>,
-    /// From the last to the first.
+    /// The matching ranges, from last to first.
     ranges: Vec<Range>,
 }
 
@@ -126,7 +126,7 @@ impl Matrix {
     fn compute(a: &[u8], b: &[u8], keep_rows: bool) -> Self {
         let words = b.len().div_ceil(WORD_BITS);
         let masks = Masks::new(a, b, words);
-        // Bit j is clear where row i grows: the complement of what is kept, as in the paper.
+        // As in the paper, a bit of `row` is clear where the length grows. `rows` stores the complement.
         let mut row = vec![u64::MAX; words];
         let mut rows = Vec::with_capacity(if keep_rows { a.len() * words } else { 0 });
         for &byte in a {
@@ -157,8 +157,8 @@ impl Matrix {
         word >> ((column - 1) % WORD_BITS) & 1 == 1
     }
 
-    /// Walks back from the last cell, taking Redis's way where several are as long: a row up only
-    /// if the cell to the left is shorter.
+    /// Backtracks from the last cell. Ties are broken as in Redis: it moves up a row only if the cell to the left is
+    /// smaller.
     fn trace(&self, a: &[u8], b: &[u8]) -> Trace {
         let mut subsequence = Vec::with_capacity(self.length);
         let mut ranges: Vec<Range> = Vec::new();
@@ -189,9 +189,9 @@ impl Matrix {
     }
 }
 
-/// For each byte of `a`, where it stands in `b`, a bit a column.
+/// For each distinct byte of `a`, a bit mask of its positions in `b`.
 struct Masks {
-    /// Which mask a byte has; the first, empty one for bytes that `b` lacks.
+    /// The index of each byte's mask. Bytes that do not occur in `a` have index 0, whose mask is empty.
     index: [u16; 256],
     bits: Vec<u64>,
     words: usize,

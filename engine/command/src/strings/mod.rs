@@ -40,7 +40,7 @@ pub(crate) fn write_value(
     Ok(())
 }
 
-/// Hands the bytes of a stored string to `read`.
+/// Calls `read` with the bytes of a stored string.
 pub(crate) fn with_bytes<R>(
     value: Value<'_>,
     read: impl FnOnce(&[u8]) -> R,
@@ -53,13 +53,14 @@ pub(crate) fn with_bytes<R>(
     }
 }
 
-/// Whether the key is shared with other regions and holds this text, so that a computed result is no news to them.
+/// Whether the key is shared with other regions and already holds this string, so that a computed result need not be
+/// sent to them.
 pub(crate) fn already_shares(store: &mut Store, key: &Key<'_>, text: &[u8]) -> bool {
     store.sharing(key.bytes) != RegionMode::Local
         && store.peek(key).is_some_and(|it| with_bytes(it, |old| old == text).unwrap_or(false))
 }
 
-/// The length of a stored string, 0 for none.
+/// Returns the length of a stored string, or 0 for a missing key.
 pub(crate) fn length_of(value: Option<Value<'_>>) -> Result<usize, CommandError> {
     match value {
         None => Ok(0),
@@ -67,7 +68,7 @@ pub(crate) fn length_of(value: Option<Value<'_>>) -> Result<usize, CommandError>
     }
 }
 
-/// Argument `index` as a value to store: shared if it came in an allocation of its own.
+/// Returns argument `index` as a value to store. An argument with its own allocation is shared instead of copied.
 #[inline]
 pub(crate) fn new_value(args: Args<'_>, index: usize) -> NewValue<'_> {
     match args.blob(index) {
@@ -76,7 +77,7 @@ pub(crate) fn new_value(args: Args<'_>, index: usize) -> NewValue<'_> {
     }
 }
 
-/// Sets value and expiry, and says so.
+/// Sets the value and the expiry, and sends the notifications.
 #[inline]
 pub(crate) fn put(
     context: &mut Context<'_>,
@@ -84,14 +85,15 @@ pub(crate) fn put(
     value: NewValue<'_>,
     expiry: Expiry,
 ) -> Result<(), CommandError> {
-    put_with(context, key, (value, expiry), None)
+    put_with(context, key, value, expiry, None)
 }
 
 #[inline(always)]
 pub(crate) fn put_with(
     context: &mut Context<'_>,
     key: &Key<'_>,
-    (value, expiry): (NewValue<'_>, Expiry),
+    value: NewValue<'_>,
+    expiry: Expiry,
     annotations: Option<Annotations<'_>>,
 ) -> Result<(), CommandError> {
     if let Expiry::At(at) = expiry
@@ -151,7 +153,7 @@ pub fn getdel(context: &mut Context<'_>) -> Result<(), CommandError> {
 pub fn getex(context: &mut Context<'_>) -> Result<(), CommandError> {
     let option = options::parse_getex(context.args)?;
     let key = context.key(1);
-    // As Redis does it: the option's form, the key and its type, then the time.
+    // The checks are in Redis's order: the option's syntax, the key and its type, and then the time.
     let found = context.store.peek_shape(&key).is_some();
     context.store.looked_up(&key, found);
     if !found {
@@ -197,7 +199,7 @@ pub fn getset(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A copy of a stored string.
+/// Returns a copy of a stored string.
 fn owned_string(value: Option<Value<'_>>) -> Result<Option<OwnedValue>, CommandError> {
     match value {
         Some(Value::Collection(_)) => Err(CommandError::WrongType),
@@ -218,7 +220,8 @@ pub fn getrange(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let range = resolve_range(start, end, length_of(Some(value))?);
     match value {
-        // A shared range would keep all of the value in memory, and only the range would be counted.
+        // A short range is copied. A shared slice would keep the whole decoded value in memory, while only the slice is
+        // accounted for.
         Value::Blob(blob) if is_decoded && range.len() < blob.len() / 4 => reply.bulk(&blob[range]),
         Value::Blob(blob) => reply.blob(&blob.slice(range)),
         Value::Text(_) | Value::Integer(_) | Value::Collection(_) => {
@@ -228,7 +231,7 @@ pub fn getrange(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The bytes from `start` to `end`, both included and counted from the end if negative.
+/// Converts inclusive offsets to a range within `length` bytes. Negative offsets count from the end.
 fn resolve_range(start: i64, end: i64, length: usize) -> std::ops::Range<usize> {
     let length = length as i64;
     if start < 0 && end < 0 && start > end {
@@ -254,7 +257,7 @@ pub fn strlen(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `MGET key`, called once a key. A key of another type answers null.
+/// Implements `MGET`. It is called once per key, and replies with null for a key of another type.
 pub fn mget_one(context: &mut Context<'_>) -> Result<(), CommandError> {
     if answer_by_class(context, false)? {
         return Ok(());
@@ -278,9 +281,9 @@ pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
     set_with_options(context, &key, value)
 }
 
-/// What SET does to its key with these arguments.
+/// Returns the key flags of SET for these arguments.
 pub fn set_key_flags(args: Args<'_>) -> &'static str {
-    // The wider rules cover every call that can succeed.
+    // The importer's rules are more lenient, so they cover every call that can succeed.
     match SetOptions::parse(args.from(3), Rules::Importer) {
         Ok(SetOptions { get: true, .. }) => "RW access update",
         Ok(SetOptions { condition, .. }) if condition.compares() => "RW update",
@@ -306,7 +309,7 @@ fn set_with_options(
         if options.condition != Condition::Always {
             check_condition(context.store, key)?;
         }
-        put_with(context, key, (value, expiry), annotations)?;
+        put_with(context, key, value, expiry, annotations)?;
         if annotations.is_some_and(|it| it.is_versioned) {
             write_stamp(
                 context.reply,
@@ -385,8 +388,8 @@ fn set_pairs(context: &mut Context<'_>) -> Result<(), CommandError> {
     put_pairs(context, 1..context.args.len(), Expiry::Never)
 }
 
-/// Sets the keys among these arguments to the values behind them. Only the first can be refused for lack of memory,
-/// because the command must not end halfway.
+/// Sets the key-value pairs in this range of arguments. Only the first can fail for lack of memory, because the command
+/// must not stop halfway.
 fn put_pairs(
     context: &mut Context<'_>,
     arguments: std::ops::Range<usize>,
@@ -426,7 +429,7 @@ pub fn append(context: &mut Context<'_>) -> Result<(), CommandError> {
     if context.store.get_to_change(&key).is_some() {
         context.store.quietly_if(suffix.is_empty(), |store| store.append(&key, suffix))?;
     } else {
-        // Also a number is kept as SET keeps it.
+        // A new key is stored as by SET, so a number gets the integer encoding.
         context.store.set(&key, new_value(context.args, 2), Expiry::Never)?;
     }
     context.notify(NoticeClasses::STRING, "append", &key);

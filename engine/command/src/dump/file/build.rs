@@ -10,11 +10,13 @@ use crate::dump::{packed, put, rdb_type};
 /// The buffers for a decoded string, and for the first string of a pair.
 pub type Buffers = [Vec<u8>; 2];
 
-/// Makes the collection at a key that does not exist. After an error a part of it may be there.
+/// Creates a collection at a key that does not exist. An error may leave a partial collection.
 pub fn collection(
     store: &mut Store,
     key: &Key<'_>,
-    (kind, body, version): (u8, &[u8], u16),
+    kind: u8,
+    body: &[u8],
+    version: u16,
     buffers: &mut Buffers,
 ) -> Result<(), Misfit> {
     let bytes = &mut Bytes(body);
@@ -51,11 +53,13 @@ pub fn collection(
 pub fn extension(
     store: &mut Store,
     key: &Key<'_>,
-    value @ (kind, body, version): (u8, &[u8], u16),
+    kind: u8,
+    body: &[u8],
+    version: u16,
     buffers: &mut Buffers,
 ) -> Result<(), Misfit> {
     if !rdb_type::STREAMS.contains(&kind) {
-        return collection(store, key, value, buffers);
+        return collection(store, key, kind, body, version, buffers);
     }
     let Some(Restored::Stream(part)) = read::body(kind, body, version) else {
         return Err(Misfit::Malformed);

@@ -14,15 +14,16 @@ use super::outlet::{BATCH_BYTES, Batch, Outlet};
 use crate::dump::lzf::Compressor;
 use crate::dump::stream::{self, Extent};
 use crate::dump::write::{Encoding, Head, string, visit_parts};
-use crate::dump::{is_spent, rdb_type};
+use crate::dump::{is_fully_expired, rdb_type};
 
 /// The effects for other regions are divided into AUX fields of about this size.
 const REGIONS_FIELD_BYTES: usize = 32 << 10;
 
-/// A value that takes the memory of more than this many batches is passed on in parts.
+/// A value that takes more memory than this number of batches is emitted in parts.
 const VALUE_BATCHES_MAX: usize = 4;
 
-/// A collection that is in memory only in parts. Their encoded elements wait in a file, because their number comes first.
+/// A collection that is encoded one part at a time. The encoded elements are buffered in a file, because the format
+/// puts their count first.
 pub struct LongCollection<F> {
     head: Head,
     extent: Extent,
@@ -43,7 +44,7 @@ pub struct Encoder {
     encoding: Encoding,
     now: Now,
     metadata: Vec<u8>,
-    /// The batches of all databases are passed on when they have reached this size together.
+    /// The combined size at which the batches of all databases are emitted.
     batch_bytes: usize,
 }
 
@@ -68,7 +69,7 @@ impl Encoder {
         self.encode_with(store, &PlainStrings::default(), emit)
     }
 
-    /// Does the same for a store and further strings, which are in its databases.
+    /// Like `encode`, but also emits `strings`, which belong to the store's databases.
     pub fn encode_with(
         &mut self,
         store: &Store,
@@ -83,7 +84,7 @@ impl Encoder {
         })
     }
 
-    /// Passes on the next keys of a store that may have cold values. `encode_regions` comes first.
+    /// Emits the next keys of a store that may have cold values. Call `encode_regions` first.
     pub fn encode_fetched(
         &mut self,
         store: &mut Store,
@@ -126,7 +127,7 @@ impl Encoder {
         emit_all(&mut batches, emit).map(|()| result)
     }
 
-    /// Passes on what the store knows of other regions.
+    /// Emits the store's state for replication between regions, as AUX fields.
     pub fn encode_regions(
         &self,
         store: &Store,
@@ -147,7 +148,7 @@ impl Encoder {
         if effects.is_empty() { Ok(()) } else { emit_field(&mut effects) }
     }
 
-    /// Passes on a string that is in a file.
+    /// Emits a key whose string value is read from `text` in parts.
     pub fn encode_text(
         &mut self,
         (key, state): (Name<'_>, &KeyState),
@@ -167,8 +168,8 @@ impl Encoder {
         part: CollectionView<'_>,
     ) -> io::Result<()> {
         let (mut out, mut result, bytes_max) = (Vec::new(), Ok(()), self.batch_bytes);
-        let times = (long.head.first_expiry, self.now);
-        let count = self.encoding.elements(part, times, &mut out, &mut |out| {
+        let first_expiry = long.head.first_expiry;
+        let count = self.encoding.elements(part, first_expiry, self.now, &mut out, &mut |out| {
             if out.len() >= bytes_max && result.is_ok() {
                 result = long.elements.write_all(out);
                 out.clear();
@@ -181,7 +182,7 @@ impl Encoder {
         result.and_then(|()| long.elements.write_all(&out))
     }
 
-    /// Passes on a collection that has all of its parts. Of a stream, `rest` has everything but the entries.
+    /// Emits a collection after all its parts have been added. For a stream, `rest` holds everything but the entries.
     pub fn encode_parts(
         &mut self,
         (key, state): (Name<'_>, &KeyState),
@@ -214,7 +215,7 @@ impl Encoder {
             Value::Collection(CollectionView { large: Some(large), .. }) => large.bytes(),
             Value::Collection(_) | Value::Integer(_) => 0,
         };
-        bytes > VALUE_BATCHES_MAX * self.batch_bytes && !is_spent(value, self.now)
+        bytes > VALUE_BATCHES_MAX * self.batch_bytes && !is_fully_expired(value, self.now)
     }
 
     #[cold]
@@ -239,7 +240,7 @@ impl Encoder {
         let (mut outlet, mut out) = self.open(key, state, self.encoding.kind_of(head), emit);
         self.encoding.head(head, &mut out);
         self.encoding
-            .elements(view, (head.first_expiry, self.now), &mut out, &mut |out| outlet.drain(out))
+            .elements(view, head.first_expiry, self.now, &mut out, &mut |out| outlet.drain(out))
             .map_err(|_| too_long(key.bytes))?;
         if view.type_name == TypeName::Stream {
             let stream = Stream::view(view.body, self.now);
@@ -248,7 +249,7 @@ impl Encoder {
         outlet.finish(out)
     }
 
-    /// Begins a key whose value is passed on in parts.
+    /// Begins a key whose value is emitted in parts.
     fn open<'a>(
         &mut self,
         key: Name<'_>,
@@ -271,7 +272,7 @@ impl Encoder {
         value: Value<'_>,
         state: &KeyState,
     ) -> io::Result<()> {
-        if is_spent(value, self.now) {
+        if is_fully_expired(value, self.now) {
             leave_out(Name { database: batch.database, bytes: key }, state, batch);
             return Ok(());
         }
@@ -283,7 +284,8 @@ impl Encoder {
         Ok(())
     }
 
-    /// Writes what precedes a key's value, and returns the position of its type.
+    /// Writes a key's metadata, expiry, eviction bits and name. Returns the position of the placeholder for its type
+    /// code.
     #[inline]
     fn begin_key(&mut self, batch: &mut Batch, key: &[u8], state: &KeyState) -> usize {
         let out = &mut batch.bytes;
@@ -319,7 +321,7 @@ fn emit_all(
     batches.iter_mut().filter(|it| !it.bytes.is_empty()).try_for_each(|it| emit(std::mem::take(it)))
 }
 
-/// Writes what stands for a key whose elements have all expired.
+/// Omits a key whose elements have all expired, and writes its tombstone if other regions need one.
 fn leave_out(key: Name<'_>, state: &KeyState, batch: &mut Batch) {
     if let Some(tombstone) = state.metadata.as_ref().and_then(|it| it.tombstone(key)) {
         write_aux(aux::REGIONS, &bytes_of(&tombstone), &mut batch.bytes);

@@ -14,9 +14,9 @@ use crate::dump::{rdb_type, with_footer};
 pub struct Entry<'a> {
     pub database: u32,
     pub key: &'a [u8],
-    /// A time of the wall clock, which may have passed. It is never 0.
+    /// The expiry as a Unix time, which may be in the past. It is never 0.
     pub expiry: Option<Millis>,
-    /// The store's four bits. For another server's file they are estimated from FREQ or IDLE.
+    /// The store's four eviction bits. For another server's file they are estimated from FREQ or IDLE.
     pub eviction_bits: Option<u8>,
     /// The encoded metadata, which is empty if the key has none.
     pub metadata: &'a [u8],
@@ -28,7 +28,7 @@ pub struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// The argument for RESTORE.
+    /// Returns the value as a payload for RESTORE.
     pub fn payload(&self) -> Vec<u8> {
         with_footer(&[&[self.kind], self.body].concat(), self.version)
     }
@@ -42,7 +42,7 @@ impl Entry<'_> {
         Some(Metadata { stamp, attributes, tags: tags.to_vec() })
     }
 
-    /// The value, if it is a valid string. It is decoded into `buffer` if necessary.
+    /// Returns the value if it is a valid string, decoding it into `buffer` if necessary.
     pub fn text<'b>(&'b self, buffer: &'b mut Vec<u8>) -> Option<&'b [u8]> {
         if self.kind == rdb_type::TEXT { Bytes(self.body).string_in(buffer) } else { None }
     }
@@ -62,7 +62,7 @@ impl Entry<'_> {
     /// Whether the value is an empty collection, which old versions of Redis could leave behind. A load ignores it,
     /// whereas RESTORE refuses it.
     pub fn is_empty(&self) -> bool {
-        /// The longest encoding is a list of one empty ziplist.
+        /// The size of the longest encoding of an empty collection, which is a list of one empty ziplist.
         const BYTES_MAX: usize = 13;
         self.kind != rdb_type::TEXT
             && self.body.len() <= BYTES_MAX
@@ -102,9 +102,9 @@ pub struct Restorer {
 }
 
 impl Restorer {
-    /// Gives `key` exactly the entry's value, expiry, metadata and eviction bits, even if it is due. Nothing is evicted,
-    /// no class applies, and there is no effect or notification. An empty collection is ignored, as in Redis. The caller
-    /// makes the key with `Store::key`, so that it can prefetch many with `Store::fetch_places`.
+    /// Gives `key` exactly the entry's value, expiry, metadata and eviction bits, even if it has expired. Nothing is
+    /// evicted, no class applies, and there is no effect or notification. An empty collection is ignored, as in Redis.
+    /// The caller creates the key with `Store::key`, so that it can prefetch a batch with `Store::fetch_places`.
     #[inline]
     pub fn restore(
         &mut self,
@@ -126,7 +126,7 @@ impl Restorer {
             build::collection(
                 store,
                 key,
-                (entry.kind, entry.body, entry.version),
+                entry.kind, entry.body, entry.version,
                 &mut self.buffers,
             )
         })
@@ -139,9 +139,8 @@ impl Restorer {
         key: &Key<'_>,
         entry: &Entry<'_>,
     ) -> Result<(), Misfit> {
-        let value = (entry.kind, entry.body, entry.version);
         store.extend_loaded(key, entry.eviction_bits, |store| {
-            build::extension(store, key, value, &mut self.buffers)
+            build::extension(store, key, entry.kind, entry.body, entry.version, &mut self.buffers)
         })
     }
 }

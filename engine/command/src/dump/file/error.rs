@@ -4,12 +4,12 @@ use std::{fmt, io};
 
 #[derive(Debug)]
 pub struct ReadError {
-    /// Where the item begins that could not be read.
+    /// The file offset of the item that could not be read.
     pub offset: u64,
     pub cause: Cause,
 }
 
-/// The bytes are wrong, unless the variant says otherwise.
+/// The reason for a `ReadError`. The file is corrupt, unless the variant says otherwise.
 #[derive(Debug)]
 pub enum Cause {
     /// The source has failed, or there is no memory for a value. The file may be intact.
@@ -17,10 +17,11 @@ pub enum Cause {
     NotRdb,
     /// The file is too new, and may be intact.
     UnknownVersion(u16),
-    /// The same. `Reader::of_whole_file` has also found its checksum to be right, if it has one.
+    /// A value has an unknown type code, so the file may be intact but too new. A reader from `Reader::of_whole_file`
+    /// has also verified the checksum, if the file has one.
     UnknownType(u8),
     Truncated,
-    /// The text says what is invalid.
+    /// The string names the invalid part of the file.
     Invalid(&'static str),
     Checksum,
 }

@@ -1,5 +1,5 @@
-//! Defines the opcodes of an RDB file, and the AUX fields in which Ringlane keeps what other servers do not know.
-//! They ignore such fields, and log them only at the level `debug`.
+//! Defines the opcodes of an RDB file, and the AUX fields that hold Ringlane's own data. Other servers ignore these
+//! fields, and log them only at the level `debug`.
 
 use ringlane_base::wire::{Malformed, Reader, Wire, read_whole};
 use ringlane_store::{Attributes, Effect, KeyState, Stamp};
@@ -11,7 +11,7 @@ use crate::dump::write::string;
 pub const HEAD_BYTES: usize = 9;
 
 pub mod opcode {
-    /// Redis uses it for what modules attach to the next key, and Valkey for a slot migration that is under way.
+    /// In Redis, the metadata that modules attach to the next key. In Valkey, a slot migration in progress.
     pub const KEY_META_OR_SLOT_IMPORT: u8 = 243;
     pub const SLOT_INFO: u8 = 244;
     pub const FUNCTION: u8 = 245;
@@ -33,7 +33,7 @@ pub mod aux {
     /// The version of Ringlane that wrote the file. FREQ then holds eviction bits.
     pub const RINGLANE_VERSION: &[u8] = b"ringlane-ver";
     pub const VALKEY_VERSION: &[u8] = b"valkey-ver";
-    /// `valkey` or `redis`. It keeps the flavour while no hash field expires.
+    /// `valkey` or `redis`. It preserves the flavour of a file that has no expiring hash fields.
     pub const FLAVOUR: &[u8] = b"ringlane-flavour";
     /// The result of `Classes::encode`. It precedes all keys.
     pub const CLASSES: &[u8] = b"ringlane-classes";
@@ -41,7 +41,7 @@ pub mod aux {
     pub const CLOCK: &[u8] = b"ringlane-clock";
     /// The `MetadataFields` of the next key.
     pub const METADATA: &[u8] = b"rl-meta";
-    /// The same for a key with flags, whose attributes version 0.2.0 cannot read.
+    /// Replaces `METADATA` for a key with flags, whose attributes version 0.2.0 cannot read.
     pub const METADATA_WITH_FLAGS: &[u8] = b"rl-meta2";
     /// Effects that restore version vectors, tombstones, summaries and counters. Those of a shard precede its keys.
     pub const REGIONS: &[u8] = b"rl-regions";
@@ -76,7 +76,7 @@ pub fn check_region_effects(encoded: &[u8]) -> Result<(), Malformed> {
     Ok(())
 }
 
-/// FREQ is this much more than the eviction bits, so that an unused key has 5, as a new key has in Redis.
+/// The offset added to the eviction bits to get FREQ, so that an unused key has 5, like a new key in Redis.
 pub const FREQ_OFFSET: u8 = 1;
 
 /// Converts the logarithmic counter of Redis, which reaches about 10 after 100 uses and 18 after 1,000.

@@ -7,7 +7,7 @@ use ringlane_base::Database;
 /// The usual size of a batch.
 pub const BATCH_BYTES: usize = 256 << 10;
 
-/// Encoded keys of one database, only AUX fields, or a further part of a long value.
+/// A chunk of an RDB file: encoded keys of one database, only AUX fields, or the continuation of a long value.
 #[derive(Default)]
 pub struct Batch {
     pub(super) database: Database,
@@ -20,7 +20,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Whether it ends within a value, so that the next batch of the same encoder must follow it in the file.
+    /// Whether the batch ends within a value, so that the next batch of the same encoder must follow it in the file.
     pub fn is_continued(&self) -> bool {
         self.is_continued
     }
@@ -28,9 +28,9 @@ impl Batch {
 
 pub(super) type Emit<'a> = dyn FnMut(Batch) -> io::Result<()> + 'a;
 
-/// Passes on the bytes of one key.
+/// Emits the encoding of one key as a series of batches.
 pub(super) struct Outlet<'a> {
-    /// What the next batch says besides its bytes.
+    /// The next batch, without its bytes.
     next: Batch,
     bytes_max: usize,
     emit: &'a mut Emit<'a>,
@@ -44,7 +44,7 @@ impl<'a> Outlet<'a> {
         (Self { next: first, bytes_max, emit, result: Ok(()) }, out)
     }
 
-    /// Empties the buffer if it is full. `finish` reports any error.
+    /// Emits the buffer as a batch if it is full. `finish` reports any error.
     #[inline]
     pub fn drain(&mut self, out: &mut Vec<u8>) {
         if out.len() >= self.bytes_max {

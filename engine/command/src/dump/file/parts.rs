@@ -16,20 +16,23 @@ pub struct Parts {
     first_expiry: Option<[u8; TIME_BYTES]>,
     /// The number of elements that have not been skipped.
     left: u64,
-    /// The position in the window's item of those that have been skipped and are in no part yet, and their number.
+    /// The position of the current part's elements in the window's item, and their count.
     start: usize,
     count: u64,
 }
 
 impl Parts {
-    /// Skips a value, unless it is a collection that goes on after the window's item has reached `bytes`.
+    /// Skips a value and returns None. If it is a collection with elements left when the window's item reaches `bytes`,
+    /// stops there and returns the state for reading it in parts.
     #[inline]
     pub fn skip_if_short(
         from: &mut Window<impl Read>,
-        (kind, version): (u8, u16),
+        kind: u8,
+        version: u16,
         bytes: usize,
     ) -> Result<Option<Self>, Cause> {
-        // The first form of streams does not say how many entries were added, so they have to be counted together.
+        // A stream of Redis 5 is never split. It lacks the count of added entries, which must be derived from the whole
+        // stream.
         let Some(shape) = Shape::of(kind, version).filter(|_| kind != rdb_type::STREAM_5) else {
             return skip::value(from, kind, version).map(|()| None);
         };
@@ -44,7 +47,7 @@ impl Parts {
         self.left == 0
     }
 
-    /// Skips the elements of the next part, which has about this size.
+    /// Skips the elements of the next part, whose size is about `bytes`.
     pub fn advance(&mut self, from: &mut Window<impl Read>, bytes: usize) -> Result<(), Cause> {
         (self.start, self.count) = (from.position(), 0);
         self.skip(from, bytes)

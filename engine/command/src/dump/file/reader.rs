@@ -55,7 +55,7 @@ enum Located {
     End,
 }
 
-/// What the file has said about the next key.
+/// The attributes that have been read for the next key.
 #[derive(Clone, Copy, Default)]
 struct Pending {
     expiry: Option<Millis>,
@@ -78,7 +78,7 @@ pub struct Reader<R> {
     pending: Pending,
     announced_keys: u64,
     part_bytes: usize,
-    /// The collection of which the last entry was a part, unless that was its last.
+    /// The collection that is being read in parts, until its last part has been returned.
     parts: Option<Parts>,
     /// These buffers hold decoded strings.
     name: Vec<u8>,
@@ -111,13 +111,13 @@ impl<R: Read> Reader<R> {
         })
     }
 
-    /// The same for a source that ends with the file. At an unknown type, this reader uses the checksum to tell a new
-    /// type from a wrong byte.
+    /// Like `new`, for a source that ends where the file ends. On an unknown type code, this reader uses the checksum
+    /// to distinguish a new type from corruption.
     pub fn of_whole_file(source: R) -> Result<Self, ReadError> {
         Ok(Self { is_whole_file: true, ..Self::new(source)? })
     }
 
-    /// Has a longer collection returned as several entries of about this size, each with some of its elements.
+    /// Makes the reader split collections longer than `part_bytes` into several entries of about that size.
     pub fn split_collections(&mut self, part_bytes: usize) {
         self.part_bytes = part_bytes;
     }
@@ -132,12 +132,13 @@ impl<R: Read> Reader<R> {
         self.version
     }
 
-    /// It is final from the first key on, because Valkey before 9 names itself only in an AUX field.
+    /// Returns the file's flavour. It may change until the first key, because Valkey before 9 identifies itself only in
+    /// an AUX field.
     pub fn flavour(&self) -> Flavour {
         self.flavour
     }
 
-    /// The number of keys in the databases so far, according to the file. Nothing has checked it.
+    /// Returns the number of keys that the file has declared so far. The number is not validated.
     pub fn announced_keys(&self) -> u64 {
         self.announced_keys
     }
@@ -212,8 +213,7 @@ impl<R: Read> Reader<R> {
             match self.window.byte()? {
                 kind if rdb_type::is_supported(kind, self.version) => {
                     let key = self.window.string()?;
-                    let form = (kind, self.version);
-                    return match Parts::skip_if_short(&mut self.window, form, self.part_bytes)? {
+                    return match Parts::skip_if_short(&mut self.window, kind, self.version, self.part_bytes)? {
                         None => Ok(Located::Entry { kind, key }),
                         Some(parts) => self.begin_parts(parts, key),
                     };
@@ -378,7 +378,7 @@ fn parse_head(head: [u8; HEAD_BYTES]) -> Result<(Flavour, u16), Cause> {
     }
 }
 
-/// Redis takes -1 for no expiry. The result is never 0, which RESTORE would take for none.
+/// Converts an RDB expiry, where -1 means none. The result is never 0, which means no expiry to RESTORE.
 fn expiry_of(time: i64) -> Option<Millis> {
     (time != -1).then_some(Millis(time.max(1) as u64))
 }

@@ -39,7 +39,7 @@ pub fn value(from: &mut Window<impl Read>, kind: u8, version: u16) -> Result<(),
     }
 }
 
-/// What each element of a collection consists of.
+/// The layout of a collection's element: its number of encoded lengths, strings and raw bytes.
 #[derive(Clone, Copy)]
 pub struct Shape {
     lengths: usize,
@@ -48,7 +48,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// Returns None unless values of this type have a count and as many elements of one shape.
+    /// Returns None unless this type is encoded as a count followed by elements of one shape.
     #[inline]
     pub fn of(kind: u8, version: u16) -> Option<Self> {
         let (lengths, strings, bytes) = match kind {

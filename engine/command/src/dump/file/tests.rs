@@ -9,7 +9,7 @@ use crate::dump::read::{self, Restored};
 
 const END: &[u8] = b"\xff\0\0\0\0\0\0\0\0";
 
-/// Gives one byte at a time, and fails where a socket would block.
+/// A reader that returns one byte at a time, and fails where a socket would block.
 struct Trickle<'a>(&'a [u8]);
 
 impl Read for Trickle<'_> {

@@ -1,5 +1,5 @@
-//! Holds the current item of a source in memory, and sums what has been consumed. Memory is taken only for bytes that
-//! have arrived, whatever length a file claims.
+//! Buffers the current item of a source, and checksums the consumed bytes. Memory is allocated only for bytes that have
+//! arrived, whatever length a file claims.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -9,9 +9,9 @@ use crc::{Digest, Table};
 use super::error::Cause;
 use crate::dump::checksum::CRC;
 
-/// The source is asked for about this many bytes at a time.
+/// The size of one read from the source.
 const READ_BYTES: usize = 128 << 10;
-/// A window that a long value has widened beyond this shrinks again.
+/// The size to which the buffer shrinks after a longer value.
 const KEPT_BYTES_MAX: usize = 8 << 20;
 /// The longest encoded key with its value.
 const ITEM_BYTES_MAX: u64 = 64 << 30;
@@ -36,7 +36,7 @@ impl<R: Read> Window<R> {
         Self { source, buffer: Vec::new(), start: 0, next: 0, end: 0, dropped: 0, digest }
     }
 
-    /// Lets go of all that has been consumed. Positions count from here.
+    /// Starts a new item, and releases the consumed bytes. Positions are relative to this point.
     #[inline]
     pub fn begin_item(&mut self) {
         self.start = self.next;
@@ -47,7 +47,7 @@ impl<R: Read> Window<R> {
         self.next - self.start
     }
 
-    /// What has been consumed since `begin_item`.
+    /// Returns the bytes consumed since `begin_item`.
     #[inline]
     pub fn item(&self) -> &[u8] {
         &self.buffer[self.start..self.next]
@@ -176,7 +176,7 @@ impl<R: Read> Window<R> {
         Ok(start..self.position())
     }
 
-    /// Reads a count, and calls `one` as often. Each call must consume something.
+    /// Reads a count, and calls `one` that many times. Each call must consume at least one byte.
     pub fn each(&mut self, one: impl Fn(&mut Self) -> Result<(), Cause>) -> Result<(), Cause> {
         (0..self.length()?).try_for_each(|_| one(self))
     }

@@ -17,12 +17,12 @@ use crate::dump::{VERSION, VERSION_VALKEY};
 /// The first byte of a length of 64 bits.
 const LONG_LENGTH: u8 = 0x81;
 
-/// An empty file, or what stands for one.
+/// The destination of a writer, such as a file. It must start empty.
 pub trait Target {
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
 }
 
-/// What precedes the keys.
+/// The data that precedes the keys in a file.
 pub struct Preface<'a> {
     pub flavour: Flavour,
     pub created: Millis,
@@ -85,7 +85,7 @@ impl<T: Target> Writer<T> {
         self.append(&out)
     }
 
-    /// Databases may come in any order and repeatedly, but no key may come twice.
+    /// Appends a batch. Databases may appear in any order and repeatedly, but each key only once.
     pub fn add(&mut self, batch: &Batch) -> io::Result<()> {
         if batch.keys == 0 {
             return self.append(&batch.bytes);
