@@ -63,7 +63,7 @@ pub(super) fn route_to_replica(
     }
 }
 
-/// Decides whether a command leaves its connection's input now.
+/// Decides whether a command is taken from its connection's input now, or has to wait there.
 #[inline]
 pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
     let (connection, parked) =
@@ -87,7 +87,7 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
     }
 }
 
-/// Moves a connection off a crowded lane before a command binds it there, where a later load could not spread it.
+/// Moves a connection off a crowded lane before a command pins it there, because it could not be rebalanced later.
 fn disperse(state: &mut LaneState, call: &Call<'_>) -> Admission {
     const CROWD: usize = 16;
     if !matches!(call.spec.name, "subscribe" | "psubscribe" | "ssubscribe" | "client|tracking") {

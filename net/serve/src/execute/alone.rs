@@ -1,4 +1,5 @@
-//! This module runs the requests whose replies may come late, and which therefore leave their parcel.
+//! This module runs the requests whose replies may be delayed, and which are therefore answered separately from their
+//! parcel.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::execute::rights::user_of_job;
 use crate::lane::state::LaneState;
 use crate::shared::region_reply;
 
-/// `left_ms` is how long the request may go on waiting, if it has waited elsewhere.
+/// Runs a request separately from its parcel. `left_ms` is its remaining timeout, if it has already waited elsewhere.
 #[inline(never)]
 pub(super) fn run_alone(
     state: &mut LaneState,

@@ -13,24 +13,24 @@ use ringlane_store::Asked;
 
 use crate::execute::call::Target;
 
-/// Commands that are planned before the first of them runs.
+/// The maximum number of commands that are planned before the first of them runs.
 pub const BATCH_COMMANDS_MAX: usize = 64;
 /// A batch may always take this many commands, however long they run.
 const BATCH_COMMANDS_MIN: usize = 8;
-/// Arguments that most commands have at most, and that `Batch::first_arguments` returns at most.
+/// The number of arguments that fit without an allocation, and the most that `Batch::first_arguments` returns.
 const FEW_ARGS: usize = 8;
-/// Arguments after which a batch takes no further command: commands of many fields or members are
-/// as long as many commands.
+/// A batch is full once it has this many arguments, because a command with many fields or members takes as long as many
+/// commands.
 const BATCH_ARGS_MAX: Threshold = Threshold::new(384, 16);
 
-/// Commands of one row that are timed together at most where they follow each other: reading the clock takes as long as
-/// a tenth of a GET.
-pub(super) const TIMED_TOGETHER_MAX: usize = 8;
+/// The maximum number of consecutive calls of one command that are timed together. Reading the clock costs a tenth of a
+/// GET.
+pub(super) const TIMED_GROUP_MAX: usize = 8;
 
-/// Keys of one batch whose memory is fetched ahead; more would push each other out again.
-const KEYS_FETCHED_MAX: usize = 4 * BATCH_COMMANDS_MAX;
+/// The maximum number of keys that are prefetched per batch. More would evict each other from the CPU cache.
+const PREFETCHED_KEYS_MAX: usize = 4 * BATCH_COMMANDS_MAX;
 
-/// Where a command's bytes lie until it has run.
+/// The buffer that holds a command's bytes until it has run.
 pub enum InputBytes {
     /// In a receive buffer of the ring.
     Received { buffer: u16, length: usize },
@@ -52,10 +52,9 @@ impl InputBytes {
 pub struct Source {
     pub connection: ConnectionId,
     pub bytes: InputBytes,
-    /// Where unparsed bytes begin.
+    /// The offset of the first unparsed byte.
     pub from: usize,
-    /// The rest of the input is an unfinished command: nothing can be parsed before more bytes
-    /// come.
+    /// The rest of the input is an incomplete command, so nothing can be parsed until more bytes arrive.
     pub starved: bool,
 }
 
@@ -67,11 +66,11 @@ pub enum Action {
         target: Target,
         routed: Option<RoutedKey>,
     },
-    /// No such command or subcommand, or not with this number of arguments: `table::resolve` tells
-    /// them apart.
+    /// The command or subcommand is unknown, or has the wrong number of arguments. `table::resolve` distinguishes these
+    /// cases.
     Unresolved,
     Malformed(ProtocolError),
-    /// There was no memory for its arguments.
+    /// The arguments were discarded for lack of memory.
     Discarded,
 }
 
@@ -88,7 +87,8 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// The row of a plain command that has no blobs: room is claimed for those.
+    /// Returns the command's row if it may take the fast path. A command with blobs may not, because memory must be
+    /// reserved for them.
     #[inline]
     pub(super) fn plain(&self) -> Option<&'static CommandSpec> {
         let Action::Command { spec, .. } = self.action else { return None };
@@ -100,26 +100,26 @@ impl Planned {
         self.blobs.0 != self.blobs.1
     }
 
-    /// True for a command of very many keys, which runs in slices.
+    /// Whether this is a bulk command, which has so many keys that it runs in slices.
     pub fn is_in_slices(&self) -> bool {
         matches!(self.action, Action::Command { target: Target::Slices, .. })
     }
 }
 
-/// How many commands and arguments are planned together.
+/// The maximum numbers of commands and arguments in a batch.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct BatchLimits {
     commands: usize,
     args: usize,
 }
 
-impl Default for Room {
+impl Default for BatchLimits {
     fn default() -> Self {
         Self { commands: BATCH_COMMANDS_MAX, args: BATCH_ARGS_MAX.get() }
     }
 }
 
-/// The commands of a batch and what they point to.
+/// The commands of a batch, with their input buffers and arguments.
 #[derive(Default)]
 pub struct Batch {
     pub commands: Vec<Planned>,
@@ -127,15 +127,15 @@ pub struct Batch {
     pub(super) args: Vec<Arg>,
     pub(super) blobs: Vec<Bytes>,
     /// The keys of this lane that the commands name, in order, for prefetching.
-    pub(super) keys: Vec<Named>,
-    /// How far their memory has been asked for.
+    pub(super) keys: Vec<PrefetchKey>,
+    /// The progress of prefetching `keys`.
     pub(super) asked: Asked,
-    pub(super) room: Room,
+    pub(super) room: BatchLimits,
 }
 
-/// Whether a batch of these commands takes no more.
+/// Whether these commands and arguments fill a batch.
 #[inline]
-pub(super) fn is_full(room: Room, commands: &[Planned], args: &[Arg]) -> bool {
+pub(super) fn is_full(room: BatchLimits, commands: &[Planned], args: &[Arg]) -> bool {
     commands.len() >= room.commands || args.len() >= room.args
 }
 
@@ -144,14 +144,14 @@ impl Batch {
         is_full(self.room, &self.commands, &self.args)
     }
 
-    /// Lets the next batch ask for about this many values at most. An MGET asks for one with each argument.
+    /// Limits the next batch to requesting about `values_max` values. An MGET requests one value per argument.
     #[inline]
     pub fn limit(&mut self, values_max: usize) {
         self.room.args = values_max.saturating_mul(2).clamp(1, BATCH_ARGS_MAX.get());
     }
 
-    /// Sets the size of the next batch from the ticks that this one took, so that it fits into `most`. Commands behind
-    /// a cut have to be planned again, which is wasted work.
+    /// Sizes the next batch to run within `most` ticks, given that this one has `taken` ticks. If a batch is cut short,
+    /// the remaining commands have to be planned again, which is wasted work.
     pub fn fit(&mut self, taken: u64, most: u64) {
         if self.commands.is_empty() {
             return;
@@ -160,18 +160,18 @@ impl Batch {
         self.room.commands = (in_time as usize).clamp(BATCH_COMMANDS_MIN, BATCH_COMMANDS_MAX);
     }
 
-    /// The bytes of a source.
+    /// Returns the input bytes of a source.
     pub fn input<'a>(&'a self, source: u32, ring: &'a Ring) -> &'a [u8] {
         self.sources[source as usize].bytes.of(ring)
     }
 
-    /// A command's arguments, and those that have an allocation of their own.
+    /// Returns a command's arguments and its blobs, which are the arguments that have their own allocation.
     #[inline]
     pub fn arguments<'a, 'r>(
         &'a self,
         command: &Planned,
         ring: &'a Ring,
-        room: &'r mut ArgumentRoom<'a>,
+        room: &'r mut ArgumentBuffer<'a>,
     ) -> (&'r [&'a [u8]], &'a [Bytes]) {
         let input = &self.input(command.source, ring)[command.start as usize..];
         let blobs = &self.blobs[command.blobs.0 as usize..command.blobs.1 as usize];
@@ -179,24 +179,24 @@ impl Batch {
         (room.hold(args, input, blobs), blobs)
     }
 
-    /// The arguments of a command that has no blobs, and whose source has these bytes.
+    /// Returns the arguments of a command that has no blobs. `input` holds the bytes of its source.
     #[inline(always)]
     pub(super) fn small_arguments<'a, 'r>(
         &'a self,
         input: &'a [u8],
         command: &Planned,
-        room: &'r mut ArgumentRoom<'a>,
+        room: &'r mut ArgumentBuffer<'a>,
     ) -> &'r [&'a [u8]] {
         let args = &self.args[command.args.0 as usize..command.args.1 as usize];
         room.hold(args, &input[command.start as usize..], &[])
     }
 
-    /// The first few arguments of a command whose other arguments are not needed before it runs.
+    /// Returns the first few arguments of a command whose other arguments are not needed before it runs.
     pub fn first_arguments<'a, 'r>(
         &'a self,
         command: &Planned,
         ring: &'a Ring,
-        room: &'r mut ArgumentRoom<'a>,
+        room: &'r mut ArgumentBuffer<'a>,
     ) -> &'r [&'a [u8]] {
         let (from, to) = command.args;
         let first = Planned { args: (from, to.min(from + FEW_ARGS as u32)), ..*command };
@@ -229,7 +229,7 @@ impl Batch {
         OwnedCommand { input, start, args, blobs }
     }
 
-    /// One argument of a command, if it has so many.
+    /// Returns the argument at `index`, or None if the command has too few.
     #[inline(always)]
     pub(super) fn argument<'a>(
         &'a self,
@@ -256,13 +256,13 @@ impl Batch {
     }
 }
 
-/// Where the arguments of one command after the other stand while it runs.
-pub struct ArgumentRoom<'a> {
+/// A reusable buffer for the argument slices of the running command.
+pub struct ArgumentBuffer<'a> {
     few: [&'a [u8]; FEW_ARGS],
     many: Vec<&'a [u8]>,
 }
 
-impl<'a> ArgumentRoom<'a> {
+impl<'a> ArgumentBuffer<'a> {
     pub fn new() -> Self {
         Self { few: [&[]; FEW_ARGS], many: Vec::new() }
     }
@@ -287,17 +287,17 @@ impl<'a> ArgumentRoom<'a> {
 }
 
 /// A key of this lane that a command of the batch names.
-pub(super) struct Named {
+pub(super) struct PrefetchKey {
     /// The position of the command in the batch.
     pub(super) command: u32,
     pub(super) slot: Slot,
-    /// Which argument of the command names a field or member of the key, if one does.
+    /// The index of the argument that names a field or member of the key, if any.
     pub(super) member: Option<NonZeroU8>,
     pub(super) hash: KeyHash,
 }
-const _: () = assert!(size_of::<Named>() == 16);
+const _: () = assert!(size_of::<PrefetchKey>() == 16);
 
-impl Named {
+impl PrefetchKey {
     #[inline]
     pub(super) fn place(&self) -> (Slot, KeyHash) {
         (self.slot, self.hash)
@@ -305,19 +305,19 @@ impl Named {
 }
 
 /// Collects the keys of this lane that one command names.
-pub(super) struct Naming<'a> {
-    pub(super) keys: &'a mut Vec<Named>,
+pub(super) struct KeyCollector<'a> {
+    pub(super) keys: &'a mut Vec<PrefetchKey>,
     pub(super) command: u32,
     pub(super) member: Option<NonZeroU8>,
 }
 
-impl Naming<'_> {
+impl KeyCollector<'_> {
     #[inline]
     pub(super) fn add(&mut self, routed: RoutedKey) {
-        if self.keys.len() < KEYS_FETCHED_MAX {
+        if self.keys.len() < PREFETCHED_KEYS_MAX {
             let RoutedKey { slot, hash, .. } = routed;
             let Self { command, member, .. } = *self;
-            self.keys.push(Named { command, slot, member, hash });
+            self.keys.push(PrefetchKey { command, slot, member, hash });
         }
     }
 }
@@ -326,7 +326,7 @@ impl Naming<'_> {
 #[derive(Default)]
 pub struct OwnedCommand {
     pub input: Vec<u8>,
-    /// Where in `input` the parsed command begins.
+    /// The offset of the parsed command in `input`.
     pub start: usize,
     pub args: Vec<Arg>,
     pub blobs: Vec<Bytes>,

@@ -1,4 +1,4 @@
-//! A `Call` is a command of a connection that has been parsed and routed. The other types say what becomes of it.
+//! A `Call` is a client's command that has been parsed and routed. The other types describe its target and its outcome.
 
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandSpec, RoutedKey};
@@ -8,7 +8,7 @@ use ringlane_message::exec_options::ExecOptions;
 /// Where a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// On this lane: it owns all keys of it.
+    /// On this lane, which owns all its keys.
     Here,
     /// On the lane that owns all its keys.
     Lane(LaneId),
@@ -18,7 +18,7 @@ pub enum Target {
     Slices,
 }
 
-/// A command of a connection: its row, where it runs, and its words.
+/// A client's command, with its table row, its target and its arguments.
 #[derive(Clone, Copy)]
 pub struct Call<'a> {
     pub connection: ConnectionId,
@@ -35,21 +35,21 @@ pub type Admission<T = ()> = Result<T, Stop>;
 /// Why a command does not begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Its connection is parked. The caller keeps the command, which comes up again later.
+    /// Its connection is parked. The caller keeps the command and retries it later.
     Parked,
     /// It has been answered with an error, or its connection is closing.
     Refused,
 }
 
-/// What has become of a command that was dispatched.
+/// The outcome of dispatching a command.
 pub enum Dispatched {
-    /// Nothing is left but to count it, if its target is this lane or several.
+    /// The caller only has to count the command, and only if its target is this lane or several lanes.
     Done,
     /// It is coordinated, paused or waits for cold values, and is counted once it has run.
     CountedLater,
     /// It waits for a slot, a helper or the disk. It is counted once it has run, and later commands could overtake it.
     Deferred,
-    /// It runs in slices, once the caller has given it bytes of its own.
+    /// It runs in slices, once the caller has moved its bytes into an `OwnedCommand`.
     Bulk(Box<BulkCall>),
 }
 
@@ -61,7 +61,7 @@ impl Dispatched {
     }
 }
 
-/// A command with very many keys that has just begun, with the place of its reply.
+/// A bulk command that has just begun, with the position that is reserved for its reply.
 #[derive(Clone, Copy)]
 pub struct BulkCall {
     pub connection: ConnectionId,

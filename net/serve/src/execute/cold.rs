@@ -28,7 +28,7 @@ use crate::execute::call::{Admission, Call, Dispatched, Stop};
 use crate::lane::state::{LaneState, LaneTasks};
 use crate::nodes::work::{self, Work};
 
-/// Whether a command cannot run on this store now.
+/// Whether a command needs values that must first be read from disk or decompressed.
 #[inline(never)]
 pub fn lacks_values(store: &mut Store, reading: &Reading<'_>) -> bool {
     store.spill_all();
@@ -49,7 +49,7 @@ fn must_queue(state: &mut LaneState, id: QueueId, reading: &Reading<'_>) -> bool
 fn enqueue(
     state: &mut LaneState,
     id: QueueId,
-    (request, args): (&Request, Args<'_>),
+    request: &Request, args: Args<'_>,
     left_ms: Option<u64>,
 ) {
     let mut parcel = state.exchange.mailer.fresh();
@@ -58,7 +58,7 @@ fn enqueue(
     state.storage.fetches.enqueue(id, parcel, &mut state.store, state.config.handler_limits);
 }
 
-/// Queues a command of this lane's client and keys, if it has to wait. Its slots are not locked.
+/// Queues a local client's command on this lane's keys, if it has to wait. Its slots are not locked.
 #[inline(never)]
 pub(super) fn queue_call(
     state: &mut LaneState,
@@ -75,7 +75,7 @@ pub(super) fn queue_call(
     let sequence = state.clients.connections.running(connection).replies.reserve_place();
     let request = Request::new(ReturnTo::Place { connection, sequence }, spec, routed, options)
         .named(&args[0]);
-    enqueue(state, id, (&request, args), None);
+    enqueue(state, id, &request, args, None);
     if spec.merge.is_by_key() {
         // The queue keeps later commands behind it, and so do its locks if it is then offloaded.
         Some(Dispatched::CountedLater)
@@ -113,7 +113,7 @@ pub(super) fn queue_request(
     let waits =
         lacks_time || must_queue(state, id, &request.reading(args, state.config.handler_limits));
     if waits {
-        enqueue(state, id, (request, args), left_ms);
+        enqueue(state, id, request, args, left_ms);
     }
     waits
 }
@@ -147,7 +147,7 @@ pub fn run_queue(state: &mut LaneState, id: QueueId, begun: u64) {
     }
 }
 
-/// Has a queue wait if its first request needs a locked slot or an interpreter.
+/// Pauses a queue and returns true if its first request needs a locked slot, or an interpreter while none is available.
 fn is_held_up(
     tasks: &mut LaneTasks,
     fetches: &mut Fetches,
@@ -221,7 +221,7 @@ pub(super) fn park_write(
     Ok(())
 }
 
-/// The error that replaces the next part of an MGET, if its parts have become too long.
+/// Returns the error that replaces the next partial reply of an MGET, if the parts so far exceed the size limit.
 #[inline(never)]
 pub(super) fn refusal_of_part(state: &mut LaneState, gather: u32) -> Option<ReplyBuffer> {
     let bytes_max = state.config.handler_limits.cold_bytes_max.saturating_mul(state.shared.lanes());

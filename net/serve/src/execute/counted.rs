@@ -2,15 +2,15 @@
 
 use ringlane_message::parcel::Request;
 
-/// What to count of a command once it has run.
+/// The statistics to record once a command has run.
 #[derive(Clone, Copy)]
 pub enum Counted<'a> {
-    /// Its error and its time, for this request.
+    /// Records the call, its error and its duration for this request.
     Whole(&'a Request),
-    /// Its error alone: the time is counted where the command was taken up.
+    /// Records only the error. The code that dispatched the command records its duration.
     Error,
-    /// Its error and its time, but no call: this is a part of a command that is counted where it was taken up.
+    /// Records the error and the duration, but no call. This is one part of a command that the client's lane counts.
     Part,
-    /// Nothing: a script has called the command, and counts its calls itself.
+    /// Records nothing, because a script has called the command and counts its own calls.
     Nothing,
 }

@@ -1,4 +1,5 @@
-//! This module refuses or holds back commands while the server loads, follows a Redis primary, or cannot keep up its files.
+//! This module refuses or delays commands while the server is loading, follows a Redis primary, or cannot keep its
+//! files up to date.
 
 use ringlane_command::{CommandError, CommandSpec, Flags, Merge, Run, ServeCommand};
 use ringlane_io::listeners::PortKind;

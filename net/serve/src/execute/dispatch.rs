@@ -31,7 +31,7 @@ use crate::clients::long_reads::LongReads;
 use crate::clients::parked::Reason;
 use crate::execute::admission::{check_refusals, check_waits, route_to_replica};
 use crate::execute::alone::run_alone;
-use crate::execute::batch::{Action, ArgumentRoom, Batch};
+use crate::execute::batch::{Action, ArgumentBuffer, Batch};
 use crate::execute::call::{Admission, BulkCall, Call, Dispatched, Stop, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::cold;
@@ -54,7 +54,7 @@ use crate::offload::offloads::Offload;
 use crate::wait::lease_tasks::LeaseTask;
 
 impl LaneState {
-    /// Runs the commands of a batch in order; returns the ticks that took.
+    /// Runs the commands of a batch in order, and returns the elapsed ticks.
     pub fn execute_batch(
         &mut self,
         batch: &Batch,
@@ -69,13 +69,13 @@ impl LaneState {
                 self.end_run();
                 return run.taken();
             }
-            run.fetch_ahead(&self.store, next);
+            run.prefetch_from(&self.store, next);
             self.run_any(&mut run, next);
             next += 1;
         }
     }
 
-    /// Runs the command at this position of its batch, whatever it is.
+    /// Runs the batch's command at `index` on the general path, which handles every kind of command.
     fn run_any(&mut self, run: &mut BatchRun<'_>, index: usize) {
         let BatchRun { batch, ring, .. } = *run;
         let command = &batch.commands[index];
@@ -85,7 +85,8 @@ impl LaneState {
         if self.watchers.pubsub.has_run() && !joins_run(&command.action) {
             self.end_run();
         }
-        // A relay's next sender must not depend on whether the last one still exists.
+        // The user is rechecked only for commands, so that a relay can switch senders even if the previous sender's
+        // user no longer exists.
         if matches!(command.action, Action::Command { .. }) {
             login::refresh(self, command.connection);
         }
@@ -98,14 +99,14 @@ impl LaneState {
         {
             self.watchers.blocked.lease_tasks().push(LeaseTask::Review(command.connection));
         }
-        // Its many arguments are fetched as it runs, unless something needs them before: MONITOR, a class, a
-        // pause, or a queue after MULTI.
+        // The arguments of a bulk command are resolved as it runs, unless MONITOR, a class, a pause or MULTI needs them
+        // now.
         let later = command.is_in_slices()
             && connection.transaction.is_none()
             && self.clients.pause.is_none()
             && !self.store.classes().uses(ClassUses::CONSISTENCY)
             && !self.watchers.monitors.any();
-        let mut room = ArgumentRoom::new();
+        let mut room = ArgumentBuffer::new();
         let (slices, blobs) = if later {
             (batch.first_arguments(command, ring, &mut room), &[][..])
         } else {
@@ -274,7 +275,7 @@ impl LaneState {
         }
     }
 
-    /// Refuses a command that may be one of a transaction, which then cannot run.
+    /// Refuses a command. If the client is in a transaction, the transaction is aborted too.
     #[cold]
     pub(super) fn reject_command(
         &mut self,
@@ -300,8 +301,8 @@ impl LaneState {
         Dispatched::Deferred
     }
 
-    /// Sends a command of this lane's keys the way of other lanes' requests, since a slot is held
-    /// by another command, or since the command may wait by itself.
+    /// Handles a command on this lane's keys like a forwarded request, because another command has locked one of its
+    /// slots, or because the command itself may wait.
     #[cold]
     fn execute_here_later(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         if formed_keys(call) == FormedKeys::Any {
@@ -322,7 +323,7 @@ impl LaneState {
     #[cold]
     fn execute_under_locks(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         self.begin_coordinator(call, options, true);
-        self.notify_key_changes(); // Of keys that were found to be due.
+        self.notify_key_changes(); // Some keys may have been found to have expired.
         Dispatched::Deferred
     }
 
@@ -330,8 +331,8 @@ impl LaneState {
     #[inline]
     fn forward(&mut self, call: &Call<'_>, lane: LaneId, options: ExecOptions) {
         let Call { connection: id, spec, routed, args, .. } = *call;
-        // One request a key: none waits for the slot of another while later commands pass. What goes to another node
-        // is of one slot.
+        // With one request per key, no key waits for another key's slot while later commands overtake it. A request to
+        // another node must also be confined to one slot.
         let in_parts = matches!(spec.merge, Merge::Ordered | Merge::Sum)
             || spec.merge == Merge::Together && self.cluster.is_spread;
         if in_parts && has_several_slots(spec, args) {
@@ -340,7 +341,7 @@ impl LaneState {
         let connection = self.clients.connections.running(id);
         let return_to =
             ReturnTo::Place { connection: id, sequence: connection.replies.reserve_place() };
-        // These bytes count until the connection is owed nothing, which never happens between long polls.
+        // These bytes count until the connection has no outstanding replies, which never happens between long polls.
         let bytes = args
             .blobs()
             .iter()
@@ -396,13 +397,12 @@ impl LaneState {
             Merge::Cursor if lane_alone && !scan::is_long(args) => {
                 self.execute_here(call, options);
             }
-            // A change of whole databases must not fall between the parts of a command that holds
-            // slots.
+            // A change of whole databases must not run between the parts of a command that holds slots.
             Merge::SpreadOk if lane_alone && !self.tasks.locks.any() => {
                 self.execute_here(call, options);
             }
-            // Its named keys are of one slot, but keys that its patterns form need not be: it is
-            // refused.
+            // The explicit keys are in one slot, but the keys that the patterns form may not be, so the handler refuses
+            // the command.
             Merge::Together if lane_port => {
                 self.execute_here(call, options);
             }
@@ -426,7 +426,7 @@ impl LaneState {
         Dispatched::Done
     }
 
-    /// Runs a command over lanes of all nodes. None of them holds slots for it: each does its part at once.
+    /// Runs a command on lanes of all nodes. No slots are locked, and each lane runs its part immediately.
     fn execute_on_nodes(&mut self, call: &Call<'_>, options: ExecOptions) {
         let Call { connection: id, spec, args, .. } = *call;
         match spec.merge {
@@ -442,7 +442,7 @@ impl LaneState {
                 self.begin_keys(to, options, &args[1]);
             }
             Merge::SpreadOk | Merge::SpreadSum | Merge::Pick => {
-                // It may run later than it was sent, and its client's next commands must not come before it.
+                // The command may be delayed, and the client's next commands must not overtake it.
                 let to = self.clients.reserve(id, true);
                 let args = args.from(0).iter().map(|arg| arg.to_vec()).collect();
                 self.run_everywhere(Box::new(Spread { to, spec, options, args, since: None }));
@@ -450,7 +450,7 @@ impl LaneState {
         }
     }
 
-    /// Sends one request for each pair of a key and a value.
+    /// Sends one request per key-value pair.
     fn scatter_pairs(&mut self, call: &Call<'_>, options: ExecOptions) {
         let Call { connection: id, spec, args, .. } = *call;
         let pairs = args.from(1).chunks_exact(2);
@@ -504,7 +504,7 @@ impl LaneState {
         records::run_own(self);
     }
 
-    /// The lanes that a command on whole databases concerns: this one alone, or all.
+    /// Returns the lanes that a command on whole databases affects: only this lane, or all of them.
     pub fn lanes_concerned(&self, lane_alone: bool) -> Vec<LaneId> {
         if lane_alone {
             vec![self.lane]
@@ -610,9 +610,10 @@ impl LaneState {
         if std::mem::take(&mut parcel.has_waited) && waiting::refuse(self, from, &mut parcel) {
             return self.return_answers(from, parcel);
         }
-        let output = (std::mem::take(&mut parcel.replies), std::mem::take(&mut parcel.answers));
+        let replies = std::mem::take(&mut parcel.replies);
+        let answers = std::mem::take(&mut parcel.answers);
         let may_fetch = self.store.encodes_values() && !std::mem::take(&mut parcel.is_fetched);
-        let mut requests = InParcel::new(&parcel, next, output);
+        let mut requests = InParcel::new(&parcel, next, replies, answers);
         let begun = clock::ticks();
         let mut ticks = begun;
         while requests.next < parcel.requests.len()
@@ -647,8 +648,7 @@ impl LaneState {
         }
     }
 
-    /// Tells a lane that the answer to this request does not come with its parcel, and may take
-    /// long.
+    /// Tells a lane that the reply to this request will not arrive with its parcel, and may be delayed.
     #[cold]
     pub fn announce_late_reply(&mut self, from: LaneId, return_to: ReturnTo) {
         if from == self.lane {
@@ -658,7 +658,7 @@ impl LaneState {
         }
     }
 
-    /// An answer will take its time: output in front of its place is no longer withheld for it.
+    /// Records that a reply is delayed, so that earlier replies of its connection are sent without waiting for it.
     pub fn expect_late(&mut self, return_to: ReturnTo) {
         let connection = match return_to {
             ReturnTo::Place { connection, .. } => connection,
@@ -676,7 +676,7 @@ impl LaneState {
                     }
                 }
             }
-            // No output is withheld in front of a slice.
+            // Earlier replies are never withheld for a slice of a bulk command.
             ReturnTo::Slice { .. } => return,
         };
         if let Some(connection) = self.clients.connections.get(connection)
@@ -697,7 +697,7 @@ impl LaneState {
         !self.exchange.has_cut_parcel(from)
     }
 
-    /// Runs one request of a parcel. It begins at `ticks`, which are then set to its end.
+    /// Runs one request of a parcel. `ticks` holds the start time and is set to the end time.
     pub fn run_request(
         &mut self,
         from: LaneId,
@@ -708,7 +708,7 @@ impl LaneState {
     ) -> Outcome {
         let Request { spec, routed, return_to, .. } = *request;
         let visit = Visit::of(from, request, args, self.config.handler_limits);
-        // Key watchers are held while a transaction runs.
+        // Notifications of key watchers are suspended while a transaction runs, and its commands must not block.
         let waiting =
             if self.watchers.key_watchers.is_held() { Waiting::Never } else { Waiting::Later };
         let waiting = stale_reads::waiting(&visit.options, waiting);
@@ -717,7 +717,7 @@ impl LaneState {
         let options = ExecOptions { waiting, client, ..visit.options };
         match return_to {
             ReturnTo::Place { .. } => {
-                self.visit_store(&visit, (replies, ticks), |store, host, out| {
+                self.visit_store(&visit, replies, ticks, |store, host, out| {
                     if spec.flags.contains(Flags::DENYOOM)
                         && !spec.flags.contains(Flags::CHECKS_MEMORY)
                         && store.refuses_writes()
@@ -730,13 +730,13 @@ impl LaneState {
             }
             ReturnTo::Part { .. } | ReturnTo::Slice { .. } => {
                 let visit = Visit { counted: Counted::Part, ..visit };
-                // In a cluster the lane of the client does not know whether there is memory here.
+                // In a cluster, the client's lane does not know whether this lane has free memory.
                 let is_spread = self.cluster.is_spread;
                 let is_refused = is_spread && spec.flags.contains(Flags::DENYOOM);
                 self.watchers
                     .tracking
                     .begin_part(spec.merge == Merge::SpreadOk && !self.cluster.is_spread);
-                let ran = self.visit_store(&visit, (replies, ticks), |store, host, out| {
+                let ran = self.visit_store(&visit, replies, ticks, |store, host, out| {
                     if is_refused && store.refuses_writes() {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);
                         return Outcome::Failed;
@@ -744,7 +744,7 @@ impl LaneState {
                     // Eviction finds few victims while a command holds very many slots.
                     let holds = matches!(return_to, ReturnTo::Slice { holds: true, .. });
                     let mut context = store.context();
-                    // On one node, and as a transaction, a command in parts was admitted as a whole.
+                    // On a single node or in a transaction, a split command has already been admitted as a whole.
                     context.is_admitted = context.passes_limit || !is_spread;
                     context.passes_limit |= holds;
                     store.with_context(context, |store| {
@@ -757,13 +757,13 @@ impl LaneState {
         }
     }
 
-    /// Parks a request whose slot is held.
+    /// Parks a copy of a request whose slot is locked.
     #[cold]
     fn park_copy(&mut self, from: LaneId, request: &Request, args: Args<'_>) {
         self.park_or_run(Waiter::Request(from, Parcel::of_one(*request, args)));
     }
 
-    /// Sends an answered parcel to the lane whose requests it had.
+    /// Returns an answered parcel to the lane that sent its requests.
     pub fn deliver(&mut self, from: LaneId, parcel: Box<Parcel>) {
         if parcel.required_acks.is_some() {
             return self.hold_answers(from, parcel);
@@ -775,7 +775,7 @@ impl LaneState {
         }
     }
 
-    /// Answers to requests of this lane have come.
+    /// Delivers a parcel of replies to this lane's requests.
     pub fn on_answers(&mut self, mut parcel: Box<Parcel>) {
         let replies = std::mem::take(&mut parcel.replies);
         for (return_to, stretch) in parcel.answers.drain(..) {
@@ -785,7 +785,7 @@ impl LaneState {
         self.exchange.mailer.recycle(parcel);
     }
 
-    /// Delivers a reply to whatever waits for it.
+    /// Delivers a reply to the connection, gather or bulk command that waits for it.
     #[inline]
     pub fn on_reply(&mut self, return_to: ReturnTo, replies: &ReplyBuffer, stretch: Stretch) {
         let bytes = replies.len_of(stretch);
@@ -816,7 +816,7 @@ impl LaneState {
 }
 
 impl LaneExchange {
-    /// Whether a parcel of that lane has been begun and not finished.
+    /// Whether a parcel from the lane `from` has run only partly.
     #[inline]
     pub fn has_cut_parcel(&self, from: LaneId) -> bool {
         self.cut_parcels.iter().any(|(of, ..)| *of == from)
@@ -845,9 +845,9 @@ impl LaneClients {
 }
 
 impl LaneTasks {
-    /// The first slot that is closed to requests, among those that the command may touch.
+    /// Returns the first locked slot that the command may access.
     pub fn held_slot_of(&self, spec: &CommandSpec, words: &[&[u8]]) -> Option<Slot> {
-        // By its patterns. Scripts do not count: they find out as they run.
+        // Its patterns may form keys in any slot. Scripts are not covered here, because they check slots as they run.
         if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
             return self.locks.first_closed();
         }
@@ -856,7 +856,7 @@ impl LaneTasks {
             .find(|slot| self.locks.is_closed(*slot))
     }
 
-    /// Whether any key of the command lies in a slot that is closed to requests.
+    /// Whether the command may access a locked slot.
     #[cold]
     pub fn touches_held_slot(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
         self.held_slot_of(spec, args.from(0)).is_some()
@@ -898,8 +898,8 @@ pub(super) fn note_for_leases(connection: &mut Connection, action: &Action) -> b
     connection.leases.note_command(read_key.map(|key| key.hash), connection.replies.next_place())
 }
 
-/// Answers the next request of a parcel, unless it has to wait, run alone or go back. `may_fetch` says whether it may have
-/// to wait for cold values.
+/// Answers the next request of a parcel, unless it has to wait, run separately or be returned to its sender.
+/// `may_fetch` says whether it may have to wait for cold values.
 fn run_or_defer(
     state: &mut LaneState,
     from: LaneId,
@@ -944,7 +944,7 @@ fn run_or_defer(
     }
 }
 
-/// Whether a request runs alone, because its reply may come late.
+/// Whether a request runs separately from its parcel, because its reply may be delayed.
 #[inline]
 fn leaves_parcel(store: &Store, request: &Request, args: Args<'_>) -> bool {
     request.spec.merge == Merge::SpreadJoin
@@ -953,7 +953,7 @@ fn leaves_parcel(store: &Store, request: &Request, args: Args<'_>) -> bool {
         || writes_through(store.classes(), request.spec, args, request.database)
 }
 
-/// True if the command publishes a message, which may join the messages just before it.
+/// Whether the command publishes a message, which may be batched with the preceding messages.
 fn joins_run(action: &Action) -> bool {
     match action {
         Action::Command { spec, .. } => spec.flags.contains(Flags::PUBLISHES),
@@ -961,20 +961,21 @@ fn joins_run(action: &Action) -> bool {
     }
 }
 
-/// Which keys the command's patterns may form.
+/// Returns which keys the command's patterns may form.
 fn formed_keys(call: &Call<'_>) -> FormedKeys {
     let words = call.args.from(0);
     call.spec.formed_keys(words.len(), |index| words[index])
 }
 
-/// The command in a parcel of its own, with a reserved place for its reply.
+/// Puts the command into its own parcel, and reserves a place for its reply.
 fn alone(connection: &mut Connection, call: &Call<'_>, options: ExecOptions) -> Box<Parcel> {
     let sequence = connection.replies.reserve_place();
     let return_to = ReturnTo::Place { connection: call.connection, sequence };
     Parcel::of_one(Request::new(return_to, call.spec, call.routed, options), call.args)
 }
 
-/// Runs a command whose keys are of this lane, or puts it into the lane's own block if it could overtake another.
+/// Runs a command whose keys this lane owns, or queues it in the lane's own block if it could overtake an earlier
+/// command.
 #[inline]
 fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> Dispatched {
     let Call { spec, args, .. } = *call;

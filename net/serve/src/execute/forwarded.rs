@@ -1,6 +1,6 @@
-//! This is the fast path at the lane that owns the key of a forwarded request, as `plain` is at the lane of the client. It
-//! runs simple requests of one command that follow each other, and times them together. They may be records of a block, or
-//! stand in a parcel. `dispatch` would treat each of them the same way, and handles all other requests.
+//! This is the fast path on the lane that owns the key of a forwarded request, as `plain` is on the client's lane. It
+//! runs consecutive simple requests for the same command, and times them together. They may come from a block's records
+//! or from a parcel. `dispatch` would treat each of them the same way, and handles all other requests.
 
 use ringlane_base::LaneId;
 use ringlane_command::{Args, Flags, RoutedKey, Waiting};
@@ -13,15 +13,16 @@ use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_store::{AccessOptions, Asked, KEYS_AHEAD, Store};
 
 use crate::caching::policy::writes_through;
-use crate::execute::batch::TIMED_TOGETHER_MAX;
+use crate::execute::batch::TIMED_GROUP_MAX;
 use crate::execute::checks::LaneChecks;
 use crate::execute::run::{run_here, run_key};
 use crate::execute::visit::Visit;
 use crate::lane::state::{LaneCluster, LaneConfig, LaneExchange, LaneMetrics, LaneState};
 
-/// The requests of one lane in their order, with the place for their answers.
+/// An ordered source of requests from one lane, which also collects their replies.
 pub(super) trait Requests<'a> {
-    /// Returns the next request and reads its words, if it is simple. It stays the next one until it has been answered.
+    /// Returns the next request if it is simple, and reads its arguments. Only `answer` advances to the following
+    /// request.
     fn peek(&mut self, words: &mut Slices<'a>, store: &Store) -> Option<Request>;
 
     /// Answers the next request with the reply that `write` appends, unless that returns false.
@@ -33,7 +34,7 @@ pub(super) trait Requests<'a> {
     ) -> bool;
 }
 
-/// Whether nothing about the lane makes every request take the general path.
+/// Whether the state of the lane allows the fast path.
 #[inline]
 pub(super) fn is_open(state: &LaneState) -> bool {
     // Timing in groups is too coarse for HOTKEYS and for a low threshold of the slow log.
@@ -45,7 +46,7 @@ pub(super) fn is_open(state: &LaneState) -> bool {
 
 /// Whether a simple request has to wait, be refused or be returned.
 #[inline(always)]
-pub(super) fn needs_more(
+pub(super) fn needs_general_path(
     state: &mut LaneState,
     from: LaneId,
     request: &Request,
@@ -58,8 +59,8 @@ pub(super) fn needs_more(
         || (state.cluster.nodes.is_some() && !state.may_run_here(from, request, words))
 }
 
-/// Runs the next request and those of the same command behind it. Returns false if the first needs the general path.
-/// `ticks` holds the start time and is set to the end time.
+/// Runs the next request and the following ones for the same command. Returns false if the first needs the general
+/// path. `ticks` holds the start time and is set to the end time.
 #[inline(never)]
 pub(super) fn run_group<'a>(
     state: &mut LaneState,
@@ -67,13 +68,13 @@ pub(super) fn run_group<'a>(
     requests: &mut impl Requests<'a>,
     ticks: &mut u64,
 ) -> bool {
-    // The words of the last request that has run are kept for the slow log.
+    // The arguments of the last completed request are kept for the slow log.
     let mut words = [Slices::new(), Slices::new()];
-    let (mut count, mut last, mut slots) = (0, None::<Request>, [None; TIMED_TOGETHER_MAX]);
-    while count < TIMED_TOGETHER_MAX
+    let (mut count, mut last, mut slots) = (0, None::<Request>, [None; TIMED_GROUP_MAX]);
+    while count < TIMED_GROUP_MAX
         && let Some(request) = requests.peek(&mut words[count % 2], &state.store)
-        && last.as_ref().is_none_or(|last| is_alike(last, &request))
-        && !needs_more(state, from, &request, &words[count % 2])
+        && last.as_ref().is_none_or(|last| is_same_group(last, &request))
+        && !needs_general_path(state, from, &request, &words[count % 2])
         && run_one(state, requests, from, &request, Args::new(&words[count % 2], &[]))
     {
         slots[count] = request.routed.map(|key| key.slot);
@@ -95,9 +96,9 @@ pub(super) fn run_group<'a>(
         let (costs, slots) = (&state.shared.slot_costs, slots[..count].iter().copied());
         state.metrics.stats.slot_sampler().sample_run(costs, taken, slots);
     }
-    // Unordered parts of the client's own lane run within the time that is taken there.
+    // Unordered parts on the client's own lane are already included in the duration of the whole command.
     if !is_part(last) || from != state.lane || state.exchange.mailer.is_ordered() {
-        count_run(state, from, last, &words[(count - 1) % 2], (count as u64, taken));
+        count_run(state, from, last, &words[(count - 1) % 2], count as u64, taken);
     }
     state.end_access();
     true
@@ -109,7 +110,7 @@ fn is_part(request: &Request) -> bool {
 }
 
 #[inline(always)]
-fn is_alike(one: &Request, other: &Request) -> bool {
+fn is_same_group(one: &Request, other: &Request) -> bool {
     std::ptr::eq(one.spec, other.spec) && is_part(one) == is_part(other)
 }
 
@@ -137,7 +138,7 @@ fn run_one<'a>(
     requests.answer(mailer, return_to, |out| {
         let start = out.bytes.len();
         let outcome = if is_part(request) {
-            // On one node, a command in parts was admitted as a whole.
+            // On a single node, a split command has already been admitted as a whole.
             store.set_admitted(!*is_spread);
             let outcome = run_key(store, spec, args, routed, &options, out);
             store.set_admitted(false);
@@ -152,14 +153,15 @@ fn run_one<'a>(
     })
 }
 
-/// Counts requests of one command that took these ticks together. If that is slow, the time is charged to the last one.
+/// Records `count` requests for one command that took `ticks` in total. If that is slow, the time is charged to the
+/// last one.
 #[inline(always)]
 fn count_run(
     state: &mut LaneState,
     from: LaneId,
     last: &Request,
     words: &[&[u8]],
-    (count, ticks): (u64, u64),
+    count: u64, ticks: u64,
 ) {
     if is_part(last) {
         state.metrics.stats.add_time(last.spec, ticks);
@@ -170,7 +172,7 @@ fn count_run(
             state.metrics.stats.count(last.spec, count - 1, 0, state.config.live.latency_tracking);
         }
         let visit = Visit::of(from, last, Args::new(words, &[]), state.config.handler_limits);
-        state.count_run(&visit, Outcome::Fine, &ReplyBuffer::default(), Mark::default(), ticks);
+        state.count_run(&visit, Outcome::Fine, (&ReplyBuffer::default(), Mark::default()), ticks);
     }
 }
 
@@ -181,7 +183,7 @@ pub(super) struct InParcel<'a> {
     pub(super) next: usize,
     pub(super) replies: ReplyBuffer,
     pub(super) answers: Vec<(ReturnTo, Stretch)>,
-    /// The requests whose keys are prefetched, with the key that stands in for those that have none.
+    /// The requests whose keys are prefetched, and a placeholder key for those that have none.
     ahead: Option<(&'a [Request], RoutedKey)>,
     asked: Asked,
 }
@@ -190,7 +192,7 @@ impl<'a> InParcel<'a> {
     pub(super) fn new(
         parcel: &'a Parcel,
         next: usize,
-        (replies, answers): (ReplyBuffer, Vec<(ReturnTo, Stretch)>),
+        replies: ReplyBuffer, answers: Vec<(ReturnTo, Stretch)>,
     ) -> Self {
         let rest = &parcel.requests[next..];
         let key = rest.iter().find_map(|request| request.routed).filter(|_| rest.len() > 1);

@@ -1,4 +1,4 @@
-//! This module collects replies that arrive in parts, and merges and delivers them once all parts are there.
+//! This module collects replies that arrive in parts, and merges and delivers them once all parts have arrived.
 
 use std::sync::atomic::Ordering;
 
@@ -21,11 +21,11 @@ use crate::lane::state::{LaneClients, LaneCluster, LaneExchange, LaneState};
 use crate::shared::state::Shared;
 use crate::shared::{patterns_reply, refused_reply, region_reply};
 
-/// Stands for the connection in the answers for a script.
+/// A placeholder for the connection when the answers are for a script.
 const NO_CONNECTION: ConnectionId = ConnectionId { index: u32::MAX, generation: 0 };
 
 impl LaneState {
-    /// Takes a lane's answer to a question. If it is only a slice, the lane is asked to go on.
+    /// Handles a lane's answer to a question. If the answer is partial, the lane is asked for the rest.
     pub fn on_answer(&mut self, gather: u32, part: u32, mut answer: Answer) {
         let rest = if let Answer::AskAgain(question) = answer {
             Some(question)
@@ -46,14 +46,14 @@ impl LaneState {
         }
     }
 
-    /// Answers a slice of a question that this lane has asked itself.
+    /// Computes the next slice of this lane's own answer to a question that it has sent to all lanes.
     pub fn work_on_own_questions(&mut self) {
         let Some((gather, question)) = self.exchange.own_questions.pop_front() else { return };
         let answer = self.answer_question(&question);
         self.on_answer(gather, u32::from(self.lane.0), answer);
     }
 
-    /// Delivers an answer if all its parts are there.
+    /// Merges and delivers a reply if all its parts have arrived.
     pub fn finish_gather(&mut self, index: u32) {
         let gather = self.exchange.gathers.get(index);
         if gather.remaining > 0 {
@@ -124,7 +124,7 @@ impl LaneState {
         self.exchange.mailer.recycle_buffer(out);
     }
 
-    /// Sends a command of the server's own to all lanes that are primaries.
+    /// Sends an internal command to all lanes that are primaries.
     pub fn run_on_primaries(&mut self, command: Box<Spread>) {
         if self.cluster.is_spread {
             return self.run_everywhere(command);
@@ -134,7 +134,7 @@ impl LaneState {
         self.spread(command.to, command.spec, command.options, args, lanes);
     }
 
-    /// Gives a whole answer to whatever waits for it.
+    /// Delivers a complete reply to its recipient.
     pub fn fill(&mut self, to: Recipient, reply: &ReplyBuffer, stretch: Stretch) {
         match to {
             Recipient::Place { connection, sequence, barrier } => {
@@ -163,8 +163,7 @@ impl LaneState {
 }
 
 impl LaneClients {
-    /// Reserves the place of an answer that comes in parts. With `barrier` the connection's later
-    /// commands wait for it.
+    /// Reserves a place for a reply that arrives in parts. With `barrier`, the connection's later commands wait for it.
     pub fn reserve(&mut self, id: ConnectionId, barrier: bool) -> Recipient {
         let connection = self.connections.get(id).expect("looked up by the caller");
         if barrier {
@@ -175,7 +174,7 @@ impl LaneClients {
 }
 
 impl LaneExchange {
-    /// Begins an answer that comes in parts.
+    /// Starts collecting a reply that arrives in parts, and returns the index of its gather.
     pub fn begin_gather(
         &mut self,
         to: Recipient,
@@ -199,7 +198,8 @@ fn connection_of(to: Recipient) -> ConnectionId {
     if let Recipient::Place { connection, .. } = to { connection } else { NO_CONNECTION }
 }
 
-/// Gives the reply of one GET to all that have shared it. The lane of the key has counted one of them as a hit or miss.
+/// Delivers the reply of a shared GET to all its readers. The key's lane has already counted one of them as a hit or
+/// miss.
 fn answer_shared_read(state: &mut LaneState, SharedRead { places, key, class, reply }: SharedRead) {
     let (others, is_miss) =
         (places.len() as u64 - 1, matches!(&reply.bytes[..], b"$-1\r\n" | b"_\r\n"));
@@ -213,7 +213,7 @@ fn answer_shared_read(state: &mut LaneState, SharedRead { places, key, class, re
     state.exchange.mailer.recycle_buffer(reply);
 }
 
-/// The weight of each lane in a random choice. The key counts of lanes on other nodes are unknown here.
+/// Returns the weight of each lane in a random choice. The key counts of lanes on other nodes are unknown here.
 fn key_counts(cluster: &LaneCluster, shared: &Shared, lanes: usize) -> Vec<usize> {
     if cluster.is_spread {
         return vec![1; lanes];

@@ -9,8 +9,8 @@ use ringlane_io::ring::ConnectionId;
 
 use crate::execute::call::Target;
 
-/// A command that is held back: by a pause, or behind a command of its connection that the pause
-/// had held and that takes its time.
+/// A command that is held back, either by a pause or behind a formerly paused command of its connection that has not
+/// finished.
 #[derive(Clone)]
 pub struct HeldCommand {
     pub connection: ConnectionId,

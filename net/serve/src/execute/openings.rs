@@ -4,27 +4,27 @@
 use ringlane_command::CommandSpec;
 use ringlane_resp::{Arg, Opening};
 
-/// Longer openings are not remembered: `*3\r\n$7\r\nPEXPIRE\r\n` has one more.
+/// The maximum length of a cached opening. `*3\r\n$7\r\nPEXPIRE\r\n` is one byte too long.
 const BYTES_MAX: usize = 16;
-/// Commands that are remembered at a time, each in its place.
-const PLACES: usize = 32;
+/// The number of entries in the direct-mapped cache.
+const CACHE_ENTRIES: usize = 32;
 
 #[derive(Clone, Copy)]
-pub struct Known {
+pub struct CachedOpening {
     bytes: u128,
-    /// Which of the bytes belong to it.
+    /// Selects the bytes that belong to the opening.
     mask: u128,
     pub opening: Opening,
     pub spec: &'static CommandSpec,
 }
 
 #[derive(Default)]
-pub struct Openings([Option<Known>; PLACES]);
+pub struct Openings([Option<CachedOpening>; CACHE_ENTRIES]);
 
 impl Openings {
     /// Looks up the opening of the command at the start of the input.
     #[inline]
-    pub fn find(&self, input: &[u8]) -> Option<&Known> {
+    pub fn find(&self, input: &[u8]) -> Option<&CachedOpening> {
         let bytes = u128::from_le_bytes(*input.first_chunk()?);
         let known = self.0[place(bytes)].as_ref()?;
         (bytes & known.mask == known.bytes).then_some(known)
@@ -39,17 +39,17 @@ impl Openings {
         }
         let mask = u128::MAX >> (8 * (BYTES_MAX - opening.length()));
         let bytes = u128::from_le_bytes(*first);
-        self.0[place(bytes)] = Some(Known { bytes: bytes & mask, mask, opening, spec });
+        self.0[place(bytes)] = Some(CachedOpening { bytes: bytes & mask, mask, opening, spec });
     }
 }
 
-/// By the first letters of the name, if it is where it mostly is, and the number of arguments.
+/// Returns the cache index, which is a hash of the argument count and of the bytes where the name usually starts.
 #[inline]
 fn place(bytes: u128) -> usize {
     const FACTOR: u32 = 0x9E37_79B1;
     let letters = (bytes >> 64) as u32 & 0xFF_FFFF;
     let count = (bytes >> 8) as u32 & 0xFF;
-    ((letters ^ count << 24).wrapping_mul(FACTOR) >> 27) as usize % PLACES
+    ((letters ^ count << 24).wrapping_mul(FACTOR) >> 27) as usize % CACHE_ENTRIES
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
 
     use super::*;
 
-    /// The command at the start of the input, noted.
+    /// Parses and caches the command at the start of the input, and then looks it up.
     fn note(openings: &mut Openings, input: &[u8]) -> Option<&'static CommandSpec> {
         let (mut args, mut blobs) = (Vec::new(), Vec::new());
         let step =
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_long_or_not_in_frames_is_not_remembered() {
+    fn long_openings_and_inline_commands_are_not_cached() {
         let mut openings = Openings::default();
         for input in
             [&b"GET a                 \r\n"[..], b"*3\r\n$7\r\nPEXPIRE\r\n$1\r\na\r\n$1\r\n1\r\n"]

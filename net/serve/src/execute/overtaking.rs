@@ -1,4 +1,4 @@
-//! This file keeps the order of a connection's commands, where they take different ways to their keys.
+//! This file keeps a connection's commands in order when they reach their keys by different paths.
 
 use ringlane_base::Slot;
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, Run, ServeCommand};
@@ -15,7 +15,7 @@ pub(super) fn keep_order(state: &mut LaneState, call: &Call<'_>) -> Admission {
     let connection = state.clients.connections.running(id);
     let is_owed = connection.replies.places_waiting() > 0;
     connection.may_be_owed_script &= is_owed;
-    // The messages of a script leave from the lane that runs it.
+    // A script's messages are published by the lane that runs the script.
     let follows_script = connection.may_be_owed_script
         && (spec.flags.contains(Flags::PUBLISHES) || state.tasks.may_publish(spec, args));
     connection.may_be_owed_script |= spec.runs_script() && !state.cluster.is_spread;
@@ -29,9 +29,9 @@ pub(super) fn keep_order(state: &mut LaneState, call: &Call<'_>) -> Admission {
     Ok(())
 }
 
-/// True if a command locks slots, or goes through keys, by another way than earlier ones of its connection that
-/// other lanes have still to run: it could come first. Also if it ends what these bring besides their answers, such
-/// as messages, or changes the user against which they may be checked again.
+/// Whether a command could overtake earlier commands of its connection that other lanes have yet to run, because it
+/// locks slots or scans keys by a different path. This also covers commands that would cut off the side effects of the
+/// earlier ones, such as messages, or change the user against which those may be rechecked.
 fn may_overtake(state: &LaneState, spec: &CommandSpec, target: Target, args: Args<'_>) -> bool {
     match target {
         Target::Several => {
@@ -77,7 +77,7 @@ fn depends_on_earlier(state: &LaneState, spec: &CommandSpec) -> bool {
             | ServeCommand::Region
             | ServeCommand::With,
         ) => false,
-        // A pipeline of messages must not wait for itself.
+        // Pipelined PUBLISH commands must not wait for each other.
         Run::Serve(ServeCommand::Publish | ServeCommand::Spublish) => {
             state.is_alone() && !state.storage.fetches.queues().is_empty()
         }
@@ -85,8 +85,8 @@ fn depends_on_earlier(state: &LaneState, spec: &CommandSpec) -> bool {
     }
 }
 
-/// True if a command that has been sent elsewhere, or runs `later`, may wait for one slot while later commands of
-/// its connection would find another of its slots free.
+/// Whether a command that was forwarded, or deferred (`later`), may wait for one slot while later commands of its
+/// connection find another of its slots unlocked.
 pub(super) fn may_be_overtaken(
     tasks: &LaneTasks,
     spec: &CommandSpec,
@@ -99,7 +99,7 @@ pub(super) fn may_be_overtaken(
         && (has_several_slots(spec, args) || tasks.allows_undeclared_keys(spec, args))
 }
 
-/// True if the command's keys are of several slots.
+/// Whether the command's keys are in more than one slot.
 #[inline]
 pub(super) fn has_several_slots(spec: &CommandSpec, args: Args<'_>) -> bool {
     if matches!(spec.keys, Keys::First) {

@@ -44,8 +44,7 @@ impl LaneState {
         }
         for held in all {
             let Some(connection) = self.clients.connections.get(id) else { return };
-            // A command before it may have to wait: for a helper, or for the locks of a
-            // transaction.
+            // An earlier command may be waiting for a helper thread, or for the locks of a transaction.
             if connection.parked.has(Reason::Command) {
                 self.tasks.offloads.hold_back(held);
             } else {
@@ -66,7 +65,7 @@ impl LaneState {
         connection.parked.remove(Reason::Command);
         let args = Args::new(&slices, &held.args);
         let (target, routed) = if self.cluster.nodes.is_some() && target != Target::Slices {
-            self.route_again(spec, args) // Its keys may have left meanwhile.
+            self.route_again(spec, args) // Its keys may have moved meanwhile.
         } else {
             (target, routed)
         };
@@ -101,10 +100,10 @@ impl LaneClients {
         let Some(connection) = self.connections.get(id) else { return };
         connection.parked.add(Reason::Pause);
         let held = HeldCommand { connection: id, spec, target, routed, args: args.to_shared() };
-        self.pause.as_mut().expect("asked by the caller").held.entry(id).or_default().push(held);
+        self.pause.as_mut().expect("checked by the caller").held.entry(id).or_default().push(held);
     }
 
-    /// Begins, changes or ends this lane's pause, after the state that all lanes share.
+    /// Begins, changes or ends this lane's pause to match the state that all lanes share.
     pub fn refresh_pause(&mut self, store: &Store, shared: &Shared) {
         let until = shared.pause_until_ms.load(Ordering::Acquire);
         if until > store.now().steady.0 {
@@ -117,12 +116,12 @@ impl LaneClients {
         }
     }
 
-    /// Connections with commands that a pause holds, or has held until now.
+    /// Returns the number of connections whose commands are paused, or were paused and have not resumed yet.
     pub fn clients_in_pause(&self) -> usize {
         self.pause.as_ref().map_or(0, |pause| pause.held.len()) + self.unpaused.0.len()
     }
 
-    /// Holds back until the pause is over a command that was held back for another reason.
+    /// Adds a command that was held back for another reason to the current pause.
     pub fn hold_again(&mut self, held: HeldCommand) {
         if let Some(connection) = self.connections.get(held.connection) {
             connection.parked.add(Reason::Pause);
@@ -166,7 +165,7 @@ fn transaction_writes(
     writes
 }
 
-/// Whether a command may change data. Scripts may, unless they say that they do not.
+/// Whether a command may change data. A script may, unless it is declared read-only.
 fn may_write(store: &mut Store, shared: &Shared, spec: &CommandSpec, args: Args<'_>) -> bool {
     spec.may_replicate() && !writes_nothing(&shared.scripts, spec, args, store)
 }

@@ -31,7 +31,7 @@ use crate::clients::long_reads::LongReads;
 use crate::clients::role_port;
 use crate::cold::fetches::Fetches;
 use crate::cold::writers::Write;
-use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned, TIMED_TOGETHER_MAX};
+use crate::execute::batch::{Action, ArgumentBuffer, Batch, PrefetchKey, Planned, TIMED_GROUP_MAX};
 use crate::execute::call::Target;
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::dispatch::{note_for_leases, options_of};
@@ -51,20 +51,20 @@ use crate::wait::key_watchers::KeyWatchers;
 /// The cached result of the checks on the current client. It is valid until a command may have changed the client.
 struct CheckedClient {
     connection: ConnectionId,
-    /// How its plain commands run, or None if the client needs one of the `ClientChecks`.
+    /// The options for the client's plain commands, or None if it needs one of the `ClientChecks`.
     fast_path_options: Option<ExecOptions>,
 }
 
-/// What the commands of a batch have in common.
+/// The state of a batch while its commands run.
 pub(super) struct BatchRun<'a> {
     pub batch: &'a Batch,
     pub ring: &'a Ring,
     pub unfinished: &'a mut Unfinished,
     checked: Option<CheckedClient>,
     asked: Asked,
-    /// When the batch began to run, ...
+    /// The time at which the batch began to run, in ticks.
     begun: u64,
-    /// ... and when its last command ended.
+    /// The time at which the latest command ended, in ticks.
     ended: u64,
 }
 
@@ -74,21 +74,21 @@ impl<'a> BatchRun<'a> {
         Self { batch, ring, unfinished, checked: None, asked: batch.asked, begun: now, ended: now }
     }
 
-    /// Asks for the memory of the commands that follow this position closely.
+    /// Prefetches the keys of the next few commands, starting at position `at`.
     #[inline]
-    pub fn fetch_ahead(&mut self, store: &Store, at: usize) {
-        let is_near = |named: &Named| (named.command as usize) < at + KEYS_AHEAD;
-        store.fetch_near(&mut self.asked, &self.batch.keys, Named::place, is_near);
+    pub fn prefetch_from(&mut self, store: &Store, at: usize) {
+        let is_near = |named: &PrefetchKey| (named.command as usize) < at + KEYS_AHEAD;
+        store.fetch_near(&mut self.asked, &self.batch.keys, PrefetchKey::place, is_near);
     }
 
-    /// A command has ended now. Returns the ticks since the one before.
+    /// Records the end of a command, and returns the ticks since the previous one ended.
     #[inline]
     pub fn end_command(&mut self) -> u64 {
         let now = clock::ticks();
         now.wrapping_sub(std::mem::replace(&mut self.ended, now))
     }
 
-    /// Ticks from the start to the end of the last command.
+    /// Returns the ticks from the start of the batch to the end of the latest command.
     #[inline]
     pub fn taken(&self) -> u64 {
         self.ended.wrapping_sub(self.begun)
@@ -100,43 +100,44 @@ impl<'a> BatchRun<'a> {
     }
 }
 
-/// Why no further command of a row runs with the ones before it.
+/// Why a group of consecutive calls of the same command has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// The next command has another row, or enough commands have run to be timed together.
+    /// The next command is a different one, or the group has reached its maximum size.
     OfGroup,
-    /// The next one needs more than plain commands do.
-    NeedsMore,
+    /// The next command needs the general path.
+    NeedsGeneralPath,
     /// The last command has side effects that must be handled first.
     Interrupted,
 }
 
-/// What has become of commands of one row that follow each other.
+/// The result of running a group of consecutive calls of the same command.
 struct GroupResult {
-    /// How many have run or are forwarded.
+    /// The number of commands that have run or been forwarded.
     done: usize,
-    /// Which of them have run, with a bit for each.
+    /// A bit mask of the commands that have run on this lane.
     here: u64,
     end: End,
 }
 
-/// Why a client's commands are interrupted behind one of them.
+/// A command whose side effects must be handled before the fast path continues.
 struct Interrupted<'a> {
     command: &'a Planned,
     spec: &'static CommandSpec,
-    /// What it took here, if that is long enough to be looked at.
+    /// The command's duration, if it reaches the threshold for the slow log or HOTKEYS.
     slow_ticks: Option<u64>,
 }
 
 impl LaneState {
-    /// Runs commands of a batch from this position on, up to one that needs more. Returns the position of that.
+    /// Runs the batch's commands from position `from` until one needs the general path, and returns that command's
+    /// position.
     pub(super) fn run_plain(&mut self, run: &mut BatchRun<'_>, from: usize) -> usize {
         let mut next = from;
         while let Some(command) = run.batch.commands.get(next)
             && command.plain().is_some()
             && let Some(options) = self.fast_path_options(command, run)
         {
-            let ran = self.run_plain_of_one(run, next, &options);
+            let ran = self.run_plain_for_client(run, next, &options);
             if ran == 0 {
                 break;
             }
@@ -145,7 +146,8 @@ impl LaneState {
         next
     }
 
-    /// How a plain command runs, unless something about its client or the lane concerns it.
+    /// Returns the options for a plain command, or None if the state of its client or of the lane rules out the fast
+    /// path.
     #[inline]
     fn fast_path_options(
         &mut self,
@@ -181,9 +183,10 @@ impl LaneState {
         CheckedClient { connection: id, fast_path_options }
     }
 
-    /// Runs plain commands of the client of the one at `from`. Returns how many: none if the first needs more.
+    /// Runs one client's consecutive plain commands from position `from`. Returns their number, which is 0 if the first
+    /// needs the general path.
     #[inline(never)]
-    fn run_plain_of_one(
+    fn run_plain_for_client(
         &mut self,
         run: &mut BatchRun<'_>,
         from: usize,
@@ -205,9 +208,9 @@ impl LaneState {
         }
         // A plain command exceeds a batch's time budget only if the machine has stalled, so it does not matter which
         // command it was.
-        let together = if watch_ticks > batch_ticks { TIMED_TOGETHER_MAX } else { 1 };
+        let together = if watch_ticks > batch_ticks { TIMED_GROUP_MAX } else { 1 };
         store.set_access_options(options.access_options);
-        let (mut next, mut interrupted, mut room) = (from, None, ArgumentRoom::new());
+        let (mut next, mut interrupted, mut room) = (from, None, ArgumentBuffer::new());
 
         let mut client = Client {
             cold: ColdChecks::of(store, &self.storage.fetches, self.lane, id),
@@ -218,7 +221,7 @@ impl LaneState {
                 0
             },
             has_checks: has_checks(store.classes(), connection),
-            longest: longest_output(&clients.client_memory, connection),
+            output_threshold: output_threshold_of(&clients.client_memory, connection),
             router,
             store,
             connection,
@@ -240,7 +243,7 @@ impl LaneState {
             && let Some(spec) = command.plain()
             && !awaits_upgrade(client.spread, spec)
         {
-            run.fetch_ahead(client.store, next);
+            run.prefetch_from(client.store, next);
             let GroupResult { done, here, end } =
                 client.run_group(spec, &rest[..rest.len().min(together)], &mut room);
             if done == 0 {
@@ -254,14 +257,14 @@ impl LaneState {
             }
             // A command that is forwarded is counted where it runs.
             if here > 0 {
-                client.count(&self.shared, spec, (&rest[..done], here), (ticks, keeps_latency));
+                client.count(&self.shared, spec, &rest[..done], here, ticks, keeps_latency);
                 client.connection.mark_dirty(&mut clients.dirty);
             }
             let slow_ticks = (here > 0 && ticks >= watch_ticks).then_some(ticks);
             if slow_ticks.is_some() || run.taken() > batch_ticks || end == End::Interrupted {
                 interrupted = Some(Interrupted { command: &rest[done - 1], spec, slow_ticks });
             }
-            if interrupted.is_some() || end == End::NeedsMore {
+            if interrupted.is_some() || end == End::NeedsGeneralPath {
                 break;
             }
         }
@@ -277,7 +280,7 @@ impl LaneState {
         let Interrupted { command, spec, slow_ticks } = *interrupted;
         self.end_access();
         if let Some(ticks) = slow_ticks {
-            let mut room = ArgumentRoom::new();
+            let mut room = ArgumentBuffer::new();
             let (slices, _) = run.batch.arguments(command, run.ring, &mut room);
             self.record_slow_or_hot(command.connection, spec, ticks, slices);
         }
@@ -287,7 +290,7 @@ impl LaneState {
     }
 }
 
-/// What a cold file and compressed values mean for the plain commands of a client.
+/// The checks that a client's plain commands need because of a cold file or compressed values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ColdChecks {
     None,
@@ -318,10 +321,10 @@ impl ColdChecks {
         self,
         store: &mut Store,
         connection: &Connection,
-        command: (&CommandSpec, Target, &Option<RoutedKey>),
+        spec: &CommandSpec, target: Target, routed: Option<&RoutedKey>,
         words: &[&[u8]],
     ) -> bool {
-        self != Self::None && self.may_wait(store, connection, command, words)
+        self != Self::None && self.may_wait(store, connection, spec, target, routed, words)
     }
 
     #[inline(never)]
@@ -329,7 +332,7 @@ impl ColdChecks {
         self,
         store: &mut Store,
         connection: &Connection,
-        (spec, target, routed): (&CommandSpec, Target, &Option<RoutedKey>),
+        spec: &CommandSpec, target: Target, routed: Option<&RoutedKey>,
         words: &[&[u8]],
     ) -> bool {
         // `dispatch` reads the clock after each command.
@@ -343,7 +346,7 @@ impl ColdChecks {
         {
             return true;
         }
-        let (Target::Here, Some(RoutedKey { slot, hash, .. })) = (target, *routed) else {
+        let (Target::Here, Some(&RoutedKey { slot, hash, .. })) = (target, routed) else {
             return connection.has_full_window();
         };
         store.spill_all();
@@ -358,9 +361,9 @@ struct Client<'a> {
     /// Set if the client reads from replicas.
     router: Option<Router<'a>>,
     copies: &'a mut HotCopies,
-    /// The lanes below this number may lend hot copies to the client, or answer its shared reads.
+    /// Lanes with an index below this number may provide hot copies to the client, or answer its shared reads.
     lenders: usize,
-    /// Whether `needs_dispatch` has to look at each command.
+    /// Whether `needs_dispatch` has to check each command.
     has_checks: bool,
     cold: ColdChecks,
     store: &'a mut Store,
@@ -374,30 +377,31 @@ struct Client<'a> {
     key_watchers: &'a KeyWatchers,
     options: &'a ExecOptions,
     batch: &'a Batch,
-    /// Its source in the batch, and the bytes of that.
+    /// The index of the client's source in the batch. `input` holds its bytes.
     source: u32,
     input: &'a [u8],
-    /// Bytes of output from which on it is counted.
-    longest: usize,
-    /// The lane's part in its cluster, if the layout is `spread`.
+    /// The output length at which the fast path stops, so that the client's memory is accounted for.
+    output_threshold: usize,
+    /// The lane's cluster state, if the layout is `spread`.
     spread: Option<&'a Nodes>,
 }
 
 impl<'a> Client<'a> {
-    /// Runs or forwards these commands for as long as they are the client's, and of this row.
+    /// Runs or forwards the leading commands that belong to this client and have the row `spec`.
     #[inline(always)]
     fn run_group(
         &mut self,
         spec: &'static CommandSpec,
         commands: &[Planned],
-        room: &mut ArgumentRoom<'a>,
+        room: &mut ArgumentBuffer<'a>,
     ) -> GroupResult {
         let (mut here, is_long_read) = (0, LongReads::includes(spec));
         for (done, command) in commands.iter().enumerate() {
             let Self { store, connection, options, .. } = self;
             let before = |end| GroupResult { done, here, end };
             let behind = |here| GroupResult { done: done + 1, here, end: End::Interrupted };
-            // By reference: copied in other pieces than they were written in, they would hold the processor up.
+            // The fields are borrowed, because copying them with other widths than they were written with would stall
+            // the CPU.
             let Action::Command { spec: its, target, routed } = &command.action else {
                 return before(End::OfGroup);
             };
@@ -406,7 +410,7 @@ impl<'a> Client<'a> {
             }
             let words = self.batch.small_arguments(self.input, command, room);
             if self.has_checks && needs_dispatch(store.classes(), command, words, connection) {
-                return before(End::NeedsMore);
+                return before(End::NeedsGeneralPath);
             }
             let is_diverted =
                 *target == Target::Here && connection.replies.places_waiting() >= self.owed_limit;
@@ -416,7 +420,7 @@ impl<'a> Client<'a> {
                     Placement::Usual => {}
                     Placement::Replica(Target::Lane(lane), age) => {
                         let options = ExecOptions { at_replica: Some(age), ..**options };
-                        let command = (spec, *routed);
+                        let command = RoutedCommand { spec, routed: *routed };
                         forward(self.mailer, connection, lane, None, command, &options, words);
                         if is_long_read && connection.note_long_read() {
                             return behind(here);
@@ -424,11 +428,11 @@ impl<'a> Client<'a> {
                         continue;
                     }
                     Placement::Replica(here, _) => target = here,
-                    Placement::Waits => return before(End::NeedsMore),
+                    Placement::Waits => return before(End::NeedsGeneralPath),
                 }
             }
-            if self.cold.needs_dispatch(store, connection, (spec, target, routed), words) {
-                return before(End::NeedsMore);
+            if self.cold.needs_dispatch(store, connection, spec, target, routed.as_ref(), words) {
+                return before(End::NeedsGeneralPath);
             }
             match target {
                 Target::Here
@@ -438,13 +442,13 @@ impl<'a> Client<'a> {
                         && lane != LaneId::NOBODY =>
                 {
                     here |= u64::from(self.copy_or_forward(lane, spec, *routed, words)) << done;
-                    let has_enough = here > 0 && self.connection.replies.len() >= self.longest;
+                    let has_enough = here > 0 && self.connection.replies.len() >= self.output_threshold;
                     if has_enough || (is_long_read && self.connection.note_long_read()) {
                         return behind(here);
                     }
                     continue;
                 }
-                _ => return before(End::NeedsMore),
+                _ => return before(End::NeedsGeneralPath),
             }
             if let Some(routed) = routed.filter(|_| self.spread.is_some() && spec.may_replicate()) {
                 // WAIT asks for the replicas of these shards.
@@ -455,25 +459,25 @@ impl<'a> Client<'a> {
             match run_here(store, spec, Args::new(words, &[]), *routed, options, None, out) {
                 Outcome::Fine => {}
                 Outcome::Failed => self.stats.failed(spec.id, &out.bytes[mark.bytes_before()..]),
-                Outcome::Offload => return before(End::NeedsMore),
+                Outcome::Offload => return before(End::NeedsGeneralPath),
             }
             connection.replies.reply_written(mark);
             here |= 1 << done;
-            if connection.replies.len() >= self.longest || self.key_watchers.is_touched(store) {
+            if connection.replies.len() >= self.output_threshold || self.key_watchers.is_touched(store) {
                 return behind(here);
             }
         }
         GroupResult { done: commands.len(), here, end: End::OfGroup }
     }
 
-    /// Counts commands that were timed together. `here` has a bit for each that has run on this lane.
+    /// Counts commands that were timed together. `here` is a bit mask of those that have run on this lane.
     #[inline(always)]
     fn count(
         &mut self,
         shared: &Shared,
         spec: &CommandSpec,
-        (commands, here): (&[Planned], u64),
-        (ticks, keeps_latency): (u64, bool),
+        commands: &[Planned], here: u64,
+        ticks: u64, keeps_latency: bool,
     ) {
         self.stats.count(spec, here.count_ones().into(), ticks, keeps_latency);
         if self.stats.slot_sampler().is_due(ticks) {
@@ -511,7 +515,7 @@ impl<'a> Client<'a> {
             self.connection,
             lane,
             self.spread,
-            (spec, routed),
+            RoutedCommand { spec, routed },
             self.options,
             words,
         );
@@ -564,7 +568,7 @@ impl<'a> Client<'a> {
     }
 }
 
-/// Adds a sample of such commands to the costs of their slots.
+/// Samples the cost per slot of the commands that the bit mask `here` selects.
 #[cold]
 fn sample_slots(
     stats: &mut LaneStats,
@@ -580,16 +584,16 @@ fn sample_slots(
     stats.slot_sampler().sample_run(&shared.slot_costs, ticks, slots);
 }
 
-/// See `Client::longest`.
+/// Computes `Client::output_threshold`.
 #[inline]
-fn longest_output(memory: &ClientMemory, connection: &Connection) -> usize {
+fn output_threshold_of(memory: &ClientMemory, connection: &Connection) -> usize {
     if !memory.is_bounded() {
         return usize::MAX;
     }
     (connection.counted.total() + SMALL_BYTES).saturating_sub(connection.pending_send.waiting())
 }
 
-/// See `Client::lenders`.
+/// Computes `Client::lenders`.
 #[inline]
 fn lenders(state: &LaneState) -> usize {
     let has_lease = state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.may_write());
@@ -600,6 +604,13 @@ fn lenders(state: &LaneState) -> usize {
     }
 }
 
+/// The table row and the hashed key of a command that is forwarded.
+#[derive(Clone, Copy)]
+struct RoutedCommand {
+    spec: &'static CommandSpec,
+    routed: Option<RoutedKey>,
+}
+
 /// Puts a command into the mailer for a lane, and reserves a place for its reply.
 #[inline(never)]
 fn forward(
@@ -607,7 +618,7 @@ fn forward(
     connection: &mut Connection,
     lane: LaneId,
     spread: Option<&Nodes>,
-    (spec, routed): (&'static CommandSpec, Option<RoutedKey>),
+    RoutedCommand { spec, routed }: RoutedCommand,
     options: &ExecOptions,
     words: &[&[u8]],
 ) {
@@ -627,7 +638,7 @@ fn forward(
     mailer.forward(lane, request, words);
 }
 
-/// See `Client::has_checks`.
+/// Computes `Client::has_checks`.
 #[inline]
 fn has_checks(classes: &Classes, connection: &Connection) -> bool {
     !connection.session.is_unrestricted
@@ -641,7 +652,7 @@ fn has_policies(classes: &Classes, connection: &Connection) -> bool {
         || connection.late_reads.has_unconfirmed()
 }
 
-/// Whether a command must be refused, or the class of its key needs more than the fast path does.
+/// Whether a command must be refused, or the class of its key requires the general path.
 #[inline(never)]
 fn needs_dispatch(
     classes: &Classes,

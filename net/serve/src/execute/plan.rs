@@ -13,40 +13,39 @@ use smallvec::SmallVec;
 use crate::clients::connection::{Connections, Lists, Phase};
 use crate::clients::parked::Reason;
 use crate::execute::batch::{
-    Action, BATCH_COMMANDS_MAX, Batch, InputBytes, Named, Naming, Planned, Room, Source, is_full,
+    Action, BATCH_COMMANDS_MAX, Batch, InputBytes, PrefetchKey, KeyCollector, Planned, BatchLimits, Source, is_full,
 };
 use crate::execute::call::Target;
-use crate::execute::openings::{Known, Openings};
+use crate::execute::openings::{CachedOpening, Openings};
 use crate::execute::oversized::discard_if_oversized;
 use crate::execute::unfinished::{Cut, Unfinished};
 use crate::lane::state::LaneState;
 use crate::multi::bulk_commands::{KEYS_AT_ONCE_MAX, is_long};
 
-/// Longer fields and members are not fetched ahead: hashing them takes longer than waiting for
-/// their memory.
-const MEMBER_FETCHED_BYTES_MAX: usize = 1024;
+/// Longer fields and members are not prefetched, because hashing them costs more than the cache miss.
+const PREFETCHED_MEMBER_BYTES_MAX: usize = 1024;
 
-/// Where plain commands begin in a source of a batch.
+/// The start of a run of plain commands in one source of a batch.
 #[derive(Clone, Copy)]
 struct PlainRun<'a> {
     connection: ConnectionId,
     source: u32,
     input: &'a [u8],
     from: usize,
-    room: Room,
+    room: BatchLimits,
     /// The connection reads from replicas of shards that other nodes own.
     reads_replicas: bool,
 }
 
 impl LaneState {
-    /// Parses a source from where it stands until its input ends, the batch is full, or a command
-    /// must be waited for.
+    /// Parses a source from its current position until its input ends, the batch is full, or a command must finish
+    /// before the next is parsed.
     pub fn plan(&mut self, batch: &mut Batch, source: u32, ring: &Ring) {
         let Batch { commands, sources, args, blobs, keys, asked, room } = batch;
         let Source { connection: id, ref bytes, mut from, mut starved } = sources[source as usize];
         let input = bytes.of(ring);
         let Some(connection) = self.clients.connections.get(id) else { return };
-        // Planning executes nothing, so all of this holds for the whole source.
+        // Planning executes nothing, so these conditions stay valid for the whole source.
         if !connection.may_execute() {
             return;
         }
@@ -90,8 +89,8 @@ impl LaneState {
                     let (args, blobs) = (&args[first_arg..], &blobs[first_blob..]);
                     let spec = known
                         .or_else(|| find(&mut self.clients.openings, begins, args, rest, blobs));
-                    let naming = Naming { keys, command: commands.len() as u32, member: None };
-                    self.place(spec, args, rest, blobs, naming)
+                    let collector = KeyCollector { keys, command: commands.len() as u32, member: None };
+                    self.place(spec, args, rest, blobs, collector)
                 }
                 Ok(Step::Discarded { .. }) => Action::Discarded,
                 Err(error) => Action::Malformed(error),
@@ -104,10 +103,10 @@ impl LaneState {
                 blobs: (first_blob as u32, blobs.len() as u32),
                 action,
             });
-            self.store.fetch_first(asked, keys, Named::place);
-            // Any command of a connection that reads from replicas may have to come again.
+            self.store.fetch_first(asked, keys, PrefetchKey::place);
+            // Any command of a connection that reads from replicas may have to be retried.
             let is_long = blobs.len() > first_blob;
-            if one_by_one || (is_long && reads_replicas) || self.holds_up(id, &action, is_long) {
+            if one_by_one || (is_long && reads_replicas) || self.blocks_later_commands(id, &action, is_long) {
                 break;
             }
         }
@@ -118,32 +117,32 @@ impl LaneState {
         }
     }
 
-    /// Plans plain commands for as long as their openings are known and their arguments small: nearly all there are,
-    /// with nothing to look at but their key. Returns where the input goes on.
+    /// Plans plain commands while their openings are cached and their arguments are small. This covers nearly all
+    /// commands, and only their keys need to be examined. Returns the offset of the remaining input.
     #[inline(never)]
     fn plan_plain(
         &self,
         run: PlainRun<'_>,
         commands: &mut Vec<Planned>,
         args: &mut Vec<Arg>,
-        keys: &mut Vec<Named>,
+        keys: &mut Vec<PrefetchKey>,
         asked: &mut Asked,
     ) -> usize {
         let PlainRun { connection, source, input, mut from, room, reads_replicas } = run;
         while !is_full(room, commands, args)
             && let (rest, first_arg) = (&input[from..], args.len())
-            && let Some(&Known { opening, spec, .. }) = self.clients.openings.find(rest)
+            && let Some(&CachedOpening { opening, spec, .. }) = self.clients.openings.find(rest)
             && spec.flags.contains(Flags::PLAIN)
             && let Some(length) = opening.parse_small(rest, &self.config.limits, args)
         {
             let key = args[first_arg + 1].resolve(rest, &[]);
-            let mut naming = Naming { keys, command: commands.len() as u32, member: spec.member };
-            let (target, routed) = self.locate(1, key, &mut naming);
+            let mut collector = KeyCollector { keys, command: commands.len() as u32, member: spec.member };
+            let (target, routed) = self.locate(1, key, &mut collector);
             if reads_replicas
                 && let Some(routed) = routed
                 && self.cluster.replica_reads.holder(routed.slot) == Some(self.lane)
             {
-                naming.add(routed);
+                collector.add(routed);
             }
             commands.push(Planned {
                 connection,
@@ -153,13 +152,13 @@ impl LaneState {
                 blobs: (0, 0),
                 action: Action::Command { spec, target, routed },
             });
-            self.store.fetch_first(asked, keys, Named::place);
+            self.store.fetch_first(asked, keys, PrefetchKey::place);
             from += length;
         }
         from
     }
 
-    /// Finds out where the command of this row runs. If that is here, its keys are added to `naming`.
+    /// Decides where a command runs. If it runs on this lane, its keys are added to `collector`.
     #[inline]
     fn place(
         &self,
@@ -167,32 +166,32 @@ impl LaneState {
         args: &[Arg],
         input: &[u8],
         blobs: &[Bytes],
-        mut naming: Naming<'_>,
+        mut collector: KeyCollector<'_>,
     ) -> Action {
         let Some(spec) = spec else { return Action::Unresolved };
         if args.len() > KEYS_AT_ONCE_MAX.get() && is_long(spec, args.len()) {
             return Action::Command { spec, target: Target::Slices, routed: None };
         }
-        naming.member = spec.member;
+        collector.member = spec.member;
         let argument = |index: usize| args[index].resolve(input, blobs);
-        let (target, routed) = self.route(spec, args.len(), argument, &mut naming);
+        let (target, routed) = self.route(spec, args.len(), argument, &mut collector);
         Action::Command { spec, target, routed }
     }
 
-    /// Where a command of so many arguments runs, with its first key.
+    /// Returns the target and the first key of a command with `count` arguments.
     #[inline]
     fn route<'a>(
         &self,
         spec: &CommandSpec,
         count: usize,
         argument: impl Fn(usize) -> &'a [u8] + Copy,
-        naming: &mut Naming<'_>,
+        collector: &mut KeyCollector<'_>,
     ) -> (Target, Option<RoutedKey>) {
         match (spec.keys, spec.merge) {
-            (Keys::First, Merge::Single) if is_store(spec) => self.locate(1, argument(1), naming),
+            (Keys::First, Merge::Single) if is_store(spec) => self.locate(1, argument(1), collector),
             (_, Merge::Single) => {
                 match spec.key_positions(count, argument).next().filter(|_| is_store(spec)) {
-                    Some(index) => self.locate(index, argument(index), naming),
+                    Some(index) => self.locate(index, argument(index), collector),
                     None if self.cluster.nodes.is_some() && spec.is_about_scripts() => {
                         (Target::Several, None)
                     }
@@ -202,57 +201,56 @@ impl LaneState {
             (_, Merge::Ordered | Merge::Sum | Merge::Together) => {
                 let positions = spec.key_positions(count, argument);
                 let named = positions.map(|index| (index, argument(index)));
-                let (target, routed) = self.locate_all(named, naming);
+                let (target, routed) = self.locate_all(named, collector);
                 self.reach(spec.formed_keys(count, argument), target, routed)
             }
             _ => (Target::Several, None),
         }
     }
 
-    /// Where a command runs that was not planned with a batch, or was planned in an earlier turn.
+    /// Routes a command that was not planned with a batch, or was planned in an earlier turn.
     #[cold]
     pub fn route_again(&self, spec: &CommandSpec, args: Args<'_>) -> (Target, Option<RoutedKey>) {
         let words = args.from(0);
-        let mut naming = Naming { keys: &mut Vec::new(), command: 0, member: None };
-        self.route(spec, words.len(), |index| words[index], &mut naming)
+        let mut collector = KeyCollector { keys: &mut Vec::new(), command: 0, member: None };
+        self.route(spec, words.len(), |index| words[index], &mut collector)
     }
 
-    /// Hashes a key and finds its lane. If that is this one, the key is added to `naming`.
+    /// Hashes a key and finds its lane. If this lane owns the key, it is added to `collector`.
     #[inline(always)]
     fn locate(
         &self,
         index: usize,
         key: &[u8],
-        naming: &mut Naming<'_>,
+        collector: &mut KeyCollector<'_>,
     ) -> (Target, Option<RoutedKey>) {
         let routed = RoutedKey::new(index, Slot::of(key), KeyHash::of(self.store.hash_seed(), key));
         let lane = self.cluster.owners.lane_of(routed.slot);
         if lane != self.lane {
             return (Target::Lane(lane), Some(routed));
         }
-        naming.add(routed);
+        collector.add(routed);
         (Target::Here, Some(routed))
     }
 
-    /// The lane that owns all these keys, if one does, with the first key.
+    /// Returns the target and the first key if one lane owns all these keys, and otherwise `Target::Several`.
     fn locate_all<'a>(
         &self,
         mut named: impl Iterator<Item = (usize, &'a [u8])>,
-        naming: &mut Naming<'_>,
+        collector: &mut KeyCollector<'_>,
     ) -> (Target, Option<RoutedKey>) {
-        let before = naming.keys.len();
+        let before = collector.keys.len();
         let Some((index, key)) = named.next() else { return (Target::Here, None) };
-        let (target, first) = self.locate(index, key, naming);
-        if !named.all(|(index, key)| self.locate(index, key, naming).0 == target) {
-            // Keys of this lane are fetched where the command's parts run.
-            naming.keys.truncate(before);
+        let (target, first) = self.locate(index, key, collector);
+        if !named.all(|(index, key)| self.locate(index, key, collector).0 == target) {
+            // This lane's keys are prefetched later, when the command's parts run.
+            collector.keys.truncate(before);
             return (Target::Several, None);
         }
         (target, first)
     }
 
-    /// Where a command runs that names keys by patterns as well. `target` follows from its
-    /// arguments alone.
+    /// Adjusts the target of a command that also names keys by patterns. `target` reflects only its explicit keys.
     #[inline]
     fn reach(
         &self,
@@ -261,7 +259,7 @@ impl LaneState {
         routed: Option<RoutedKey>,
     ) -> (Target, Option<RoutedKey>) {
         match (formed, target) {
-            // Keys of other slots are refused, wherever they are.
+            // Keys in other slots are refused, whichever lane owns them.
             _ if self.cluster.is_spread => (target, routed),
             (FormedKeys::None, _) | (FormedKeys::OfItsSlot, Target::Here) => (target, routed),
             (FormedKeys::Any, Target::Here) if self.is_alone() => (target, None),
@@ -270,43 +268,43 @@ impl LaneState {
     }
 
     /// Prefetches the fields and members that a planned batch names in large hashes, sets and sorted sets. The keys
-    /// themselves are prefetched while the batch runs (`BatchRun::fetch_ahead`).
+    /// themselves are prefetched while the batch runs (`BatchRun::prefetch_from`).
     #[inline]
     pub fn prefetch(&self, batch: &mut Batch, ring: &Ring) {
         let Batch { keys, asked, .. } = batch;
         if keys.len() < 2 {
-            return keys.clear(); // There is nothing to overlap with.
+            return keys.clear(); // Prefetching a single key gains nothing.
         }
         if keys.iter().any(|named| named.member.is_some()) {
-            self.store.fetch_rest(asked, keys, Named::place);
+            self.store.fetch_rest(asked, keys, PrefetchKey::place);
             self.prefetch_members(batch, ring);
         }
     }
 
     #[inline(never)]
     fn prefetch_members(&self, batch: &Batch, ring: &Ring) {
-        let mut access_options = SmallVec::<[Trace<'_>; BATCH_COMMANDS_MAX]>::new();
+        let mut traces = SmallVec::<[Trace<'_>; BATCH_COMMANDS_MAX]>::new();
         for named in &batch.keys {
             if let Some(trace) = self.trace(batch, named, ring) {
-                access_options.push(trace);
+                traces.push(trace);
             }
         }
-        follow(&mut access_options);
+        follow(&mut traces);
     }
 
-    /// The way to the field or member that a command names of a key.
+    /// Returns the `Trace` that prefetches the field or member that a command names.
     #[inline]
-    fn trace(&self, batch: &Batch, named: &Named, ring: &Ring) -> Option<Trace<'_>> {
+    fn trace(&self, batch: &Batch, named: &PrefetchKey, ring: &Ring) -> Option<Trace<'_>> {
         let position = u32::from(named.member?.get());
         let command = &batch.commands[named.command as usize];
         let member = batch.argument(command, ring, position)?;
         let (slot, hash) = named.place();
-        (member.len() <= MEMBER_FETCHED_BYTES_MAX).then(|| self.store.trace(slot, hash, member))?
+        (member.len() <= PREFETCHED_MEMBER_BYTES_MAX).then(|| self.store.trace(slot, hash, member))?
     }
 
     /// Whether later commands of the connection must wait until this one has been answered.
     #[inline]
-    fn holds_up(&mut self, id: ConnectionId, action: &Action, is_long: bool) -> bool {
+    fn blocks_later_commands(&mut self, id: ConnectionId, action: &Action, is_long: bool) -> bool {
         let Action::Command { spec, target, .. } = *action else {
             return matches!(action, Action::Malformed(_) | Action::Discarded);
         };
@@ -320,7 +318,7 @@ impl LaneState {
                         || self.store.classes().uses(ClassUses::FILLS)));
         }
         if is_long {
-            return true; // It may have to come again (`cut_before`), with nothing parsed behind it.
+            return true; // It may be retried (`cut_before`), so nothing may be parsed after it.
         }
         if spec.flags.contains(Flags::RUNS_QUEUED) {
             // With one lane, or on a lane port, a transaction runs in place. In the rare case that it does not, the
@@ -334,7 +332,7 @@ impl LaneState {
             Run::Store(_) => match spec.merge {
                 Merge::Together | Merge::Single => target == Target::Several,
                 Merge::SpreadJoin | Merge::Cursor | Merge::Pick | Merge::SpreadOk => true,
-                // Over several nodes it may have to begin anew.
+                // Across several nodes, the command may have to restart.
                 Merge::SpreadSum => self.cluster.is_spread,
                 Merge::Ordered | Merge::Sum => false,
             },
@@ -342,8 +340,7 @@ impl LaneState {
         }
     }
 
-    /// Returns input that was not parsed or not executed to the connections, and readies them for
-    /// more.
+    /// Returns unparsed and unexecuted input to the connections, and prepares them for the next batch.
     pub fn finish_batch(
         &mut self,
         batch: &mut Batch,
@@ -391,7 +388,8 @@ impl LaneState {
     }
 }
 
-/// The row of a command that may have so many arguments. One that `begins` where its input does is remembered.
+/// Looks up a command's row and checks its arity. The opening is cached if the command `begins` at the start of
+/// `input`.
 fn find(
     openings: &mut Openings,
     begins: bool,
@@ -436,8 +434,7 @@ fn take_back_cuts(
         source.from = from as usize;
         source.starved = false;
         if let Some(connection) = connections.get(source.connection) {
-            // The parser may hold the beginning of a command that is among the bytes taken
-            // back.
+            // The parser may hold the beginning of a command from the returned bytes.
             connection.input.parser = Parser::new();
         }
     }

@@ -93,7 +93,8 @@ struct Reach<'a> {
     maxmemory: Option<u64>,
 }
 
-/// Nothing is known in the layout `spread`, where the owner of the keys decides.
+/// Returns the memory state of the lanes that a command may reach. It is empty in the layout `spread`, where the owner
+/// of the keys decides.
 fn reach<'a>(
     shared: &'a Shared,
     live: &LiveSettings,
@@ -130,7 +131,7 @@ fn admit(
         return Ok(());
     }
     let long_bytes: usize = args.blobs().iter().map(Bytes::len).sum();
-    // Another lane checks a whole command for itself, but one that is written through arrives there in parts.
+    // Another lane checks an unsplit command itself, but a write-through command arrives there in parts.
     if maxmemory.is_some_and(|limit| long_bytes as u64 > limit)
         || (writes_through(store.classes(), spec, args, database)
             && memory.iter().any(LaneMemory::is_full))

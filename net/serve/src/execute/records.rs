@@ -1,6 +1,6 @@
-//! This module runs the requests that are records of a block, and delivers the answers that are. On the fast path, a
-//! handler writes its reply straight into the block for the client's lane. Requests that need more, for example because
-//! their slot is locked, are put into a parcel and take the general path.
+//! This module runs the requests and delivers the replies that a block carries as flat records. On the fast path, a
+//! handler writes its reply straight into the block for the client's lane. Other requests, such as those whose slot is
+//! locked, are put into a parcel and take the general path.
 
 use ringlane_base::LaneId;
 use ringlane_io::clock;
@@ -16,10 +16,10 @@ use crate::execute::forwarded::{self, Requests};
 use crate::execute::lookahead::Lookahead;
 use crate::lane::state::LaneState;
 
-/// Answers that are delivered between two readings of the clock.
-const ANSWERS_TOGETHER_MAX: usize = 32;
+/// The maximum number of replies that are delivered between two checks of the clock.
+const REPLIES_PER_TIME_CHECK: usize = 32;
 
-/// A block of the lane `from` that is being read.
+/// The state of reading a block from the lane `from`.
 pub struct Reading<'a> {
     pub from: LaneId,
     pub block: &'a Block,
@@ -72,7 +72,7 @@ pub fn run_requests(state: &mut LaneState, reading: &mut Reading<'_>, ticks: &mu
 /// Delivers the next answer of a block, and a few that follow it.
 #[inline]
 pub fn deliver_answers(state: &mut LaneState, block: &Block, cursor: &mut Cursor) {
-    for _ in 0..ANSWERS_TOGETHER_MAX {
+    for _ in 0..REPLIES_PER_TIME_CHECK {
         let (return_to, stretch) = block.read_answer(cursor);
         state.on_reply(return_to, block.replies(), stretch);
         if block.next(cursor) != Next::Answer {
@@ -81,7 +81,8 @@ pub fn deliver_answers(state: &mut LaneState, block: &Block, cursor: &mut Cursor
     }
 }
 
-/// Runs the lane's requests to itself that need no order, and delivers the answers to all its own.
+/// Runs the unordered requests that the lane has sent to itself, and delivers the replies to all requests that it has
+/// sent to itself.
 pub fn run_own(state: &mut LaneState) {
     let (from, mut lookahead) = (state.lane, std::mem::take(&mut state.exchange.own_lookahead));
     while let Some(mut block) = state.exchange.mailer.take_own() {
@@ -117,7 +118,7 @@ fn run_in_parcel(state: &mut LaneState, reading: &mut Reading<'_>) {
     let (mut parcel, mut words) = (state.exchange.mailer.fresh(), Slices::new());
     while !mailer::is_full(&parcel)
         && let Some(request) = reading.peek(&mut words, &state.store)
-        && (takes_all || parcel.is_empty() || forwarded::needs_more(state, from, &request, &words))
+        && (takes_all || parcel.is_empty() || forwarded::needs_general_path(state, from, &request, &words))
     {
         parcel.push(request.named(words[0]), &words[1..], &[]);
         reading.pass();

@@ -27,9 +27,9 @@ const FORMED_KEYS: &str = "CROSSSLOT The BY and GET patterns may name keys in ot
 const WHOLE_IN_TRANSACTION: &str = "ERR Commands on whole databases run on all nodes and cannot be \
     part of a transaction: send them before MULTI or after EXEC. Or lift this limit with \
     `ringlane cluster layout single`";
-/// The error on a lane port for keys of several slots.
+/// The error on a lane port for keys in several slots.
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
-/// The same error on the main port of a cluster, whose clients may not know about slots.
+/// The variant of `CROSS_SLOT` for the main port of a cluster, whose clients may not know about slots.
 pub const OF_ONE_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: in a cluster the keys need a common \
      hash tag, as in {user:1}:cart {user:1}:name. Or lift this limit with `ringlane cluster layout single`";
 
@@ -40,7 +40,8 @@ pub(super) fn refuse_discarded(state: &mut LaneState, id: ConnectionId) {
     reject(state, id, None, CommandError::OutOfMemory);
 }
 
-/// Answers a request that never became a command. A transaction that it belongs to cannot run.
+/// Refuses a request that could not be resolved to a command. If the client is in a transaction, the transaction is
+/// aborted too.
 fn reject(
     state: &mut LaneState,
     id: ConnectionId,
@@ -60,16 +61,16 @@ fn reject(
 }
 
 impl LaneState {
-    /// Answers a request that is no command, or has a wrong number of arguments. A web request ends
-    /// its connection instead.
+    /// Refuses an unknown command, or one with the wrong number of arguments. An HTTP request closes the connection
+    /// instead.
     #[cold]
     pub fn refuse_unresolved(&mut self, id: ConnectionId, args: Args<'_>) {
         let connection = self.clients.connections.running(id);
-        let arranged = self.shared.cluster_state.as_ref().and_then(|_| arranged(args));
+        let unsupported_error = self.shared.cluster_state.as_ref().and_then(|_| unsupported_error(args));
         let named = args.get(0).and_then(table::lookup);
         let may_ask = connection.session.authenticated
             || named.is_some_and(|spec| spec.flags.contains(Flags::NO_AUTH));
-        let error = match arranged.or_else(|| misspelt::resolve(args.from(0)).err()) {
+        let error = match unsupported_error.or_else(|| misspelt::resolve(args.from(0)).err()) {
             Some(error) if may_ask => error,
             Some(_) | None => check::not_logged_in(&connection.session),
         };
@@ -82,8 +83,8 @@ impl LaneState {
         reject(self, id, named, error);
     }
 
-    /// Whether a lane of the command's keys refuses writes for want of memory. Another lane checks
-    /// for itself when the command comes there, except for one that is queued until EXEC.
+    /// Whether a lane that owns the command's keys refuses writes for lack of memory. Another lane checks this itself
+    /// when the command arrives, unless the command is queued until EXEC.
     pub fn lacks_memory(&mut self, target: Target, in_transaction: bool) -> bool {
         match target {
             Target::Here => self.store.refuses_writes(),
@@ -168,7 +169,7 @@ impl LaneState {
         if !at_lane_port || self.owns(first) { None } else { self.moved(id, first) }
     }
 
-    /// Notes of which shards a connection writes to keys, for WAIT.
+    /// Records the shards that a connection writes to, for WAIT.
     #[inline]
     pub fn note_written(
         &mut self,
@@ -219,7 +220,7 @@ pub fn awaits_upgrade(nodes: Option<&Nodes>, spec: &CommandSpec) -> bool {
     nodes.is_some_and(|it| spec.flags.contains(Flags::NEEDS_UPGRADE) && !it.speaks(protocol()))
 }
 
-/// Why a subscribed connection in RESP2, or a monitor, may not run this command; None if it may.
+/// Returns the error for a command that a RESP2 subscriber or a monitor may not run.
 pub fn forbidden(connection: &Connection, spec: &CommandSpec) -> Option<CommandError> {
     let listens = connection.listening.is_some() && connection.session.version == Version::Resp2;
     if listens && !spec.flags.contains(Flags::WHILE_LISTENING) {
@@ -242,7 +243,7 @@ const TAKE_OVER: &str =
     "failover is automatic; use `ringlane cluster drain` to move primaries off a node";
 
 /// The commands with which Redis users manage a cluster, each with an explanation of what Ringlane does instead.
-const ARRANGED: &[(&str, &str)] = &[
+const UNSUPPORTED_CLUSTER_COMMANDS: &[(&str, &str)] = &[
     ("cluster|addslots", SLOTS),
     ("cluster|addslotsrange", SLOTS),
     ("cluster|bumpepoch", EPOCHS),
@@ -270,14 +271,14 @@ const ARRANGED: &[(&str, &str)] = &[
     ("psync", REPLICAS),
 ];
 
-/// The error of a node in a cluster for such a command.
-fn arranged(args: Args<'_>) -> Option<CommandError> {
+/// Returns a cluster node's error for a command in `UNSUPPORTED_CLUSTER_COMMANDS`.
+fn unsupported_error(args: Args<'_>) -> Option<CommandError> {
     let asks_for = |name: &str| {
         let (command, subcommand) = name.split_once('|').unwrap_or((name, ""));
         let is_subcommand = |word| args.get(1).is_some_and(|argument| parse::is(argument, word));
         parse::is(&args[0], command) && (subcommand.is_empty() || is_subcommand(subcommand))
     };
-    let (name, instead) = ARRANGED.iter().find(|(name, _)| asks_for(name))?;
+    let (name, instead) = UNSUPPORTED_CLUSTER_COMMANDS.iter().find(|(name, _)| asks_for(name))?;
     let name = name.to_ascii_uppercase().replace('|', " ");
     Some(CommandError::Text(format!("ERR {name} is not supported: {instead}")))
 }

@@ -1,5 +1,6 @@
 //! An MGET or EXISTS runs key by key, and its sequence number makes that atomic. Only a script with undeclared keys can
-//! come between two parts, because it takes its slots late. A read that may have met one runs again, under claims.
+//! run between two parts, because it locks its slots late. A read that may have overlapped with such a script runs
+//! again, under claims.
 
 use ringlane_base::LaneId;
 use ringlane_command::Access;
@@ -15,7 +16,7 @@ use crate::execute::call::Call;
 use crate::lane::state::LaneState;
 use crate::multi::coordinator::coordinators::Coordinator;
 
-/// Keeps the command of a new gather, if it is a read that could run under claims.
+/// Saves the command of a new gather, if it is a read that could be repeated under claims.
 #[inline]
 pub fn keep(state: &mut LaneState, gather: u32, call: &Call<'_>, options: ExecOptions) {
     let Call { spec, args, .. } = *call;
@@ -36,7 +37,8 @@ pub fn keep(state: &mut LaneState, gather: u32, call: &Call<'_>, options: ExecOp
     }
 }
 
-/// Tells a lane, ahead of the answer, that a part of this gather may have met such a script. None stands for any gather.
+/// Tells a lane, before the reply, that a part of this gather may have overlapped with a script with undeclared keys.
+/// None means all gathers.
 #[cold]
 pub fn report(state: &mut LaneState, to: LaneId, gather: Option<u32>) {
     if to == state.lane {
@@ -58,8 +60,8 @@ pub fn mark(gathers: &mut Gathers<LaneState>, gather: Option<u32>) {
     }
 }
 
-/// Takes the command from a gather that has all its parts. Returns true if it runs again. It cannot once its connection
-/// has begun a later command, whose writes it would see.
+/// Takes the saved command from a complete gather, and returns true if it runs again. It cannot be repeated once its
+/// connection has begun a later command, whose writes it would see.
 #[inline]
 pub fn repeat(state: &mut LaneState, gather: &mut Gather<LaneState>) -> bool {
     let Kind::Replies { repeatable, .. } = &mut gather.kind else { return false };

@@ -29,7 +29,7 @@ pub(super) enum Placement {
     Waits,
 }
 
-/// Whether a connection's commands have to pass this module. Causal reads have to even on a node without replicas,
+/// Whether this module has to route a connection's commands. Causal reads need it even on a node without replicas,
 /// because a pipeline's reads would otherwise run on several lanes in any order.
 #[inline]
 pub(super) fn concerns(session: &Session, role_check: &RoleCheck, is_in_cluster: bool) -> bool {
@@ -186,7 +186,7 @@ impl<'a> Router<'a> {
 
     #[inline]
     fn note_read(&mut self, session: &Session, spec: &CommandSpec, key: &[u8]) {
-        // Commands such as EXISTS and TTL are no use of their key.
+        // Commands such as EXISTS and TTL do not mark their key as used.
         let is_use = session.access_options.marks_used
             && !matches!(spec.group, Group::Generic | Group::Server);
         self.reads.note_read(session.database, key, is_use && key.len() <= KEY_BYTES_MAX);
@@ -201,7 +201,7 @@ impl<'a> Router<'a> {
     }
 }
 
-/// This includes PFCOUNT, which stores its result in the key.
+/// Whether a command may write. This includes PFCOUNT, which stores its result in the key.
 #[inline]
 fn may_write(spec: &CommandSpec) -> bool {
     match spec.run {

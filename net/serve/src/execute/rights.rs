@@ -67,15 +67,15 @@ fn find_user(
     Ok(Arc::clone(user))
 }
 
-/// Whether a client may see texts that can contain any key or value.
+/// Whether a client may see output that can contain any key or value.
 pub fn reads_all_keys(connections: &mut Connections, id: ConnectionId) -> bool {
     connections.get(id).is_some_and(|it| {
         it.session.is_unrestricted || it.session.user.as_ref().is_some_and(|it| it.reads_all_keys())
     })
 }
 
-/// Has the denied calls of the script that has just ended logged before its reply. The lane of its connection does
-/// that, because it can describe the client. A script from another node is logged here.
+/// Logs the denied calls of the script that has just ended, before its reply is sent. The connection's lane writes the
+/// entries, because it can describe the client. A script from another node is logged here.
 pub fn report_denials(state: &mut LaneState, from: LaneId, connection: Option<ConnectionId>) {
     let Some(rights) = state.tasks.scripts.take_denied() else { return };
     match connection.filter(|_| from.index() < state.shared.lanes()) {

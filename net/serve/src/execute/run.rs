@@ -17,14 +17,14 @@ use ringlane_script::{LaneScripts, check_formed_keys};
 use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 
-/// What a lane lends to a command besides a store.
+/// The resources that a lane provides to a command besides the store.
 pub struct Host<'a> {
     pub scripts: &'a mut LaneScripts,
     /// The user that `ExecOptions::user` names, or the error that says why the lane does not know it.
     pub user: Result<Arc<User>, &'static str>,
 }
 
-/// Runs a command that carries its user.
+/// Runs a command that checks the rights of a restricted user as it runs.
 #[cold]
 fn call_restricted(
     store: &mut Store,
@@ -41,7 +41,7 @@ fn call_restricted(
         .and_then(|host| Ok((checked_user(host, spec, args, options)?, host)));
     let (user, host) = match checked {
         Ok(checked) => checked,
-        Err(error) => return take_back(out, before, &error, options),
+        Err(error) => return replace_with_error(out, before, &error, options),
     };
     let Some(handler) = filtered_handler(spec.merge) else {
         host.scripts.set_user(Some(user));
@@ -63,7 +63,7 @@ fn call_restricted(
     };
     match handler(&mut context, &|key| user.may_see(key, database)) {
         Ok(()) => Outcome::Fine,
-        Err(error) => take_back(out, before, &error, options),
+        Err(error) => replace_with_error(out, before, &error, options),
     }
 }
 
@@ -79,11 +79,18 @@ fn checked_user(
     Ok(user)
 }
 
+/// A command, and how its handler is applied to its keys. For one key of a split command, that is `Merge::Single`.
+#[derive(Clone, Copy)]
+struct Invocation<'a> {
+    merge: Merge,
+    spec: &'a CommandSpec,
+}
+
 /// Calls a command's handler as `merge` says, and writes its reply.
 #[inline(always)]
 fn call(
     store: &mut Store,
-    (merge, spec): (Merge, &CommandSpec),
+    Invocation { merge, spec }: Invocation<'_>,
     args: Args<'_>,
     routed: Option<RoutedKey>,
     options: &ExecOptions,
@@ -95,7 +102,7 @@ fn call(
     };
     let before = out.mark();
     if let Err(error) = check_write(store, spec, args, options.database) {
-        return take_back(out, before, &error, options);
+        return replace_with_error(out, before, &error, options);
     }
     let mut reply = RespReply::new(out, options.version);
     let mut context = Context {
@@ -112,13 +119,13 @@ fn call(
     };
     match merge::run(merge, handler, &mut context) {
         Ok(()) => Outcome::Fine,
-        Err(error) => take_back(out, before, &error, options),
+        Err(error) => replace_with_error(out, before, &error, options),
     }
 }
 
-/// Puts a handler's refusal in the place of what it has written.
+/// Discards a handler's partial reply and writes its error instead, unless the handler has asked to be offloaded.
 #[cold]
-fn take_back(
+fn replace_with_error(
     out: &mut ReplyBuffer,
     from: Mark,
     error: &CommandError,
@@ -148,10 +155,10 @@ pub fn run_part(
     }
     let has_several_keys = spec.keys == Keys::All && args.len() > 2;
     let merge = if has_several_keys { spec.merge } else { Merge::Single };
-    call(store, (merge, spec), args, routed, options, None, out)
+    call(store, Invocation { merge, spec }, args, routed, options, None, out)
 }
 
-/// Runs a command with several keys for one of them, which needs no rights and no interpreter.
+/// Runs a multi-key command for one of its keys. This needs neither a check of rights nor an interpreter.
 #[inline(always)]
 pub fn run_key(
     store: &mut Store,
@@ -162,15 +169,15 @@ pub fn run_key(
     out: &mut ReplyBuffer,
 ) -> Outcome {
     let reads = store.reads();
-    let ran = call(store, (Merge::Single, spec), args, routed, options, None, out);
+    let ran = call(store, Invocation { merge: Merge::Single, spec }, args, routed, options, None, out);
     if ran == Outcome::Offload {
-        store.set_reads(reads); // It runs again.
+        store.set_reads(reads); // The reads are counted when the command runs again.
     }
     ran
 }
 
-/// Runs a command that names keys by patterns. None: it has to know what those keys hold first, and
-/// nothing has happened.
+/// Runs a command that names keys by patterns. Returns None, without any effect, if the values of those keys must be
+/// looked up first.
 pub fn run_looking_up(
     store: &mut Store,
     spec: &CommandSpec,
@@ -189,7 +196,7 @@ pub fn run_looking_up(
             .ok_or(CommandError::Fixed(USER_GONE))
             .and_then(|host| checked_user(host, spec, args, options))
     {
-        return Some(take_back(out, before, &error, options));
+        return Some(replace_with_error(out, before, &error, options));
     }
     let mut reply = RespReply::new(out, options.version);
     let mut context = Context {
@@ -210,7 +217,7 @@ pub fn run_looking_up(
     };
     out.truncate(before);
     if matches!(error, CommandError::LooksUp | CommandError::Offload) {
-        store.set_reads(reads); // It runs again.
+        store.set_reads(reads); // The reads are counted when the command runs again.
     }
     match error {
         CommandError::LooksUp => None,
@@ -258,9 +265,9 @@ fn run_whole(
         return Outcome::Offload;
     }
     let reads = store.reads();
-    let ran = call(store, (spec.merge, spec), args, routed, options, scripts, out);
+    let ran = call(store, Invocation { merge: spec.merge, spec }, args, routed, options, scripts, out);
     if ran == Outcome::Offload && !spec.runs_script() {
-        store.set_reads(reads); // Counted where it runs.
+        store.set_reads(reads); // The reads are counted where the command runs.
     }
     ran
 }

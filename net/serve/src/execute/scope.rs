@@ -18,7 +18,7 @@ const OF_SESSION: &[&str] = &[
 /// The subcommands of CLIENT that manage other clients.
 const OF_CLIENTS: &[&str] = &["kill", "list", "pause", "unblock", "unpause"];
 
-/// What a command is about.
+/// The state that a command concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// Its session, or the node that the client has connected to. That node answers it.

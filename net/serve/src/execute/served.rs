@@ -16,23 +16,23 @@ pub enum Step {
     Done,
     /// The command has dispatched another one in its place.
     Wrapped(Dispatched),
-    /// The lanes are asked; `finish` writes the reply.
+    /// The question is sent to all lanes, and the function writes the reply from their answers.
     Ask(Question, Finish<LaneState>),
 }
 
 /// The result of a command or subcommand; an error is its whole reply.
 pub type Served = Result<Step, CommandError>;
 
-/// One subcommand of a container, by the name in its row.
+/// The name and the handler of a subcommand.
 pub type Subcommand = (&'static str, fn(&mut LaneState, ConnectionId, Args<'_>) -> Served);
 
-/// The session of the connection whose command is running.
+/// Returns the session of the connection whose command is running.
 pub fn session(state: &mut LaneState, id: ConnectionId) -> &mut Session {
     &mut state.clients.connections.running(id).session
 }
 
 /// Writes the reply of a command that needed no other lane.
-#[allow(clippy::unnecessary_wraps, reason = "the last word of functions that may refuse")]
+#[allow(clippy::unnecessary_wraps, reason = "it is the tail call of fallible functions")]
 pub fn done(
     state: &mut LaneState,
     id: ConnectionId,
@@ -46,12 +46,12 @@ pub fn ok(state: &mut LaneState, id: ConnectionId) -> Served {
     done(state, id, |reply| reply.simple("OK"))
 }
 
-/// Finishes a question whose answers carry no data.
+/// Replies with OK once all lanes have answered a question that returns no data.
 pub fn finish_ok(_: &mut LaneState, _: Answers<'_>, reply: &mut RespReply<'_>) {
     reply.simple("OK");
 }
 
-/// The counts of all lanes added up.
+/// Returns the sum of all lanes' counts.
 pub fn sum(answers: Vec<Answer>) -> u64 {
     answers.into_iter().map(Answer::count).sum()
 }

@@ -26,7 +26,7 @@ use crate::lane::state::{LaneClients, LaneCluster, LaneState};
 use crate::nodes::reads::diversion;
 use crate::nodes::reads::outage::{Stage, may_be_stale};
 
-/// The most keys of a command whose replicas are checked before it begins.
+/// The maximum number of keys whose replicas are checked before a command begins.
 const KEYS_CHECKED_MAX: usize = 256;
 
 /// Why a command cannot run.
@@ -38,7 +38,7 @@ enum Refusal {
     LacksShard,
 }
 
-/// Runs in each turn after the lane has looked at its lease, and before any command.
+/// Runs in each turn after the lane has checked the node lease, and before any command.
 #[inline]
 pub fn begin_turn(state: &mut LaneState) {
     let Some(nodes) = &state.cluster.nodes else { return };
@@ -77,7 +77,7 @@ pub(super) fn restrict(options: &mut ExecOptions, in_transaction: bool) {
     }
 }
 
-/// How a request of a parcel may wait, which is `usual` unless it is a stale read outside a transaction.
+/// Returns how a request of a parcel may wait, which is `usual` unless it is a stale read outside a transaction.
 #[inline]
 pub(super) fn waiting(options: &ExecOptions, usual: Waiting) -> Waiting {
     let is_stale = options.at_replica == Some(FloorAge::STALE);
@@ -127,13 +127,13 @@ fn close_spoiled(state: &mut LaneState) {
 fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Admission<Option<Target>> {
     let Call { connection: id, spec, .. } = *call;
     let Some(connection) = state.clients.connections.get(id) else { return Ok(None) };
-    // A refusal must not overtake the commands that CLIENT PAUSE holds back. This one is judged again after them.
+    // A refusal must not overtake the commands that CLIENT PAUSE holds back. This command is checked again after them.
     if connection.parked.has(Reason::Pause) {
         return Ok(None);
     }
     let closes = closes_when_down(connection, &state.config.live, state.cluster.nodes.as_deref());
     let (session, is_owed) = (&mut connection.session, connection.replies.places_waiting() > 0);
-    // A relay does not pass on what its client has been promised. A node without data closes its connections.
+    // A relay does not pass on its client's read guarantees. A node without data closes its connections.
     if Scope::of(spec) != Scope::Primary
         || !session.is_logged_in()
         || session.is_relayed
@@ -160,7 +160,7 @@ fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Admission<Opti
     }
 }
 
-/// What a command needs that is not refused for what it does with the data.
+/// The resource that a command needs, if its use of data is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
     /// Only its connection, or the scripts of this node.
@@ -198,7 +198,7 @@ fn check_command(state: &mut LaneState, call: &Call<'_>) -> Result<Use, Refusal>
     }
 }
 
-/// `may_walk` allows commands on the whole database.
+/// Checks whether a command may run as a stale read. `may_walk` allows commands on the whole database.
 fn check_read(
     state: &LaneState,
     spec: &CommandSpec,
@@ -227,7 +227,8 @@ fn check_read(
     if is_complete { Ok(()) } else { Err(Refusal::LacksShard) }
 }
 
-/// Such a script would check out values and put them back over replicated changes, or find a replica's database empty.
+/// Whether a script may access undeclared keys. Such a script would check out values and put them back over replicated
+/// changes, or find a replica's database empty.
 fn may_reach_any_key(state: &LaneState, script: &[u8]) -> bool {
     // On a node with one lane, a script may walk over a database even if it may use no undeclared key.
     state.tasks.scripts.allows_undeclared_keys(script)
@@ -251,14 +252,14 @@ fn check_transaction(state: &mut LaneState, id: ConnectionId) -> Result<(), Refu
             check_read(state, request.spec, Args::new(&words, &[]), level, false)
         }
     });
-    // They may have been queued while the node had its lease.
+    // The commands may have been queued while the node had its lease.
     commands.requests.iter_mut().for_each(|request| request.access_options.marks_used = false);
     state.clients.connections.get(id).expect("looked up above").transaction = Some(transaction);
     checked
 }
 
-/// Counts and guards a read, and returns where it runs. In `spread`, the rest of a read that has no single target has no
-/// owner, and is diverted.
+/// Counts and guards a read, and returns its target. In `spread`, the remaining parts of a read without a single target
+/// have no owner, and are diverted to local replicas.
 fn begin_read(state: &mut LaneState, call: &Call<'_>) -> Target {
     let Call { connection: id, spec, target, routed, .. } = *call;
     let (reads, is_by_key) = (&mut state.cluster.replica_reads, spec.merge.is_by_key());
@@ -275,8 +276,9 @@ fn begin_read(state: &mut LaneState, call: &Call<'_>) -> Target {
     }
 }
 
-/// A connection that `closes` when the node is down stays open, because a client that shares it would send the command
-/// again and never get to its reads. It gets the errors of a Redis replica, since its client knows no others.
+/// Refuses a command. A connection that normally `closes` when the node is down stays open, because a client that
+/// multiplexes it would resend the command and never get to its reads. Such a connection gets the errors of a Redis
+/// replica, since its client knows no others.
 fn refuse(
     state: &mut LaneState,
     call: &Call<'_>,

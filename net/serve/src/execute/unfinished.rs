@@ -4,31 +4,29 @@ use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::ring::Ring;
 use ringlane_resp::write_command;
 
-use crate::execute::batch::{ArgumentRoom, Batch, Planned};
+use crate::execute::batch::{ArgumentBuffer, Batch, Planned};
 use crate::execute::call::BulkCall;
 use crate::metrics::stats::LaneStats;
 
-/// It is empty between two batches, and is kept only for its memory.
+/// The work that is left for `finish_batch`. It is empty between batches, and is kept only to reuse its allocations.
 #[derive(Default)]
 pub struct Unfinished {
     pub(super) cuts: Vec<Cut>,
-    /// The bulk commands that need their bytes, with their positions in the batch.
+    /// The bulk commands that must still take their bytes out of the batch, with their positions.
     pub(super) bulk_calls: Vec<(usize, BulkCall)>,
 }
 
-/// A command behind which nothing of its source is executed: the commands planned there are planned
-/// again.
+/// The point at which a batch stops executing a source. The source's later commands are planned again.
 pub struct Cut {
     pub(super) source: u32,
-    /// Where the command behind it begins in the source, once that one has come up.
+    /// The offset in the source of the first skipped command, once execution has reached it.
     pub(super) from: Option<u32>,
-    /// A command that comes again before the rest, and whose bytes were not all in the source.
+    /// A command to retry before the remaining input, encoded again because some of its bytes were not in the source.
     pub(super) again: Vec<u8>,
 }
 
 impl Unfinished {
-    /// Cuts the batch behind a command that its connection must wait for, though later ones were
-    /// planned.
+    /// Cuts the batch after a command that its connection must wait for, although later ones are already planned.
     #[cold]
     pub fn cut_behind(&mut self, command: &Planned) {
         self.cuts.push(Cut { source: command.source, from: None, again: Vec::new() });
@@ -37,9 +35,9 @@ impl Unfinished {
     /// Cuts the batch before a command: it is planned again once its connection is unparked.
     #[cold]
     pub fn cut_before(&mut self, command: &Planned, batch: &Batch, ring: &Ring) {
-        let mut room = ArgumentRoom::new();
+        let mut room = ArgumentBuffer::new();
         let (words, blobs) = batch.arguments(command, ring, &mut room);
-        // Long arguments were taken from the input as they came.
+        // Long arguments were moved out of the input as they arrived.
         let is_in_input = blobs.is_empty() || !rule::holds(Rule::EncodePostponedCommand);
         let (from, mut again) = (is_in_input.then_some(command.start), Vec::new());
         if from.is_none() {
@@ -48,8 +46,7 @@ impl Unfinished {
         self.cuts.push(Cut { source: command.source, from, again });
     }
 
-    /// Cuts the batch behind a command because it has taken long enough: the rest of this
-    /// connection's commands waits.
+    /// Cuts the batch after a command because its time budget is used up. The connection's remaining commands wait.
     #[cold]
     pub fn cut_for_time(&mut self, command: &Planned, stats: &mut LaneStats) {
         if self.cuts.iter().all(|cut| cut.source != command.source) {
@@ -58,7 +55,7 @@ impl Unfinished {
         }
     }
 
-    /// Whether a command is behind a cut, so that it is not executed now.
+    /// Whether a command follows a cut, so that it is not executed now.
     #[inline]
     pub fn is_cut(&mut self, command: &Planned) -> bool {
         let Some(cut) = self.cuts.iter_mut().find(|cut| cut.source == command.source) else {

@@ -35,7 +35,7 @@ pub struct Visit<'a> {
 }
 
 impl<'a> Visit<'a> {
-    /// The visit of a request of the lane `from`, counted as a whole.
+    /// Creates the visit for a request from the lane `from`, which is counted as a whole command.
     #[inline]
     pub fn of(from: LaneId, request: &'a Request, args: Args<'a>, limits: HandlerLimits) -> Self {
         let options = request.options(limits);
@@ -44,8 +44,8 @@ impl<'a> Visit<'a> {
 }
 
 impl LaneState {
-    /// Runs a command of a connection of this lane, the reply straight into its output. The caller
-    /// counts the time, with what it took to get here.
+    /// Runs a local client's command, and writes the reply straight into its output. The caller records the duration,
+    /// including the time for dispatch.
     #[inline]
     pub fn execute_here(&mut self, call: &Call<'_>, options: ExecOptions) -> Outcome {
         let Call { connection: id, spec, routed, args, .. } = *call;
@@ -81,7 +81,7 @@ impl LaneState {
             report_denials(self, self.lane, Some(id));
         }
         if self.leave(&visit) && !self.watchers.key_watchers.is_held() {
-            // Invalidations of its own changes follow its answer, and come before the next.
+            // Invalidations for the client's own changes are sent after this reply and before the next.
             self.send_invalidations();
         }
         ran
@@ -93,7 +93,7 @@ impl LaneState {
     pub fn visit_store(
         &mut self,
         visit: &Visit<'_>,
-        (out, ticks): (&mut ReplyBuffer, &mut u64),
+        out: &mut ReplyBuffer, ticks: &mut u64,
         run: impl FnOnce(&mut Store, &mut Host<'_>, &mut ReplyBuffer) -> Outcome,
     ) -> Outcome {
         self.enter(visit);
@@ -105,7 +105,7 @@ impl LaneState {
         ran
     }
 
-    /// Ends what `enter` has begun, for a command that took these ticks.
+    /// Finishes the bookkeeping that `enter` began, for a command that took `ticks`.
     #[inline]
     pub fn end_visit(
         &mut self,
@@ -124,8 +124,7 @@ impl LaneState {
         self.leave(visit);
     }
 
-    /// Counts a command that has been answered, on whichever store it has run. Its answer begins at
-    /// this mark.
+    /// Counts a command that has been answered, on whichever store it has run. Its reply begins at `from` in `out`.
     #[inline]
     pub fn count_run(
         &mut self,
@@ -143,7 +142,7 @@ impl LaneState {
             Counted::Part => {
                 let (costs, args) = (&self.shared.slot_costs, visit.args.from(0));
                 self.metrics.stats.slot_sampler().count(costs, visit.spec, ticks, args);
-                // Unordered parts of the client's own lane run within the time that is taken there.
+                // Unordered parts on the client's own lane are already included in the duration of the whole command.
                 if visit.from != self.lane || self.exchange.mailer.is_ordered() {
                     self.metrics.stats.add_time(visit.spec, ticks);
                 }
@@ -211,7 +210,7 @@ impl LaneState {
     /// store, and watchers are notified when the slots are free.
     pub fn take_values(&mut self, values: Vec<Returned>, effects: &Effects) {
         give_back(&mut self.store, values);
-        self.notify_key_changes(); // Of keys that had to go to make room.
+        self.notify_key_changes(); // Keys may have been evicted to make room.
         self.store.record_effects(effects);
     }
 

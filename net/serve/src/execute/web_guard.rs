@@ -11,7 +11,7 @@ use crate::lane::state::LaneMetrics;
 /// Milliseconds between two warnings of one lane.
 const WARNING_INTERVAL_MS: u64 = 60_000;
 
-/// Whether a command's name is the beginning of a line of HTTP.
+/// Whether a command's name is the start of an HTTP request line or header.
 pub fn is_web_request(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }

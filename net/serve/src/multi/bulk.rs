@@ -40,19 +40,19 @@ use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::coordinator::slots;
 use crate::shared::state::full_classes;
 
-/// Keys of the first slice; later ones are as many as take about `SLICE_US`.
+/// The number of keys in the first slice. Later slices are sized to take about `SLICE_US`.
 const SLICE_KEYS_FIRST: Threshold = Threshold::new(64, 2);
 const SLICE_KEYS_MIN: usize = 8;
 pub const SLICE_KEYS_MAX: usize = 512;
-/// Microseconds that a slice should take on this lane.
+/// The target duration of a slice on this lane, in microseconds.
 const SLICE_US: u64 = 100;
-/// Keys whose slots are found in one slice.
+/// The number of keys whose slots are computed per slice.
 const SURVEY_KEYS: Threshold = Threshold::new(2048, 3);
-/// Slots that are freed in one slice.
+/// The number of slots that are released per slice.
 const RELEASE_SLOTS: Threshold = Threshold::new(1024, 2);
 
 impl LaneState {
-    /// Readies a bulk command that has its bytes: its first slice is due.
+    /// Registers a bulk command and schedules its first slice.
     pub fn start_bulk(&mut self, begun: BulkCall, command: OwnedCommand) {
         let BulkCall { connection, sequence, spec, options } = begun;
         let session = self.clients.connections.get(connection).map(|it| &it.session);
@@ -90,7 +90,7 @@ impl LaneState {
         self.tasks.bulk_commands.due.push_back(index);
     }
 
-    /// Runs one slice of the bulk command whose turn it is.
+    /// Runs one slice of the next scheduled bulk command.
     pub fn work_on_bulk_commands(&mut self) {
         let Some(index) = self.tasks.bulk_commands.due.pop_front() else { return };
         let begun = clock::ticks();
@@ -98,7 +98,7 @@ impl LaneState {
         self.metrics.stats.long_slices += 1;
         let reads = bulk.spec.access == Access::Read;
         if reads && !self.clients.is_open(bulk.connection) {
-            // The client has gone, and the command only reads.
+            // The client has disconnected, and the command only reads.
             return self.end_bulk(index, bulk);
         }
         match std::mem::replace(&mut bulk.stage, Stage::Running) {
@@ -147,7 +147,7 @@ impl LaneState {
         } else {
             self.run_pairs(index, bulk, slice);
         }
-        // If the command goes on, the time of this slice decides how many keys the next may have.
+        // If the command continues, the duration of this slice determines the size of the next.
         let taken = clock::ticks().wrapping_sub(begun);
         if let Some(bulk) = self.tasks.bulk_commands.under_way.find(index) {
             bulk.ticks += taken;
@@ -183,7 +183,7 @@ impl LaneState {
         let is_atomic = if has_several_slots {
             overwrites && !self.cluster.is_spread
         } else {
-            // Before protocol 4, other nodes take parts with several keys only of commands that overwrite pairs.
+            // Before protocol 4, other nodes accept multi-key parts only for commands that overwrite pairs.
             let has_old_nodes = self.cluster.is_spread
                 && self.cluster.nodes.as_ref().is_some_and(|it| !it.speaks(4));
             (overwrites || !has_old_nodes) && rule::holds(Rule::OneSlotRunsWhole)
@@ -246,13 +246,13 @@ impl LaneState {
         }
     }
 
-    /// A bulk command has got the permit, and asks for its slots.
+    /// Requests the slots of a bulk command that has just received the permit.
     pub fn permit_bulk(&mut self, index: u32) {
         self.tasks.bulk_commands.under_way.get(index).slot_acquire.permit();
         self.lock_for_bulk(index);
     }
 
-    /// Takes a lane's answer to a request for its slots.
+    /// Handles a lane's response to a bulk command's lock request.
     pub fn on_bulk_grant(&mut self, index: u32, group: usize, answer: Answer) {
         let bulk = self.tasks.bulk_commands.under_way.get(index);
         bulk.granted.extend((answer == Answer::Taken).then_some(group));
@@ -267,7 +267,7 @@ impl LaneState {
         }
     }
 
-    /// Sends one request a key, to the lane of each, with what belongs to the key.
+    /// Sends one request per key, with the key's value if it has one, to the lane that owns the key.
     fn run_keys(&mut self, index: u32, mut bulk: Box<BulkCommand>, slice: std::ops::Range<usize>) {
         bulk.remaining = slice.len();
         bulk.stretches.resize(slice.len(), None);
@@ -284,7 +284,7 @@ impl LaneState {
                 .sent_by(bulk.connection);
             let lane = self.cluster.owners.lane_of(key_of.slot);
             let (mut args, mut blobs) = (Vec::new(), Vec::new());
-            bulk.add_words(number, &mut args, &mut blobs);
+            bulk.add_arguments(number, &mut args, &mut blobs);
             if lane == self.lane && !is_ordered {
                 local.push(request, &args, &blobs);
             } else {
@@ -297,8 +297,7 @@ impl LaneState {
         }
     }
 
-    /// Sends one request a lane, with all pairs of the slice that are of that lane. The slots are
-    /// held.
+    /// Sends one request per lane, with all of that lane's pairs in the slice. The command holds the slots.
     fn run_pairs(&mut self, index: u32, mut bulk: Box<BulkCommand>, slice: std::ops::Range<usize>) {
         let mut lanes: Vec<(LaneId, Vec<usize>)> = Vec::new();
         for number in slice {
@@ -316,7 +315,7 @@ impl LaneState {
             let request = Request::new(return_to, bulk.spec, None, bulk.options);
             let (mut args, mut blobs) = (Vec::new(), Vec::new());
             for &number in numbers {
-                bulk.add_words(number, &mut args, &mut blobs);
+                bulk.add_arguments(number, &mut args, &mut blobs);
             }
             if *lane == self.lane {
                 local.push(request, &args, &blobs);
@@ -330,7 +329,7 @@ impl LaneState {
         }
     }
 
-    /// Takes the answer to a part of a slice. After the last part, the next slice is due.
+    /// Handles the reply to one part of a slice. After the last part, it schedules the next slice.
     pub fn on_slice_answer(
         &mut self,
         index: u32,
@@ -348,7 +347,7 @@ impl LaneState {
         }
         bulk.take_parts();
         if bulk.next < bulk.keys() && !bulk.merged.is_refused() {
-            // Encoded values may be far more than fits into memory.
+            // Cold or compressed values may expand to far more than fits into memory.
             if has_piece(&bulk.reply, bulk.is_streamed || self.store.encodes_values())
                 && let Some(connection) =
                     self.clients.connections.get(bulk.connection).filter(|it| it.socket.is_some())
@@ -390,11 +389,11 @@ impl LaneState {
         self.tasks.bulk_commands.reschedule(index, bulk);
     }
 
-    /// Answers the command, and lets its connection go on.
+    /// Sends the command's reply, and resumes its connection.
     fn end_bulk(&mut self, index: u32, mut bulk: Box<BulkCommand>) {
         self.tasks.bulk_commands.under_way.end(index);
         if bulk.is_streamed && bulk.merged.is_refused() {
-            // The error can no longer replace the answer.
+            // Part of the reply has been sent, so the error can no longer replace it.
             self.close(bulk.connection);
         }
         self.end_permit(&mut bulk.slot_acquire);
@@ -433,7 +432,7 @@ fn survey_keys(
     let lanes = if state.cluster.is_spread { &[][..] } else { &state.shared.lines };
     let (full, mut key_bytes) = (full_classes(lanes, &state.store), 0);
     while bulk.next < end && key_bytes < SLICE_BYTES_MAX.get() {
-        let words = bulk.words_of(bulk.next);
+        let words = bulk.arguments_for_key(bulk.next);
         let (args, slot) = (Args::new(&words, &[]), Slot::of(words[1]));
         if bulk.port_kind == PortKind::Lane && slot != first {
             state.metrics.stats.cross_slots += 1;

@@ -11,15 +11,15 @@ use smallvec::SmallVec;
 
 use crate::execute::batch::OwnedCommand;
 
-/// Arguments that are checked between two looks at the clock. The number is even, so that pairs stay together.
-const WORDS_PER_STEP: usize = 16;
+/// The number of arguments between checks of the time limit. It is even, so that pairs stay together.
+const ARGS_PER_TIME_CHECK: usize = 16;
 
 pub(super) struct BulkCheck {
     user: Arc<User>,
     selector: usize,
     /// The first argument that this selector has not allowed yet.
     next: usize,
-    /// The most specific denial so far, and how far its selector came.
+    /// The most specific denial so far, and the argument index that its selector reached.
     denial: Option<(Denial, usize)>,
 }
 
@@ -28,7 +28,8 @@ impl BulkCheck {
         Self { user, selector: 0, next: 1, denial: None }
     }
 
-    /// Goes on until the clock's ticks reach `until`. Returns the verdict once there is one.
+    /// Continues the check until the clock reaches `until` ticks. Returns the result, or None if the check is
+    /// unfinished.
     pub fn slice(
         &mut self,
         spec: &CommandSpec,
@@ -37,8 +38,8 @@ impl BulkCheck {
         until: u64,
     ) -> Option<Result<(), Denial>> {
         loop {
-            let end = command.args.len().min(self.next + WORDS_PER_STEP);
-            let words: SmallVec<[&[u8]; 2 * WORDS_PER_STEP]> =
+            let end = command.args.len().min(self.next + ARGS_PER_TIME_CHECK);
+            let words: SmallVec<[&[u8]; 2 * ARGS_PER_TIME_CHECK]> =
                 (0..1).chain(self.next..end).map(|at| command.arg(at)).collect();
             match self.user.check_selector(self.selector, spec, &words, database) {
                 Ok(()) if end == command.args.len() => return Some(Ok(())),

@@ -1,4 +1,4 @@
-//! This module holds the bulk commands in progress on a lane: how far each has come, and which runs the next slice.
+//! This module holds the bulk commands in progress on a lane, and decides which of them runs the next slice.
 
 use std::collections::VecDeque;
 
@@ -22,13 +22,13 @@ use smallvec::SmallVec;
 use crate::execute::batch::OwnedCommand;
 use crate::multi::bulk_check::BulkCheck;
 
-/// A command of more keys than this runs in slices.
+/// A command with more keys than this runs in slices.
 pub const KEYS_AT_ONCE_MAX: Threshold = Threshold::new(256, 4);
 
-/// Bytes of arguments in one slice, one key's excepted.
+/// The limit on the argument bytes of one slice. The last key may exceed it.
 pub(super) const SLICE_BYTES_MAX: Threshold = Threshold::new(256 << 10, 20);
 
-/// How far a bulk command has come.
+/// The current stage of a bulk command.
 pub(super) enum Stage {
     /// Its keys are being checked for a restricted user.
     Check(Box<BulkCheck>),
@@ -46,11 +46,12 @@ pub(super) enum Stage {
     Locked,
     /// The command runs, key by key.
     Running,
-    /// The slots are being freed: the position of the lane, and of the next slot. Each release carries the ticket.
+    /// The slots are being released. The fields are the index of the group, the index of its next slot, and the ticket
+    /// that each release carries.
     Releasing(usize, usize, Option<StreamTicket>),
 }
 
-/// What is known about the keys so far.
+/// The results of examining the keys so far.
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) has_several_slots: bool,
@@ -60,7 +61,7 @@ pub(super) struct Survey {
     pub(super) bytes: usize,
 }
 
-/// One bulk command.
+/// The state of a bulk command in progress.
 pub(super) struct BulkCommand {
     pub(super) connection: ConnectionId,
     pub(super) sequence: u32,
@@ -70,22 +71,23 @@ pub(super) struct BulkCommand {
     pub(super) command: OwnedCommand,
     pub(super) stage: Stage,
     pub(super) survey: Survey,
-    /// The next key, counted from 0.
+    /// The index of the next key.
     pub(super) next: usize,
     pub(super) slice_keys: usize,
     /// The slots that the command holds, ascending by lane.
     pub(super) groups: Vec<(LaneId, Vec<Slot>)>,
     pub(super) slot_acquire: SlotAcquire,
-    /// The groups whose slots it has got.
+    /// The indices of the groups whose slots have been granted.
     pub(super) granted: Vec<usize>,
-    /// The answers of the present slice, and how many parts are still to come.
+    /// The partial replies of the current slice. `stretches` locates them, and `remaining` counts those that are
+    /// outstanding.
     pub(super) parts: ReplyBuffer,
     pub(super) stretches: Vec<Option<Stretch>>,
     pub(super) remaining: usize,
-    /// The answer, as far as the slices have brought it.
+    /// The reply that the slices have produced so far.
     pub(super) reply: ReplyBuffer,
     pub(super) merged: Merged,
-    /// The beginning of the answer has been sent.
+    /// The beginning of the reply has been sent.
     pub(super) is_streamed: bool,
     /// Ticks that this lane has spent on the command.
     pub(super) ticks: u64,
@@ -101,8 +103,8 @@ impl BulkCommand {
         self.port_kind == PortKind::Lane || self.spec.overwrites_pairs()
     }
 
-    /// The command for one of its keys alone.
-    pub(super) fn words_of(&self, number: usize) -> SmallVec<[&[u8]; 3]> {
+    /// Returns the command's name and the arguments for the key with index `number`.
+    pub(super) fn arguments_for_key(&self, number: usize) -> SmallVec<[&[u8]; 3]> {
         let first = 1 + number * self.step();
         (0..1).chain(first..first + self.step()).map(|at| self.command.arg(at)).collect()
     }
@@ -115,8 +117,9 @@ impl BulkCommand {
         self.command.arg(1 + number * self.step())
     }
 
-    /// Adds a key with what belongs to it, and the long ones among these words as they are shared.
-    pub(super) fn add_words<'a>(
+    /// Appends a key, and its value if it has one, to `words`. Long arguments are also added to `blobs`, which shares
+    /// them.
+    pub(super) fn add_arguments<'a>(
         &'a self,
         number: usize,
         words: &mut Vec<&'a [u8]>,
@@ -131,12 +134,12 @@ impl BulkCommand {
         }
     }
 
-    /// The keys of the next slice, by number.
+    /// Returns the key indices of the next slice.
     pub(super) fn slice(&self) -> std::ops::Range<usize> {
         self.slice_of(self.slice_keys, SLICE_BYTES_MAX.get())
     }
 
-    /// The next keys, up to so many, or until their arguments have so many bytes.
+    /// Returns the indices of the next keys, stopping at `keys_max` keys or once their arguments reach `bytes_max`.
     pub(super) fn slice_of(&self, keys_max: usize, bytes_max: usize) -> std::ops::Range<usize> {
         let (step, mut bytes, mut end) = (self.step(), 0, self.next);
         while end < self.keys() && end - self.next < keys_max && bytes < bytes_max {
@@ -147,7 +150,7 @@ impl BulkCommand {
         self.next..end
     }
 
-    /// Takes the answers of a slice, in the order of its keys.
+    /// Merges the partial replies of a slice into the reply, in key order.
     pub(super) fn take_parts(&mut self) {
         for part in self.stretches.drain(..).flatten() {
             self.merged.add(&self.parts, part, &mut self.reply);
@@ -160,9 +163,9 @@ impl BulkCommand {
 #[derive(Default)]
 pub struct BulkCommands {
     pub(super) under_way: UnderWay<Box<BulkCommand>>,
-    /// Commands that can go on.
+    /// The commands that are ready for their next slice.
     pub(super) due: VecDeque<u32>,
-    /// Commands that wait until their clients have read the beginning of the answer.
+    /// The commands that wait until their clients have read the beginning of the reply.
     pub(super) paused: Vec<(u32, ConnectionId)>,
 }
 
@@ -183,35 +186,35 @@ impl BulkCommands {
         );
     }
 
-    /// The connection that waits for a command.
+    /// Returns the connection that waits for a command.
     pub fn client_of(&mut self, number: u32) -> Option<ConnectionId> {
         self.under_way.find(number).map(|bulk| bulk.connection)
     }
 
-    /// Takes the outcome of the transaction that a command has sent to the owner of its slot.
+    /// Handles the outcome of the transaction that a command has sent to the owner of its slot.
     pub(super) fn on_outcome(&mut self, index: u32, outcome: Result<Box<Parcel>, &CommandError>) {
         self.under_way.get(index).take_outcome(outcome);
         self.due.push_back(index);
     }
 
-    /// Puts back a command whose next slice is due.
+    /// Puts a command back and schedules its next slice.
     pub(super) fn reschedule(&mut self, index: u32, bulk: Box<BulkCommand>) {
         self.under_way.put(index, bulk);
         self.due.push_back(index);
     }
 
-    /// How many bulk commands are under way.
+    /// Returns the number of bulk commands in progress.
     pub fn len(&self) -> usize {
         self.under_way.len()
     }
 }
 
-/// Arguments for each key: the key, or the key and its value.
+/// Returns the number of arguments per key, which is 2 for key-value pairs and otherwise 1.
 pub(super) fn step_of(spec: &CommandSpec) -> usize {
     if spec.overwrites_pairs() { 2 } else { 1 }
 }
 
-/// Whether a command of so many arguments runs in slices.
+/// Whether a command with this number of arguments runs in slices.
 pub fn is_long(spec: &CommandSpec, arguments: usize) -> bool {
     let step = match (spec.keys, spec.merge) {
         (Keys::All, Merge::Ordered | Merge::Sum) => 1,
@@ -226,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rows_say_what_runs_in_slices() {
+    fn the_command_table_decides_which_commands_run_in_slices() {
         let row = |name: &str| ringlane_command::table::lookup(name.as_bytes()).expect("a row");
         for name in ["mget", "del", "unlink", "exists", "touch"] {
             assert!(is_long(row(name), KEYS_AT_ONCE_MAX.get() + 2), "{name}");

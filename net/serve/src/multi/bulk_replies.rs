@@ -10,13 +10,13 @@ use crate::clients::replies::SendState;
 use crate::lane::state::LaneState;
 use crate::multi::bulk_commands::BulkCommands;
 
-/// The length of a piece.
+/// The minimum length of a piece of a streamed reply.
 const PIECE_BYTES_MIN: Threshold = Threshold::new(256 << 10, 20);
-/// A reply of plain values is sent whole, unless it has copied this many bytes.
+/// A reply of plain values is sent in one piece, unless this many bytes have been copied into it.
 const WHOLE_BYTES_MAX: usize = 8 << 20;
 
-/// Whether the reply so far should be sent. Once a reply is sent in pieces, an error can no longer replace it, so that
-/// begins late unless `is_eager`.
+/// Whether the reply so far should be sent. An error can no longer replace a reply that is partly sent, so streaming
+/// starts late unless `is_eager`.
 pub(super) fn has_piece(reply: &ReplyBuffer, is_eager: bool) -> bool {
     if is_eager {
         reply.len() >= PIECE_BYTES_MIN.get()
@@ -30,7 +30,8 @@ pub fn can_resume(connections: &Connections, bulk_commands: &BulkCommands) -> bo
     bulk_commands.paused().any(|id| !has_full_socket(connections, id))
 }
 
-/// Whether a connection's output waits for an event that will wake the lane. A send that succeeds at once is none.
+/// Whether a connection's output waits for an event that will wake the lane. A send that succeeds immediately causes no
+/// such event.
 fn has_full_socket(connections: &Connections, id: ConnectionId) -> bool {
     connections.at(id.index as usize).is_some_and(|it| {
         it.id == id
@@ -40,7 +41,7 @@ fn has_full_socket(connections: &Connections, id: ConnectionId) -> bool {
     })
 }
 
-/// Lets the commands go on whose clients have read.
+/// Resumes the commands whose clients have read the previous piece.
 #[inline]
 pub fn resume(state: &mut LaneState) {
     if state.tasks.bulk_commands.paused().next().is_none() {

@@ -45,7 +45,7 @@ use crate::lane::state::LaneState;
 use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::transaction::discarded;
 
-/// A command with more keys, including the watched ones, locks whole slots.
+/// A command with more keys than this, including the watched ones, locks whole slots instead of claiming keys.
 const CLAIMED_KEYS_MAX: Threshold = Threshold::new(255, 12);
 
 impl LaneState {
@@ -69,8 +69,8 @@ impl LaneState {
             && call.args.len() / 2 <= CLAIMED_KEYS_MAX.get()
             && pairs::can_travel(call.spec, call.args, &self.store)
         {
-            let lanes = (&*self.cluster.owners, self.shared.lanes());
-            coordinator.groups = groups::of_pairs(call.args, options.database, lanes, &self.store);
+            let (owners, lanes) = (&*self.cluster.owners, self.shared.lanes());
+            coordinator.groups = groups::of_pairs(call.args, options.database, owners, lanes, &self.store);
             coordinator.writes_pairs = true;
         }
         coordinator.checked_in = Some(self.clients.logins.epoch());
@@ -82,8 +82,8 @@ impl LaneState {
         if may_wait { Dispatched::Done } else { Dispatched::CountedLater }
     }
 
-    /// Locks all keys of the commands, and the `watched` ones; then runs the commands.
-    /// With `lane_alone`, commands on whole databases concern this lane only.
+    /// Locks the commands' keys and the `watched` keys, and then runs the commands. With `lane_alone`, commands on
+    /// whole databases affect only this lane.
     pub fn lock_and_run(
         &mut self,
         mut coordinator: Coordinator,
@@ -109,15 +109,15 @@ impl LaneState {
         self.advance_coordinator(index);
     }
 
-    /// Makes groups of all slots of the lanes concerned.
+    /// Creates a group for each affected lane, with all of that lane's slots.
     fn group_all(&self, coordinator: &mut Coordinator) {
         for lane in self.lanes_concerned(coordinator.lane_alone) {
             coordinator.groups.push(Group::new(lane, self.cluster.owners.slots_of(lane).collect()));
         }
     }
 
-    /// Makes the groups of a command on keys. They claim its keys and the watched ones. Or they lock the slots of these,
-    /// and those of the keys that its patterns name, as far as they are known.
+    /// Groups a command's keys and the watched keys by lane. The groups either claim these keys, or lock their slots
+    /// together with the known slots of the keys that the command's patterns name.
     fn make_groups(&self, coordinator: &mut Coordinator, watched: &[WatchedKey]) {
         if coordinator.locks_all(self.shared.lanes()) {
             return self.group_all(coordinator);
@@ -146,9 +146,9 @@ impl LaneState {
         coordinator.groups = groups;
     }
 
-    /// Takes step after step, until the command must wait or has ended.
+    /// Advances a command until it has to wait or has finished.
     fn advance_coordinator(&mut self, index: u32) {
-        // The commands that wait for its keys here go on only when it has posted its messages.
+        // Commands that wait for its keys on this lane resume only after it has published its messages.
         let defers = self.tasks.coordinators.under_way.get(index).serves
             && rule::holds(Rule::PublishWithRelease)
             && self.tasks.locks.begin_resuming();
@@ -174,9 +174,9 @@ impl LaneState {
             if let Next::Ask(ask) = next {
                 return ask_lanes(self, index, ask);
             }
-            match self.take_turn(index) {
+            match self.fetch_next_keys(index) {
                 Some(true) if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() => {
-                    // A script may turn to thousands of keys, one after the other.
+                    // A script may access thousands of undeclared keys in sequence, so it has to yield.
                     return self.tasks.coordinators.due.push_back(index);
                 }
                 Some(true) => continue,
@@ -248,8 +248,8 @@ impl LaneState {
         }
         let end = match self.run_on_scratch(index, coordinator) {
             Segment::Waits => return Progress::Waits,
-            Segment::Turns => return Progress::On,
-            Segment::Elsewhere => {
+            Segment::NeedsKeys => return Progress::On,
+            Segment::NeedsSlots => {
                 self.widen(coordinator);
                 return Progress::On;
             }
@@ -281,7 +281,7 @@ impl LaneState {
         }
     }
 
-    /// Ends the client's marks, which the lanes have only looked at so far.
+    /// Removes the client's WATCH marks, which the lanes have only checked so far.
     fn end_watch(&mut self, coordinator: &Coordinator) {
         let Some(watch) = coordinator.watch else { return };
         for group in &coordinator.groups {
@@ -289,7 +289,7 @@ impl LaneState {
         }
     }
 
-    /// Frees all slots, with the last changes. The command has ended.
+    /// Releases all slots of a finished command, and sends its final changes.
     fn release(&mut self, coordinator: &mut Coordinator) {
         if coordinator.heavy.is_none() {
             let run = 0..coordinator.next;
@@ -300,8 +300,7 @@ impl LaneState {
         self.release_groups(coordinator, |_, _| ended.map(Attempted::Ended));
     }
 
-    /// Frees all slots, with the changes so far. Each lane is to tell this one when one of these
-    /// keys changes.
+    /// Releases all slots, and sends the changes so far. Each lane will notify this one when one of `keys` changes.
     pub fn release_to_wait(
         &mut self,
         coordinator: &mut Coordinator,
@@ -323,7 +322,7 @@ impl LaneState {
         });
     }
 
-    /// Sends each lane its last release, with one number for all, and passes the permit on.
+    /// Sends each lane its final release, all with the same stream ticket, and passes the permit on.
     fn release_groups(
         &mut self,
         coordinator: &mut Coordinator,
@@ -335,7 +334,8 @@ impl LaneState {
         let groups = std::mem::take(&mut coordinator.groups);
         let parts = if rule::holds(Rule::OneTicket) { groups.len() } else { 0 };
         let ticket = self.cluster.stream.draw(parts, &mut self.store);
-        // A read may have run on a borrowed lane before the script did. Its part for this lane must still meet the locks.
+        // A read may have run on a borrowed lane before the script did. Its part on this lane must still find the slots
+        // locked.
         let numbers_own = coordinator.undeclared_keys.as_ref().is_some_and(|it| it.has_borrowed)
             && self.exchange.mailer.is_ordered();
         for Group { lane, slots, keys, effects, .. } in groups {
@@ -360,7 +360,8 @@ impl LaneState {
         self.send_release(lane, release, false);
     }
 
-    /// With `numbers_own`, a release for this lane waits for its sequence number like the others.
+    /// Sends a release. With `numbers_own`, a release for this lane waits for its sequence number like those for other
+    /// lanes.
     fn send_release(&mut self, lane: LaneId, release: Release, numbers_own: bool) {
         let has_pairs = release.writes_pairs.is_some() && rule::holds(Rule::PushesFromPairs);
         if self.watchers.tracking.prefixes() > 0 {
@@ -387,7 +388,7 @@ impl LaneState {
         }
     }
 
-    /// Runs one command on the databases of all lanes concerned, whose slots are all locked.
+    /// Runs a command on whole databases. All slots of the affected lanes are locked.
     fn run_on_databases(&mut self, index: u32, coordinator: &mut Coordinator) -> Progress {
         let begun = clock::ticks();
         let request = coordinator.commands.requests[coordinator.next];
@@ -399,7 +400,7 @@ impl LaneState {
         let options = request.options(self.config.handler_limits);
         let alone = coordinator.groups.len() == 1;
         let here = match spec.merge {
-            Merge::SpreadJoin => false, // A walk over all keys, in slices.
+            Merge::SpreadJoin => false, // KEYS always runs in slices.
             Merge::Cursor => alone && !scan::is_long(args),
             Merge::SpreadSum | Merge::SpreadOk | Merge::Pick => alone,
             Merge::Single | Merge::Ordered | Merge::Sum | Merge::Together => {
@@ -410,16 +411,16 @@ impl LaneState {
             let counted = coordinator.counted(&request);
             let visit = Visit { from: self.lane, spec, args, options, counted };
             let from = coordinator.replies.mark();
-            let out = (&mut coordinator.replies, &mut clock::ticks());
-            self.visit_store(&visit, out, |store, host, out| {
+            let out = &mut coordinator.replies;
+            self.visit_store(&visit, out, &mut clock::ticks(), |store, host, out| {
                 run_here(store, spec, args, None, &options, Some(host), out)
             });
             coordinator.stretches.push(Stretch { from, to: coordinator.replies.mark() });
             return Progress::On;
         }
         let to = Recipient::Step { coordinator: index };
-        // No lane answers before this returns: another lane takes part, or the command walks over
-        // all keys (KEYS, SCAN).
+        // The reply cannot be complete before this returns, because another lane takes part or the command scans all
+        // keys (KEYS, SCAN).
         match spec.merge {
             Merge::Cursor => self.begin_scan(to, spec, options, args, alone),
             Merge::SpreadJoin
@@ -438,7 +439,7 @@ impl LaneState {
         Progress::Waits
     }
 
-    /// The lanes have answered a command on whole databases.
+    /// Handles the lanes' merged reply to a command on whole databases.
     pub fn on_step(&mut self, index: u32, reply: &ReplyBuffer, stretch: Stretch) {
         if self.tasks.on_call_answer(index, reply, stretch) {
             return self.advance_coordinator(index);
@@ -456,8 +457,8 @@ enum Progress {
     On,
     Waits,
     Ended,
-    /// The command found nothing to take. Whatever it has changed all the same, such as a new
-    /// consumer of a group, goes back with its slots.
+    /// A blocking command found no data. Any changes that it has made anyway, such as creating a consumer in a group,
+    /// are sent with the release of its slots.
     Blocked,
 }
 
@@ -491,7 +492,8 @@ fn fetch_entries(state: &mut LaneState, index: u32, group: usize) -> bool {
     false
 }
 
-/// Runs a command that overwrites pairs and has all its keys: the releases make its changes.
+/// Runs a command that overwrites pairs, once all its keys are locked. The lanes write the pairs when they receive the
+/// releases.
 fn write_pairs(state: &mut LaneState, coordinator: &mut Coordinator) {
     let (begun, from) = (clock::ticks(), coordinator.replies.mark());
     coordinator.next = 1;
@@ -525,9 +527,9 @@ fn refuse_if_forbidden(state: &mut LaneState, coordinator: &mut Coordinator) -> 
     false
 }
 
-/// Writes the error of a command or transaction that has just got its slots, if those that it waited for have filled the
-/// memory. A scratch store refuses nothing, so all waiting commands would otherwise exceed the limit together. Pairs
-/// need no second check, because they are in memory already.
+/// Writes an OOM error and returns true if the memory filled up while a command or transaction waited for its slots. A
+/// scratch store refuses nothing, so all waiting commands would otherwise exceed the limit together. Pairs need no
+/// second check, because they are in memory already.
 fn refuse_if_full(state: &mut LaneState, coordinator: &mut Coordinator) -> bool {
     let seeks_slots = coordinator.heavy.as_ref().is_some_and(|it| !it.survey.ended);
     if seeks_slots

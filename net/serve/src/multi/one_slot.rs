@@ -1,5 +1,5 @@
-//! This module makes a bulk command atomic whose keys are all in one slot. The command is cut into parts of a few keys,
-//! which go to the slot's owner as one transaction, on whichever node that is. The owner runs it as it runs any long
+//! This module runs a bulk command atomically if all its keys are in one slot. The command is split into parts of a few
+//! keys, which are sent as one transaction to the slot's owner on any node. The owner runs it like any long
 //! transaction: in slices, while it holds the slot, and as one change for the replicas and the journal.
 
 use ringlane_command::caching::check_write;
@@ -13,12 +13,12 @@ use ringlane_store::Store;
 
 use crate::multi::bulk_commands::{BulkCommand, SLICE_BYTES_MAX, Stage};
 
-/// The keys of a part, unless it is the last, and the bytes of arguments after which it takes no further key.
+/// The number of keys per part, except for the last. A part also ends once its arguments reach `PART_BYTES`.
 const PART_KEYS: Threshold = Threshold::new(16, 3);
 const PART_BYTES: usize = 32 << 10;
 /// The reply to a part with one key would not be an array.
 const PART_KEYS_MIN: usize = 2;
-/// The parts that one slice makes, or whose replies it merges.
+/// The number of parts that one slice creates, or whose replies it merges.
 const PARTS_PER_SLICE: Threshold = Threshold::new(64, 2);
 
 /// The reply to an atomic MGET is in memory as a whole, and crosses a link in one frame. A longer one is read key by key.
@@ -26,7 +26,7 @@ const PARTS_PER_SLICE: Threshold = Threshold::new(64, 2);
 const REPLY_BYTES_MAX: usize = 256 << 20;
 const DECODED_REPLY_BYTES_MAX: usize = 4 << 20;
 
-/// Whether a part has to be refused, because the replies to the parts before it are this long.
+/// Whether a part has to be refused, because the `reply_bytes` of the earlier parts exceed the limit.
 #[inline]
 pub fn exceeds_reply_limit(request: &Request, reply_bytes: usize, store: &Store) -> bool {
     reply_bytes > DECODED_REPLY_BYTES_MAX
@@ -48,7 +48,7 @@ pub(super) fn check_classes(parts: &Parcel, store: &Store) -> Result<(), Command
 }
 
 impl BulkCommand {
-    /// Adds the next parts. Returns whether they have all keys.
+    /// Appends the next parts. Returns true once all keys have been packed.
     pub(super) fn pack(&mut self, parts: &mut Parcel, store: &Store) -> bool {
         let bytes_before = parts.request_bytes();
         for _ in 0..PARTS_PER_SLICE.get() {
@@ -59,7 +59,7 @@ impl BulkCommand {
             }
             let end = self.end_of_part();
             let (mut words, mut blobs) = (Vec::new(), Vec::new());
-            (self.next..end).for_each(|number| self.add_words(number, &mut words, &mut blobs));
+            (self.next..end).for_each(|number| self.add_arguments(number, &mut words, &mut blobs));
             let key = store.key(self.options.database, words[0]);
             let routed = Some(RoutedKey::new(1, key.slot, key.hash));
             let return_to = ReturnTo::Part { gather: 0, part: 0 };
@@ -75,7 +75,7 @@ impl BulkCommand {
         if end + PART_KEYS_MIN > self.keys() { self.keys() } else { end }
     }
 
-    /// Takes the parts with their replies, or the error that stands for all of them.
+    /// Handles the answered parts, or the error of the whole transaction.
     pub(super) fn take_outcome(&mut self, outcome: Result<Box<Parcel>, &CommandError>) {
         let is_read = !self.spec.may_replicate();
         self.next = 0;

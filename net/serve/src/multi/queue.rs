@@ -15,8 +15,8 @@ use ringlane_resp::Version;
 
 use crate::execute::call::{Call, Target};
 
-/// A transaction of more keys runs under locks and in slices, on whichever lanes it is: so many
-/// short commands take one lane some 100 µs.
+/// A transaction with more keys than this always runs under locks and in slices. This many short commands take one lane
+/// about 100 µs.
 const LIGHT_KEYS_MAX: Threshold = Threshold::new(512, 5);
 
 /// The lanes that own keys of a transaction.
@@ -40,7 +40,7 @@ impl Lanes {
 /// The commands that a client has queued since MULTI.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts about the queue")]
 pub struct Transaction {
-    /// The highest level that a class of its keys asks for.
+    /// The highest consistency level that the classes of its keys require.
     pub level: Level,
     /// The client's user at MULTI, if it was restricted.
     pub checked_for: Option<Arc<User>>,
@@ -49,8 +49,7 @@ pub struct Transaction {
     pub(super) value_bytes: usize,
     /// A command was refused: EXEC will refuse the whole transaction.
     pub(super) spoiled: bool,
-    /// The database and the protocol that the next command will find, once those before it have
-    /// run.
+    /// The database that the next queued command will use, after any earlier SELECT. `version` tracks HELLO likewise.
     pub database: Database,
     pub(super) version: Version,
     pub(super) lanes: Lanes,
@@ -59,8 +58,8 @@ pub struct Transaction {
     pub(super) several_slots: bool,
     /// Some of the commands are on whole databases.
     pub(super) on_databases: bool,
-    /// A command goes through all keys, which takes slices: KEYS, or SCAN with a large COUNT.
-    pub(super) goes_through_all: bool,
+    /// A command scans all keys, and so runs in slices: KEYS, or SCAN with a large COUNT.
+    pub(super) scans_all_keys: bool,
     /// A command may need memory.
     needs_memory: bool,
     /// Some of the commands are about the connection or the server.
@@ -74,7 +73,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// `commands`: an empty parcel.
+    /// Creates an empty transaction. `commands` must be an empty parcel.
     pub fn new(database: Database, version: Version, commands: Box<Parcel>) -> Self {
         Self {
             commands,
@@ -88,7 +87,7 @@ impl Transaction {
             slot: None,
             several_slots: false,
             on_databases: false,
-            goes_through_all: false,
+            scans_all_keys: false,
             needs_memory: false,
             serves: false,
             publishes: false,
@@ -107,12 +106,12 @@ impl Transaction {
         self.several_slots
     }
 
-    /// True if EXEC is refused while there is no memory.
+    /// Whether EXEC is refused while memory is full.
     pub fn needs_memory(&self) -> bool {
         self.needs_memory
     }
 
-    /// The queued commands that may change data, as their rows say.
+    /// Returns the queued commands that may change data according to the command table.
     pub fn writing(&self) -> impl Iterator<Item = (&'static CommandSpec, Slices<'_>)> {
         let requests = self.commands.requests.iter().filter(|it| it.spec.may_replicate());
         requests.map(|request| {
@@ -126,17 +125,17 @@ impl Transaction {
         &mut self.commands
     }
 
-    /// How many commands are queued.
+    /// Returns the number of queued commands.
     pub fn len(&self) -> usize {
         self.commands.requests.len()
     }
 
-    /// Bytes of the queued commands' arguments.
+    /// Returns the total length of the queued commands' arguments.
     pub fn bytes(&self) -> usize {
         self.commands.request_bytes() + self.value_bytes
     }
 
-    /// True if the transaction would hold a lane for longer than a turn may take.
+    /// Whether the transaction would occupy a lane for longer than a turn may take.
     pub(super) fn is_heavy(&self) -> bool {
         self.wide || self.keys > LIGHT_KEYS_MAX.get()
     }
@@ -159,7 +158,7 @@ impl Transaction {
             Run::Serve(_) => self.serves = true,
             Run::Store(_) if spec.is_on_databases() => {
                 self.on_databases = true;
-                self.goes_through_all |= spec.merge == Merge::SpreadJoin
+                self.scans_all_keys |= spec.merge == Merge::SpreadJoin
                     || spec.merge == Merge::Cursor && scan::is_long(args);
             }
             Run::Store(_) => match target {
@@ -167,14 +166,14 @@ impl Transaction {
                 Target::Here => self.lanes.add(here),
                 Target::Lane(lane) => self.lanes.add(lane),
                 Target::Several => self.lanes = Lanes::Several,
-                // The lanes are found with the slots of its keys.
+                // The lanes are determined later, when the slots of the keys are computed.
                 Target::Slices => self.wide = true,
             },
         }
     }
 
-    /// Notes the database and protocol that the command leaves to those queued after it.
-    pub(super) fn foresee(&mut self, spec: &CommandSpec, args: Args<'_>, databases: u8) {
+    /// Tracks how a queued SELECT or HELLO changes the database or protocol for the following commands.
+    pub(super) fn track_selection(&mut self, spec: &CommandSpec, args: Args<'_>, databases: u8) {
         if spec.flags.contains(Flags::SELECTS_DATABASE) {
             self.database = parse::database(&args[1], databases).unwrap_or(self.database);
         } else if spec.flags.contains(Flags::SELECTS_PROTOCOL) {

@@ -14,7 +14,7 @@ use crate::lane::state::LaneState;
 use crate::multi::queue::Transaction;
 
 /// A transaction with more arguments is discarded instead, because its check would not fit into a turn.
-const RECHECKED_WORDS_MAX: usize = 8192;
+const RECHECKED_ARGS_MAX: usize = 8192;
 /// Each denial is logged, so a transaction with more is discarded too.
 const DENIALS_MAX: usize = 64;
 
@@ -44,7 +44,7 @@ pub fn recheck(
         let (request, mut words) = (queued.requests[position], Slices::new());
         queued.slices(&request, &mut words);
         checked += words.len();
-        if checked > RECHECKED_WORDS_MAX {
+        if checked > RECHECKED_ARGS_MAX {
             return Err(TOO_LONG);
         }
         let Err(error) = check::queued(state, id, (request.spec, &words), request.database) else {

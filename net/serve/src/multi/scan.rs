@@ -13,7 +13,7 @@ use ringlane_store::cursor_at;
 use crate::lane::state::{LaneExchange, LaneState};
 
 impl LaneState {
-    /// Begins a SCAN at the lane that its cursor has come to. `alone`: it keeps to this lane.
+    /// Begins a SCAN on the lane that its cursor points to. With `alone`, it scans only this lane.
     pub fn begin_scan(
         &mut self,
         to: Recipient,
@@ -29,7 +29,7 @@ impl LaneState {
         self.run_scan(to, scan);
     }
 
-    /// KEYS over all nodes.
+    /// Begins a KEYS command over all nodes.
     pub fn begin_keys(&mut self, to: Recipient, options: ExecOptions, pattern: &[u8]) {
         let mut scan = Scan::listing(pattern, options, self.lane);
         scan.aim(&self.cluster.owners);
@@ -44,17 +44,17 @@ impl LaneState {
             Recipient::Place { .. } | Recipient::Round(_) | Recipient::Nobody => {
                 self.scan_slice(gather);
             }
-            // A step must not be answered before it has begun.
+            // The first slice is deferred, so that the reply cannot arrive before the caller waits for it.
             Recipient::Step { .. } | Recipient::Script(_) => {
                 self.exchange.own_scans.push_back(gather);
             }
         }
     }
 
-    /// A slice has not finished the SCAN: asks for the next.
+    /// Requests the next slice of a SCAN, or finishes it if its COUNT is used up.
     pub fn continue_scan(&mut self, gather: u32) {
         let begun = self.exchange.gathers.get(gather);
-        let Kind::Scan(scan) = &mut begun.kind else { unreachable!("it is a SCAN's") };
+        let Kind::Scan(scan) = &mut begun.kind else { unreachable!("the gather belongs to a SCAN") };
         if std::mem::take(&mut scan.changes_lane)
             && let Some(first) = scan.end
         {
@@ -73,7 +73,7 @@ impl LaneState {
 
     /// Retries a slice at the current owner, after it reached a lane that does not own all of its slots.
     pub fn restart_scan(&mut self, gather: u32) {
-        // Its client may have gone, and the number may be another's.
+        // The client may have disconnected, and the index may have been reused.
         let Some(Gather { kind: Kind::Scan(scan), .. }) = self.exchange.gathers.find(gather) else {
             return;
         };
@@ -81,17 +81,17 @@ impl LaneState {
         self.scan_slice(gather);
     }
 
-    /// One slice of a SCAN of this lane's own keys.
+    /// Runs one slice of a SCAN of this lane's own keys.
     pub fn work_on_own_scans(&mut self) {
         if let Some(gather) = self.exchange.own_scans.pop_front() {
             self.scan_slice(gather);
         }
     }
 
-    /// Asks the lane that a SCAN has come to for its next keys.
+    /// Requests the next keys from the lane that a SCAN has reached.
     fn scan_slice(&mut self, gather: u32) {
         let Kind::Scan(scan) = &self.exchange.gathers.get(gather).kind else {
-            unreachable!("it is a SCAN's")
+            unreachable!("the gather belongs to a SCAN")
         };
         let slice = scan.slice().map(|keys| keys.to_string());
         let cursor = scan.slice_cursor().map(|cursor| cursor.to_string());
@@ -116,7 +116,7 @@ impl LaneState {
 }
 
 impl LaneExchange {
-    /// Whether this is a part of a SCAN that keeps to its lane.
+    /// Whether the request is part of a SCAN that is restricted to its own lane.
     pub fn scans_alone(&mut self, lane: LaneId, from: LaneId, request: &Request) -> bool {
         let ReturnTo::Part { gather, .. } = request.return_to else { return false };
         if from != lane || request.spec.merge != Merge::Cursor {

@@ -11,14 +11,14 @@ use ringlane_script::SlotAccess;
 
 use crate::shared::state::Shared;
 
-/// One lane, for the scripts that run on it.
+/// A script's view of the lane that runs it.
 pub struct LaneSlotAccess {
     lane: LaneId,
     held: Rc<HeldSlots>,
     owners: RefCell<Arc<Owners>>,
     shared: Arc<Shared>,
     is_alone: Cell<bool>,
-    /// The command that got the permit from a script that has just ended. It is still to be told.
+    /// The command that got the permit from a script that has just ended, and has not been notified yet.
     next: Cell<Option<Holding>>,
 }
 
@@ -44,7 +44,7 @@ impl LaneSlotAccess {
         self.next.get().is_some()
     }
 
-    /// The command that is to be told that it has the permit.
+    /// Takes the command that must be notified that it has the permit.
     #[inline]
     pub fn take_next(&self) -> Option<Holding> {
         self.next.take()
@@ -70,7 +70,7 @@ impl SlotAccess for LaneSlotAccess {
     }
 
     fn give_back_permit(&self) {
-        // That command gives the permit back itself, so there is never more than one to be told.
+        // That command returns the permit itself, so at most one notification is ever pending.
         if let Some(next) = self.shared.permit.give_back() {
             self.next.set(Some(next));
         }

@@ -42,7 +42,7 @@ const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "ERR Transaction is too long: it exceeds transaction-commands-max or \
     transaction-bytes-max";
 
-/// The reply to an EXEC that is refused for this reason.
+/// Returns the EXECABORT error for an EXEC that is refused because of `error`.
 pub(super) fn discarded(error: &CommandError) -> CommandError {
     let text = error.to_string();
     let reason = text.strip_prefix("ERR ").unwrap_or(&text);
@@ -50,7 +50,7 @@ pub(super) fn discarded(error: &CommandError) -> CommandError {
 }
 
 impl LaneState {
-    /// Keeps a command until EXEC.
+    /// Queues a command until EXEC.
     #[cold]
     pub fn queue_command(&mut self, call: &Call<'_>, options: ExecOptions) {
         let Call { connection: id, spec, routed, args, .. } = *call;
@@ -61,7 +61,7 @@ impl LaneState {
         let databases = self.config.handler_limits.databases;
         let connection = self.clients.connections.running(id);
         let port_kind = connection.session.port_kind;
-        let transaction = connection.transaction.as_mut().expect("asked by the caller");
+        let transaction = connection.transaction.as_mut().expect("checked by the caller");
         if !transaction.spoiled {
             let bytes: usize = args.from(1).iter().map(|arg| arg.len()).sum();
             if self.clients.client_memory.is_full() && transaction.bytes() + bytes > SMALL_BYTES {
@@ -76,19 +76,19 @@ impl LaneState {
                 self.metrics.stats.transactions_too_long += 1;
                 return self.refuse(id, &CommandError::Fixed(TOO_LONG));
             }
-            // The database and protocol that it will find then, after the commands before it.
+            // The command uses the database and protocol that the earlier queued commands will have selected.
             let Transaction { database, version, .. } = **transaction;
             let options = ExecOptions { database, version, ..options };
             let return_to = ReturnTo::Place { connection: id, sequence: 0 };
             let request = Request::new(return_to, spec, routed, options).named(&args[0]);
             transaction.commands.push(request, args.from(1), args.blobs());
             transaction.value_bytes += args.blobs().iter().map(Bytes::len).sum::<usize>();
-            transaction.foresee(spec, args, databases);
+            transaction.track_selection(spec, args, databases);
             transaction.add(call, self.lane);
             if (port_kind == PortKind::Lane || self.cluster.is_spread)
                 && let Some(index) = spec.keys_of(args).next()
             {
-                // A command's own keys are of one slot, or it would have been refused.
+                // All keys of one command are in the same slot, or it would have been refused.
                 let slot = Slot::of(&args[index]);
                 transaction.several_slots |= *transaction.slot.get_or_insert(slot) != slot;
             }
@@ -99,8 +99,8 @@ impl LaneState {
         self.clients.reply(id, |reply| reply.simple("QUEUED"));
     }
 
-    /// A request was refused, which may be a command: the transaction that it was meant for, if there is one, will
-    /// not run. An EXEC ends it. Returns the error for the client.
+    /// Marks the connection's transaction, if any, as aborted after a request was refused. A refused EXEC also ends the
+    /// transaction. Returns the error for the client.
     #[cold]
     pub fn spoil_transaction(
         &mut self,
@@ -119,7 +119,7 @@ impl LaneState {
         discarded(&error)
     }
 
-    /// DISCARD, RESET, or the end of the connection: nothing is queued or watched any more.
+    /// Discards the queued commands and unwatches all keys, on DISCARD, RESET or disconnection.
     pub fn leave_transaction(&mut self, id: ConnectionId) {
         if let Some(connection) = self.clients.connections.get(id) {
             connection.transaction = None;
@@ -130,7 +130,7 @@ impl LaneState {
     /// Runs the connection's queued commands.
     pub fn run_transaction(&mut self, id: ConnectionId, transaction: Transaction) {
         if self.cluster.is_spread {
-            return self.run_where_its_slot_is(id, transaction);
+            return self.run_at_slot_owner(id, transaction);
         }
         let session = &self.clients.connections.get(id).expect("its command is running").session;
         let watched_keys: Vec<WatchedKey> = session.watched.iter().copied().collect();
@@ -150,7 +150,7 @@ impl LaneState {
         let lane = if let Lanes::One(lane) = lanes { lane } else { self.lane };
         let of_one_lane = lane_alone || lanes != Lanes::Several;
         let in_place = if transaction.on_databases {
-            lane_alone && !transaction.goes_through_all && !self.cluster.stream.is_recording()
+            lane_alone && !transaction.scans_all_keys && !self.cluster.stream.is_recording()
         } else {
             of_one_lane && lane == self.lane
         };
@@ -169,8 +169,8 @@ impl LaneState {
         let connection = self.clients.connections.get(id).expect("its command is running");
         connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
-        let has = (transaction.wide, transaction.on_databases);
-        let heavy = transaction.is_heavy().then(|| Box::new(Heavy::new(has, slots)));
+        let (wide, on_databases) = (transaction.wide, transaction.on_databases);
+        let heavy = transaction.is_heavy().then(|| Box::new(Heavy::new(wide, on_databases, slots)));
         let mut coordinator = Coordinator::new(id, sequence, transaction.commands);
         coordinator.is_transaction = true;
         coordinator.serves = transaction.serves;
@@ -179,7 +179,7 @@ impl LaneState {
         if has_undeclared_keys {
             coordinator.allow_undeclared_keys();
         }
-        // Its messages leave from this lane, so its keys must stay locked until then.
+        // Its messages are published from this lane, so its keys must stay locked until then.
         let publishes = transaction.publishes
             && (lane != self.lane || transaction.scripts)
             && rule::holds(Rule::PublishWithRelease);
@@ -201,8 +201,8 @@ impl LaneState {
         }
     }
 
-    /// Runs a transaction of one slot at the lane that owns it, on whichever node that is.
-    fn run_where_its_slot_is(&mut self, id: ConnectionId, transaction: Transaction) {
+    /// Runs a single-slot transaction on the lane that owns the slot, which may be on another node.
+    fn run_at_slot_owner(&mut self, id: ConnectionId, transaction: Transaction) {
         let connection = self.clients.connections.get(id).expect("its command is running");
         let touched = connection.session.watch_touched;
         let level = connection.session.level.max(transaction.level);
@@ -266,8 +266,8 @@ impl LaneState {
         }
     }
 
-    /// Runs a transaction in place, the replies straight into the connection's output. All keys are
-    /// of this lane, no slot is held, and all commands are on data.
+    /// Runs a transaction in place, and writes the replies straight into the connection's output. This lane must own
+    /// all keys, no slot may be locked, and all commands must be on data.
     fn run_in_place(&mut self, id: ConnectionId, transaction: Transaction, watched: &[Slot]) {
         let commands = transaction.commands;
         let connection = self.clients.connections.get(id).expect("its command is running");
@@ -279,14 +279,14 @@ impl LaneState {
         connection.mark_dirty(&mut self.clients.dirty);
         self.visit_as_one(commands.writer(self.lane), true, |state| {
             match state.run_some_in_place(id, &commands) {
-                // The slots of the rest are held before any watcher is notified of the changes so far.
-                Some(next) => state.leave_the_rest(id, commands, next, watched),
+                // The slots of the remaining commands are locked before any watcher is notified of the changes so far.
+                Some(next) => state.offload_remainder(id, commands, next, watched),
                 None => state.exchange.mailer.recycle(commands),
             }
         });
     }
 
-    /// Runs the commands until one needs a cold value, or more time than is left. Returns the position of that one.
+    /// Runs the commands until one needs a cold value, or more time than is left. Returns that command's position.
     fn run_some_in_place(&mut self, id: ConnectionId, commands: &Parcel) -> Option<usize> {
         let (slice_begun, slice_ticks) = (clock::ticks(), self.config.slice_ticks());
         let mut begun = slice_begun;
@@ -320,10 +320,10 @@ impl LaneState {
         None
     }
 
-    /// Offloads the rest of a transaction that has run for as long as a turn may take, or has come
-    /// to a command that needs more time. The connection waits for it.
+    /// Offloads the rest of a transaction that has used up its time slice, or has reached a long-running command. The
+    /// connection waits for it.
     #[cold]
-    fn leave_the_rest(
+    fn offload_remainder(
         &mut self,
         id: ConnectionId,
         commands: Box<Parcel>,
@@ -339,7 +339,7 @@ impl LaneState {
         );
     }
 
-    /// Runs a transaction whose keys are all of this lane. It waits if one of their slots is held.
+    /// Runs a transaction whose keys all belong to this lane. It waits if one of their slots is locked.
     pub fn on_remote_transaction(
         &mut self,
         from: LaneId,
@@ -428,7 +428,7 @@ impl LaneState {
         self.send_remote_transaction_back(from, remote_transaction);
     }
 
-    /// Runs the commands on data of a transaction whose keys are all of this lane, and free.
+    /// Runs the data commands of a transaction whose keys all belong to this lane and are unlocked.
     fn run_remote_transaction(
         &mut self,
         from: LaneId,
@@ -451,8 +451,8 @@ impl LaneState {
         }
     }
 
-    /// Runs the commands on data of a parcel until one needs a cold value, or more time than is left. Returns the
-    /// position of that one.
+    /// Runs a parcel's data commands until one needs a cold value, or more time than is left. Returns that command's
+    /// position.
     fn run_some(&mut self, from: LaneId, commands: &mut Parcel) -> Option<usize> {
         let mut replies = std::mem::take(&mut commands.replies);
         let mut answers = std::mem::take(&mut commands.answers);
@@ -487,7 +487,7 @@ impl LaneState {
         left
     }
 
-    /// Sends a transaction back to its client's lane, with its answers or untouched.
+    /// Sends a transaction back to its client's lane, with its replies if it has run.
     pub fn return_remote_transaction(
         &mut self,
         from: LaneId,
@@ -513,7 +513,7 @@ impl LaneState {
         }
     }
 
-    /// Takes back a transaction from the lane of its keys, with its answers or untouched.
+    /// Handles a transaction that the lane of its keys has returned, with its replies if it has run.
     pub fn remote_transaction_done(&mut self, remote_transaction: RemoteTransaction) {
         if let Some(share) = remote_transaction.share {
             return self.on_share(share, remote_transaction);
@@ -540,7 +540,7 @@ impl LaneState {
         self.answer_coordinator(coordinator);
     }
 
-    /// Answers a transaction with an error, since the lane of its keys does not.
+    /// Answers a transaction with an error, because the lane of its keys has provided no replies.
     pub fn fail_remote_transaction(
         &mut self,
         remote_transaction: &RemoteTransaction,
@@ -569,7 +569,7 @@ impl LaneState {
             stats.transactions_executed += u64::from(!coordinator.touched);
         }
         let Some(connection) = self.clients.connections.get(id) else {
-            // The client has gone: commands about its connection mean nothing any more.
+            // The client has disconnected, so the commands about its connection are skipped.
             return coordinator
                 .published
                 .into_iter()
@@ -598,8 +598,8 @@ impl LaneState {
         self.lift_barrier(id);
     }
 
-    /// Runs the commands about the connection or the server, and writes their answers between those
-    /// of the others.
+    /// Runs the commands about the connection or the server, and interleaves their replies with those of the data
+    /// commands.
     fn deliver_in_pieces(&mut self, coordinator: &Coordinator, header: &[u8]) {
         let (id, sequence) = (coordinator.connection, coordinator.sequence);
         let Some(connection) = self.clients.connections.get(id) else { return };
@@ -648,9 +648,9 @@ impl LaneState {
     }
 }
 
-/// The client's side of watching keys.
+/// The part of WATCH that runs on the client's lane.
 impl LaneState {
-    /// Has the keys' lanes watch them for the connection, which waits until they all do.
+    /// Asks the keys' lanes to watch them. The connection waits until all lanes have confirmed.
     pub fn begin_watching(&mut self, id: ConnectionId, keys: &[&[u8]]) {
         let connection = self.clients.connections.get(id).expect("its command is running");
         let session = &mut connection.session;
@@ -665,7 +665,7 @@ impl LaneState {
             session.watched.insert((database, key.slot, key.hash.0));
             let lane = self.cluster.owners.lane_of(key.slot);
             if lane == LaneId::NOBODY {
-                // The key's next owner will not have seen the changes until then.
+                // The key has no owner, and its next owner will not know of the changes made before it takes over.
                 session.watch_touched = true;
                 continue;
             }
@@ -715,7 +715,7 @@ impl LaneState {
         }
     }
 
-    /// A lane has set the marks that it was asked for.
+    /// Handles a lane's confirmation of a WATCH.
     pub fn on_watched(&mut self, gather: u32) {
         self.exchange.gathers.get(gather).add_confirmation();
         self.finish_gather(gather);
@@ -732,7 +732,7 @@ impl LaneState {
         }
     }
 
-    /// Ends the connection's watching.
+    /// Unwatches all keys of the connection.
     pub fn end_watching(&mut self, id: ConnectionId) {
         let Some((watch, slots)) =
             take_watched_slots(&mut self.clients.connections, &mut self.watchers.watches, id)
@@ -744,7 +744,7 @@ impl LaneState {
         }
     }
 
-    /// Ends a client's marks on a lane.
+    /// Removes a client's WATCH marks on a lane.
     pub fn post_unwatch(&mut self, lane: LaneId, watch: WatchId) {
         if lane == self.lane {
             self.unwatch(watch);
@@ -776,7 +776,7 @@ fn take_watched_slots(
     Some((watch, slots))
 }
 
-/// The acknowledgements that the first command with the highest level requires.
+/// Returns the acknowledgements required by the first command with the highest consistency level.
 fn strictest_acks(commands: &Parcel) -> Option<RequiredAcks> {
     let all = commands.requests.iter().filter_map(|it| Some((it.level, it.required_acks()?)));
     all.min_by_key(|it| std::cmp::Reverse(it.0)).map(|it| it.1)

@@ -8,22 +8,22 @@ use ringlane_message::parcel::Request;
 use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 
-/// Which of its attempts a waiting command makes.
+/// The kind of attempt that a blocking command makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
     First,
-    /// A later attempt. `needs_keys`: the command is refused when a key is of another type.
+    /// A retry. With `needs_keys`, the command fails if a key has the wrong type.
     Again {
         needs_keys: bool,
     },
-    /// The last attempt, at the timeout: the command answers, even if there is nothing to take.
+    /// The last attempt, at the timeout. The command replies even if no data is available.
     Last,
 }
 
-/// Runs a command that may wait for something to take.
+/// Runs one attempt of a blocking command.
 ///
 /// # Errors
-/// There is nothing to take yet: returns what the command waits for.
+/// Returns the condition to wait for if no data is available yet.
 pub fn run_waiting(
     store: &mut Store,
     request: &Request,
@@ -53,10 +53,10 @@ pub fn run_waiting(
     match error {
         CommandError::Blocked(wait) => Err(wait),
         CommandError::Offload => {
-            store.set_reads(reads); // Counted where it runs.
+            store.set_reads(reads); // The reads are counted where the command runs.
             Ok(Outcome::Offload)
         }
-        // For a command that waits already, a key of another type counts as missing.
+        // For a command that is already blocked, a key of the wrong type counts as missing.
         CommandError::WrongType if attempt == (Attempt::Again { needs_keys: false }) => {
             Err(Box::default())
         }

@@ -33,9 +33,9 @@ use crate::wait::key_watchers::Watcher;
 use crate::wait::lease_tasks::{has_outwaited_lease, lease_update, queued_update};
 use crate::wait::queues::{Coordinated, Runner, Times, Waiter, is_pop};
 
-/// Blocked commands that one slice ends because their time is over.
+/// The maximum number of blocked commands that time out in one slice.
 pub const ENDED_PER_SLICE: usize = 256;
-/// Commands that are remembered because they were to end while they were parked.
+/// The maximum number of unblock requests that are remembered for commands that are still parked.
 const ENDED_EARLY_MAX: usize = 4096;
 
 /// With this many blocked commands, further reads do not wait for leases or origins.
@@ -48,15 +48,14 @@ const POSTPONED_MS: u64 = 20;
 enum Tried {
     /// The command is answered.
     Ended,
-    /// There was nothing to take: the command goes on waiting.
+    /// No data was available, so the command keeps waiting.
     Waits(Box<Parcel>, Box<Wait>),
     /// The command runs on a helper thread.
     Offload,
 }
 
 impl LaneState {
-    /// Notes the lane where a command that may wait will stand, and holds back later commands of
-    /// its connection.
+    /// Records the lane on which a blocking command will wait, and parks its connection.
     pub fn begin_blocking(&mut self, id: ConnectionId, lane: LaneId) {
         let connection = self.clients.connections.running(id);
         connection.parked.add(Reason::Command);
@@ -64,7 +63,7 @@ impl LaneState {
         self.watchers.blocked.clients.insert(connection.session.id, id);
     }
 
-    /// A reply has come. If it is that of the blocked command, the connection goes on.
+    /// Unparks the connection if `sequence` identifies the reply of its blocked command.
     pub fn end_blocking(&mut self, id: ConnectionId, sequence: u32) {
         let Some(connection) = self.clients.connections.get(id) else { return };
         if connection.blocked.is_some_and(|(place, _)| place == sequence) {
@@ -78,15 +77,14 @@ impl LaneState {
         }
     }
 
-    /// Ends the client's blocked command. False if the client is not of this lane or does not wait.
+    /// Ends the client's blocked command. Returns false if the client is on another lane or is not blocked.
     pub fn unblock_client(&mut self, client: u64, how: Unblock) -> bool {
         let id = self.watchers.blocked.clients.get(&client).copied();
         id.is_some_and(|id| self.unblock_connection(id, how))
     }
 
-    /// Runs a command that may wait, from another lane's parcel or from this lane's own client.
-    /// True if it is offloaded instead.
-    /// `left_ms`: how long it may go on waiting, if it has waited elsewhere.
+    /// Runs a blocking command from another lane's parcel or from a local client. Returns true if it is offloaded
+    /// instead. `left_ms` is its remaining timeout, if it has already waited elsewhere.
     pub fn run_blocking(
         &mut self,
         from: LaneId,
@@ -108,13 +106,13 @@ impl LaneState {
                 let left = left_ms.map(|left| self.store.now().steady.plus(left));
                 wait.until = wait.until.into_iter().chain(left).min();
                 self.block(from, parcel, &wait);
-                self.notify_key_changes(); // Of keys that were found to be due.
+                self.notify_key_changes(); // Some keys may have been found to have expired.
                 false
             }
         }
     }
 
-    /// Runs a command that stands alone in its parcel, and sends its answer unless it has to wait.
+    /// Runs the only command of a parcel, and sends its reply unless it has to wait.
     fn attempt(&mut self, from: LaneId, mut parcel: Box<Parcel>, attempt: Attempt) -> Tried {
         let request = parcel.requests[0];
         if attempt != Attempt::First
@@ -128,13 +126,13 @@ impl LaneState {
         let mut slices = Slices::new();
         parcel.slices(&request, &mut slices);
         let args = Args::new(&slices, &parcel.blobs);
-        // The time is counted where the command came from: it may run many times.
+        // The duration is recorded where the command was dispatched, because it may run many times.
         let counted = Counted::Error;
         let visit =
             Visit { counted, ..Visit::of(from, &request, args, self.config.handler_limits) };
         let options = ExecOptions { client: request.client_at(from), ..visit.options };
         let mut waits = None;
-        let ran = self.visit_store(&visit, (&mut replies, &mut 0), |store, _, out| {
+        let ran = self.visit_store(&visit, &mut replies, &mut 0, |store, _, out| {
             let mut run =
                 |store: &mut Store| run_waiting(store, &request, args, options, attempt, out);
             let is_counted =
@@ -156,7 +154,7 @@ impl LaneState {
             (Outcome::Fine | Outcome::Failed, None) => {
                 if let Some(note) = lease_update(&self.store, from, &parcel, None) {
                     self.watchers.blocked.lease_tasks.send(
-                        (self.lane, from),
+                        self.lane, from,
                         note,
                         &mut self.exchange.mailer,
                     );
@@ -213,7 +211,7 @@ impl LaneState {
                 })
         {
             self.watchers.blocked.lease_tasks.send(
-                (self.lane, *from),
+                self.lane, *from,
                 note,
                 &mut self.exchange.mailer,
             );
@@ -246,8 +244,7 @@ impl LaneState {
         Some(waiter)
     }
 
-    /// Runs a blocked command of this lane again. It goes on waiting if there is still nothing to
-    /// take.
+    /// Retries a blocked command of this lane. It keeps waiting if there is still no data.
     pub fn try_again(&mut self, number: Number) {
         let Some(waiter) = self.dequeue(number) else { return };
         let Waiter { runner, keys, times, needs_keys, since } = waiter;
@@ -270,15 +267,16 @@ impl LaneState {
             self.attempt(from, parcel, Attempt::Again { needs_keys })
         };
         if let Tried::Waits(parcel, wait) = tried {
-            // The timeout counts from the first attempt. It can only come nearer, when a lease passes to the same connection.
+            // The timeout counts from the first attempt. It can only be shortened, when a lease passes to the same
+            // connection.
             let until = times.until.into_iter().chain(wait.until).min();
             let (runner, times) = (Runner::Here(from, parcel), Times { until, again: wait.again });
             self.enqueue(number, Waiter { runner, keys, times, needs_keys, since });
         }
     }
 
-    /// Whether another command holds the slot of a key that this blocked command would take from, or a
-    /// value has to be fetched first.
+    /// Whether a blocked command cannot be retried now, because the slot of one of its keys is locked or a value has to
+    /// be fetched first.
     pub fn is_held(&mut self, number: Number) -> bool {
         (self.tasks.locks.any() || self.store.has_values_to_fetch())
             && self.watchers.blocked.waiters.get(&number).is_some_and(|waiter| {
@@ -301,13 +299,12 @@ impl LaneState {
         }
     }
 
-    /// Puts a command over several lanes, which has found nothing to take, into the queues of its
-    /// keys here.
+    /// Adds a blocked command over several lanes to the queues of its keys on this lane.
     pub fn watch_for(&mut self, waits: &Waits) -> Number {
         let own =
             |(database, bytes): &(Database, Box<[u8]>)| self.store.key(*database, bytes).into();
         let keys: Vec<OwnedKey> = waits.keys.iter().map(own).collect();
-        // It may still be there from its last attempt.
+        // The command may still be queued from its previous attempt.
         self.dequeue(waits.number);
         let runner = Runner::Coordinated { lane: waits.coordinator_lane, is_pop: waits.is_pop };
         let (times, needs_keys) = (Times::default(), waits.needs_keys);
@@ -316,17 +313,16 @@ impl LaneState {
         waits.number
     }
 
-    /// Removes a command over several lanes, which has ended, from the queues here.
+    /// Removes a finished command over several lanes from this lane's queues.
     pub fn forget_waiter(&mut self, number: Number) {
         if self.dequeue(number).is_some() {
             let wake_orders = self.watchers.blocked.take_wake_orders(number);
-            self.wake_on(wake_orders);
+            self.resume_wake_orders(wake_orders);
             self.resume_lock_waiters();
         }
     }
 
-    /// Blocks a command over several lanes that has found nothing to take: frees its slots, and
-    /// keeps it here.
+    /// Blocks a command over several lanes that has found no data. Its slots are released, and it waits on this lane.
     pub fn block_coordinated(&mut self, mut coordinator: Coordinator) {
         let wait = coordinator.wait.take().expect("it waits");
         let (now, lane) = (self.store.now().steady, self.lane);
@@ -374,7 +370,7 @@ impl LaneState {
         // The command has ended, and its lanes are being told.
         let Some(command) = command else { return };
         let (connection, sequence) = (command.connection, command.sequence);
-        // The command is running. It sees the change, since it holds the slots before it looks.
+        // The command is already running. It will see the change, because it locks the slots before it reads.
         let Some(commands) = command.commands.take() else { return };
         let needs_keys = command.needs_keys;
         let mut coordinator = Coordinator::of_blocked(number, connection, sequence, commands);
@@ -382,7 +378,7 @@ impl LaneState {
         self.lock_and_run(coordinator, &[], false);
     }
 
-    /// A command over several lanes has been answered: its lanes need not watch the keys any more.
+    /// Removes an answered command over several lanes, and tells its lanes to stop watching its keys.
     pub fn finish_coordinated(&mut self, number: Number) {
         let Some(command) = self.watchers.blocked.coordinated.remove(&number) else { return };
         self.watchers.blocked.end_timer(command.times, number);
@@ -395,7 +391,7 @@ impl LaneState {
         }
     }
 
-    /// Runs some commands whose time has come. True if there may be more.
+    /// Handles a batch of blocked commands whose timers have expired. Returns true if there may be more.
     pub fn expire_blocked(&mut self) -> bool {
         let now = self.store.now().steady;
         let due: Vec<Number> = self
@@ -404,7 +400,7 @@ impl LaneState {
             .timeouts
             .range(..=(now, Number::MAX))
             .map(|(_, number)| *number)
-            // A command whose keys are held is looked at again with the next tick.
+            // A command whose keys are locked is checked again on the next tick.
             .filter(|number| {
                 self.watchers.blocked.waiters.get(number).is_none_or(|waiter| {
                     !is_held(
@@ -420,13 +416,13 @@ impl LaneState {
             .take(ENDED_PER_SLICE)
             .collect();
         for number in &due {
-            self.time_has_come(*number, now);
+            self.on_blocked_timer(*number, now);
         }
         due.len() == ENDED_PER_SLICE
     }
 
-    /// The timeout of a blocked command has come, or the time of an attempt that needs no change.
-    fn time_has_come(&mut self, number: Number, now: Millis) {
+    /// Handles the timer of a blocked command, which is either its timeout or a scheduled retry.
+    fn on_blocked_timer(&mut self, number: Number, now: Millis) {
         let times = match (
             self.watchers.blocked.coordinated.get(&number),
             self.watchers.blocked.waiters.get(&number),
@@ -439,7 +435,8 @@ impl LaneState {
             return self.unblock(number, Unblock::Timeout);
         }
         let Some(command) = self.watchers.blocked.coordinated.get_mut(&number) else {
-            // A key that has expired wakes its commands in their order, which their timers need not have.
+            // Expiring the keys first wakes their commands in arrival order, which may differ from the order of their
+            // timers.
             if let Some(waiter) = self.watchers.blocked.waiters.get(&number) {
                 for key in waiter.keys.iter().filter(|key| self.tasks.locks.lets_expire(key.slot)) {
                     self.store.peek_shape(&key.as_key());
@@ -510,7 +507,7 @@ impl LaneState {
         }
     }
 
-    /// Answers a command that has left the queues.
+    /// Answers a dequeued command with an error.
     pub(super) fn answer_error(
         &mut self,
         from: LaneId,
@@ -527,19 +524,19 @@ impl LaneState {
         self.deliver(from, parcel);
     }
 
-    /// Takes out commands that wait for such keys, by the lane that sent them and the slot; each with that lane and
-    /// the time that it has left.
+    /// Removes the blocked commands for which `is_wanted` accepts the sending lane and the slot of a key. Returns each
+    /// with that lane, and with its remaining timeout in the parcel.
     pub fn take_waiting(
         &mut self,
         is_wanted: impl Fn(LaneId, Slot) -> bool,
     ) -> Vec<(LaneId, Box<Parcel>)> {
         let now = self.store.now().steady;
-        let is_such = |waiter: &Waiter| match waiter.runner {
+        let is_match = |waiter: &Waiter| match waiter.runner {
             Runner::Here(from, _) => waiter.keys.iter().any(|key| is_wanted(from, key.slot)),
             Runner::Coordinated { .. } => false,
         };
-        let waiters = self.watchers.blocked.waiters.iter().filter(|(_, waiter)| is_such(waiter));
-        // In the order of their coming.
+        let waiters = self.watchers.blocked.waiters.iter().filter(|(_, waiter)| is_match(waiter));
+        // Sorting by number restores the arrival order.
         let mut numbers: Vec<Number> = waiters.map(|(number, _)| *number).collect();
         numbers.sort_unstable();
         let taken = numbers.into_iter().filter_map(|number| self.dequeue(number));
@@ -553,7 +550,7 @@ impl LaneState {
         taken.collect()
     }
 
-    /// Ends all commands here that a lane of another node has sent, which is gone.
+    /// Ends all blocked commands that were sent by `gone`, a lane of another node that has been lost.
     pub fn end_waiting_of(&mut self, gone: LaneId) {
         let is_its =
             |waiter: &Waiter| matches!(waiter.runner, Runner::Here(from, _) if from == gone);
@@ -564,7 +561,7 @@ impl LaneState {
         }
     }
 
-    /// A connection of lane `from` wants its blocked command to end.
+    /// Handles a request from the lane `from` to unblock the command of one of its connections.
     pub fn on_unblock(
         &mut self,
         from: LaneId,
@@ -589,7 +586,7 @@ impl LaneState {
         }
     }
 
-    /// Ends the blocked command of a connection of this lane. False if it has none.
+    /// Ends the blocked command of a local connection. Returns false if it has none.
     pub fn unblock_connection(&mut self, id: ConnectionId, how: Unblock) -> bool {
         let Some(connection) = self.clients.connections.get(id) else { return false };
         let Some((sequence, lane)) = connection.blocked else { return false };
@@ -609,8 +606,7 @@ impl LaneState {
 }
 
 impl LaneWatchers {
-    /// The wait of a command over several lanes that lets an older one try first: the same as
-    /// before.
+    /// Returns the unchanged `Wait` of a command over several lanes that lets an older command try first.
     pub fn wait_as_before(&self, number: Number, needs_keys: bool) -> Wait {
         let times =
             self.blocked.coordinated.get(&number).map(|command| command.times).unwrap_or_default();

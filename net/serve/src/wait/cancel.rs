@@ -12,7 +12,7 @@ use ringlane_session::reply::RespReply;
 use crate::clients::connection::{Connection, Phase};
 use crate::lane::state::LaneState;
 
-/// Closes a connection that has a blocked command, without losing what that has taken.
+/// Closes a connection that has a blocked command, without losing an element that the command has already popped.
 pub fn close_blocked(state: &mut LaneState, id: ConnectionId) {
     if state.clients.connections.get(id).is_some_and(|it| waits_for_keys(it)) {
         state.drain(id);
@@ -40,7 +40,7 @@ impl LaneState {
 }
 
 impl Connection {
-    /// What the client gets instead of the error UNBLOCKED, if `interrupt_blocked` has caused that.
+    /// Returns the reply that replaces an UNBLOCKED error that `interrupt_blocked` has caused.
     #[cold]
     pub fn reply_for_unblocked(&self, reply: &[u8]) -> Option<ReplyBuffer> {
         if !reply.starts_with(b"-UNBLOCKED") {
@@ -69,7 +69,7 @@ pub(super) fn is_cancelled(connection: &Connection) -> bool {
     connection.phase == Phase::Draining && waits_for_keys(connection)
 }
 
-/// Other commands that block, such as WAIT, take nothing.
+/// Whether the connection is blocked in a command that consumes elements. Others, such as WAIT, have nothing to lose.
 fn waits_for_keys(connection: &Connection) -> bool {
     connection.blocked.is_some()
         && connection.session.blocked_command.as_ref().is_some_and(|it| it.takes_from_keys())

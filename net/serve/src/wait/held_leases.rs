@@ -5,43 +5,46 @@
 //!
 //! - The GET waits for a lease of its own connection, and any command but another GET of its key follows it.
 //! - Two pipelines each hold a lease and wait for the other's. A pipeline therefore waits only for leases that are older
-//!   than its own, which rules out a circle.
+//!   than its own, which rules out a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlane_base::{KeyHash, LaneId, Millis};
 use ringlane_message::waits::{LeaseId, Number};
 
-/// A GET that waits at this lane under this number.
+/// Identifies a waiting GET by its lane and its number there.
 pub(super) type WaitingGet = (LaneId, Number);
 
 #[derive(Default)]
 pub struct HeldLeases {
     /// The key of the latest command, if that was a GET.
     last_read: Option<KeyHash>,
-    /// The place at which the latest GETs of that key began. Earlier GETs have another command behind them.
+    /// The reply position at which the latest run of GETs for that key began. Earlier GETs are followed by a different
+    /// command.
     run_start: u32,
     /// None until a GET of the connection takes a lease or waits for one.
-    known: Option<Box<Known>>,
+    known: Option<Box<LeaseState>>,
 }
 
 #[derive(Default)]
-struct Known {
-    /// The lanes at which it may hold leases, and the time until which it may.
+struct LeaseState {
+    /// The lanes on which the connection may hold leases. All of these leases end by `until`.
     lanes: BTreeSet<LaneId>,
     until: Millis,
-    /// The bytes that the client had sent when it last got a lease, and the oldest lease since it sent the last of them.
+    /// The client's count of input bytes when it last got a lease, which identifies the pipeline, and the oldest lease
+    /// of that pipeline.
     pipeline: Option<(u64, LeaseId)>,
-    /// The GETs that wait for its own leases, by their places, which also bound their number.
+    /// The GETs that wait for the connection's own leases, by reply position. The limit on outstanding replies bounds
+    /// their number.
     own: BTreeMap<u32, WaitingGet>,
     /// The GETs that wait for other leases, with those leases.
     others: BTreeMap<u32, (WaitingGet, LeaseId)>,
-    /// A command has queued behind `own`.
+    /// A different command has been queued after the GETs in `own`.
     is_followed: bool,
 }
 
 impl HeldLeases {
-    /// Notes a command whose reply would get this place. Returns whether `take_followed` is due.
+    /// Records a command whose reply would get the position `place`. Returns whether `take_followed` must be called.
     #[inline]
     pub fn note_command(&mut self, read_key: Option<KeyHash>, place: u32) -> bool {
         let is_other = read_key.is_none() || read_key != self.last_read;
@@ -54,22 +57,23 @@ impl HeldLeases {
         })
     }
 
-    /// Whether other lanes may know the connection by its place on this one, so that it must stay.
+    /// Whether the connection may hold leases. It must then stay on this lane, because other lanes identify it by its
+    /// index here.
     pub fn may_hold(&self, now: Millis) -> bool {
         self.known.as_ref().is_some_and(|known| known.until > now)
     }
 
-    /// Takes the GETs that wait for the connection's own leases with another command behind them.
+    /// Takes the GETs that wait for the connection's own leases and are followed by a different command.
     pub(super) fn take_followed(&mut self) -> Vec<WaitingGet> {
         let Some(known) = &mut self.known else { return Vec::new() };
         known.is_followed = false;
         take_if(&mut known.own, |place, get| precedes(place, self.run_start).then_some(*get))
     }
 
-    /// Notes a lease at `lane` that lasts `until` then. Returns the GETs that stop waiting.
+    /// Records a lease on `lane` that ends at `until`. Returns the GETs that must stop waiting.
     pub(super) fn note_held(
         &mut self,
-        (lane, until): (LaneId, Millis),
+        lane: LaneId, until: Millis,
         lease: LeaseId,
         bytes_in: u64,
     ) -> Vec<WaitingGet> {
@@ -81,11 +85,11 @@ impl HeldLeases {
         take_if(&mut known.others, |_, (get, awaited)| (*awaited > lease).then_some(*get))
     }
 
-    /// Notes that the GET at this place waits for this lease of another connection, or with None for one of its
-    /// own. Returns whether it may.
+    /// Records that the GET at reply position `place` waits for another connection's `lease`, or with None for a lease
+    /// of its own connection. Returns whether it may keep waiting.
     pub(super) fn note_waiting(
         &mut self,
-        (place, get): (u32, WaitingGet),
+        place: u32, get: WaitingGet,
         lease: Option<LeaseId>,
         bytes_in: u64,
     ) -> bool {
@@ -103,7 +107,7 @@ impl HeldLeases {
         may_wait
     }
 
-    /// Forgets the oldest GETs for as long as they have been answered.
+    /// Removes the oldest GETs, up to the first that has not been answered.
     pub(super) fn forget_answered(&mut self, is_owed: impl Fn(u32) -> bool) {
         let Some(known) = &mut self.known else { return };
         while let Some(first) = known.own.first_entry().filter(|it| !is_owed(*it.key())) {
@@ -130,7 +134,7 @@ fn take_if<T>(
     taken
 }
 
-/// The numbers of places wrap around.
+/// Compares two reply positions, which wrap around.
 fn precedes(place: u32, other: u32) -> bool {
     place.wrapping_sub(other).cast_signed() < 0
 }
@@ -140,7 +144,8 @@ mod tests {
     use super::*;
 
     const GET: WaitingGet = (LaneId(1), 7);
-    const LEASE: (LaneId, Millis) = (LaneId(1), Millis(100));
+    const LANE: LaneId = LaneId(1);
+    const UNTIL: Millis = Millis(100);
 
     #[test]
     fn another_command_ends_the_wait_for_an_own_lease_whenever_that_becomes_known() {
@@ -150,12 +155,12 @@ mod tests {
                 assert!(!leases.note_command(None, u32::MAX));
                 assert!(!leases.note_command(Some(KeyHash(1)), u32::MAX));
             }
-            assert!(early.note_waiting((u32::MAX, GET), None, 0));
+            assert!(early.note_waiting(u32::MAX, GET, None, 0));
             assert!(!early.note_command(Some(KeyHash(1)), 0));
             assert!(early.note_command(other, 1));
             assert_eq!(early.take_followed(), [GET]);
             assert!(!late.note_command(other, 0));
-            assert!(!late.note_waiting((u32::MAX, GET), None, 0));
+            assert!(!late.note_waiting(u32::MAX, GET, None, 0));
         }
     }
 
@@ -165,11 +170,11 @@ mod tests {
         for (token, slot, may_wait) in [(4, 2, true), (5, 0, true), (5, 2, false), (6, 0, false)] {
             let awaited = LeaseId { token, slot };
             let (mut early, mut late) = (HeldLeases::default(), HeldLeases::default());
-            assert!(early.note_waiting((0, GET), Some(awaited), 9));
-            assert_eq!(early.note_held(LEASE, held, 9).is_empty(), may_wait);
-            assert_eq!(late.note_held(LEASE, held, 9), []);
-            assert_eq!(late.note_waiting((1, GET), Some(awaited), 9), may_wait);
-            assert!(late.note_waiting((2, GET), Some(awaited), 10), "a later request may wait");
+            assert!(early.note_waiting(0, GET, Some(awaited), 9));
+            assert_eq!(early.note_held(LANE, UNTIL, held, 9).is_empty(), may_wait);
+            assert_eq!(late.note_held(LANE, UNTIL, held, 9), []);
+            assert_eq!(late.note_waiting(1, GET, Some(awaited), 9), may_wait);
+            assert!(late.note_waiting(2, GET, Some(awaited), 10), "a later request may wait");
         }
     }
 }

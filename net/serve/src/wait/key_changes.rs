@@ -17,7 +17,7 @@ impl LaneState {
         }
     }
 
-    /// `notify_key_changes` after several commands of this connection, if it tracks.
+    /// Calls `notify_key_changes` after a group of commands. `writer` is their client, if it uses tracking.
     pub fn notify_key_changes_of(&mut self, writer: Option<(LaneId, ConnectionId)>) {
         self.watchers.tracking.set_writer(writer);
         self.watchers.tracking.set_in_group(true);
@@ -28,8 +28,8 @@ impl LaneState {
 
     #[cold]
     fn notify_all(&mut self) {
-        // A watcher may run commands that change keys: those come in the next round of this loop.
-        if std::mem::replace(&mut self.watchers.key_watchers.handing_out, true) {
+        // A watcher may run commands that change keys. The next round of the loop below handles those changes.
+        if std::mem::replace(&mut self.watchers.key_watchers.is_notifying, true) {
             return;
         }
         // The author of the changes in the first round; later rounds have other authors.
@@ -46,10 +46,10 @@ impl LaneState {
             writer = None;
             self.watchers.tracking.set_prefixes_notified(false);
         }
-        self.watchers.key_watchers.handing_out = false;
+        self.watchers.key_watchers.is_notifying = false;
     }
 
-    /// One line a watcher; how it handles a change is in its own file.
+    /// Passes a change to the handler of one kind of watcher.
     fn tell(&mut self, watcher: Watcher, change: &KeyChanged) {
         if matches!(change, KeyChanged::Key { watchers, .. } if !watchers.has(watcher)) {
             return;

@@ -11,8 +11,8 @@ use ringlane_base::Database;
 use ringlane_store::types::Segmented;
 use ringlane_store::{Changed, Detail, Key, Listener, Name, OwnedKey, Store};
 
-/// Changes that are kept of keys named by no watcher, where one wants all keys. Beyond,
-/// `KeyChanged::Many` stands for them.
+/// The maximum number of changes that are kept only for a watcher of all keys. One `KeyChanged::Many` replaces any
+/// further ones.
 const UNNAMED_MAX: usize = 1 << 16;
 
 /// The kinds of watchers.
@@ -20,7 +20,7 @@ const UNNAMED_MAX: usize = 1 << 16;
 pub enum Watcher {
     /// Transactions that must not run once the key has changed.
     Watch,
-    /// Commands that wait for something to take.
+    /// Blocked commands, such as BLPOP.
     Blocked,
     /// Clients that use client-side caching.
     Tracked,
@@ -60,14 +60,13 @@ impl Watchers {
 /// A change to report to watchers. Changes are reported in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyChanged {
-    /// The key was written, removed, evicted, has expired, or its expiry has changed. A flush or an
-    /// exchange of databases counts as a change of those keys of `Watch` and `Blocked` that existed
-    /// before, in the case of an exchange in either database.
+    /// The key was written, removed or evicted, has expired, or has a new expiry. For `Watch` and `Blocked`, a flush
+    /// also changes each watched key that existed, and SWAPDB each that existed in either database.
     Key { key: OwnedKey, watchers: Watchers },
-    /// Whole databases have changed. For `Tracked`; comes after the keys that `Watch` and `Blocked`
-    /// had in them.
+    /// Whole databases have changed. This is for `Tracked`, and follows the individual changes for `Watch` and
+    /// `Blocked`.
     Sweep,
-    /// More keys have changed than are worth naming. For `Tracked`, if it wants all keys.
+    /// Too many keys have changed to list them. This is for `Tracked`, if it watches all keys.
     Many,
 }
 
@@ -79,7 +78,7 @@ struct Wanted {
     noted: Cell<bool>,
     /// Whether the key existed at the point up to which the store's log has been read, expired or
     /// not. Kept for `Watch` and `Blocked` alone.
-    there: Cell<bool>,
+    exists: Cell<bool>,
 }
 
 impl Wanted {
@@ -93,13 +92,13 @@ impl Wanted {
 struct Wants(Segmented<Wanted>);
 
 impl Wants {
-    fn add(&mut self, watcher: Watcher, key: &Key<'_>, there: bool) {
+    fn add(&mut self, watcher: Watcher, key: &Key<'_>, exists: bool) {
         let is_it = |wanted: &Wanted| wanted.key.as_key() == *key;
         let make = || Wanted {
             key: (*key).into(),
             watchers: Watchers::default(),
             noted: Cell::new(false),
-            there: Cell::new(there),
+            exists: Cell::new(exists),
         };
         let (wanted, _) = self.0.find_or_insert(key.hash.0, is_it, make, Wanted::hash);
         wanted.watchers.add(watcher);
@@ -120,20 +119,20 @@ impl Wants {
     }
 }
 
-/// Reads the store's log as long as there is a watcher for anything.
+/// The watched keys of a lane and their pending changes. It reads the store's log only while there are watchers.
 #[derive(Default)]
 pub struct KeyWatchers {
-    /// Keys of `Watch` and `Blocked`. A flush goes through all of them.
+    /// The keys of `Watch` and `Blocked`. A flush iterates over all of them.
     waiting: Wants,
     /// Keys of `Tracked`. There may be a million.
     tracked: Wants,
     /// Watchers of every key.
     all: Watchers,
     changes: Vec<KeyChanged>,
-    /// Changes among `changes` of keys that no watcher has named.
+    /// The number of pending changes that concern only the watchers of all keys.
     unnamed: usize,
-    pub(super) handing_out: bool,
-    /// Calls of `hold` that still wait for their `release`.
+    pub(super) is_notifying: bool,
+    /// The number of `hold` calls without a matching `release`.
     holds: u32,
 }
 
@@ -177,7 +176,7 @@ impl KeyWatchers {
         self.waiting.0.is_empty() && self.tracked.0.is_empty() && self.all.is_none()
     }
 
-    /// Reads the log up to here: earlier changes do not concern the next watcher.
+    /// Starts listening to the store's log, or catches up with it, so that a new watcher sees no earlier changes.
     fn listen(&mut self, store: &mut Store) {
         if self.is_idle() {
             store.listen(Listener::Waiters, Detail::Keys);
@@ -250,7 +249,7 @@ impl KeyWatchers {
         store.mark_effects_read(Listener::Waiters);
     }
 
-    /// Tells client-side caches that what they know of a key may be out of date, although the store has not changed.
+    /// Invalidates a key in client-side caches, although the store has not changed.
     pub fn change_for_trackers(&mut self, key: OwnedKey) {
         if self.all.has(Watcher::Tracked) || self.tracked.find(&key.as_key()).is_some() {
             self.changes.push(KeyChanged::Key { key, watchers: Watchers(Watcher::Tracked.bit()) });
@@ -258,14 +257,14 @@ impl KeyWatchers {
     }
 
     /// Notes that a key has changed, once until the changes are taken.
-    pub(super) fn change(&mut self, key: &Key<'_>, there: bool) {
+    pub(super) fn change(&mut self, key: &Key<'_>, exists: bool) {
         let mut watchers = Watchers::default();
         for table in [&self.waiting, &self.tracked] {
             if table.0.is_empty() {
                 continue;
             }
             let Some(wanted) = table.find(key) else { continue };
-            wanted.there.set(there);
+            wanted.exists.set(exists);
             if !wanted.noted.replace(true) {
                 watchers.0 |= wanted.watchers.0;
             }
@@ -295,14 +294,14 @@ impl KeyWatchers {
     fn flushed(&mut self, database: Option<Database>) {
         for wanted in &self.waiting.0 {
             if database.is_none_or(|database| database == wanted.key.database) {
-                let was_there = wanted.there.replace(false);
+                let was_there = wanted.exists.replace(false);
                 Self::note(&mut self.changes, wanted, was_there);
             }
         }
         self.changes.push(KeyChanged::Sweep);
     }
 
-    /// Notes the exchange of two databases, with the watched keys that existed in either.
+    /// Records a swap of two databases, and a change of each watched key that existed in either.
     fn swapped(&mut self, store: &Store, a: Database, b: Database) {
         let mut now_there = Vec::new();
         for wanted in self.waiting.0.iter().filter(|_| a != b) {
@@ -312,15 +311,15 @@ impl KeyWatchers {
                 database if database == b => a,
                 _ => continue,
             };
-            // The key's other namesake is in this database now. If that one is not watched, only
-            // the store can tell whether it exists, unless the key has been changed since.
+            // The key of the same name from the other database is in this one now. If it is not watched, only the store
+            // can tell whether it exists, unless the key has been changed since.
             let other = self.waiting.find(&Key { database: other, ..key });
-            let is_there = other.map_or_else(|| store.exists(&key), |other| other.there.get());
-            Self::note(&mut self.changes, wanted, wanted.there.get() || is_there);
+            let is_there = other.map_or_else(|| store.exists(&key), |other| other.exists.get());
+            Self::note(&mut self.changes, wanted, wanted.exists.get() || is_there);
             now_there.push((wanted, is_there));
         }
-        for (wanted, there) in now_there {
-            wanted.there.set(there);
+        for (wanted, exists) in now_there {
+            wanted.exists.set(exists);
         }
         self.changes.push(KeyChanged::Sweep);
     }
@@ -331,7 +330,7 @@ impl KeyWatchers {
         }
     }
 
-    /// How many keys `Watch` and `Blocked` have together, and how many `Tracked` has.
+    /// Returns the number of keys of `Watch` and `Blocked` together, and that of `Tracked`.
     #[cfg(test)]
     pub fn counts(&self) -> (usize, usize) {
         (self.waiting.0.len(), self.tracked.0.len())
@@ -381,7 +380,7 @@ mod tests {
             self.key_watchers.is_touched(&self.store)
         }
 
-        /// The names of the changed keys, with the letters of their watchers.
+        /// Takes the changes, and formats each as the initials of its watchers, the database and the key.
         fn touched(&mut self) -> Vec<String> {
             let name = |change: KeyChanged| match change {
                 KeyChanged::Key { key, watchers } => {
@@ -432,8 +431,8 @@ mod tests {
     }
 
     #[test]
-    fn many_keys_come_in_small_steps_and_leave_no_room_taken() {
-        /// More than one step of growth of any part, less than a table of all keys takes.
+    fn the_table_grows_in_small_steps_and_frees_its_memory() {
+        /// This exceeds the growth step of any segment, but is less than a single table for all keys.
         const STEP_BYTES_MAX: usize = 256 << 10;
         let mut lane = Lane::new();
         let bytes = |lane: &Lane| lane.key_watchers.tracked.0.bytes();
@@ -455,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn expiry_touches() {
+    fn expiry_counts_as_a_change() {
         let mut lane = Lane::new();
         lane.set(0, "lazily", Expiry::At(Due::at(Millis(1500))));
         lane.set(0, "in time", Expiry::At(Due::at(Millis(1500))));
@@ -470,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn sweeps_touch_what_was_there() {
+    fn flushes_and_swaps_change_only_existing_keys() {
         let mut lane = Lane::new();
         for (database, name) in [(0, "here"), (1, "there"), (2, "away")] {
             lane.set(database, name, Expiry::Never);

@@ -1,4 +1,4 @@
-//! This module queues what a lane has to do for the leases of plain GET. `leases` does it after the commands of the turn.
+//! This module queues a lane's tasks for the leases of plain GET. `leases` runs them after the commands of the turn.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -15,7 +15,7 @@ use ringlane_store::{ClassUses, Stamp, Store};
 use crate::caching::policy::{is_plain_read, may_take_lease};
 
 pub enum LeaseTask {
-    /// A note of the lane to itself.
+    /// A message from the lane to itself.
     Note(LeaseNote),
     /// A command has queued behind a GET that waits for this connection's own lease.
     Review(ConnectionId),
@@ -23,7 +23,7 @@ pub enum LeaseTask {
     Release(RangeInclusive<ClientId>, Stamp),
 }
 
-/// Each task stands for a command or a closed connection, and takes less time than that did.
+/// The queue of tasks. Each results from a command or a closed connection, and takes less time than its cause did.
 #[derive(Default)]
 pub struct LeaseTasks(VecDeque<LeaseTask>);
 
@@ -44,12 +44,12 @@ impl LeaseTasks {
     /// Sends a note from this lane to any lane.
     pub(super) fn send(
         &mut self,
-        (me, to): (LaneId, LaneId),
+        from: LaneId, to: LaneId,
         note: LeaseNote,
         mailer: &mut Mailer,
     ) {
-        // An order must not overtake the commands of its connection in the lane's own block.
-        if to == me && !(matches!(note, LeaseNote::Order(_)) && mailer.is_behind()) {
+        // A `LeaseOrder` must not overtake the commands of its connection in the lane's own block.
+        if to == from && !(matches!(note, LeaseNote::Order(_)) && mailer.is_behind()) {
             self.push(LeaseTask::Note(note));
         } else {
             mailer.post(to, LaneMessage::Lease(Box::new(note)));
@@ -57,12 +57,13 @@ impl LeaseTasks {
     }
 }
 
-/// All connections of a lane.
+/// Returns the range of IDs that covers all connections of a lane.
 pub fn clients_of(lane: LaneId) -> RangeInclusive<ClientId> {
     ClientId { lane, number: 0 }..=ClientId { lane, number: u16::MAX - 1 }
 }
 
-/// What the lane `from` must learn about its request, which has been answered or `waits` under this number.
+/// Returns the lease event to report to the lane `from` about its request. `waits` is the request's number if it is
+/// blocked, and None if it has been answered.
 pub(super) fn lease_update(
     store: &Store,
     from: LaneId,
@@ -99,8 +100,8 @@ pub(super) fn has_outwaited_lease(store: &Store, parcel: &Parcel, since: Stamp) 
             .is_some_and(|(_, token, _)| token > since)
 }
 
-/// The update for a waiting read that has no `lease_update`. A plain read that waits for an origin gets none, because its
-/// value comes whatever its connection does.
+/// Returns the event for a waiting read that has no `lease_update`. A plain read that waits for an origin gets none,
+/// because its value arrives regardless of what its connection does.
 pub(super) fn queued_update(store: &Store, parcel: &Parcel) -> Option<LeaseNote> {
     let request = &parcel.requests[0];
     let loads = || {

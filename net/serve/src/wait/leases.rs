@@ -26,7 +26,7 @@ pub fn is_due(watchers: &LaneWatchers, store: &Store) -> bool {
 #[inline(never)]
 pub fn work(state: &mut LaneState) {
     for key in state.store.take_ended_absences() {
-        // A write has been reported already.
+        // If the key exists, its write has been reported already.
         if !state.store.exists(&key.as_key()) {
             state.watchers.key_watchers.change_for_trackers(key);
         }
@@ -98,14 +98,14 @@ fn on_update(state: &mut LaneState, from: LaneId, id: ConnectionId, place: u32, 
         }
         LeaseEvent::Held { lease, left_ms } => {
             let until = state.store.now().steady.plus(left_ms.min(LEASE_MS_MAX));
-            let stopped = connection.leases.note_held((from, until), lease, bytes_in);
+            let stopped = connection.leases.note_held(from, until, lease, bytes_in);
             stop_waits(state, stopped);
         }
         LeaseEvent::Awaited { lease, number, is_own } => {
             connection.replies.note_awaiting_lease(place);
-            let (get, other) = ((place, (from, number)), (!is_own).then_some(lease));
+            let (get, other) = ((from, number), (!is_own).then_some(lease));
             if connection.replies.is_owed(place)
-                && !connection.leases.note_waiting(get, other, bytes_in)
+                && !connection.leases.note_waiting(place, get, other, bytes_in)
             {
                 order(state, from, LeaseOrder::StopWaiting(number));
             }
@@ -126,13 +126,13 @@ fn stop_waits(state: &mut LaneState, gets: Vec<WaitingGet>) {
 
 fn order(state: &mut LaneState, to: LaneId, order: LeaseOrder) {
     state.watchers.blocked.lease_tasks.send(
-        (state.lane, to),
+        state.lane, to,
         LeaseNote::Order(order),
         &mut state.exchange.mailer,
     );
 }
 
-/// Answers a GET of the lane `from` as at its timeout, unless it has been answered meanwhile.
+/// Answers a waiting GET from the lane `from` as if it had timed out, unless it has been answered meanwhile.
 fn end_wait(state: &mut LaneState, from: LaneId, number: Number) {
     let is_held = state.is_held(number);
     let Some(waiter) = state.watchers.blocked.waiters.get_mut(&number) else { return };

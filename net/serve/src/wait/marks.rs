@@ -25,64 +25,64 @@ pub(super) struct Marked {
     load: Load,
 }
 
-/// What a load means for the clients that watch a missing key.
+/// Whether a load from the origin counts as a change for the clients that watch a missing key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Load {
-    /// It would only bring the value that the key has had all along.
+    /// A load would only fetch the value that the key has had all along.
     Harmless,
-    /// The next change is such a load.
+    /// The next change is a harmless load, and is ignored.
     Pending,
-    /// They may have been told that the origin has no value.
+    /// A load is a change, because the clients may have been told that the origin has no value.
     Change,
 }
 
-/// All marks of a lane. Clients bound their number: each has `session::WATCHED_KEYS_MAX` at most.
+/// All WATCH marks of a lane. Each client has at most `session::WATCHED_KEYS_MAX`.
 #[derive(Default)]
 pub struct Watches {
     pub(super) by_client: HashMap<WatchId, Marks>,
     pub(super) by_key: HashTable<Marked>,
-    /// Connections of this lane that watch keys of any lane.
+    /// The number of this lane's connections that watch keys of any lane.
     connections: u64,
 }
 
 impl Watches {
-    /// Connections of this lane that watch keys.
+    /// Returns the number of this lane's connections that watch keys.
     pub fn connections(&self) -> u64 {
         self.connections
     }
 
-    /// A connection has begun to watch keys.
+    /// Records that a connection has started watching keys.
     pub fn note_begun(&mut self) {
         self.connections += 1;
     }
 
-    /// A connection has ceased to watch keys.
+    /// Records that a connection has stopped watching keys.
     pub fn note_ended(&mut self) {
         self.connections -= 1;
     }
 
-    /// All clients that watch keys of this lane.
+    /// Returns all clients that watch keys of this lane.
     pub fn ids(&self) -> impl Iterator<Item = WatchId> + use<> {
         self.ids_with(|_| true).into_iter()
     }
 
-    /// The clients that watch a key for which `is_such` holds.
-    pub fn ids_with(&self, is_such: impl Fn(&OwnedKey) -> bool) -> Vec<WatchId> {
-        let such = self.by_client.iter().filter(|(_, marks)| marks.keys.iter().any(&is_such));
+    /// Returns the clients that watch a key that matches the predicate.
+    pub fn ids_with(&self, is_match: impl Fn(&OwnedKey) -> bool) -> Vec<WatchId> {
+        let such = self.by_client.iter().filter(|(_, marks)| marks.keys.iter().any(&is_match));
         such.map(|(id, _)| *id).collect()
     }
 
-    /// The keys of this lane that the client watches.
+    /// Returns the keys of this lane that the client watches.
     pub fn keys_of(&self, id: WatchId) -> &[OwnedKey] {
         self.by_client.get(&id).map_or(&[], |marks| &marks.keys)
     }
 
-    /// How many keys are watched.
+    /// Returns the number of watched keys.
     pub fn keys(&self) -> usize {
         self.by_key.len()
     }
 
-    /// Marks the key for this client. False if it was marked already.
+    /// Marks the key for this client. Returns false if it was marked already.
     pub(super) fn mark(&mut self, id: WatchId, key: &Key<'_>) -> bool {
         let is_it = |watchers: &Marked| watchers.key.as_key() == *key;
         let entry = self.by_key.entry(key.hash.0, is_it, |watchers| watchers.key.hash.0);
@@ -107,7 +107,7 @@ impl Watches {
         }
     }
 
-    /// Notes that a missing key has just been loaded, before that change is handed out.
+    /// Records that a missing key has just been loaded, before watchers are notified of that change.
     pub fn note_loaded(&mut self, key: &Key<'_>) {
         if let Some(watchers) = self.watchers_of(key).filter(|it| it.load == Load::Harmless) {
             watchers.load = Load::Pending;
@@ -118,7 +118,7 @@ impl Watches {
         self.by_key.find_mut(key.hash.0, |watchers| watchers.key.as_key() == *key)
     }
 
-    /// A key has changed. Returns the clients whose marks had not been touched before.
+    /// Records a change of a key. Returns the clients for which this is the first change of a watched key.
     pub(super) fn change(&mut self, key: &Key<'_>) -> Vec<(WatchId, (LaneId, ConnectionId))> {
         let is_it = |watchers: &Marked| watchers.key.as_key() == *key;
         let Some(watchers) = self.by_key.find_mut(key.hash.0, is_it) else { return Vec::new() };
@@ -126,7 +126,7 @@ impl Watches {
             return Vec::new();
         }
         let touched = watchers.ids.iter().filter_map(|id| {
-            let marks = self.by_client.get_mut(id).expect("marks stand in both tables");
+            let marks = self.by_client.get_mut(id).expect("marks are in both tables");
             let again = std::mem::replace(&mut marks.touched, true);
             Some((*id, marks.client.filter(|_| !again)?))
         });

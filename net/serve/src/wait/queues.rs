@@ -16,7 +16,7 @@ use crate::nodes::sent::RequestId;
 use crate::nodes::wire::id_of;
 use crate::wait::lease_tasks::LeaseTasks;
 
-/// Bits of a `Number` that name the lane that gave it.
+/// The number of low bits in a `Number` that identify the lane that issued it.
 const LANE_BITS: u32 = 10;
 
 /// A command that waits for keys of this lane.
@@ -26,12 +26,12 @@ pub struct Waiter {
     pub(super) times: Times,
     /// See `Wait::needs_keys`.
     pub(super) needs_keys: bool,
-    /// The store's clock when it began to wait. A load with a greater token has begun later.
+    /// The store's clock when the command began to wait. A load with a greater token began later.
     pub(super) since: Stamp,
 }
 
 impl Waiter {
-    /// The lane that runs the command, if its keys are of several lanes.
+    /// Returns the coordinating lane, if the command's keys are on several lanes.
     pub fn coordinator_lane(&self) -> Option<LaneId> {
         match self.runner {
             Runner::Here(..) => None,
@@ -39,8 +39,8 @@ impl Waiter {
         }
     }
 
-    /// Whether the requests for a changed key can wait until this command has tried. It then takes effect before them,
-    /// but after their connections' later commands for other slots, so it must leave those alone.
+    /// Whether the requests for a changed key can wait until this command has been retried. It then takes effect before
+    /// them, but after their connections' later commands for other slots, so it must not affect other slots.
     pub(super) fn may_pass_requests(&self) -> bool {
         !rule::holds(Rule::MoveKeepsOrder)
             || match &self.runner {
@@ -54,7 +54,7 @@ impl Waiter {
     }
 }
 
-/// See `Waits::is_pop`. The others move an element, or read several streams.
+/// Computes `Waits::is_pop`. The other blocking commands move an element, or read several streams.
 pub(super) fn is_pop(spec: &CommandSpec) -> bool {
     !matches!(spec.keys, Keys::FirstTwo | Keys::Streams)
 }
@@ -62,7 +62,7 @@ pub(super) fn is_pop(spec: &CommandSpec) -> bool {
 /// Times at which a blocked command runs though no key has changed, by the steady clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Times {
-    /// The timeout: the command is answered with nothing.
+    /// The timeout, at which the command gets an empty reply.
     pub(super) until: Option<Millis>,
     /// The time of the next attempt, though no key has changed.
     pub(super) again: Option<Millis>,
@@ -88,10 +88,10 @@ impl Times {
 }
 
 pub(super) enum Runner {
-    /// This lane runs it, since all keys are here: alone in its parcel, of a connection of that
-    /// lane.
+    /// This lane owns all keys and runs the command. The fields are the client's lane and a parcel with only this
+    /// command.
     Here(LaneId, Box<Parcel>),
-    /// That lane runs it, since its keys are of several lanes, and must be told of changes.
+    /// The keys are on several lanes. `lane` coordinates the command, and must be notified of changes.
     Coordinated { lane: LaneId, is_pop: bool },
 }
 
@@ -105,14 +105,15 @@ pub(super) struct Coordinated {
     pub(super) lanes: Vec<LaneId>,
     pub(super) times: Times,
     pub(super) needs_keys: bool,
-    /// The timeout came while the command was running.
+    /// The timeout expired while the command was running.
     pub(super) expired: bool,
 }
 
-/// The most departures that are remembered. A forgotten one costs the time of one lease.
+/// The maximum number of disconnected clients that are remembered. Forgetting one delays other readers by the duration
+/// of one lease.
 const DEPARTED_MAX: usize = 65_536;
 
-/// How a lane of this node, or of another, names what a client has left behind.
+/// Identifies the reads of a disconnected client: by connection within this node, or by request for another node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Departed {
     Connection(ConnectionId),
@@ -124,23 +125,23 @@ pub enum Departed {
 pub struct Blocked {
     pub(super) waiters: HashMap<Number, Waiter>,
     pub(super) coordinated: HashMap<Number, Coordinated>,
-    /// The wake orders that stand still, by key.
+    /// The paused wake orders, by key.
     pub(super) wake_orders: HashMap<OwnedKey, WakeOrder>,
-    /// The commands that were to end while they were parked behind a held slot, before they could block.
+    /// Unblock requests for commands that were still waiting for a locked slot, and so had not blocked yet.
     pub(super) ended_early: HashMap<(LaneId, ReturnTo), Unblock>,
     /// The connections of this lane for which `cancel::repeat` is due.
     pub(super) unblocking: Vec<ConnectionId>,
-    /// The clients that have left while their reads may wait here. Those reads take no leases.
+    /// The clients that have disconnected while their reads may still wait here. Those reads take no leases.
     departed: HashSet<(LaneId, Departed)>,
     /// The queue of each key.
     pub(super) queues: HashMap<OwnedKey, Queue>,
-    /// When the next command runs though no key has changed.
+    /// The next timeout or scheduled retry of each command, in time order.
     pub(super) timeouts: BTreeSet<(Millis, Number)>,
     /// Clients of this lane whose command may be waiting, here or elsewhere, by their ids.
     pub(super) clients: HashMap<u64, ConnectionId>,
-    /// Keys whose wake order stands still at a command of this lane because its slots are held.
+    /// The keys whose wake order is paused at a command of this lane because its slots are locked.
     pub(super) deferred: Vec<OwnedKey>,
-    /// The commands that `revoked` has still to check, and the `Logins::epoch` in which it began with them.
+    /// The commands that `revoked` has yet to check. `reviewed_epoch` is the `Logins::epoch` in which that check began.
     unreviewed: Vec<Number>,
     reviewed_epoch: u64,
     last: Number,
@@ -152,7 +153,7 @@ impl Blocked {
         &mut self.lease_tasks
     }
 
-    /// The earliest timeout, by the steady clock.
+    /// Returns the earliest timeout, by the steady clock.
     pub fn next_timeout(&self) -> Option<Millis> {
         self.timeouts.first().map(|(at, _)| *at)
     }
@@ -178,7 +179,7 @@ impl Blocked {
             .any(|it| self.departed.contains(&(from, it)))
     }
 
-    /// The next command that has not been checked against the users of this `Logins::epoch`.
+    /// Returns the next command that has not been checked against the users of this `Logins::epoch`.
     pub(super) fn next_to_review(&mut self, epoch: u64) -> Option<Number> {
         if self.unreviewed.is_empty() && std::mem::replace(&mut self.reviewed_epoch, epoch) != epoch
         {
@@ -187,7 +188,7 @@ impl Blocked {
         self.unreviewed.pop()
     }
 
-    /// How many keys blocked commands wait for.
+    /// Returns the number of keys that blocked commands wait for.
     pub fn keys(&self) -> usize {
         self.queues.len()
     }
@@ -197,14 +198,14 @@ impl Blocked {
         self.queues.values().filter(|queue| !queue.needing.is_empty()).count()
     }
 
-    /// A number greater than all before. Asks the clock itself: after waiting for its core a lane
-    /// has an old time, and a command that came to another lane before must stay before this one.
+    /// Returns a number greater than all earlier ones. It reads the clock, because the lane's cached time is stale
+    /// after the thread was descheduled, and a command that reached another lane earlier must sort first.
     pub(super) fn number(&mut self, lane: LaneId) -> Number {
         self.last = (self.last + 1).max(clock::boot_us());
         self.last << LANE_BITS | u64::from(lane.0)
     }
 
-    /// Has a command run at the next of these times.
+    /// Schedules a command for the earlier of its `times`.
     pub(super) fn set_timer(&mut self, times: Times, number: Number) {
         if let Some(next) = times.next() {
             self.timeouts.insert((next, number));
@@ -217,7 +218,7 @@ impl Blocked {
         }
     }
 
-    /// The blocked command with this place of a connection.
+    /// Finds the blocked command of the lane `from` whose reply is addressed to `place`.
     pub(super) fn find(&self, from: LaneId, place: ReturnTo) -> Option<Number> {
         let is_it = |waiter: &Waiter| match &waiter.runner {
             Runner::Here(lane, parcel) => *lane == from && parcel.requests[0].return_to == place,
@@ -246,15 +247,14 @@ pub struct Queue {
     pub needing: BTreeSet<Number>,
 }
 
-/// How far the wake order of a changed key has come: its blocked commands try one after another,
-/// the oldest first.
+/// The progress of waking a changed key's blocked commands, which are retried one at a time, oldest first.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WakeOrder {
-    /// The command that is to try, or has tried last. The order stands still while another lane
-    /// runs that command, and while its slots are held.
-    pub(super) told: Number,
+    /// The command that is being retried, or was retried last. Waking pauses while another lane runs that command, and
+    /// while its slots are locked.
+    pub(super) current: Number,
     pub(super) restarts: usize,
-    /// The key has changed again meanwhile: the order starts anew when it is through.
+    /// The key has changed again, so waking restarts after it reaches the end of the queue.
     pub(super) changed: bool,
 }
 
@@ -262,21 +262,22 @@ impl Blocked {
     /// Whether an older command must try first for one of the keys that this one waits for.
     pub fn is_behind(&self, number: Number) -> bool {
         let keys = self.waiters.get(&number).map_or(&[][..], |waiter| &waiter.keys);
-        keys.iter().any(|key| self.wake_orders.get(key).is_some_and(|walk| walk.told < number))
+        keys.iter().any(|key| self.wake_orders.get(key).is_some_and(|walk| walk.current < number))
     }
 
-    /// Whether this command may pass the requests of a slot, because a wake order there has not got past it.
+    /// Whether this command may overtake the requests for a slot, because the wake order of a key in that slot has not
+    /// passed it yet.
     pub fn is_woken_at(&self, number: Number, slot: Slot) -> bool {
         let is_woken = |key: &OwnedKey| {
-            key.slot == slot && self.wake_orders.get(key).is_some_and(|it| it.told <= number)
+            key.slot == slot && self.wake_orders.get(key).is_some_and(|it| it.current <= number)
         };
         self.waiters
             .get(&number)
             .is_some_and(|it| it.may_pass_requests() && it.keys.iter().any(is_woken))
     }
 
-    /// Takes the wake orders that stand still at this command.
+    /// Takes the wake orders that are paused at this command.
     pub fn take_wake_orders(&mut self, number: Number) -> Vec<(OwnedKey, WakeOrder)> {
-        self.wake_orders.extract_if(|_, walk| walk.told == number).collect()
+        self.wake_orders.extract_if(|_, walk| walk.current == number).collect()
     }
 }

@@ -8,7 +8,7 @@ use crate::access::waiting;
 use crate::lane::state::LaneState;
 use crate::wait::queues::Runner;
 
-/// Reviews waiting reads for the time of one slice. Returns true if some are left.
+/// Rechecks the rights of waiting reads for one time slice. Returns true if some may be left.
 pub fn end_reads(state: &mut LaneState) -> bool {
     let begun = clock::ticks();
     while let Some(number) = state.watchers.blocked.next_to_review(state.clients.logins.epoch()) {

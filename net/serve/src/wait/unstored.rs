@@ -17,7 +17,7 @@ use crate::execute::visit::Visit;
 use crate::lane::state::LaneState;
 use crate::wait::queues::Runner;
 
-/// A value, the absence of one, or the origin's failure.
+/// The result of a load: a value, no value, or the origin's error.
 pub type Loaded = Result<Option<Bytes>, CommandError>;
 
 /// Answers the reads of a key that began to wait before the store issued the stamp `before`.
@@ -33,7 +33,7 @@ pub fn answer_reads(state: &mut LaneState, key: &OwnedKey, before: Stamp, loaded
     if numbers.is_empty() {
         return;
     }
-    // All leave the queue first, because answering one may wake the others.
+    // All reads are dequeued first, because answering one may wake the others.
     let reads: Vec<_> = numbers.into_iter().filter_map(|number| state.dequeue(number)).collect();
     for read in reads {
         if let Runner::Here(from, parcel) = read.runner {
@@ -55,7 +55,7 @@ fn answer(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>, loaded: 
     parcel.slices(&request, &mut words);
     let visit = Visit::of(from, &request, Args::new(&words, &[]), state.config.handler_limits);
     let visit = Visit { counted: Counted::Error, ..visit };
-    state.visit_store(&visit, (&mut replies, &mut 0), |_, _, out| {
+    state.visit_store(&visit, &mut replies, &mut 0, |_, _, out| {
         let mut reply = RespReply::new(out, request.version);
         match &value {
             Some(value) if value.len() >= BLOB_BYTES_MIN => reply.blob(value),

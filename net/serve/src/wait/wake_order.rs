@@ -13,29 +13,29 @@ use crate::lane::state::{LaneState, LaneWatchers};
 use crate::wait::key_watchers::KeyChanged;
 use crate::wait::queues::WakeOrder;
 
-/// How often a wake order starts anew because the key has changed again. After that it first goes
-/// on to its end: a key that changes all the time must not keep it at the oldest command, which may
-/// want something else.
+/// The maximum number of times that a wake order restarts because its key has changed again. After that it first runs
+/// to the end of the queue, so that a constantly changing key cannot keep it at the oldest command, which may be
+/// waiting for something else.
 const RESTARTS_MAX: Threshold = Threshold::new(8, 2);
 
 impl LaneState {
-    /// A watched key has changed: its blocked commands may try.
+    /// Wakes the commands that are blocked on a changed key.
     pub fn notify_blocked(&mut self, change: &KeyChanged) {
         match change {
             KeyChanged::Key { key, .. } => self.serve_blocked(key),
-            // The keys concerned were named before.
+            // The affected keys have already been reported individually.
             KeyChanged::Sweep | KeyChanged::Many => {}
         }
     }
 
-    /// Starts the wake order of a key that has changed, or starts it anew.
+    /// Starts or restarts the wake order of a changed key.
     pub fn serve_blocked(&mut self, key: &OwnedKey) {
         let Some(walk) = self.watchers.blocked.wake_orders.get_mut(key) else {
             return self.walk(key, WakeOrder::default());
         };
         let oldest = self.watchers.blocked.queues.get(key).and_then(|queue| queue.all.first());
-        if oldest.is_none_or(|oldest| *oldest >= walk.told) {
-            return; // It has not tried yet, so it finds this change as well.
+        if oldest.is_none_or(|oldest| *oldest >= walk.current) {
+            return; // The oldest command has yet to be retried, so it will see this change too.
         }
         if walk.restarts == RESTARTS_MAX.get() {
             walk.changed = true;
@@ -43,18 +43,18 @@ impl LaneState {
         }
         let restarts = walk.restarts + 1;
         self.watchers.blocked.wake_orders.remove(key);
-        self.walk_on(key, WakeOrder { restarts, ..WakeOrder::default() });
+        self.resume_wake_order(key, WakeOrder { restarts, ..WakeOrder::default() });
         self.resume_lock_waiters();
     }
 
-    /// Lets an order go on that has stood still, and was taken from the others.
-    fn walk_on(&mut self, key: &OwnedKey, walk: WakeOrder) {
+    /// Resumes a paused wake order that the caller has removed from `wake_orders`.
+    fn resume_wake_order(&mut self, key: &OwnedKey, walk: WakeOrder) {
         self.walk(key, walk);
         self.tasks.locks.unreserve(key.slot);
     }
 
-    /// Lets the commands behind the one told last try, until nothing is left to take. If the key
-    /// does not exist, only those that need it are run, to be refused.
+    /// Retries the key's remaining commands in order until no data is left. If the key does not exist, only the
+    /// commands that require it are run, so that they fail.
     fn walk(&mut self, key: &OwnedKey, mut walk: WakeOrder) {
         loop {
             let is_there = if self.tasks.locks.lets_expire(key.slot) {
@@ -64,41 +64,40 @@ impl LaneState {
             };
             let Some(queue) = self.watchers.blocked.queues.get(key) else { return };
             let waiting = if is_there { &queue.all } else { &queue.needing };
-            let Some(number) = waiting.range(walk.told + 1..).next().copied() else {
+            let Some(number) = waiting.range(walk.current + 1..).next().copied() else {
                 if walk.changed {
                     walk = WakeOrder::default();
                     continue;
                 }
                 return;
             };
-            walk.told = number;
+            walk.current = number;
             if self.is_held(number) || would_pass_others(self, number, key.slot) {
-                // No other command overtakes it: it tries when its slots are free.
-                stop_at(&mut self.tasks.locks, &mut self.watchers, key, walk);
+                // The command is retried when its slots are free, and no other command may overtake it.
+                pause_wake_order(&mut self.tasks.locks, &mut self.watchers, key, walk);
                 return self.watchers.blocked.deferred.push(key.clone());
             }
             if let Some(lane) = self.watchers.blocked.waiters[&number].coordinator_lane() {
-                stop_at(&mut self.tasks.locks, &mut self.watchers, key, walk);
+                pause_wake_order(&mut self.tasks.locks, &mut self.watchers, key, walk);
                 return self.notify_coordinator(lane, number);
             }
             self.try_again(number);
         }
     }
 
-    /// Lets wake orders go on that stood at a command over several lanes, unless they have started
-    /// anew.
-    pub fn wake_on(&mut self, wake_orders: Vec<(OwnedKey, WakeOrder)>) {
+    /// Resumes the wake orders that were paused at a command over several lanes, unless they have restarted.
+    pub fn resume_wake_orders(&mut self, wake_orders: Vec<(OwnedKey, WakeOrder)>) {
         for (key, walk) in wake_orders {
             if self.watchers.blocked.wake_orders.contains_key(&key) {
                 self.tasks.locks.unreserve(key.slot);
             } else {
-                self.walk_on(&key, walk);
+                self.resume_wake_order(&key, walk);
             }
         }
     }
 
-    /// Takes the wake orders that stand at a command over several lanes, which releases its slots
-    /// now. If it is still blocked, it joins the queues again.
+    /// Takes the wake orders that are paused at a command over several lanes, which is releasing its slots. If the
+    /// command is still blocked, it is queued again.
     pub fn end_attempt(&mut self, attempted: &Attempted) -> Vec<(OwnedKey, WakeOrder)> {
         let (number, looked) = match attempted {
             Attempted::Ended(number) => {
@@ -110,33 +109,33 @@ impl LaneState {
         };
         let mut wake_orders = self.watchers.blocked.take_wake_orders(number);
         if !looked {
-            // The command has not looked, so it must be told again.
+            // The command has not read its keys, so it must be woken again.
             for (_, walk) in &mut wake_orders {
-                walk.told = number - 1;
+                walk.current = number - 1;
             }
         }
         wake_orders
     }
 
-    /// Slots have been released: lets wake orders go on that stood at a command of this lane.
+    /// Resumes the wake orders that were paused at a command of this lane, after slots have been released.
     pub fn serve_deferred(&mut self) {
         for key in std::mem::take(&mut self.watchers.blocked.deferred) {
             let Some(walk) = self.watchers.blocked.wake_orders.get(&key).copied() else { continue };
-            let waiter = self.watchers.blocked.waiters.get(&walk.told);
+            let waiter = self.watchers.blocked.waiters.get(&walk.current);
             if waiter.is_none_or(|waiter| waiter.coordinator_lane().is_none()) {
                 self.watchers.blocked.wake_orders.remove(&key);
-                self.walk_on(&key, WakeOrder { told: walk.told - 1, ..walk });
+                self.resume_wake_order(&key, WakeOrder { current: walk.current - 1, ..walk });
             }
         }
     }
 }
 
-/// An order stands still.
-fn stop_at(locks: &mut Locks, watchers: &mut LaneWatchers, key: &OwnedKey, walk: WakeOrder) {
+/// Pauses a wake order. The key's slot is reserved if the current command may overtake other requests.
+fn pause_wake_order(locks: &mut Locks, watchers: &mut LaneWatchers, key: &OwnedKey, walk: WakeOrder) {
     if watchers.blocked.wake_orders.insert(key.clone(), walk).is_none() {
         locks.reserve(key.slot);
     }
-    if !watchers.blocked.waiters[&walk.told].may_pass_requests() {
+    if !watchers.blocked.waiters[&walk.current].may_pass_requests() {
         locks.end_reservation(key.slot);
     }
 }

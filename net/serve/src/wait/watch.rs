@@ -21,7 +21,7 @@ impl LaneState {
     ) {
         for bytes in keys {
             let key = self.store.key(database, bytes);
-            // A key that has expired is removed now, so that its removal is no change later.
+            // An expired key is removed now, so that its removal does not count as a change later.
             let _ = self.store.expiry(&key);
             self.notify_key_changes();
             if self.watchers.watches.mark(id, &key) {
@@ -36,9 +36,8 @@ impl LaneState {
         }
     }
 
-    /// Whether a key that the client watches on this lane has been touched. A key that has expired
-    /// since counts as touched, whether that was noticed or not. Keys in held slots are looked at only if the client's
-    /// transaction `is_holder`.
+    /// Whether a key that the client watches on this lane has changed. Expiry counts as a change, even if the key has
+    /// not been removed yet. Keys in locked slots are checked for expiry only if the client's transaction `is_holder`.
     pub fn is_watch_touched(&mut self, id: WatchId, is_holder: bool) -> bool {
         let Some(marks) = self.watchers.watches.by_client.get(&id) else { return false };
         if !marks.touched {
@@ -52,7 +51,7 @@ impl LaneState {
         self.watchers.watches.by_client.get(&id).is_some_and(|marks| marks.touched)
     }
 
-    /// Ends the client's marks on this lane. True if a key was touched meanwhile.
+    /// Removes the client's marks on this lane. Returns true if a watched key has changed.
     pub fn unwatch(&mut self, id: WatchId) -> bool {
         let touched = self.is_watch_touched(id, false);
         let Some(marks) = self.watchers.watches.by_client.remove(&id) else { return false };
@@ -71,7 +70,7 @@ impl LaneState {
         touched
     }
 
-    /// Tells the clients that watch a changed key.
+    /// Notifies the clients that watch a changed key.
     pub fn notify_watchers(&mut self, change: &KeyChanged) {
         match change {
             KeyChanged::Key { key, .. } => {
@@ -83,14 +82,14 @@ impl LaneState {
                     }
                 }
             }
-            // The watched keys concerned were named before.
+            // The affected keys have already been reported individually.
             KeyChanged::Sweep | KeyChanged::Many => {}
         }
     }
 }
 
 impl LaneClients {
-    /// A watched key of a connection of this lane was touched: CLIENT LIST shows it.
+    /// Records that a watched key of a local connection has changed, which CLIENT LIST shows.
     pub fn watch_touched(&mut self, id: ConnectionId, watch: WatchId) {
         if let Some(connection) = self.connections.get(id)
             && connection.session.watch_round == watch.round

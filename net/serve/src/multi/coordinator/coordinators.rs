@@ -33,19 +33,21 @@ pub struct Coordinator {
     pub connection: ConnectionId,
     pub sequence: u32,
     pub commands: Box<Parcel>,
-    /// A transaction: the answer is an array.
+    /// The commands are a transaction, so the reply is an array.
     pub is_transaction: bool,
     /// Some of the commands are about the connection or the server.
     pub serves: bool,
-    /// A read that has run in parts before, and was counted then.
+    /// The command repeats a read that has already run in parts, and was counted then.
     pub is_repetition: bool,
-    /// The time by which its keys expire. It follows the grants, and is fixed once the commands begin to run.
+    /// The time against which expiry is checked. It advances with the grants, and is fixed once the commands begin to
+    /// run.
     pub(super) now: Now,
     pub(super) has_begun: bool,
-    /// The messages of its scripts, each with the position of its command, if `serves` may put others between them.
+    /// The messages that its scripts have published, each with the position of its command. They are kept only if
+    /// `serves` is set, because PUBLISH commands may then be interleaved with them.
     pub published: Vec<(usize, Published)>,
     pub watch: Option<WatchId>,
-    /// A key that the client watches was touched: nothing runs.
+    /// A watched key has changed, so no command runs.
     pub touched: bool,
     /// For a single command that has not begun, the `Logins::epoch` in which it was checked, or 0 if that is unknown.
     pub(super) checked_in: Option<u64>,
@@ -56,11 +58,11 @@ pub struct Coordinator {
     /// Set if the slots of keys that patterns form have been found, or if all slots are locked for
     /// them.
     pub(super) widened: Option<Box<Widened>>,
-    /// The position of the last command that went to the helpers. One that looks keys up may go there several times.
+    /// The position of the last offloaded command. A command that looks up keys may be offloaded several times.
     pub(super) offloaded: Option<usize>,
-    /// One group a lane, ascending. Empty if the whole transaction runs on another lane.
+    /// One group per lane, in ascending order. Empty if the whole transaction runs on another lane.
     pub(super) groups: Vec<Group>,
-    /// What the groups are asked next.
+    /// The state of acquiring the groups' locks.
     pub(super) slot_acquire: SlotAcquire,
     /// The command claims its keys, instead of locking whole slots.
     pub(super) claims: bool,
@@ -78,24 +80,24 @@ pub struct Coordinator {
     pub(super) next: usize,
     /// The scratch store that the segment runs on, with the position of its next command.
     pub(super) scratch: Option<Scratch>,
-    /// The detail of changes that the listeners of the lanes need.
+    /// The level of detail in which the lanes' listeners need the changes.
     pub(super) listens: Detail,
-    /// Keys that the scripts have read for a client that tracks.
+    /// The keys that the scripts have read for a tracking client.
     pub(super) script_reads: Vec<(Mark, Database, Bytes)>,
     pub replies: ReplyBuffer,
     /// The replies of the commands on data, in order.
     pub stretches: Vec<Stretch>,
-    /// The number of a blocked command that makes another attempt.
+    /// The identifier of the blocked command, if this is a retry.
     pub number: Option<Number>,
-    /// The timeout has come: the command answers, even if there is nothing to take.
+    /// The timeout has expired, so the command replies even if no data is available.
     pub expired: bool,
-    /// `Wait::needs_keys` of the attempt before.
+    /// `Wait::needs_keys` of the previous attempt.
     pub needs_keys: bool,
-    /// The command has waited, and at one of the lanes an older one must try first.
+    /// The command was blocked, and an older blocked command on one of the lanes must be retried first.
     pub(super) behind: bool,
-    /// Set once the command has found nothing to take.
+    /// Set once the command has found no data and has to block.
     pub wait: Option<Box<Wait>>,
-    /// Set for a transaction of very many keys.
+    /// Set for a transaction with very many keys.
     pub heavy: Option<Box<Heavy>>,
     /// The number of the bulk command whose parts the transaction consists of.
     pub bulk: Option<u32>,
@@ -159,7 +161,7 @@ impl Coordinator {
         }
     }
 
-    /// Another attempt of the blocked command with this number.
+    /// Creates the coordinator for a retry of the blocked command `number`.
     pub fn of_blocked(
         number: Number,
         connection: ConnectionId,
@@ -173,12 +175,12 @@ impl Coordinator {
         }
     }
 
-    /// True if an older blocked command must try first; this one is woken after it.
+    /// Whether an older blocked command must be retried first. This command is woken after it.
     pub(super) fn steps_back(&self) -> bool {
         self.behind && !self.expired
     }
 
-    /// True for a command that may wait for something to take.
+    /// Whether this is a blocking command outside a transaction.
     pub fn may_wait(&self) -> bool {
         !self.is_transaction && self.commands.requests[0].spec.flags.contains(Flags::BLOCKING)
     }
@@ -188,10 +190,10 @@ impl Coordinator {
         matches!(spec.run, Run::Store(_)) && spec.is_on_databases()
     }
 
-    /// The next commands on keys, up to one on whole databases.
+    /// Returns the positions of the next commands on keys, up to the first command on whole databases.
     pub(super) fn segment(&self) -> Range<usize> {
         if self.heavy.is_some() {
-            return self.next..self.next + 1; // Those around it are shared out.
+            return self.next..self.next + 1; // The commands around it run in shares.
         }
         let mut rest = self.next..self.commands.requests.len();
         let end = rest.find(|&position| self.is_on_databases(position));
@@ -207,13 +209,13 @@ impl Coordinator {
             && self.commands.requests.iter().all(names_all)
     }
 
-    /// The groups are known: their slots can be locked.
+    /// Prepares to lock the slots, once the groups are known.
     pub(super) fn begin_slot_acquire(&mut self) {
         if self.undeclared_keys.is_some() {
             let has_permit = self.slot_acquire.has_permit();
             self.slot_acquire = SlotAcquire::with_permit(self.groups.len());
             if has_permit {
-                self.slot_acquire.permit(); // It has had to find its slots.
+                self.slot_acquire.permit(); // It took the permit before its slots were known.
             }
             return;
         }
@@ -221,7 +223,8 @@ impl Coordinator {
         self.slot_acquire = SlotAcquire::new(self.groups.len(), slots);
     }
 
-    /// Notes the time of a lane that has keys of the command. None may have seen a later one than the command does.
+    /// Advances the command's time to that of a lane that owns some of its keys. No such lane may have seen a later
+    /// time than the command uses.
     pub(super) fn note_time(&mut self, now: Now) {
         if (!self.has_begun || !rule::holds(Rule::OneTime)) && now.steady >= self.now.steady {
             self.now = now;
@@ -233,7 +236,7 @@ impl Coordinator {
         self.has_begun.then_some(self.now)
     }
 
-    /// The lane of a group, and the request for its slots.
+    /// Returns the lane of a group, and the request for its slots.
     pub(super) fn lock_request(
         &mut self,
         index: u32,
@@ -259,7 +262,7 @@ impl Coordinator {
         (*lane, Box::new(request))
     }
 
-    /// The keys of these commands with their slots, ascending, each once.
+    /// Returns the keys of these commands with their slots, sorted and deduplicated.
     pub fn keys(&self, positions: Range<usize>, databases: u8) -> Vec<(Slot, Named)> {
         let mut keys: Vec<(Slot, Named)> = Vec::new();
         for request in &self.commands.requests[positions] {
@@ -272,7 +275,8 @@ impl Coordinator {
         keys
     }
 
-    /// Adds the keys of the next segment to the lists of their groups, with what the commands need of them.
+    /// Adds the keys of the next segment to the lists of their groups, noting whether each value is needed and may
+    /// change.
     pub(super) fn list_keys(&mut self, owners: &Owners, store: &Store, databases: u8) {
         let requests = &self.commands.requests[self.segment()];
         // A script can read its keys in any database.
@@ -296,13 +300,13 @@ impl Coordinator {
         self.fetched = true;
     }
 
-    /// What to count of one of the commands when it has run. One that may wait was counted when it
-    /// was taken up, since it may run many times.
+    /// Returns the statistics to record for one of the commands. A blocking command was counted when it was dispatched,
+    /// since it may run many times.
     pub(super) fn counted<'a>(&self, request: &'a Request) -> Counted<'a> {
         if self.may_wait() || self.is_repetition { Counted::Error } else { Counted::Whole(request) }
     }
 
-    /// The lane of the client: another one if a script began there as an offloaded request.
+    /// Returns the client's lane, which may differ from `own` if a script began as an offloaded request.
     pub(super) fn client_lane(&self, own: LaneId) -> LaneId {
         self.origin().map_or(own, Offload::from)
     }
@@ -312,16 +316,17 @@ impl Coordinator {
 #[derive(Default)]
 pub struct Coordinators {
     pub(in crate::multi) under_way: UnderWay<Coordinator>,
-    /// Numbers of those whose next slice is due.
+    /// The indices of the coordinators that are ready for their next slice.
     pub(super) due: VecDeque<u32>,
-    /// A command of this lane that has just been given the permit, and does not know yet.
+    /// A command of this lane that has just been granted the permit, and has not been resumed yet.
     pub(super) permitted: Option<Holder>,
     /// An empty scratch store, kept for the next command.
     pub(super) store: Option<Box<Store>>,
-    /// The keys that have left a scratch store one by one since one was last flushed.
+    /// The number of keys that were removed individually from scratch stores since the last flush.
     pub(super) keys_removed: usize,
 
-    /// The requests of other lanes that have their slots and are still to be answered, and their keys.
+    /// The lock requests of other lanes that have their slots but have not been answered. `granted_keys` lists their
+    /// keys.
     pub(super) granted: Vec<(LaneId, Box<LockRequest>)>,
     pub(super) granted_keys: Vec<(Slot, KeyHash)>,
     /// The granted keys that the next releases are likely to overwrite.
@@ -333,7 +338,7 @@ impl Coordinators {
         self.store.is_some()
     }
 
-    /// Gives back the memory of the scratch store that is kept for the next command.
+    /// Frees the memory of the scratch store that is kept for the next command.
     pub fn return_memory(&mut self) {
         if let Some(store) = &mut self.store {
             store.return_all_memory();
@@ -350,12 +355,12 @@ impl Coordinators {
         !self.granted.is_empty()
     }
 
-    /// How many commands and transactions are under way.
+    /// Returns the number of commands and transactions in progress.
     pub fn len(&self) -> usize {
         self.under_way.len()
     }
 
-    /// The number of the command or transaction that a client has under way.
+    /// Returns the index of the client's command or transaction in progress.
     pub fn number_of_client(&self, id: ConnectionId) -> Option<u32> {
         self.under_way.number_of(|coordinator| coordinator.connection == id)
     }
@@ -364,7 +369,7 @@ impl Coordinators {
         self.under_way.find(number).map(|coordinator| coordinator.connection)
     }
 
-    /// Lets a script go on with the answer to its call.
+    /// Gives a script the reply to its call, and schedules it to resume.
     pub fn answer_call(&mut self, index: u32, reply: &ReplyBuffer, stretch: Stretch) {
         self.under_way
             .get(index)
@@ -375,12 +380,12 @@ impl Coordinators {
         self.due.push_back(index);
     }
 
-    /// The scripts that are paused.
+    /// Returns the paused scripts.
     pub fn scripts(&mut self) -> impl Iterator<Item = &mut PausedScript> {
         self.under_way.iter_mut().filter_map(|it| it.scratch.as_mut()?.script())
     }
 
-    /// The functions among the paused scripts.
+    /// Returns the paused scripts that are functions.
     pub fn functions(&self, ticks_per_us: u64) -> impl Iterator<Item = RunningFunction> {
         self.under_way
             .iter()
@@ -423,7 +428,7 @@ impl Coordinator {
         }
     }
 
-    /// The slots to lock besides those of the keys.
+    /// Returns the slots to lock in addition to those of the explicit keys.
     pub(super) fn widened_slots(&self) -> impl Iterator<Item = Slot> {
         self.widened.iter().flat_map(|widened| widened.slots.iter())
     }
@@ -441,18 +446,18 @@ pub struct UndeclaredKeys {
     /// The length of the cold values on the scratch store.
     pub(super) cold_bytes: usize,
     /// Requests to lanes that are still to be made for the script.
-    pub(super) turns: VecDeque<Turn>,
+    pub(super) key_fetches: VecDeque<KeyFetch>,
     /// The request that a lane has not answered yet.
-    pub(super) asked: Option<Turn>,
+    pub(super) asked: Option<KeyFetch>,
     /// Everything that the script needs is on the scratch store.
     pub(super) ready: bool,
-    /// A script has been resumed with access to the stores of the lanes, so its present call could not run there.
+    /// The script has been resumed with direct access to the lanes' stores, so its current call could not run on them.
     pub(super) has_tried_directly: bool,
-    /// It has used the store of another lane.
+    /// The script has used the store of another lane.
     pub(super) has_borrowed: bool,
     /// The lanes run a command on whole databases that the script has called.
     pub(super) on_lanes: bool,
-    /// The offloaded request that the script began as, which is answered as one.
+    /// The offloaded request that started the script, and through which it is answered.
     pub(super) origin: Option<Box<Offload>>,
 }
 
@@ -466,22 +471,21 @@ impl UndeclaredKeys {
     }
 }
 
-/// What a script needs of one lane: slots to lock, and keys whose entries it wants. The keys may be
-/// of slots that are locked already.
-pub(super) struct Turn {
+/// A script's request to one lane for slots to lock and entries to fetch. The keys may be in slots that are locked
+/// already.
+pub(super) struct KeyFetch {
     pub(super) lane: LaneId,
     pub(super) slots: Vec<Slot>,
     pub(super) keys: KeyList,
 }
 
 impl Coordinator {
-    /// Lets the scripts touch any key: the command takes the permit first, and never gives back a
-    /// slot.
+    /// Lets the scripts access any key. The command takes the permit first, and never yields a slot that it has locked.
     pub fn allow_undeclared_keys(&mut self) {
         self.undeclared_keys = Some(Box::default());
     }
 
-    /// The offloaded request that the script began as, if it is no transaction.
+    /// Takes the offloaded request that started the script. A transaction has none.
     pub fn take_origin(&mut self) -> Option<Box<Offload>> {
         self.undeclared_keys.as_mut()?.origin.take()
     }
@@ -490,8 +494,8 @@ impl Coordinator {
         self.undeclared_keys.as_ref()?.origin.as_deref()
     }
 
-    /// Notes the keys of the next commands, which are on their way to an empty scratch store. All
-    /// their slots are locked.
+    /// Records the keys of the next commands, which are about to be loaded into an empty scratch store. All their slots
+    /// are locked.
     pub(super) fn note_keys_on_scratch(&mut self, keys: impl Iterator<Item = Named>) {
         let Some(undeclared_keys) = &mut self.undeclared_keys else { return };
         if undeclared_keys.held_count == 0 {
@@ -503,35 +507,35 @@ impl Coordinator {
     }
 }
 
-/// Additional state of a transaction of very many keys.
+/// Additional state of a transaction with very many keys.
 #[derive(Default)]
 pub struct Heavy {
     pub(super) survey: Survey,
-    /// The next key of the command to be shared out, if that command is cut.
+    /// The index of the next key to distribute, if the current command is split by key.
     pub(super) key: usize,
-    /// A key is longer than the limit: MSET, whose handler refuses it, must not be cut.
+    /// A key exceeds the length limit. MSET must then not be split, so that its handler refuses it as a whole.
     pub(super) has_overlong_key: bool,
     /// One of the commands is on whole databases.
     pub(super) on_databases: bool,
-    /// The commands are shared out some at a time, since one has so many keys that it must be cut,
-    /// or is on whole databases. Otherwise all commands are one share, on one lane.
+    /// The commands are distributed a few at a time, because one of them must be split by key or is on whole databases.
+    /// Otherwise the commands of a single lane form one share.
     pub(super) in_pieces: bool,
     /// Commands that each lane has been sent, or has answered.
     pub(super) shares: Vec<Share>,
     /// The `Parcel::cold_bytes` with which each share has begun.
     pub(super) cold_bytes: usize,
-    /// Shares that are still to be answered.
+    /// The number of shares that have not been answered.
     pub(super) awaited: usize,
-    /// The answers that the shares bring, in order. Empty: all commands are one share.
+    /// The replies expected from the shares, in command order. Empty if all commands form one share.
     pub(super) pieces: Vec<ShareAnswer>,
-    /// The answer so far of the command that is cut.
+    /// The partial reply of the command that is being split.
     pub(super) partial: Option<Partial>,
 }
 
 impl Heavy {
-    /// `wide`: a command has very many keys. `on_databases`: one is on whole databases. `watched`:
-    /// slots that are locked besides.
-    pub fn new((wide, on_databases): (bool, bool), watched: &[Slot]) -> Self {
+    /// `wide` means that a command has very many keys, and `on_databases` that one is on whole databases. The `watched`
+    /// slots are locked too.
+    pub fn new(wide: bool, on_databases: bool, watched: &[Slot]) -> Self {
         let in_pieces = wide || on_databases;
         let mut heavy = Self { on_databases, in_pieces, ..Self::default() };
         for slot in watched {
@@ -540,13 +544,13 @@ impl Heavy {
         heavy
     }
 
-    /// Ends the search for slots: all are locked, whatever the keys are.
+    /// Skips the search for the keys' slots, because all slots will be locked anyway.
     pub(super) fn end_survey(&mut self) {
         self.survey.ended = true;
     }
 }
 
-/// The search for the slots of the keys, as far as it has come.
+/// The progress of the search for the keys' slots.
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) found: Box<SlotSet>,
@@ -562,11 +566,11 @@ pub(super) struct Share {
     pub(super) commands: Box<Parcel>,
 }
 
-/// One answer of a share.
+/// Identifies one of the replies of a share.
 pub(super) struct ShareAnswer {
     pub(super) share: usize,
     pub(super) command: usize,
-    /// The position of the key, if the command is cut.
+    /// The index of the key, if the command is split by key.
     pub(super) key: Option<usize>,
 }
 
@@ -575,45 +579,43 @@ pub(super) struct Partial {
     pub(super) ticks: u64,
 }
 
-/// A scratch store at work.
+/// A scratch store, with the state of the commands that run on it.
 pub(super) struct Scratch {
     pub(super) store: Box<Store>,
-    /// The commands that run on it: the next one, and the end.
+    /// The position of the next command. The commands before `end` run on this store.
     pub(super) position: usize,
     pub(super) end: usize,
-    /// Set while the present command is a script, and paused.
+    /// Set while the current command is a paused script.
     pub(super) script: Option<ScriptOffload>,
-    /// How far the present command has come with the keys that its patterns name, if it has any and
-    /// has not just begun.
+    /// The progress of looking up the keys that the current command's patterns name, once that has begun.
     pub(super) lookups: Option<Box<Lookups>>,
-    /// Keys of other lanes that the present command waits for.
+    /// The lookups of keys that the current command is waiting for.
     pub(super) looks_up: Option<LookingUp>,
 }
 
 impl Scratch {
-    /// The script that is paused on it.
+    /// Returns the paused script for modification.
     pub(super) fn script(&mut self) -> Option<&mut PausedScript> {
         Some(&mut *self.script.as_mut()?.paused)
     }
 
-    /// The script that is paused on it, to look at.
     pub(super) fn paused_script(&self) -> Option<&PausedScript> {
         Some(&*self.script.as_ref()?.paused)
     }
 
-    /// Takes a script that has begun elsewhere and goes on here.
+    /// Adopts a script that began on a lane's store and continues on this one.
     pub(super) fn take_script(&mut self, script: ScriptOffload) {
         self.script = Some(script);
     }
 
-    /// Whether the script has the answer that it has waited for.
+    /// Whether the script has received the reply to its call.
     pub(super) fn is_answered(&self) -> bool {
         self.script.as_ref().is_some_and(ScriptOffload::is_answered)
     }
 
     /// Gives the script the lanes' answer to the command that it has called.
     pub(super) fn answer_call(&mut self, reply: &ReplyBuffer, stretch: Stretch) {
-        let script = self.script.as_mut().expect("it waits for this");
+        let script = self.script.as_mut().expect("the command is waiting for this result");
         script.on_answer(Ok(tape_of(reply, stretch)), 0);
     }
 
@@ -621,7 +623,7 @@ impl Scratch {
         &mut self.store
     }
 
-    /// All keys that were asked about are known: the command goes on with them.
+    /// Hands the completed lookups to the current command.
     pub(super) fn take_found(&mut self) {
         self.lookups = self.looks_up.take().map(|looks_up| looks_up.lookups);
     }
@@ -634,7 +636,7 @@ impl Scratch {
 
     /// The paused script, if it is a function that one of the commands has called.
     pub(super) fn function(&self, commands: &Parcel, ticks_per_us: u64) -> Option<RunningFunction> {
-        // The requests are away while a helper runs one of them.
+        // The list of requests is empty while a helper thread runs one of them.
         let request = commands.requests.get(self.position)?;
         self.script.as_ref()?.function(commands, request, ticks_per_us)
     }
@@ -652,12 +654,12 @@ impl Scratch {
     }
 }
 
-/// Keys that a command on the scratch store asks about.
+/// The lookups in progress for a command on the scratch store.
 pub(super) struct LookingUp {
     pub(super) lookups: Box<Lookups>,
-    /// Those of the keys that are on the scratch store, ascending.
+    /// The keys that are on the scratch store, in ascending order.
     pub(super) named: Vec<Named>,
-    /// Lanes that have not answered yet.
+    /// The number of lanes that have not answered yet.
     pub(super) awaited: usize,
     /// All slots of the keys are known to be locked.
     pub(super) locked: bool,

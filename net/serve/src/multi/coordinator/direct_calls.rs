@@ -1,6 +1,6 @@
 //! This module lets a script on a scratch store run its calls on the stores that own their keys, without fetching them.
-//! That works for its own lane, and for lanes that sleep and have no mail. These stay borrowed for one slice of the
-//! script. Their slots stay locked until its end, like those of fetched keys.
+//! That works for its own lane, and for sleeping lanes without pending messages. These stay borrowed for one slice of
+//! the script. The slots stay locked until the script ends, like those of fetched keys.
 
 use ringlane_base::{LaneId, Now, Owners, Slot};
 use ringlane_cluster_copies::stream::Stream;
@@ -14,7 +14,8 @@ use crate::multi::coordinator::coordinators::UndeclaredKeys;
 use crate::multi::coordinator::groups::{Group, group_of_lane};
 use crate::shared::state::Shared;
 
-/// Whether this lane's store needs nothing but the handlers. Invalidations and notifications would lose their order.
+/// Whether calls may run directly on this lane's store, which requires that they need only their handlers.
+/// Invalidations and notifications would be reordered.
 pub(super) fn are_possible(state: &LaneState) -> bool {
     state.light_load.is_on()
         && !state.store.encodes_values()
@@ -24,7 +25,7 @@ pub(super) fn are_possible(state: &LaneState) -> bool {
         && !state.shared.tracking.any()
 }
 
-/// What a script holds, and how its calls run.
+/// The slots and keys that a script holds, and the options for its calls.
 pub(super) struct Caller<'a> {
     pub groups: &'a mut Vec<Group>,
     pub keys: &'a mut UndeclaredKeys,
@@ -33,9 +34,9 @@ pub(super) struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// Prepares a store for the calls. Returns what `leave` puts back.
-    fn enter(&self, store: &mut Store) -> (Now, bool) {
-        let before = (store.replace_now(self.now), store.passes_limit());
+    /// Prepares a store for the calls, and returns the state that `leave` restores.
+    fn enter(&self, store: &mut Store) -> SavedState {
+        let before = SavedState { now: store.replace_now(self.now), passes_limit: store.passes_limit() };
         store.begin_command();
         store.set_access_options(self.access_options);
         // The scratch store has decided whether the script may write.
@@ -44,7 +45,14 @@ impl Caller<'_> {
     }
 }
 
-fn leave(store: &mut Store, (now, passes_limit): (Now, bool)) {
+/// The state of a store before a script's direct calls.
+#[derive(Clone, Copy)]
+struct SavedState {
+    now: Now,
+    passes_limit: bool,
+}
+
+fn leave(store: &mut Store, SavedState { now, passes_limit }: SavedState) {
     store.replace_now(now);
     store.set_access_options(AccessOptions::default());
     store.set_passes_limit(passes_limit);
@@ -57,13 +65,13 @@ struct DirectCalls<'a> {
     owners: &'a Owners,
     shared: &'a Shared,
     exchange: &'a LaneExchange,
-    /// By the number of the lane.
+    /// The borrowed lanes, by lane index.
     borrowed: Vec<Option<Host<'a>>>,
 }
 
 struct Host<'a> {
     state: Borrowed<'a, LaneState>,
-    before: (Now, bool),
+    before: SavedState,
 }
 
 /// Runs one slice of a script with access to the lanes' stores. The caller then notifies this lane's key watchers.
@@ -91,7 +99,7 @@ pub(super) fn run<T>(
         calls.caller.keys.has_borrowed = true;
         leave(&mut state.store, before);
         state.notify_key_changes();
-        // Its next turn accounts for the memory, and sends what the watchers have posted.
+        // The borrowed lane's next turn accounts for the memory, and sends the watchers' messages.
         if shared.lines[state.lane.index()].doze.sender_should_wake() {
             light_load.owe(state.lane);
         }

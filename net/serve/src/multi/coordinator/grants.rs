@@ -15,7 +15,7 @@ use crate::lane::state::{LaneState, LaneTasks};
 use crate::multi::coordinator::coordinators::Coordinators;
 use crate::multi::coordinator::pairs;
 
-/// The keys at which the waiting grants are made at once.
+/// Pending grants are sent immediately once they, or their keys, reach this number.
 pub const GRANTED_KEYS_MAX: Threshold = Threshold::new(32, 3);
 /// The most keys that are prefetched for releases at a time.
 const OVERWRITTEN_KEYS_MAX: usize = 64;
@@ -50,7 +50,7 @@ pub fn send_grants(state: &mut LaneState) {
         overwritten.extend(places(&request.keys, |need| need == Need::Nothing).take(room));
         fetch_values(state, to, *request);
     }
-    // Lending may have led to further grants.
+    // Exporting the entries may have led to further grants.
     granted.append(&mut state.tasks.coordinators.granted);
     state.tasks.coordinators.granted = granted;
 }
@@ -62,9 +62,9 @@ pub(super) fn prefetch_overwritten(coordinators: &mut Coordinators, store: &Stor
     keys.clear();
 }
 
-/// The slots and hashes of the keys with such a need.
-fn places(keys: &KeyList, is_such: fn(Need) -> bool) -> impl Iterator<Item = (Slot, KeyHash)> {
-    keys.listed().iter().filter(move |it| is_such(it.need)).map(|it| (it.slot, it.hash))
+/// Returns the slots and hashes of the keys whose `Need` matches the predicate.
+fn places(keys: &KeyList, is_match: fn(Need) -> bool) -> impl Iterator<Item = (Slot, KeyHash)> {
+    keys.listed().iter().filter(move |it| is_match(it.need)).map(|it| (it.slot, it.hash))
 }
 
 /// Whether some of these values have to be fetched first.
@@ -122,5 +122,5 @@ pub(super) fn export_entries(state: &mut LaneState, keys: &mut KeyList, now: Opt
             }
         }
     });
-    state.notify_key_changes(); // Of keys that were found to have expired.
+    state.notify_key_changes(); // Some keys may have been found to have expired.
 }

@@ -1,4 +1,4 @@
-//! This module divides the keys and slots of a coordinated command among their lanes, and its changes afterwards.
+//! This module groups the keys and slots of a coordinated command by lane, and later its changes too.
 
 use ringlane_base::{Database, KeyHash, LaneId, Owners, Slot};
 use ringlane_command::Args;
@@ -8,21 +8,21 @@ use ringlane_message::slots::keys::{KeyList, Need};
 use ringlane_session::WatchedKey;
 use ringlane_store::{Effects, Key, Store};
 
-/// The most that is reserved for a pair whose length is not known yet.
+/// The maximum number of bytes that are reserved for a pair whose length is not known yet.
 const RESERVED_PAIR_BYTES_MAX: usize = 1024;
 
-/// What a command has on one lane.
+/// A command's slots, keys and changes on one lane.
 pub(super) struct Group {
     pub(super) lane: LaneId,
     /// Empty if the command claims its keys.
     pub(super) slots: Vec<Slot>,
-    /// The keys of the next commands. The list is away while the lane is being asked.
+    /// The keys of the next commands. The list is moved into the lock request until the lane has answered.
     pub(super) keys: KeyList,
     /// The changes that the lane's listeners have not been sent yet.
     pub(super) effects: Effects,
     /// The lane has granted the slots or keys.
     pub(super) is_granted: bool,
-    /// The cold values that the lane has lent since hits were last counted.
+    /// The number of cold values that the lane has lent since hits were last counted.
     pub(super) cold_values: u64,
 }
 
@@ -32,14 +32,14 @@ impl Group {
         Self { lane, slots, keys, effects, is_granted: false, cold_values: 0 }
     }
 
-    /// Takes the values and changes for the lane. The release frees nothing.
+    /// Moves the lane's values and changes into a release that unlocks nothing.
     pub(super) fn take_changes(&mut self) -> Release {
         let (keys, effects) = (std::mem::take(&mut self.keys), std::mem::take(&mut self.effects));
         Release { keys, effects, ..Release::default() }
     }
 }
 
-/// The group of a slot's lane, which is added if there is none.
+/// Returns the group of a slot's lane, and creates it if necessary.
 pub(super) fn group_of<'a>(
     groups: &'a mut Vec<Group>,
     owners: &Owners,
@@ -56,15 +56,15 @@ pub(super) fn group_of_lane(groups: &mut Vec<Group>, lane: LaneId) -> &mut Group
     &mut groups[position]
 }
 
-/// Makes the groups of a command that overwrites pairs. They are in no order.
+/// Returns the unsorted groups of a command that overwrites pairs.
 pub(super) fn of_pairs(
     args: Args<'_>,
     database: Database,
-    (owners, lanes): (&Owners, usize),
+    owners: &Owners, lanes: usize,
     store: &Store,
 ) -> Vec<Group> {
     let pairs = args.len() / 2;
-    // Nearly every list gets by with its first allocation.
+    // With this capacity, lists rarely have to grow.
     let pairs_each = pairs.min(pairs.div_ceil(lanes) + 1);
     let mut groups = Vec::with_capacity(pairs.min(lanes));
     for index in (1..args.len()).step_by(2) {
@@ -90,7 +90,7 @@ pub(super) fn add_watched(groups: &mut Vec<Group>, owners: &Owners, watched: &[W
     }
 }
 
-/// Has the groups lock the whole slots of their keys, and these `others`.
+/// Makes the groups lock the whole slots of their keys, and also the slots in `others`.
 pub(super) fn add_slots(
     groups: &mut Vec<Group>,
     owners: &Owners,
@@ -109,7 +109,7 @@ pub(super) fn add_slots(
 /// Gives each effect to the group of its keys.
 pub(super) fn add_effects(groups: &mut [Group], owners: &Owners, effects: &Effects) {
     for effect in effects {
-        // Two keys of one effect are of one slot.
+        // If an effect has two keys, they are in the same slot.
         let key = effect.first_key().expect("a command over keys changes keys");
         let lane = owners.lane_of(Slot::of(key.bytes));
         let group = groups.iter_mut().find(|group| group.lane == lane);

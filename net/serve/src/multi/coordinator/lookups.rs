@@ -1,11 +1,11 @@
 //! This module supports commands over several lanes that name keys by patterns (SORT's BY and GET). It finds the slots
 //! of those keys and looks up their values.
 //!
-//! A single command locks the slots of the keys that its arguments name, reads which others it
-//! needs, releases its locks and locks the slots of all of them at once. If it needs others by
-//! then it starts again; after `ROUNDS_MAX` times, or if they are very many, it locks all slots. A
-//! transaction has locked all from the start. Then each lane is asked for the values of its keys, a
-//! slice at a time: only values that a pattern names travel.
+//! A single command locks the slots of its explicit keys, determines which other keys it needs, releases its locks, and
+//! then locks the slots of all these keys at once. If it needs different keys by then, it starts again. After
+//! `ROUNDS_MAX` rounds, or if there are very many keys, it locks all slots. A transaction locks all slots from the
+//! start. Each lane is then asked for the values of its keys, one slice at a time. Only the values that a pattern names
+//! are transferred.
 
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::lookups::look_up;
@@ -22,22 +22,22 @@ use crate::cold::hold::{cold_bytes, is_on_disk};
 use crate::lane::state::{LaneState, LaneTasks};
 use crate::multi::coordinator::coordinators::{Coordinator, LookingUp, Scratch};
 
-/// Times that a command locks some slots and finds that it needs others, before it locks all.
+/// The number of rounds in which a command may find that it needs other slots, before it locks all of them.
 const ROUNDS_MAX: Threshold = Threshold::new(4, 2);
-/// A command that names more keys locks all slots: the slots of so many keys are nearly all there
-/// are, and finding them would hold the lane.
+/// A command that names more keys than this locks all slots. It would need many of them anyway, and computing them
+/// would stall the lane.
 const NARROW_KEYS_MAX: Threshold = Threshold::new(1024, 4);
-/// Keys that other lanes are asked for in one slice.
-const ASKED_AT_ONCE_MAX: Threshold = Threshold::new(512, 2);
+/// The maximum number of keys that are requested from other lanes per slice.
+const LOOKUPS_PER_SLICE: Threshold = Threshold::new(512, 2);
 
-/// How far the lookups of a command have come.
-pub(super) enum CheckedClient {
+/// The progress of a command's lookups.
+pub(super) enum LookupProgress {
     /// All keys have been looked up.
     All,
     /// Some are still to be looked up.
     Waits,
     /// Some slots of the keys are not locked.
-    Elsewhere,
+    NeedsSlots,
     /// The script that has called the command may not touch one of the keys.
     Refused(CommandError),
 }
@@ -49,10 +49,10 @@ impl LaneState {
         index: u32,
         coordinator: &mut Coordinator,
         scratch: &mut Scratch,
-    ) -> CheckedClient {
-        let mut looks_up = scratch.looks_up.take().expect("looked by the caller");
+    ) -> LookupProgress {
+        let mut looks_up = scratch.looks_up.take().expect("checked by the caller");
         if !looks_up.locked && !Self::has_locked(coordinator, &looks_up.lookups) {
-            return CheckedClient::Elsewhere;
+            return LookupProgress::NeedsSlots;
         }
         looks_up.locked = true;
         let looked = self.look_up_some(index, coordinator, scratch, &mut looks_up);
@@ -60,7 +60,7 @@ impl LaneState {
         looked
     }
 
-    /// Whether the slots of all keys are locked. If not, notes those that must be.
+    /// Whether the slots of all keys are locked. If not, it records the slots to lock in the next round.
     fn has_locked(coordinator: &mut Coordinator, lookups: &Lookups) -> bool {
         let widened = coordinator.widened.get_or_insert_default();
         if widened.all {
@@ -91,7 +91,7 @@ impl LaneState {
         coordinator: &Coordinator,
         scratch: &mut Scratch,
         looks_up: &mut LookingUp,
-    ) -> CheckedClient {
+    ) -> LookupProgress {
         let begun = clock::ticks();
         let request = coordinator.commands.requests[scratch.position];
         let script = scratch.paused_script();
@@ -101,7 +101,7 @@ impl LaneState {
         let (mut name, mut asked) = (Vec::new(), 0);
         let LookingUp { lookups, named, .. } = looks_up;
         while let Some(number) = lookups.next() {
-            if asked == ASKED_AT_ONCE_MAX.get()
+            if asked == LOOKUPS_PER_SLICE.get()
                 || clock::ticks().wrapping_sub(begun) > self.config.slice_ticks()
             {
                 break;
@@ -111,7 +111,7 @@ impl LaneState {
             if let Some(Err(refusal)) =
                 scratch.paused_script().map(|script| script.check_reach(&key))
             {
-                return CheckedClient::Refused(refusal);
+                return LookupProgress::Refused(refusal);
             }
             let lane = self.cluster.owners.lane_of(key.slot);
             let on_scratch =
@@ -156,17 +156,16 @@ impl LaneState {
             ask(self, lane, Box::new(message));
         }
         if looks_up.awaited > 0 {
-            CheckedClient::Waits
+            LookupProgress::Waits
         } else if looks_up.lookups.next().is_some() {
             self.tasks.coordinators.due.push_back(index);
-            CheckedClient::Waits
+            LookupProgress::Waits
         } else {
-            CheckedClient::All
+            LookupProgress::All
         }
     }
 
-    /// Answers a command of another lane that holds the slots of these keys and asks what they
-    /// hold.
+    /// Looks up values for a coordinated command that has locked their slots, and sends them to its lane.
     pub fn on_look_up(&mut self, from: LaneId, mut message: Box<LookUp>) {
         let begun = clock::ticks();
         let LookUp { database, access_options, now, asked, found, cold_bytes: bytes, .. } =
@@ -191,12 +190,12 @@ impl LaneState {
         }
     }
 
-    /// Takes the values that a lane has found.
+    /// Handles the values that a lane has looked up.
     pub fn on_looked_up(&mut self, from: LaneId, mut message: Box<LookUp>) {
         let index = message.coordinator;
         let coordinator = self.tasks.coordinators.under_way.get(index);
         let looks_up = coordinator.scratch.as_mut().and_then(|scratch| scratch.looks_up.as_mut());
-        let looks_up = looks_up.expect("it waits for this");
+        let looks_up = looks_up.expect("the command is waiting for this result");
         let answered = message.found.len();
         for (asked, found) in message.asked.drain(..answered).zip(message.found.drain(..)) {
             looks_up.lookups.fill(asked.index, found);
@@ -213,8 +212,7 @@ impl LaneState {
         }
     }
 
-    /// Some keys have slots that are not locked: frees all slots, unchanged, so that the command
-    /// can lock all that it needs.
+    /// Releases all slots without changes and starts locking again, because the command needs additional slots.
     pub(super) fn widen(&mut self, coordinator: &mut Coordinator) {
         for mut group in std::mem::take(&mut coordinator.groups) {
             let changes = group.take_changes();
@@ -229,7 +227,7 @@ impl LaneState {
 }
 
 impl LaneTasks {
-    /// Begins to look up the keys that the present command asks about.
+    /// Begins to look up the keys that the current command's patterns name.
     pub(super) fn begin_look_up(
         &self,
         live: &LiveSettings,

@@ -11,14 +11,14 @@ use crate::lane::state::LaneState;
 use crate::multi::coordinator::coordinators::Coordinator;
 
 impl LaneState {
-    /// Tells the lanes which of their keys these commands have read for a client that tracks. Comes
-    /// before their slots are free.
+    /// Tells the lanes which of their keys these commands have read for a tracking client. It must be called before
+    /// their slots are released.
     pub(super) fn remember_coordinator(
         &mut self,
         coordinator: &mut Coordinator,
         commands: Range<usize>,
     ) {
-        // The client of a script that began as an offloaded request may be one of another lane.
+        // If a script began as an offloaded request, its client may be on another lane.
         let client_lane = coordinator.client_lane(self.lane);
         for (mark, database, key) in std::mem::take(&mut coordinator.script_reads) {
             self.remember_anywhere(client_lane, mark, database, &key);

@@ -25,7 +25,7 @@ use smallvec::SmallVec;
 
 use super::direct_calls::{self, Caller};
 use super::groups::{add_effects, group_of};
-use super::lookups::CheckedClient;
+use super::lookups::LookupProgress;
 use crate::execute::rights::{carried_user, report_denials};
 use crate::execute::run::{Host, run_here, run_looking_up};
 use crate::execute::visit::Visit;
@@ -36,35 +36,35 @@ use crate::offload::offloads::{Ordered, give_back};
 use crate::offload::scripts::ScriptOffload;
 use crate::wait::attempt::{Attempt, run_waiting};
 
-/// Commands that name keys by patterns may go through so many times as many elements here as
-/// others, since they read, sort and answer in turns of their own. So those that lock only some
-/// slots (`NARROW_KEYS_MAX`) need no helper, which might be busy for long while they hold them. One
-/// that locks all slots finds all helpers free.
-const LOOKUP_SHARE: usize = 2;
+/// The factor by which commands that name keys by patterns may exceed the element limit for offloading, since they
+/// read, sort and reply in separate turns. Those that lock only some slots (`NARROW_KEYS_MAX`) therefore need no helper
+/// thread, which might stay busy for a long time while they hold the slots. A command that locks all slots finds all
+/// helpers idle.
+const LOOKUP_LIMIT_FACTOR: usize = 2;
 
 /// Removing a few keys from a scratch store is cheaper than flushing it, but leaves their timers behind. So it is flushed
 /// after this many, long before the store would search all its slots to rebuild the timers.
 const KEYS_BETWEEN_FLUSHES: Threshold = Threshold::new(512, 6);
 
-/// How far the commands on a scratch store have come.
+/// The progress of the commands on a scratch store.
 pub(super) enum Segment {
-    /// The commands up to this one have run.
+    /// The commands before this position have run.
     Ended(usize),
     Waits,
-    /// A script needs keys that are not there: they are fetched first.
-    Turns,
-    /// The present command reads keys whose slots are not locked. Nothing has happened.
-    Elsewhere,
+    /// A script needs keys that must first be fetched into the scratch store.
+    NeedsKeys,
+    /// The current command reads keys whose slots are not locked. It has had no effect.
+    NeedsSlots,
 }
 
-/// The outcome of the present command.
+/// The outcome of the current command.
 enum OnScratch {
     Outcome(Outcome),
     LooksUp(Box<Lookups>),
 }
 
 impl LaneState {
-    /// An empty scratch store.
+    /// Returns an empty scratch store that is configured like the lane's store.
     pub(super) fn empty_scratch(&mut self, coordinator: &Coordinator) -> Scratch {
         let mut store = self.tasks.coordinators.store.take().unwrap_or_else(|| {
             Box::new(Store::new(Options {
@@ -86,8 +86,7 @@ impl LaneState {
         Scratch { store, position: start, end, script: None, lookups: None, looks_up: None }
     }
 
-    /// Runs the next commands on keys, until they are done, the time is over, or one must go to the
-    /// helpers.
+    /// Runs the next commands on keys until they are done, the time slice ends, or one of them must be offloaded.
     pub(super) fn run_on_scratch(&mut self, index: u32, coordinator: &mut Coordinator) -> Segment {
         let mut scratch = if let Some(scratch) = coordinator.scratch.take() {
             scratch
@@ -100,22 +99,22 @@ impl LaneState {
         };
         scratch.store.raise_clock(self.store.clock());
         if coordinator.serves {
-            self.publish_notices(); // So that only its own messages are held back.
+            self.publish_notices(); // Only the messages of this transaction may be held back.
         }
-        lay_out(coordinator, &mut scratch);
+        load_entries(coordinator, &mut scratch);
         let segment = if scratch.wants_more(coordinator) {
-            Segment::Turns
+            Segment::NeedsKeys
         } else {
             self.run_on_set_scratch(index, coordinator, &mut scratch)
         };
         match segment {
             Segment::Waits => coordinator.scratch = Some(scratch),
-            Segment::Turns => {
-                let on = self.turn_elsewhere(index, coordinator, &mut scratch);
+            Segment::NeedsKeys => {
+                let on = self.prepare_script_call(index, coordinator, &mut scratch);
                 coordinator.scratch = Some(scratch);
-                return if on { Segment::Turns } else { Segment::Waits };
+                return if on { Segment::NeedsKeys } else { Segment::Waits };
             }
-            Segment::Ended(_) | Segment::Elsewhere => {
+            Segment::Ended(_) | Segment::NeedsSlots => {
                 self.clear_scratch(coordinator, &mut scratch.store);
                 self.tasks.coordinators.store = Some(scratch.store);
             }
@@ -149,17 +148,17 @@ impl LaneState {
             }
             if scratch.looks_up.is_some() {
                 match self.look_up_on_scratch(index, coordinator, scratch) {
-                    CheckedClient::All => {
+                    LookupProgress::All => {
                         scratch.take_found();
-                        continue; // If there is time.
+                        continue; // The time limit is checked again first.
                     }
-                    CheckedClient::Waits => break Segment::Waits,
-                    CheckedClient::Elsewhere => break Segment::Elsewhere,
-                    CheckedClient::Refused(error) => scratch.refuse_call(error),
+                    LookupProgress::Waits => break Segment::Waits,
+                    LookupProgress::NeedsSlots => break Segment::NeedsSlots,
+                    LookupProgress::Refused(error) => scratch.refuse_call(error),
                 }
             }
             if scratch.script.is_some() && scratch.lookups.is_some() {
-                // The command that goes on is the one that the script has called.
+                // The lookups belong to a command that the script has called, so that command resumes first.
                 self.leave_scratch(index, coordinator, scratch);
                 break Segment::Waits;
             }
@@ -168,7 +167,7 @@ impl LaneState {
                 let published = self.tasks.scripts.take_published().into_iter();
                 coordinator.published.extend(published.map(|it| (scratch.position, it)));
                 if coordinator.published.len() >= ringlane_script::PUBLISHED_MAX {
-                    // These pass the transaction's own PUBLISH commands, so that they do not pile up.
+                    // These messages overtake the transaction's own PUBLISH commands, so that they do not pile up.
                     coordinator.published.drain(..).for_each(|(_, it)| self.publish_for_script(it));
                 }
             }
@@ -178,7 +177,7 @@ impl LaneState {
                         scratch.script = Some(ScriptOffload::new(paused));
                     }
                     if scratch.wants_more(coordinator) {
-                        break Segment::Turns;
+                        break Segment::NeedsKeys;
                     }
                     self.leave_scratch(index, coordinator, scratch);
                     break Segment::Waits;
@@ -201,7 +200,7 @@ impl LaneState {
         segment
     }
 
-    /// Runs the present command.
+    /// Runs the current command.
     fn run_next_on_scratch(
         &mut self,
         coordinator: &mut Coordinator,
@@ -253,7 +252,7 @@ impl LaneState {
         } else if looks_up {
             let mut lookups = scratch.lookups.take().unwrap_or_default();
             let most = &mut options.limits.elements_at_once_max;
-            *most = most.saturating_mul(LOOKUP_SHARE);
+            *most = most.saturating_mul(LOOKUP_LIMIT_FACTOR);
             match run_looking_up(store, spec, args, &options, Some(&host), &mut lookups, out) {
                 None => return OnScratch::LooksUp(lookups),
                 Some(Outcome::Offload) => {
@@ -309,7 +308,7 @@ impl LaneState {
         ran.map_err(|script| scratch.script = Some(script)).ok()
     }
 
-    /// Keys that a script has read for a client that tracks.
+    /// Takes the keys that a script has read for a tracking client.
     fn reads_of_script(
         &mut self,
         script: &Request,
@@ -326,11 +325,11 @@ impl LaneState {
         reads.into_iter().filter_map(told)
     }
 
-    /// Leaves the present command for later: a script waits for its next slice, or for the command
-    /// that it has called; any other command goes to the helpers.
+    /// Defers the current command. A script waits for its next slice, or for the command that it has called. Any other
+    /// command is offloaded.
     fn leave_scratch(&mut self, index: u32, coordinator: &mut Coordinator, scratch: &mut Scratch) {
         let Some(script) = &mut scratch.script else {
-            return self.order_on_scratch(index, coordinator, scratch);
+            return self.offload_from_scratch(index, coordinator, scratch);
         };
         let own = coordinator.commands.requests[scratch.position];
         let whose = Whose::Coordinator(index);
@@ -347,8 +346,8 @@ impl LaneState {
         self.order(order.with_values(self.lane, commands, surroundings, &mut scratch.store));
     }
 
-    /// Sends the present command to the helpers, with the values of its keys.
-    fn order_on_scratch(
+    /// Sends the current command to a helper thread, with the values of its keys.
+    fn offload_from_scratch(
         &mut self,
         index: u32,
         coordinator: &mut Coordinator,
@@ -370,10 +369,10 @@ impl LaneState {
         self.order(order);
     }
 
-    /// Takes back a command that a helper has run.
+    /// Handles the result of a command that a helper thread has run.
     pub fn on_done_for_scratch(&mut self, index: u32, done: Done) {
         let mut coordinator = self.tasks.coordinators.under_way.take(index);
-        let mut scratch = coordinator.scratch.take().expect("it waits for this");
+        let mut scratch = coordinator.scratch.take().expect("the command is waiting for this result");
         give_back(&mut scratch.store, done.back);
         scratch.store.record_effects(&done.effects);
         self.store.add_notices(done.notices);
@@ -389,7 +388,7 @@ impl LaneState {
             return self.advance_coordinator(index);
         }
         if let Some(answer) = done.called {
-            scratch.script.as_mut().expect("it waits for this").on_answer(answer, done.ticks);
+            scratch.script.as_mut().expect("the command is waiting for this result").on_answer(answer, done.ticks);
             coordinator.scratch = Some(scratch);
             self.tasks.coordinators.under_way.put(index, coordinator);
             return self.advance_coordinator(index);
@@ -413,7 +412,7 @@ impl LaneState {
         self.advance_coordinator(index);
     }
 
-    /// Runs one slice of the command or transaction whose turn it is.
+    /// Runs one slice of the next scheduled command or transaction.
     pub fn work_on_coordinators(&mut self) {
         if let Some(holder) = self.tasks.coordinators.permitted.take() {
             self.take_permit(holder);
@@ -423,8 +422,7 @@ impl LaneState {
         }
     }
 
-    /// Takes the values and changes from the scratch store, for their lanes. The store is empty
-    /// then.
+    /// Moves the values and changes from the scratch store into the groups of their lanes, and empties the store.
     pub(super) fn clear_scratch(&mut self, coordinator: &mut Coordinator, store: &mut Store) {
         add_effects(&mut coordinator.groups, &self.cluster.owners, &store.take_effects());
         store.listen(Listener::Replicas, Detail::Nothing);
@@ -438,7 +436,7 @@ impl LaneState {
         }
         let removed = &mut self.tasks.coordinators.keys_removed;
         *removed += coordinator.groups.iter().map(|group| group.keys.len()).sum::<usize>();
-        // The removal of a key that travels between regions would leave a tombstone.
+        // Removing a key that is replicated between regions would leave a tombstone.
         let removes_keys =
             *removed < KEYS_BETWEEN_FLUSHES.get() && !store.classes().uses(ClassUses::REGIONS);
         for (key, listed) in coordinator.groups.iter_mut().flat_map(|group| group.keys.iter_mut()) {
@@ -463,7 +461,7 @@ impl LaneState {
 }
 
 /// Puts the entries that have arrived into the scratch store.
-fn lay_out(coordinator: &mut Coordinator, scratch: &mut Scratch) {
+fn load_entries(coordinator: &mut Coordinator, scratch: &mut Scratch) {
     let listed = coordinator.groups.iter().flat_map(|group| group.keys.listed());
     let arrived: SmallVec<[_; 8]> =
         listed.filter(|it| it.has_entry()).map(|it| (it.slot, it.hash)).collect();
@@ -476,10 +474,10 @@ fn lay_out(coordinator: &mut Coordinator, scratch: &mut Scratch) {
                 && entry.is_stub()
             {
                 undeclared_keys.on_scratch.has_stubs = true;
-                // The commands behind the script do not check for stubs, so they fetch their keys anew.
+                // The commands after the script do not check for stubs, so they fetch their keys again.
                 scratch.end = scratch.position + 1;
             }
-            scratch.store.give_back(&key, Some(entry)); // As it was: no watcher is notified.
+            scratch.store.give_back(&key, Some(entry)); // This is not a change, so no watcher is notified.
         }
         if coordinator.undeclared_keys.is_some() {
             // `UndeclaredKeys::on_scratch` names the keys from here on.

@@ -22,16 +22,16 @@ use crate::lane::state::LaneState;
 use crate::multi::coordinator::coordinators::{Coordinator, Heavy, Partial, Share, ShareAnswer};
 use crate::multi::coordinator::groups::Group;
 
-/// Keys whose slots are found in one slice.
+/// The number of keys whose slots are computed per slice.
 const SURVEY_KEYS: Threshold = Threshold::new(2048, 3);
-/// Requests that are shared out at once, and bytes of their arguments, one request's excepted: as many
-/// as take this lane some 100 µs to send and to put their answers together.
+/// The limits on the requests that are distributed at once, and on their argument bytes, which the last request may
+/// exceed. Sending that much and merging the replies takes this lane about 100 µs.
 const SHARED_REQUESTS_MAX: Threshold = Threshold::new(512, 3);
 const SHARED_BYTES_MAX: Threshold = Threshold::new(256 << 10, 40);
 
-/// The number of arguments for each key, if the command may run key by key: its effect on one key
-/// does not depend on the others.
-fn cut_step(spec: &CommandSpec) -> Option<usize> {
+/// Returns the number of arguments per key if the command may run key by key, because its effect on one key does not
+/// depend on the others.
+fn arguments_per_key(spec: &CommandSpec) -> Option<usize> {
     match spec.merge {
         Merge::Ordered | Merge::Sum => Some(1),
         Merge::Together if spec.overwrites_pairs() => Some(2),
@@ -46,8 +46,8 @@ fn cut_step(spec: &CommandSpec) -> Option<usize> {
 }
 
 impl LaneState {
-    /// Takes the next step of a transaction of very many keys. None if the next command is not
-    /// shared out, or at the end.
+    /// Runs the next step of a transaction with very many keys. Returns None if the next command cannot be part of a
+    /// share, or if no command is left.
     pub(super) fn step_shares(
         &mut self,
         index: u32,
@@ -55,8 +55,8 @@ impl LaneState {
     ) -> Option<Progress> {
         let mut heavy = coordinator.heavy.take()?;
         let progress = if heavy.survey.ended {
-            self.put_together(coordinator, &mut heavy);
-            self.share_out(index, coordinator, &mut heavy)
+            self.merge_share_replies(coordinator, &mut heavy);
+            self.send_shares(index, coordinator, &mut heavy)
         } else {
             self.survey_keys(coordinator, &mut heavy);
             if heavy.survey.ended {
@@ -71,7 +71,7 @@ impl LaneState {
         progress
     }
 
-    /// Finds the slots of some keys.
+    /// Computes the slots of the next `SURVEY_KEYS` keys.
     fn survey_keys(&self, coordinator: &Coordinator, heavy: &mut Heavy) {
         let Heavy { survey, has_overlong_key, .. } = heavy;
         let commands = &coordinator.commands;
@@ -81,7 +81,7 @@ impl LaneState {
                 survey.ended = true;
                 return;
             };
-            if let Some(step) = cut_step(request.spec) {
+            if let Some(step) = arguments_per_key(request.spec) {
                 let keys = request.arguments() / step;
                 let end = keys.min(survey.key + left);
                 for key in survey.key..end {
@@ -113,8 +113,8 @@ impl LaneState {
         }
     }
 
-    /// The lane that can run a command whole: the one that owns all its keys, or this one if it has
-    /// none.
+    /// Returns the lane that owns all keys of a command, if there is one. For a command without keys, that is this
+    /// lane.
     fn only_lane(&self, commands: &Parcel, request: &Request) -> Option<LaneId> {
         if let (Some(routed), Merge::Single) = (request.routed, request.spec.merge) {
             return Some(self.cluster.owners.lane_of(routed.slot));
@@ -128,7 +128,7 @@ impl LaneState {
     }
 
     /// Sends the lanes their shares of the next commands.
-    fn share_out(
+    fn send_shares(
         &mut self,
         index: u32,
         coordinator: &mut Coordinator,
@@ -144,7 +144,7 @@ impl LaneState {
             coordinator.next = commands.requests.len();
             heavy.shares.push(Share { lane: group.lane, commands });
         } else {
-            self.cut_shares(coordinator, heavy);
+            self.build_shares(coordinator, heavy);
         }
         if heavy.shares.is_empty() {
             return (coordinator.next > before).then_some(Progress::On);
@@ -177,8 +177,8 @@ impl LaneState {
         Some(Progress::Waits)
     }
 
-    /// Makes the shares of the next commands, up to one that is not shared out.
-    fn cut_shares(&mut self, coordinator: &mut Coordinator, heavy: &mut Heavy) {
+    /// Distributes the next commands into shares, stopping at one that cannot be part of a share.
+    fn build_shares(&mut self, coordinator: &mut Coordinator, heavy: &mut Heavy) {
         let begun = clock::ticks();
         let commands = &coordinator.commands;
         let lanes = self.shared.lanes();
@@ -189,7 +189,7 @@ impl LaneState {
                 coordinator.next += 1; // It runs when the others have been answered.
                 continue;
             }
-            let step = cut_step(request.spec);
+            let step = arguments_per_key(request.spec);
             let cut = step.filter(|step| *step == 1 || !heavy.has_overlong_key);
             let (lane, request, arguments) = if let Some(step) = cut {
                 let from = heavy.key * step;
@@ -227,7 +227,7 @@ impl LaneState {
         }
     }
 
-    /// Takes back a share that a lane has run.
+    /// Handles the replies to a share that a lane has run.
     pub fn on_share(&mut self, share: usize, remote_transaction: RemoteTransaction) {
         let coordinator = self.tasks.coordinators.under_way.get(remote_transaction.coordinator);
         let heavy = coordinator.heavy.as_mut().expect("its shares are under way");
@@ -239,11 +239,11 @@ impl LaneState {
         }
     }
 
-    /// All shares have been answered: puts the answers together, in the order of the commands.
-    fn put_together(&mut self, coordinator: &mut Coordinator, heavy: &mut Heavy) {
+    /// Merges the replies in command order, once all shares have been answered.
+    fn merge_share_replies(&mut self, coordinator: &mut Coordinator, heavy: &mut Heavy) {
         let mut shares = std::mem::take(&mut heavy.shares);
         if heavy.pieces.is_empty() {
-            let Some(mut whole) = shares.pop() else { return }; // Nothing has been shared out yet.
+            let Some(mut whole) = shares.pop() else { return }; // No share has been sent yet.
             coordinator.replies = std::mem::take(&mut whole.commands.replies);
             let answers = std::mem::take(&mut whole.commands.answers);
             if coordinator.serves {
@@ -267,7 +267,7 @@ impl LaneState {
                     let mut partial = heavy.partial.take();
                     let ended = take_part(coordinator, &mut partial, command, key, replies, answer);
                     if let (true, Some(partial)) = (ended, &partial) {
-                        self.observe_cut(coordinator, command, partial.ticks);
+                        self.observe_split(coordinator, command, partial.ticks);
                         let answer = partial.merged.finish(&mut coordinator.replies);
                         coordinator.stretches.push(answer);
                     }
@@ -280,8 +280,8 @@ impl LaneState {
         }
     }
 
-    /// Counts a command that was cut as one.
-    fn observe_cut(&mut self, coordinator: &Coordinator, command: usize, ticks: u64) {
+    /// Records a command that was split by key as a single call.
+    fn observe_split(&mut self, coordinator: &Coordinator, command: usize, ticks: u64) {
         let commands = &coordinator.commands;
         let request = &commands.requests[command];
         let arguments = request.arguments();
@@ -293,7 +293,7 @@ impl LaneState {
     }
 }
 
-/// Makes the groups out of the slots that were found. No value travels with them.
+/// Groups the slots in `found` by lane, and prepares to lock them. No values are fetched.
 fn ask_for_slots(owners: &Owners, coordinator: &mut Coordinator, found: &SlotSet) {
     let groups = slots_by_lane(owners, found.iter()).into_iter();
     coordinator.groups = groups.map(|(lane, slots)| Group::new(lane, slots)).collect();
@@ -306,7 +306,7 @@ fn add_all(owners: &Owners, lane: LaneId, found: &mut SlotSet) {
     }
 }
 
-/// Adds the answer for one key of a command that was cut. True if it was the last key.
+/// Merges the reply for one key of a split command. Returns true if it was the last key.
 fn take_part(
     coordinator: &mut Coordinator,
     partial: &mut Option<Partial>,
@@ -316,7 +316,7 @@ fn take_part(
     answer: Stretch,
 ) -> bool {
     let request = &coordinator.commands.requests[command];
-    let keys = request.arguments() / cut_step(request.spec).expect("it was cut into keys");
+    let keys = request.arguments() / arguments_per_key(request.spec).expect("it was cut into keys");
     let out = &mut coordinator.replies;
     let partial = partial.get_or_insert_with(|| {
         let merged = Merged::begin(request.spec.merge, keys, request.version, out);

@@ -22,7 +22,7 @@ use crate::regions::adapter as regions;
 /// The slots of the keys that one command has claimed.
 type ClaimedSlots = SmallVec<[Slot; 16]>;
 
-/// Sends a lock request. Where commands are not ordered, they have only their own lane.
+/// Sends a lock request. If commands are not ordered across lanes, they lock only slots of their own lane.
 pub fn ask(state: &mut LaneState, lane: LaneId, request: Box<LockRequest>) {
     if lane == state.lane && !state.exchange.mailer.is_ordered() {
         state.on_lock_request(lane, request);
@@ -40,7 +40,7 @@ pub fn make_way(state: &mut LaneState) {
 }
 
 impl LaneState {
-    /// Another lane, or this one, asks for slots of this lane.
+    /// Handles a request from any lane, including this one, for slots of this lane.
     pub fn on_lock_request(&mut self, from: LaneId, request: Box<LockRequest>) {
         // The writes to an origin all change the outbox of their slot.
         let may_share = !self.store.classes().uses(ClassUses::ORIGIN_WRITES);
@@ -91,7 +91,7 @@ impl LaneState {
         }
     }
 
-    /// Takes a lane's answer to a request for slots or entries.
+    /// Handles a lane's response to a request for slots or entries.
     pub fn on_grant(&mut self, mut grant: Grant) {
         self.store.raise_clock(grant.clock);
         let index = match grant.holder {
@@ -100,7 +100,7 @@ impl LaneState {
                 return self.on_bulk_grant(index, grant.group, grant.answer);
             }
         };
-        if self.tasks.on_turn_grant(index, &mut grant) {
+        if self.tasks.on_key_fetch_grant(index, &mut grant) {
             return self.advance_coordinator(index);
         }
         let coordinator = self.tasks.coordinators.under_way.get(index);
@@ -112,7 +112,8 @@ impl LaneState {
         coordinator.listens |= grant.listens;
         coordinator.touched |= grant.touched;
         coordinator.is_refused |= grant.is_refused;
-        // The first segment may be lent several times, before its slots are all locked.
+        // The first segment is not counted, because its values may be lent several times before all its slots are
+        // locked.
         if grant.cold_bytes > 0 && coordinator.next > 0 {
             coordinator.cold_bytes += grant.cold_bytes;
             coordinator.is_refused |= coordinator.cold_bytes / self.shared.lanes()
@@ -162,15 +163,15 @@ impl LaneState {
     /// Tells a command of any lane that it has the permit.
     pub fn grant_permit(&mut self, (lane, holder): Holding) {
         if lane == self.lane {
-            // Its turn comes after the present command's, not within it: many may wait for each
-            // other.
+            // It is resumed after the current command rather than recursively, because the chain of waiting commands
+            // may be long.
             self.tasks.coordinators.permitted = Some(holder);
         } else {
             self.exchange.mailer.post(lane, LaneMessage::Permit(holder));
         }
     }
 
-    /// A command of this lane has the permit, and asks for its slots.
+    /// Resumes a command of this lane that has received the permit, so that it requests its slots.
     pub fn take_permit(&mut self, holder: Holder) {
         match holder {
             Holder::Coordinator(index) => {
@@ -189,8 +190,8 @@ impl LaneState {
         }
     }
 
-    /// Takes the changes that commands have made to this lane. After the last command its slots are
-    /// free, unless other commands still have claims there.
+    /// Applies the changes that coordinated commands have made to this lane's keys. The final release also frees the
+    /// slots, unless other commands still have claims in them.
     pub fn on_release(&mut self, mut release: Release) {
         self.notify_key_changes();
         let holds = self.storage.fetches.grant_holds().take_ended(&release);
@@ -233,8 +234,8 @@ impl LaneState {
         self.notify_key_changes_of(release.writer);
         self.watchers.tracking.set_prefixes_notified(false);
         regions::on_release(self, freed);
-        // Before requests that were parked: blocked commands came earlier.
-        self.wake_on(wake_orders.unwrap_or_default());
+        // Blocked commands run before parked requests, because they arrived earlier.
+        self.resume_wake_orders(wake_orders.unwrap_or_default());
         if !freed.is_empty() {
             if release.ends_claims {
                 // An earlier release of a shared slot may have changed their keys.
@@ -245,8 +246,8 @@ impl LaneState {
         }
     }
 
-    /// Runs commands and requests whose slots are free now. Those that become free through one of
-    /// them have their turn after it, not within it: thousands may wait for each other.
+    /// Runs the commands and requests whose slots are free now. Those that they unblock in turn run afterwards rather
+    /// than recursively, because thousands may wait for each other.
     pub fn resume_lock_waiters(&mut self) {
         self.exchange.command_time.advance(self.store.now().steady);
         if !self.tasks.locks.begin_resuming() {
@@ -271,7 +272,7 @@ impl LaneState {
         self.tasks.locks.end_resuming();
     }
 
-    /// Runs a request, or queues it if one of its slots is closed.
+    /// Runs a request, or queues it if one of its slots is locked or reserved.
     pub fn park_or_run(&mut self, mut waiter: Waiter) {
         if self.tasks.locks.any()
             && let slots = slots_of(self, &waiter)
@@ -307,7 +308,7 @@ impl LaneState {
     }
 }
 
-/// The slots that a request has to wait for, in ascending order.
+/// Returns the slots that a request needs, in ascending order.
 fn slots_of(state: &LaneState, waiter: &Waiter) -> Slots {
     let mut slots = Slots::new();
     match waiter {
@@ -319,7 +320,7 @@ fn slots_of(state: &LaneState, waiter: &Waiter) -> Slots {
             add_slots(state, &transaction.commands, &mut slots);
         }
         Waiter::Watch(_, request) => slots.extend(request.keys.iter().map(|key| Slot::of(key))),
-        // The one has its slots, and the other checks them itself.
+        // A lock request already has its slots, and a queue checks them itself.
         Waiter::Lock(..) | Waiter::Queue(_) => {}
     }
     slots.sort_unstable();
@@ -356,11 +357,11 @@ fn apply_changes(state: &mut LaneState, release: &mut Release) -> bool {
     }
     state.store.record_effects(&release.effects);
     // A node that has become a replica meanwhile changes only by following its primary.
-    if let Some(traces) = release.writes_pairs.filter(|_| !state.store.is_passive()) {
+    if let Some(access_options) = release.writes_pairs.filter(|_| !state.store.is_passive()) {
         grants::prefetch_overwritten(&mut state.tasks.coordinators, &state.store);
-        pairs::write(&mut state.store, &release.keys, traces);
+        pairs::write(&mut state.store, &release.keys, access_options);
     }
-    // The coordinator does not know the keys that had to go to make room.
+    // The coordinator does not know which keys were evicted to make room.
     (release.writes_pairs.is_some() || !release.effects.is_empty()) && state.gone() == gone
 }
 

@@ -23,7 +23,7 @@ use crate::execute::counted::Counted;
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::multi::coordinator::coordinators::{Coordinator, Coordinators, Scratch, Turn};
+use crate::multi::coordinator::coordinators::{Coordinator, Coordinators, Scratch, KeyFetch};
 use crate::multi::coordinator::direct_calls;
 use crate::multi::coordinator::grants::{export_entries, needs_disk};
 use crate::multi::coordinator::groups::{Group, group_of_lane};
@@ -34,18 +34,18 @@ use crate::offload::offloads::Offload;
 /// one turn.
 const KEYS_ON_SCRATCH_MAX: Threshold = Threshold::new(512, 3);
 
-/// The COUNT of a script's SCAN that gives none. Each call pauses the script and may wait for another
-/// lane, which costs far more than looking at the ten keys that SCAN looks at otherwise.
+/// The default COUNT of a script's SCAN. Each call pauses the script and may wait for another lane, which costs far
+/// more than scanning the usual ten keys.
 const SCAN_COUNT_DEFAULT: &[u8] = b"256";
 
 impl LaneState {
-    /// Moves an offloaded script, which needs more than this lane has, to a scratch store. It goes
-    /// on there with the slots that it holds; or, if another command has the permit, it begins anew
-    /// there once it has that.
+    /// Moves an offloaded script that needs more than this lane's store to a scratch store, where it continues with the
+    /// slots that it holds. If another command has the permit, the script instead restarts there once it has the
+    /// permit.
     pub fn move_to_scratch_store(&mut self, mut offload: Box<Offload>) {
         let (mut script, commands, slots) = offload.take_to_scratch();
         let ReturnTo::Place { connection, sequence } = commands.requests[0].return_to else {
-            unreachable!("a script is no part of an answer");
+            unreachable!("a script is never split into parts");
         };
         let mut coordinator = Coordinator::new(connection, sequence, commands);
         coordinator.allow_undeclared_keys();
@@ -75,22 +75,22 @@ impl LaneState {
         self.advance_coordinator(index);
     }
 
-    /// Gets the script on the scratch store what its call lacks. False: the lanes are running that
-    /// call.
-    pub(super) fn turn_elsewhere(
+    /// Arranges for the keys or slots that the paused script's call needs. Returns false if the lanes are running that
+    /// call, so that the script must wait.
+    pub(super) fn prepare_script_call(
         &mut self,
         index: u32,
         coordinator: &mut Coordinator,
         scratch: &mut Scratch,
     ) -> bool {
         let call =
-            scratch.paused_script().and_then(|script| script.heavy()).expect("it has called");
+            scratch.paused_script().and_then(|script| script.heavy()).expect("the script is paused in a call");
         let undeclared_keys =
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
         let on_databases = call.spec.is_on_databases();
         match &call.needs {
             Needs::Time | Needs::Permit | Needs::Values => {
-                unreachable!("it lacks none of these here")
+                unreachable!("a script on a scratch store never waits for these here")
             }
             Needs::Keys(_)
                 if !undeclared_keys.has_tried_directly && direct_calls::are_possible(self) =>
@@ -124,15 +124,15 @@ impl LaneState {
                 };
                 if has_stub || (is_full && !on_scratch.is_empty()) {
                     missing.clone_from(keys);
-                    self.send_all_home(coordinator, scratch);
+                    self.return_all_values(coordinator, scratch);
                 }
-                plan_turns(&self.cluster.owners, &self.store, coordinator, missing, &read);
+                plan_key_fetches(&self.cluster.owners, &self.store, coordinator, missing, &read);
             }
             Needs::Everything if !undeclared_keys.on_scratch.has_all_slots => {
                 self.plan_all_slots(coordinator);
             }
             Needs::Everything if on_databases => {
-                self.send_all_home(coordinator, scratch);
+                self.return_all_values(coordinator, scratch);
                 return self.call_on_lanes(index, coordinator, scratch);
             }
             Needs::Everything => undeclared_keys.ready = true,
@@ -140,9 +140,9 @@ impl LaneState {
         true
     }
 
-    /// Sends all values on the scratch store back to their lanes, whose slots stay locked. The
-    /// commands behind the script fetch their keys anew.
-    fn send_all_home(&mut self, coordinator: &mut Coordinator, scratch: &mut Scratch) {
+    /// Sends all values on the scratch store back to their lanes, whose slots stay locked. The commands after the
+    /// script fetch their keys again.
+    fn return_all_values(&mut self, coordinator: &mut Coordinator, scratch: &mut Scratch) {
         coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed").cold_bytes = 0;
         self.clear_scratch(coordinator, &mut scratch.store);
         scratch.store.set_notice_mask(self.store.notice_mask());
@@ -159,21 +159,21 @@ impl LaneState {
             let slots: Vec<Slot> =
                 slots.filter(|slot| !undeclared_keys.held.contains(*slot)).collect();
             if !slots.is_empty() {
-                undeclared_keys.turns.push_back(Turn { lane, slots, keys: KeyList::default() });
+                undeclared_keys.key_fetches.push_back(KeyFetch { lane, slots, keys: KeyList::default() });
             }
         }
     }
 
-    /// Asks the next lane for keys and slots that the script needs. False: the lane will answer.
-    /// None: nothing is needed.
-    pub(super) fn take_turn(&mut self, index: u32) -> Option<bool> {
+    /// Asks the next lane for keys and slots that the script needs. Returns whether they were available immediately, or
+    /// None if nothing is needed.
+    pub(super) fn fetch_next_keys(&mut self, index: u32) -> Option<bool> {
         let coordinator = self.tasks.coordinators.under_way.get(index);
         let (now, undeclared_keys) =
             (coordinator.fixed_time(), coordinator.undeclared_keys.as_mut()?);
-        let mut turn = undeclared_keys.turns.pop_front()?;
+        let mut key_fetch = undeclared_keys.key_fetches.pop_front()?;
         let (lane, slots, mut keys) =
-            (turn.lane, turn.slots.clone(), std::mem::take(&mut turn.keys));
-        undeclared_keys.asked = Some(turn);
+            (key_fetch.lane, key_fetch.slots.clone(), std::mem::take(&mut key_fetch.keys));
+        undeclared_keys.asked = Some(key_fetch);
         if lane == self.lane
             && !needs_disk(self, &keys, now)
             && direct_calls::take_late(
@@ -183,8 +183,7 @@ impl LaneState {
                 &mut self.cluster.stream,
             )
         {
-            // At once, and not by way of a grant: a script may turn to thousands of keys, one after
-            // the other.
+            // This avoids the round trip of a grant, because a script may access thousands of keys in sequence.
 
             export_entries(self, &mut keys, now);
             arrive(&mut self.tasks.coordinators, index, keys, self.store.listening(), 0);
@@ -199,8 +198,8 @@ impl LaneState {
         Some(false)
     }
 
-    /// Runs a command on whole databases that the script has called; all slots are locked. True if
-    /// it has been answered already.
+    /// Runs a command on whole databases that the script has called, with all slots locked. Returns true if the reply
+    /// is already available.
     fn call_on_lanes(
         &mut self,
         index: u32,
@@ -209,14 +208,14 @@ impl LaneState {
     ) -> bool {
         let own = coordinator.commands.requests[scratch.position];
         let call =
-            scratch.paused_script().and_then(|script| script.heavy()).expect("it has called");
+            scratch.paused_script().and_then(|script| script.heavy()).expect("the script is paused in a call");
         let (spec, args) = (call.spec, call.args.clone());
         let options = own.options(self.config.handler_limits);
         let user = options.user.and_then(|user| user_for(spec, user));
         let options = ExecOptions { database: call.database, mark: None, user, ..options };
         let mut words: Slices<'_> = args.iter().map(|arg| &arg[..]).collect();
         if spec.merge == Merge::Cursor {
-            // Behind the cursor, since of several COUNTs the last one holds.
+            // The default is inserted right after the cursor, so that a later COUNT of the script overrides it.
             words.insert_from_slice(2, &[b"COUNT", SCAN_COUNT_DEFAULT]);
         }
         let words = Args::new(&words, &args);
@@ -233,7 +232,7 @@ impl LaneState {
             let mut reply = ReplyBuffer::default();
             let counted = Counted::Nothing;
             let visit = Visit { from: self.lane, spec, args: words, options, counted };
-            self.visit_store(&visit, (&mut reply, &mut 0), |store, host, out| {
+            self.visit_store(&visit, &mut reply, &mut 0, |store, host, out| {
                 run_here(store, spec, words, None, &options, Some(host), out)
             });
             scratch.answer_call(&reply, reply.whole());
@@ -254,7 +253,7 @@ impl LaneState {
         self.end_offload(*offload);
     }
 
-    /// The client that these commands come from, if it tracks.
+    /// Returns the client that sent these commands, if it uses tracking.
     pub(super) fn writer_of(&self, coordinator: &Coordinator) -> Option<(LaneId, ConnectionId)> {
         coordinator.commands.writer(coordinator.client_lane(self.lane))
     }
@@ -272,7 +271,7 @@ impl LaneTasks {
         spec.runs_script() && args.get(1).is_some_and(|source| self.scripts.may_publish(source))
     }
 
-    /// Takes the lanes' answer to a script's call. False: no script has called.
+    /// Delivers the lanes' reply to a script's call. Returns false if no script is waiting for it.
     pub(super) fn on_call_answer(
         &mut self,
         index: u32,
@@ -289,7 +288,7 @@ impl LaneTasks {
         called
     }
 
-    /// True if a script of any of these commands may touch keys that it does not name.
+    /// Whether a script of any of these commands may access undeclared keys.
     pub fn any_allows_undeclared_keys(&self, commands: &Parcel) -> bool {
         commands
             .requests
@@ -297,9 +296,9 @@ impl LaneTasks {
             .any(|request| request_allows_undeclared_keys(&self.scripts, commands, request))
     }
 
-    /// Takes a lane's grant if it was asked for on behalf of a script. False: it was for another
+    /// Handles a lane's grant of a script's undeclared keys. Returns false if the grant was requested for another
     /// reason.
-    pub(super) fn on_turn_grant(&mut self, index: u32, grant: &mut Grant) -> bool {
+    pub(super) fn on_key_fetch_grant(&mut self, index: u32, grant: &mut Grant) -> bool {
         let Coordinator { undeclared_keys, scratch, .. } = self.coordinators.under_way.get(index);
         let Some(undeclared_keys) = undeclared_keys.as_mut().filter(|it| it.asked.is_some()) else {
             return false;
@@ -329,7 +328,7 @@ fn arrive(
     let coordinator = coordinators.under_way.get(index);
     let undeclared_keys =
         coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
-    let Turn { lane, slots, .. } = undeclared_keys.asked.take().expect("it was asked");
+    let KeyFetch { lane, slots, .. } = undeclared_keys.asked.take().expect("it was asked");
     undeclared_keys.hold(&slots);
     for (key, _) in keys.iter() {
         undeclared_keys.on_scratch.add((key.database, key.bytes.into()));
@@ -342,8 +341,9 @@ fn arrive(
     coordinator.listens |= listens;
 }
 
-/// `read` are the keys whose values the present call uses, in ascending order.
-fn plan_turns(
+/// Queues one request per lane for `keys` and their slots. `read` lists the keys whose values the current call uses, in
+/// ascending order.
+fn plan_key_fetches(
     owners: &Owners,
     store: &Store,
     coordinator: &mut Coordinator,
@@ -353,19 +353,19 @@ fn plan_turns(
     let undeclared_keys =
         coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
     let keys = keys.into_iter().map(|key| (Slot::of(&key.1), key)).collect();
-    let begin = |lane| Turn { lane, slots: Vec::new(), keys: KeyList::default() };
-    let turns = by_lane(owners, keys, begin, |turn, slot, key| {
-        if !undeclared_keys.held.contains(slot) && turn.slots.last() != Some(&slot) {
-            turn.slots.push(slot);
+    let begin = |lane| KeyFetch { lane, slots: Vec::new(), keys: KeyList::default() };
+    let key_fetches = by_lane(owners, keys, begin, |key_fetch, slot, key| {
+        if !undeclared_keys.held.contains(slot) && key_fetch.slots.last() != Some(&slot) {
+            key_fetch.slots.push(slot);
         }
         let need = match read.binary_search(&key) {
             Ok(_) => Need::Value,
             Err(_) if read.is_empty() => Need::Entry,
             Err(_) => Need::ReadAhead,
         };
-        turn.keys.push(&store.key(key.0, &key.1), need, true);
+        key_fetch.keys.push(&store.key(key.0, &key.1), need, true);
     });
-    undeclared_keys.turns.extend(turns);
+    undeclared_keys.key_fetches.extend(key_fetches);
 }
 
 fn request_allows_undeclared_keys(
@@ -378,7 +378,7 @@ fn request_allows_undeclared_keys(
         && scripts.allows_undeclared_keys(commands.argument(request, 0))
 }
 
-/// The keys whose values a call uses, in ascending order.
+/// Returns the keys whose values a call uses, in ascending order.
 fn keys_read_by(call: &HeavyCall, databases: u8) -> Vec<Named> {
     let (words, mut keys) = (call.words(), Vec::<Named>::new());
     let args = Args::new(&words, &[]);
