@@ -19,25 +19,25 @@ use crate::{
     Effect, Entries, Entry, Expiry, Found, Key, Name, NoticeClasses, OutOfMemory, Payload, Removal,
 };
 
-/// What becomes of a write for which nothing can be evicted.
+/// How a write is handled if the store is full and nothing can be evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfFull {
-    /// It is refused.
+    /// The write is refused.
     Refuse,
-    /// The same, but what the key holds is not evicted for it: the write depends on it.
+    /// Like `Refuse`, but the key's old value is never evicted to make room, because the write depends on it.
     RefuseAndKeepKey,
-    /// It is made all the same, since its caller has made room for what it adds. Nor is what the key
-    /// holds evicted.
+    /// The write proceeds anyway, because the caller has made room for the bytes that it adds. The key's old value is
+    /// not evicted.
     Exceed,
 }
 
 /// Where a value is after a write.
 #[derive(Clone, Copy, Debug)]
 pub enum Written {
-    /// Nowhere: its expiry was past.
+    /// The value was not stored, because its expiry was in the past.
     Nowhere,
     At(Found),
-    /// Somewhere else than its key was before.
+    /// The key was inserted, so its position has to be looked up again.
     Elsewhere,
 }
 
@@ -58,10 +58,11 @@ impl IfFull {
 }
 
 impl Entries {
-    /// Writes an entry anew in its cell.
+    /// Overwrites an entry in its current cell.
     ///
     /// # Errors
-    /// It needs another cell. Returns its draft, and whether a wheel already has it in time.
+    /// The entry needs another cell. Returns its draft, and whether an existing timer fires early enough for the new
+    /// expiry.
     #[inline(always)]
     pub fn overwrite<'d>(
         &mut self,
@@ -92,8 +93,8 @@ impl Entries {
         if let (Some(at), false) = (expiry, scheduled) {
             self.schedule(key, at);
         }
-        let now_fielded = is_hash && is_fielded(self.entry(found));
-        self.fields_changed(found.slot(), physical, (fielded, now_fielded));
+        let has_expiring_fields_now = is_hash && is_fielded(self.entry(found));
+        self.fields_changed(found.slot(), physical, fielded, has_expiring_fields_now);
         Ok(())
     }
 
@@ -135,7 +136,7 @@ impl Entries {
     /// Its segment is full, and needs `grow_segment`. Nothing changed.
     #[inline]
     pub fn insert(&mut self, key: &Key<'_>, handle: Handle) -> Result<(), Handle> {
-        let (_, slot, segment_id, hash) = self.sought(key);
+        let (_, slot, segment_id, hash) = self.locate_key(key);
         if self.slots[slot].segment(segment_id).is_full() {
             return Err(handle);
         }
@@ -151,16 +152,16 @@ impl Entries {
         Ok(())
     }
 
-    /// The number of entries in the key's segment.
+    /// Returns the number of entries in the key's segment.
     pub fn segment_len(&self, key: &Key<'_>) -> usize {
-        let (_, slot, segment_id, _) = self.sought(key);
+        let (_, slot, segment_id, _) = self.locate_key(key);
         self.slots[slot].segment(segment_id).table.len()
     }
 
     /// Makes room in the key's segment. A slot's only segment grows to the `expected` capacity at once.
     #[cold]
     pub fn grow_segment(&mut self, key: &Key<'_>, expected: Option<usize>) {
-        let (_, slot, segment_id, _) = self.sought(key);
+        let (_, slot, segment_id, _) = self.locate_key(key);
         let table = &mut self.slots[slot];
         let before = table.wide_bytes();
         let rehash = Rehash { slab: &self.slab, hashing: &self.hashing };
@@ -170,14 +171,14 @@ impl Entries {
         let number = Slot::new(slot as u16 + self.first_slot).expect("within this lane's range");
         let wheels = &mut self.wheels;
         table.grow(segment_id, rehash, &mut |handle, hash| {
-            // Its timers can no longer find it by the old hash.
+            // The entry's timers can no longer find it by the old hash.
             wheels.schedule_each(soonest(Entry::of(&self.slab, handle)), Item::new(number, hash));
         });
         self.wide_bytes += table.wide_bytes();
         self.wide_bytes -= before;
     }
 
-    /// Puts a new entry in the place of another with the same key, and returns that one.
+    /// Replaces an entry with a new one for the same key, and returns the old entry.
     #[inline]
     pub fn exchange(&mut self, found: Found, handle: Handle) -> Handle {
         self.uncount(found);
@@ -186,7 +187,7 @@ impl Entries {
         old
     }
 
-    /// Gives an entry this expiry and trailer, in another cell unless they fit.
+    /// Sets the expiry and trailer of an entry, and moves it to another cell if its size class changes.
     pub fn reshape(&mut self, found: Found, expiry: Option<Due>, trailer: &Trailer) {
         self.uncount(found);
         entry::reshape(&self.slab, handle_at(&mut self.slots, found), expiry, trailer);
@@ -279,7 +280,7 @@ impl Entries {
         self.slots[found.slot()].segment_mut(found.segment_id()).widen_summary(more);
     }
 
-    /// Makes the summary of a segment exact, which reads all its entries. It must have some.
+    /// Recomputes the exact summary of a segment from all its entries. The segment must not be empty.
     pub fn narrow_summary(&mut self, slot: usize, segment_id: SegmentId) {
         let segment = self.slots[slot].segment_mut(segment_id);
         let summaries = segment.table.iter().map(|it| Summary::of(Entry::of(&self.slab, it)));
@@ -293,8 +294,8 @@ impl Entries {
         self.count_out(found.slot(), counted);
     }
 
-    /// Writes a string over another, if it fits into the cell and the expiry stays. An entry with a trailer
-    /// needs `keeps_trailer`. Returns whether it did.
+    /// Overwrites a string in place, if the new value fits into the cell and the expiry is unchanged. An entry with a
+    /// trailer is only overwritten if `keeps_trailer` is set. Returns whether the value was written.
     #[inline(always)]
     pub fn overwrite_string(
         &mut self,
@@ -317,7 +318,7 @@ impl Entries {
         entry::set_dot(&self.slab, handle_at(&mut self.slots, found), dot);
     }
 
-    /// Makes a segment smaller that has become sparse.
+    /// Shrinks a segment if it has become sparse or empty.
     #[inline]
     pub fn shrink_if_sparse(&mut self, slot: usize, segment_id: SegmentId) {
         let segment = self.slots[slot].segment(segment_id);

@@ -1,26 +1,28 @@
-//! This module defines all that the meaning of a command depends on, besides its arguments and the settings.
+//! This module defines the context that affects a command's behaviour, besides its arguments and the settings.
 
 use ringlane_base::Now;
 
 use crate::{Detail, Entries, NoticeClasses};
 
-/// How the running command reads and writes. It is the default between commands. `Store::with_context` runs some work
-/// under another one. The setters are for callers whose work needs more than the store, and who restore it themselves.
+/// The modes in which the running command reads and writes. Between commands, the context has its default value.
+/// `Store::with_context` runs a closure under another context. The setters are for callers that need to borrow more
+/// than the store, and that restore the context themselves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub struct WriteContext {
     pub access_options: AccessOptions,
     /// The command has been admitted as a whole, so neither the limit nor a class may refuse one of its writes.
     pub is_admitted: bool,
-    /// It belongs to a script or transaction that must run to its end. Unlike `is_admitted`, this also postpones eviction.
+    /// The command belongs to a script or transaction that must run to completion. Unlike `is_admitted`, this also
+    /// postpones eviction.
     pub passes_limit: bool,
-    /// Its shard has a replica without free memory, so it is refused as if this store were full.
+    /// The command's shard has a replica without free memory, so it is refused as if this store were full.
     pub is_replica_full: bool,
-    /// It runs for a second time, and its hits and misses have been counted.
+    /// The command is being run again, and its hits and misses have already been counted.
     pub is_repeating: bool,
-    /// Its changes do not travel to other regions.
+    /// The command's changes are not published to other regions.
     pub is_quiet: bool,
-    /// It repeats a change that was decided and recorded elsewhere. Only `replaying` sets this.
+    /// The command replays a change that was decided and recorded elsewhere. Only `replaying` sets this.
     pub is_replaying: bool,
 }
 
@@ -31,7 +33,7 @@ pub struct AccessOptions {
     pub marks_used: bool,
     /// Written keys store the time of their last write from then on.
     pub records_write_time: bool,
-    /// The client imports from another server, so it sees and writes keys and hash fields that are due.
+    /// The client imports from another server, so it can read and write expired keys and hash fields.
     pub is_importing: bool,
 }
 
@@ -41,7 +43,7 @@ impl Default for AccessOptions {
     }
 }
 
-/// What a replay has suspended.
+/// The state that `begin_replay` saves and `end_replay` restores.
 #[derive(Clone, Copy)]
 #[must_use]
 pub struct Suspended {
@@ -101,13 +103,13 @@ impl Entries {
         self.context.access_options.is_importing
     }
 
-    /// The time that decides whether a key or field is due for the current command. Nothing is due for an importer.
+    /// Returns the time against which the current command checks expiries. Nothing has expired for an importer.
     #[inline]
     pub fn expiry_now(&self) -> Now {
         if self.context.access_options.is_importing { Now::default() } else { self.now }
     }
 
-    /// Stops the clock, the effects and the notices until `end_replay`.
+    /// Suspends expiry, the effect log and keyspace notifications until `end_replay`.
     #[inline]
     pub fn begin_replay(&mut self) -> Suspended {
         Suspended {

@@ -1,14 +1,14 @@
-//! This module walks through the tables in slices, between which they may change.
+//! This module iterates over the tables in slices, between which the tables may change.
 //!
-//! A cursor meets each entry that stays in its slot at least once. If the entries of its segment have changed buckets since
-//! the last step, it begins that segment again.
+//! A cursor visits each entry that stays in its slot at least once. If the current segment has been rehashed since the
+//! last step, the cursor restarts that segment.
 
 use crate::memory::{TRACES_TOGETHER, ask_together};
 use crate::table::segment::Segment;
 use crate::table::slot_table::{Position, SegmentId};
 use crate::{Entries, Entry, Found};
 
-/// How far ahead of a cursor the memory of entries is prefetched.
+/// The number of buckets ahead of a cursor whose entries are prefetched.
 const BUCKETS_AHEAD: u32 = 16;
 
 /// A position among the entries of one slot. The default is the beginning.
@@ -37,9 +37,9 @@ impl Cursor {
 /// The progress of a background walk through some slots.
 #[derive(Default)]
 pub struct Walk {
-    /// A bit for the index of each slot that remains. It is empty if none does.
+    /// A bitmap of the slot indexes that remain to be visited. It is empty when the walk is finished.
     slots: Vec<u64>,
-    /// The slot that has been begun, and its next segment.
+    /// The slot in progress, and its next segment.
     begun: Option<(usize, Cursor)>,
 }
 
@@ -83,7 +83,7 @@ impl Walk {
 }
 
 impl Entries {
-    /// The entry at or after the cursor, unless its segment has no more.
+    /// Returns the entry at or after the cursor, or None at the end of the segment.
     #[inline]
     pub fn peek_entry(&self, slot: usize, cursor: &mut Cursor) -> Option<Found> {
         let segment_id = self.slots[slot].at(cursor.position)?;
@@ -95,38 +95,38 @@ impl Entries {
         let bucket = buckets.find(|it| segment.table.get_bucket(*it).is_some())?;
         cursor.position.bucket = bucket as u32;
         while cursor.prefetched < (cursor.position.bucket + BUCKETS_AHEAD).min(buckets.end as u32) {
-            cursor.prefetched = self.fetch_buckets(segment, cursor.prefetched);
+            cursor.prefetched = self.prefetch_buckets(segment, cursor.prefetched);
         }
         Some(Found::new(slot, segment_id, bucket))
     }
 
-    /// Returns that entry, and moves past it.
+    /// Like `peek_entry`, but also advances the cursor past the entry.
     #[inline]
     pub fn pass_entry(&self, slot: usize, cursor: &mut Cursor) -> Option<Found> {
         self.peek_entry(slot, cursor).inspect(|_| cursor.pass())
     }
 
-    /// Keeps a cursor from beginning its segment again, for a walk that may miss entries but must not be held up.
-    pub(crate) fn forgo_restart(&self, slot: usize, cursor: &mut Cursor) {
+    /// Prevents a cursor from restarting a rehashed segment, for a walk that may miss entries but must make progress.
+    pub(crate) fn skip_restart(&self, slot: usize, cursor: &mut Cursor) {
         if let Some(segment_id) = self.slots[slot].at(cursor.position) {
             cursor.generation = self.slots[slot].segment(segment_id).generation;
         }
     }
 
-    /// The beginning of the segment after the cursor's, unless the slot has no more.
+    /// Returns a cursor at the start of the next segment, or None at the end of the slot.
     pub fn next_segment(&self, slot: usize, cursor: Cursor) -> Option<Cursor> {
         let table = &self.slots[slot];
         Some(Cursor { position: table.after(table.at(cursor.position)?)?, ..Cursor::default() })
     }
 
-    /// The same in this slot or else the next, unless the store has no more.
+    /// Like `next_segment`, but continues with the next slot. Returns None at the end of the store.
     pub fn next_place(&self, (slot, cursor): (usize, Cursor)) -> Option<(usize, Cursor)> {
         let next =
             self.next_segment(slot, cursor).map_or((slot + 1, Cursor::default()), |it| (slot, it));
         (next.0 < self.slots.len()).then_some(next)
     }
 
-    /// The segment of a cursor, unless its slot has no more.
+    /// Returns the segment at a cursor, or None if the cursor is past the end of its slot.
     pub fn segment_at(&self, place: (usize, Cursor)) -> Option<(SegmentId, &Segment)> {
         let table = self.slots.get(place.0)?;
         table.at(place.1.position).map(|id| (id, table.segment(id)))
@@ -144,7 +144,8 @@ impl Entries {
         })
     }
 
-    /// Shrinks the segment that a visitor may have emptied. Returns the next place, and the units of passing its buckets.
+    /// Shrinks the cursor's segment, which the caller may have emptied. Returns the position of the next segment, and
+    /// the work units for scanning this segment's buckets.
     pub fn leave_segment(
         &mut self,
         slot: usize,
@@ -157,15 +158,16 @@ impl Entries {
         (next, 1 + buckets / 8)
     }
 
-    /// Adds the slots to a walk that have keys of which the store is the primary, or that are pinned and may get some.
+    /// Adds to a walk all slots that have keys for which the store is primary, and all pinned slots, which may receive
+    /// keys.
     pub fn add_used_slots(&self, walk: &mut Walk) {
         for (word, (occupied, pinned)) in self.occupied.iter().zip(&self.pinned).enumerate() {
             walk.add_word(word, occupied | pinned);
         }
     }
 
-    /// Prefetches the next few entries from this bucket on, and returns the bucket behind them.
-    fn fetch_buckets(&self, segment: &Segment, first: u32) -> u32 {
+    /// Prefetches a few entries starting at bucket `first`, and returns the bucket at which to continue.
+    fn prefetch_buckets(&self, segment: &Segment, first: u32) -> u32 {
         let mut buckets = first..first + 4 * TRACES_TOGETHER as u32;
         let handles = buckets.by_ref().filter_map(|it| segment.table.get_bucket(it as usize));
         ask_together(handles.take(TRACES_TOGETHER), |handle| {

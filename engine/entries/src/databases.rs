@@ -7,19 +7,19 @@ use crate::table::summary::DATABASE_BITS;
 
 const PHYSICAL_COUNT: usize = 256;
 
-/// How many logical databases there can be; the other half of the numbers is for flushed ones.
+/// The maximum number of logical databases. The other half of the physical numbers is reserved for flushed databases.
 pub const DATABASES_MAX: u8 = 128;
 
 /// The totals of a set of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub keys: usize,
-    /// Those with an expiry, and those of them that go by the steady clock.
+    /// The number of keys with an expiry. `steady` counts those whose expiry uses the monotonic clock.
     pub expiring: usize,
     steady: usize,
     /// Hashes with fields that expire.
     fielded: usize,
-    /// Those whose names begin with `OUTBOX_PREFIX`.
+    /// The number of keys that start with `OUTBOX_PREFIX`.
     pub outboxes: usize,
     /// Sum of the expiries in milliseconds, each on its own clock, for their average.
     expiry_sum: u128,
@@ -27,7 +27,7 @@ pub struct Counts {
 
 impl Counts {
     #[inline]
-    pub fn expiry_came(&mut self, expiry: Option<Due>) {
+    pub fn add_expiry(&mut self, expiry: Option<Due>) {
         if let Some(due) = expiry {
             self.expiring += 1;
             self.steady += usize::from(due.clock() == Clock::Steady);
@@ -36,7 +36,7 @@ impl Counts {
     }
 
     #[inline]
-    pub fn expiry_went(&mut self, expiry: Option<Due>) {
+    pub fn remove_expiry(&mut self, expiry: Option<Due>) {
         if let Some(due) = expiry {
             self.expiring -= 1;
             self.steady -= usize::from(due.clock() == Clock::Steady);
@@ -44,9 +44,10 @@ impl Counts {
         }
     }
 
-    /// Whether an entry had fields that expire, and whether it has now.
+    /// Updates the count of hashes with expiring fields, given whether an entry had such fields before and has them
+    /// now.
     #[inline]
-    pub fn fields_changed(&mut self, (before, now): (bool, bool)) {
+    pub fn fields_changed(&mut self, before: bool, now: bool) {
         self.fielded = self.fielded + usize::from(now) - usize::from(before);
     }
 
@@ -69,7 +70,7 @@ impl Counts {
     }
 }
 
-/// The two numberings and what each physical database holds.
+/// The mapping between logical and physical databases, and the counts of each physical database.
 pub struct Databases {
     physical: Vec<u8>,
     logical: [Option<Database>; PHYSICAL_COUNT],
@@ -104,7 +105,7 @@ impl Databases {
         self.physical[database.index()]
     }
 
-    /// The logical database of an entry; None if it was flushed.
+    /// Returns the logical database for a physical number, or None if it was flushed.
     #[inline]
     pub fn logical(&self, physical: u8) -> Option<Database> {
         self.logical[usize::from(physical)]
@@ -132,12 +133,12 @@ impl Databases {
         self.counts(database).expiring
     }
 
-    /// Hashes with fields that expire.
+    /// Returns the number of hashes with expiring fields.
     pub fn fielded(&self, database: Database) -> usize {
         self.counts(database).fielded
     }
 
-    /// The mean time that keys with an expiry have left, in milliseconds.
+    /// Returns the average remaining TTL of the keys with an expiry, in milliseconds.
     pub fn average_ttl_ms(&self, database: Database, now: Now) -> u64 {
         let counts = self.counts(database);
         let (count, steady) = (counts.expiring as u128, counts.steady as u128);
@@ -148,24 +149,24 @@ impl Databases {
         u64::try_from(counts.expiry_sum.saturating_sub(begun) / count).unwrap_or(u64::MAX)
     }
 
-    /// Entries of all databases, the flushed ones included.
+    /// Returns the number of entries in all databases, including flushed ones.
     #[inline]
     pub fn entries(&self) -> usize {
         self.entries
     }
 
-    /// Entries with an expiry, the flushed ones included.
+    /// Returns the number of entries with an expiry, including those of flushed databases.
     #[inline]
     pub fn expiring_entries(&self) -> usize {
         self.expiring
     }
 
-    /// Hashes with fields that expire, those of flushed databases included.
-    pub fn fielded_entries(&self) -> usize {
+    /// Returns the number of hashes with expiring fields, including those of flushed databases.
+    pub fn entries_with_expiring_fields(&self) -> usize {
         self.fielded
     }
 
-    /// Entries of flushed databases that still take memory.
+    /// Returns the number of entries of flushed databases that have not been freed yet.
     #[inline]
     pub fn dead(&self) -> usize {
         self.dead
@@ -177,7 +178,7 @@ impl Databases {
         self.entries += 1;
         // An entry of a flushed database is counted again when it is rebuilt, for example by a spill.
         self.dead += usize::from(self.logical[usize::from(physical)].is_none());
-        self.expiry_came(physical, expiry);
+        self.add_expiry(physical, expiry);
     }
 
     #[inline]
@@ -187,38 +188,39 @@ impl Databases {
         if self.logical[usize::from(physical)].is_none() {
             self.dead -= 1;
         }
-        self.expiry_went(physical, expiry);
+        self.remove_expiry(physical, expiry);
     }
 
     #[inline]
-    pub fn expiry_came(&mut self, physical: u8, expiry: Option<Due>) {
+    pub fn add_expiry(&mut self, physical: u8, expiry: Option<Due>) {
         if expiry.is_some() {
-            self.counts[usize::from(physical)].expiry_came(expiry);
+            self.counts[usize::from(physical)].add_expiry(expiry);
             self.expiring += 1;
         }
     }
 
     #[inline]
-    pub fn expiry_went(&mut self, physical: u8, expiry: Option<Due>) {
+    pub fn remove_expiry(&mut self, physical: u8, expiry: Option<Due>) {
         if expiry.is_some() {
-            self.counts[usize::from(physical)].expiry_went(expiry);
+            self.counts[usize::from(physical)].remove_expiry(expiry);
             self.expiring -= 1;
         }
     }
 
-    /// Whether an entry had fields that expire, and whether it has now.
+    /// Updates the counts of hashes with expiring fields, given whether an entry had such fields before and has them
+    /// now.
     #[inline]
-    pub fn fields_changed(&mut self, physical: u8, (before, now): (bool, bool)) {
+    pub fn fields_changed(&mut self, physical: u8, before: bool, now: bool) {
         if before != now {
-            self.counts[usize::from(physical)].fields_changed((before, now));
+            self.counts[usize::from(physical)].fields_changed(before, now);
             self.fielded = self.fielded + usize::from(now) - usize::from(before);
         }
     }
 
     /// Adds or subtracts many entries of the first database at once.
-    pub fn moved(&mut self, entries: &Counts, came: bool) {
+    pub fn adjust_totals(&mut self, entries: &Counts, is_added: bool) {
         let counts = &mut self.counts[usize::from(self.physical[0])];
-        if came {
+        if is_added {
             counts.add(entries);
             self.entries += entries.keys;
             self.expiring += entries.expiring;
@@ -231,7 +233,7 @@ impl Databases {
         }
     }
 
-    /// Whether `flush` has a number to give.
+    /// Whether an unused physical number is available for `flush`.
     #[inline]
     pub fn can_flush(&self) -> bool {
         self.spares().next().is_some()
@@ -244,24 +246,25 @@ impl Databases {
         })
     }
 
-    /// Empties a logical database: its entries are dead from here on. There must be a number left.
+    /// Empties a logical database by giving it a new physical number, which makes its entries dead. `can_flush` must be
+    /// true.
     pub fn flush(&mut self, database: Database) {
         if self.counts(database).keys == 0 {
             return;
         }
-        // The database keeps its bit in the summaries of segments, if it can.
+        // Prefer a number that maps to the same bit in the segment summaries.
         let bit = self.physical(database) % DATABASE_BITS;
         let fresh = self
             .spares()
             .min_by_key(|it| it % DATABASE_BITS != bit)
-            .expect("asked with `can_flush`");
+            .expect("the caller checked `can_flush`");
         let old = std::mem::replace(&mut self.physical[database.index()], fresh);
         self.logical[usize::from(fresh)] = Some(database);
         self.logical[usize::from(old)] = None;
         self.dead += self.counts[usize::from(old)].keys;
     }
 
-    /// Every entry of every database has been taken away at once.
+    /// Resets the counts after all entries of all databases have been detached.
     pub fn forget_all(&mut self) {
         self.counts = [Counts::default(); PHYSICAL_COUNT];
         self.dead = 0;

@@ -1,4 +1,4 @@
-//! This module defines `Entries`, its settings, and what it shows of its parts.
+//! This module defines `Entries`, with its settings and accessors.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -23,7 +23,7 @@ use crate::tags::Tags;
 use crate::{Limits, Options, Reads, Sharing, Stats, WriteContext, WritePolicy};
 
 /// The entries of one store, with their tables, accounts, timers and effects.
-#[allow(clippy::struct_excessive_bools, reason = "independent facts about it")]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Entries {
     pub(crate) slots: Vec<SlotTable>,
     pub(crate) first_slot: u16,
@@ -34,47 +34,48 @@ pub struct Entries {
     pub(crate) wheels: Wheels,
     pub(crate) eviction: Eviction,
     pub(crate) hands: Hands,
-    /// None while the store keeps to its limit by itself.
+    /// None unless the store shares its memory limit with other stores.
     pub(crate) sharing: Option<Sharing>,
 
     pub(crate) upkeep: Upkeep,
     pub(crate) defrag: Defrag,
     pub(crate) limits: Limits,
-    /// `set_whole_limit`.
+    /// The total limit that is shared with other stores; see `set_whole_limit`.
     pub(crate) whole_max: Option<usize>,
     pub(crate) context: WriteContext,
     pub(crate) stats: Stats,
     pub(crate) rng: fastrand::Rng,
-    /// A bit for each slot that may have entries of the store's own.
+    /// A bit for each slot that may have entries for which the store is primary.
     pub(crate) occupied: Vec<u64>,
     /// Bytes of values outside of the slab.
     pub(crate) outside_bytes: usize,
-    /// Bytes of all directories.
+    /// The total size of the segment directories of all slots.
     pub(crate) wide_bytes: usize,
     pub(crate) notices: Notices,
     pub(crate) log: Log,
     pub(crate) groups: Groups,
     pub(crate) shards: Shards,
     pub(crate) pack_limits: PackLimits,
-    /// Where packed blocks are changed.
+    /// A reusable buffer for editing packed collections.
     pub(crate) spare_block: Vec<u8>,
     /// A bit for each pinned slot, whose entries must stay because they are in use elsewhere.
     pub(crate) pinned: Vec<u64>,
-    /// `set_scratch`.
+    /// The store holds only the keys that one command has named.
     pub(crate) is_scratch: bool,
-    /// `set_every_slot`.
+    /// No other store has any slots.
     pub(crate) every_slot: bool,
 
-    /// `set_import_mode`.
+    /// Expiry and eviction are suspended for an import.
     pub(crate) import_mode: bool,
     /// The store is being loaded from a file.
     pub(crate) is_loading: bool,
     pub(crate) policy: WritePolicy,
     pub(crate) tags: Tags,
-    /// The classes whose keys are evicted first, and the other keys that eviction has passed since it last met one.
+    /// The classes whose keys are evicted first. `spared` counts the other keys that eviction has skipped since it last
+    /// found a key of such a class.
     pub(crate) over_share: ClassSet,
     pub(crate) spared: usize,
-    /// Some key has had a class, or has been an outbox.
+    /// Whether any key may ever have belonged to a class, or been an outbox.
     pub(crate) has_had_classes: bool,
     pub(crate) has_had_sliding: bool,
     pub(crate) has_had_flags: bool,
@@ -88,7 +89,7 @@ unsafe impl Send for Entries {}
 
 impl Drop for Entries {
     fn drop(&mut self) {
-        // Entries in the slab go with it; values outside must be dropped one by one.
+        // Entries are freed with the slab, but values outside it must be dropped one by one.
         if self.outside_bytes > 0 || self.upkeep.has_deferred_free() {
             self.free_everything();
         }
@@ -96,7 +97,7 @@ impl Drop for Entries {
 }
 
 impl Entries {
-    /// An empty store. Reserves addresses, but next to no memory, until the first key comes.
+    /// Creates an empty store, which uses almost no memory until the first key is written.
     pub fn new(options: &Options) -> Self {
         let slab = Rc::new(Slab::new(options.slots.len()));
         let mut rng = fastrand::Rng::with_seed(options.random_seed);
@@ -152,7 +153,7 @@ impl Entries {
         self.wheels.advance(now);
     }
 
-    /// Sets the time that commands see, without moving the timers. Returns the time to put back.
+    /// Sets the time that commands see, without advancing the timers. Returns the previous time.
     #[inline]
     pub fn replace_now(&mut self, now: Now) -> Now {
         std::mem::replace(&mut self.now, now)
@@ -344,7 +345,7 @@ impl Entries {
         self.stats.reads = reads;
     }
 
-    /// So many more, which another store has counted for this one.
+    /// Adds the hits and misses that another store has counted on behalf of this one.
     pub fn add_reads(&mut self, reads: Reads) {
         self.stats.reads.hits += reads.hits;
         self.stats.reads.misses += reads.misses;
@@ -355,7 +356,7 @@ impl Entries {
         self.stats.refused += 1;
     }
 
-    /// When small collections become large ones.
+    /// Sets the limits above which packed collections are converted to large ones.
     pub fn set_pack_limits(&mut self, limits: PackLimits) {
         self.pack_limits = limits;
     }
@@ -364,7 +365,7 @@ impl Entries {
         &self.pack_limits
     }
 
-    /// A separate random generator for a command that chooses at random.
+    /// Returns a separate random number generator for a command to use.
     #[inline]
     pub fn fork_rng(&mut self) -> fastrand::Rng {
         self.rng.fork()
@@ -389,7 +390,8 @@ impl Entries {
         self.every_slot && !self.is_scratch
     }
 
-    /// While this is on, no key or hash field expires and nothing is evicted. Afterwards, `work` removes what is due.
+    /// While this is on, no key or hash field expires and nothing is evicted. Afterwards, `work` removes those that
+    /// have expired.
     pub fn set_import_mode(&mut self, is_on: bool) {
         if std::mem::replace(&mut self.import_mode, is_on) != is_on {
             self.upkeep.stuck = false;

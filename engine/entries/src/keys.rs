@@ -1,4 +1,4 @@
-//! This module counts, draws and detaches the keys of whole databases and slots.
+//! This module counts, samples and detaches the keys of whole databases and slots.
 
 use ringlane_base::{Database, Shard, Slot};
 
@@ -9,17 +9,17 @@ use crate::table::segment::TableMemory;
 use crate::table::slot_table::SlotTable;
 use crate::{Entries, Entry};
 
-/// Random places that `random_key` tries before it takes the next key of the database it meets.
+/// The number of random positions that `random_key` tries before it falls back to a sequential scan.
 const RANDOM_TRIES: usize = 64;
 
 impl Entries {
-    /// How many keys the database has, those that are due but not yet gone included.
+    /// Returns the number of keys in the database, including expired keys that have not been removed yet.
     #[inline]
     pub fn len(&self, database: Database) -> usize {
         self.databases.keys(database)
     }
 
-    /// The same without the outboxes, which clients are not shown.
+    /// Like `len`, but excludes outboxes, which are hidden from clients.
     pub fn visible_len(&self, database: Database) -> usize {
         let hidden = if database == Database(0) { self.databases.outboxes(database) } else { 0 };
         self.len(database) - hidden
@@ -36,23 +36,23 @@ impl Entries {
         self.databases.entries() == self.databases.dead()
     }
 
-    /// How many of them have an expiry.
+    /// Returns the number of keys in the database that have an expiry.
     #[inline]
     pub fn expires(&self, database: Database) -> usize {
         self.databases.expiring(database)
     }
 
-    /// How many hashes have fields that expire.
+    /// Returns the number of hashes with expiring fields.
     pub fn fielded(&self, database: Database) -> usize {
         self.databases.fielded(database)
     }
 
-    /// The mean time that those have left, in milliseconds; 0 if there are none.
+    /// Returns the average remaining TTL of the keys with an expiry, or 0 if there are none.
     pub fn average_ttl_ms(&self, database: Database) -> u64 {
         self.databases.average_ttl_ms(database, self.now)
     }
 
-    /// How many keys the slot has, over all databases.
+    /// Returns the number of keys in the slot, across all databases.
     pub fn slot_len(&self, slot: Slot) -> usize {
         let table = &self.slots[self.slot_index(slot)];
         if self.databases.dead() == 0 {
@@ -66,7 +66,7 @@ impl Entries {
         count
     }
 
-    /// Shows up to `max` keys of the slot, each with its database.
+    /// Calls `visit` for up to `max` keys of the slot, each with its database.
     pub fn slot_keys(&self, slot: Slot, max: usize, visit: &mut dyn FnMut(Database, &[u8])) {
         let mut left = max;
         self.visit_slot(slot, &mut |entry| {
@@ -81,7 +81,7 @@ impl Entries {
         });
     }
 
-    /// Shows the living entries of a slot until the visitor has had enough.
+    /// Calls `visit` for each live entry of a slot, until it returns false.
     fn visit_slot(&self, slot: Slot, visit: &mut dyn FnMut(Entry<'_>) -> bool) {
         for entry in self.entries_from(self.slot_index(slot), Cursor::default()) {
             let flushed = self.databases.logical(entry.header().physical()).is_none();
@@ -91,21 +91,21 @@ impl Entries {
         }
     }
 
-    /// A key of the database by chance; None if it is empty.
+    /// Returns a random key of the database, or None if it is empty.
     #[inline]
     pub fn random_key(&mut self, database: Database) -> Option<Vec<u8>> {
         self.random_key_where(database, usize::MAX, &|_| true)
     }
 
-    /// A random key that `accepts` takes. None if there is none among `looks_max` entries.
+    /// Returns a random key that satisfies `accepts`, or None if there is none among `checks_max` entries.
     pub fn random_key_where(
         &mut self,
         database: Database,
-        looks_max: usize,
+        checks_max: usize,
         accepts: &dyn Fn(&[u8]) -> bool,
     ) -> Option<Vec<u8>> {
         let physical = self.databases.physical(database);
-        let mut left = self.databases.entries().min(looks_max) + RANDOM_TRIES;
+        let mut left = self.databases.entries().min(checks_max) + RANDOM_TRIES;
         let hand = self.hands.main;
         let mut tries = 0;
         let mut key = None;
@@ -130,9 +130,9 @@ impl Entries {
         key
     }
 
-    /// Takes out the slots that may have entries, and leaves empty ones.
+    /// Replaces the slot tables that may have entries with empty ones, and returns the old tables.
     fn take_slots(&mut self) -> Vec<SlotTable> {
-        // Only slots that were used, so that a small store is flushed in no time.
+        // If few slots are in use, only those are replaced, so that flushing a small store is cheap.
         let memory = TableMemory::new(&self.slab);
         let count: usize = self.occupied.iter().map(|word| word.count_ones() as usize).sum();
         if count > self.slots.len() / 4 {
@@ -158,7 +158,7 @@ impl Entries {
         old
     }
 
-    /// How many databases there are.
+    /// Returns the number of logical databases.
     #[inline]
     pub fn databases(&self) -> u8 {
         self.databases.count()
@@ -174,10 +174,10 @@ impl Entries {
 
     /// Takes all entries out of the tables at once. Upkeep frees them.
     pub fn detach_all(&mut self) {
-        self.leave_no_page();
+        self.cancel_compaction();
         self.upkeep.flushed_bytes = self.occupied_bytes();
         let old = self.take_slots();
-        self.upkeep.bury(old);
+        self.upkeep.defer_free_slots(old);
         self.databases.forget_all();
         self.cold_counts.fill(0);
         self.shards.forget_all();

@@ -12,13 +12,13 @@ use crate::table::entry;
 use crate::table::found::handle_at;
 use crate::{Entries, Entry, Found, Key, WrongType};
 
-/// What an edit began with.
+/// The state of a collection before an edit.
 #[derive(Clone, Copy)]
 pub struct Before {
     pub found: Option<Found>,
-    /// What it was charged, if it is large.
+    /// The bytes charged for the collection, if it is large.
     pub charged: Option<usize>,
-    /// When the first fields were due.
+    /// The earliest expiry of its fields.
     pub fields: Soonest,
 }
 
@@ -36,7 +36,8 @@ impl Entries {
         view_of::<T>(entry.filter(|it| !self.is_gone(*it)), self.expiry_now())
     }
 
-    /// The value to change, and what it was.
+    /// Takes a large collection out of its entry for editing, or copies a packed one. Also returns the state before the
+    /// edit.
     #[inline(always)]
     pub fn take_out<T: CollectionType>(&mut self, found: Option<Found>) -> (T, Before) {
         if let Some(at) = found
@@ -50,7 +51,8 @@ impl Entries {
         (T::from_packed(block), Before { found, charged: None, fields })
     }
 
-    /// The packed block of an entry, or an empty one, in the spare buffer; and when its first fields are due.
+    /// Copies the packed block of an entry into the spare buffer, which is empty if there is no entry. Also returns the
+    /// earliest field expiry.
     fn copy_block(&mut self, found: Option<Found>) -> (Vec<u8>, Soonest) {
         let mut bytes = std::mem::take(&mut self.spare_block);
         bytes.clear();
@@ -64,7 +66,7 @@ impl Entries {
         (bytes, next_field_expiry(entry))
     }
 
-    /// Puts a structure back into its entry. Returns whether some field of it has an expiry.
+    /// Puts a large collection back into its entry. Returns whether any of its fields has an expiry.
     pub fn put_back(&mut self, before: &Before, large: Arc<Collection>, charged: usize) -> bool {
         let found = before.found.expect("it was taken out of an entry");
         let (new_charge, fielded) = (large.bytes(), !next_field_expiry_in(&large).is_none());
@@ -72,7 +74,7 @@ impl Entries {
         entry::put_large(&self.slab, handle, large, charged);
         let entry = Entry::of(&self.slab, handle);
         let header = entry.header();
-        // A change is a use.
+        // An edit counts as an access for eviction.
         let clock = self.eviction.used(header.clock(), &mut self.rng);
         entry.set_clock(clock);
         if new_charge != charged {
@@ -82,7 +84,7 @@ impl Entries {
             self.outside_bytes -= charged;
             self.reweigh(found, weight);
         }
-        self.fields_changed(found.slot(), header.physical(), (!before.fields.is_none(), fielded));
+        self.fields_changed(found.slot(), header.physical(), !before.fields.is_none(), fielded);
 
         fielded
     }
@@ -99,7 +101,7 @@ impl Entries {
         self.spare_block = block;
     }
 
-    /// Takes what an edit has cut off a collection, to be freed in slices (`work`).
+    /// Queues the elements that an edit has removed from a collection, so that `work` frees them in slices.
     pub fn free_in_slices(&mut self, garbage: Option<Collection>) {
         if let Some(garbage) = garbage {
             self.upkeep.bury_large(Arc::new(garbage));
@@ -123,7 +125,8 @@ impl Entries {
         len
     }
 
-    /// Gives up an entry's share of a checked-out string, but keeps its charge. An encoded string has been copied, and stays.
+    /// Drops an entry's reference to a checked-out string, but keeps its memory charge. An encoded string is left
+    /// unchanged, because it was checked out as a copy.
     pub fn release_blob(&mut self, found: Found) {
         let handle = handle_at(&mut self.slots, found);
         if let Some((_, charged)) = entry::take_outside(&self.slab, handle) {
@@ -131,11 +134,11 @@ impl Entries {
         }
     }
 
-    /// Does the same for a large collection.
+    /// Like `release_blob`, but for a large collection.
     pub fn release_large(&mut self, found: Found, type_name: TypeName) {
         let entry = self.entry(found);
         let (physical, fielded) = (entry.header().physical(), is_fielded(entry));
-        self.fields_changed(found.slot(), physical, (fielded, false));
+        self.fields_changed(found.slot(), physical, fielded, false);
         let handle = handle_at(&mut self.slots, found);
         let (_, charged) = entry::take_large(&self.slab, handle).expect("it is large");
         let stand_in = Arc::new(Collection::empty(type_name));

@@ -1,4 +1,4 @@
-//! This crate is the core of a store: its entries, and all that must stay in step with them. It knows no feature.
+//! This crate is the core of a store: its entries, and all that must stay in step with them. It depends on no feature.
 //!
 //! | Module | Contents |
 //! |---|---|

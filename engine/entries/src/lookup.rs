@@ -1,4 +1,4 @@
-//! This module finds entries, and says whether they are still valid.
+//! This module finds entries, and checks whether they are still valid.
 
 use std::ops::Range;
 use std::ptr::NonNull;
@@ -13,7 +13,7 @@ use crate::table::slot_table::SegmentId;
 use crate::{Entries, Entry, Found, Key, Removal};
 
 impl Entries {
-    /// The key with its slot and hash.
+    /// Builds a `Key` by computing the slot and hash of `bytes`.
     #[inline]
     pub fn key<'k>(&self, database: Database, bytes: &'k [u8]) -> Key<'k> {
         Key { bytes, slot: Slot::of(bytes), hash: self.hashing.of_key(bytes), database }
@@ -30,7 +30,7 @@ impl Entries {
         Slot::new(index as u16 + self.first_slot).expect("within this lane's range")
     }
 
-    /// The slots for which the store has room.
+    /// Returns the range of slots for which the store has tables.
     pub fn slot_range(&self) -> Range<usize> {
         let first = usize::from(self.first_slot);
         first..first + self.slots.len()
@@ -41,9 +41,9 @@ impl Entries {
         self.find_entry(key).map(|(found, _)| found)
     }
 
-    /// Where the key would be: its physical database, the index of its slot, the segment, and the hash that finds it there.
+    /// Returns where the key belongs: its physical database, its slot index, its segment, and its hash in that segment.
     #[inline(always)]
-    pub fn sought(&self, key: &Key<'_>) -> (u8, usize, SegmentId, u64) {
+    pub fn locate_key(&self, key: &Key<'_>) -> (u8, usize, SegmentId, u64) {
         let physical = self.databases.physical(key.database);
         let slot = self.slot_index(key.slot);
         let hash = Hashing::placed(key.hash, physical);
@@ -52,7 +52,8 @@ impl Entries {
         (physical, slot, segment_id, hash)
     }
 
-    /// The key's entry and its place, be its time past or not. Nearly always it is the first whose tag matches.
+    /// Returns the key's position and entry, even if it has expired. The fast path checks only the first bucket whose
+    /// control byte matches, which is nearly always the right one.
     #[inline(always)]
     pub fn find_entry(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
         let physical = self.databases.physical(key.database);
@@ -69,10 +70,11 @@ impl Entries {
         self.search(key)
     }
 
-    /// The same among all entries whose tags match, in whichever directory.
+    /// The slow path of `find_entry`. It checks all buckets whose control bytes match, in the plain or the hardened
+    /// directory.
     #[cold]
     fn search(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
-        let (physical, slot, segment_id, hash) = self.sought(key);
+        let (physical, slot, segment_id, hash) = self.locate_key(key);
         let is_it = |handle: &Handle| Entry::of(&self.slab, handle).is(physical, key.bytes);
         let bucket = self.slots[slot].segment(segment_id).table.find_bucket_index(hash, is_it)?;
         let found = Found::new(slot, segment_id, bucket);
@@ -99,7 +101,7 @@ impl Entries {
             || (self.is_invalidated(entry) && !self.context.is_replaying)
     }
 
-    /// Why an entry is gone, if it is.
+    /// Returns the cause for removing an entry that has expired or been invalidated, or None if it is still valid.
     pub fn why_gone(&self, found: Found) -> Option<Removal> {
         let entry = self.entry(found);
         self.is_gone(entry).then(|| {
@@ -107,8 +109,8 @@ impl Entries {
         })
     }
 
-    /// Entries that were flushed, have expired or were invalidated are removed before any other. In import mode, an expired key
-    /// may still get a new expiry.
+    /// Whether an entry was flushed, has expired or was invalidated. Such entries are evicted first. In import mode, an
+    /// expired key is not dead, because it may still get a new expiry.
     pub fn is_dead(&self, entry: Entry<'_>) -> bool {
         self.databases.logical(entry.header().physical()).is_none()
             || (self.is_gone(entry) && !(self.import_mode && entry.is_due(self.now)))
@@ -124,7 +126,7 @@ impl Entries {
                 .is_some_and(|(_, it)| has_only_due_fields(it, self.expiry_now()))
     }
 
-    /// Marks that an entry was used, unless reads leave no trace.
+    /// Marks an entry as used for eviction, unless `AccessOptions::marks_used` is off.
     #[inline]
     pub fn use_entry(&mut self, found: Found) -> Entry<'_> {
         if self.context.access_options.marks_used { self.mark(found) } else { self.entry(found) }
@@ -133,17 +135,17 @@ impl Entries {
     #[inline]
     pub fn mark(&mut self, found: Found) -> Entry<'_> {
         let place = self.entry(found).place();
-        // SAFETY: it stands there.
+        // SAFETY: `place` is the address of the entry that was just looked up.
         unsafe { self.mark_at(place) }
     }
 
-    /// Marks that the entry at a place was used.
+    /// Marks the entry at this address as used for eviction.
     ///
     /// # Safety
-    /// An entry of this store stands there.
+    /// `place` must point to a live entry of this store.
     #[inline(always)]
     pub unsafe fn mark_at(&mut self, place: NonNull<u8>) -> Entry<'_> {
-        // SAFETY: the caller's word; entries stay where they are while the store is borrowed.
+        // SAFETY: guaranteed by the caller. Entries do not move while the store is borrowed.
         let entry = unsafe { Entry::again(place) };
         let clock = entry.header().clock();
         let used = self.eviction.used(clock, &mut self.rng);
@@ -153,7 +155,7 @@ impl Entries {
         entry
     }
 
-    /// What the entry counts for: its cell and its value outside.
+    /// Returns the size of the entry's cell plus the bytes of its value outside the slab.
     #[inline]
     pub fn weight(&self, found: Found) -> usize {
         weight_of(self.entry(found))

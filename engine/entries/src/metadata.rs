@@ -6,19 +6,20 @@ use bitflags::bitflags;
 use ringlane_base::wire::{Malformed, Reader, Wire, fields};
 use ringlane_base::{Millis, number};
 
-/// The most tags that clients may give one key.
+/// The maximum number of tags that clients may give one key.
 pub const TAGS_MAX: usize = 1024;
-/// The most tags of an entry, which also has those of its class.
+/// The maximum number of tags of an entry, including those that its class adds.
 pub const ENTRY_TAGS_MAX: usize = TAGS_MAX + 64;
 pub const TAG_BYTES_MAX: usize = 256;
 /// The tag of a class is this prefix and the name of the class.
 pub const CLASS_TAG_PREFIX: &str = "class:";
 
-/// Keys of classes with `regions invalidate` store their tags behind this byte, which no tag contains. They thus have their
-/// own records, and other regions can invalidate them without touching the local keys that have the same tags.
+/// Keys of classes with `regions invalidate` prefix their tags with this byte, which no tag contains. They thus have
+/// their own tag records, and other regions can invalidate them without touching the local keys that have the same
+/// tags.
 pub const UNVERSIONED_PREFIX: &[u8] = b" ";
 
-/// A stored tag as clients know it.
+/// Returns a stored tag as clients see it, without `UNVERSIONED_PREFIX`.
 #[inline]
 pub fn plain_tag(stored: &[u8]) -> &[u8] {
     &stored[stored.iter().take_while(|byte| UNVERSIONED_PREFIX.contains(byte)).count()..]
@@ -80,9 +81,9 @@ impl fmt::Display for Stamp {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u32);
 
-/// This bit beside the marks says that an incarnation follows, both in an entry and in encoded attributes.
+/// This bit in the marks byte indicates that an incarnation follows, both in an entry and in encoded attributes.
 pub(crate) const HAS_INCARNATION: u8 = 1 << 5;
-/// This bit says the same of flags. Version 0.2.0 refuses attributes that have it.
+/// This bit in the marks byte indicates that flags follow. Version 0.2.0 refuses attributes that have it.
 pub(crate) const HAS_FLAGS: u8 = 1 << 6;
 
 bitflags! {
@@ -103,18 +104,18 @@ bitflags! {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
     pub marks: Marks,
-    /// When the key got its first stamp. It is left out while that is the time of its current stamp.
+    /// The time of the key's first stamp. It is omitted while it equals the time of the current stamp.
     pub created: Option<Millis>,
     /// A read extends the expiry to at least this many milliseconds.
     pub sliding_ms: Option<u32>,
     /// The incarnation that wrote the value, if that is copied between regions.
     pub incarnation: Option<Incarnation>,
-    /// The number with which a memcached client notes how it has encoded the value. Flags of 0 take no room.
+    /// The memcached client flags, which record how the client encoded the value. A value of 0 is not stored.
     pub flags: u32,
 }
 
 impl Attributes {
-    /// The marks, and the bits that announce an incarnation and flags.
+    /// Returns the marks byte, including `HAS_INCARNATION` and `HAS_FLAGS`.
     #[inline]
     pub(crate) fn bits(&self) -> u8 {
         self.marks.bits()
@@ -188,16 +189,17 @@ pub fn split_tags(tags: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// The metadata that a client asks for with a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Annotations<'a> {
-    /// Valid names, none of which is the tag of a class.
+    /// Valid tag names, none of which is the tag of a class.
     pub tags: &'a [&'a [u8]],
     pub sliding_ms: Option<u32>,
     pub is_versioned: bool,
-    /// The key gets these flags. Otherwise it keeps its own only if the write keeps its expiry.
+    /// The key's new flags. With None, the key keeps its flags only if the write keeps its expiry.
     pub flags: Option<u32>,
 }
 
 impl Annotations<'_> {
-    /// The same for a write that replaces the value. The old flags describe the old value, so they never stay.
+    /// Adapts the annotations to a write that replaces the value. The old flags describe the old value, so they are
+    /// never kept.
     #[must_use]
     #[inline]
     pub fn for_new_value(self) -> Self {
@@ -208,7 +210,7 @@ impl Annotations<'_> {
 /// Where the metadata of a written key comes from.
 #[derive(Clone, Copy, Debug)]
 pub enum Intent<'a> {
-    /// It follows from these annotations, the key's class and what the key had.
+    /// The metadata is derived from these annotations, the key's class and its previous metadata.
     Annotated(Annotations<'a>),
     /// The key is a lock with this token.
     Lock(Stamp),

@@ -10,11 +10,11 @@ use crate::{Entries, Key};
 /// The most notices that are kept between two calls of `Entries::take_notices`; further ones are counted as dropped. A
 /// lane takes them every turn, so only a single huge command can come near the limit.
 pub const NOTICES_MAX: usize = 1 << 16;
-/// Bytes of their keys.
+/// The maximum total length of the keys in the pending notices.
 pub const NOTICE_BYTES_MAX: usize = 16 << 20;
 
 bitflags! {
-    /// Some classes of events, and by which channels they are published.
+    /// A set of event classes, and the kinds of channel on which they are published.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
     pub struct NoticeClasses: u16 {
         /// `K`: published as `__keyspace@<db>__:<key>`.
@@ -23,21 +23,21 @@ bitflags! {
         const KEYEVENT = 1 << 1;
         /// `g`: DEL, EXPIRE, RENAME, … whatever the type.
         const GENERIC = 1 << 2;
-        /// `$`
+        /// `$`: string commands.
         const STRING = 1 << 3;
-        /// `l`
+        /// `l`: list commands.
         const LIST = 1 << 4;
-        /// `s`
+        /// `s`: set commands.
         const SET = 1 << 5;
-        /// `h`
+        /// `h`: hash commands.
         const HASH = 1 << 6;
-        /// `z`
+        /// `z`: sorted set commands.
         const SORTED_SET = 1 << 7;
         /// `x`: emitted by the store when a key expires.
         const EXPIRED = 1 << 8;
         /// `e`: emitted by the store when it evicts a key.
         const EVICTED = 1 << 9;
-        /// `t`
+        /// `t`: stream commands.
         const STREAM = 1 << 10;
         /// `d`: module events, which are never emitted because there are no modules.
         const MODULE = 1 << 11;
@@ -49,7 +49,7 @@ bitflags! {
 }
 
 impl NoticeClasses {
-    /// `A`: every class that a change can have.
+    /// `A`: the alias for all event classes except `n` and `m`.
     pub const ANY_CHANGE: Self = Self::GENERIC
         .union(Self::STRING)
         .union(Self::LIST)
@@ -61,7 +61,7 @@ impl NoticeClasses {
         .union(Self::STREAM)
         .union(Self::MODULE);
 
-    /// Letters in the order in which they are printed; those after `n` follow an `A` too.
+    /// The letters in the order in which they are printed. `A` does not cover `n` and the letters after it.
     const LETTERS: [(Self, char); 14] = [
         (Self::GENERIC, 'g'),
         (Self::STRING, '$'),
@@ -89,7 +89,7 @@ impl NoticeClasses {
         })
     }
 
-    /// The letters in Redis's order, `A` in place of those that it stands for.
+    /// Formats the classes as letters in Redis's order, using the alias `A` where possible.
     pub fn letters(self) -> String {
         let all = self.contains(Self::ANY_CHANGE);
         let rest = if all { self - Self::ANY_CHANGE } else { self };
@@ -99,10 +99,10 @@ impl NoticeClasses {
     }
 }
 
-/// Something that happened to a key.
+/// A keyspace notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// As Redis names it: `set`, `expired`, `rename_from`.
+    /// The name of the event in Redis, such as `set`, `expired` or `rename_from`.
     pub event: &'static str,
     pub key: Box<[u8]>,
     pub database: Database,
@@ -148,14 +148,13 @@ impl Notices {
 }
 
 impl Entries {
-    /// Which classes are kept from now on. With none, or with neither `K` nor `E`, a notice costs
-    /// one predictable branch.
+    /// Sets the event classes to record. With none, or with neither `K` nor `E`, a notice costs one predictable branch.
     pub fn set_notice_mask(&mut self, mask: NoticeClasses) {
         let published = mask.intersects(NoticeClasses::KEYSPACE | NoticeClasses::KEYEVENT);
         self.notices.mask = if published { mask } else { NoticeClasses::empty() };
     }
 
-    /// As last set; none if nothing would be published.
+    /// Returns the enabled classes, which are empty if neither `K` nor `E` was set.
     pub fn notice_mask(&self) -> NoticeClasses {
         self.notices.mask
     }
@@ -173,7 +172,7 @@ impl Entries {
         self.notices.wants(class)
     }
 
-    /// Whether `take_notices` has something to give.
+    /// Whether any notices are pending.
     #[inline]
     pub fn has_notices(&self) -> bool {
         !self.notices.kept.is_empty()
@@ -192,12 +191,12 @@ impl Entries {
         }
     }
 
-    /// Notices lost at `NOTICES_MAX` or `NOTICE_BYTES_MAX` since the start.
+    /// Returns the total number of notices dropped because of `NOTICES_MAX` or `NOTICE_BYTES_MAX`.
     pub fn notices_dropped(&self) -> u64 {
         self.notices.dropped
     }
 
-    /// Which are kept from now on, and which were until now.
+    /// Replaces the enabled classes, and returns the previous ones.
     pub fn replace_notices(&mut self, mask: NoticeClasses) -> NoticeClasses {
         std::mem::replace(&mut self.notices.mask, mask)
     }

@@ -7,27 +7,28 @@ use ringlane_base::HashSeed;
 /// The options with which a store is created.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The process's secret, the same on every lane.
+    /// The secret seed for hashing keys, which is the same on every lane.
     pub hash_seed: HashSeed,
     /// Seeds the store's random generator (random keys, random eviction, hardened tables).
     pub random_seed: u64,
     /// How many logical databases there are, 1 to 128.
     pub databases: u8,
-    /// The slots that it has room for: all of its lane's, and maybe others'.
+    /// The slots for which the store has tables. They include all of its lane's slots, and may include those of other
+    /// lanes.
     pub slots: Range<u16>,
 }
 
-/// What the store may hold, and what goes first.
+/// The size limits of a store, and its eviction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Limits {
-    /// Compared with `Memory::total`. None: no bound.
+    /// The limit on `Memory::total`, or None for no limit.
     pub bytes_max: Option<usize>,
-    /// A bound on the number of keys over all databases, for measuring hit ratios. None: no bound.
+    /// An optional limit on the number of keys in all databases, used for measuring hit ratios.
     pub entries_max: Option<usize>,
     pub policy: Policy,
 }
 
-/// `maxmemory-policy`: which entry goes when the store is full.
+/// The `maxmemory-policy`, which decides which entry is evicted when the store is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Policy {
     /// S3-FIFO in hash-table order with an adapting probation share.
@@ -77,13 +78,13 @@ impl Policy {
         }
     }
 
-    /// The policy of this name, case ignored.
+    /// Parses the name of a policy, ignoring case.
     #[inline]
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|policy| policy.name().eq_ignore_ascii_case(name))
     }
 
-    /// Whether only keys with an expiry may go.
+    /// Whether only keys with an expiry may be evicted.
     pub fn is_volatile(self) -> bool {
         matches!(
             self,
@@ -102,19 +103,19 @@ pub struct Budget {
     pub units: u32,
 }
 
-/// What a slice of upkeep came to.
+/// The result of one slice of upkeep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Work {
-    /// Call again soon: something that is due was left when the budget ended.
+    /// The budget ran out with work remaining, so upkeep should run again soon.
     pub more: bool,
-    /// Units that were used.
+    /// The work units used.
     pub used: u32,
 }
 
 /// How a store behaves while it shares a limit with others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sharing {
-    /// By how much a write may pass the store's limit if it has nothing to evict, because others have.
+    /// The bytes by which a write may exceed the store's limit if this store has nothing to evict but others do.
     pub overdraft: usize,
     /// The free bytes that the store may keep resident.
     pub free_bytes_max: usize,

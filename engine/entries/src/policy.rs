@@ -1,4 +1,4 @@
-//! This module holds what decides the metadata of writes: the classes, the hybrid clock and the region.
+//! This module holds the state that determines the metadata of writes: the classes, the hybrid clock and the region.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::metadata::{Marks, Stamp};
 use crate::rule::{Rule, holds};
 use crate::{Entries, Entry, Found, Key};
 
-/// What decides the metadata of writes. A scratch store takes it over from its lane.
+/// The state that determines the metadata of writes. A scratch store copies it from its lane.
 #[derive(Clone, Debug, Default)]
 pub struct WritePolicy {
     pub(crate) classes: Classes,
@@ -30,7 +30,7 @@ pub struct WritePolicy {
     pub(crate) region_addresses: Option<Arc<[(String, String)]>>,
     /// Every write gets a stamp.
     pub(crate) keeps_updated: bool,
-    /// Some node of the cluster may be unable to read flags.
+    /// Some node of the cluster may be too old to read memcached flags.
     pub(crate) refuses_flags: bool,
 
     /// The names and paths of the HTTP origins.
@@ -145,38 +145,38 @@ impl Entries {
         self.policy.clock = self.policy.clock.max(stamp);
     }
 
-    /// Whether a write of this entry, or of a new key, has to be planned.
+    /// Whether metadata has to be computed for a write of this entry, or of a new key if `found` is None.
     #[inline(always)]
     pub fn needs_plan(&self, found: Option<Found>) -> bool {
         self.affects_writes() | self.context.access_options.records_write_time
             || found.is_some_and(|it| self.entry(it).header().has_trailer())
     }
 
-    /// What the class of this name says, whether the region has a name or not.
+    /// Returns the `regions` option of the key's class, even if this region has no name.
     #[inline]
     pub fn region_mode(&self, key: &[u8]) -> RegionMode {
         self.classes().find(key).map_or(RegionMode::Local, |(_, class)| class.regions)
     }
 
-    /// The same for an entry, which may be a lock or a rate limit.
+    /// Like `region_mode`, but for an entry. Locks and rate limits have no class, and are always local.
     pub fn region_mode_of(&self, entry: Entry<'_>) -> RegionMode {
         let has_class = !entry.extras().marks().contains(Marks::UNCLASSED);
         if has_class { self.region_mode(entry.key()) } else { RegionMode::Local }
     }
 
-    /// How writes of this name reach other regions. They stay local while the region has no name.
+    /// Returns how writes of this key are shared with other regions. They stay local while the region has no name.
     #[inline]
     pub fn sharing(&self, key: &[u8]) -> RegionMode {
         if self.has_regions() { self.region_mode(key) } else { RegionMode::Local }
     }
 
-    /// Whether this name belongs to a class with `regions sum`.
+    /// Whether this key belongs to a class with `regions sum`.
     #[inline]
     pub fn is_counter(&self, key: &[u8]) -> bool {
         self.classes().uses(ClassUses::SUMS) && self.region_mode(key) == RegionMode::Sum
     }
 
-    /// The home of a class, if that is another region.
+    /// Returns the home region of a class, unless it is this region.
     #[inline]
     pub fn foreign_home<'a>(&self, class: &'a Class) -> Option<&'a str> {
         class.home.as_deref().filter(|home| self.region().is_some_and(|own| own != *home))
@@ -187,7 +187,7 @@ impl Entries {
         self.find_entry(key).is_some_and(|(_, it)| self.region_mode_of(it) != RegionMode::Local)
     }
 
-    /// Whether the keys of some class travel to other regions.
+    /// Whether the keys of any class are shared with other regions.
     #[inline(always)]
     pub fn has_regions(&self) -> bool {
         self.policy.classes.uses(ClassUses::REGIONS) && self.policy.region.is_some()
@@ -215,7 +215,7 @@ impl Entries {
         old
     }
 
-    /// Takes over the policy of another store, which has the same classes. The clock does not go back.
+    /// Adopts the policy of another store, which must have the same classes. The hybrid clock never decreases.
     #[inline]
     pub fn adopt_policy(&mut self, policy: WritePolicy) {
         self.policy = WritePolicy { clock: policy.clock.max(self.clock()), ..policy };

@@ -1,6 +1,6 @@
-//! This module keeps the fetches of a reader that goes through many keys: a full sync, a snapshot, a load, or what is sent
-//! to other regions. They promote nothing. A key may change or spill again meanwhile, so the reader still checks each value
-//! when its turn comes.
+//! This module prefetches cold values for a reader that iterates over many keys: a full sync, a snapshot, a load, or a
+//! transfer to another region. These fetches promote no value. A key may change or be spilled again meanwhile, so the
+//! reader still checks each value when it reaches it.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -10,14 +10,15 @@ use ringlane_base::Millis;
 use crate::tickets::{FetchFor, FetchTicket};
 use crate::{Entries, Found, Key, Name, OwnedKey};
 
-/// A reader starts no further fetch ahead of need once it has this many.
+/// The maximum number of speculative fetches of one reader.
 pub const READS_AHEAD_MAX: usize = 128;
-/// Nor does it once this part of the memory for fetches is in use, so that a slow receiver does not hold up clients.
+/// Read-ahead stops once `1 / FETCH_MEMORY_PART` of the memory for fetches is in use, so that a slow receiver does not
+/// delay clients.
 const FETCH_MEMORY_PART: usize = 2;
-/// A reader that may vanish gives up the fetches for which it has not asked for this long.
+/// A fetch counts as abandoned if its reader, which may have disappeared, has not requested it for this long.
 const ABANDONED_MS: u64 = 1000;
 
-/// A store, as a reader needs it. A fetch may evict its key if the disk has failed.
+/// The store operations that a reader needs. A fetch may evict its key if the disk has failed.
 pub trait Fetcher: Deref<Target = Entries> {
     fn open_ticket(&mut self, purpose: FetchFor) -> FetchTicket;
     fn fetch_found(&mut self, ticket: &FetchTicket, found: Found) -> bool;
@@ -30,7 +31,7 @@ struct Read {
     key: OwnedKey,
     ticket: FetchTicket,
     asked_at: Millis,
-    /// The reader cannot continue without it.
+    /// The reader cannot continue without this value.
     is_needed: bool,
 }
 

@@ -21,31 +21,31 @@ ringlane_base::planted_rules! {
         DemotionVoidsLeases,
         /// A write voids its key's lease.
         WriteVoidsLease,
-        /// So does a deletion that finds no key.
+        /// A deletion voids its key's lease even if the key does not exist.
         AbsentDeletionVoidsLease,
         /// A fill is refused if one of its tags was invalidated after its lease began.
         RecentTagsRefuseFill,
-        /// A key has one load at a time, even if that is void.
+        /// A key has only one load at a time, even if that load has been voided.
         OneLoadAtATime,
-        /// A lease ends when its holder leaves.
+        /// A lease ends when its holder disconnects.
         DepartureEndsLease,
         /// A stale value is hidden only from the holder of its lease.
         OnlyHolderMissesStale,
-        /// The end of a remembered absence is reported.
+        /// The end of a key's cached absence (`absent-ttl`) is reported.
         ReportEndedAbsence,
         /// Locks and outboxes are not evicted.
         NeverEvictKept,
-        /// A miss looks into the outbox before it asks the origin.
+        /// A miss checks the outbox before it asks the origin.
         OutboxBeforeOrigin,
         /// A delivery clears only the write that it has delivered.
         ClearSameStamp,
-        /// A hot copy is revoked when its key is written, ...
+        /// A hot copy is revoked when its key is written.
         RevokeAtWrite,
-        /// ... is evicted, ...
+        /// A hot copy is revoked when its key is evicted.
         RevokeAtEviction,
-        /// ... is invalidated by a tag, ...
+        /// A hot copy is revoked when its key is invalidated by a tag.
         RevokeAtTag,
-        /// ... or has its slot locked.
+        /// A hot copy is revoked when its key's slot is locked.
         RevokeAtLock,
     }
 }

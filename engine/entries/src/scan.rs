@@ -1,7 +1,7 @@
 //! This module implements SCAN, with a cursor that stays valid while tables grow, split, shrink and merge.
 //!
 //! ```text
-//! cursor: | slot 14 | field 18 | bucket 9 | hardened 1 | generation 10 | end 10 | replicas 1 |     low bits first
+//! cursor: | slot 14 | field 16 | bucket 11 | hardened 1 | generation 10 | end 10 | replicas 1 |     low bits first
 //! ```
 //! The slot is in the low 14 bits, so that a request on the main port can be routed to its lane. A cursor that is
 //! returned to a client has `end` 0 and stays below 2^53, so a client may read it as a double. Between lanes, `end` is
@@ -23,23 +23,23 @@ const SLOT_BITS: u32 = SLOT_COUNT.ilog2();
 const BUCKET_BITS: u32 = SEGMENT_BUCKETS_MAX.ilog2();
 const GENERATION_BITS: u32 = 10;
 /// The number of bits in a cursor that is returned to clients.
-const GIVEN_BITS: u32 = SLOT_BITS + FIELD_BITS + BUCKET_BITS + 1 + GENERATION_BITS;
-const WITH_REPLICAS: u64 = 1 << (GIVEN_BITS + SHARD_COUNT.ilog2());
-const _: () = assert!(GIVEN_BITS <= 53);
+const CLIENT_CURSOR_BITS: u32 = SLOT_BITS + FIELD_BITS + BUCKET_BITS + 1 + GENERATION_BITS;
+const WITH_REPLICAS: u64 = 1 << (CLIENT_CURSOR_BITS + SHARD_COUNT.ilog2());
+const _: () = assert!(CLIENT_CURSOR_BITS <= 53);
 
-/// Empty slots that count as one step.
+/// Passing this many segments, even empty ones, costs as much of a call's budget as one bucket.
 const EMPTY_SLOTS_STEP: usize = 16;
 
-/// Buckets visited for each key asked for, before a call returns with fewer.
+/// The number of buckets that a call may visit per requested key, before it returns with fewer keys.
 const BUCKETS_PER_KEY: usize = 16;
 
 /// A database with less than this fraction of the entries may be absent from many segments.
 const RARE_PART: usize = 64;
 
-/// Buckets that a call may visit in any case.
+/// The minimum budget of a call, in buckets.
 const BUCKETS_MIN: usize = 1024;
 
-/// The slot in which a scan with this cursor goes on.
+/// Returns the slot at which a scan with this cursor resumes.
 pub fn cursor_slot(cursor: u64) -> Slot {
     Slot::new((cursor & (SLOT_COUNT as u64 - 1)) as u16).expect("masked to 14 bits")
 }
@@ -49,34 +49,36 @@ pub fn cursor_at(slot: Slot) -> u64 {
     u64::from(slot.number())
 }
 
-/// The same cursor, with which a store goes no further than to this slot, the first of a shard. None: to its end.
+/// Returns the cursor with an upper bound, so that the scan stops before `end`, the first slot of a shard. With None,
+/// the scan runs to the end of the store.
 pub fn cursor_until(cursor: u64, end: Option<Slot>) -> u64 {
-    let given = cursor & ((1 << GIVEN_BITS) - 1);
-    end.map_or(given, |slot| (Shard::of(slot).index() as u64) << GIVEN_BITS | given)
+    let given = cursor & ((1 << CLIENT_CURSOR_BITS) - 1);
+    end.map_or(given, |slot| (Shard::of(slot).index() as u64) << CLIENT_CURSOR_BITS | given)
 }
 
-/// The same cursor, with which a store also shows the keys of its replicas. It must follow `cursor_until`.
+/// Returns the cursor with the flag that includes the keys of replica shards. Apply it after `cursor_until`, which
+/// clears the flag.
 pub fn cursor_with_replicas(cursor: u64) -> u64 {
     cursor | WITH_REPLICAS
 }
 
-/// Where a store ends with this cursor (`cursor_until`).
+/// Returns the upper bound that `cursor_until` has set, if any.
 pub fn cursor_end(cursor: u64) -> Option<Slot> {
     end_of(cursor).and_then(|slot| Slot::new(slot as u16))
 }
 
-/// The first slot that is not to be seen any more; None: there is no such bound.
+/// Returns the number of the slot before which the scan stops, or None if the cursor has no upper bound.
 fn end_of(cursor: u64) -> Option<usize> {
-    let shard = (cursor >> GIVEN_BITS) as usize % SHARD_COUNT;
+    let shard = (cursor >> CLIENT_CURSOR_BITS) as usize % SHARD_COUNT;
     (shard > 0).then_some(shard * SLOTS_PER_SHARD)
 }
 
-/// A cursor, taken apart.
+/// The decoded fields of a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ScanCursor {
     slot: Slot,
     field: u32,
-    /// In 512ths of the segment's buckets.
+    /// The position in the segment, in steps of `step_of` buckets.
     bucket: u32,
     hardened: bool,
     generation: u16,
@@ -108,12 +110,12 @@ impl ScanCursor {
     }
 }
 
-/// The generation as far as a cursor holds it.
+/// Truncates a generation to the bits that a cursor stores.
 fn short(generation: u16) -> u16 {
     generation & ((1 << GENERATION_BITS) - 1)
 }
 
-/// How many buckets stand for one step of the cursor.
+/// Returns the number of buckets per step of the cursor's `bucket` field.
 fn step_of(segment: &Segment) -> usize {
     segment.table.num_buckets().div_ceil(SEGMENT_BUCKETS_MAX)
 }
@@ -125,10 +127,9 @@ fn buckets_to_visit(segment: &Segment, physical: u8) -> usize {
 }
 
 impl Entries {
-    /// Shows about `count` keys of the database from the cursor on, and gives the cursor to go on
-    /// from: 0 when this store has been seen through, or up to where `cursor_until` says. Begin with 0,
-    /// or `cursor_at` a slot of this store. A key that is there from the first call to the last is shown at
-    /// least once.
+    /// Calls `visit` for about `count` keys of the database, starting at the cursor, and returns the next cursor. That
+    /// is 0 at the end of the store, or at the bound set by `cursor_until`. Start with 0, or with `cursor_at` for a
+    /// slot of this store. A key that exists throughout the scan is visited at least once.
     pub fn scan(
         &mut self,
         database: Database,
@@ -208,7 +209,8 @@ impl Entries {
         0
     }
 
-    /// Lets this scan and later ones skip a segment that has lost its keys of the database. Returns the buckets read.
+    /// Recomputes a segment's summary, so that scans skip it if it no longer has keys of the database. Returns the
+    /// number of buckets read.
     fn check_summary(&mut self, slot: usize, segment_id: SegmentId, physical: u8) -> usize {
         let buckets = buckets_to_visit(self.slots[slot].segment(segment_id), physical);
         if buckets > 0 {
@@ -217,7 +219,7 @@ impl Entries {
         buckets
     }
 
-    /// A cursor that begins a segment: whatever its generation, it is seen from its first bucket.
+    /// Returns a cursor at the first bucket of a segment, where the generation does not matter.
     fn cursor_before(&self, slot: usize, position: Position) -> u64 {
         let Position { hardened, field, .. } = position;
         ScanCursor { slot: self.slot_at(slot), field, bucket: 0, hardened, generation: 0 }.pack()

@@ -2,7 +2,7 @@
 
 use crate::table::stored::Codec;
 
-/// How often keys were asked for.
+/// The numbers of keyspace hits and misses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Reads {
     pub hits: u64,
@@ -13,20 +13,20 @@ pub struct Reads {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Stats {
     pub reads: Reads,
-    /// Keys removed because their time had come, on access or by the wheel.
+    /// Expired keys that were removed, on access or by a timer.
     pub expired: u64,
-    /// Fields of hashes removed because their time had come.
+    /// Expired hash fields that were removed.
     pub expired_fields: u64,
     pub evicted: u64,
     /// Keys removed because they or their tags were invalidated.
     pub invalidated: u64,
     /// Entries that volatile policies have compared.
     pub sampled: u64,
-    /// Misses whose key an eviction had taken not long before.
+    /// Insertions of keys that had recently been evicted.
     pub ghost_hits: u64,
-    /// Entries moved to gather free memory.
+    /// Entries moved by slab compaction.
     pub relocated: u64,
-    /// Allocations of large collections moved to where they leave fewer holes.
+    /// Allocations of large collections moved by defragmentation.
     pub defragmented: u64,
     /// Writes refused because nothing could be evicted.
     pub refused: u64,
@@ -42,7 +42,7 @@ pub struct ColdStats {
     pub hits: u64,
     pub spills: u64,
     pub promotions: u64,
-    /// Successful jobs, including those of compaction.
+    /// Successful disk reads, including those of compaction. The counters of writes include compaction too.
     pub reads: u64,
     pub read_bytes: u64,
     pub writes: u64,
@@ -53,7 +53,7 @@ pub struct ColdStats {
     pub read_errors: u64,
     pub write_errors: u64,
     pub checksum_failures: u64,
-    /// Reads that were given up.
+    /// Reads that timed out.
     pub timeouts: u64,
     /// Keys that were evicted because the file had reached its size, or cold keys took too much memory.
     pub evicted_for_space: u64,
@@ -63,7 +63,7 @@ pub struct ColdStats {
     pub lost: u64,
 }
 
-/// The number of some values, and their lengths before and after compression.
+/// A count of values, and their total lengths before and after compression.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompressedSizes {
     pub keys: u64,
@@ -72,7 +72,7 @@ pub struct CompressedSizes {
 }
 
 impl CompressedSizes {
-    /// The ratio of no values is 1.
+    /// Returns the compression ratio, which is 1 if there are no values.
     #[inline]
     pub fn ratio(self) -> f64 {
         self.plain_bytes.max(1) as f64 / self.stored_bytes.max(1) as f64
@@ -89,7 +89,7 @@ impl CompressedSizes {
         add(&mut self.stored_bytes, Codec::BYTES + block_bytes);
     }
 
-    /// Adds a value that may have stayed plain.
+    /// Adds a value. `stored_bytes` is None if it was left uncompressed.
     pub fn add(&mut self, plain_bytes: usize, stored_bytes: Option<usize>) {
         self.keys += 1;
         self.plain_bytes += plain_bytes as u64;

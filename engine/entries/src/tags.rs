@@ -27,7 +27,7 @@ const DELETED_CLASS: u8 = CLASSES_MAX as u8;
 const ORDINARY: u8 = DELETED_CLASS + 1;
 const UNVERSIONED: u8 = ORDINARY + 1;
 
-/// The number and the weight of some entries.
+/// The count and total weight of a set of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub keys: usize,
@@ -95,9 +95,9 @@ pub struct Tags {
     chunks: Vec<Option<Box<Chunk>>>,
     /// The chunks that have room or are not allocated.
     open_chunks: BTreeSet<usize>,
-    /// One byte for each record, which is all that a read needs.
+    /// The state byte of each record, which is all that a read has to check.
     states: Vec<u8>,
-    /// Records that have had no entry since `free_unused` last saw them.
+    /// The records that may have no entries, and that `free_unused` has yet to check.
     unused: Vec<RecordId>,
     dead_records: usize,
     /// The entries of dead records in each shard. An entry counts once for each of its dead records.
@@ -105,13 +105,14 @@ pub struct Tags {
     /// The entries of each class's live records.
     classes: Vec<Usage>,
     heap_bytes: usize,
-    /// The compressed values of the first records. Only those of classes have any.
+    /// The compression totals, indexed by record and grown on demand. Only the records of classes have any.
     compressed: Vec<CompressedSizes>,
-    /// The cutoffs of the first records, or zero for those without one.
+    /// The cutoffs, indexed by record and grown on demand. Zero means no cutoff.
     cutoffs: Vec<Stamp>,
     /// An upper bound of the entries in each shard that have fallen below a cutoff since its last sweep began.
     outdated: Vec<Usage>,
-    /// The shards in which that has happened to a class, whose size is too high until the sweep.
+    /// The shards in which entries of a class have fallen below a cutoff. The class's usage is overstated until they
+    /// are swept.
     outdated_classes: ShardSet,
     /// The shards whose dead entries may be exempt from eviction.
     dead_kept: ShardSet,
@@ -200,7 +201,8 @@ impl Tags {
         id
     }
 
-    /// Does the same for the tag of a key, which may be in a class with `regions invalidate`.
+    /// Like `resolve`, but adds `UNVERSIONED_PREFIX` if `is_unversioned`, that is, for a key of a class with `regions
+    /// invalidate`.
     #[inline]
     pub fn resolve_as(
         &mut self,
@@ -215,7 +217,7 @@ impl Tags {
         self.resolve(name, shard, classes)
     }
 
-    /// Whether this is the record of a tag that was resolved for the other kind of key.
+    /// Whether this tag record was resolved with the opposite value of `is_unversioned`.
     #[inline]
     pub fn is_of_other_kind(&self, id: RecordId, is_unversioned: bool) -> bool {
         self.states[id.0 as usize] == if is_unversioned { ORDINARY } else { UNVERSIONED }
@@ -267,7 +269,7 @@ impl Tags {
         }
     }
 
-    /// Adds an entry to the compressed values of its class, if it is one.
+    /// Updates the compression totals of an entry's class, if its value is compressed.
     #[inline(never)]
     pub fn count_compressed(&mut self, entry: Entry<'_>, keys: isize) {
         if let Some(RecordId(id)) =
@@ -286,8 +288,8 @@ impl Tags {
         !self.unused.is_empty()
     }
 
-    /// Looks at up to `most` records, frees those without entries, and returns how many it has looked at. No record may be
-    /// on its way into an entry.
+    /// Checks up to `most` records, frees those without entries, and returns the number checked. It must not be called
+    /// between resolving a record and storing the entry that uses it.
     pub fn free_unused(&mut self, most: usize) -> usize {
         let count = most.min(self.unused.len());
         for _ in 0..count {
@@ -395,7 +397,7 @@ impl Tags {
             .collect()
     }
 
-    /// Does the same in one shard, and returns whether the cutoff rose.
+    /// Like `cut_off`, but for one shard. Returns whether the cutoff rose.
     pub fn cut_off_in(&mut self, name: &[u8], below: Stamp, shard: Shard) -> bool {
         let records = self.records_of(name);
         let id = records.binary_search_by_key(&shard, |it| it.0).map(|at| records[at].1);
@@ -426,7 +428,7 @@ impl Tags {
             })
     }
 
-    /// Whether a sweep may find something.
+    /// Whether there may be invalidated entries for a sweep to remove.
     #[inline]
     pub fn may_have_invalid(&self) -> bool {
         self.has_dead() || !self.outdated.is_empty()
@@ -507,12 +509,12 @@ impl Tags {
         self.record_mut(id).is_tracked = true;
     }
 
-    /// The entries of a class in all shards.
+    /// Returns the usage of a class across all shards.
     pub fn class_usage(&self, class: ClassIndex) -> Usage {
         self.classes[class]
     }
 
-    /// The entries with this tag in the chosen shards.
+    /// Returns the usage of the entries with this tag in the chosen shards.
     pub fn usage(&self, name: &[u8], is_chosen: impl Fn(Shard) -> bool) -> Usage {
         self.records_of(name)
             .iter()
@@ -531,7 +533,7 @@ impl Tags {
             .sum()
     }
 
-    /// Gives the records of classes their positions in a new set.
+    /// Updates the class indexes in the records after the set of classes has changed.
     pub fn renumber_classes(&mut self, old: &Classes, new: &Classes) {
         let usage = new.all().iter().map(|class| {
             old.position(class.name().as_bytes())
@@ -571,10 +573,10 @@ impl Tags {
     }
 }
 
-/// What the invalidation of a tag has met.
+/// The result of invalidating a tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Invalidated {
-    /// The number of shards that had the tag. All keys that were known to be absent count as one.
+    /// The number of shards that had the tag. All cached absences together count as one.
     pub shards: usize,
     /// A client that uses client-side caching has read one of the keys.
     pub was_tracked: bool,

@@ -5,12 +5,12 @@ use bytes::Bytes;
 
 use crate::table::stored::ColdValue;
 
-/// Whom a ticket serves.
+/// The purpose of a ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchFor {
     /// The values may be promoted when the ticket is released.
     Client,
-    /// The read leaves no trace, and outlasts a short stall of the disk.
+    /// The read does not promote the value, and survives a short stall of the disk.
     Background,
 }
 
@@ -30,17 +30,17 @@ impl FetchTicket {
     }
 }
 
-/// Names a ticket. A store never uses a number twice.
+/// Identifies a ticket. A store never reuses an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TicketId(pub u64);
 
-/// Names one read of a cold value, which all tickets that want the value share.
+/// Identifies one read of a cold value, which is shared by all tickets that need the value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FetchId(pub u64);
 
-/// The open tickets of a store, as decompression needs them.
+/// The operations on a store's open tickets that decompression needs.
 pub trait Tickets {
-    /// Has a ticket wait for something other than a fetch, until `end_wait`.
+    /// Makes a ticket wait for something other than a fetch, until `end_wait`.
     fn begin_wait(&mut self, ticket: TicketId);
 
     fn end_wait(&mut self, id: TicketId);

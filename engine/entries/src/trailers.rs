@@ -35,7 +35,7 @@ impl Entries {
         tags
     }
 
-    /// Makes a trailer of metadata from another store. `tags` is as in `Metadata`.
+    /// Builds a trailer from another store's metadata. `tags` has the format of `Metadata::tags`.
     pub fn trailer_of(
         &mut self,
         slot: Slot,
@@ -162,7 +162,7 @@ impl Entries {
         annotations: Annotations<'_>,
     ) {
         if self.tags.has_unused() {
-            // Writes free records faster than they make them.
+            // Check more records than this write can create, so that unused ones do not accumulate.
             self.tags.free_unused(2 * annotations.tags.len() + 8);
         }
         let classes = &self.policy.classes;
@@ -222,13 +222,13 @@ impl Entries {
         Some(index)
     }
 
-    /// Kills the records of a tag in the shards of which the store is the primary, as `Tags::invalidate` does.
+    /// Invalidates a tag in the shards for which the store is primary; see `Tags::invalidate`.
     #[inline]
     pub fn kill_own_records(&mut self, tag: &[u8]) -> Vec<(Shard, bool)> {
         self.tags.invalidate(tag, |shard| self.shards.owns(shard, self.first_slot))
     }
 
-    /// Does the same for the copied values with lower versions.
+    /// Like `kill_own_records`, but invalidates only the copied values whose versions are less than `below`.
     #[inline]
     pub fn cut_off_own_records(&mut self, tag: &[u8], below: Stamp) -> Vec<(Shard, bool)> {
         self.tags.cut_off(tag, below, |shard| self.shards.owns(shard, self.first_slot))

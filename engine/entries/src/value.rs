@@ -6,15 +6,15 @@ use ringlane_base::wire::Malformed;
 use ringlane_base::{Database, Due, KeyHash, Slot};
 use ringlane_values::{CollectionView, OwnedCollection, TypeName, integer_text_len};
 
-/// The longest key that can be stored; a longer one is refused by `Store::set` as out of memory, so
-/// command handlers refuse it first, by name.
+/// The maximum length of a key. `Store::set` reports a longer key as out of memory, so command handlers reject it first
+/// with a specific error.
 pub const KEY_BYTES_MAX: usize = (1 << 24) - 1;
 
-/// From this many bytes on a value has an allocation of its own, counted by references.
+/// Strings of at least this length have their own reference-counted allocation.
 pub const BLOB_BYTES_MIN: usize = 16 * 1024;
 
-/// A key with everything that finds it. `slot` and `hash` must be those of `bytes` under the
-/// store's seed (`Entries::key` computes them; the network path computes them once a request).
+/// A key with everything needed to look it up. `slot` and `hash` must match `bytes` and the store's seed.
+/// `Entries::key` computes them, and the network path does so once per request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key<'a> {
     pub bytes: &'a [u8],
@@ -23,7 +23,7 @@ pub struct Key<'a> {
     pub database: Database,
 }
 
-/// A key that travels between lanes.
+/// An owned `Key`, which can be sent between lanes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OwnedKey {
     pub bytes: Box<[u8]>,
@@ -54,8 +54,8 @@ pub enum Value<'a> {
     Collection(CollectionView<'a>),
 }
 
-/// A value to store. `Text` that is the canonical spelling of a 64-bit integer is stored as one;
-/// `Blob` is stored without copying, by taking a share of it.
+/// A value to store. A `Text` that is the canonical form of a 64-bit integer is stored as an integer. A long `Blob` is
+/// shared by reference instead of copied.
 #[derive(Clone, Copy, Debug)]
 pub enum NewValue<'a> {
     Text(&'a [u8]),
@@ -65,7 +65,7 @@ pub enum NewValue<'a> {
 }
 
 impl Value<'_> {
-    /// The integer that a string is or spells.
+    /// Returns the value as an integer, if it is one or is a string that parses as one.
     pub fn integer(&self) -> Option<i64> {
         match self {
             Self::Integer(integer) => Some(*integer),
@@ -74,7 +74,7 @@ impl Value<'_> {
         }
     }
 
-    /// Length in bytes as text; None: it is no string.
+    /// Returns the length of the string in bytes, or None for a collection.
     #[inline]
     pub fn text_len(&self) -> Option<usize> {
         match self {
@@ -89,10 +89,10 @@ impl Value<'_> {
 /// What a write does to the key's expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// Leaves what the key has; none for a new key.
+    /// Keeps the current expiry. A new key gets none.
     Keep,
     Never,
-    /// Absolute. A time that is not after `Entries::now` removes the key at once.
+    /// An absolute expiry. A time that is not after `Entries::now` removes the key at once.
     At(Due),
 }
 
@@ -108,7 +108,7 @@ impl Expiry {
     }
 }
 
-/// Why a key went.
+/// The reason why a key was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
     Deleted,
@@ -132,11 +132,11 @@ impl std::error::Error for OutOfMemory {}
 /// Why a change from another store could not be applied. The two stores now differ, so the replica needs a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Misfit {
-    /// The key or element that it changes is missing or has another type.
+    /// The key or element to change is missing or has another type.
     Differs,
     /// The bytes are not a valid change, or have an unknown format version.
     Malformed,
-    /// The system gives no memory for it.
+    /// The memory for the change could not be allocated.
     OutOfMemory,
 }
 
@@ -190,12 +190,12 @@ pub struct Shape {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ObjectInfo {
     pub type_name: TypeName,
-    /// As Redis would answer: `int`, `embstr`, `raw`, `listpack`, `quicklist`, ….
+    /// The encoding that Redis would report, such as `int`, `embstr`, `raw`, `listpack` or `quicklist`.
     pub encoding: &'static str,
     /// The idle time as estimated from the CLOCK bits. It is 0 for an entry that was used since a hand last passed.
     pub idle_seconds: u64,
     /// The use counter scaled to Redis's 0..=255.
     pub frequency: u8,
-    /// Allocated bytes: the entry, its share of the table, its value if that is apart.
+    /// The allocated bytes: the entry, its share of the table, and its value if that is outside the slab.
     pub bytes: usize,
 }

@@ -18,15 +18,15 @@ use crate::Store;
 use crate::patterns::Occurrence;
 
 impl Store {
-    /// The value; a use, counted as a hit or a miss.
+    /// Returns the key's value. Marks the key as used, and counts a hit or a miss.
     #[inline]
     pub fn get(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
         let place = self.find_used(key)?.place();
-        // SAFETY: it has just been found there.
+        // SAFETY: the key's entry was just found at `place`.
         unsafe { Entry::again(place).plain().or_else(|| self.read_encoded_hit(key, place)) }
     }
 
-    /// Finds the key, marks that it was used, counts the hit or miss.
+    /// Finds the key, marks it as used, and counts a hit or a miss.
     #[inline(always)]
     pub(crate) fn find_used(&mut self, key: &Key<'_>) -> Option<Entry<'_>> {
         let place = match self.find_entry(key) {
@@ -35,7 +35,7 @@ impl Store {
             }
             Some((_, entry)) if !self.is_gone(entry) => {
                 let place = entry.place();
-                // SAFETY: it has just been found there, and a new expiry does not move it.
+                // SAFETY: the entry was just found at `place`, and extending its expiry does not move it.
                 if self.caching.count_hit(&self.entries, unsafe { Entry::again(place) }) {
                     self.slide(key);
                 }
@@ -47,7 +47,7 @@ impl Store {
             }
         };
         self.looked_up(key, true);
-        // SAFETY: it has just been found there.
+        // SAFETY: the entry was just found at `place`.
         Some(unsafe {
             if self.context().access_options.marks_used {
                 self.entries.mark_at(place)
@@ -71,7 +71,7 @@ impl Store {
         self.looked_up(key, false);
     }
 
-    /// Counts a hit or a miss, of a command that has asked for the key without using its value.
+    /// Counts a hit or a miss, without marking the key as used.
     #[inline]
     pub fn looked_up(&mut self, key: &Key<'_>, found: bool) {
         self.sample_read(key, found);
@@ -94,19 +94,19 @@ impl Store {
         }
     }
 
-    /// Extends the expiry of a key that slides.
+    /// Extends the key's sliding expiry, if it has one.
     #[cold]
     pub fn slide(&mut self, key: &Key<'_>) {
         if self.caching.extend_expiry(&mut self.entries, key)
             && self.is_counter(key.bytes)
             && self.classes().find(key.bytes).is_some_and(|it| self.foreign_home(it.1).is_none())
         {
-            // Otherwise its expiry in another region would delete it here.
+            // Otherwise the counter would expire in another region, which would delete it here too.
             regions::publish_annotation(self, key);
         }
     }
 
-    /// Does `read_encoded` for a hit, and counts it if the value came from the cold file.
+    /// Calls `read_encoded`, and counts a cold hit if the value came from the cold file.
     ///
     /// # Safety
     /// The key's entry is at `place`.
@@ -193,10 +193,10 @@ impl Store {
         Some(found)
     }
 
-    /// Does the same for a key that has just been found.
+    /// Like `read_at`, but takes the position at which the key was just found.
     #[inline(always)]
     pub(crate) fn read(&mut self, key: &Key<'_>, found: Found) -> Option<Value<'_>> {
-        // SAFETY: the entry is there.
+        // SAFETY: `found` is the position of the key's entry.
         unsafe { self.read_at(key, self.entry(found).place()) }
     }
 
@@ -224,41 +224,41 @@ impl Store {
         entry.plain().or_else(|| self.decode(entry, buffer))
     }
 
-    /// The value that is about to be changed; a use, but as in Redis no hit and no miss.
+    /// Returns a value that is about to be changed. Marks the key as used, but counts no hit or miss, as in Redis.
     #[inline]
     pub fn get_to_change(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
         let found = self.find_live(key)?;
         let place = self.entries.use_entry(found).place();
-        // SAFETY: it has just been found there.
+        // SAFETY: the key's entry was just found at `place`.
         unsafe { self.read_at(key, place) }
     }
 
-    /// The value, leaving no trace.
+    /// Returns the key's value, without marking it as used or counting a hit or a miss.
     #[inline]
     pub fn peek(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
         let found = self.find_live(key)?;
         self.read(key, found)
     }
 
-    /// Does the same as a use, counted as a hit or a miss.
+    /// Like `peek_shape`, but marks the key as used, and counts a hit or a miss.
     #[inline]
     pub fn get_shape(&mut self, key: &Key<'_>) -> Option<Shape> {
         self.find_used(key).map(shape_of)
     }
 
-    /// The type and length of a value, which is neither decompressed nor fetched. It leaves no trace.
+    /// Returns the type and length of a value without decompressing or fetching it. This counts no use, hit or miss.
     #[inline]
     pub fn peek_shape(&mut self, key: &Key<'_>) -> Option<Shape> {
         self.find_live(key).map(|found| shape_of(self.entry(found)))
     }
 
-    /// Whether the key exists; a use, counted as a hit or a miss.
+    /// Returns whether the key exists. Marks it as used, and counts a hit or a miss.
     #[inline]
     pub fn contains(&mut self, key: &Key<'_>) -> bool {
         self.find_used(key).is_some() && !self.has_emptied_hash(key)
     }
 
-    /// Marks a use; whether the key exists.
+    /// Marks the key as used, and returns whether it exists.
     pub fn touch(&mut self, key: &Key<'_>) -> bool {
         let Some(found) = self.find_live(key) else { return false };
         if self.entries.mark(found).header().has_extras() {
@@ -267,7 +267,7 @@ impl Store {
         true
     }
 
-    /// The key's expiry, if it has one; None if there is no such key.
+    /// Returns the key's expiry: None if the key does not exist, and `Some(None)` if it has no expiry.
     pub fn expiry(&mut self, key: &Key<'_>) -> Option<Option<Due>> {
         let found = self.find_live(key).filter(|_| !self.has_emptied_hash(key))?;
         Some(self.entry(found).expiry())

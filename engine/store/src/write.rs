@@ -1,10 +1,12 @@
 //! This module is the path of a SET, from top to bottom.
 //!
-//! 1. `overwrite_in_place` overwrites a string in its cell, if nothing else about the key changes. That skips steps 2 to 4.
-//! 2. `plan` has caching decide the expiry, the version and the tags, and regions the dot.
-//! 3. `encode_and_store` has compression encode the value.
-//! 4. `store_encoded` makes room (`evict.rs`) and stores the entry. The cold file learns that it may spill the value.
-//! 5. `record_written` has caching void the lease and the hot copy, records the effect, and has regions publish it.
+//! 1. `overwrite_in_place` overwrites a string in its cell, if nothing else about the key changes. That skips steps 2
+//!    to 4.
+//! 2. `plan` gets the expiry, the version and the tags from the caching feature, and the dot from the regions feature.
+//! 3. `encode_and_store` compresses the value if its class requires that.
+//! 4. `store_encoded` makes room (`evict.rs`), stores the entry, and tells the cold file that it may spill the value.
+//! 5. `record_written` voids the key's lease and hot copy, records the effect, and publishes the write to other
+//!    regions.
 //!
 //! Every write records its effect here, so handlers need no code for replication. A write that fails is not published.
 
@@ -26,21 +28,21 @@ use ringlane_regions::Publication;
 use ringlane_values::TypeName;
 
 use crate::Store;
-/// What a write has left to be done once its own effect has been recorded.
+/// The work that remains after a write's own effect has been recorded.
 #[derive(Clone, Copy, Default)]
 #[must_use]
 pub(crate) struct FollowUp {
     /// The key's metadata has changed, or its expiry in a way that a replica cannot derive.
     pub has_new_metadata: bool,
-    /// What other regions must be told.
+    /// The change to publish to other regions.
     pub publication: Option<Publication>,
 }
 
 impl Store {
-    /// Sets value and expiry, whatever was there. An expiry that is due already removes the key.
+    /// Sets the key's value and expiry, replacing any previous value. An expiry in the past removes the key.
     ///
     /// # Errors
-    /// `OutOfMemory`: nothing changed, but for evictions that did not suffice.
+    /// Returns `OutOfMemory` if the value does not fit. Nothing has changed, except that keys may have been evicted.
     pub fn set(
         &mut self,
         key: &Key<'_>,
@@ -50,7 +52,7 @@ impl Store {
         self.put(key, Payload::of(value), expiry)
     }
 
-    /// Does what `set` does, with metadata.
+    /// Like `set`, but `intent` determines the key's metadata.
     pub fn set_with(
         &mut self,
         key: &Key<'_>,
@@ -95,7 +97,7 @@ impl Store {
         Ok(())
     }
 
-    /// `put` without its effect.
+    /// Like `put`, but does not record the effect.
     #[inline(always)]
     pub(crate) fn put_unrecorded(
         &mut self,
@@ -108,7 +110,7 @@ impl Store {
         self.store_at(key, found, payload, expiry, if_full)
     }
 
-    /// `put_unrecorded` to where the key has just been found alive, or not at all.
+    /// Like `put_unrecorded`, but `found` is the result of a `find_live` that the caller has just done.
     #[inline(always)]
     pub(crate) fn store_at(
         &mut self,
@@ -127,12 +129,12 @@ impl Store {
             return self.store_with_metadata(key, found, payload, expiry, Intent::PLAIN, if_full);
         }
         Ok((
-            self.encode_and_store(key, found, payload, (expiry, None), if_full)?,
+            self.encode_and_store(key, found, payload, expiry, None, if_full)?,
             FollowUp::default(),
         ))
     }
 
-    /// Writes a string over another in its cell. Returns None instead if anything else about the key has to change.
+    /// Overwrites a string in its cell. Returns None without writing if anything else about the key has to change.
     #[inline(always)]
     fn overwrite_in_place(
         &mut self,
@@ -162,7 +164,7 @@ impl Store {
         self.entries.overwrite_string(found, payload, expiry, has_features).then(FollowUp::default)
     }
 
-    /// The same for a key that travels to other regions.
+    /// Like `overwrite_in_place`, but for a key that is shared with other regions.
     #[inline(never)]
     fn overwrite_in_place_with_dot(
         &mut self,
@@ -185,7 +187,7 @@ impl Store {
         })
     }
 
-    /// `store_at` with metadata.
+    /// Like `store_at`, but always plans the key's metadata, according to `intent`.
     #[inline(never)]
     pub(crate) fn store_with_metadata(
         &mut self,
@@ -199,7 +201,7 @@ impl Store {
         let (expiry, trailer, follow_up) = self.plan(key, found, expiry, intent);
         let expiry = expiry.map_or(Expiry::Never, Expiry::At);
         Ok((
-            self.encode_and_store(key, found, payload, (expiry, Some(&trailer)), if_full)?,
+            self.encode_and_store(key, found, payload, expiry, Some(&trailer), if_full)?,
             follow_up,
         ))
     }
@@ -238,50 +240,51 @@ impl Store {
         follow_up
     }
 
-    /// Stores a value with this expiry and trailer, compressed if its class says so.
+    /// Stores a value with this expiry and trailer, and compresses it if its class enables compression.
     #[inline(always)]
     pub(crate) fn encode_and_store(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        metadata: (Expiry, Option<&Trailer>),
+        expiry: Expiry, trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
         if self.compression.is_on() {
-            return self.compress_and_store(key, found, payload, metadata, if_full);
+            return self.compress_and_store(key, found, payload, expiry, trailer, if_full);
         }
-        self.store_encoded(key, found, payload, metadata, if_full)
+        self.store_encoded(key, found, payload, expiry, trailer, if_full)
     }
 
-    /// Does what `store_encoded` does, and compresses the value if its class says so.
+    /// The slow path of `encode_and_store`, for a store in which compression is enabled.
     #[inline(never)]
     pub(crate) fn compress_and_store(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        metadata: (Expiry, Option<&Trailer>),
+        expiry: Expiry, trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
-        // A write that depends on the old value is a patch, and more of them are likely to follow.
+        // A write that depends on the old value is a patch. It is not compressed, because more patches are likely to
+        // follow.
         let codec = (if_full != IfFull::RefuseAndKeepKey)
             .then(|| self.compression.compress_written(&self.entries, key, &payload));
         let Some(codec) = codec.flatten() else {
-            return self.store_encoded(key, found, payload, metadata, if_full);
+            return self.store_encoded(key, found, payload, expiry, trailer, if_full);
         };
         compression::with_block(self, codec, |store, payload| {
-            store.store_encoded(key, found, payload, metadata, if_full)
+            store.store_encoded(key, found, payload, expiry, trailer, if_full)
         })
     }
 
-    /// `encode_and_store` of a value in the form in which it is stored.
+    /// Stores a payload that is already in its final encoding.
     pub(crate) fn store_encoded(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        (expiry, trailer): (Expiry, Option<&Trailer>),
+        expiry: Expiry, trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
         let kept = found.filter(|_| expiry == Expiry::Keep);
@@ -307,7 +310,7 @@ impl Store {
         }
     }
 
-    /// Writes an existing key into a cell of another class.
+    /// Replaces the entry of an existing key with one in a new cell.
     fn replace(
         &mut self,
         key: &Key<'_>,
@@ -383,7 +386,7 @@ impl Store {
                 Entry::of(self.entries.slab(), &handle),
             );
         }
-        // The table grows once as a rule, and again if a split has left this half full.
+        // Growing once is usually enough, but a split can leave the key's new segment full.
         while let Err(returned) = self.entries.insert(key, handle) {
             handle = returned;
             self.grow(key);
@@ -407,7 +410,7 @@ impl Store {
         }
     }
 
-    /// Does the same for a value that has come from another region.
+    /// Like `record_written`, but for a value from another region, which is not published again.
     pub(crate) fn record_merged(&mut self, key: &Key<'_>, written: Written) {
         self.record_written(key, written, FollowUp::default());
     }
@@ -419,7 +422,8 @@ impl Store {
         self.caching.note_write(&self.entries, key);
     }
 
-    /// Ends a write whose own effect has been recorded, and does not carry the key's metadata.
+    /// Records the new metadata of a write and publishes it to other regions. The write's own effect, which carries no
+    /// metadata, must already be recorded.
     #[inline]
     pub(crate) fn follow_up(&mut self, key: &Key<'_>, written: Written, follow_up: FollowUp) {
         if follow_up.has_new_metadata

@@ -58,14 +58,14 @@ pub enum WriteMode {
     Behind,
 }
 
-/// What other regions learn of a class's keys.
+/// How a class's keys are shared with other regions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RegionMode {
     #[default]
     Local,
-    /// Changes and deletions remove the key there.
+    /// Changes and deletions remove the key in the other regions.
     Invalidate,
-    /// They get the values.
+    /// Values are copied to the other regions.
     Copy,
     /// The increments of all regions add up.
     Sum,
@@ -124,7 +124,7 @@ pub struct Class {
 }
 
 impl Class {
-    /// Reads `NAME PREFIX [OPTION VALUE ...]`. The error says what is wrong.
+    /// Parses `NAME PREFIX [OPTION VALUE ...]`. The error says what is wrong.
     pub fn parse(words: &[&str]) -> Result<Self, String> {
         let [name, prefix, options @ ..] = words else {
             return Err("a class needs a name and a prefix".to_owned());
@@ -247,7 +247,7 @@ impl Class {
         all.filter_map(|(option, default)| (option.1 != default).then_some(option)).collect()
     }
 
-    /// The words from which `parse` makes this class.
+    /// Returns the arguments from which `parse` recreates this class.
     pub fn words(&self) -> Vec<String> {
         let options = self.options().into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
         [self.name().to_owned(), self.prefix.clone()].into_iter().chain(options).collect()
@@ -272,12 +272,12 @@ impl Class {
         self.lease_ms > 0 || self.origin.is_some()
     }
 
-    /// The oldest protocol of a cluster whose nodes can all read the class.
+    /// Returns the oldest node protocol that supports all options of this class.
     pub fn protocol(&self) -> u16 {
         if self.holder_wait_ms.is_some() { 4 } else { 3 }
     }
 
-    /// Whether replicas cannot answer reads of its keys.
+    /// Whether reads of the class's keys must be served by the primary.
     pub fn needs_primary(&self) -> bool {
         self.fills_misses() || self.is_sliding || self.consistency != Consistency::Async
     }

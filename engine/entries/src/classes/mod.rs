@@ -13,14 +13,14 @@ use ringlane_values::compare::same_bytes;
 use crate::classes::class::{Class, Consistency, RegionMode, WriteMode};
 
 pub const CLASSES_MAX: usize = 64;
-/// The names of outboxes begin with this. They belong to no class.
+/// The key prefix of outboxes, which belong to no class.
 pub const OUTBOX_PREFIX: &[u8] = b"ringlane:outbox:";
 const FORMAT_VERSION: u8 = 1;
 
 /// A position in `Classes::all`.
 pub type ClassIndex = usize;
 
-/// Some classes, with one bit for each `ClassIndex`.
+/// A set of classes, with one bit for each `ClassIndex`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClassSet(pub u64);
 
@@ -37,7 +37,7 @@ impl ClassSet {
 }
 
 bitflags! {
-    /// What at least one class asks for. Commands test this before they look up a key's class.
+    /// The features that at least one class uses. Commands test these bits before they look up a key's class.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct ClassUses: u16 {
         const ANY = 1;
@@ -46,11 +46,11 @@ bitflags! {
         const WRITE_THROUGH = 1 << 3;
         const CONSISTENCY = 1 << 4;
         const SHARES = 1 << 5;
-        /// Some class is not local.
+        /// At least one class is shared with other regions.
         const REGIONS = 1 << 6;
         const SUMS = 1 << 7;
         const HOME = 1 << 8;
-        /// This and the next are the two kinds of `FILLS`.
+        /// `LEASES` and `LOADS` are the two kinds of `FILLS`.
         const LEASES = 1 << 9;
         const LOADS = 1 << 10;
     }
@@ -68,17 +68,17 @@ pub struct Classes {
 struct Table {
     /// Sorted by prefix.
     classes: Vec<Class>,
-    /// A tree that forks where prefixes differ. The root comes first.
+    /// A radix tree of the prefixes. The root is at index 0.
     nodes: Vec<Node>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 struct Node {
-    /// The length of what the prefixes below have in common.
+    /// The length of the common prefix of all classes in this subtree.
     depth: usize,
     /// The class whose prefix ends here.
     class: Option<ClassIndex>,
-    /// The node for each next byte, or 0.
+    /// The index of the child node for each next byte, or 0 if there is none.
     children: [u8; 256],
 }
 
@@ -182,7 +182,8 @@ impl Classes {
         self.find(key).map_or(WriteMode::No, |(_, class)| class.write)
     }
 
-    /// Encodes the set for the Raft log: the format version, and then each class as a count of words and the words.
+    /// Encodes the set for the Raft log: the format version, and then each class as an argument count and its
+    /// arguments.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![FORMAT_VERSION];
         for words in self.all().iter().map(Class::words) {

@@ -1,7 +1,7 @@
-//! This module makes the path and query under which an HTTP origin has a key.
+//! This module builds the URL path and query for a key at an HTTP origin.
 //!
-//! Percent-encoding alone does not keep a key within its origin's path. nginx decodes `%2F` and then resolves `..`,
-//! and each further proxy may decode again. A key is therefore refused if any amount of decoding gives a dot segment.
+//! Percent-encoding alone does not keep a key within its origin's path. nginx decodes `%2F` and then resolves `..`, and
+//! each further proxy may decode again. A key is therefore refused if any amount of decoding gives a dot segment.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
@@ -12,7 +12,8 @@ const PATH_BYTES_MAX: usize = 8000;
 /// All bytes except the unreserved characters of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// What Unicode normalisation, a Windows code page or a lax UTF-8 decoder turns into a character that matters in a path.
+/// Byte sequences that Unicode normalisation, a Windows code page or a lax UTF-8 decoder turns into special path
+/// characters.
 const LOOKALIKES: [(&[u8], &[u8]); 18] = [
     ("\u{2024}".as_bytes(), b"."),
     ("\u{2025}".as_bytes(), b".."),
@@ -38,12 +39,12 @@ const LOOKALIKES: [(&[u8], &[u8]); 18] = [
 #[derive(Clone, Debug)]
 pub struct UrlPath {
     template: String,
-    /// The dot segments that the template has by itself.
+    /// The number of dot segments in the template itself.
     own_dot_segments: usize,
 }
 
 impl UrlPath {
-    /// Takes what follows the host and port of a URL.
+    /// Extracts the part of a URL after the host and port.
     pub fn of(url: &str) -> Self {
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let path = &rest[rest.find(['/', '?']).unwrap_or(rest.len())..];
@@ -140,7 +141,7 @@ fn decode_end(text: &mut Vec<u8>) -> Option<()> {
             buffer[0] = number(&[*high, *low])? as u8;
             (3, &buffer[..1])
         }
-        // IIS also takes a UTF-16 code unit.
+        // IIS also accepts `%uXXXX`, a UTF-16 code unit.
         [.., b'%', b'u' | b'U', _, _, _, _] => {
             let character = char::from_u32(number(&text[text.len() - 4..])?)?;
             (6, character.encode_utf8(&mut buffer).as_bytes())

@@ -18,36 +18,36 @@ const GROUP_FORMAT_VERSION_BYTES: usize = 1;
 /// The bytes of a group before its first effect.
 pub const GROUP_HEAD_BYTES: usize = GROUP_FORMAT_VERSION_BYTES + 8;
 
-/// Buffers that are kept: a command changes one shard, and few begin before others have ended.
+/// The number of large buffers kept for reuse. A command changes one shard, so few groups are built at the same time.
 const SPARE_MAX: usize = 4;
 /// More buffers are kept if they are small, because each command of a turn may change another shard.
 const SMALL_SPARE_MAX: usize = 256;
 const SMALL_BYTES_MAX: usize = 4 << 10;
 
-/// A group that takes effects.
+/// Returns an empty group, to which effects can be appended.
 pub fn begin_group(now: Millis) -> Vec<u8> {
     let mut group = Vec::new();
     begin_group_in(&mut group, now);
     group
 }
 
-/// Writes the head of a group that is made at this time of the steady clock.
+/// Writes the header of a group. `now` is its creation time on the monotonic clock.
 pub fn begin_group_in(group: &mut Vec<u8>, now: Millis) {
     GROUP_FORMAT_VERSION.write(group);
     now.write(group);
 }
 
-/// Groups that are being put together.
+/// The groups under construction.
 #[derive(Default)]
 pub struct Groups {
-    /// Those of a command or transaction, one for each shard.
+    /// The groups of the current command or transaction, one for each shard.
     whole: Vec<(Shard, Vec<u8>)>,
     /// For each shard, the index in `whole` that its latest group had.
     indexes: Vec<u16>,
-    /// The groups of pinned slots, whose users have not finished yet.
+    /// The groups of pinned slots, whose commands have not finished yet.
     open: Vec<(Slot, Vec<u8>)>,
     withheld: Withheld,
-    /// Buffers for the next ones.
+    /// Empty buffers for reuse.
     spare: Vec<Vec<u8>>,
 }
 
@@ -79,7 +79,7 @@ impl Groups {
         if self.whole.get(at).is_none_or(|group| group.0 != shard) {
             at = self.whole.len();
             self.indexes[shard.index()] = at as u16;
-            // Moving the buffer after its head is written would wait for that write's cache miss.
+            // Moving the buffer after writing its header would stall on that write's cache miss.
             self.whole.push((shard, self.spare.pop().unwrap_or_default()));
             begin_group_in(&mut self.whole[at].1, now);
         }
@@ -112,8 +112,8 @@ impl Groups {
         }
     }
 
-    /// Gives the open groups of these slots.
-    fn give_open(
+    /// Completes the open groups of the slots that `of` selects, and passes them to `take`.
+    fn emit_open(
         &mut self,
         of: impl Fn(Slot) -> bool,
         now: Millis,
@@ -129,7 +129,7 @@ impl Groups {
         }
     }
 
-    fn give_whole(&mut self, take: &mut dyn FnMut(Shard, &mut Vec<u8>)) {
+    fn emit_whole(&mut self, take: &mut dyn FnMut(Shard, &mut Vec<u8>)) {
         let mut whole = std::mem::take(&mut self.whole);
         for (shard, mut group) in whole.drain(..) {
             take(shard, &mut group);
@@ -153,14 +153,14 @@ pub fn open_group(group: &[u8], made_at: Millis) -> Result<Reader<'_>, Malformed
 }
 
 impl Entries {
-    /// Marks that the user of this pinned slot has finished changing it, which completes the slot's group.
+    /// Records that the command that pinned this slot has finished changing it, which completes the slot's group.
     pub fn end_work(&mut self, slot: Slot) {
         if self.log.detail() == Detail::Changes && self.has_groups() {
             self.log.record(&Effect::EndOf { slot: u32::from(slot.number()) });
         }
     }
 
-    /// Whether `take_groups` has something to give.
+    /// Whether there are unread effects or open groups for `take_groups`.
     #[inline]
     pub fn has_groups(&self) -> bool {
         self.has_unread_effects(Listener::Replicas) || !self.groups.open.is_empty()
@@ -184,13 +184,14 @@ impl Entries {
                 }
             };
             match effect {
-                Effect::End {} => groups.give_whole(take),
+                Effect::End {} => groups.emit_whole(take),
                 Effect::EndOf { slot } => {
                     if !groups.withheld.is_empty() {
-                        // The steps that leave with the slot also cover earlier effects on other slots.
-                        groups.give_whole(take);
+                        // The withheld steps that are released with this slot also cover earlier effects on other
+                        // slots, so those are sent first.
+                        groups.emit_whole(take);
                     }
-                    groups.give_open(|open| u32::from(open.number()) == slot, now, take);
+                    groups.emit_open(|open| u32::from(open.number()) == slot, now, take);
                 }
                 Effect::Flush { .. } => {
                     groups.drop_open(now);
@@ -206,7 +207,7 @@ impl Entries {
                 | Effect::Remove { .. }
                 | Effect::Rename { .. }
                 | Effect::Copy { .. } => {
-                    // If there are two keys, they are of one slot.
+                    // If the effect has two keys, they are in the same slot.
                     add(&mut groups, effect.keys().next().expect("it is about a key"));
                 }
                 Effect::Updated { key, .. }
@@ -227,8 +228,8 @@ impl Entries {
                     let is_released =
                         |slot| Shard::of(slot) == shard && !self.is_pinned(self.slot_index(slot));
                     if groups.open.iter().any(|open| is_released(open.0)) {
-                        groups.give_whole(take);
-                        groups.give_open(is_released, now, take);
+                        groups.emit_whole(take);
+                        groups.emit_open(is_released, now, take);
                     }
                     groups.add(shard, written, now);
                 }
@@ -238,12 +239,12 @@ impl Entries {
                 | Effect::Usage { .. } => {
                     unreachable!("only scratch stores and full syncs produce these")
                 }
-                // There is one database, which can be exchanged with itself alone.
+                // There is only one database here, so a swap changes nothing.
                 Effect::Swap { .. } => {}
             }
         }
-        groups.give_whole(take);
-        groups.give_open(|slot| !self.is_pinned(self.slot_index(slot)), now, take);
+        groups.emit_whole(take);
+        groups.emit_open(|slot| !self.is_pinned(self.slot_index(slot)), now, take);
         self.groups = groups;
         self.mark_effects_read(Listener::Replicas);
     }

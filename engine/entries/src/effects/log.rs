@@ -33,7 +33,7 @@ pub enum Detail {
 }
 
 impl std::ops::BitOrAssign for Detail {
-    /// What is enough for both.
+    /// Keeps the higher of the two levels.
     fn bitor_assign(&mut self, other: Self) {
         *self = (*self).max(other);
     }
@@ -47,15 +47,15 @@ pub trait Observer: Any + Send {
     fn observe_emptied(&mut self, shard: Option<Shard>);
 }
 
-/// What one listener wants, and has read.
+/// A listener's level of detail and read position.
 #[derive(Clone, Copy)]
-pub struct Reading {
+pub struct ListenerState {
     detail: Detail,
-    /// The bytes of the log that it has read, or `usize::MAX` if it is not listening.
+    /// The number of bytes of the log that the listener has read, or `usize::MAX` if it is not listening.
     read: usize,
 }
 
-const AWAY: Reading = Reading { detail: Detail::Nothing, read: usize::MAX };
+const NOT_LISTENING: ListenerState = ListenerState { detail: Detail::Nothing, read: usize::MAX };
 
 /// A log that holds only keys is deduplicated when it reaches this size, so that it stays bounded when a script changes
 /// a few keys many times.
@@ -63,17 +63,17 @@ const DEDUPLICATE_BYTES_MIN: usize = 64 << 10;
 
 /// The effects that some listener has not read yet.
 pub struct Log {
-    /// The most that any listener wants.
+    /// The highest level of detail that any listener needs.
     detail: Detail,
     effects: Effects,
-    places: [Reading; 2],
-    /// How long the log was when the last group ended.
+    listeners: [ListenerState; 2],
+    /// The length of the log when the last group ended.
     grouped: usize,
-    /// How long the log was when the running command, or slice of a transaction, began.
+    /// The length of the log when the running command, or slice of a transaction, began.
     command_start: usize,
     /// The size at which a log of keys is next deduplicated.
     deduplicate_at: usize,
-    /// Where edits note their changes.
+    /// A reusable buffer in which edits record their changes.
     spare: Changes,
     /// The full syncs in progress, which observe every effect.
     observers: Vec<Box<dyn Observer>>,
@@ -84,7 +84,7 @@ impl Default for Log {
         Self {
             detail: Detail::Nothing,
             effects: Effects::default(),
-            places: [AWAY; 2],
+            listeners: [NOT_LISTENING; 2],
             grouped: 0,
             command_start: 0,
             deduplicate_at: DEDUPLICATE_BYTES_MIN,
@@ -112,19 +112,19 @@ impl Log {
 
     #[inline]
     fn has_unread(&self, listener: Listener) -> bool {
-        self.effects.bytes() > self.places[listener as usize].read
+        self.effects.bytes() > self.listeners[listener as usize].read
     }
 
-    fn set_place(&mut self, listener: Listener, place: Reading) {
-        self.places[listener as usize] = place;
-        self.detail = self.places.iter().map(|place| place.detail).max().unwrap_or_default();
+    fn set_listener(&mut self, listener: Listener, state: ListenerState) {
+        self.listeners[listener as usize] = state;
+        self.detail = self.listeners.iter().map(|state| state.detail).max().unwrap_or_default();
         let length = self.effects.bytes();
-        if self.places.iter().all(|place| place.read >= length) {
+        if self.listeners.iter().all(|state| state.read >= length) {
             self.effects.clear();
             (self.grouped, self.command_start) = (0, 0);
             self.deduplicate_at = DEDUPLICATE_BYTES_MIN;
-            for place in self.places.iter_mut().filter(|place| place.detail > Detail::Nothing) {
-                place.read = 0;
+            for state in self.listeners.iter_mut().filter(|state| state.detail > Detail::Nothing) {
+                state.read = 0;
             }
         }
     }
@@ -170,7 +170,7 @@ impl Log {
     #[cold]
     fn deduplicate(&mut self) {
         // A listener that has read a part of the log would lose its position.
-        if self.places.iter().all(|place| place.read == 0 || place.detail == Detail::Nothing) {
+        if self.listeners.iter().all(|state| state.read == 0 || state.detail == Detail::Nothing) {
             self.effects.deduplicate();
         }
         self.deduplicate_at = DEDUPLICATE_BYTES_MIN.max(2 * self.effects.bytes());
@@ -189,7 +189,7 @@ impl Log {
         self.effects.push_entry(key, entry, value, &mut self.spare);
     }
 
-    /// Shows an effect to the observers.
+    /// Passes an effect to all observers.
     #[inline]
     pub fn observe(&mut self, effect: &Effect<'_>) {
         for observer in &mut self.observers {

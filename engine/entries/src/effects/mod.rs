@@ -29,11 +29,11 @@ use crate::{Key, Removal, Value};
 pub const PART_BYTES: usize = 64 << 10;
 
 choices! {
-    /// One change that has been made.
+    /// A record of one change to a store.
     Effect<'a> {
         /// The key exists and has changed. The change is omitted because no listener needs it (`Detail::Keys`).
         0 Touch { key: Name<'a> }
-        /// The key is this string now and has this expiry, whatever it had before.
+        /// The key was set to this string and expiry, replacing any previous value.
         1 Text { key: Name<'a>, text: &'a [u8], expiry: Option<Due> }
         2 Integer { key: Name<'a>, integer: i64, expiry: Option<Due> }
         /// The key is now the collection that these changes build from nothing, whatever it held before. If the
@@ -44,26 +44,28 @@ choices! {
             expiry: Option<Due>,
             changes: Reader<'a>
         }
-        /// The collection was changed so, or made by these changes; the expiry stays. When it has become
-        /// empty, a `Remove` follows.
+        /// These changes were applied to the collection, or created it. The expiry is unchanged. If the collection
+        /// became empty, a `Remove` follows.
         4 Edit { key: Name<'a>, type_name: TypeName, changes: Reader<'a> }
-        /// The string holds these bytes from the offset on, zeros filling a gap; the expiry stays.
+        /// These bytes were written into the string at `offset`, with any gap padded with zeros. The expiry is
+        /// unchanged.
         5 Patch { key: Name<'a>, offset: u64, bytes: &'a [u8] }
-        /// The key's expiry is now this; the value stays.
+        /// The key's expiry was set or removed. The value is unchanged.
         6 Expire { key: Name<'a>, expiry: Option<Due> }
         7 Remove { key: Name<'a>, cause: Removal }
-        /// The key has the value and the expiry that `from` had, which is gone. Both are of one slot.
+        /// `from` was renamed to `key`, with its value and expiry. Both keys are in the same slot.
         8 Rename { from: Name<'a>, key: Name<'a> }
-        /// The same, and `from` keeps them.
+        /// Like `Rename`, but `from` is kept.
         9 Copy { from: Name<'a>, key: Name<'a> }
-        /// Every key of the database, or of all of them, is gone.
+        /// The database was flushed, or all databases if it is None.
         10 Flush { database: Option<Database> }
         11 Swap { a: Database, b: Database }
         /// The effects since the previous `End` form a group, which a replica applies atomically.
         12 End {}
         /// Like `End`, but for the effects on one slot that were recorded while it was pinned.
         13 EndOf { slot: u32 }
-        /// The wall-clock time of the key's last write, or None. It is only read; `Metadata` has replaced it.
+        /// The wall-clock time of the key's last write, or None. This effect is no longer written, because `Metadata`
+        /// has replaced it.
         14 Updated { key: Name<'a>, at: Option<Millis> }
         /// The key has this expiry and metadata. The names of the tags are separated by commas.
         15 Metadata { key: Name<'a>, expiry: Option<Due>, stamp: Option<Stamp>, attributes: Attributes, tags: &'a [u8] }
@@ -73,23 +75,27 @@ choices! {
         17 Invalidate { shard: Shard, tag: &'a [u8] }
         /// The clock of the shard's primary has reached this stamp.
         18 Clock { shard: Shard, stamp: Stamp }
-        /// A command would have deleted this key. This effect and the next only go from a scratch store to the key's lane.
+        /// A command tried to delete this key, which did not exist. `Absent` and `Queue` are only sent from a scratch
+        /// store to the key's lane.
         19 Absent { key: Name<'a> }
         /// This encoded `Undelivered` belongs in the key's outbox.
         20 Queue { key: Name<'a>, write: &'a [u8] }
         /// The key of the next effect has these four eviction bits. Only a full sync has this effect.
         21 Usage { bits: u8 }
-        /// The key's shard has this record for other regions, unless it has a later one. A tombstone has no content.
+        /// Stores this record for other regions in the key's shard, unless the shard has a newer one. A tombstone has
+        /// no content.
         22 Record { key: Name<'a>, subject: Subject, dot: Dot, content: &'a [u8] }
-        /// The shard's version vectors, incarnation or reset have changed. This must not pass an earlier effect on the shard.
+        /// The shard's version vectors, incarnation or reset have changed. This must not overtake an earlier effect on
+        /// the shard.
         23 Progress { shard: Shard, step: Step }
-        /// Other regions must learn of this change. This effect only goes from a scratch store to the key's lane.
+        /// This change must be published to other regions. The effect is only sent from a scratch store to the key's
+        /// lane.
         24 Published { key: Name<'a>, change: Change }
         /// The primary has spilled the key's value. It sends a whole value before any `Patch`, `Rename` or `Copy` of it.
         25 Spill { key: Name<'a> }
         /// The copied values of this shard that have the tag and a lower version are invalid.
         31 Cutoff { shard: Shard, tag: &'a [u8], below: Stamp }
-        /// The shard has this encoded page of a summary for other regions.
+        /// Stores this encoded page of a summary for other regions in the shard.
         32 Summary { shard: Shard, page: &'a [u8] }
     }
 }
@@ -130,12 +136,12 @@ pub enum Changed<'a> {
         key: Name<'a>,
         is_there: bool,
     },
-    /// `from` is gone, `key` is there.
+    /// `from` was removed, and `key` now exists.
     Renamed {
         from: Name<'a>,
         key: Name<'a>,
     },
-    /// This database, or all of them.
+    /// This database was flushed, or all databases if it is None.
     Flushed(Option<Database>),
     Swapped(Database, Database),
     Nothing,
@@ -208,7 +214,7 @@ impl<'a> Effect<'a> {
         Some(from)
     }
 
-    /// The keys that have changed: none, if whole databases have.
+    /// Returns the keys that the effect changes. Effects on whole databases yield no keys.
     #[inline]
     pub fn keys(&self) -> impl Iterator<Item = Name<'a>> + use<'a> {
         let (key, from) = match self.changed() {
@@ -274,7 +280,7 @@ impl Effects {
         effect.write(&mut self.0);
     }
 
-    /// What makes the key what it is; see `write_entry`.
+    /// Appends the effects that recreate the key's value; see `write_entry`.
     pub(crate) fn push_entry(
         &mut self,
         key: Name<'_>,
@@ -295,7 +301,7 @@ impl Effects {
         self.0.is_empty()
     }
 
-    /// How many bytes they take.
+    /// Returns the encoded length in bytes.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.0.len()
@@ -349,7 +355,7 @@ impl Effects {
         self.0 = kept.concat();
     }
 
-    /// Forgets them.
+    /// Removes all effects, and frees excess capacity.
     pub fn clear(&mut self) {
         self.0.clear();
         self.0.shrink_to(ROOM_BYTES_MAX);
@@ -371,12 +377,12 @@ impl<'a> IntoIterator for &'a Effects {
     }
 }
 
-/// Effects one after the other.
+/// An iterator that decodes a sequence of effects.
 #[derive(Clone)]
 pub struct EffectsIter<'a>(&'a [u8]);
 
 impl<'a> EffectsIter<'a> {
-    /// The next one, and the bytes that it stands in.
+    /// Returns the next effect together with its encoded bytes.
     pub(crate) fn next_written(&mut self) -> Option<(Effect<'a>, &'a [u8])> {
         if self.0.is_empty() {
             return None;

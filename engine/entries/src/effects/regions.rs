@@ -1,4 +1,4 @@
-//! This module defines the contents of the effects that replicate what a shard knows of other regions.
+//! This module defines the payloads of the effects that replicate a shard's cross-region state.
 
 use ringlane_base::Database;
 use ringlane_base::wire::choices;
@@ -6,7 +6,7 @@ use ringlane_base::wire::choices;
 use crate::metadata::{Dot, Incarnation, Metadata, Stamp};
 use crate::{Effect, Name};
 
-/// What a state is about.
+/// The kind of object that a record for other regions describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Subject {
     /// A key of a class with `regions copy`.
@@ -15,14 +15,15 @@ pub enum Subject {
     Invalidation,
     /// An invalidated tag, class or pattern.
     Target,
-    /// The latest of an incarnation's targets. It is never forgotten.
+    /// A marker for the latest `Target` of an incarnation. It is never discarded.
     Marker,
     /// A key of a class with `regions sum`.
     Counter,
 }
 
 impl Subject {
-    /// Whether tombstones of different incarnations stay side by side, because what they remove has no dot to compare.
+    /// Whether a separate tombstone is kept for each incarnation, because the data that they remove has no dot to
+    /// compare.
     pub fn is_per_incarnation(self) -> bool {
         match self {
             Self::Invalidation | Self::Target | Self::Marker => true,
@@ -36,15 +37,15 @@ impl Subject {
 pub enum Change {
     Created,
     Changed,
-    /// It has added to a key of a class with `regions sum`.
+    /// The command has incremented a key of a class with `regions sum`.
     Counted,
-    /// It has changed the expiry or the tags.
+    /// The command has changed the expiry or the tags.
     Annotated,
-    /// It has deleted the key, which need not have existed.
+    /// The command has deleted the key, which need not have existed.
     Deleted,
 }
 
-/// A change of what a shard has besides its keys and records.
+/// A change to a shard's cross-region state, other than to its keys and records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Seen(Dot),
@@ -59,14 +60,14 @@ pub enum Step {
     ResetEnded {
         id: Stamp,
     },
-    /// The counters up to this stamp are gone, in one database or in all.
+    /// The counters up to this stamp were flushed, in one database or in all.
     Flushed {
         database: Option<Database>,
         stamp: Stamp,
     },
-    /// The shard has lost its vectors, records and summaries.
+    /// The shard's version vectors, records and summaries were cleared.
     Cleared,
-    /// The next primary must write with greater stamps, which are above those of all invalidations so far.
+    /// The next primary must issue stamps above this one, so that they exceed those of all invalidations so far.
     ClockFloor(Stamp),
 }
 
@@ -80,7 +81,8 @@ choices! {
 }
 
 impl Metadata {
-    /// The effect that stands for a key with this metadata which a file or its loader leaves out.
+    /// Returns the tombstone that replaces a key with this metadata when the key is skipped in saving or loading a
+    /// file.
     pub fn tombstone<'a>(&self, key: Name<'a>) -> Option<Effect<'a>> {
         let dot = Dot { stamp: self.stamp?, incarnation: self.attributes.incarnation? };
         Some(Effect::Record { key, subject: Subject::Key, dot, content: &[] })

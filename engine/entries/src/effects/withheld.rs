@@ -1,6 +1,6 @@
-//! Effects on a locked slot reach replicas and the journal only when the slot is released, and other effects pass them
-//! meanwhile. A shard's vectors must not, because a new primary would then claim writes that it lacks. This module keeps
-//! the steps of such shards until those effects have left.
+//! Effects on a locked slot reach replicas and the journal only when the slot is released, and other effects overtake
+//! them meanwhile. Updates of a shard's version vectors must not, because a new primary would then claim writes that it
+//! lacks. This module holds back those updates (`Step`) until the slot's effects have been sent.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,8 @@ impl Withheld {
         self.0.is_empty()
     }
 
-    /// Keeps a step if its shard has one of the `held` slots, whose effects wait. Returns whether it did.
+    /// Holds back a step if its shard contains one of the `held` slots, whose effects have not been sent. Returns
+    /// whether the step was held back.
     #[inline]
     pub fn hold(&mut self, shard: Shard, step: Step, held: impl Iterator<Item = Slot>) -> bool {
         let slots =
@@ -38,7 +39,8 @@ impl Withheld {
         slots != 0
     }
 
-    /// Notes that the effects on a slot have left, and writes the effects that may follow them now.
+    /// Records that the effects on a slot have been sent, and appends the steps that no longer wait for any slot to
+    /// `out`.
     pub fn release(&mut self, slot: Slot, out: &mut Vec<u8>) {
         let shard = Shard::of(slot);
         let Some(steps) = self.0.get_mut(&shard) else { return };

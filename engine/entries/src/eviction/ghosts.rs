@@ -9,21 +9,21 @@
 //! The hit ratio depends on the number of ghosts per cached entry. The table therefore follows the number of entries
 //! closely, so that a cache divided among many lanes remembers about as much as a single lane does.
 
-const BUCKET_PLACES: usize = 8;
+const GHOSTS_PER_BUCKET: usize = 8;
 const BLOCK_BUCKETS: usize = 4096;
 const BUCKETS_MIN: usize = 8;
 
-/// Places for each cached entry. On real traces, two places save half a percent more of the misses of LRU than one
-/// place does on average, and up to six percent on some.
-const PLACES_PER_ENTRY: usize = 2;
+/// The ghost capacity per cached entry. On real traces, a capacity of two instead of one avoids a further 0.5% of LRU's
+/// misses on average, and up to 6% on some.
+const GHOSTS_PER_ENTRY: usize = 2;
 
-/// So many entries get one more place each, which costs a lane at most 32 KiB.
-const EXTRA_PLACES_MAX: usize = 16 << 10;
+/// Up to this many entries each add capacity for one more ghost, which costs a lane at most 32 KiB.
+const EXTRA_GHOSTS_MAX: usize = 16 << 10;
 
-/// The table grows when it lacks this fraction of its size, or a whole block.
+/// The table grows when it is too small by more than `1 / GROWTH_PART` of its size, or by more than a block.
 const GROWTH_PART: usize = 16;
 
-type Bucket = [u16; BUCKET_PLACES];
+type Bucket = [u16; GHOSTS_PER_BUCKET];
 
 /// Which queue an entry was in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Ghosts {
         Self { blocks: Vec::new(), buckets: 0, since_resize: 0 }
     }
 
-    /// Takes constant time, because every write asks for it.
+    /// Returns the memory usage. This must take constant time, because every write calls it.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.buckets * size_of::<Bucket>() + self.blocks.capacity() * size_of::<Box<[Bucket]>>()
@@ -57,8 +57,8 @@ impl Ghosts {
         *self = Self::new();
     }
 
-    /// Follows the number of cached entries. Beyond its first block the table changes by at most one bucket for each
-    /// eviction, so that evictions free more memory than the table takes.
+    /// Resizes the table to match the number of cached entries. Beyond its first block the table changes by at most one
+    /// bucket for each eviction, so that evictions free more memory than the table takes.
     pub fn fit(&mut self, entries: usize) {
         let wanted = buckets_for(entries);
         let step = (self.buckets / GROWTH_PART).min(BLOCK_BUCKETS);
@@ -76,7 +76,7 @@ impl Ghosts {
         }
     }
 
-    /// Whether the table has a whole block more than so many cached entries need.
+    /// Whether the table is at least a block larger than needed for this number of cached entries.
     pub fn has_spare(&self, entries: usize) -> bool {
         buckets_for(entries) * 5 / 4 + BLOCK_BUCKETS < self.buckets
     }
@@ -100,7 +100,7 @@ impl Ghosts {
         let block: Box<[Bucket]> = (start..size)
             .map(|number| {
                 self.address(number)
-                    .map_or([0; BUCKET_PLACES], |(block, at)| self.blocks[block][at])
+                    .map_or([0; GHOSTS_PER_BUCKET], |(block, at)| self.blocks[block][at])
             })
             .collect();
         self.blocks.truncate(start / BLOCK_BUCKETS);
@@ -110,7 +110,7 @@ impl Ghosts {
         (self.buckets, self.since_resize) = (size, 0);
     }
 
-    /// The block and the index in it of the bucket for a number, by linear hashing.
+    /// Maps a hash to a bucket by linear hashing. Returns the block, and the bucket's index in it.
     #[inline]
     fn address(&self, number: usize) -> Option<(usize, usize)> {
         let low = 1 << self.buckets.checked_ilog2()?;
@@ -122,7 +122,7 @@ impl Ghosts {
     /// Bucket and fingerprint of a hash.
     #[inline]
     fn locate(&mut self, hash: u64) -> Option<(&mut Bucket, u16)> {
-        // The hash's own bits choose table buckets; these must not follow them.
+        // Remix the hash, so that ghost buckets are independent of the buckets in the entry tables.
         let mixed = hash.wrapping_mul(0xD6E8_FEB8_6659_FD93);
         let mixed = mixed ^ (mixed >> 32);
         let fingerprint = (mixed >> 49) as u16;
@@ -135,24 +135,24 @@ impl Ghosts {
     pub fn put(&mut self, hash: u64, origin: Origin) {
         self.since_resize += 1;
         let Some((bucket, fingerprint)) = self.locate(hash) else { return };
-        bucket.copy_within(0..BUCKET_PLACES - 1, 1);
+        bucket.copy_within(0..GHOSTS_PER_BUCKET - 1, 1);
         bucket[0] = fingerprint | u16::from(origin == Origin::Main);
     }
 
-    /// Takes the ghost of a key that comes back.
+    /// Removes the ghost of a key that is inserted again, and returns the queue from which it was evicted.
     pub fn take(&mut self, hash: u64) -> Option<Origin> {
         let (bucket, fingerprint) = self.locate(hash)?;
         let index = bucket.iter().position(|&ghost| ghost & !1 == fingerprint)?;
         let main = bucket[index] & 1 != 0;
         bucket.copy_within(index + 1.., index);
-        bucket[BUCKET_PLACES - 1] = 0;
+        bucket[GHOSTS_PER_BUCKET - 1] = 0;
         Some(if main { Origin::Main } else { Origin::Probation })
     }
 }
 
 fn buckets_for(entries: usize) -> usize {
-    let places = entries * PLACES_PER_ENTRY + entries.min(EXTRA_PLACES_MAX);
-    places.div_ceil(BUCKET_PLACES).max(BUCKETS_MIN)
+    let places = entries * GHOSTS_PER_ENTRY + entries.min(EXTRA_GHOSTS_MAX);
+    places.div_ceil(GHOSTS_PER_BUCKET).max(BUCKETS_MIN)
 }
 
 impl Default for Ghosts {
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ghost_is_found_once_and_says_where_it_was() {
+    fn a_ghost_is_found_once_and_reports_its_queue() {
         let mut ghosts = Ghosts::new();
         ghosts.fit(1000);
         ghosts.put(77, Origin::Main);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_those_of_all_blocks_as_they_come_and_go() {
+    fn bytes_match_the_blocks_during_growth_and_shrinking() {
         let mut ghosts = Ghosts::new();
         let mut most = 0;
         for entries in (0..100_000).chain((0..100_000).rev()) {
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn most_of_as_many_ghosts_as_entries_are_remembered_through_growth() {
+    fn most_recent_ghosts_survive_growth() {
         let mut ghosts = Ghosts::new();
         let entries = 300_000;
         for hash in 0..entries as u64 {

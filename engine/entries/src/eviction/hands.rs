@@ -8,16 +8,17 @@ use crate::table::entry::Entry;
 use crate::table::found::Found;
 use crate::table::slot_table::{Position, SlotTable};
 
-/// How many buckets ahead of itself a hand begins to load entries.
+/// The number of buckets ahead of a hand at which entries are prefetched.
 const LOOKAHEAD: usize = 8;
 
-/// Slots of one word of the bitmap of occupied ones.
+/// The number of slots per word of the `occupied` bitmap.
 const WORD_SLOTS: usize = 64;
 
-/// How many buckets are drawn in search of an entry, before the next entry after the last of them has to do.
+/// The maximum number of random buckets to probe for an entry. If all are empty, the entry after the last probe is
+/// used.
 const DRAWS_MAX: usize = 16;
 
-/// Where a hand stands.
+/// A CLOCK hand: its position in the tables, and the timing of its laps.
 #[derive(Clone, Copy, Debug)]
 pub struct Hand {
     slot: usize,
@@ -25,28 +26,28 @@ pub struct Hand {
     /// The step between runs of 64 slots. It is near the golden section, so that a partial lap covers the keyspace
     /// evenly and leaves no sparse region behind.
     stride: usize,
-    /// Words of the bitmap passed since this lap began, and when that was.
+    /// The number of bitmap words passed in the current lap.
     words: usize,
     lap_began: Millis,
-    /// How long the last lap took, in milliseconds; 0 before its end.
+    /// The duration of the last lap, or 0 until the first lap has ended.
     lap_ms: u64,
 }
 
-/// What a hand walks over.
+/// The tables that a hand scans.
 #[derive(Clone, Copy)]
 pub struct Tables<'a> {
     pub slots: &'a [SlotTable],
-    /// `Entries::occupied`.
+    /// The bitmap of the slots that may have entries; see `Entries::occupied`.
     pub occupied: &'a [u64],
     /// The number of cold entries in each slot. The hand skips cold entries unless this is empty.
     pub cold: &'a [u32],
     pub slab: &'a Slab,
-    /// By the steady clock.
+    /// The current time on the monotonic clock.
     pub now: Millis,
 }
 
 impl Hand {
-    /// A hand over so many slots.
+    /// Creates a hand for the given number of slots.
     pub fn new(slots: usize) -> Self {
         let words = slots.div_ceil(WORD_SLOTS);
         let mut stride = (words * 618 / 1000).max(1);
@@ -63,7 +64,7 @@ impl Hand {
         }
     }
 
-    /// The next entry; None if it has been everywhere and met none.
+    /// Advances to the next entry and returns it, or returns None if a full lap finds no entry.
     pub fn next(&mut self, entries: Tables<'_>) -> Option<Found> {
         let mut words = 0;
         while words <= entries.occupied.len() {
@@ -103,7 +104,7 @@ impl Hand {
         None
     }
 
-    /// Goes to the next slot that may have entries; returns how many words of the bitmap it passed.
+    /// Advances to the next slot that may have entries. Returns the number of bitmap words passed.
     fn leave(&mut self, entries: Tables<'_>) -> usize {
         let occupied = entries.occupied;
         if self.lap_began == Millis(0) {
@@ -142,8 +143,8 @@ impl Hand {
         self.position = Position::default();
     }
 
-    /// Moves to a random entry of a few slots, so that each entry is about equally likely. The entry after a random
-    /// place is too often a new one, because old entries collect in full slots and behind other entries.
+    /// Moves to a random entry in a few slots, with roughly uniform probability. Taking the entry after a random
+    /// position would favour new entries, because old ones accumulate in full slots and right after other entries.
     pub fn jump_to_entry(&mut self, slots: &[SlotTable], rng: &mut fastrand::Rng) {
         let entries: usize = slots.iter().map(SlotTable::len).sum();
         let (drawn, mut passed) = (rng.usize(..entries.max(1)), 0);
@@ -163,7 +164,7 @@ impl Hand {
         }
     }
 
-    /// Moves to another bucket of the slot it stands in.
+    /// Moves to a random bucket of the current slot.
     pub fn jump_bucket(&mut self, slots: &[SlotTable], rng: &mut fastrand::Rng) {
         self.position.field = rng.u32(..crate::table::segment::FIELD_COUNT);
         if let Some(segment_id) = slots[self.slot].at(self.position) {

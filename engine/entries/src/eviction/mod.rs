@@ -21,37 +21,38 @@ use crate::{Policy, Stats};
 
 pub use hands::{Hand, Tables};
 
-/// The entry is in the main queue, otherwise in probation.
+/// Set if the entry is in the main queue, and clear if it is in the probation queue.
 pub const MAIN: u8 = 8;
-/// The entry came after the hand's last pass.
+/// Set if the entry was inserted after the hand's last pass.
 pub const FRESH: u8 = 4;
 /// Uses since the hand's last pass, saturating.
 pub const USES: u8 = 3;
-/// In `queue_bits`: the entry is never evicted, and has no expiry or has one.
+/// The results of `queue_bits` for an entry that is never evicted, without and with an expiry.
 const KEPT: u8 = 16;
 const KEPT_EXPIRING: u8 = 32;
-/// The same for a cold entry that is not kept.
+/// The results of `queue_bits` for a cold entry that may be evicted, without and with an expiry.
 const COLD: u8 = 48;
 const COLD_EXPIRING: u8 = 64;
-/// The wider counter of lfu and fifo.
+/// The mask of the three-bit counter that the LFU and FIFO policies use.
 pub const LEVEL: u8 = 7;
 
 /// The initial lfu counter if no hand lowers it, or if the key has been used elsewhere. Otherwise the counter starts at
 /// 0, so that an entry that is unused until the hand's next pass is evicted first.
 const LFU_USED: u8 = 2;
 /// How many passes a fifo entry survives.
-const FIFO_NEWBORN: u8 = 4;
+const FIFO_INITIAL: u8 = 4;
 
-/// The probation queue's share of the whole, in 1/65536: at first, and its bounds.
-const SHARE_FIRST: u32 = 65536 / 5;
+/// The initial, minimum and maximum share of the probation queue, in units of 1/65536.
+const SHARE_INITIAL: u32 = 65536 / 5;
 const SHARE_MIN: u32 = 65536 / 10;
 const SHARE_MAX: u32 = 65536 / 2;
 
-/// A ghost hit moves the share by four entries, in 1/65536; by a tenth of the whole at most.
+/// A ghost hit adjusts the probation share by the equivalent of four entries, but by at most a tenth of the cache. Both
+/// constants are scaled by 65536.
 const SHARE_STEP: usize = 4 * 65536;
 const SHARE_STEP_MAX: usize = 6554;
 
-/// What one queue holds.
+/// The totals of one eviction queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Queue {
     pub entries: usize,
@@ -118,13 +119,13 @@ impl Queues {
         self.resident_entries() + self.cold().entries
     }
 
-    /// The entries that a hand passes in one lap.
+    /// Returns the number of entries that are not cold, which a hand visits in one lap.
     #[inline]
     pub fn resident_entries(&self) -> usize {
         self.evictable().entries + self.kept.entries + self.kept_expiring.entries
     }
 
-    /// What all entries count for.
+    /// Returns the total weight of all entries.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.evictable().bytes + self.kept.bytes + self.kept_expiring.bytes + self.cold().bytes
@@ -154,7 +155,7 @@ pub struct Hands {
 }
 
 impl Hands {
-    /// Hands over so many slots.
+    /// Creates both hands for the given number of slots.
     pub fn new(slots: usize) -> Self {
         Self { probation: Hand::new(slots), main: Hand::new(slots) }
     }
@@ -166,20 +167,20 @@ pub struct Eviction {
     pub policy: Policy,
     queues: Queues,
     pub ghosts: Ghosts,
-    /// The share that probation should have.
+    /// The target share of the probation queue, in units of 1/65536.
     share: u32,
-    /// Whether entries, not bytes, are what is limited.
+    /// Whether the limit applies to the number of entries rather than to bytes.
     pub by_entries: bool,
 }
 
-/// What an entry counts for: its cell and what its value takes outside.
+/// Returns the weight of an entry: the size of its cell plus the bytes of its value outside the slab.
 #[inline]
 pub fn weight_of(entry: Entry<'_>) -> usize {
     let bytes = entry.bytes();
     Class::of_entry(bytes).map_or(bytes, Class::bytes) + entry.charged()
 }
 
-/// The bits that decide where in `Queues` an entry counts.
+/// Returns the bits that select the entry's queue in `Queues`.
 #[inline]
 pub fn queue_bits(entry: Entry<'_>) -> u8 {
     match (entry.is_kept() && holds(Rule::NeverEvictKept), entry.header().has_expiry()) {
@@ -197,12 +198,12 @@ impl Eviction {
             policy: Policy::default(),
             queues: Queues::default(),
             ghosts: Ghosts::new(),
-            share: SHARE_FIRST,
+            share: SHARE_INITIAL,
             by_entries: false,
         }
     }
 
-    /// The bits after a use.
+    /// Returns an entry's eviction bits after an access.
     #[inline]
     pub fn used(&self, clock: u8, rng: &mut fastrand::Rng) -> u8 {
         match self.policy {
@@ -223,15 +224,15 @@ impl Eviction {
         }
     }
 
-    /// The bits of a new entry with this hash.
+    /// Returns the eviction bits of a new entry with this hash.
     #[inline]
     pub fn newborn(&mut self, hash: u64, stats: &mut Stats) -> u8 {
         match self.policy {
-            Policy::Adaptive => self.newborn_adaptive(hash, stats),
+            Policy::Adaptive => self.initial_adaptive_bits(hash, stats),
             Policy::AllkeysLru | Policy::VolatileLru => FRESH | 1,
             Policy::AllkeysLfu => 0,
             Policy::VolatileLfu => LFU_USED,
-            Policy::AllkeysFifo | Policy::VolatileFifo => FIFO_NEWBORN,
+            Policy::AllkeysFifo | Policy::VolatileFifo => FIFO_INITIAL,
             Policy::AllkeysRandom
             | Policy::VolatileRandom
             | Policy::VolatileTtl
@@ -239,7 +240,7 @@ impl Eviction {
         }
     }
 
-    fn newborn_adaptive(&mut self, hash: u64, stats: &mut Stats) -> u8 {
+    fn initial_adaptive_bits(&mut self, hash: u64, stats: &mut Stats) -> u8 {
         let Some(origin) = self.ghosts.take(hash) else { return FRESH };
         stats.ghost_hits += 1;
         let step =
@@ -267,12 +268,12 @@ impl Eviction {
         }
     }
 
-    /// The bits of a replica's entry. It is put in the main queue with some use, because otherwise a promoted shard
-    /// would be evicted entirely before the store's other keys.
+    /// Returns the initial eviction bits of a replica's entry. It starts in the main queue with a nonzero counter,
+    /// because otherwise a promoted shard would be evicted entirely before the store's other keys.
     pub fn replica_bits(&self) -> u8 {
         MAIN | match self.policy {
             Policy::AllkeysLfu | Policy::VolatileLfu => LFU_USED,
-            Policy::AllkeysFifo | Policy::VolatileFifo => FIFO_NEWBORN,
+            Policy::AllkeysFifo | Policy::VolatileFifo => FIFO_INITIAL,
             Policy::Adaptive
             | Policy::AllkeysLru
             | Policy::AllkeysRandom
@@ -292,13 +293,13 @@ impl Eviction {
         self.queues
     }
 
-    /// How many of so many bytes the probation queue should hold.
+    /// Returns the part of `bytes` that the probation queue should hold.
     #[inline]
     pub fn probation_share_of(&self, bytes: u64) -> u64 {
         ((u128::from(bytes) * u128::from(self.share)) >> 16) as u64
     }
 
-    /// What all entries count for.
+    /// Returns the total weight of all entries.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.queues.bytes()
@@ -315,10 +316,10 @@ impl Eviction {
     }
 
     /// Adds or subtracts many entries at once.
-    pub fn moved(&mut self, entries: &Queues, came: bool) {
+    pub fn adjust_totals(&mut self, entries: &Queues, is_added: bool) {
         let mut entries = *entries;
         for (queue, moved) in self.queues.each().into_iter().zip(entries.each()) {
-            if came {
+            if is_added {
                 queue.entries += moved.entries;
                 queue.bytes += moved.bytes;
             } else {
@@ -328,7 +329,7 @@ impl Eviction {
         }
     }
 
-    /// Every entry has been taken away at once.
+    /// Resets the queue totals after all entries have been detached.
     #[inline]
     pub fn forget_all(&mut self) {
         self.queues = Queues::default();
@@ -349,7 +350,8 @@ impl Eviction {
     }
 }
 
-/// The first two uses count for certain, each further one half as often as the one before.
+/// Increments the logarithmic LFU counter. The first two increments are certain, and each further one is half as likely
+/// as the previous one.
 #[inline]
 fn lfu_used(clock: u8, rng: &mut fastrand::Rng) -> u8 {
     let level = clock & LEVEL;

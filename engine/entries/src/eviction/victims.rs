@@ -10,16 +10,17 @@ use crate::table::entry;
 use crate::table::found::handle_at;
 use crate::{Entries, Entry, Found, Key, Policy};
 
-/// Entries that one choice looks at before it takes the least used of them.
+/// The maximum number of entries that one search for a victim checks before it settles for an entry that has been used.
 pub const LOOKS_MAX: usize = 512;
-/// Entries that a sampling policy compares.
+/// The number of entries that a sampling policy compares.
 const SAMPLES: usize = 16;
-/// Where fewer than one key in this many has an expiry, volatile policies find theirs in the wheel.
+/// If fewer than one key in this many has an expiry, volatile policies find their victims through the timer wheels.
 const VOLATILE_SHARE: usize = 8;
-/// The number of kept entries that one search for a victim passes before it gives up.
+/// The number of protected entries that one search for a victim skips before it gives up.
 pub const SPARED_MAX: usize = 4096;
 
-/// Eviction passes this many keys in search of one whose class is over its share, and then takes the others too.
+/// Eviction skips at most this many keys in search of one whose class is over its share, and then evicts other keys
+/// too.
 const PASSED_FOR_SHARE_MAX: usize = 512;
 
 impl Entries {
@@ -35,7 +36,7 @@ impl Entries {
         entry.is_kept() || (self.limits.policy.is_volatile() && !entry.header().has_expiry())
     }
 
-    /// Whether eviction must pass this live entry, because it is kept or because other classes are over their shares.
+    /// Whether eviction must skip this live entry, because it is exempt or because other classes are over their shares.
     #[inline]
     pub fn is_spared(&mut self, found: Found) -> bool {
         if self.entry(found).is_kept() && holds(Rule::NeverEvictKept) {
@@ -60,7 +61,7 @@ impl Entries {
         !self.over_share.is_empty()
     }
 
-    /// The next entry of a hand that is not cold; None if there is none.
+    /// Advances the main or the probation hand, and returns the next entry that is not cold, if any.
     pub fn step(&mut self, main: bool) -> Option<Found> {
         let hand = if main { &mut self.hands.main } else { &mut self.hands.probation };
         let (slots, occupied, slab) = (&self.slots, &self.occupied, &self.slab);
@@ -110,7 +111,7 @@ impl Entries {
     }
 
     pub fn adaptive_victim(&mut self) -> Option<Found> {
-        let mut looks = 0;
+        let mut checks = 0;
         loop {
             let main = !self.eviction.probation_is_over();
             let found = self.candidate(|store| store.step(main))?;
@@ -122,8 +123,8 @@ impl Entries {
             if (clock & MAIN != 0) != main && !self.is_over_share(found) {
                 continue;
             }
-            looks += 1;
-            if looks > LOOKS_MAX {
+            checks += 1;
+            if checks > LOOKS_MAX {
                 return Some(found);
             }
             match Eviction::met(clock) {
@@ -133,7 +134,8 @@ impl Entries {
         }
     }
 
-    /// Lowers the counter of every entry the hand meets until one is at zero.
+    /// Decrements the counter of each entry under the hand until it finds one at zero. After `LOOKS_MAX` entries,
+    /// returns the one with the lowest counter.
     pub fn aged_victim(&mut self, counter: u8, volatile: bool) -> Option<Found> {
         let mut least: Option<(u8, Found)> = None;
         for _ in 0..LOOKS_MAX {
@@ -158,7 +160,7 @@ impl Entries {
         least.map(|(_, found)| found)
     }
 
-    /// The entry after the last random one, which may be cold.
+    /// Returns the entry that follows the last randomly chosen one. It may be cold.
     pub(crate) fn next_entry(&mut self) -> Option<Found> {
         let (slots, occupied, slab) = (&self.slots, &self.occupied, &self.slab);
         self.hands.main.next(Tables { slots, occupied, cold: &[], slab, now: self.now.steady })
@@ -186,14 +188,14 @@ impl Entries {
         true
     }
 
-    /// Whether so many keys have an expiry that a hand finds them faster than the wheel.
+    /// Whether enough keys have an expiry that a hand finds them faster than the timer wheels do.
     #[inline]
     pub fn are_expiries_frequent(&self) -> bool {
         self.volatile_entries() * VOLATILE_SHARE >= self.eviction.queues().resident_entries()
     }
 
-    /// The best, which the caller evicts, of a few entries that the wheel names: for `volatile-ttl` those that are due
-    /// next, else any.
+    /// Samples a few entries from the timer wheels, and returns the best victim, which the caller evicts. For
+    /// `volatile-ttl` the sample holds the entries that expire next, and otherwise random ones.
     pub fn sampled_victim(
         &mut self,
         policy: Policy,
@@ -201,7 +203,7 @@ impl Entries {
         may_stay: bool,
     ) -> Option<Found> {
         let first = policy == Policy::VolatileTtl;
-        // Any will do for `volatile-random`, if it is of the right shard.
+        // One sample is enough for `volatile-random`, unless its shard matters.
         let is_any = policy == Policy::VolatileRandom && self.first_shard().is_none();
         let samples = if is_any { 1 } else { SAMPLES };
         let mut best: Option<(u64, Found, (Due, Item))> = None;
@@ -252,13 +254,13 @@ impl Entries {
         }
         let (_, found, (at, item)) = best?;
         if may_stay {
-            // The key stays if it is spilled, or another value is in its place.
+            // The key still needs its timer if it is only spilled, or if another value is chosen instead.
             self.wheels.schedule(at, item);
         }
         Some(found)
     }
 
-    /// Leaves a ghost of an entry that is about to be evicted, or counts it if it is cold.
+    /// Records a ghost for an entry that is about to be evicted. A cold entry is only counted in the statistics.
     #[inline]
     pub fn remember_victim(&mut self, found: Found) {
         let header = self.entry(found).header();
@@ -277,7 +279,8 @@ impl Entries {
         self.candidate(Self::random_entry)
     }
 
-    /// The next entry of a hand that covers the shard from slot `first` on, after a jump to a random place if `jumps`.
+    /// Advances a hand within the shard that starts at slot index `first`, and returns the next entry. If `jumps` is
+    /// set, the hand first moves to a random entry.
     pub fn step_in_shard(&mut self, first: usize, hand: &mut Hand, jumps: bool) -> Option<Found> {
         let slots = &self.slots[first..first + SLOTS_PER_SHARD];
         let occupied = [self.occupied[first / 64] >> (first % 64) & ((1 << SLOTS_PER_SHARD) - 1)];

@@ -17,7 +17,7 @@ use ringlane_values::types::{self, CollectionType, Hash};
 
 use crate::table::entry::Entry;
 
-/// When the first fields of the hash are due, if it is a hash that has such fields.
+/// Returns the earliest field expiry on each clock, if the entry is a hash with expiring fields.
 #[inline]
 pub fn next_field_expiry(entry: Entry<'_>) -> Soonest {
     if entry.header().type_name() != TypeName::Hash {
@@ -26,7 +26,7 @@ pub fn next_field_expiry(entry: Entry<'_>) -> Soonest {
     types::next_field_expiry(entry.collection().body)
 }
 
-/// When the wheels must look at the entry: at its expiry or at that of its first fields.
+/// Returns the earliest expiry of the entry or any of its fields on each clock, which is when its timers must fire.
 #[inline]
 pub fn soonest(entry: Entry<'_>) -> Soonest {
     Soonest::of(entry.expiry().into_iter().chain(next_field_expiry(entry).each()))

@@ -1,4 +1,4 @@
-//! This module puts entries into the wheels, and finds those that the wheels name.
+//! This module schedules entries in the timer wheels, and looks up the entries that wheel items refer to.
 
 use ringlane_base::{Clock, Due, Soonest};
 use ringlane_values::memory::prefetch;
@@ -14,9 +14,9 @@ use crate::{Entries, Entry, Found, Key};
 const STALE_ITEMS_MIN: usize = 4096;
 
 impl Entries {
-    /// Puts an item for this key into the wheel of the clock that it is due by.
+    /// Schedules a timer for this key in the wheel of the expiry's clock.
     pub fn schedule(&mut self, key: &Key<'_>, at: Due) {
-        let (_, slot, _, hash) = self.sought(key);
+        let (_, slot, _, hash) = self.locate_key(key);
         if !self.shards.is_own(slot) {
             // A replica expires nothing until it is promoted.
             return;
@@ -25,7 +25,7 @@ impl Entries {
         self.wheels.schedule(at, Item::new(key.slot, hash));
     }
 
-    /// Puts an entry into the wheels if it has to do with them.
+    /// Schedules the timers of an entry, if it or any of its fields has an expiry and the store is its primary.
     pub fn schedule_found(&mut self, found: Found) {
         let entry = self.entry(found);
         let soonest = soonest(entry);
@@ -40,7 +40,8 @@ impl Entries {
         self.wheels.schedule_each(soonest, item);
     }
 
-    /// Has the wheels look at the hash when its first fields are due, unless they do so already.
+    /// Schedules a timer for the earliest field expiry of a hash, unless the timer for `before` already fires early
+    /// enough.
     pub fn schedule_fields(&mut self, key: &Key<'_>, found: Found, before: Soonest) {
         for at in next_field_expiry(self.entry(found)).each() {
             if !before.on(at.clock()).is_some_and(|before| before.precedes(at)) {
@@ -49,14 +50,14 @@ impl Entries {
         }
     }
 
-    /// The same after a whole value was written.
+    /// Like `schedule_fields`, but for a hash that has just been written as a whole.
     pub fn schedule_fields_of(&mut self, key: &Key<'_>) {
         if let Some(found) = self.find(key) {
             self.schedule_fields(key, found, Soonest::default());
         }
     }
 
-    /// The entry that an item of this clock's wheel names, and when it is due first by that clock.
+    /// Returns the entry that a wheel item refers to, and its earliest expiry on this clock.
     pub fn find_item(&self, clock: Clock, item: Item) -> Option<(Found, Due)> {
         let slot = self.slot_index(item.slot);
         if !self.shards.is_own(slot) {
@@ -84,7 +85,7 @@ impl Entries {
         None
     }
 
-    /// Begins to load what an item will be looked up in.
+    /// Prefetches the entry that a wheel item probably refers to.
     pub(crate) fn prefetch_item(&self, item: Item) {
         let table = &self.slots[self.slot_index(item.slot)];
         if let [Some(segment_id), _] = table.segments_of_cut(item.cut)
@@ -97,23 +98,23 @@ impl Entries {
     /// Rebuilds the wheels when too many of their items are stale, because keys were deleted or their expiry was
     /// shortened repeatedly. Also schedules the keys of promoted shards.
     pub(crate) fn rebuild_wheels(&mut self, budget: usize) -> usize {
-        let expiring = self.databases.expiring_entries() + self.databases.fielded_entries();
-        if self.upkeep.rewheel.is_none() && self.wheels.items() > expiring * 2 + STALE_ITEMS_MIN {
+        let expiring = self.databases.expiring_entries() + self.databases.entries_with_expiring_fields();
+        if self.upkeep.wheel_rebuild.is_none() && self.wheels.items() > expiring * 2 + STALE_ITEMS_MIN {
             self.wheels.clear();
-            self.upkeep.rewheel = Some(Default::default());
+            self.upkeep.wheel_rebuild = Some(Default::default());
         }
         let mut used = 0;
         while used < budget
-            && let Some(place) = self.upkeep.rewheel
+            && let Some(place) = self.upkeep.wheel_rebuild
         {
-            let (next, cost) = self.schedule_segment(place);
-            self.upkeep.rewheel = next;
+            let (next, cost) = self.schedule_segment(place.0, place.1);
+            self.upkeep.wheel_rebuild = next;
             used += cost;
         }
         while used < budget
             && let Some(place) = self.upkeep.unscheduled.pop_first()
         {
-            let (next, cost) = self.schedule_segment(place);
+            let (next, cost) = self.schedule_segment(place.0, place.1);
             self.upkeep.unscheduled.extend(next.filter(|next| next.0 == place.0));
             used += cost;
         }
@@ -134,7 +135,7 @@ impl Entries {
         self.wheels.schedule(at, item);
     }
 
-    /// Notes a hash with fields that are due.
+    /// Queues a hash whose expired fields have to be removed.
     #[inline]
     pub fn push_due_fields(&mut self, clock: Clock, item: Item) {
         self.upkeep.due_fields.push((clock, item));
@@ -145,10 +146,11 @@ impl Entries {
         self.upkeep.due_fields.pop()
     }
 
-    /// Schedules the entries of one segment. Returns the next place and the units used.
+    /// Schedules the entries of one segment. Returns the position of the next segment, and the work units used.
     fn schedule_segment(
         &mut self,
-        (slot, mut cursor): (usize, Cursor),
+        slot: usize,
+        mut cursor: Cursor,
     ) -> (Option<(usize, Cursor)>, usize) {
         let mut visited = 0;
         while let Some(found) = self.pass_entry(slot, &mut cursor) {

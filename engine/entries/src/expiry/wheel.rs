@@ -15,32 +15,33 @@ use ringlane_base::{Millis, Slot};
 
 use crate::table::segment::REFIND_LOW_BITS;
 
-/// Milliseconds of a tick, as a shift.
+/// The base-2 logarithm of a tick's length in milliseconds.
 const TICK_SHIFT: u32 = 4;
 const LIST_BITS: u32 = 6;
 const LISTS: usize = 1 << LIST_BITS;
 const LEVELS: usize = 7;
 
-/// The farthest the wheel reaches; later times wait in its last list and are scheduled again.
+/// The range of the wheel in ticks. Items with later deadlines fire early and are scheduled again.
 const TICKS_MAX: u64 = (1 << (LIST_BITS * LEVELS as u32)) - 1;
 
-/// A step back of the clock by more ticks than this moves every item; a smaller one is waited out.
+/// If the clock jumps back by more ticks than this, all items are rescheduled. After a smaller jump, the wheel waits
+/// for the clock to catch up.
 const BACKWARD_TICKS_MAX: u64 = 64;
 
 const ITEM_BYTES: usize = 6;
 const CHUNK_ITEMS: usize = 340;
 
-/// Free chunks that are kept for the next lists.
+/// The maximum number of free chunks kept for reuse.
 const SPARE_CHUNKS_MAX: usize = 16;
 
 /// Top bits of a hash that an item keeps: hashbrown's tag.
 const TAG_BITS: u32 = 7;
 
-/// Names an entry: its slot and what re-finds it there.
+/// A reference to an entry: its slot, and enough hash bits to find it there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Item {
     pub slot: Slot,
-    /// The hash with the bits between those that are kept zero.
+    /// The entry's hash, with the middle bits cleared by `cut`.
     pub cut: u64,
 }
 
@@ -52,7 +53,7 @@ pub fn cut(hash: u64) -> u64 {
 }
 
 impl Item {
-    /// To fill arrays with.
+    /// Returns a placeholder for initialising arrays.
     #[inline]
     pub fn none() -> Self {
         Self { slot: Slot::new(0).expect("the first slot"), cut: 0 }
@@ -86,22 +87,22 @@ struct Chunk {
 }
 const _: () = assert!(size_of::<Chunk>() <= 2048);
 
-/// Chunks, none of them empty.
-#[allow(clippy::vec_box)] // Lists move and grow; their chunks must not be copied for that.
+/// A list of items, stored in non-empty chunks.
+#[allow(clippy::vec_box)] // Boxing avoids copying the chunks when a list grows.
 type List = Vec<Box<Chunk>>;
 
 /// The timers of one clock.
 pub struct Wheel {
-    /// Everything up to here has been taken out of the lists.
+    /// The current tick. All lists up to this tick have been moved to `due` or `cascading`.
     tick: u64,
     levels: [[List; LISTS]; LEVELS],
     /// A bit for each list that is not empty.
     occupied: [u64; LEVELS],
-    /// Items whose time has come.
+    /// The items whose deadline has passed.
     due: Vec<List>,
     /// Items that must be scheduled again.
     cascading: Vec<List>,
-    /// Lists of no use, to be freed in slices.
+    /// Discarded lists, which are freed in slices.
     trash: Vec<List>,
     spare: List,
     items: usize,
@@ -128,7 +129,7 @@ impl Wheel {
         }
     }
 
-    /// How many items there are, those of no use included.
+    /// Returns the number of items, including stale ones.
     pub(crate) fn len(&self) -> usize {
         self.items
     }
@@ -139,7 +140,7 @@ impl Wheel {
         self.chunks * size_of::<Chunk>()
     }
 
-    /// The item will be popped at the first tick not before `at`, at the soonest at the next.
+    /// Schedules an item for the first tick at or after `at`, but no earlier than the next tick.
     pub fn schedule(&mut self, at: Millis, item: Item) {
         let tick = tick_of(at).clamp(self.tick + 1, self.tick + TICKS_MAX / 2);
         let differing = tick ^ self.tick;
@@ -196,7 +197,7 @@ impl Wheel {
         self.occupied = [0; LEVELS];
     }
 
-    /// The next list to fire: level, list, the tick at which it begins.
+    /// Returns the level, index and starting tick of the next list to fire.
     fn next_list(&self) -> Option<(usize, usize, u64)> {
         for level in 0..LEVELS {
             if self.occupied[level] == 0 {
@@ -212,7 +213,7 @@ impl Wheel {
         None
     }
 
-    /// When something will be due: a time, at once if something is.
+    /// Returns the time at which the next list fires, or 0 if items are already pending.
     pub fn next_due(&self) -> Option<Millis> {
         if self.has_pending() {
             return Some(Millis(0));
@@ -247,7 +248,7 @@ impl Wheel {
                 count += 1;
             }
             if chunk.len == 0 {
-                let chunk = list.pop().expect("just looked at");
+                let chunk = list.pop().expect("checked above");
                 self.retire(chunk);
             }
         }
@@ -255,14 +256,14 @@ impl Wheel {
         count
     }
 
-    /// Takes out some items, for the caller to schedule again those of use: the ones that are due
-    /// next, or (roughly) any.
+    /// Removes a sample of items and returns their number. With `soonest` they are among the next to fire, and
+    /// otherwise roughly random. The caller must reschedule those that are still needed.
     pub fn draw(&mut self, items: &mut [Item], soonest: bool, rng: &mut fastrand::Rng) -> usize {
         if self.has_pending() {
             return self.pop(items);
         }
         let Some((level, number, _)) =
-            (if soonest { self.next_list() } else { self.any_list(rng) })
+            (if soonest { self.next_list() } else { self.random_list(rng) })
         else {
             return 0;
         };
@@ -270,7 +271,7 @@ impl Wheel {
         let mut chosen = rng.usize(..list.len());
         let mut count = 0;
         while count < items.len() && list[chosen].len > 0 {
-            // A list covers a long time, and the items of one chunk are of about the same age.
+            // A list covers a long time span, and the items of one chunk have similar ages, so sample across chunks.
             if soonest {
                 chosen = rng.usize(..list.len());
             }
@@ -293,8 +294,8 @@ impl Wheel {
         count
     }
 
-    /// A list by chance.
-    fn any_list(&self, rng: &mut fastrand::Rng) -> Option<(usize, usize, u64)> {
+    /// Returns a random list, weighted by its number of chunks.
+    fn random_list(&self, rng: &mut fastrand::Rng) -> Option<(usize, usize, u64)> {
         let chunks = |level: usize| self.levels[level].iter().map(Vec::len).sum::<usize>();
         let total: usize = (0..LEVELS).map(chunks).sum();
         let mut left = if total == 0 { return None } else { rng.usize(..total) };
@@ -317,7 +318,7 @@ impl Wheel {
         }
     }
 
-    /// Forgets every item; the memory is freed in slices by `free_trash`.
+    /// Discards all items. `free_trash` frees their memory in slices.
     pub fn clear(&mut self) {
         self.take_all();
         self.trash.append(&mut self.due);
@@ -325,7 +326,7 @@ impl Wheel {
         self.items = 0;
     }
 
-    /// Frees up to `chunks` chunks of forgotten items; returns how many.
+    /// Frees up to `chunks` chunks of discarded items, and returns the number freed.
     pub fn free_trash(&mut self, chunks: usize) -> usize {
         let mut count = 0;
         while count < chunks {

@@ -26,7 +26,7 @@ impl Wheels {
         }
     }
 
-    /// The wheel that turns with this clock.
+    /// Returns the wheel for this clock.
     pub fn of_mut(&mut self, clock: Clock) -> &mut Wheel {
         match clock {
             Clock::Wall => &mut self.wall,
@@ -34,27 +34,27 @@ impl Wheels {
         }
     }
 
-    /// `Wheel::schedule`, in the wheel of its clock.
+    /// Schedules an item in the wheel of the deadline's clock.
     #[inline]
     pub fn schedule(&mut self, due: Due, item: Item) {
         self.of_mut(due.clock()).schedule(due.time(), item);
     }
 
-    /// The same in the wheel of each clock that something of the item goes by.
+    /// Schedules an item once for each clock on which `soonest` has a deadline.
     pub fn schedule_each(&mut self, soonest: Soonest, item: Item) {
         for due in soonest.each() {
             self.schedule(due, item);
         }
     }
 
-    /// `Wheel::advance`, each by its clock.
+    /// Advances each wheel to the current time of its clock.
     #[inline]
     pub fn advance(&mut self, now: Now) {
         self.wall.advance(now.wall);
         self.steady.advance(now.steady);
     }
 
-    /// How many items there are, those of no use included.
+    /// Returns the number of items in both wheels, including stale ones.
     #[inline]
     pub fn items(&self) -> usize {
         self.wall.len() + self.steady.len()
@@ -72,18 +72,19 @@ impl Wheels {
         self.wall.has_pending() || self.steady.has_pending()
     }
 
-    /// The milliseconds until something is due on this clock, unless the clock is set.
+    /// Returns the milliseconds until the next timer on this clock fires, assuming that the clock does not jump.
     fn left_ms(&self, clock: Clock, now: Now) -> Option<u64> {
         self.of(clock).next_due().map(|at| at.since(now.on(clock)))
     }
 
-    /// The milliseconds until something is due, unless the wall clock is set.
+    /// Returns the milliseconds until the next timer fires, assuming that the wall clock does not jump.
     #[inline]
     pub fn next_due_ms(&self, now: Now) -> Option<u64> {
         Clock::ALL.into_iter().filter_map(|clock| self.left_ms(clock, now)).min()
     }
 
-    /// The wheel to `draw` from: the one that has what is due next, or either by its share of the items.
+    /// Chooses the wheel to `draw` from: with `soonest` the one that fires next, and otherwise a random one, weighted
+    /// by its number of items.
     pub fn choose(&self, soonest: bool, now: Now, rng: &mut fastrand::Rng) -> Clock {
         let wall = if self.wall.len() == 0 || self.steady.len() == 0 {
             self.steady.len() == 0
@@ -100,13 +101,13 @@ impl Wheels {
         self.wall.has_trash() || self.steady.has_trash()
     }
 
-    /// Forgets every item; the memory is freed in slices by `free_trash`.
+    /// Discards all items. `free_trash` frees their memory in slices.
     pub fn clear(&mut self) {
         self.wall.clear();
         self.steady.clear();
     }
 
-    /// Frees up to `chunks` chunks of forgotten items; returns how many.
+    /// Frees up to `chunks` chunks of discarded items, and returns the number freed.
     pub fn free_trash(&mut self, chunks: usize) -> usize {
         let freed = self.wall.free_trash(chunks);
         freed + self.steady.free_trash(chunks - freed)

@@ -13,11 +13,11 @@ use crate::maintenance::state::Defrag;
 use crate::table::entry;
 use crate::table::found::{Found, handle_at};
 
-/// A walk that has moved less than this part of what it saw rests before the next: at least so many
-/// milliseconds, and so many times as long as it took.
-const WORTH_SHARE: u64 = 32;
-const REST_MS_MIN: u64 = 200;
-const REST_TIMES: u64 = 3;
+/// A pass that moves no more than `1 / MIN_MOVED_DIVISOR` of the allocations that it visits is followed by a pause. The pause
+/// lasts `PAUSE_FACTOR` times as long as the pass, and at least `PAUSE_MS_MIN`.
+const MIN_MOVED_DIVISOR: u64 = 32;
+const PAUSE_MS_MIN: u64 = 200;
+const PAUSE_FACTOR: u64 = 3;
 
 /// Evicting this many bytes outside the slab pays for one unit of defragmentation, if that is enabled.
 pub const DEFRAG_BYTES_UNIT: usize = 64;
@@ -28,14 +28,14 @@ impl Entries {
         self.defrag.wanted = wanted;
     }
 
-    /// Whether there is something to move now.
+    /// Whether defragmentation should run now.
     pub(crate) fn defrag_is_due(&self) -> bool {
         self.defrag.wanted
             && self.outside_bytes > 0
-            && self.defrag.rests_until.is_none_or(|until| self.now.steady >= until)
+            && self.defrag.paused_until.is_none_or(|until| self.now.steady >= until)
     }
 
-    /// One slice; returns the units that it took.
+    /// Runs one slice of defragmentation, and returns the work units used.
     pub fn defrag_slice(&mut self, budget: usize) -> usize {
         if !self.defrag_is_due() {
             return 0;
@@ -56,24 +56,24 @@ impl Entries {
         units as usize
     }
 
-    /// The walk has been everywhere.
+    /// Finishes a pass over all slots, and schedules a pause if it moved little.
     fn end_walk(&mut self, slice: &Defragging) {
         self.stats.defragmented += slice.moved;
         let (seen, moved) = (self.defrag.seen + slice.seen, self.defrag.moved + slice.moved);
-        let pays = moved > seen / WORTH_SHARE;
+        let pays = moved > seen / MIN_MOVED_DIVISOR;
         let now = self.now.steady;
         let took = now.since(self.defrag.began.unwrap_or(now));
-        let rest = (took * REST_TIMES).max(REST_MS_MIN);
-        let rests_until = (!pays).then_some(now.plus(rest));
-        self.defrag = Defrag { wanted: true, rests_until, ..Defrag::default() };
+        let rest = (took * PAUSE_FACTOR).max(PAUSE_MS_MIN);
+        let paused_until = (!pays).then_some(now.plus(rest));
+        self.defrag = Defrag { wanted: true, paused_until, ..Defrag::default() };
     }
 
-    /// Goes on with the collection where the walk stands, or to the next entry, segment or slot.
-    /// False: there is none.
+    /// Continues with the current collection, or advances to the next entry, segment or slot. Returns false at the end
+    /// of the store.
     fn defrag_next(&mut self, slice: &mut Defragging) -> bool {
         let (slot, mut cursor) = self.defrag.place;
         // A segment with huge collections may be rebuilt more often than it can be walked.
-        self.forgo_restart(slot, &mut cursor);
+        self.skip_restart(slot, &mut cursor);
         let Some(found) = self.peek_entry(slot, &mut cursor) else {
             let next = self.next_place((slot, cursor));
             (self.defrag.place, self.defrag.cursor) =
@@ -88,7 +88,7 @@ impl Entries {
         true
     }
 
-    /// True: nothing is left to do at this entry.
+    /// Defragments part of an entry's collection. Returns true once the entry is done.
     fn defrag_one(&mut self, found: Found, slice: &mut Defragging) -> bool {
         let handle = handle_at(&mut self.slots, found);
         let Some((mut large, charged)) = entry::take_large(&self.slab, handle) else { return true };

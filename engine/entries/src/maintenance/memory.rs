@@ -13,7 +13,7 @@ use crate::{Entries, Limits};
 /// whole large value.
 pub const DEBT_SHARE: usize = 32;
 
-/// Free pages that stay backed for the next writes.
+/// The number of free pages that stay resident for future writes.
 const POOL_PAGES: usize = 16;
 
 impl Entries {
@@ -31,7 +31,7 @@ impl Entries {
     #[inline(always)]
     pub fn overhead_bytes(&self) -> usize {
         (self.slots.len() + self.upkeep.spare.capacity()) * size_of::<SlotTable>()
-            // A store with a limit of its own has few slots that it will not use, and keeps room for them.
+            // A store with its own limit will use nearly all its slots, so its released slots still count.
             - self.sharing.map_or(0, |_| self.upkeep.tidy.released_bytes())
             + self.wide_bytes
             + self.tags.bytes()
@@ -49,7 +49,7 @@ impl Entries {
             + self.upkeep.large_bytes
     }
 
-    /// The memory account, without what the features take.
+    /// Returns the memory usage of the entries, excluding that of the store's features.
     pub fn own_memory(&self) -> Memory {
         let ghosts = self.eviction.ghosts.bytes();
         let wheel = self.wheels.bytes();
@@ -103,7 +103,7 @@ impl Entries {
         self.slab.gatherable_bytes() + self.slab.pool_bytes() + ahead + self.upkeep.large_bytes
     }
 
-    /// About what flushed keys still take.
+    /// Estimates the bytes of flushed keys that have not been freed yet.
     #[inline]
     pub fn flushed_bytes(&self) -> usize {
         if self.upkeep.deferred_free.is_empty() {
@@ -112,7 +112,7 @@ impl Entries {
         self.upkeep.flushed_bytes.min(self.occupied_bytes().saturating_sub(self.eviction.bytes()))
     }
 
-    /// About what the store would take without its reclaimable bytes. Takes constant time.
+    /// Estimates the store's memory usage without its reclaimable bytes, in constant time.
     #[inline]
     pub fn occupied_bytes(&self) -> usize {
         self.slab.live_bytes() + self.slab.large_bytes() + self.outside_bytes
@@ -133,7 +133,7 @@ impl Entries {
         self.sharing.map_or(POOL_PAGES, |it| POOL_PAGES.min(it.free_bytes_max / PAGE_BYTES))
     }
 
-    /// What the write would add to what is resident.
+    /// Returns the resident bytes that a write would add, given the size of its cell and of its value outside the slab.
     #[inline]
     pub fn needed(&self, cell: usize, outside: usize) -> usize {
         outside + if self.slab.has_cell(cell) { 0 } else { cell.max(PAGE_BYTES) }

@@ -16,33 +16,33 @@ use crate::table::slot_table::SlotTable;
 /// Larger collections are freed in slices.
 const LARGE_BYTES_MIN: usize = 64 << 10;
 
-/// What upkeep is in the middle of.
+/// The pending work and progress of upkeep.
 #[derive(Default)]
 pub struct Upkeep {
-    /// Empty slots that are to take the place of all.
+    /// Empty slot tables, prepared to replace the current ones at the next FLUSHALL.
     pub(crate) spare: Vec<SlotTable>,
     /// Slot arrays of flushed stores.
     pub(super) deferred_free: Vec<Vec<SlotTable>>,
-    /// Segments of a slot of those.
+    /// The remaining segments of the slot from `deferred_free` that is being freed.
     pub(super) segments: Vec<Segment>,
-    /// Large collections that no key has any more.
+    /// Large collections that no longer belong to a key, and wait to be freed.
     pub(super) large: Vec<Arc<Collection>>,
-    /// Bytes that those take still.
+    /// The bytes that the collections in `large` still occupy.
     pub(crate) large_bytes: usize,
-    /// What the keys took when all of them were last flushed.
+    /// The memory usage of the keys at the time of the last full flush.
     pub(crate) flushed_bytes: usize,
-    /// Hashes with fields that are due, in no order: at most one for each item of a wheel, with that
+    /// The hashes with expired fields, in no particular order. Each is stored as the wheel item that fired, with that
     /// wheel's clock.
     pub(crate) due_fields: Vec<(Clock, Item)>,
-    /// Where the search for entries of flushed databases stands.
+    /// The position of the scan for entries of flushed databases.
     pub(super) sweep: (usize, Cursor),
-    /// The page being emptied, and from which cell on.
+    /// The page being emptied, and the cell at which to resume.
     pub(super) leaving: Option<(LeavingPage, usize)>,
     pub(super) tidy: Tidy,
-    /// Whether the last attempt to restore the reserve for writes found nothing that may go.
+    /// Whether the last attempt to restore the reserve for writes found nothing to evict.
     pub(crate) stuck: bool,
-    /// Where the rebuilding of the wheel stands.
-    pub(crate) rewheel: Option<(usize, Cursor)>,
+    /// The position of the scan that rebuilds the timer wheels, if one is running.
+    pub(crate) wheel_rebuild: Option<(usize, Cursor)>,
     /// Slots of promoted shards, each with the position from which its keys are not yet in a wheel.
     pub(crate) unscheduled: BTreeMap<usize, Cursor>,
 }
@@ -58,7 +58,7 @@ impl Upkeep {
         !self.deferred_free.is_empty() || !self.segments.is_empty()
     }
 
-    /// Takes a collection that is to be freed in slices, unless that is done at once.
+    /// Queues a large collection to be freed in slices. A small or shared one is dropped immediately.
     pub fn bury_large(&mut self, large: Arc<Collection>) {
         // A shared collection is left to its other holder, whose next change would otherwise have to copy it.
         let bytes = large.bytes();
@@ -68,40 +68,40 @@ impl Upkeep {
         }
     }
 
-    /// Takes slots that no key is looked for in any more.
-    pub fn bury(&mut self, slots: Vec<SlotTable>) {
+    /// Queues detached slot tables to be freed in slices.
+    pub fn defer_free_slots(&mut self, slots: Vec<SlotTable>) {
         self.deferred_free.push(slots);
         self.sweep = Default::default();
     }
 
-    /// There is nothing to put into the wheels.
+    /// Cancels all pending scans that add keys to the timer wheels.
     pub fn forget_wheels(&mut self) {
-        self.rewheel = None;
+        self.wheel_rebuild = None;
         self.unscheduled.clear();
     }
 
-    /// No key is in a wheel.
+    /// Starts a scan that adds all keys to the timer wheels, which must be empty.
     pub fn schedule_all(&mut self) {
         self.unscheduled.clear();
-        (self.rewheel, self.stuck) = (Some(Default::default()), false);
+        (self.wheel_rebuild, self.stuck) = (Some(Default::default()), false);
     }
 
-    /// The keys of this slot may be in no wheel.
+    /// Queues a slot whose keys may be missing from the timer wheels.
     pub fn schedule_slot(&mut self, slot: usize) {
         self.unscheduled.insert(slot, Cursor::default());
     }
 }
 
-/// Where the walk stands.
+/// The progress of a defragmentation pass.
 #[derive(Debug, Default)]
 pub struct Defrag {
     pub(super) wanted: bool,
     pub(super) place: (usize, Cursor),
-    /// Within the collection there.
+    /// The position within the collection at `place`.
     pub(super) cursor: DefragCursor,
-    /// When the walk began by the steady clock, and what it has done since.
+    /// The start of the pass on the monotonic clock. `seen` and `moved` count its allocations so far.
     pub(super) began: Option<Millis>,
     pub(super) seen: u64,
     pub(super) moved: u64,
-    pub(super) rests_until: Option<Millis>,
+    pub(super) paused_until: Option<Millis>,
 }

@@ -19,15 +19,16 @@ use crate::table::slot_table::{Position, SlotTable};
 
 pub const ROUND_INTERVAL_MS: u64 = 1000;
 
-/// A growing store is packed if free cells that do not add up to whole pages take this part of its slab ...
+/// A growing store is packed if the free cells that do not add up to whole pages exceed `1 / SCATTERED_PART` of its
+/// slab.
 const SCATTERED_PART: usize = 64;
-/// ... and then only in classes with this many free bytes.
+/// In a growing store, only size classes with at least this many free bytes are packed.
 const GROWING_FREE_BYTES_MIN: usize = 16 << 10;
 
-/// The entries that are moved together.
+/// The number of entries moved per batch.
 const MOVES_BATCH: usize = 128;
 
-/// Copying this many bytes counts for a unit of work.
+/// The number of copied bytes that count as one work unit.
 const COPIED_BYTES_UNIT: usize = 512;
 
 /// The parts of a store that a round works on.
@@ -39,9 +40,9 @@ pub struct Parts<'a> {
 }
 
 enum Stage {
-    /// Walks through the slots, from this one on, and moves the tables that stand in these pages.
+    /// Moves the tables out of these pages, scanning from this slot index and position.
     Tables(Vec<LeavingPage>, usize, Position),
-    /// Packs the classes from the one with this index on.
+    /// Packs the size classes, starting at this index.
     Entries(usize),
     Pages,
 }
@@ -85,7 +86,7 @@ impl Tidy {
         }
     }
 
-    /// Goes on with the round, and returns the units used. Every entry of the slab must be in one of the slots.
+    /// Continues the round, and returns the work units used. Every entry of the slab must be in one of the slots.
     pub fn work(&mut self, parts: &mut Parts<'_>, budget: usize) -> usize {
         let mut used = 0;
         while used < budget
@@ -108,7 +109,7 @@ impl Tidy {
         let skipped = slots.as_ptr().align_offset(system_page_bytes()).min(slots.len());
         let slots = &mut slots[skipped..];
         let pages = slots.len() / per_page;
-        // The pages from `first` on wait to be given back with one system call.
+        // Consecutive pages, starting at `first`, are released with one system call.
         let (mut first, mut released) = (0, 0);
         for page in 0..=pages {
             let on_page = slots.chunks_exact(per_page).nth(page).filter(|it| it.iter().all(unused));
@@ -148,7 +149,7 @@ impl Tidy {
     }
 }
 
-/// Moves the table at a position if it stands in one of the leaving pages.
+/// Moves the table at `position` if it is in one of the pages being emptied.
 fn move_table(
     parts: &mut Parts<'_>,
     pages: Vec<LeavingPage>,
@@ -176,7 +177,7 @@ fn release_page(slab: &Slab) -> (Option<Stage>, usize) {
     if slab.release(0, 1) > 0 {
         return (Some(Stage::Pages), RELEASE_UNITS);
     }
-    // The round's own moves are no sign of growth.
+    // Reset the flag, because the round's own moves must not count as growth.
     slab.take_has_grown();
     (None, slab.release_ahead() * RELEASE_UNITS)
 }

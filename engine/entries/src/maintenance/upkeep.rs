@@ -15,18 +15,19 @@ use crate::table::segment::TableMemory;
 use crate::table::slot_table::SlotTable;
 use crate::{Entries, Entry, Found};
 
-/// Cells of a leaving page that are handled together.
+/// The number of cells moved per batch while a page is emptied.
 const CELLS_BATCH: usize = 32;
-/// Free space scattered over pages is gathered when it passes this part of what is resident, and
-/// this many bytes: near the limit, and far from it.
+/// The slab is compacted when its fragmented free space exceeds both `SCATTERED_BYTES_MIN` and a fraction of its
+/// resident bytes. The divisor is `SCATTERED_SHARE_FULL` near the memory limit, and `SCATTERED_SHARE_IDLE` otherwise.
 const SCATTERED_SHARE_FULL: usize = 20;
 const SCATTERED_SHARE_IDLE: usize = 8;
 const SCATTERED_BYTES_MIN: usize = 1 << 20;
-/// With cold values it is gathered sooner, because spilling as much at once would overrun the write buffers.
+/// A full store with cold values is compacted sooner, because spilling the same amount at once would overrun the write
+/// buffers.
 const SCATTERED_SHARE_COLD: usize = 128;
-/// Units that freeing so many bytes outside counts for.
+/// Freeing this many bytes outside the slab counts as one work unit.
 pub const OUTSIDE_BYTES_UNIT: usize = 64 << 10;
-/// Empty slots that are made together, and the units that they count for.
+/// The number of spare slot tables created per batch, and the work units that a batch costs.
 const SPARE_BATCH: usize = 512;
 const SPARE_UNITS: usize = 200;
 
@@ -37,7 +38,7 @@ impl Entries {
         self.upkeep.has_deferred_free() || self.upkeep.has_large() || self.databases.dead() > 0
     }
 
-    /// Rebuilds the wheels, gathers free memory and gives it back. Returns the units used.
+    /// Rebuilds the timer wheels, compacts the slab and releases free memory. Returns the work units used.
     pub fn work_on_tables(&mut self, budget: usize) -> usize {
         let mut used = 0;
         if used < budget {
@@ -73,7 +74,8 @@ impl Entries {
         used
     }
 
-    /// Frees old wheels, large collections and detached entries, and shows the encoded ones among those to `release`.
+    /// Frees discarded timers, large collections and detached entries, and calls `release` for each compressed or cold
+    /// entry. Returns the work units used.
     pub fn free_garbage(&mut self, budget: usize, release: &mut dyn FnMut(Entry<'_>)) -> usize {
         let mut used = 0;
         while used < budget && self.wheels.has_trash() {
@@ -88,11 +90,11 @@ impl Entries {
         used
     }
 
-    /// Whether the entries need upkeep that does not wait for a time.
+    /// Whether upkeep has work that can run now, without waiting for a timer.
     pub fn has_own_backlog(&self) -> bool {
         self.has_garbage()
             || (!self.upkeep.due_fields.is_empty() && !self.holds_keys())
-            || self.upkeep.rewheel.is_some()
+            || self.upkeep.wheel_rebuild.is_some()
             || !self.upkeep.unscheduled.is_empty()
             || self.wheels.has_trash()
             || self.upkeep.leaving.is_some()
@@ -102,7 +104,7 @@ impl Entries {
             || self.has_spare_ghosts()
     }
 
-    /// Whether eviction ahead of need has found no victim, and nothing has changed since.
+    /// Whether background eviction has found no victim, and nothing has changed since.
     pub fn is_eviction_stuck(&self) -> bool {
         self.upkeep.stuck
     }
@@ -117,34 +119,34 @@ impl Entries {
         self.upkeep.has_deferred_free()
     }
 
-    /// Takes a collection that no key has, and frees it in slices if it is large.
+    /// Frees a collection that no longer belongs to a key, in slices if it is large.
     #[inline]
     pub fn bury_large(&mut self, large: Arc<Collection>) {
         self.upkeep.bury_large(large);
     }
 
-    /// The bytes that those collections still take.
+    /// Returns the bytes of the large collections that wait to be freed.
     pub fn buried_bytes(&self) -> usize {
         self.upkeep.large_bytes
     }
 
-    /// The empty slots that are ready for the next FLUSHALL.
+    /// Returns the number of empty slot tables prepared for the next FLUSHALL.
     #[inline]
     pub fn spare_slot_count(&self) -> usize {
         self.upkeep.spare.len()
     }
 
-    /// Where the search for entries of flushed databases stands.
+    /// Returns the position of the scan for entries of flushed databases.
     pub fn sweep_place(&mut self) -> &mut (usize, Cursor) {
         &mut self.upkeep.sweep
     }
 
-    /// Whether ghosts take memory for more entries than there are since many were deleted.
+    /// Whether the ghost table is oversized, because many entries have been deleted.
     fn has_spare_ghosts(&self) -> bool {
         self.eviction.ghosts.has_spare(self.eviction.queues().resident_entries())
     }
 
-    /// Makes some of the slots that the next FLUSHALL needs.
+    /// Prepares a batch of empty slot tables for the next FLUSHALL. Returns the work units used.
     pub fn spare_slots(&mut self) -> usize {
         let (all, memory) = (self.slots.len(), TableMemory::new(&self.slab));
         let spare = &mut self.upkeep.spare;
@@ -154,7 +156,7 @@ impl Entries {
         SPARE_UNITS
     }
 
-    /// Frees some of a large collection that no key has any more.
+    /// Frees part of a queued large collection. Returns the work units used.
     fn drain_large(&mut self, budget: usize) -> usize {
         let Some(large) = self.upkeep.large.last_mut() else { return 0 };
         let mut units = budget.min(u32::MAX as usize) as u32;
@@ -173,7 +175,7 @@ impl Entries {
         (before - units) as usize + 1
     }
 
-    /// Frees one segment of a detached slot array; or opens the next slot.
+    /// Frees one detached segment, or splits the next detached slot into its segments. Returns the work units used.
     fn free_deferred(&mut self, release: &mut dyn FnMut(Entry<'_>)) -> usize {
         let Some(mut segment) = self.upkeep.segments.pop() else {
             let Some(slots) = self.upkeep.deferred_free.last_mut() else { return 0 };
@@ -199,7 +201,7 @@ impl Entries {
         used
     }
 
-    /// Whether so much free space is scattered over the pages that gathering it pays.
+    /// Whether the slab is fragmented enough to be worth compacting.
     pub fn free_space_is_due(&self, full: bool, has_cold_values: bool) -> bool {
         let share = if full { SCATTERED_SHARE_FULL } else { SCATTERED_SHARE_IDLE };
         let scattered = self.slab.scattered_bytes();
@@ -226,7 +228,7 @@ impl Entries {
         used
     }
 
-    /// Moves entries off the emptiest page; returns the units that took, 0 if no page is worth it.
+    /// Moves entries out of the emptiest page. Returns the work units used, or 0 if no page is worth emptying.
     pub fn compact(&mut self, budget: usize) -> usize {
         // Detached entries are in no table, so their handles could not be updated.
         if self.upkeep.has_deferred_free() {
@@ -243,7 +245,7 @@ impl Entries {
         loop {
             let (count, next) = self.slab.live_cells(page, from, &mut places);
             if count == 0 {
-                // All that could move has moved.
+                // Every entry that could be moved has left the page.
                 self.slab.stay(page);
                 self.upkeep.leaving = None;
                 return used;
@@ -260,11 +262,11 @@ impl Entries {
 
     fn move_cells(&mut self, places: &[CellPlace]) {
         for place in places {
-            // SAFETY: just listed as live; nothing has been freed since.
+            // SAFETY: `live_cells` has just returned this cell, and nothing has been freed since.
             prefetch(unsafe { self.slab.place_pointer(*place) }.as_ptr());
         }
         for place in places {
-            // SAFETY: as above: moving one frees only its own cell.
+            // SAFETY: the cell is still live, because moving an entry frees only that entry's cell.
             let entry = unsafe { Entry::at(&self.slab, *place) };
             let (physical, bytes) = (entry.header().physical(), entry.key());
             let slot = self.slot_index(ringlane_base::Slot::of(bytes));
@@ -283,16 +285,16 @@ impl Entries {
     }
 
     /// Gives up emptying a page.
-    pub(crate) fn leave_no_page(&mut self) {
+    pub(crate) fn cancel_compaction(&mut self) {
         if let Some((page, _)) = self.upkeep.leaving.take() {
             self.slab.stay(page);
         }
     }
 
-    /// Frees every entry, for the end of the store.
+    /// Frees all entries when the store is dropped.
     pub(crate) fn free_everything(&mut self) {
         let slots = std::mem::take(&mut self.slots);
-        self.upkeep.bury(slots);
+        self.upkeep.defer_free_slots(slots);
         self.upkeep.large.clear();
         while self.upkeep.has_deferred_free() {
             self.free_deferred(&mut |_| {});

@@ -13,58 +13,58 @@ use crate::memory::classes::PAGE_BYTES;
 use crate::memory::huge_pages;
 use crate::memory::scarce::{LIMIT, Limit, Units};
 
-/// The stretch of addresses that a lane reserves: at least this much, at most what its slab can
-/// number, else four times its share of the host's memory.
+/// The minimum size of a lane's address range. A lane reserves four times its share of the host's memory, but at least
+/// this much, and no more than its slab's handles can address.
 const ARENA_BYTES_MIN: usize = 64 << 30;
 
-/// Below this many bytes a reservation that the system refuses is not tried again.
-const ARENA_BYTES_LEAST: usize = 64 << 20;
+/// A failed reservation is retried at half the size, down to this many bytes.
+const ARENA_RETRY_BYTES_MIN: usize = 64 << 20;
 
 /// The arena is made accessible in steps of this size, which is also that of a huge page.
 const REGION_BYTES: usize = 2 << 20;
 const REGION_PAGES: u32 = (REGION_BYTES / PAGE_BYTES) as u32;
 
-/// From this region on, the thread beside the lane backs a whole one at once, by a huge page if the kernel has one: in
-/// a large store most lines that a command needs would otherwise wait for their page's address, too. The first 32 MB
-/// stay small pages, so that a small store takes no more than it needs.
+/// From this page on, the helper thread pre-faults a whole region at once, with a huge page if one is available. In a
+/// large store, most cache misses would otherwise be TLB misses too. The first 32 MB use small pages, so that a small
+/// store takes no more memory than it needs.
 const HUGE_FROM: u32 = 16 * REGION_PAGES;
 
-/// Pages that are backed before they are needed, where they are small: half a megabyte, which a lane that stores
-/// 20 MB a second needs 25 ms to use up.
+/// The number of pages to pre-fault while small pages are used: half a megabyte, which lasts 25 ms for a lane that
+/// stores 20 MB per second.
 const AHEAD_PAGES: u32 = 8;
 
-/// Another thread is asked for more when fewer than this many are left.
+/// The helper thread is asked to pre-fault more pages when fewer than this many are left.
 const AHEAD_PAGES_MIN: u32 = 4;
 
-/// A reserved stretch of addresses, whose pages the owning lane takes one after another.
+/// A reserved address range, whose pages the owning lane takes in order.
 pub struct Arena {
-    /// The start and the length of the whole reservation, for giving it back.
+    /// The start and the length of the whole reservation, for unmapping it.
     reservation: Option<(*mut u8, usize)>,
     /// None unless the system limits mappings.
     units: Option<Units>,
     base: *mut u8,
     bytes: usize,
-    /// Pages that the lane has taken: the first so many.
+    /// The number of pages that the lane has taken, from the start of the arena.
     taken: AtomicU32,
-    /// Pages before this one were backed for the lane or taken by it.
+    /// All pages before this index have been pre-faulted or taken.
     backed: AtomicU32,
 }
 
-// SAFETY: the pointers are addresses of a mapping that lives as long as the arena; what is written
-// behind them is the slab's, and `back_next` changes nothing there.
+// SAFETY: the pointers refer to a mapping that lives as long as the arena. Only the slab accesses its contents, and
+// `back_next` does not change them.
 unsafe impl Send for Arena {}
-// SAFETY: as above; the counts are atomic.
+// SAFETY: the reasoning for `Send` applies, and the counters are atomic.
 unsafe impl Sync for Arena {}
 
 impl Arena {
-    /// Tells all arenas that the process may map only so many bytes, and whether inaccessible ones count too. Call it
+    /// Tells all arenas that the process may map at most `bytes`, and whether inaccessible mappings count too. Call it
     /// once, before the first store is created.
     pub fn limit_mappings(bytes: usize, counts_reservations: bool) {
         LIMIT.get_or_init(|| Limit { bytes, counts_reservations });
     }
 
-    /// Finds the addresses for a lane with this many of `SLOT_COUNT` slots, at most `bytes_max`:
-    /// no memory. None if the system refuses.
+    /// Obtains an address range of at most `bytes_max` for a lane with this many slots, without committing any memory.
+    /// Returns None if the system refuses.
     pub fn new(slots: usize, bytes_max: usize) -> Option<Self> {
         Self::within(LIMIT.get().copied(), slots, bytes_max)
     }
@@ -90,14 +90,14 @@ impl Arena {
     }
 
     fn reserve(slots: usize, bytes_max: usize) -> Option<Self> {
-        // SAFETY: asks two numbers of the system.
+        // SAFETY: `sysconf` has no preconditions.
         let host = unsafe {
             libc::sysconf(libc::_SC_PHYS_PAGES).max(0) as usize
                 * libc::sysconf(libc::_SC_PAGESIZE).max(0) as usize
         };
         let share = host / ringlane_base::SLOT_COUNT * slots * 4;
         let mut bytes = share.clamp(ARENA_BYTES_MIN, bytes_max).next_multiple_of(1 << 30);
-        while bytes >= ARENA_BYTES_LEAST {
+        while bytes >= ARENA_RETRY_BYTES_MIN {
             let mapped = bytes + REGION_BYTES;
             // SAFETY: a private anonymous mapping at an address of the kernel's choice.
             let start = unsafe {
@@ -114,7 +114,8 @@ impl Arena {
                 let start = start.cast::<u8>();
                 let base = start.wrapping_add(start.align_offset(REGION_BYTES));
                 let arena = Self::at(base, bytes, Some((start, mapped)), None);
-                // A kernel that uses huge pages unasked would back more than the slab counts.
+                // With transparent huge pages set to `always`, more memory would become resident than the slab accounts
+                // for.
                 arena.advise(0, bytes, libc::MADV_NOHUGEPAGE);
                 return Some(arena);
             }
@@ -123,7 +124,7 @@ impl Arena {
         None
     }
 
-    /// Where page 0 begins.
+    /// Returns the address of page 0.
     pub(crate) fn base(&self) -> *mut u8 {
         self.base
     }
@@ -133,20 +134,20 @@ impl Arena {
         self.taken.load(Ordering::Relaxed) as usize * PAGE_BYTES
     }
 
-    /// Pages that are backed and not taken yet.
+    /// Returns the number of pages that are pre-faulted and not taken yet.
     pub fn ahead(&self) -> usize {
         let taken = self.taken.load(Ordering::Relaxed);
         self.backed.load(Ordering::Relaxed).saturating_sub(taken) as usize
     }
 
-    /// Whether another thread should back more.
+    /// Whether the helper thread should pre-fault more pages.
     #[inline]
     pub fn is_short(&self) -> bool {
         self.units.is_none() && self.ahead() < AHEAD_PAGES_MIN as usize
     }
 
-    /// Takes the next page, and returns it with the bytes of it that are backed. None if the arena is at its end or the
-    /// system has no memory left. For the lane's thread alone.
+    /// Takes the next page, and returns its index and the number of its bytes that are already resident. Returns None
+    /// if the arena is exhausted or the system is out of memory. Only the lane's thread may call this.
     pub fn take(&self) -> Option<(u32, usize)> {
         let page = self.taken.load(Ordering::Relaxed);
         if (page as usize + 1) * PAGE_BYTES > self.bytes {
@@ -169,8 +170,8 @@ impl Arena {
         self.units.as_ref().is_none_or(|units| units.open(self.base, page))
     }
 
-    /// Backs the next pages that the lane will take, unless enough are; whether it did. For one thread beside the
-    /// lane's.
+    /// Pre-faults the next pages that the lane will take, unless enough are ready. Returns whether any were
+    /// pre-faulted. Only one helper thread may call this.
     pub fn back_next(&self) -> bool {
         let taken = self.taken.load(Ordering::Acquire);
         let page = self.backed.load(Ordering::Relaxed).max(taken);
@@ -178,7 +179,7 @@ impl Arena {
         if enough || (page as usize + 1) * PAGE_BYTES > self.bytes {
             return false;
         }
-        // The lane may be opening the same page: both then do what does no harm twice.
+        // The lane may be opening the same region concurrently, which is harmless because that is idempotent.
         if page.is_multiple_of(REGION_PAGES) {
             if !self.open_region(page) {
                 return false;
@@ -194,26 +195,26 @@ impl Arena {
         true
     }
 
-    /// Backs a page with memory, if it is not yet. Backing the whole page at once costs a quarter
-    /// of sixteen faults. Where the kernel is too old for it, the faults come one by one.
+    /// Faults in a whole page, which costs a quarter as much as sixteen separate faults. On kernels without
+    /// `MADV_POPULATE_WRITE`, the page is faulted in on access instead.
     #[inline]
     pub fn back(&self, page: u32) {
         self.advise(page, PAGE_BYTES, libc::MADV_POPULATE_WRITE);
     }
 
-    /// Backs the region that begins with this page, by a huge page if there is one.
+    /// Faults in the region that begins with this page, using a huge page if one is available.
     fn back_region(&self, page: u32) {
         huge_pages::allow_during(|| {
             self.advise(page, REGION_BYTES, libc::MADV_HUGEPAGE);
             self.advise(page, REGION_BYTES, libc::MADV_POPULATE_WRITE);
         });
-        // Or the kernel would fill up later what is given back of it.
+        // Otherwise the kernel would later refill the released parts of the region to form a huge page again.
         self.advise(page, REGION_BYTES, libc::MADV_NOHUGEPAGE);
     }
 
     /// Gives the kernel a hint about pages. It may decline.
     fn advise(&self, page: u32, bytes: usize, advice: libc::c_int) {
-        // SAFETY: the pages are in the arena; no hint that is given changes their contents.
+        // SAFETY: the pages are in the arena, and none of the hints that callers pass changes their contents.
         unsafe { libc::madvise(self.page(page).cast(), bytes, advice) };
     }
 
@@ -225,18 +226,19 @@ impl Arena {
         }
     }
 
-    /// Gives back a page's memory from this offset on, which is a multiple of the system's page size. What was there is
-    /// lost.
+    /// Releases a page's memory from this offset on, and discards those contents. The offset must be a multiple of the
+    /// system's page size.
     pub(crate) fn give_back_end(&self, page: u32, offset: usize) {
-        // SAFETY: the bytes are in the arena, and the slab's word that nothing refers to them.
+        // SAFETY: the bytes are in the arena, and the slab guarantees that nothing refers to them.
         unsafe { discard(self.page(page).wrapping_add(offset), PAGE_BYTES - offset) };
     }
 
-    /// Gives back the pages that were backed ahead, and returns how many. For the lane's thread alone.
+    /// Releases the pre-faulted pages, and returns their number. Only the lane's thread may call this.
     pub(crate) fn give_back_ahead(&self) -> usize {
         let (taken, ahead) = (self.taken.load(Ordering::Relaxed), self.ahead());
         if ahead > 0 {
-            // The pages stay accessible, so it does no harm if the other thread calls them backed once more.
+            // The pages stay accessible, so it is harmless if the helper thread concurrently marks them as backed
+            // again.
             self.backed.store(taken, Ordering::Relaxed);
             // SAFETY: the pages are in the arena and have not been taken.
             unsafe { discard(self.page(taken), ahead * PAGE_BYTES) };
@@ -251,14 +253,14 @@ impl Arena {
     /// Makes the region that begins with this page accessible; false if the system refuses.
     fn open_region(&self, page: u32) -> bool {
         let access = libc::PROT_READ | libc::PROT_WRITE;
-        // SAFETY: a part of our own mapping; one that is accessible already stays so.
+        // SAFETY: the region is part of the arena's mapping, and the call only adds permissions.
         unsafe { libc::mprotect(self.page(page).cast(), REGION_BYTES, access) == 0 }
     }
 }
 
-/// The bytes that the kernel backs with one fault.
+/// Returns the system's page size, capped at `PAGE_BYTES`.
 pub fn system_page_bytes() -> usize {
-    // SAFETY: asks a number of the system.
+    // SAFETY: `sysconf` has no preconditions.
     (unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize).min(PAGE_BYTES)
 }
 
@@ -272,13 +274,13 @@ pub unsafe fn discard(start: *mut u8, bytes: usize) {
     assert!(advised == 0, "madvise failed on a store's memory");
 }
 
-/// Backs memory that is about to be written as a whole: a fault for each page takes ten times as long.
+/// Pre-faults memory that is about to be written in full. Faulting each page separately takes ten times as long.
 pub fn back_at_once<T>(memory: &mut [MaybeUninit<T>]) {
     let start = memory.as_mut_ptr().cast::<u8>();
     let page_bytes = system_page_bytes();
     let before = start.align_offset(page_bytes);
     let bytes = size_of_val(memory).saturating_sub(before) / page_bytes * page_bytes;
-    // SAFETY: the pages are within memory that is ours alone, and keep what they hold.
+    // SAFETY: the pages lie within exclusively borrowed memory, and their contents do not change.
     unsafe { libc::madvise(start.wrapping_add(before).cast(), bytes, libc::MADV_POPULATE_WRITE) };
 }
 
@@ -298,7 +300,7 @@ mod tests {
     use super::*;
 
     fn arena() -> Arena {
-        Arena::reserve(16384, 1 << 40).expect("addresses are plenty")
+        Arena::reserve(16384, 1 << 40).expect("address space is available")
     }
 
     fn write(arena: &Arena, page: u32, byte: u8) {
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_beside_the_lane_backs_a_few_pages_ahead_and_no_more() {
+    fn the_helper_thread_prefaults_only_a_few_pages() {
         let arena = arena();
         assert_eq!(arena.take(), Some((0, 0)));
         assert!(arena.is_short());
@@ -319,7 +321,7 @@ mod tests {
             write(&arena, page, page as u8);
         }
         assert_eq!(arena.ahead(), 0);
-        // The lane has overtaken the other thread, which goes on from where the lane is.
+        // The lane has overtaken the helper thread, which resumes at the lane's position.
         assert_eq!(arena.take(), Some((AHEAD_PAGES + 1, 0)));
         assert!(arena.back_next());
         assert_eq!(arena.take(), Some((AHEAD_PAGES + 2, PAGE_BYTES)));
@@ -364,7 +366,7 @@ mod tests {
     fn a_large_store_has_whole_regions_backed_ahead() {
         let arena = arena();
         while arena.taken.load(Ordering::Relaxed) < HUGE_FROM {
-            arena.take().expect("addresses are plenty");
+            arena.take().expect("address space is available");
         }
         assert!(arena.back_next() && !arena.back_next());
         assert_eq!(arena.ahead(), REGION_PAGES as usize);
@@ -395,7 +397,7 @@ mod tests {
         }
         thread.join().expect("it only backs pages");
         for page in 0..PAGES {
-            // SAFETY: taken and written above.
+            // SAFETY: the page was taken and initialised above.
             let bytes = unsafe { std::slice::from_raw_parts(arena.page(page), PAGE_BYTES) };
             assert!(bytes.iter().all(|&byte| byte == page as u8), "page {page}");
         }

@@ -1,14 +1,15 @@
 //! This module defines the size classes of the slab. Entries and tables have separate classes, so that a page holds
 //! only one kind and a page of entries can be emptied by moving them.
 
-/// What one page holds: it has one class at a time.
+/// The size of a slab page. All cells of a page have the same size class.
 pub const PAGE_BYTES: usize = 64 * 1024;
 
 /// Entries up to this size live in the slab; larger ones in the global allocator.
 pub const ENTRY_BYTES_MAX: usize = PAGE_BYTES / 2;
 
-/// Steps of 8 up to 192, 16 to 256, 32 to 512, 64 to 1024, 128 to 2048; then what divides a page. And
-/// one just above 512, 1024, 2048 and 4096, for a value of so many bytes with its key and header.
+/// The cell sizes for entries. They increase in steps of 8 up to 192, 16 up to 256, 32 up to 512, 64 up to 1024 and 128
+/// up to 2048. Larger sizes divide a page with little waste. Extra sizes just above 512, 1024, 2048 and 4096 fit a
+/// value of that length with its key and header.
 const ENTRY_SIZES: [u16; 76] = [
     16, 24, 32, 40, 48, 56, 64, 72, 80, 88, 96, 104, 112, 120, 128, 136, 144, 152, 160, 168, 176,
     184, 192, 208, 224, 240, 256, 288, 320, 352, 384, 416, 448, 480, 512, 544, 576, 640, 704, 768,
@@ -17,10 +18,10 @@ const ENTRY_SIZES: [u16; 76] = [
     10912, 13104, 16384, 21840, 32768,
 ];
 
-/// What a hashbrown table of 4, 8, 16, … 2048 buckets of 5 bytes takes, to the byte.
+/// The exact allocation sizes of hashbrown tables with 4, 8, 16, … 2048 buckets of 5 bytes.
 const TABLE_SIZES: [u16; 10] = [64, 80, 112, 208, 400, 784, 1552, 3088, 6160, 12304];
 
-/// How many classes there are: those of entries first.
+/// The total number of size classes. The classes for entries precede those for tables.
 pub const CLASS_COUNT: usize = ENTRY_SIZES.len() + TABLE_SIZES.len();
 
 /// One size class. Those below `FIRST_TABLE` hold entries.
@@ -88,19 +89,19 @@ impl Class {
         usize::from(self.0)
     }
 
-    /// Bytes of one cell.
+    /// Returns the size of one cell.
     #[inline]
     pub fn bytes(self) -> usize {
         usize::from(SIZES[self.index()])
     }
 
-    /// Cells in one page.
+    /// Returns the number of cells per page.
     #[inline]
     pub fn cells(self) -> usize {
         PAGE_BYTES / self.bytes()
     }
 
-    /// Which cell of its page begins at this offset.
+    /// Returns the index of the cell at this offset within its page.
     #[inline]
     pub fn cell_at(self, offset: usize) -> usize {
         ((offset as u64 * u64::from(INVERSES[self.index()])) >> 32) as usize
@@ -110,7 +111,7 @@ impl Class {
         self.0 < FIRST_TABLE
     }
 
-    /// Every class, smallest entries first.
+    /// Returns all size classes: those for entries and then those for tables, each in ascending size.
     #[inline]
     pub fn all() -> impl Iterator<Item = Self> {
         (0..CLASS_COUNT as u8).map(Self)

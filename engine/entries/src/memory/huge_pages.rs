@@ -1,5 +1,5 @@
-//! This module keeps transparent huge pages to the memory that asks for them. With the kernel's setting `always`, each
-//! thread's stack and allocator arena could otherwise take megabytes (`docs/decisions/segments.md`).
+//! This module restricts transparent huge pages to the memory that requests them. With the kernel's setting `always`,
+//! each thread's stack and allocator arena could otherwise take megabytes (`docs/decisions/segments.md`).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,7 +11,7 @@ const EXCEPT_ADVISED: c_ulong = 1 << 1;
 /// No mapping lies above this address.
 const ADDRESSES_END: usize = 1 << 56;
 
-/// Whether `restrict_huge_pages` has had to turn them off for the whole process.
+/// Whether `restrict_huge_pages` had to disable huge pages for the whole process.
 static ARE_DISABLED: AtomicBool = AtomicBool::new(false);
 
 fn prctl(option: c_int, value: c_ulong, flags: c_ulong) -> c_int {
@@ -20,7 +20,8 @@ fn prctl(option: c_int, value: c_ulong, flags: c_ulong) -> c_int {
     unsafe { libc::prctl(option, value, flags, UNUSED, UNUSED) }
 }
 
-/// Must run before the first allocation. A choice that the process has inherited stays.
+/// Disables transparent huge pages except where requested, unless the process has inherited a restriction. This must
+/// run before the first allocation.
 pub fn restrict_huge_pages() {
     let are_disabled = prctl(libc::PR_GET_THP_DISABLE, 0, 0) == 0
         && prctl(libc::PR_SET_THP_DISABLE, 1, EXCEPT_ADVISED) != 0

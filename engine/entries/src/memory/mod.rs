@@ -17,10 +17,11 @@ pub mod huge_pages;
 mod scarce;
 pub mod slab;
 
-/// Keys of which one step asks for each part. A key has five or six lines in all, and a processor drops requests beyond
-/// two dozen or so.
+/// The number of keys that each prefetch stage handles per step. A key needs five or six cache lines in total, and a
+/// CPU drops prefetches beyond about two dozen.
 pub const KEYS_TOGETHER: usize = 4;
-/// Traces that go a step together. No command runs meanwhile, so they are more than keys are.
+/// The number of lookups that are prefetched together when no command runs in between, which allows more than
+/// `KEYS_TOGETHER`.
 pub const TRACES_TOGETHER: usize = 2 * KEYS_TOGETHER;
 /// Prefetches the cache lines of at most `TRACES_TOGETHER` items, computing all addresses first. A prefetch stalls
 /// later instructions while its address is translated, but adjacent prefetches are translated in parallel.
@@ -35,7 +36,7 @@ pub fn ask_together<T, const N: usize>(
             asked.push(lines);
         }
     }
-    // One line of each page first: an item's other lines are, as a rule, on the same.
+    // Prefetch the first line of every item first, because its other lines are usually on the same page.
     for lines in &asked {
         prefetch(lines[0]);
     }

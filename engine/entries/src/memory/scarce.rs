@@ -15,7 +15,7 @@ const UNITS_MAX: usize = 16 << 10;
 /// The longest range that an arena gets without a reservation, so that there are enough ranges for all stores.
 const RANGE_BYTES_MAX: usize = 128 << 30;
 
-/// What the process may map.
+/// The system's limit on the mappings of the process.
 #[derive(Clone, Copy)]
 pub(super) struct Limit {
     pub bytes: usize,
@@ -25,10 +25,10 @@ pub(super) struct Limit {
 
 pub(super) static LIMIT: OnceLock<Limit> = OnceLock::new();
 
-/// Which of the ranges without a reservation belong to an arena.
+/// For each unreserved address range, whether an arena uses it.
 static RANGES: Mutex<Vec<bool>> = Mutex::new(Vec::new());
 
-/// The units of one arena.
+/// Tracks the units of one arena, which are the runs of pages that are mapped and unmapped together.
 pub(super) struct Units {
     unit_bytes: usize,
     /// The number of the arena's range, unless it has a reservation.
@@ -71,11 +71,11 @@ impl Units {
         is_open
     }
 
-    /// Notes that nothing refers into an open page any more, and unmaps its unit if it was the last one.
+    /// Marks an open page as unused, and unmaps its unit if no other page of the unit is in use.
     pub fn close(&self, base: *mut u8, page: u32) {
         let unit = page as usize * PAGE_BYTES / self.unit_bytes;
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        // A unit that the system cannot split off stays open.
+        // If unmapping fails because the kernel cannot split the mapping, the unit stays open.
         if used[unit] > 1 || self.unmap(base.wrapping_add(unit * self.unit_bytes)) {
             used[unit] -= 1;
         }
@@ -113,14 +113,14 @@ impl Units {
         }
         // Unlike `mprotect`, a new mapping also ends the kernel's commitment to the memory.
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE | libc::MAP_FIXED;
-        // SAFETY: as above.
+        // SAFETY: the unit is part of the arena's reservation, and nothing refers into it.
         unsafe {
             libc::mmap(start.cast(), self.unit_bytes, libc::PROT_NONE, flags, -1, 0) == start.cast()
         }
     }
 }
 
-/// The address below which the ranges lie: half of one that the kernel has chosen for a thread's variables.
+/// Returns the upper end of the unreserved ranges, which is half the address of a thread-local variable.
 fn ranges_end() -> usize {
     static END: OnceLock<usize> = OnceLock::new();
     thread_local!(static MARK: u8 = const { 0 });

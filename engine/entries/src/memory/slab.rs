@@ -27,32 +27,33 @@ use crate::memory::classes::{CLASS_COUNT, Class, PAGE_BYTES};
 /// The units of maintenance work that returning one page to the operating system counts for.
 pub const RELEASE_UNITS: usize = 100;
 
-/// No page, no cell.
+/// The sentinels that end a list of pages or of cells.
 const NONE_PAGE: u32 = u32::MAX;
 const NONE_CELL: u16 = u16::MAX;
 
-/// Handles with this bit number an allocation of the global allocator.
+/// A handle with this bit holds the index of an allocation in the global allocator.
 const LARGE: u64 = 1 << 39;
 
-/// Cells are this much apart, so that a handle of 39 bits spans 4 TiB.
+/// The alignment of cells. Handles store offsets in this unit, so that 39 bits span 4 TiB.
 const UNIT: usize = 8;
 
-/// What handles can reach.
+/// The largest arena that handles can address.
 const ARENA_BYTES_MAX: usize = (LARGE as usize) * UNIT;
 
-/// What debug builds overwrite freed cells with, so that a stale view shows.
+/// Debug builds fill freed cells with this byte, to expose any use after free.
 const FREED_BYTE: u8 = 0xDD;
 
 /// The unit in which the backed part of a page is recorded. The system's page size is a multiple of it.
 const STEP_BYTES: usize = 4096;
 
-/// A class with this many pages backs a page at once, which costs a quarter of the faults, and has pages backed ahead.
+/// A size class with this many pages faults in whole pages at once, at a quarter of the cost, and has pages
+/// pre-faulted.
 const BUSY_PAGES_MIN: usize = 16;
 
-/// How many pages `emptiest` looks at in one call.
+/// The number of pages that one call of `emptiest` checks.
 const EMPTIEST_WINDOW: usize = 4096;
 
-/// Owns one cell of the slab. 40 bits: the offset in units, or `LARGE` and a number.
+/// The owning reference to one cell of the slab. Its 40 bits hold the offset in `UNIT`s, or `LARGE` and an index.
 #[derive(Debug, PartialEq, Eq)]
 #[repr(transparent)]
 pub struct Handle([u8; 5]);
@@ -70,18 +71,18 @@ impl Handle {
         u64::from(low) | u64::from(high[0]) << 32
     }
 
-    /// Whether this is the handle that `Page::live` numbers so.
+    /// Whether this handle owns the cell at `place`.
     pub fn is_at(&self, place: CellPlace) -> bool {
         self.value() == place.0
     }
 }
 
-/// Names a cell without owning it: where a live cell of a page stands.
+/// The position of a live cell. Unlike a `Handle`, it does not own the cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CellPlace(u64);
 
 impl CellPlace {
-    /// To fill arrays with.
+    /// A placeholder for initialising arrays.
     pub const NONE: Self = Self(u64::MAX);
 }
 
@@ -90,11 +91,11 @@ pub struct Page {
     class: Class,
     state: PageState,
     used: u16,
-    /// First of the freed cells, linked through their first two bytes.
+    /// The head of the free list, whose cells are linked through their first two bytes.
     free: u16,
-    /// Cells from here on were never used.
+    /// The index of the first cell that has never been used.
     fresh: u16,
-    /// How much of the page is backed by memory, from its start: the cells that lie wholly within that, and the steps.
+    /// The size of the page's resident prefix, in whole cells. `backed_steps` is its size in `STEP_BYTES`.
     backed_cells: u16,
     backed_steps: u8,
     next: u32,
@@ -106,7 +107,7 @@ impl Page {
         usize::from(self.backed_steps) * STEP_BYTES
     }
 
-    /// The free cells that are backed.
+    /// Returns the number of free cells that are resident.
     fn free_cells(&self) -> usize {
         usize::from(self.backed_cells - self.used)
     }
@@ -119,21 +120,21 @@ impl Page {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PageState {
-    /// In no class.
+    /// The page belongs to no size class.
     Free,
-    /// Has a free cell and stands in its class's list.
+    /// The page has a free cell, and is in the list of its size class.
     Partial,
     Full,
-    /// Being emptied: gives no cells.
+    /// The page is being emptied, so no cells are allocated from it.
     Leaving,
 }
 
 #[derive(Clone, Copy)]
 struct ClassMetadata {
-    /// List of pages with free cells.
+    /// The head of the list of pages with free cells.
     partial: u32,
     pages: u32,
-    /// Free cells that are backed, in pages that are not leaving.
+    /// The number of resident free cells, excluding pages that are being emptied.
     free_cells: usize,
 }
 
@@ -158,27 +159,27 @@ struct Metadata {
     table_bytes: usize,
     /// The backed bytes of all pages that have been taken from the arena.
     backed_bytes: usize,
-    /// A class has needed another page, or more of one, since `take_has_grown`.
+    /// Whether any size class has needed more memory since the last `take_has_grown`.
     has_grown: bool,
-    /// Backed free cells of pages that hold entries and are not leaving.
+    /// The bytes of resident free cells in pages of entries, excluding pages that are being emptied.
     scattered_bytes: usize,
-    /// Where `emptiest` goes on.
+    /// The page at which `emptiest` resumes its scan.
     window: usize,
 }
 
 /// One lane's slab. Shared by the store and the tables within it, on one thread.
 pub struct Slab {
-    /// Where the arena begins; null as long as there is none.
+    /// The start of the arena, or null until it has been reserved.
     base: Cell<*mut u8>,
     arena: OnceCell<Arc<Arena>>,
     /// The helper thread should pre-fault more pages, and has not been asked yet.
     short: Cell<bool>,
     metadata: RefCell<Metadata>,
-    /// This lane's share of the host in 1/16384, which sizes the arena.
+    /// The number of this lane's slots, which determines the size of the arena.
     slots: usize,
 }
 
-/// A page that `emptiest` chose.
+/// A page that is being emptied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeavingPage(u32);
 
@@ -211,8 +212,8 @@ impl Slab {
         }
     }
 
-    /// A cell for an entry of this many bytes, contents undefined. None when the system or the
-    /// arena has no memory left.
+    /// Allocates an uninitialised cell for an entry of this size. Returns None if the system or the arena is out of
+    /// memory.
     #[inline]
     pub fn allocate(&self, bytes: usize) -> Option<Handle> {
         match Class::of_entry(bytes) {
@@ -224,8 +225,8 @@ impl Slab {
         }
     }
 
-    /// Gives the cell back. What lived in it must have been dropped.
-    #[allow(clippy::needless_pass_by_value)] // A handle ends here: that is what makes it safe.
+    /// Frees the cell. Its contents must already have been dropped.
+    #[allow(clippy::needless_pass_by_value)] // Consuming the handle prevents any use after free.
     #[inline]
     pub fn free(&self, handle: Handle) {
         let value = handle.value();
@@ -236,12 +237,12 @@ impl Slab {
         }
     }
 
-    /// The first byte of the cell. Valid, 8-aligned, as long as the handle lives.
+    /// Returns a pointer to the cell, which is 8-byte aligned and valid as long as the handle lives.
     #[inline]
     pub fn pointer(&self, handle: &Handle) -> NonNull<u8> {
         let value = handle.value();
         if value & LARGE == 0 {
-            // SAFETY: a handle without the bit was made from an offset within the arena.
+            // SAFETY: a handle without the `LARGE` bit holds an offset within the arena.
             unsafe { NonNull::new_unchecked(self.base.get().add(value as usize * UNIT)) }
         } else {
             self.large_pointer((value & !LARGE) as usize)
@@ -279,11 +280,11 @@ impl Slab {
         let large = metadata.large[index].take().expect("a handle owns its allocation");
         metadata.large_bytes -= large.charged;
         metadata.large_free.push(index as u32);
-        // SAFETY: allocated with this layout and owned by the handle that ends here.
+        // SAFETY: the memory was allocated with this layout, and its only handle has been consumed.
         unsafe { dealloc(large.pointer.as_ptr(), large.layout) };
     }
 
-    /// A cell for a table; None if it is too large for the slab or memory is out.
+    /// Allocates a cell for a table. Returns None if the table is too large for the slab, or no memory is left.
     pub fn allocate_table(&self, bytes: usize) -> Option<NonNull<u8>> {
         let class = Class::of_table(bytes)?;
         let mut metadata = self.metadata.borrow_mut();
@@ -293,7 +294,7 @@ impl Slab {
         Some(unsafe { NonNull::new_unchecked(self.base.get().add(offset)) })
     }
 
-    /// Takes back what `allocate_table` gave.
+    /// Frees the cell of a table.
     ///
     /// # Safety
     /// The pointer came from `allocate_table` of this slab and is not used again.
@@ -312,18 +313,18 @@ impl Slab {
         self.arena.get().is_some_and(|arena| offset < arena.taken_bytes())
     }
 
-    /// A table in the global allocator came or went.
-    pub fn count_outside_table(&self, bytes: usize, came: bool) {
+    /// Accounts for a table that was allocated or freed in the global allocator.
+    pub fn count_outside_table(&self, bytes: usize, is_added: bool) {
         let charged = size_class(bytes);
         let mut metadata = self.metadata.borrow_mut();
-        if came {
+        if is_added {
             metadata.large_bytes += charged;
         } else {
             metadata.large_bytes -= charged;
         }
     }
 
-    /// Whether an entry of this size gets its cell without more memory being backed.
+    /// Whether an entry of this size can be allocated without increasing resident memory.
     #[inline]
     pub fn has_cell(&self, bytes: usize) -> bool {
         let metadata = self.metadata.borrow();
@@ -337,7 +338,7 @@ impl Slab {
         }
     }
 
-    /// Bytes that are backed by memory, including the pages backed ahead.
+    /// Returns the resident bytes, including pre-faulted pages.
     #[inline]
     pub fn resident_bytes(&self) -> usize {
         self.metadata.borrow().backed_bytes + self.pages_ahead() * PAGE_BYTES
@@ -368,13 +369,13 @@ impl Slab {
         self.metadata.borrow().live_bytes
     }
 
-    /// Of the live bytes, those of tables.
+    /// Returns the part of `live_bytes` that tables use.
     #[inline]
     pub fn table_bytes(&self) -> usize {
         self.metadata.borrow().table_bytes
     }
 
-    /// Bytes of entries in the global allocator.
+    /// Returns the bytes of the entries and tables in the global allocator.
     #[inline]
     pub fn large_bytes(&self) -> usize {
         self.metadata.borrow().large_bytes
@@ -390,24 +391,24 @@ impl Slab {
             + size_of::<Self>()
     }
 
-    /// Bytes of pages that are backed and were never used.
+    /// Returns the bytes of pre-faulted pages that have not been used yet.
     pub fn ahead_bytes(&self) -> usize {
         self.pages_ahead() * PAGE_BYTES
     }
 
-    /// Free pages that are still backed.
+    /// Returns the number of free pages that are still resident.
     #[inline]
     pub fn pool_pages(&self) -> usize {
         self.metadata.borrow().pool.len()
     }
 
-    /// The backed bytes of those pages.
+    /// Returns the resident bytes of the free pages.
     #[inline]
     pub fn pool_bytes(&self) -> usize {
         self.metadata.borrow().pool_bytes
     }
 
-    /// Backed free bytes within pages that hold entries.
+    /// Returns the resident free bytes within pages that hold entries.
     #[inline]
     pub fn scattered_bytes(&self) -> usize {
         self.metadata.borrow().scattered_bytes
@@ -420,14 +421,14 @@ impl Slab {
         Class::all().filter(|class| class.holds_entries()).map(pages).sum::<usize>() * PAGE_BYTES
     }
 
-    /// Gives backed free pages beyond `keep` back to the system, at most `max` of them; returns
-    /// how many.
+    /// Releases up to `max` resident free pages to the system, but leaves `keep` in the pool. Returns the number
+    /// released.
     pub fn release(&self, keep: usize, max: usize) -> usize {
         let mut metadata = self.metadata.borrow_mut();
         let mut count = 0;
         while metadata.pool.len() > keep && count < max {
             let page = metadata.pool.pop().expect("longer than `keep`");
-            self.arena.get().expect("a page is of the arena").give_back(page);
+            self.arena.get().expect("the arena exists if a page does").give_back(page);
             metadata.released.push(page);
             let bytes = metadata.pages[page as usize].backed_bytes();
             metadata.pages[page as usize].backed_steps = 0;
@@ -438,13 +439,13 @@ impl Slab {
         count
     }
 
-    /// Gives back the pages that were backed ahead of need, and returns how many.
+    /// Releases the pre-faulted pages, and returns their number.
     pub fn release_ahead(&self) -> usize {
         self.arena.get().map_or(0, |arena| arena.give_back_ahead())
     }
 
-    /// The emptiest of the next few thousand pages that hold entries, if the rest of its class has
-    /// room for what it holds. It gives no more cells until it is empty or `stay` is called.
+    /// Chooses the emptiest of the next few thousand pages whose entries fit into other pages of their size class. No
+    /// cells are allocated from it until it is empty or `stay` is called.
     pub fn emptiest(&self) -> Option<LeavingPage> {
         let mut metadata = self.metadata.borrow_mut();
         let count = metadata.pages.len();
@@ -468,8 +469,8 @@ impl Slab {
         Some(metadata.leave(number as u32))
     }
 
-    /// The live cells of a leaving page from cell `from` on, at most `places.len()`; returns how
-    /// many and the cell to go on from.
+    /// Fills `places` with the live cells of a page that is being emptied, starting at cell `from`. Returns their
+    /// number, and the cell at which to resume.
     pub fn live_cells(
         &self,
         page: LeavingPage,
@@ -493,7 +494,7 @@ impl Slab {
         (count, cell)
     }
 
-    /// Where a place points, for reading the entry there before its handle is looked up.
+    /// Returns a pointer to the cell at `place`, for reading its entry before the handle is looked up.
     ///
     /// # Safety
     /// The place came from `live_cells` or `pack`, and its cell has not been freed since.
@@ -502,12 +503,12 @@ impl Slab {
         unsafe { NonNull::new_unchecked(self.base.get().add(place.0 as usize * UNIT)) }
     }
 
-    /// Whether the page has become empty (and so free), no longer leaving.
+    /// Whether the page is no longer being emptied, because its last cell has been freed.
     pub fn has_left(&self, page: LeavingPage) -> bool {
         self.metadata.borrow().pages[page.0 as usize].state != PageState::Leaving
     }
 
-    /// Lets a leaving page give cells again.
+    /// Stops emptying a page, so that cells can be allocated from it again.
     pub fn stay(&self, page: LeavingPage) {
         let mut metadata = self.metadata.borrow_mut();
         if metadata.pages[page.0 as usize].state != PageState::Leaving {
@@ -516,7 +517,7 @@ impl Slab {
         let metadata_of = &mut metadata.pages[page.0 as usize];
         metadata_of.state = PageState::Full;
         let (class, free, used) = (metadata_of.class, metadata_of.free_cells(), metadata_of.used);
-        metadata.cells_came(class, free);
+        metadata.add_free_cells(class, free);
         if usize::from(used) < class.cells() {
             metadata.list(page.0);
         }
@@ -529,13 +530,13 @@ impl Slab {
         unsafe { self.base.get().add(offset).cast::<u16>().read() }
     }
 
-    /// The arena, reserved now if it was not; None if the system refuses.
+    /// Returns the arena, and reserves it on first use. Returns None if the reservation fails.
     #[cold]
     fn arena(&self) -> Option<&Arc<Arena>> {
         if self.arena.get().is_none() {
             let arena = Arena::new(self.slots, ARENA_BYTES_MAX)?;
             self.base.set(arena.base());
-            assert!(self.arena.set(Arc::new(arena)).is_ok(), "there was none");
+            assert!(self.arena.set(Arc::new(arena)).is_ok(), "the arena is set only once");
         }
         self.arena.get()
     }
@@ -551,7 +552,7 @@ impl Drop for Slab {
 }
 
 impl Metadata {
-    /// The offset of a free cell of this class.
+    /// Allocates a cell of this size class, and returns its offset.
     #[inline]
     fn cell(&mut self, slab: &Slab, class: Class) -> Option<usize> {
         let mut number = self.classes[class.index()].partial;
@@ -561,7 +562,7 @@ impl Metadata {
         Some(self.cell_of(slab, number, class))
     }
 
-    /// The offset of a free cell of this page, which is listed for this class.
+    /// Allocates a cell from this page, which must be in the list of this size class, and returns its offset.
     #[inline(always)]
     fn cell_of(&mut self, slab: &Slab, number: u32, class: Class) -> usize {
         if !self.pages[number as usize].has_backed_cell() {
@@ -578,7 +579,7 @@ impl Metadata {
         };
         page.used += 1;
         let full = usize::from(page.used) == class.cells();
-        self.cells_went(class, 1);
+        self.remove_free_cells(class, 1);
         self.live_bytes += class.bytes();
         if full {
             self.unlist(number);
@@ -609,7 +610,7 @@ impl Metadata {
         self.live_bytes -= class.bytes();
         let (state, empty) = (page.state, page.used == 0);
         if state != PageState::Leaving {
-            self.cells_came(class, 1);
+            self.add_free_cells(class, 1);
         }
         if state == PageState::Full {
             self.list(number as u32);
@@ -620,7 +621,7 @@ impl Metadata {
     }
 
     #[inline]
-    fn cells_came(&mut self, class: Class, count: usize) {
+    fn add_free_cells(&mut self, class: Class, count: usize) {
         self.classes[class.index()].free_cells += count;
         if class.holds_entries() {
             self.scattered_bytes += count * class.bytes();
@@ -628,7 +629,7 @@ impl Metadata {
     }
 
     #[inline]
-    fn cells_went(&mut self, class: Class, count: usize) {
+    fn remove_free_cells(&mut self, class: Class, count: usize) {
         self.classes[class.index()].free_cells -= count;
         if class.holds_entries() {
             self.scattered_bytes -= count * class.bytes();
@@ -639,7 +640,7 @@ impl Metadata {
         self.classes[class.index()].pages as usize >= BUSY_PAGES_MIN
     }
 
-    /// Makes a free page one of this class.
+    /// Assigns a free page to this size class.
     #[cold]
     fn open_page(&mut self, slab: &Slab, class: Class) -> Option<u32> {
         let number = if let Some(number) = self.pool.pop() {
@@ -657,19 +658,19 @@ impl Metadata {
         page.fresh = 0;
         page.backed_cells = (page.backed_bytes() / class.bytes()) as u16;
         let free = page.free_cells();
-        self.cells_came(class, free);
+        self.add_free_cells(class, free);
         self.classes[class.index()].pages += 1;
         self.has_grown = true;
         self.list(number);
         Some(number)
     }
 
-    /// Backs the next cell of a listed page whose backed cells are all in use.
+    /// Extends the resident part of a partial page whose resident cells are all in use.
     #[cold]
     fn back_cell(&mut self, slab: &Slab, number: u32) {
         let Page { class, used, .. } = self.pages[number as usize];
         let bytes = if self.is_busy(class) {
-            slab.arena.get().expect("a page is of the arena").back(number);
+            slab.arena.get().expect("the arena exists if a page does").back(number);
             PAGE_BYTES
         } else {
             // Writing to the cell faults this much in.
@@ -679,7 +680,7 @@ impl Metadata {
         self.has_grown = true;
     }
 
-    /// Records how many bytes of a listed page are backed.
+    /// Records how many bytes of a partial page are resident.
     fn set_backed(&mut self, number: u32, bytes: usize) {
         let page = &mut self.pages[number as usize];
         let (class, before) = (page.class, page.free_cells());
@@ -687,11 +688,11 @@ impl Metadata {
         page.backed_steps = (bytes / STEP_BYTES) as u8;
         page.backed_cells = (bytes / class.bytes()) as u16;
         let free = page.free_cells();
-        self.cells_came(class, free);
-        self.cells_went(class, before);
+        self.add_free_cells(class, free);
+        self.remove_free_cells(class, before);
     }
 
-    /// The next page of the arena that was never used. None if the arena is at its end or memory is out.
+    /// Takes the next unused page of the arena. Returns None if the arena is exhausted or the system is out of memory.
     fn extend(&mut self, slab: &Slab, class: Class) -> Option<u32> {
         let arena = slab.arena()?;
         let (number, backed_bytes) = arena.take()?;
@@ -711,7 +712,7 @@ impl Metadata {
         Some(number)
     }
 
-    /// An empty page leaves its class and waits in the pool.
+    /// Moves an empty page from its size class to the pool.
     #[cold]
     fn close_page(&mut self, number: u32) {
         let page = &self.pages[number as usize];
@@ -719,20 +720,20 @@ impl Metadata {
         self.pool_bytes += page.backed_bytes();
         if page.state == PageState::Partial {
             self.unlist(number);
-            self.cells_went(class, free);
+            self.remove_free_cells(class, free);
         }
         self.classes[class.index()].pages -= 1;
         self.pages[number as usize].state = PageState::Free;
         self.pool.push(number);
     }
 
-    /// Makes a listed page give no more cells.
+    /// Marks a partial page as being emptied, so that no more cells are allocated from it.
     fn leave(&mut self, number: u32) -> LeavingPage {
         self.unlist(number);
         let page = &mut self.pages[number as usize];
         page.state = PageState::Leaving;
         let (class, free) = (page.class, page.free_cells());
-        self.cells_went(class, free);
+        self.remove_free_cells(class, free);
         LeavingPage(number)
     }
 
@@ -766,7 +767,7 @@ impl Metadata {
 mod tests {
     use super::*;
 
-    /// Writes over a whole cell, so that cells that overlap show.
+    /// Fills a whole cell, so that overlapping cells are detected.
     fn fill(slab: &Slab, handle: &Handle, bytes: usize, byte: u8) {
         // SAFETY: the cell is ours and has that many bytes.
         unsafe { slab.pointer(handle).as_ptr().write_bytes(byte, bytes) };
@@ -810,11 +811,11 @@ mod tests {
     }
 
     #[test]
-    fn a_leaving_page_gives_no_cells_and_lists_its_live_ones() {
+    fn a_page_being_emptied_allocates_no_cells_and_lists_its_live_ones() {
         let slab = Slab::new(16384);
         let mut handles: Vec<Handle> =
             (0..4000).map(|_| slab.allocate(64).expect("the system has memory")).collect();
-        // One in eight stays, everywhere.
+        // Keep every eighth cell, so that all pages become sparse.
         let mut kept = Vec::new();
         for (index, handle) in handles.drain(..).enumerate() {
             if index.is_multiple_of(8) {

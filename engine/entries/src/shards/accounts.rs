@@ -21,8 +21,8 @@ impl Entries {
         if let Some((account, role)) = self.shards.account(slot) {
             account.counts.keys += 1;
             account.counts.outboxes += usize::from(is_outbox);
-            account.counts.fields_changed((false, fielded));
-            account.counts.expiry_came(expiry);
+            account.counts.fields_changed(false, fielded);
+            account.counts.add_expiry(expiry);
             account.queues.came(clock, weight);
             if role != Role::Own {
                 return false;
@@ -32,12 +32,12 @@ impl Entries {
             *self.databases.outboxes_mut(physical) += 1;
         }
         self.databases.came(physical, expiry);
-        self.databases.fields_changed(physical, (false, fielded));
+        self.databases.fields_changed(physical, false, fielded);
         self.eviction.came(clock, weight);
         true
     }
 
-    /// The entry is about to go, or to change.
+    /// Subtracts an entry that is about to be removed or changed from all counts.
     #[inline]
     pub(crate) fn count_out(&mut self, slot: usize, entry: Counted) {
         let Counted { physical, clock, expiry, fielded, is_outbox, is_cold, weight, charged } =
@@ -49,14 +49,14 @@ impl Entries {
         if let Some((account, role)) = self.shards.account(slot) {
             account.counts.keys -= 1;
             account.counts.outboxes -= usize::from(is_outbox);
-            account.counts.fields_changed((fielded, false));
-            account.counts.expiry_went(expiry);
+            account.counts.fields_changed(fielded, false);
+            account.counts.remove_expiry(expiry);
             account.queues.went(clock, weight);
             if role != Role::Own {
                 return;
             }
         }
-        self.databases.fields_changed(physical, (fielded, false));
+        self.databases.fields_changed(physical, fielded, false);
         if is_outbox {
             *self.databases.outboxes_mut(physical) -= 1;
         }
@@ -64,7 +64,7 @@ impl Entries {
         self.eviction.went(clock, weight);
     }
 
-    /// An entry had this expiry, and has that now.
+    /// Updates the counts after an entry's expiry has changed from `before` to `now`.
     #[inline]
     pub(crate) fn expiry_changed(
         &mut self,
@@ -77,32 +77,33 @@ impl Entries {
             return;
         }
         if let Some((account, role)) = self.shards.account(slot) {
-            account.counts.expiry_went(before);
-            account.counts.expiry_came(now);
+            account.counts.remove_expiry(before);
+            account.counts.add_expiry(now);
             if role != Role::Own {
                 return;
             }
         }
-        self.databases.expiry_went(physical, before);
-        self.databases.expiry_came(physical, now);
+        self.databases.remove_expiry(physical, before);
+        self.databases.add_expiry(physical, now);
     }
 
-    /// Whether an entry had fields that expire, and whether it has now.
+    /// Updates the counts of hashes with expiring fields, given whether an entry had such fields before and has them
+    /// now.
     #[inline]
-    pub(crate) fn fields_changed(&mut self, slot: usize, physical: u8, fielded: (bool, bool)) {
-        if fielded.0 == fielded.1 {
+    pub(crate) fn fields_changed(&mut self, slot: usize, physical: u8, before: bool, now: bool) {
+        if before == now {
             return;
         }
         if let Some((account, role)) = self.shards.account(slot) {
-            account.counts.fields_changed(fielded);
+            account.counts.fields_changed(before, now);
             if role != Role::Own {
                 return;
             }
         }
-        self.databases.fields_changed(physical, fielded);
+        self.databases.fields_changed(physical, before, now);
     }
 
-    /// An entry of such bits had this weight; now it has those bits and that weight.
+    /// Updates the queue totals after an entry has changed. `before` and `now` each hold its queue bits and its weight.
     #[inline]
     pub(crate) fn weight_changed(&mut self, slot: usize, before: (u8, usize), now: (u8, usize)) {
         if let Some((account, role)) = self.shards.account(slot) {
@@ -124,7 +125,8 @@ impl Entries {
         }
     }
 
-    /// The queues of a shard that is the store's own, and how many of its evictable keys expire.
+    /// Returns the queue totals of a shard for which the store is primary, and the number of its evictable keys with an
+    /// expiry.
     pub fn own_account(&self, shard: Shard) -> Option<(Queues, usize)> {
         let index = self.shard_index(shard);
         (*self.shards.roles.get(index)? == Role::Own).then(|| {

@@ -35,9 +35,9 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardCounts {
     pub keys: usize,
-    /// Of those, with an expiry.
+    /// The number of keys with an expiry.
     pub expiring: usize,
-    /// Entries with all that their values take.
+    /// The total size of the entries, including their values outside the slab.
     pub bytes: usize,
 }
 
@@ -55,7 +55,7 @@ pub struct Shards {
     accounts: Vec<Option<Box<ShardAccount>>>,
     /// The store is replicated as a whole, and all its keys are counted as its own.
     is_whole: bool,
-    /// It is a replica as a whole, so it neither expires nor evicts keys.
+    /// The whole store is a replica, so it neither expires nor evicts keys.
     is_passive: bool,
 }
 
@@ -90,7 +90,7 @@ impl Shards {
     }
 }
 
-/// What an entry counts for.
+/// The properties of an entry that the accounting needs.
 #[derive(Clone, Copy)]
 pub struct Counted {
     physical: u8,
@@ -100,7 +100,7 @@ pub struct Counted {
     is_outbox: bool,
     is_cold: bool,
     weight: usize,
-    /// Bytes outside of its cell.
+    /// The bytes of the value outside the entry's cell.
     charged: usize,
 }
 

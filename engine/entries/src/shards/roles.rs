@@ -1,4 +1,4 @@
-//! This module shows and changes the store's role for a shard.
+//! This module queries and changes the store's role for a shard.
 
 use ringlane_base::{Database, SLOTS_PER_SHARD, Shard};
 
@@ -24,13 +24,14 @@ impl Entries {
         self.shards.is_passive
     }
 
-    /// For a shard before the store's first, the index is beyond the last.
+    /// Returns the shard's index in this store. For a shard before the store's first, the index wraps and is out of
+    /// range.
     #[inline]
     pub fn shard_index(&self, shard: Shard) -> usize {
         shard.index().wrapping_sub(usize::from(self.first_slot) / SLOTS_PER_SHARD)
     }
 
-    /// Where the store has no shards, all are its own.
+    /// Returns the store's role for a shard, which is always `Own` outside a cluster.
     pub fn role(&self, shard: Shard) -> Role {
         if self.shards.roles.is_empty() {
             return Role::Own;
@@ -89,8 +90,8 @@ impl Entries {
             return;
         }
         self.log.observe_emptied(Some(shard));
-        self.leave_no_page();
-        self.upkeep.bury(taken);
+        self.cancel_compaction();
+        self.upkeep.defer_free_slots(taken);
 
         self.cold_counts
             .iter_mut()
@@ -100,12 +101,12 @@ impl Entries {
         let ShardAccount { counts, queues } = self.shards.totals(index);
         self.shards.accounts[index] = None;
         if self.shards.roles[index] == Role::Own {
-            self.databases.moved(&counts, false);
-            self.eviction.moved(&queues, false);
+            self.databases.adjust_totals(&counts, false);
+            self.eviction.adjust_totals(&queues, false);
         }
     }
 
-    /// Returns whether the store has become or has ceased to be the primary of the shard.
+    /// Sets the role for a shard. Returns whether the store has become, or has ceased to be, its primary.
     pub fn change_role(&mut self, shard: Shard, role: Role) -> bool {
         let index = self.shard_index(shard);
         let before = std::mem::replace(&mut self.shards.roles[index], role);
@@ -113,8 +114,8 @@ impl Entries {
         let owns = role == Role::Own;
         self.upkeep.stuck = false;
         if owns != (before == Role::Own) {
-            self.databases.moved(&counts, owns);
-            self.eviction.moved(&queues, owns);
+            self.databases.adjust_totals(&counts, owns);
+            self.eviction.adjust_totals(&queues, owns);
             for slot in index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD {
                 let there = !self.slots[slot].is_empty();
                 self.set_occupied(slot, owns && there);
@@ -135,7 +136,7 @@ impl Entries {
         self.shards.is_whole
     }
 
-    /// Demotes or promotes such a store.
+    /// Demotes or promotes a store that is replicated as a whole.
     pub fn change_passive(&mut self, is_passive: bool) {
         self.shards.is_passive = is_passive;
         if !is_passive {

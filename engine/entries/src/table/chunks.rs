@@ -10,7 +10,7 @@ use ringlane_values::memory::account::size_class;
 /// Two pages, which the allocator does not share with any other allocation.
 pub const CHUNK_BYTES: usize = 8 << 10;
 
-/// Bytes that never change, and that clones share.
+/// An immutable, reference-counted byte string that is stored in chunks.
 #[derive(Clone, Debug)]
 pub struct Chunks(Arc<[Box<[u8]>]>);
 
@@ -25,19 +25,19 @@ impl Chunks {
         self.0.split_last().map_or(0, |(last, full)| full.len() * CHUNK_BYTES + last.len())
     }
 
-    /// The memory that it takes.
+    /// Returns the memory usage, including the allocator's rounding.
     #[inline]
     pub fn charged(&self) -> usize {
         Self::charge_of(self.bytes())
     }
 
-    /// The memory that so many bytes would take.
+    /// Returns the memory usage of `Chunks` of this length.
     pub fn charge_of(bytes: usize) -> usize {
         let list = 2 * size_of::<usize>() + bytes.div_ceil(CHUNK_BYTES) * size_of::<Box<[u8]>>();
         size_class(list) + bytes / CHUNK_BYTES * CHUNK_BYTES + size_class(bytes % CHUNK_BYTES)
     }
 
-    /// A number that only its clones have, for as long as one of them exists.
+    /// Returns the address of the allocation, which identifies this value and its clones while any of them exists.
     #[inline]
     pub fn address(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
@@ -63,7 +63,7 @@ impl Chunks {
     }
 }
 
-/// Collects the bytes of `Chunks`.
+/// Builds `Chunks` incrementally.
 #[derive(Default)]
 pub struct ChunkWriter {
     full: Vec<Box<[u8]>>,

@@ -8,19 +8,19 @@ use crate::table::segment::{
     FIELD_BITS, FIELD_COUNT, Growth, SEGMENT_ENTRIES_MAX, Segment, TableMemory, field_of,
 };
 
-/// Two neighbours with together at most this many entries become one segment again.
+/// Two sibling segments are merged if they have at most this many entries in total.
 const MERGE_ENTRIES_MAX: usize = SEGMENT_ENTRIES_MAX / 4;
 
 /// Several segments that together hold one slot's entries, or its hardened ones.
 pub struct Directory {
-    /// The index has `1 << depth` places.
+    /// The global depth. The index has `1 << depth` elements.
     depth: u32,
     index: Vec<u32>,
     segments: Vec<Segment>,
 }
 
 impl Directory {
-    /// A directory of one segment, which must cover everything.
+    /// Creates a directory with one segment, which must cover all hashes.
     pub fn of(segment: Segment) -> Self {
         debug_assert!(segment.depth == 0 && segment.start() == 0);
         Self { depth: 0, index: vec![0], segments: vec![segment] }
@@ -44,7 +44,7 @@ impl Directory {
         prefetch(self.index.as_ptr().wrapping_add(place as usize).cast());
     }
 
-    /// Begins to load the head of that segment.
+    /// Prefetches the `Segment` struct for this hash.
     #[inline]
     pub fn prefetch_segment(&self, hash: u64) {
         prefetch(std::ptr::from_ref(self.segment(self.find(hash))).cast());
@@ -70,14 +70,14 @@ impl Directory {
         self.segments.iter().map(|segment| segment.table.len()).sum()
     }
 
-    /// Bytes of the index and the segments' heads.
+    /// Returns the bytes of the index and the `Segment` structs, without their tables.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.index.capacity() * size_of::<u32>() + self.segments.capacity() * size_of::<Segment>()
     }
 
-    /// Makes room in a full segment. Returns the number of a half that kept more than three
-    /// quarters of a split segment's entries, which no fair hash does.
+    /// Makes room in a full segment. If a split leaves more than three quarters of the entries in one half, which
+    /// indicates hash flooding, returns that half's number.
     pub fn grow(&mut self, number: u32, hash_of: impl Fn(&Handle) -> u64) -> Option<u32> {
         match self.segments[number as usize].growth() {
             Growth::Rebuild { capacity } => {
@@ -103,7 +103,7 @@ impl Directory {
         let upper_len = hashes.iter().filter(|&&hash| field_of(hash) >= middle).count();
         let mut lower = Segment::new(&memory, old.start(), depth, generation);
         let mut upper = Segment::new(&memory, middle, depth, generation);
-        // One more than they have, since one is about to come.
+        // Reserve room for one more entry, which is about to be inserted.
         lower.reserve(hashes.len() - upper_len + 1);
         upper.reserve(upper_len + 1);
         lower.set_summary(old.summary());
@@ -133,7 +133,7 @@ impl Directory {
         index[(segment.start() >> shift) as usize..(segment.end() >> shift) as usize].fill(number);
     }
 
-    /// Makes a sparse segment smaller, or one with its neighbour.
+    /// Shrinks a sparse segment, or merges it with its sibling.
     pub fn shrink(&mut self, number: u32, hash_of: impl Fn(&Handle) -> u64) {
         if let Some(lower) = self.mergeable(number) {
             self.merge(lower, hash_of);
@@ -142,7 +142,7 @@ impl Directory {
         }
     }
 
-    /// The number of the lower of two neighbours that may become one.
+    /// If the segment can be merged with its sibling, returns the number of the lower of the two.
     fn mergeable(&self, number: u32) -> Option<u32> {
         let segment = self.segment(number);
         if segment.depth == 0 {
@@ -163,10 +163,10 @@ impl Directory {
         let [low, high] = self
             .segments
             .get_disjoint_mut([lower as usize, upper as usize])
-            .expect("neighbours are two");
+            .expect("siblings are distinct");
         let generation = low.generation.max(high.generation);
         let len = low.table.len() + high.table.len();
-        // One more: a merge may be followed by an insertion.
+        // Reserve room for one more entry, because an insertion may follow the merge.
         low.rebuild(len * 2 + 1, &hash_of);
         for handle in high.table.drain() {
             low.insert(hash_of(&handle), handle);
@@ -181,7 +181,7 @@ impl Directory {
         }
     }
 
-    /// The only segment.
+    /// Converts a directory with one segment into that segment.
     pub fn into_single(mut self) -> Segment {
         debug_assert!(self.is_single());
         self.segments.swap_remove(0)
@@ -191,7 +191,7 @@ impl Directory {
         self.segments
     }
 
-    /// Whether there is but one segment, and it is open.
+    /// Whether the directory has only one segment, which is not closed.
     pub fn is_single(&self) -> bool {
         self.segments.len() == 1 && !self.segments[0].is_closed()
     }

@@ -38,14 +38,15 @@ use crate::{BLOB_BYTES_MIN, NewValue, Value};
 const HEADER_BYTES: usize = 8;
 const EXPIRY_BYTES: usize = 8;
 
-/// The longest compressed block in a cell. With a usual key it fits one of 8 KiB, and larger cells are far apart.
+/// The maximum length of a compressed block that is stored inline. With a typical key it fits into a cell of 8 KiB,
+/// above which the size classes are far apart.
 const INLINE_BLOCK_BYTES_MAX: usize = 8000;
 const _: () = assert!(INLINE_BLOCK_BYTES_MAX <= CHUNK_BYTES);
 
-/// What has an allocation of its own.
-enum Apart {
+/// A value that has its own heap allocation.
+enum HeapValue {
     Blob(Bytes),
-    /// A third variant would make it larger than `Bytes`.
+    /// The other kinds are nested, because a third variant would make this enum larger than `Bytes`.
     Other(Other),
 }
 
@@ -54,10 +55,10 @@ enum Other {
     Chunks(Chunks),
 }
 
-/// A value with an allocation of its own, as it stands in the cell.
+/// The part of a cell that refers to a value outside the slab.
 struct Outside {
-    apart: Apart,
-    /// What it counts for in the memory account.
+    heap: HeapValue,
+    /// The bytes charged for the value in the memory accounting.
     charged: usize,
 }
 
@@ -65,10 +66,10 @@ const OUTSIDE_BYTES: usize = size_of::<Outside>();
 const _: () = assert!(OUTSIDE_BYTES == 40 && align_of::<Outside>() == 8);
 const _: () = assert!(BLOB_BYTES_MIN <= 1 << 16);
 
-/// What a shared `Bytes` takes beside its bytes (the reference count and the allocation's address).
+/// The overhead of a shared `Bytes`: its reference count and the address of its allocation.
 const SHARED_BYTES: usize = 32;
 
-/// The first word of an entry.
+/// The first eight bytes of an entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Header(u64);
 
@@ -88,11 +89,11 @@ const HAS_STAMP: u64 = 1 << 62;
 const HAS_EXTRAS: u64 = 1 << 63;
 const HAS_TRAILER: u64 = HAS_STAMP | HAS_EXTRAS;
 
-/// How the value is written.
+/// The representation of an entry's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 enum Encoding {
-    /// Of a string: its bytes. Of a collection: its packed block.
+    /// The inline bytes of a string, or the packed block of a collection.
     Text = 0,
     Integer1 = 1,
     Integer2 = 2,
@@ -134,7 +135,8 @@ impl Header {
         self.encoding() == Encoding::Cold
     }
 
-    /// Whether the value counts somewhere besides its cell, because it is outside, encoded or marked as spilled.
+    /// Whether the value is accounted for beyond its cell, because it is outside the slab, encoded or marked as
+    /// spilled.
     #[inline]
     fn has_reference(self) -> bool {
         self.0 & (ENCODING_MASK | SPILLED) >= (Encoding::Outside as u64) << ENCODING_SHIFT
@@ -162,7 +164,7 @@ impl Header {
         Self(if in_wheel { self.0 | IN_WHEEL } else { self.0 & !IN_WHEEL })
     }
 
-    /// Whether replicas may hold the value cold. It lasts until the value is replaced.
+    /// Whether the value may be cold on replicas. The flag stays set until the value is replaced.
     #[inline]
     pub fn is_spilled(self) -> bool {
         self.0 & SPILLED != 0
@@ -174,7 +176,7 @@ impl Header {
         Self(if is_spilled { self.0 | SPILLED } else { self.0 & !SPILLED })
     }
 
-    /// The four bits that eviction keeps.
+    /// Returns the four eviction bits.
     #[inline]
     pub fn clock(self) -> u8 {
         ((self.0 & CLOCK_MASK) >> CLOCK_SHIFT) as u8
@@ -235,7 +237,7 @@ impl Header {
         self.0 & HAS_EXTRAS != 0
     }
 
-    /// Where the value ends.
+    /// Returns the offset of the end of the value, where the trailer begins.
     #[inline]
     fn trailer_offset(self) -> usize {
         self.key_offset() + self.key_len() + self.value_len()
@@ -253,24 +255,24 @@ fn key_word(physical: u8, key_len: usize) -> u32 {
     key_len as u32 | u32::from(physical) << (DATABASE_SHIFT - KEY_SHIFT)
 }
 
-/// A value on its way into an entry.
+/// A value that is about to be stored in an entry.
 pub enum Payload<'a> {
     Text(&'a [u8]),
     Integer(i64),
-    /// With what it is charged.
+    /// A long string, and the bytes charged for it.
     Outside(Bytes, usize),
-    /// A collection's block.
+    /// The packed block of a small collection.
     Packed(TypeName, &'a [u8]),
-    /// A collection's structure, with what it is charged.
+    /// A large collection, and the bytes charged for it.
     Large(Arc<Collection>, usize),
-    /// A single block.
+    /// A string that is compressed into a single inline block.
     Compressed(Codec, &'a [u8]),
     Chunked(Codec, Chunks),
     Cold(ColdValue),
 }
 
 impl<'a> Payload<'a> {
-    /// How this value is kept: integers as integers, long ones outside.
+    /// Chooses the representation of a value. Integers are stored in binary, and long strings outside the slab.
     #[inline(always)]
     pub fn of(value: NewValue<'a>) -> Self {
         match value {
@@ -294,13 +296,13 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// A value outside that takes no more memory than its length asks for.
+    /// Wraps a long string. It is charged by its length, so its allocation should have no spare capacity.
     fn blob(bytes: Bytes) -> Self {
         let charged = charge_of(bytes.len());
         Self::Outside(bytes, charged)
     }
 
-    /// How a compressed value is kept: a short block in the cell, and anything else in chunks.
+    /// Chooses the representation of a compressed value: inline if it is one short block, and otherwise in chunks.
     #[inline]
     pub fn compressed(Compressed { codec, blocks }: Compressed<'a>) -> Self {
         if !codec.is_long()
@@ -312,7 +314,7 @@ impl<'a> Payload<'a> {
         Self::Chunked(codec, blocks.to_chunks())
     }
 
-    /// A large collection, charged with what it takes now.
+    /// Wraps a large collection, which is charged at its current size.
     pub fn large(large: Arc<Collection>) -> Self {
         let charged = large.bytes();
         Self::Large(large, charged)
@@ -380,7 +382,7 @@ pub fn string_entry_bytes(key_bytes: usize, value_bytes: usize, has_expiry: bool
     outside + cell_bytes(key_bytes + inside, has_expiry)
 }
 
-/// The same for a string of `plain_bytes` that is compressed to `stored_bytes`.
+/// Like `string_entry_bytes`, but for a string of `plain_bytes` that is compressed to `stored_bytes`.
 pub fn compressed_entry_bytes(
     key_bytes: usize,
     plain_bytes: usize,
@@ -396,7 +398,7 @@ pub fn compressed_entry_bytes(
         + cell_bytes(OUTSIDE_BYTES + key_bytes + Codec::FULL_BYTES, has_expiry)
 }
 
-/// The same for a string that is cold.
+/// Like `string_entry_bytes`, but for a cold string.
 pub fn cold_entry_bytes(key_bytes: usize, has_expiry: bool) -> usize {
     cell_bytes(key_bytes + ColdValue::BYTES, has_expiry)
 }
@@ -406,7 +408,7 @@ fn cell_bytes(content_bytes: usize, has_expiry: bool) -> usize {
     Class::of_entry(bytes).map_or(size_class(bytes), |class| PAGE_BYTES / class.cells())
 }
 
-/// What a value outside is charged with when its allocation has this capacity.
+/// Returns the bytes charged for a string outside the slab whose allocation has this capacity.
 #[inline]
 pub fn charge_of(capacity: usize) -> usize {
     size_class(capacity) + SHARED_BYTES
@@ -436,7 +438,7 @@ fn integer_len(encoding: Encoding) -> usize {
     }
 }
 
-/// Everything that an entry is made of.
+/// The contents of an entry that has not been written to a cell yet.
 pub struct Draft<'a> {
     pub physical: u8,
     pub key: &'a [u8],
@@ -463,13 +465,13 @@ impl Draft<'_> {
         .with_clock(self.clock)
     }
 
-    /// Bytes of the cell it needs.
+    /// Returns the number of bytes that the entry needs in its cell.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.header().trailer_offset() + self.trailer.map_or(0, Trailer::bytes)
     }
 
-    /// Writes it into a new cell; gives the draft back when memory is out.
+    /// Writes the entry into a new cell. Returns the draft as the error if the allocation fails.
     #[inline]
     pub fn place(self, slab: &Slab) -> Result<Handle, Self> {
         let header = self.header();
@@ -483,9 +485,9 @@ impl Draft<'_> {
 /// Writes an entry into a cell.
 ///
 /// # Safety
-/// The cell has `draft.bytes()` bytes, `header` is that of `draft`, the cell holds no value that
-/// is outside, and neither the key (if it is written) nor a text lies in the cell.
-#[allow(clippy::cast_ptr_alignment)] // Cells are 8-aligned, and words stand at multiples of 8.
+/// The cell has `draft.bytes()` bytes, and owns no value outside the slab. `header` is that of `draft`. Neither the
+/// draft's value nor its key (if `with_key` is set) overlaps the cell.
+#[allow(clippy::cast_ptr_alignment)] // Cells are 8-aligned, and so are their 64-bit fields.
 #[inline]
 unsafe fn write(start: NonNull<u8>, header: Header, draft: Draft<'_>, with_key: bool) {
     let start = start.as_ptr();
@@ -511,16 +513,16 @@ unsafe fn write(start: NonNull<u8>, header: Header, draft: Draft<'_>, with_key: 
             }
             Payload::Outside(bytes, charged) => {
                 let place = start.add(header.outside_offset()).cast::<Outside>();
-                place.write(Outside { apart: Apart::Blob(bytes), charged });
+                place.write(Outside { heap: HeapValue::Blob(bytes), charged });
             }
             Payload::Large(large, charged) => {
                 let place = start.add(header.outside_offset()).cast::<Outside>();
-                place.write(Outside { apart: Apart::Other(Other::Large(large)), charged });
+                place.write(Outside { heap: HeapValue::Other(Other::Large(large)), charged });
             }
             Payload::Chunked(codec, chunks) => {
                 let (place, charged) = (start.add(header.outside_offset()), chunks.charged());
-                let apart = Apart::Other(Other::Chunks(chunks));
-                place.cast::<Outside>().write(Outside { apart, charged });
+                let heap = HeapValue::Other(Other::Chunks(chunks));
+                place.cast::<Outside>().write(Outside { heap, charged });
                 value.cast::<[u8; Codec::FULL_BYTES]>().write(codec.to_bytes());
             }
             Payload::Compressed(codec, block) => {
@@ -544,7 +546,7 @@ fn trailer_flags(trailer: &Trailer) -> u64 {
 /// # Safety
 /// `trailer.bytes()` bytes may be written at `to`.
 unsafe fn write_trailer(mut to: *mut u8, trailer: &Trailer) {
-    // SAFETY: the pieces have that many bytes together, and are not in the cell.
+    // SAFETY: the pieces add up to `trailer.bytes()`, and do not overlap the cell.
     trailer.encode(|piece| unsafe {
         to.copy_from_nonoverlapping(piece.as_ptr(), piece.len());
         to = to.add(piece.len());
@@ -564,25 +566,25 @@ impl<'a> Entry<'a> {
         Self { start: slab.pointer(handle), life: PhantomData }
     }
 
-    /// The entry at a place of a leaving page.
+    /// Returns the entry in the cell at `place`, for compaction.
     ///
     /// # Safety
-    /// As for `Slab::place_pointer`; and the place's cell holds an entry, which stays for `'a`.
+    /// The conditions of `Slab::place_pointer` apply, and the cell holds an entry that stays valid for `'a`.
     pub unsafe fn at(slab: &'a Slab, place: CellPlace) -> Self {
-        // SAFETY: the caller's word.
+        // SAFETY: guaranteed by the caller.
         Self { start: unsafe { slab.place_pointer(place) }, life: PhantomData }
     }
 
-    /// Where it stands, for `again`.
+    /// Returns the entry's address, from which `again` can recreate the view.
     #[inline]
     pub fn place(self) -> NonNull<u8> {
         self.start
     }
 
-    /// The entry that was seen at this place.
+    /// Recreates the view of an entry from the address that `place` returned.
     ///
     /// # Safety
-    /// It is still there, and stays for `'a`.
+    /// The entry is still at that address, and stays there for `'a`.
     #[inline]
     pub unsafe fn again(place: NonNull<u8>) -> Self {
         Self { start: place, life: PhantomData }
@@ -596,7 +598,7 @@ impl<'a> Entry<'a> {
         unsafe { self.start.cast::<u64>().write(self.header().with_clock(clock).0) };
     }
 
-    /// Where it begins, and the line behind that: small ones end there at the latest.
+    /// Returns addresses in the cache lines that hold the entry's first 64 bytes, which cover a small entry completely.
     #[inline]
     pub fn lines(self) -> [*const u8; 2] {
         let start: *const u8 = self.start.as_ptr();
@@ -636,7 +638,7 @@ impl<'a> Entry<'a> {
     #[inline]
     pub fn expiry(self) -> Option<Due> {
         let present = self.header().has_expiry();
-        // SAFETY: the header says that it is there, 8-aligned.
+        // SAFETY: the header indicates an expiry, which follows it and is 8-byte aligned.
         present
             .then(|| Due::from_word(unsafe { self.start.add(HEADER_BYTES).cast::<u64>().read() }))
     }
@@ -644,7 +646,7 @@ impl<'a> Entry<'a> {
     #[inline]
     pub fn stamp(self) -> Option<Stamp> {
         let header = self.header();
-        // SAFETY: the header says that it is there.
+        // SAFETY: the header indicates a stamp, which starts the trailer.
         (header.0 & HAS_STAMP != 0).then(|| unsafe {
             Stamp(u64::from_le_bytes(self.start.add(header.trailer_offset()).cast().read()))
         })
@@ -661,7 +663,7 @@ impl<'a> Entry<'a> {
         if !header.has_extras() {
             return Extras::NONE;
         }
-        // SAFETY: the header says that they are there, and they begin with their length.
+        // SAFETY: the header indicates extras, which begin with their length.
         unsafe {
             let start = self.start.add(header.extras_offset());
             Extras(std::slice::from_raw_parts(
@@ -681,7 +683,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Where its value is, if that is cold.
+    /// Returns the value's location in the cold file, if it is cold.
     #[inline]
     pub fn cold(self) -> Option<ColdValue> {
         match self.header().is_cold().then(|| self.stored())? {
@@ -690,7 +692,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Whether it must not be evicted.
+    /// Whether the entry is exempt from eviction.
     #[inline]
     pub fn is_kept(self) -> bool {
         self.header().has_extras() && self.extras().marks().contains(Marks::KEPT)
@@ -707,14 +709,14 @@ impl<'a> Entry<'a> {
             return Stored::Plain(value);
         }
         let header = self.header();
-        // SAFETY: the header says what is where, and an array of bytes needs no alignment.
+        // SAFETY: the header describes the cell's layout, and byte arrays need no alignment.
         unsafe {
             let value = self.start.add(header.key_offset() + header.key_len());
             if header.is_cold() {
                 return Stored::Cold(ColdValue::from_bytes(value.cast().read()));
             }
             if header.is_outside()
-                && let Apart::Other(Other::Chunks(chunks)) = &self.outside().apart
+                && let HeapValue::Other(Other::Chunks(chunks)) = &self.outside().heap
             {
                 let codec = Codec::from_bytes(value.cast().read()).expect("it has a dictionary");
                 let blocks = StoredBytes::Chunked(chunks);
@@ -725,14 +727,14 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The value, unless it is encoded. Integers and collections never are.
+    /// Returns the value, or None if it is compressed or cold. Integers and collections are always plain.
     #[inline(always)]
     pub fn plain(self) -> Option<Value<'a>> {
         let header = self.header();
         if header.0 & TYPE_MASK != 0 {
             return Some(Value::Collection(self.collection()));
         }
-        // SAFETY: the header says what is where; integers are read byte-wise.
+        // SAFETY: the header describes the cell's layout, and integers are read unaligned.
         unsafe {
             let value = self.start.add(header.key_offset() + header.key_len());
             Some(match header.encoding() {
@@ -747,27 +749,27 @@ impl<'a> Entry<'a> {
                     Value::Integer(i64::from(value.cast::<i32>().read_unaligned()))
                 }
                 Encoding::Integer8 => Value::Integer(value.cast::<i64>().read_unaligned()),
-                Encoding::Outside => match &self.outside().apart {
-                    Apart::Blob(bytes) => Value::Blob(bytes),
-                    Apart::Other(Other::Chunks(_)) => return None,
-                    Apart::Other(Other::Large(_)) => unreachable!("a string is no collection"),
+                Encoding::Outside => match &self.outside().heap {
+                    HeapValue::Blob(bytes) => Value::Blob(bytes),
+                    HeapValue::Other(Other::Chunks(_)) => return None,
+                    HeapValue::Other(Other::Large(_)) => unreachable!("a string is not a collection"),
                 },
                 Encoding::Compressed | Encoding::Cold => return None,
             })
         }
     }
 
-    /// The collection, if the header says that it is one.
+    /// Returns the collection. Panics if the value is a string.
     #[inline]
     pub fn collection(self) -> CollectionView<'a> {
         let header = self.header();
         let type_name = header.type_name();
-        assert!(type_name != TypeName::String, "a string is no collection");
-        // SAFETY: the header says what is where.
+        assert!(type_name != TypeName::String, "a string is not a collection");
+        // SAFETY: the header describes the cell's layout.
         unsafe {
             if header.is_outside() {
-                let Apart::Other(Other::Large(large)) = &self.outside().apart else {
-                    unreachable!("a collection is no string");
+                let HeapValue::Other(Other::Large(large)) = &self.outside().heap else {
+                    unreachable!("a collection is not a string");
                 };
                 return CollectionView {
                     type_name,
@@ -781,31 +783,31 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The structure, if the value is a large collection.
+    /// Returns the collection, if it is a large one.
     #[inline]
     pub fn large(self) -> Option<&'a Collection> {
-        // SAFETY: the header says that it is there.
-        match &self.header().is_outside().then(|| unsafe { self.outside() })?.apart {
-            Apart::Other(Other::Large(large)) => Some(large),
-            Apart::Blob(_) | Apart::Other(Other::Chunks(_)) => None,
+        // SAFETY: `outside` is only called if the header indicates a value outside the slab.
+        match &self.header().is_outside().then(|| unsafe { self.outside() })?.heap {
+            HeapValue::Other(Other::Large(large)) => Some(large),
+            HeapValue::Blob(_) | HeapValue::Other(Other::Chunks(_)) => None,
         }
     }
 
-    /// The value outside.
+    /// Returns the reference to the value outside the slab.
     ///
     /// # Safety
-    /// The header says that there is one.
+    /// `Header::is_outside` must be true for this entry.
     #[inline]
     unsafe fn outside(self) -> &'a Outside {
-        // SAFETY: the caller's word; the cell lives for `'a`.
+        // SAFETY: guaranteed by the caller. The cell lives for `'a`.
         unsafe { self.start.add(self.header().outside_offset()).cast::<Outside>().as_ref() }
     }
 
-    /// Bytes that its value takes outside.
+    /// Returns the bytes charged for the value outside the slab, or 0 if it is inline.
     #[inline]
     pub fn charged(self) -> usize {
         if self.header().is_outside() {
-            // SAFETY: just looked.
+            // SAFETY: `is_outside` was just checked.
             unsafe { self.outside() }.charged
         } else {
             0
@@ -813,7 +815,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Sets the header's changeable bits: clock and wheel. The rest must be as it was.
+/// Replaces the header. Only the eviction bits, the database, `IN_WHEEL` and `SPILLED` may differ from the old one.
 #[inline]
 pub fn set_header(slab: &Slab, handle: &mut Handle, header: Header) {
     let start = slab.pointer(handle);
@@ -821,17 +823,17 @@ pub fn set_header(slab: &Slab, handle: &mut Handle, header: Header) {
         (header.0 ^ Entry::of(slab, handle).header().0)
             & !(CLOCK_MASK | IN_WHEEL | SPILLED | 0xFF << DATABASE_SHIFT),
         0,
-        "the shape of an entry is changed by writing it anew"
+        "the layout bits must not change"
     );
-    // SAFETY: the handle is ours alone, so no view of the cell exists.
+    // SAFETY: the handle is borrowed exclusively, so no view of the cell exists.
     unsafe { start.cast::<u64>().write(header.0) };
 }
 
-/// Changes the expiry of an entry that has one and keeps one.
+/// Overwrites the expiry of an entry that already has one.
 #[inline]
 pub fn set_expiry(slab: &Slab, handle: &mut Handle, expiry: Due) {
-    assert!(Entry::of(slab, handle).header().has_expiry(), "there is a place for it");
-    // SAFETY: the place is there, and the handle is ours alone.
+    assert!(Entry::of(slab, handle).header().has_expiry(), "the entry has this field");
+    // SAFETY: the entry has an expiry field, and the handle is borrowed exclusively.
     unsafe { slab.pointer(handle).add(HEADER_BYTES).cast::<u64>().write(expiry.to_word()) };
 }
 
@@ -839,9 +841,9 @@ pub fn set_expiry(slab: &Slab, handle: &mut Handle, expiry: Due) {
 #[inline]
 pub fn set_dot(slab: &Slab, handle: &mut Handle, dot: Dot) {
     let entry = Entry::of(slab, handle);
-    assert!(entry.dot().is_some(), "there is a place for it");
+    assert!(entry.dot().is_some(), "the entry has this field");
     let header = entry.header();
-    // SAFETY: both places are there, arrays of bytes need no alignment, and the handle is ours alone.
+    // SAFETY: the entry has both fields, byte arrays need no alignment, and the handle is borrowed exclusively.
     unsafe {
         entry.start.add(header.trailer_offset()).cast().write(dot.stamp.0.to_le_bytes());
         entry
@@ -852,8 +854,8 @@ pub fn set_dot(slab: &Slab, handle: &mut Handle, dot: Dot) {
     }
 }
 
-/// Writes a new value (and expiry) over an entry, in its cell, if the class stays the same and no
-/// outside or encoded value is involved, and it counts for the same tags. Gives the draft back if not.
+/// Overwrites an entry in its cell. Returns the draft as the error if the size class or the tags would change, or if
+/// either value is outside the slab, encoded or marked as spilled.
 #[inline]
 pub fn overwrite<'d>(slab: &Slab, handle: &mut Handle, draft: Draft<'d>) -> Result<(), Draft<'d>> {
     let entry = Entry::of(slab, handle);
@@ -861,19 +863,20 @@ pub fn overwrite<'d>(slab: &Slab, handle: &mut Handle, draft: Draft<'d>) -> Resu
     if old.has_reference() || new.has_reference() || !is_same_class(entry.bytes(), draft.bytes()) {
         return Err(draft);
     }
-    if (old.has_extras() || new.has_extras()) && !counts_alike(entry, &draft) {
+    if (old.has_extras() || new.has_extras()) && !has_same_accounting(entry, &draft) {
         return Err(draft);
     }
-    // The key moves only if an expiry comes or goes. A draft's key is the caller's, never a view
-    // of the cell, since the handle is borrowed mutably.
+    // The key moves only if an expiry is added or removed. The draft's key cannot point into the cell, because the
+    // handle is borrowed mutably.
     let with_key = old.key_offset() != new.key_offset();
-    // SAFETY: same class, so the cell has room; nothing outside; no overlap as said above.
+    // SAFETY: the size class is unchanged, so the cell has room. It owns no value outside the slab, and the draft does
+    // not overlap it.
     unsafe { write(slab.pointer(handle), new, draft, with_key) };
     Ok(())
 }
 
 /// Whether a draft has the tags of an entry, and belongs in the same eviction queue.
-fn counts_alike(entry: Entry<'_>, draft: &Draft<'_>) -> bool {
+fn has_same_accounting(entry: Entry<'_>, draft: &Draft<'_>) -> bool {
     draft.trailer.is_some_and(|new| {
         entry.extras().marks() == new.attributes.marks
             && entry.header().has_expiry() == draft.expiry.is_some()
@@ -881,8 +884,8 @@ fn counts_alike(entry: Entry<'_>, draft: &Draft<'_>) -> bool {
     })
 }
 
-/// Writes a short string over another, if the class stays the same and no trailer has to move; whether it did. Key,
-/// expiry and trailer stay; `used` makes the new bits for eviction of the old ones.
+/// Overwrites a short string in place, if the size class is unchanged and no trailer has to move. Returns whether the
+/// value was written. The key, expiry and trailer are kept, and `used` maps the old eviction bits to the new ones.
 #[inline(always)]
 pub fn overwrite_string(
     slab: &Slab,
@@ -917,8 +920,8 @@ pub fn overwrite_string(
     }
     let kept = old.0 & !(ENCODING_MASK | VALUE_LEN_MASK);
     let new = Header(kept | (payload.encoding() as u64) << ENCODING_SHIFT | value.len() as u64);
-    // SAFETY: the cell has room, for as many bytes or those of its class. The handle is ours alone, so the value is no
-    // view of the cell.
+    // SAFETY: the cell has room, because the length or the size class is unchanged. The handle is borrowed exclusively,
+    // so the value does not point into the cell.
     unsafe {
         entry.start.cast::<u64>().write(new.with_clock(used(old.clock())).0);
         entry.start.add(offset).as_ptr().copy_from_nonoverlapping(value.as_ptr(), value.len());
@@ -926,57 +929,57 @@ pub fn overwrite_string(
     true
 }
 
-/// Whether entries of these two lengths have cells of one class of the slab.
+/// Whether entries of these two lengths have the same size class.
 #[inline]
 fn is_same_class(bytes: usize, other: usize) -> bool {
     Class::of_entry(bytes).is_some_and(|class| Some(class) == Class::of_entry(other))
 }
 
-/// Takes the long string out of its entry, leaving an empty one there, with its charge.
+/// Takes a long string and its memory charge out of an entry, and leaves an empty string.
 pub fn take_outside(slab: &Slab, handle: &mut Handle) -> Option<(Bytes, usize)> {
-    let Outside { apart: Apart::Blob(bytes), charged } = outside_mut(slab, handle)? else {
+    let Outside { heap: HeapValue::Blob(bytes), charged } = outside_mut(slab, handle)? else {
         return None;
     };
     Some((std::mem::take(bytes), std::mem::take(charged)))
 }
 
-/// Takes the large collection out of its entry, with its charge. Something must be put back before
-/// anyone looks at the entry.
+/// Takes a large collection and its memory charge out of an entry. A collection must be put back before the entry is
+/// read again.
 #[inline(always)]
 pub fn take_large(slab: &Slab, handle: &mut Handle) -> Option<(Arc<Collection>, usize)> {
     let outside = outside_mut(slab, handle)?;
-    if !matches!(outside.apart, Apart::Other(Other::Large(_))) {
+    if !matches!(outside.heap, HeapValue::Other(Other::Large(_))) {
         return None;
     }
-    let nothing = Outside { apart: Apart::Blob(Bytes::new()), charged: 0 };
-    let Outside { apart: Apart::Other(Other::Large(large)), charged } =
+    let nothing = Outside { heap: HeapValue::Blob(Bytes::new()), charged: 0 };
+    let Outside { heap: HeapValue::Other(Other::Large(large)), charged } =
         std::mem::replace(outside, nothing)
     else {
-        unreachable!("just looked");
+        unreachable!("checked above");
     };
     Some((large, charged))
 }
 
-/// Puts a long string in the place of another.
+/// Replaces the long string of an entry, and its memory charge.
 pub fn put_outside(slab: &Slab, handle: &mut Handle, bytes: Bytes, charged: usize) {
-    let outside = outside_mut(slab, handle).expect("there is a place for it");
-    *outside = Outside { apart: Apart::Blob(bytes), charged };
+    let outside = outside_mut(slab, handle).expect("the entry has this field");
+    *outside = Outside { heap: HeapValue::Blob(bytes), charged };
 }
 
-/// Puts a large collection back where it was taken.
+/// Puts a large collection into an entry after `take_large`.
 #[inline(always)]
 pub fn put_large(slab: &Slab, handle: &mut Handle, large: Arc<Collection>, charged: usize) {
-    let outside = outside_mut(slab, handle).expect("there is a place for it");
-    *outside = Outside { apart: Apart::Other(Other::Large(large)), charged };
+    let outside = outside_mut(slab, handle).expect("the entry has this field");
+    *outside = Outside { heap: HeapValue::Other(Other::Large(large)), charged };
 }
 
-/// Changes what a value outside is charged.
+/// Sets the bytes charged for a value outside the slab.
 #[inline]
 pub fn recharge(slab: &Slab, handle: &mut Handle, charged: usize) {
     outside_mut(slab, handle).expect("it is outside").charged = charged;
 }
 
-/// The place of what is outside, if the header says that something is.
+/// Returns the entry's `Outside`, if its value is outside the slab.
 #[inline]
 fn outside_mut<'a>(slab: &Slab, handle: &'a mut Handle) -> Option<&'a mut Outside> {
     let entry = Entry::of(slab, handle);
@@ -984,35 +987,35 @@ fn outside_mut<'a>(slab: &Slab, handle: &'a mut Handle) -> Option<&'a mut Outsid
         return None;
     }
     let offset = entry.header().outside_offset();
-    // SAFETY: the header says that it is there; the handle is ours alone, for as long as the
-    // reference lives.
+    // SAFETY: the header indicates an `Outside` at this offset, and the handle is borrowed exclusively for as long as
+    // the reference lives.
     Some(unsafe { slab.pointer(handle).add(offset).cast::<Outside>().as_mut() })
 }
 
-/// Ends an entry: drops a string outside and frees the cell. A large collection is handed out, to
-/// be freed in slices.
+/// Frees an entry's cell, and drops its string if that is outside the slab. A large collection is returned, so that the
+/// caller can free it in slices.
 #[must_use]
 #[inline]
 pub fn free(slab: &Slab, handle: Handle) -> Option<Arc<Collection>> {
     let entry = Entry::of(slab, &handle);
-    let large = if entry.header().is_outside() { take_apart(slab, &handle) } else { None };
+    let large = if entry.header().is_outside() { take_heap_value(slab, &handle) } else { None };
     slab.free(handle);
     large
 }
 
 #[cold]
-fn take_apart(slab: &Slab, handle: &Handle) -> Option<Arc<Collection>> {
+fn take_heap_value(slab: &Slab, handle: &Handle) -> Option<Arc<Collection>> {
     let entry = Entry::of(slab, handle);
     let offset = entry.header().outside_offset();
-    // SAFETY: read once, right before the cell is freed.
+    // SAFETY: the value is moved out only once, right before the cell is freed.
     let outside = unsafe { slab.pointer(handle).add(offset).cast::<Outside>().read() };
-    match outside.apart {
-        Apart::Blob(_) | Apart::Other(Other::Chunks(_)) => None,
-        Apart::Other(Other::Large(large)) => Some(large),
+    match outside.heap {
+        HeapValue::Blob(_) | HeapValue::Other(Other::Chunks(_)) => None,
+        HeapValue::Other(Other::Large(large)) => Some(large),
     }
 }
 
-/// Copies a string's entry into a new cell, with another string as its value. Returns None if memory is out.
+/// Copies a string's entry into a new cell, with another string as its value. Returns None if the allocation fails.
 pub fn with_value(slab: &Slab, entry: Entry<'_>, payload: Payload<'_>) -> Option<Handle> {
     let old = entry.header();
     debug_assert!(old.type_name() == TypeName::String && payload.type_name() == TypeName::String);
@@ -1039,19 +1042,19 @@ pub fn with_value(slab: &Slab, entry: Entry<'_>, payload: Payload<'_>) -> Option
     Some(handle)
 }
 
-/// Moves an entry to another cell of its class; false, and nothing happened, if memory is out.
+/// Moves an entry to another cell of its size class. Returns false and changes nothing if the allocation fails.
 pub fn relocate(slab: &Slab, handle: &mut Handle) -> bool {
     let bytes = Entry::of(slab, handle).bytes();
     let Some(to) = slab.allocate(bytes) else { return false };
-    // SAFETY: both cells have that many bytes and differ. A value outside moves bit by bit: the
-    // old cell is freed without dropping it.
+    // SAFETY: the cells are distinct, and both have `bytes` bytes. Ownership of a value outside the slab moves with the
+    // copy, because the old cell is freed without dropping it.
     unsafe { slab.pointer(&to).copy_from_nonoverlapping(slab.pointer(handle), bytes) };
     slab.free(std::mem::replace(handle, to));
     true
 }
 
-/// Gives an entry this expiry and trailer: in its cell if that is of the right class, else in a new one.
-/// An expiry that comes is taken to be in the wheel.
+/// Sets the expiry and trailer of an entry, and moves it to a new cell if its size class changes. A newly added expiry
+/// is marked `IN_WHEEL`, so the caller must schedule it.
 pub fn reshape(slab: &Slab, handle: &mut Handle, expiry: Option<Due>, trailer: &Trailer) {
     let old = Entry::of(slab, handle).header();
     let in_wheel = if old.has_expiry() { old.0 & IN_WHEEL } else { IN_WHEEL };
@@ -1066,8 +1069,8 @@ pub fn reshape(slab: &Slab, handle: &mut Handle, expiry: Option<Due>, trailer: &
     };
     let from = slab.pointer(handle);
     let start = to.as_ref().map_or(from, |to| slab.pointer(to));
-    // SAFETY: both cells have room for their entries; key and value move as they are,
-    // and may overlap themselves; the old cell, if another, is freed without dropping anything.
+    // SAFETY: both cells have room for their entries. The key and value are moved with `copy_to`, which allows overlap.
+    // If the cell changes, the old one is freed without dropping anything.
     unsafe {
         let rest_to = start.add(new.outside_offset());
         from.add(old.outside_offset()).copy_to(rest_to, rest);

@@ -13,7 +13,7 @@ const NUMBER_BITS: u32 = 17;
 const KIND_SHIFT: u32 = BUCKET_BITS + NUMBER_BITS;
 const SLOT_SHIFT: u32 = KIND_SHIFT + 2;
 const _: () = assert!(FIELD_COUNT <= 1 << NUMBER_BITS && SLOT_COUNT == 1 << (63 - SLOT_SHIFT));
-const IS_THERE: NonZeroU64 = NonZeroU64::new(1 << 63).expect("a bit is set");
+const NONZERO_BIT: NonZeroU64 = NonZeroU64::new(1 << 63).expect("a bit is set");
 
 /// The position of an entry, which is valid until the slot's layout changes. `Option<Found>` fits into one register,
 /// because returning it through memory would slow down every request.
@@ -34,7 +34,7 @@ impl Found {
         };
         let place = (slot as u64) << SLOT_SHIFT | kind << KIND_SHIFT;
         let place = place | u64::from(number) << BUCKET_BITS | bucket as u64;
-        Self(IS_THERE | place)
+        Self(NONZERO_BIT | place)
     }
 
     /// Index in `Entries::slots`.
@@ -59,7 +59,7 @@ impl Found {
     }
 }
 
-/// The handle at a place where an entry was found.
+/// Returns the handle of the entry at this position.
 #[inline(always)]
 pub fn handle_at(slots: &mut [SlotTable], found: Found) -> &mut Handle {
     let table = &mut slots[found.slot()].segment_mut(found.segment_id()).table;
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_what_it_was_made_of() {
+    fn a_position_survives_being_packed() {
         let segment_ids =
             [SegmentId::First, SegmentId::Plain(FIELD_COUNT - 1), SegmentId::Hardened(3)];
         for (slot, segment_id) in [0, 1, SLOT_COUNT - 1].into_iter().zip(segment_ids) {

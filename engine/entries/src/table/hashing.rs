@@ -17,8 +17,8 @@ pub struct Hashing {
     pub forced: Option<fn(&[u8]) -> KeyHash>,
 }
 
-/// Spreads databases, so that one key in many of them is not one collision chain. Odd, so that no
-/// two databases meet.
+/// The multiplier that mixes the database number into a hash, so that the same key in many databases does not form one
+/// collision chain. It is odd, so that each database gets a different product.
 const DATABASE_SPREAD: u64 = 0x9E37_79B9_7F4A_7C15;
 
 impl Hashing {
@@ -35,7 +35,7 @@ impl Hashing {
         self.seed
     }
 
-    /// What callers put in `Key::hash`.
+    /// Computes the value of `Key::hash`.
     #[inline]
     pub fn of_key(&self, key: &[u8]) -> KeyHash {
         #[cfg(feature = "testing")]
@@ -45,19 +45,19 @@ impl Hashing {
         KeyHash::of(self.seed, key)
     }
 
-    /// The hash that places a key of a physical database.
+    /// Combines a key's hash with its physical database into the hash that the tables use.
     #[inline]
     pub fn placed(hash: KeyHash, physical: u8) -> u64 {
         hash.0 ^ u64::from(physical).wrapping_mul(DATABASE_SPREAD)
     }
 
-    /// The hash that placed this entry.
+    /// Recomputes the table hash of an entry.
     #[inline]
     pub fn of_entry(&self, entry: Entry<'_>) -> u64 {
         Self::placed(self.of_key(entry.key()), entry.header().physical())
     }
 
-    /// The hash that places a key where `MetroHash` has been made to collide.
+    /// Computes the `SipHash` of a key, for segments that have been flooded with `MetroHash` collisions.
     #[cold]
     pub fn hardened(&self, physical: u8, key: &[u8]) -> u64 {
         let mut hasher = SipHasher13::new_with_keys(self.hardened.0, self.hardened.1);

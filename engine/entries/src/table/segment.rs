@@ -14,24 +14,24 @@ use ringlane_values::memory::table_layout::{self, controls_offset};
 use crate::memory::slab::{Handle, Slab};
 use crate::table::summary::{Summary, WEIGHT_RANK_MAX};
 
-/// A segment splits rather than grow beyond this many buckets: so a growth moves at most 1792 entries, and the table
-/// fills a cell of the slab exactly.
+/// A segment splits instead of growing beyond this many buckets. One growth step therefore moves at most 1792 entries,
+/// and the table fills a cell of the slab exactly.
 pub const SEGMENT_BUCKETS_MAX: usize = 2048;
 const _: () = assert!(SEGMENT_BUCKETS_MAX.is_power_of_two());
 
-/// The smallest table there is.
+/// The number of buckets in hashbrown's smallest table.
 const BUCKETS_MIN: usize = 4;
 
-/// Entries that such a table holds: hashbrown keeps an eighth free.
+/// The capacity of the largest segment. Hashbrown keeps an eighth of the buckets free.
 pub const SEGMENT_ENTRIES_MAX: usize = SEGMENT_BUCKETS_MAX / 8 * 7;
 
 /// Hash bits that choose the bucket within a segment.
 const BUCKET_BITS: u32 = SEGMENT_BUCKETS_MAX.ilog2();
 
-/// Hash bits above those, which choose the segment: the field.
+/// The width of the *field*: the hash bits above `BUCKET_BITS`, which select the segment.
 pub const FIELD_BITS: u32 = 16;
 
-/// How many values the field has.
+/// The number of possible values of the field.
 pub const FIELD_COUNT: u32 = 1 << FIELD_BITS;
 
 /// The bits of a hash that choose a segment.
@@ -40,17 +40,18 @@ pub fn field_of(hash: u64) -> u32 {
     (hash >> BUCKET_BITS) as u32 & (FIELD_COUNT - 1)
 }
 
-/// Hash bits that find an entry again: those of bucket and field, and the seven of the tag on top.
+/// The low hash bits, for bucket and field, that are needed to find an entry without its key. The top seven bits, which
+/// are hashbrown's tag, are needed too.
 pub const REFIND_LOW_BITS: u32 = BUCKET_BITS + FIELD_BITS;
 const _: () = assert!(REFIND_LOW_BITS == 27);
 
-/// Puts tables into the slab; larger ones into the global allocator.
+/// The allocator for tables. It uses the slab, or the global allocator for tables that are too large for it.
 #[derive(Clone)]
 pub struct TableMemory {
     /// None for `Segment::unused`, which never allocates.
     slab: Option<Rc<Slab>>,
-    /// Where the control bytes of the table stand that was allocated last: of the one table that
-    /// owns this.
+    /// The address of the control bytes in the latest allocation, which belongs to the one table that owns this
+    /// allocator.
     controls: Cell<*const u8>,
 }
 
@@ -65,8 +66,8 @@ impl TableMemory {
     }
 }
 
-// SAFETY: memory comes from the slab or the global allocator and stays in place until it is given
-// back; clones share one slab, and `in_arena` tells which of the two gave it.
+// SAFETY: memory comes from the slab or the global allocator, and does not move until it is deallocated. Clones share
+// one slab, and `in_arena` identifies the source of an allocation.
 unsafe impl Allocator for TableMemory {
     fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
         debug_assert!(layout.align() <= 16);
@@ -83,7 +84,7 @@ unsafe impl Allocator for TableMemory {
     }
 
     unsafe fn deallocate(&self, pointer: NonNull<u8>, layout: Layout) {
-        // SAFETY: the caller's word that this came from `allocate` with this layout.
+        // SAFETY: the caller guarantees that the pointer came from `allocate` with this layout.
         unsafe {
             if self.slab().in_arena(pointer) {
                 self.slab().free_table(pointer);
@@ -103,13 +104,13 @@ pub type Table = HashTable<Handle, TableMemory>;
 /// One part of a slot table: the entries whose field begins with the same `depth` bits.
 pub struct Segment {
     pub table: Table,
-    /// The first field value it covers.
+    /// The first value of the hash field that the segment covers.
     start: u16,
-    /// How many leading bits of the field its entries share.
+    /// The local depth: the number of leading bits of the hash field that all entries share.
     pub depth: u8,
-    /// `CLOSED` and the weight of its summary, which share a byte so that a slot fits into a cache line.
+    /// `CLOSED` and `Summary::weight_rank`, which share a byte so that a slot fits into a cache line.
     state: u8,
-    /// The databases of its summary.
+    /// The bitmap `Summary::databases` of this segment.
     databases: u16,
     /// Changes whenever entries may have changed buckets.
     pub generation: u16,
@@ -152,11 +153,12 @@ impl Segment {
         self.set_summary(self.summary().union(more));
     }
 
-    /// The empty segment that stands for those of all slots that have never had an entry.
+    /// Returns the shared empty segment that represents all unused slots.
     #[inline]
     pub fn unused() -> &'static Self {
         struct Unchanging(Segment);
-        // SAFETY: it has no slab, and its one cell changes only when a table is allocated, which takes `&mut`.
+        // SAFETY: the segment has no slab, and its only `Cell` changes only when a table is allocated, which needs
+        // `&mut`.
         unsafe impl Sync for Unchanging {}
         static UNUSED: Unchanging = Unchanging(Segment {
             table: Table::new_in(TableMemory { slab: None, controls: Cell::new(std::ptr::null()) }),
@@ -169,13 +171,13 @@ impl Segment {
         &UNUSED.0
     }
 
-    /// Whether the table stands in a page that is being emptied.
+    /// Whether the table is in a page that is being emptied.
     pub fn is_leaving(&self) -> bool {
         let memory = self.table.allocator();
         self.table.allocation_size() > 0 && memory.slab().is_leaving(memory.controls.get())
     }
 
-    /// Moves the table to another cell, and returns its bytes. Every entry keeps its bucket, so walkers notice nothing.
+    /// Moves the table to another cell, and returns its size. Every entry keeps its bucket, so cursors stay valid.
     pub fn move_table(&mut self) -> usize {
         /// The bytes of a handle, which unlike the handle can be copied.
         type Bits = [u8; size_of::<Handle>()];
@@ -188,32 +190,32 @@ impl Segment {
         table.allocation_size()
     }
 
-    /// The first field value behind it.
+    /// Returns the exclusive end of the range of field values that the segment covers.
     #[inline]
     pub fn end(&self) -> u32 {
         self.start() + (FIELD_COUNT >> self.depth)
     }
 
-    /// Whether the next insertion would make the table move its entries.
+    /// Whether the next insertion would force a rehash.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.table.len() == self.table.capacity()
     }
 
-    /// Puts the entry in; there must be room.
+    /// Inserts an entry. The segment must not be full.
     #[inline]
     pub fn insert(&mut self, hash: u64, handle: Handle) {
         debug_assert!(!self.is_full());
         self.table.insert_unique(hash, handle, |_| unreachable!("room was made before"));
     }
 
-    /// Gives an empty segment a table for so many entries.
+    /// Allocates a table with this capacity for an empty segment.
     pub fn reserve(&mut self, capacity: usize) {
         debug_assert!(self.table.is_empty());
         self.table = Table::with_capacity_in(capacity, self.table.allocator().clone());
     }
 
-    /// Gives the table room for what is left of it, some growth included, or none if it is empty.
+    /// Shrinks the table to fit its entries with some room for growth, or frees it if it is empty.
     pub fn shrink(&mut self, hash_of: impl Fn(&Handle) -> u64) {
         let len = self.table.len();
         if len == 0 {
@@ -225,19 +227,19 @@ impl Segment {
         }
     }
 
-    /// Makes the table one for `capacity` entries, and all buckets new.
+    /// Rehashes all entries into a new table with this capacity.
     pub fn rebuild(&mut self, capacity: usize, hash_of: impl Fn(&Handle) -> u64) {
         let memory = self.table.allocator().clone();
         self.prefetch_all(memory.slab());
         let mut table = Table::with_capacity_in(capacity, memory);
         for handle in self.table.drain() {
-            table.insert_unique(hash_of(&handle), handle, |_| unreachable!("the capacity holds"));
+            table.insert_unique(hash_of(&handle), handle, |_| unreachable!("the capacity is sufficient"));
         }
         self.table = table;
         self.generation = self.generation.wrapping_add(1);
     }
 
-    /// The first bucket whose tag matches, with its handle.
+    /// Returns the first bucket whose control byte matches the hash, and its handle. Keys are not compared.
     #[inline(always)]
     pub fn likely(&self, hash: u64) -> Option<(usize, &Handle)> {
         let bucket = self.table.find_bucket_index(hash, |_| true)?;
@@ -245,27 +247,27 @@ impl Segment {
         Some((bucket, unsafe { self.table.get_bucket_unchecked(bucket) }))
     }
 
-    /// What a search for this hash looks at first.
+    /// Returns the cache lines that a lookup of this hash reads first.
     #[inline]
     pub fn lines_of(&self, hash: u64) -> [*const u8; 4] {
         let controls = self.table.allocator().controls.get();
         table_layout::lines_of::<Handle>(controls, self.table.num_buckets(), hash)
     }
 
-    /// Begins to load every entry, since all will be hashed: their misses overlap.
+    /// Prefetches every entry before all of them are read, so that the cache misses overlap.
     pub fn prefetch_all(&self, slab: &Slab) {
         for handle in &self.table {
             prefetch(slab.pointer(handle).as_ptr());
         }
     }
 
-    /// What a full segment needs.
+    /// Decides how a full segment makes room.
     pub fn growth(&self) -> Growth {
         let full = capacity_of(self.table.num_buckets());
         if self.table.num_buckets() < BUCKETS_MIN {
             Growth::Rebuild { capacity: 3 }
         } else if self.table.len() < full - full / 8 {
-            // Mostly tombstones: the same size again.
+            // Tombstones have used up the capacity, so rebuild at the same size.
             Growth::Rebuild { capacity: full }
         } else if self.table.num_buckets() < SEGMENT_BUCKETS_MAX
             || u32::from(self.depth) == FIELD_BITS
@@ -276,7 +278,7 @@ impl Segment {
         }
     }
 
-    /// Whether so few entries are left that a smaller table is due.
+    /// Whether so few entries are left that the table should shrink.
     #[inline]
     pub fn is_sparse(&self) -> bool {
         self.table.num_buckets() > BUCKETS_MIN && self.table.len() * 8 < self.table.num_buckets()
@@ -290,7 +292,7 @@ pub enum Growth {
     Split,
 }
 
-/// Entries that hashbrown puts into so many buckets.
+/// Returns the capacity of a hashbrown table with this many buckets.
 fn capacity_of(buckets: usize) -> usize {
     if buckets < 8 { buckets.saturating_sub(1) } else { buckets / 8 * 7 }
 }

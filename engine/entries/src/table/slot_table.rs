@@ -21,10 +21,10 @@ use crate::table::hashing::Hashing;
 use crate::table::segment::{FIELD_COUNT, Growth, Segment, TableMemory};
 
 /// One slot's entries.
-#[repr(align(64))] // One cache line, so that one prefetch brings it.
+#[repr(align(64))] // One cache line, so that one prefetch loads it.
 pub struct SlotTable(Shape);
 
-/// The representation makes zeros a valid value.
+/// The layout of a slot. `repr(u64)` makes zeroed memory a valid `Unused`.
 #[repr(u64)]
 enum Shape {
     Unused = 0,
@@ -35,11 +35,11 @@ const _: () = assert!(size_of::<SlotTable>() == 64);
 
 struct Wide {
     plain: Directory,
-    /// Made when the first segment closes.
+    /// The directory that uses `SipHash`. It is created when the first segment is closed.
     hardened: Option<Directory>,
 }
 
-/// Which segment of a slot. Good until the slot's layout changes.
+/// Identifies a segment within a slot. It is valid until the slot's layout changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SegmentId {
     First,
@@ -47,7 +47,7 @@ pub enum SegmentId {
     Hardened(u32),
 }
 
-/// What is loaded next on the way to a segment of a slot that has several.
+/// A stage in prefetching the path to a segment, in a slot that has several segments.
 #[derive(Clone, Copy, Debug)]
 pub enum WayStep {
     Directory,
@@ -55,7 +55,7 @@ pub enum WayStep {
     Segment,
 }
 
-/// Where a walker stands in a slot: survives any change of the layout.
+/// The position of a scan within a slot. It stays valid when the layout changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Position {
     pub hardened: bool,
@@ -63,7 +63,7 @@ pub struct Position {
     pub bucket: u32,
 }
 
-/// What rehashing needs.
+/// The context needed to recompute the hashes of entries.
 #[derive(Clone, Copy)]
 pub struct Rehash<'a> {
     pub slab: &'a Rc<Slab>,
@@ -129,7 +129,7 @@ impl SlotTable {
             return;
         }
         slots.fill_with(|| Self(Shape::Unused));
-        // SAFETY: the slots own nothing now, and zeros mean the same as what they hold.
+        // SAFETY: the slots own nothing now, and zeroed memory also represents `Shape::Unused`.
         unsafe { discard(slots.as_mut_ptr().cast(), size_of_val(slots)) };
     }
 
@@ -147,7 +147,7 @@ impl SlotTable {
         if let Shape::Wide(wide) = &self.0 { Some(wide) } else { None }
     }
 
-    /// The only segment, which is about to get a table.
+    /// Returns the only segment so that it can grow, and creates it if the slot is unused.
     fn first_to_grow(&mut self, rehash: Rehash<'_>) -> &mut Segment {
         if matches!(self.0, Shape::Unused) {
             *self = Self::new(&TableMemory::new(rehash.slab));
@@ -155,7 +155,7 @@ impl SlotTable {
         self.segment_mut(SegmentId::First)
     }
 
-    /// How many entries the slot has, those of flushed databases included.
+    /// Returns the number of entries, including those of flushed databases.
     #[inline]
     pub fn len(&self) -> usize {
         match self.first() {
@@ -169,13 +169,12 @@ impl SlotTable {
         self.len() == 0
     }
 
-    /// Entries outside of the hardened directory.
+    /// Returns the number of entries outside the hardened directory.
     #[cfg(feature = "testing")]
     pub fn plain_len(&self) -> usize {
         self.wide().map_or(self.len(), |wide| wide.plain.len())
     }
 
-    /// Every segment.
     #[cfg(feature = "testing")]
     pub fn segments(&self) -> Vec<&Segment> {
         let mut segments = Vec::new();
@@ -194,8 +193,8 @@ impl SlotTable {
         size_of::<Wide>() + wide.plain.bytes() + hardened
     }
 
-    /// The segment where an entry with this hash belongs, and the hash that finds it there.
-    /// `hardened` computes its other hash if that is needed.
+    /// Returns the segment for an entry with this hash, and the hash to use in that segment. `hardened` computes the
+    /// entry's `SipHash` if that is needed.
     #[inline]
     pub fn segment_id(&self, hash: u64, hardened: impl FnOnce() -> u64) -> (SegmentId, u64) {
         let Some(wide) = self.wide() else { return (SegmentId::First, hash) };
@@ -207,7 +206,7 @@ impl SlotTable {
         (SegmentId::Hardened(wide.hardened().find(hash)), hash)
     }
 
-    /// The segment for this hash outside of the hardened directory. It is empty if it is closed.
+    /// Returns the segment for this hash, ignoring the hardened directory. A closed segment is empty.
     #[inline(always)]
     pub fn plain(&self, hash: u64) -> (SegmentId, &Segment) {
         let wide = match self.first() {
@@ -218,7 +217,7 @@ impl SlotTable {
         (SegmentId::Plain(number), wide.plain.segment(number))
     }
 
-    /// Begins to load what stands between the slot's head and the segment for this hash, one step after the other.
+    /// Prefetches one stage of the path from the slot to the segment for this hash.
     #[inline]
     pub fn prefetch_way(&self, hash: u64, step: WayStep) {
         let Some(wide) = self.wide() else { return };
@@ -239,7 +238,7 @@ impl SlotTable {
         self.first().unwrap_or_else(|wide| wide.segment(segment_id))
     }
 
-    /// The segment must have entries, or room for one.
+    /// Returns a segment for modification. It must have entries, or room for one.
     #[inline(always)]
     pub fn segment_mut(&mut self, segment_id: SegmentId) -> &mut Segment {
         debug_assert_eq!(
@@ -278,7 +277,7 @@ impl SlotTable {
             (SegmentId::Plain(number), Shape::Wide(_)) => self.grow_plain(number, rehash, hardened),
             (SegmentId::Hardened(number), Shape::Wide(wide)) => {
                 let directory = wide.hardened.as_mut().expect("made when a segment closed");
-                // SipHash with a secret key cannot be made to skew.
+                // An attacker cannot skew SipHash with a secret key, so the result is ignored.
                 directory.grow(number, |handle| rehash.hardened(handle));
             }
             (SegmentId::Plain(_) | SegmentId::Hardened(_), Shape::Unused | Shape::Small(_)) => {
@@ -292,7 +291,7 @@ impl SlotTable {
         self.first_to_grow(rehash).rebuild(capacity, |handle| rehash.plain(handle));
     }
 
-    fn grow_plain(&mut self, number: u32, rehash: Rehash<'_>, told: &mut dyn FnMut(&Handle, u64)) {
+    fn grow_plain(&mut self, number: u32, rehash: Rehash<'_>, on_hardened: &mut dyn FnMut(&Handle, u64)) {
         let Shape::Wide(wide) = &mut self.0 else { unreachable!("it is wide") };
         let Some(skewed) = wide.plain.grow(number, |handle| rehash.plain(handle)) else { return };
         let segment = wide.plain.segment_mut(skewed);
@@ -304,7 +303,7 @@ impl SlotTable {
         let directory = wide.hardened.get_or_insert_with(|| Directory::empty(&memory));
         for handle in old.table.drain() {
             let hash = rehash.hardened(&handle);
-            told(&handle, hash);
+            on_hardened(&handle, hash);
             if directory.segment(directory.find(hash)).is_full() {
                 directory.grow(directory.find(hash), |handle| rehash.hardened(handle));
             }
@@ -340,7 +339,7 @@ impl SlotTable {
         }
     }
 
-    /// Takes the slot apart, for freeing its entries piece by piece.
+    /// Converts the slot into its segments, so that its entries can be freed incrementally.
     pub fn into_segments(self) -> Vec<Segment> {
         match self.0 {
             Shape::Unused => Vec::new(),
@@ -353,7 +352,7 @@ impl SlotTable {
         }
     }
 
-    /// The segment that covers a walker's position; None behind the last.
+    /// Returns the segment that covers a position, or None past the last segment.
     pub fn at(&self, position: Position) -> Option<SegmentId> {
         if position.field >= FIELD_COUNT {
             return None;
@@ -369,7 +368,7 @@ impl SlotTable {
         }
     }
 
-    /// The beginning of the segment after this one; None behind the last.
+    /// Returns the start of the next segment, or None after the last one.
     pub fn after(&self, segment_id: SegmentId) -> Option<Position> {
         let hardened = matches!(segment_id, SegmentId::Hardened(_));
         let field = self.segment(segment_id).end();
@@ -380,8 +379,7 @@ impl SlotTable {
         (more && !hardened).then_some(Position { hardened: true, field: 0, bucket: 0 })
     }
 
-    /// Where a hash that was cut to its re-finding bits may be: the plain segment, then the
-    /// hardened one.
+    /// Returns the plain and the hardened segment that may hold an entry with this truncated hash (see `wheel::cut`).
     pub fn segments_of_cut(&self, hash: u64) -> [Option<SegmentId>; 2] {
         match self.wide() {
             None => [Some(SegmentId::First), None],

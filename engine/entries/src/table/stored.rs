@@ -17,7 +17,8 @@ use bytes::Bytes;
 use crate::table::chunks::Chunks;
 use crate::{BLOB_BYTES_MIN, Value};
 
-/// The plain bytes of one block, which a turn has the time to compress. A value with several blocks is *long*.
+/// The uncompressed size of one block, which is small enough to compress in one turn. A value with several blocks is
+/// *long*.
 pub const COMPRESSED_BLOCK_BYTES: usize = 64 << 10;
 /// The plain length of the longest string that is compressed.
 pub const COMPRESSED_VALUE_BYTES_MAX: usize = 4 << 20;
@@ -58,7 +59,7 @@ impl Stored<'_> {
     }
 }
 
-/// What is needed to decompress a value.
+/// The parameters needed to decompress a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Codec {
     /// The number of the dictionary in its store.
@@ -69,7 +70,7 @@ pub struct Codec {
 const _: () = assert!(COMPRESSED_BLOCK_BYTES <= 1 << 16 && COMPRESSED_VALUE_BYTES_MAX <= 1 << 24);
 
 impl Codec {
-    /// Its length in front of a single block, and elsewhere.
+    /// The encoded size of a codec in front of a single inline block. `FULL_BYTES` is its size everywhere else.
     pub const BYTES: usize = 3;
     pub const FULL_BYTES: usize = 4;
 
@@ -132,7 +133,7 @@ impl<'a> StoredBytes<'a> {
         self.get(0..self.bytes()).expect("that is their length")
     }
 
-    /// Shares them if they are chunks already.
+    /// Converts the bytes to `Chunks`, without copying if they are already chunked.
     pub fn to_chunks(self) -> Chunks {
         match self {
             Self::Whole(bytes) => Chunks::of(bytes),
@@ -179,7 +180,7 @@ pub struct ColdValue {
 
 impl ColdValue {
     pub const BYTES: usize = 16;
-    /// The bits of `offset`. `len` has the rest of their word.
+    /// The width of the encoded `offset`. `len` takes the rest of the 64 bits.
     pub const OFFSET_BITS: u32 = 43;
 
     pub(super) fn to_bytes(self) -> [u8; Self::BYTES] {
@@ -234,7 +235,7 @@ impl PlainBuffer {
         Value::Blob(self.blob.insert(blob.clone()))
     }
 
-    /// Drops the long string that it holds.
+    /// Drops the buffered long string, if any.
     #[inline]
     pub fn release(&mut self) {
         self.blob = None;
@@ -246,7 +247,7 @@ impl PlainBuffer {
         self.fill(text.len(), |out| out.extend_from_slice(text))
     }
 
-    /// The string that it was last filled with, which has this length.
+    /// Returns the string that was last put into the buffer. `len` must be its length.
     #[inline]
     pub fn value(&self, len: usize) -> Value<'_> {
         self.blob

@@ -8,7 +8,7 @@ use crate::eviction::weight_of;
 /// Physical databases whose numbers differ by a multiple of this share a bit.
 pub const DATABASE_BITS: u8 = 16;
 
-/// Weights are told apart from 2^4 to 2^36 bytes, in four steps for each power of two.
+/// Weight ranks cover 2^4 to 2^36 bytes, in four steps for each power of two.
 const WEIGHT_LOG_MIN: u32 = 4;
 pub const WEIGHT_RANK_MAX: u8 = 127;
 
@@ -42,7 +42,7 @@ impl Summary {
         self.databases >> (physical % DATABASE_BITS) & 1 == 1
     }
 
-    /// Whether an entry may be heavier than this. One that is less than a quarter heavier may go unnoticed.
+    /// Whether any entry may exceed this weight. An excess of less than a quarter may not be detected.
     pub fn may_exceed(self, weight: usize) -> bool {
         self.weight_rank > rank_of(weight)
     }

@@ -37,12 +37,12 @@ const _: () = assert!(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordId(pub u32);
 
-/// A trailer that is being read or put together.
+/// The decoded form of a trailer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trailer {
     pub stamp: Option<Stamp>,
     pub attributes: Attributes,
-    /// The record of the class comes first.
+    /// The entry's tag records. The record of its class comes first.
     pub records: SmallVec<[RecordId; 6]>,
 }
 
@@ -111,7 +111,7 @@ impl Trailer {
 pub struct Extras<'a>(pub &'a [u8]);
 
 impl<'a> Extras<'a> {
-    /// Stands for the extras of an entry that has none.
+    /// The empty extras, for an entry that has none.
     pub const NONE: Self = Self(&[0; HEAD_BYTES]);
 
     #[inline]

@@ -328,7 +328,7 @@ fn write_received(
             key,
             found,
             Payload::of(new),
-            (expiry, Some(&trailer)),
+            expiry, Some(&trailer),
             IfFull::Refuse,
         )
     };

@@ -141,10 +141,10 @@ impl regions::Host for Store {
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        metadata: (Expiry, Option<&Trailer>),
+        expiry: Expiry, trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
-        self.encode_and_store(key, found, payload, metadata, if_full)
+        self.encode_and_store(key, found, payload, expiry, trailer, if_full)
     }
 
     fn visit_segment(

@@ -4,7 +4,7 @@ use ringlane_values::TypeName;
 use ringlane_values::types::Changes;
 
 use crate::effects::EffectsIter;
-use crate::effects::log::{AWAY, Reading};
+use crate::effects::log::{NOT_LISTENING, ListenerState};
 use crate::table::entry::Header;
 use crate::table::found::handle_at;
 use crate::{Detail, Effect, Effects, Entries, Entry, Found, Key, Listener, Name, Value, Written};
@@ -13,10 +13,10 @@ impl Entries {
     /// Sets the detail in which this listener receives changes from now on. It must read at least once a turn, because
     /// unread effects take memory. With no listener, a change costs one predictable branch.
     pub fn listen(&mut self, listener: Listener, detail: Detail) {
-        let before = self.log.places[listener as usize];
+        let before = self.log.listeners[listener as usize];
         let read = before.read.min(self.log.effects.bytes());
-        let place = if detail == Detail::Nothing { AWAY } else { Reading { detail, read } };
-        self.log.set_place(listener, place);
+        let state = if detail == Detail::Nothing { NOT_LISTENING } else { ListenerState { detail, read } };
+        self.log.set_listener(listener, state);
     }
 
     /// Whether the log has effects that this listener has not read.
@@ -25,11 +25,11 @@ impl Entries {
         self.log.has_unread(listener)
     }
 
-    /// What this listener has not read.
+    /// Returns the effects that this listener has not read.
     pub fn unread_effects(&self, listener: Listener) -> EffectsIter<'_> {
         self.log
             .effects
-            .since(self.log.places[listener as usize].read.min(self.log.effects.bytes()))
+            .since(self.log.listeners[listener as usize].read.min(self.log.effects.bytes()))
     }
 
     /// Notes that a command, or a slice of a transaction, begins.
@@ -41,19 +41,19 @@ impl Entries {
     /// Passes the encoded effects that the replicas have not read to `read`, unless there are none. With
     /// `leaves_command`, those since `begin_command` stay unread.
     pub fn read_encoded_effects(&mut self, leaves_command: bool, read: impl FnOnce(&[u8])) {
-        let place = self.log.places[Listener::Replicas as usize];
+        let state = self.log.listeners[Listener::Replicas as usize];
         let end = if leaves_command { self.log.command_start } else { self.log.effects.bytes() };
-        if place.read < end {
-            read(&self.log.effects.encoded()[place.read..end]);
-            self.log.set_place(Listener::Replicas, Reading { read: end, ..place });
+        if state.read < end {
+            read(&self.log.effects.encoded()[state.read..end]);
+            self.log.set_listener(Listener::Replicas, ListenerState { read: end, ..state });
         }
     }
 
     /// Marks all effects as read by this listener.
     pub fn mark_effects_read(&mut self, listener: Listener) {
-        let Reading { detail, .. } = self.log.places[listener as usize];
+        let ListenerState { detail, .. } = self.log.listeners[listener as usize];
         if detail > Detail::Nothing {
-            self.log.set_place(listener, Reading { detail, read: self.log.effects.bytes() });
+            self.log.set_listener(listener, ListenerState { detail, read: self.log.effects.bytes() });
         }
     }
 
@@ -68,8 +68,8 @@ impl Entries {
 
     /// Takes the effects that the replicas have not read out of the log. There must be no other listener.
     pub fn take_effects(&mut self) -> Effects {
-        debug_assert_eq!(self.log.places[Listener::Waiters as usize].detail, Detail::Nothing);
-        let read = self.log.places[Listener::Replicas as usize].read;
+        debug_assert_eq!(self.log.listeners[Listener::Waiters as usize].detail, Detail::Nothing);
+        let read = self.log.listeners[Listener::Replicas as usize].read;
         let effects = self.log.effects.split_off(read.min(self.log.effects.bytes()));
         self.mark_effects_read(Listener::Replicas);
         effects
@@ -102,7 +102,8 @@ impl Entries {
         }
     }
 
-    /// Records the value of an entry, and returns its header. Returns None if the value is encoded and has not been `decoded`.
+    /// Records the value of an entry, and returns its header. Returns None if the value is compressed or cold and
+    /// `decoded` is None.
     #[inline(always)]
     pub fn record_value(
         &mut self,

@@ -8,16 +8,16 @@ use super::{
 use crate::memory::arena::system_page_bytes;
 use crate::memory::classes::{Class, PAGE_BYTES};
 
-/// The pages of a class among which `pack` looks for the emptiest.
+/// The number of pages of a size class that `pack` searches for the emptiest.
 const CANDIDATES_MAX: usize = 64;
 
-/// The pages of tables that one call of `choose_leaving_tables` looks at in each class.
+/// The number of pages that one call of `choose_leaving_tables` checks in each size class.
 const TABLE_PAGES_MAX: usize = 1024;
 
 /// Tables are moved if their class has this many free bytes.
 const TABLE_FREE_BYTES_MIN: usize = 16 << 10;
 
-/// An entry that has been copied to another cell. Its handle still has to follow.
+/// An entry that has been copied to another cell, and whose handle has yet to be updated.
 #[derive(Clone, Copy)]
 pub struct Move {
     pub from: CellPlace,
@@ -25,7 +25,7 @@ pub struct Move {
 }
 
 impl Move {
-    /// To fill arrays with.
+    /// A placeholder for initialising arrays.
     pub const NONE: Self = Self { from: CellPlace::NONE, to: CellPlace::NONE };
 
     /// Points the entry's handle at its new cell.
@@ -75,7 +75,7 @@ impl Slab {
             if end == 0 || count == moves.len() {
                 break;
             }
-            let to = if let Some(offset) = metadata.cell_beside(self, number, &mut other) {
+            let to = if let Some(offset) = metadata.cell_in_other_page(self, number, &mut other) {
                 offset
             } else {
                 let Some(found) = (hole..end).find(|cell| free.has(*cell)) else { break };
@@ -96,13 +96,13 @@ impl Slab {
         count
     }
 
-    /// Chooses pages of tables whose tables fit elsewhere. They give no cells until they are empty or
-    /// `keep_tables` is called.
+    /// Chooses table pages to empty, whose tables fit elsewhere. No cells are allocated from them until they are empty
+    /// or `keep_tables` is called.
     pub fn choose_leaving_tables(&self) -> Vec<LeavingPage> {
         let mut metadata = self.metadata.borrow_mut();
         let mut leaving = Vec::new();
         for class in Class::all().filter(|class| !class.holds_entries()) {
-            // Emptying a page takes its free cells away, and fills as many others as it has tables.
+            // Emptying a page removes its own holes, and fills one hole elsewhere for each of its tables.
             let mut holes = metadata.classes[class.index()].free_cells;
             let mut pages: Vec<u32> = metadata.partial_pages(class).take(TABLE_PAGES_MAX).collect();
             pages.sort_unstable_by_key(|page| metadata.pages[*page as usize].used);
@@ -123,10 +123,10 @@ impl Slab {
         self.metadata.borrow().pages.get(number).is_some_and(|it| it.state == PageState::Leaving)
     }
 
-    /// Lets the pages of `choose_leaving_tables` that have not become empty give cells again.
+    /// Allows allocation again from the pages of `choose_leaving_tables` that have not become empty.
     pub fn keep_tables(&self, pages: &[LeavingPage]) {
         for page in pages {
-            // One that became empty may hold entries by now, and be leaving for their sake.
+            // A page that became empty may since have been reused for entries, and been chosen for compaction.
             if !self.metadata.borrow().pages[page.0 as usize].class.holds_entries() {
                 self.stay(*page);
             }
@@ -152,9 +152,9 @@ impl Metadata {
         std::iter::successors(first, move |number| listed(self.pages[*number as usize].next))
     }
 
-    /// Takes a backed cell for an entry of page `number` from another page of its class, beginning the search at
-    /// `other`. The entry then no longer counts for its own page.
-    fn cell_beside(&mut self, slab: &Slab, number: u32, other: &mut u32) -> Option<usize> {
+    /// Allocates a resident cell in another page of the same size class, for an entry that moves out of page `number`.
+    /// The search starts at page `other`. The entry is no longer counted in its old page.
+    fn cell_in_other_page(&mut self, slab: &Slab, number: u32, other: &mut u32) -> Option<usize> {
         while *other == number || !self.pages.get(*other as usize)?.has_backed_cell() {
             *other = self.pages[*other as usize].next;
         }
@@ -163,11 +163,11 @@ impl Metadata {
         let offset = self.cell_of(slab, *other, class);
         self.pages[number as usize].used -= 1;
         self.live_bytes -= class.bytes();
-        self.cells_came(class, 1);
+        self.add_free_cells(class, 1);
         Some(offset)
     }
 
-    /// Makes a page end before cell `end`. The cells before it that are in `free` are its holes.
+    /// Truncates a page to `end` cells, rebuilds its free list from `free`, and releases the unused memory at its end.
     #[allow(clippy::cast_ptr_alignment)] // Cells are 8-aligned.
     fn shorten(&mut self, slab: &Slab, number: u32, end: usize, free: &Cells) {
         let page = &mut self.pages[number as usize];
@@ -182,7 +182,7 @@ impl Metadata {
         if end == 0 {
             self.close_page(number);
         } else if needed < page.backed_bytes() {
-            slab.arena.get().expect("a page is of the arena").give_back_end(number, needed);
+            slab.arena.get().expect("the arena exists if a page does").give_back_end(number, needed);
             self.set_backed(number, needed);
         }
     }
