@@ -1,7 +1,7 @@
 //! This module compares keys, fields and members. Most are so short that calling `memcmp` costs more than comparing
 //! them inline.
 
-/// `one == other`. From 4 to 32 bytes they are compared as two ends, which may overlap.
+/// Returns `one == other`. Slices of 4 to 32 bytes are compared as a fixed-size prefix and suffix, which may overlap.
 #[inline(always)]
 pub fn same_bytes(one: &[u8], other: &[u8]) -> bool {
     #[inline(always)]

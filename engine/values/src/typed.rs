@@ -47,17 +47,17 @@ impl TypeName {
 
 choices! { TypeName { 0 String 1 List 2 Set 3 SortedSet 4 Hash 5 Stream } }
 
-/// A collection, borrowed from the store: `types` reads it.
+/// A collection that is borrowed from the store. The views in `types` read its elements.
 #[derive(Clone, Copy, Debug)]
 pub struct CollectionView<'a> {
     pub type_name: TypeName,
     pub body: BodyView<'a>,
-    /// The body's structure, if it is one, to take a share of.
+    /// The `Arc` that owns a large body, so that the body can be shared without a copy.
     pub large: Option<&'a Arc<Collection>>,
 }
 
 impl CollectionView<'_> {
-    /// The same, to travel: a structure is shared, a block copied.
+    /// Returns an owned collection. A large structure is shared, and a packed block is copied.
     pub fn to_owned(self) -> OwnedCollection {
         let body = match (self.body, self.large) {
             (BodyView::Packed(block), _) => Body::Packed(block.to_vec()),
@@ -68,7 +68,7 @@ impl CollectionView<'_> {
     }
 }
 
-/// Equal if they are the same block or structure; what they hold is compared through the views of
+/// Packed blocks are compared by their bytes, and large structures by address. To compare elements, use the views in
 /// `types`.
 impl PartialEq for CollectionView<'_> {
     fn eq(&self, other: &Self) -> bool {
@@ -83,7 +83,7 @@ impl PartialEq for CollectionView<'_> {
 
 impl Eq for CollectionView<'_> {}
 
-/// A collection that travels. A structure is shared with the lane it comes from.
+/// An owned collection that can be sent to another thread. A large structure stays shared with its source lane.
 #[derive(Clone, Debug)]
 pub struct OwnedCollection {
     pub type_name: TypeName,
@@ -108,7 +108,7 @@ impl PartialEq for OwnedCollection {
 
 impl Eq for OwnedCollection {}
 
-/// How many characters the integer has as text.
+/// Returns the length of an integer's decimal representation, including the sign.
 #[inline]
 pub fn integer_text_len(integer: i64) -> usize {
     let digits = integer.unsigned_abs().checked_ilog10().map_or(1, |log| log as usize + 1);

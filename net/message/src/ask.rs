@@ -20,69 +20,69 @@ use crate::waits::Unblock;
 /// A question to a lane, for commands about all connections or the whole server.
 #[derive(Clone, Debug)]
 pub enum Question {
-    /// Everything the lane counts: INFO, MEMORY STATS. The latencies of commands come along only
-    /// where they are shown, since they are the larger part: LATENCY HISTOGRAM, `INFO
-    /// latencystats`.
+    /// Requests the lane's statistics for INFO and MEMORY STATS. The command latency histograms are large, so they are
+    /// included only for LATENCY HISTOGRAM and `INFO latencystats`.
     Report {
         histograms: bool,
     },
     /// `CONFIG RESETSTAT`.
     ResetStats,
-    /// One line a client: `CLIENT LIST`, with its filters, from this place in the table on.
+    /// `CLIENT LIST`: requests one line per matching client, starting at this index of the connection table.
     Clients(Filter, usize),
     /// `CLIENT UNBLOCK`: ends the wait of the client with this id, and answers whether it was
     /// waiting.
     Unblock(u64, Unblock),
-    /// `CLIENT KILL`: how many were killed, from this place in the table on.
+    /// `CLIENT KILL`: kills the matching clients, starting at this index of the connection table, and counts them.
     KillClients(Filter, usize),
     /// The newest entries of the slow log, at most this many.
     Slowlog(usize),
     SlowlogLength,
     SlowlogReset,
-    /// `HOTKEYS START`: counts anew; `HOTKEYS RESET` (None): forgets what was counted.
+    /// `HOTKEYS START` restarts the counting. `None` stands for `HOTKEYS RESET`, which discards the counts.
     HotKeysBegin(Option<Arc<Wanted>>),
     /// `HOTKEYS STOP`.
     HotKeysEnd,
     /// `HOTKEYS GET`.
     HotKeys,
-    /// `MRC`: the hit ratios of other sizes of memory.
+    /// `MRC`: requests the estimated hit ratios for other memory sizes.
     Curve,
-    /// The events of LATENCY.
+    /// Requests the events that LATENCY reports.
     LatencyEvents,
-    /// `LATENCY RESET`: these events are forgotten; without names all, and the longest turn. Answered
-    /// with the events as they were.
+    /// `LATENCY RESET`: clears these events, or with `None` all events and the longest turn. The answer holds the
+    /// events from before the reset.
     LatencyReset(Option<Box<[Event]>>),
-    /// Settings or the pause have changed; answered once the lane obeys them.
+    /// The settings or the CLIENT PAUSE state have changed. The lane answers once it has applied the change.
     Refresh,
     /// Like `Refresh`, and the lane also applies changed users to its connections.
     ReviewClients,
-    /// Does the lane hold the connection of the client with this id? No client has the id 0.
+    /// Asks whether the lane has the connection of the client with this id. No client has the id 0.
     FindClient(u64),
-    /// Channels of a kind that live on this lane and match, downward from a place in its table.
+    /// Requests the lane's matching channels of one kind, scanning its table downwards from index `until`.
     Channels {
         kind: Kind,
         pattern: Option<Vec<u8>>,
         until: usize,
     },
-    /// How many listeners these names have, as far as they live on this lane.
+    /// Requests the subscriber counts of the named channels that this lane manages.
     Listeners {
         kind: Kind,
         names: Vec<Vec<u8>>,
     },
-    /// How many keys a slot has; 0 if it is another lane's.
+    /// Requests the number of keys in a slot. The answer is 0 if another lane owns the slot.
     SlotLength(Slot),
-    /// How many keys each of the lane's slots in this range has.
+    /// Requests the number of keys in each of the lane's slots in this range.
     SlotLengths {
         first: u16,
         last: u16,
     },
-    /// SCRIPT KILL, FUNCTION KILL: ends scripts of the lane, and answers how many.
+    /// SCRIPT KILL and FUNCTION KILL: stops the lane's scripts, and counts them.
     KillScripts {
         functions: bool,
     },
-    /// FUNCTION STATS: the function of the lane that has run longest.
+    /// FUNCTION STATS: requests the lane's longest-running function.
     RunningFunction,
-    /// Keys of a slot, at most so many; none if it is another lane's. A restricted user gets only its own.
+    /// Requests up to this many keys of a slot. Only the owning lane returns any, and a restricted user gets only keys
+    /// that it may access.
     SlotKeys(Slot, usize, Option<UserId>),
 }
 
@@ -93,7 +93,7 @@ impl Question {
     }
 }
 
-/// The answer to a `Question`. Long ones come in slices, each with the question for the next.
+/// The answer to a `Question`. A long answer arrives in slices, and `rest` holds the question for the next slice.
 pub enum Answer {
     Report(Box<LaneReport>),
     Lines {
@@ -128,7 +128,7 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// The question that brings the rest of the answer from the same lane.
+    /// Takes the follow-up question that fetches the next slice from the same lane.
     pub fn take_rest(&mut self) -> Option<Box<Question>> {
         match self {
             Self::Lines { rest, .. }
@@ -152,7 +152,7 @@ impl Answer {
     }
 }
 
-/// Takes an answer apart by the variant that its question has; any other variant is a bug of ours.
+/// Defines accessors that unwrap an `Answer`. The question determines the variant, so any other variant is a bug.
 macro_rules! contents {
     ($($name:ident -> $content:ty: $variant:pat => $it:expr;)*) => {
         impl Answer {
@@ -183,32 +183,31 @@ contents! {
     hot_keys -> Counted: Self::HotKeys(counted) => *counted;
 }
 
-/// The answers of all lanes, in their order, and the command's own arguments: the input of a
-/// `Finish`.
+/// The input of a `Finish`: the answers in lane order, and the command's arguments.
 pub struct Answers<'a> {
     pub connection: ConnectionId,
     pub args: &'a [Vec<u8>],
     pub by_lane: Vec<Answer>,
 }
 
-/// Writes the reply out of all answers; `L` is the state of the lane that has asked.
+/// A function that builds the reply from all answers. `L` is the state of the asking lane.
 pub type Finish<L> = fn(&mut L, Answers<'_>, &mut RespReply<'_>);
 
-/// The reports among the answers, in the order of the lanes.
+/// Unwraps the answers as reports, sorted by lane.
 pub fn reports(answers: Vec<Answer>) -> Vec<LaneReport> {
     let mut reports: Vec<LaneReport> = answers.into_iter().map(Answer::report).collect();
     reports.sort_unstable_by_key(|report| report.lane);
     reports
 }
 
-/// Scripts that SCRIPT KILL or FUNCTION KILL found at a lane.
+/// The numbers of running scripts that SCRIPT KILL or FUNCTION KILL found on a lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Kills {
-    /// Scripts that have written nothing: they end with an error.
+    /// Scripts that had not written anything, and are aborted with an error.
     pub killed: u64,
-    /// Scripts that have written: nothing ends them.
+    /// Scripts that cannot be killed because they have already written.
     pub wrote: u64,
-    /// Running functions where scripts were to be killed, or scripts where functions were.
+    /// Functions found by SCRIPT KILL, or scripts found by FUNCTION KILL.
     pub others: u64,
 }
 
@@ -216,8 +215,8 @@ pub struct Kills {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningFunction {
     pub name: String,
-    /// The command that has called it, shortened as in the slow log.
+    /// The calling command, truncated as in the slow log.
     pub command: Vec<Vec<u8>>,
-    /// Time since its first pause.
+    /// The time since the function was first paused.
     pub milliseconds: u64,
 }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-/// The end of a queue as it was at some time.
+/// A saved end position of a `Backlog`, for use with `has_passed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct End(u64);
 
@@ -44,7 +44,7 @@ impl<T> Backlog<T> {
         Some(item)
     }
 
-    /// Puts the item that was popped last back to the front, since it is not done.
+    /// Returns the most recently popped item to the front of the queue, with its original number.
     pub fn put_back(&mut self, item: T) {
         self.waiting.push_front((self.popped, item));
     }
@@ -59,17 +59,17 @@ impl<T> Backlog<T> {
         before.into_iter().map(|(_, item)| item)
     }
 
-    /// Gives back the memory of a queue that has had more than so many items.
+    /// Shrinks the queue's capacity, but not below `items`.
     pub fn shrink_to(&mut self, items: usize) {
         self.waiting.shrink_to(items);
     }
 
-    /// The present end of the queue.
+    /// Returns the current end position.
     pub fn end(&self) -> End {
         End(self.number)
     }
 
-    /// Whether all items before that end have left the queue.
+    /// Returns whether all items before `end` have left the queue.
     pub fn has_passed(&self, end: End) -> bool {
         self.waiting.front().is_none_or(|(number, _)| *number >= end.0)
     }

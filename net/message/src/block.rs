@@ -5,11 +5,11 @@
 //! ```text
 //! header    | tag 1 | flags 1 | database 1 | 0 1 | command 2 | messages before it 2 | connection or gather 8 |
 //!           and, before requests, | user 8 | epoch 8 |
-//! request   | tag 1 | 0 1 | slot 2 | place or part 4 | hash 8 | length 4 | for each word: length 2, bytes |
+//! request   | tag 1 | 0 1 | slot 2 | place or part 4 | hash 8 | length 4 | for each argument: length 2, bytes |
 //! answer    | tag 1 | large values 3 | place or part 4 | length 4 | the encoded reply |
 //! ```
 //! A header applies to all records up to the next header. The keys that an MGET has on one lane therefore share one, and so
-//! do the like commands of a pipeline.
+//! do consecutive calls of one command in a pipeline.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -30,11 +30,11 @@ use crate::lane_message::LaneMessage;
 use crate::parcel::{Request, ReturnTo};
 use crate::sequence::SequenceNumber;
 
-/// A block with this many bytes of records takes no more.
+/// A block is full once its records reach this size.
 const RECORD_BYTES_MAX: Threshold = Threshold::new(32 << 10, 300).with_salt(30);
-/// A block with this many other messages takes no more.
+/// A block is full once it has this many messages other than records.
 const MESSAGES_MAX: Threshold = Threshold::new(256, 4).with_salt(30);
-/// The bytes at the start of a block that are prefetched when it arrives. The processor finds the rest by itself.
+/// The number of bytes that are prefetched when a block arrives. The hardware prefetcher loads the rest.
 const PREFETCHED_BYTES_MAX: usize = 1024;
 /// How far ahead of its end an open block's memory is prefetched.
 const WRITTEN_AHEAD_BYTES: usize = 256;
@@ -56,7 +56,8 @@ const DATABASE_SHIFT: u32 = 16;
 const COMMAND_SHIFT: u32 = 32;
 const MESSAGES_SHIFT: u32 = 48;
 
-/// Whether a request with so many arguments has one key, does not wait, and has a client that needs nothing special.
+/// Returns whether a request has a single key, does not block, and needs no special options. `arguments` excludes the
+/// command name.
 #[inline(always)]
 pub fn is_simple(request: &Request, arguments: usize) -> bool {
     let spec = request.spec;
@@ -65,11 +66,11 @@ pub fn is_simple(request: &Request, arguments: usize) -> bool {
     has_one_key
         && !spec.flags.intersects(Flags::JOB.union(Flags::LONG_POLL).union(Flags::INVALIDATES))
         && request.routed.is_some()
-        && request.has_usual_options()
+        && request.has_default_options()
         && !matches!(request.return_to, ReturnTo::Slice { .. })
 }
 
-/// Whether a request can travel as a record.
+/// Returns whether a request can be encoded as a flat record.
 #[inline(always)]
 pub(crate) fn fits_record(request: &Request, args: &[&[u8]]) -> bool {
     is_simple(request, args.len())
@@ -77,19 +78,19 @@ pub(crate) fn fits_record(request: &Request, args: &[&[u8]]) -> bool {
         && args.iter().all(|arg| u16::try_from(arg.len()).is_ok())
 }
 
-/// What consecutive records have in common.
+/// The fields that consecutive records share.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Header {
     /// The tag, the flags, the database, the command and the number of messages before it.
     fields: u64,
-    /// A connection, or a gather with the tag of its client.
+    /// A connection id, or a gather index combined with the `client_tag` of its connection.
     recipient: u64,
     user: u64,
     epoch: u64,
 }
 
 impl Header {
-    /// Returns the header with this tag for a recipient, and the number of the place or part.
+    /// Returns a header for a recipient, together with the reply's sequence number or the part's index.
     #[inline(always)]
     fn new(tag: u8, to: ReturnTo, client: u16) -> (Self, u32) {
         let (flags, low, high, number) = match to {
@@ -119,7 +120,7 @@ impl Header {
         (Self { fields, user, epoch: request.epoch.0, ..header }, number)
     }
 
-    /// The request that a record under this header stands for, without its words.
+    /// Rebuilds a request from this header and a record, without its name and arguments.
     #[inline(always)]
     fn request(&self, record: &RequestRecord<'_>) -> Request {
         let spec = &table::all()[usize::from((self.fields >> COMMAND_SHIFT) as u16)];
@@ -162,13 +163,13 @@ impl Header {
 
 /// The record of a simple request.
 struct RequestRecord<'a> {
-    /// The place of its reply, or its number among the parts of a command.
+    /// The sequence number of the reply, or the request's index among the parts of a command.
     number: u32,
     key: RoutedKey,
     words: &'a [u8],
 }
 
-/// What comes next in a block.
+/// The kind of the next unread item in a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     Request,
@@ -177,7 +178,7 @@ pub enum Next {
     End,
 }
 
-/// How far a block has been read.
+/// The read position in a block.
 #[derive(Clone, Copy, Default)]
 pub struct Cursor {
     at: Mark,
@@ -191,20 +192,21 @@ pub struct Block {
     records: ReplyBuffer,
     messages: VecDeque<LaneMessage>,
     requests: u32,
-    /// It is 0 until the turn that has filled the block ends.
+    /// The block's sequence number, which is 0 until the end of the turn that filled the block.
     pub number: SequenceNumber,
-    /// When that number was drawn, by the steady clock.
+    /// The steady-clock time at which `number` was assigned.
     pub time: Millis,
 }
 
 impl Block {
-    /// The number of its records that are requests.
+    /// Returns the number of request records.
     #[inline]
     pub fn requests(&self) -> u32 {
         self.requests
     }
 
-    /// Whether a guest should read it. Mere answers lead to replies, which only the owner can send.
+    /// Returns whether a guest should process the block. A block of only answers does not qualify, because only the
+    /// lane's owner can send replies to clients.
     #[inline]
     pub fn suits_guest(&self) -> bool {
         (self.requests > 0 || !self.messages.is_empty())
@@ -236,7 +238,7 @@ impl Block {
         }
     }
 
-    /// Reads past headers, and returns what comes next.
+    /// Advances past any headers, and returns the kind of the next item.
     #[inline(always)]
     pub fn next(&self, cursor: &mut Cursor) -> Next {
         loop {
@@ -261,8 +263,8 @@ impl Block {
         }
     }
 
-    /// Returns the request that `next` has found, without a name, and replaces the contents of `words` with its name and
-    /// arguments. It stays unread until `pass_request`.
+    /// Decodes the request at the cursor, and replaces the contents of `words` with its name and arguments. The
+    /// returned `Request` has no name. Only `pass_request` advances the cursor.
     #[inline(always)]
     pub fn request<'a>(&'a self, cursor: &Cursor, words: &mut Slices<'a>) -> Request {
         let record = self.request_at(cursor.at.bytes_before());
@@ -282,7 +284,7 @@ impl Block {
         cursor.at = cursor.at.after(REQUEST_BYTES + length as usize);
     }
 
-    /// Reads the answer that `next` has found. Its reply is a stretch of `replies`.
+    /// Reads the answer at the cursor. Returns its destination, and the range of its reply in `replies`.
     #[inline(always)]
     pub fn read_answer(&self, cursor: &mut Cursor) -> (ReturnTo, Stretch) {
         let fixed: [u8; ANSWER_BYTES] = self.field(cursor.at.bytes_before());
@@ -304,7 +306,7 @@ impl Block {
         self.messages.pop_front().expect("`next` has found it")
     }
 
-    /// The buffer of its records, for reuse, and its unread messages.
+    /// Returns the record buffer for reuse, and the unread messages.
     #[inline]
     pub fn into_parts(self) -> (ReplyBuffer, VecDeque<LaneMessage>) {
         (self.records, self.messages)
@@ -334,7 +336,7 @@ fn part<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 }
 
 #[inline(always)]
-fn add_word(bytes: &mut Vec<u8>, word: &[u8]) {
+fn add_argument(bytes: &mut Vec<u8>, word: &[u8]) {
     bytes.extend_from_slice(&(word.len() as u16).to_le_bytes());
     bytes.extend_from_slice(word);
 }
@@ -371,8 +373,8 @@ impl OpenBlock {
         self.prefetch_room(0..WRITTEN_AHEAD_BYTES);
     }
 
-    /// Claims the cache lines in this range behind the records. The lane that wrote the buffer before still has copies of
-    /// them, and a store would have to wait for each in turn.
+    /// Prefetches a range past the end of the records for writing. The core that last wrote the buffer still caches
+    /// these lines, so each write would otherwise stall.
     #[inline(always)]
     fn prefetch_room(&self, range: Range<usize>) {
         let bytes = &self.block.records.bytes;
@@ -399,7 +401,7 @@ impl OpenBlock {
         self.block.messages.push_back(message);
     }
 
-    /// Adds a request that `fits_record`.
+    /// Adds a request, which must satisfy `fits_record`.
     #[inline(always)]
     pub(crate) fn add_request(&mut self, request: &Request, name: &[u8], args: &[&[u8]]) {
         let (header, number) = Header::of_request(request);
@@ -416,9 +418,9 @@ impl OpenBlock {
         let bytes = &mut self.block.records.bytes;
         bytes.reserve(REQUEST_BYTES + length);
         bytes.extend_from_slice(&fixed);
-        add_word(bytes, name);
+        add_argument(bytes, name);
         for arg in args {
-            add_word(bytes, arg);
+            add_argument(bytes, arg);
         }
         self.block.requests += 1;
     }

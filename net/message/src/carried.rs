@@ -8,16 +8,16 @@ use ringlane_base::LaneId;
 use ringlane_cluster_core::Member;
 use ringlane_hooks::threshold::Threshold;
 
-/// A carrier stops reading a link while lanes have not taken this many of the bytes that it has passed to them.
+/// A carrier stops reading a link while this many received bytes wait to be processed by other lanes.
 pub const UNPROCESSED_BYTES_MAX: Threshold = Threshold::new(1 << 20, 2000).with_salt(32);
 
 /// While this many bytes wait for a shared link, further ones stay in their channels.
 pub const UNSENT_BYTES_MAX: Threshold = Threshold::new(1 << 20, 1500).with_salt(32);
 
-/// What a message counts against these limits besides its bytes, so that they also bound the number of messages.
+/// The fixed overhead that each message adds to the byte counts, so that the limits also bound the number of messages.
 const MESSAGE_BYTES: usize = 128;
 
-/// Names a channel and its way.
+/// Identifies a lane channel and the shared link that carries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Address {
     /// The lanes at the ends of the shared link.
@@ -40,27 +40,29 @@ impl Address {
 pub enum Content {
     /// The next bytes of the channel. A frame may begin and end anywhere in them.
     Bytes(Vec<u8>),
-    /// The greater member of the two needs a channel, which only the smaller may open.
+    /// Asks the peer to open a channel. Only the end with the smaller `Member` may open one.
     Invite,
     /// Opens a channel, which may be meant to take over from a direct link. `Accept` or `Reset` answers it.
     Open {
         takes_over: bool,
     },
     Accept,
-    /// Ends or refuses a channel. A carrier also reports a lost link in this way, behind its last bytes.
+    /// Closes or refuses a channel. A carrier also sends this after the last bytes of a lost link.
     Reset,
-    /// The channel's bytes wait until the carrier answers with `Room`. This and the following stay within their node.
+    /// The channel holds its bytes back until the carrier answers with `Room`. `Wait`, `Room` and `Resume` never leave
+    /// their node.
     Wait,
     Room,
     /// The carrier may read its link again.
     Resume,
 }
 
-/// A message for a lane if that is `address.near`, and otherwise for its carrier.
+/// A message about a channel. The lane `address.near` handles it as the channel's end, and any other lane as its
+/// carrier.
 pub struct Carried {
     pub address: Address,
     pub content: Content,
-    /// That of the shared link. A lane has none before its channel is open.
+    /// The flow counters of the shared link. A lane does not have them until its channel is open.
     pub flow: Option<Arc<Flow>>,
 }
 
@@ -72,7 +74,7 @@ pub struct Flow {
     unsent_bytes: AtomicUsize,
 }
 
-/// What a message with these bytes counts.
+/// Returns the size of a message for flow control, including its fixed overhead.
 pub fn weight_of(bytes: &[u8]) -> usize {
     bytes.len() + MESSAGE_BYTES
 }
@@ -82,7 +84,8 @@ impl Flow {
         self.unprocessed_bytes.fetch_add(weight, Ordering::Relaxed);
     }
 
-    /// Returns whether this ends a congestion, of which the carrier has to be told.
+    /// Records that received bytes were processed. Returns true if this ends a congestion, so the carrier must be
+    /// notified.
     pub fn note_processed(&self, weight: usize) -> bool {
         let before = self.unprocessed_bytes.fetch_sub(weight, Ordering::Relaxed);
         (before - weight + 1..=before).contains(&UNPROCESSED_BYTES_MAX.get())

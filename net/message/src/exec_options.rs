@@ -13,21 +13,21 @@ use smallvec::SmallVec;
 
 pub const USER_GONE: &str = "NOPERM The user of this command has been deleted";
 
-/// Arguments of one command; more than these go to the heap.
+/// The arguments of one command. Up to eight are stored inline.
 pub type Slices<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// The outcome of running a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Fine,
-    /// The command has answered an error.
+    /// The command replied with an error.
     Failed,
     /// The command would take too long here. Nothing was changed or answered; it runs again on a
     /// helper or, with `Flags::AWAITS_FILL`, as a blocked command.
     Offload,
 }
 
-/// How a handler is to run.
+/// The options with which a command handler runs.
 #[derive(Clone, Copy)]
 pub struct ExecOptions {
     pub database: Database,
@@ -41,7 +41,7 @@ pub struct ExecOptions {
     pub mark: Option<Mark>,
     /// The client's user, if it is restricted and its rights matter while the command runs (`user_for`).
     pub user: Option<UserId>,
-    /// The client's user in any case, for a command that waits and is checked again.
+    /// The client's user, even if `user` is not set. It is needed to recheck the rights of a command that has waited.
     pub sender: Option<UserId>,
     pub limits: HandlerLimits,
     /// `Later` outside transactions, and otherwise `Never`.
@@ -83,7 +83,7 @@ pub fn user_for(spec: &CommandSpec, user: UserId) -> Option<UserId> {
         .then_some(user)
 }
 
-/// How a command of a tracking client runs.
+/// The tracking options for a command of a client that uses client-side caching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub connection: ConnectionId,

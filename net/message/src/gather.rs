@@ -16,10 +16,10 @@ use crate::scan::Scan;
 use crate::under_way::UnderWay;
 use crate::waits::WatchId;
 
-/// The kind of parts, and how they become one answer; `L` is the state of the lane that merges
-/// them.
+/// The collected parts of a gather, and how to combine them. `L` is the state of the merging lane.
 pub enum Kind<L> {
-    /// Replies, merged as the command's row says. `whole`: the command, if it begins anew once a part comes back.
+    /// Replies that are merged as the command table specifies. `whole` holds the command if it must restart when a part
+    /// is returned unexecuted.
     Replies {
         merge: Merger,
         replies: ReplyBuffer,
@@ -27,7 +27,7 @@ pub enum Kind<L> {
         whole: Option<Box<Spread>>,
         repeatable: Option<Repeatable>,
     },
-    /// The reply to one GET, which stands for several.
+    /// The reply to one GET that was sent on behalf of several.
     Shared(SharedRead),
     /// Answers of lanes to a question; the command that asked finishes the reply.
     Answers {
@@ -38,10 +38,11 @@ pub enum Kind<L> {
     },
     /// Slices of a SCAN, which goes from lane to lane.
     Scan(Box<Scan>),
-    /// Confirmations of other lanes or nodes that they know what the command with this answer has changed, or their
-    /// answers to WAIT, which are combined elsewhere.
+    /// A finished reply that waits until other lanes or nodes confirm the command's changes. This is also used for
+    /// their answers to WAIT, which are combined elsewhere.
     Told(ReplyBuffer),
-    /// The same confirmations, after which this command runs on all primaries and gives the answer.
+    /// A command that waits for confirmations from other lanes or nodes, and then runs on all primaries to produce the
+    /// reply.
     Then(Box<Spread>),
     /// Confirmations of lanes that they watch keys for the client.
     Watched(WatchId),
@@ -61,7 +62,7 @@ pub struct SharedRead {
     pub reply: ReplyBuffer,
 }
 
-/// What makes one reply out of those of several lanes.
+/// The method by which the replies of several lanes are combined.
 #[derive(Clone, Copy)]
 pub enum Merger {
     Row(Merge),
@@ -92,18 +93,19 @@ impl From<&CommandSpec> for Merger {
     }
 }
 
-/// Where the whole answer goes.
+/// The destination of the merged reply.
 #[derive(Clone, Copy, Debug)]
 pub enum Recipient {
-    /// A reserved place of a connection; with `barrier` its later commands wait for this one.
+    /// A reserved position in a connection's replies. With `barrier`, the connection's later commands wait for this
+    /// one.
     Place { connection: ConnectionId, sequence: u32, barrier: bool },
-    /// A command or transaction under locks, one of whose commands is on whole databases.
+    /// The coordinator of a command or transaction under locks, which is running a command on whole databases.
     Step { coordinator: u32 },
     /// A paused script that has called a command about the server.
     Script(Whose),
-    /// The store's broadcast of invalidations, which wants the greatest of the parts.
+    /// A round of the store's invalidation broadcast, which needs the greatest of the integer replies.
     Round(RoundId),
-    /// The command has begun anew or timed out: what is still to come of it is not wanted.
+    /// The command has restarted or timed out, so its remaining parts are discarded.
     Nobody,
 }
 
@@ -113,11 +115,11 @@ pub struct Spread {
     pub spec: &'static CommandSpec,
     pub options: ExecOptions,
     pub args: Vec<Vec<u8>>,
-    /// When it was first sent. None: it has not been.
+    /// The time at which the command was first sent, or `None` before that.
     pub since: Option<Millis>,
 }
 
-/// One answer in the making.
+/// A reply that is being assembled from parts.
 pub struct Gather<L> {
     pub to: Recipient,
     pub version: Version,
@@ -126,7 +128,7 @@ pub struct Gather<L> {
 }
 
 impl<L> Gather<L> {
-    /// Takes a part's reply.
+    /// Stores the reply to one part.
     pub fn add_reply(&mut self, part: u32, reply: &ReplyBuffer, stretch: Stretch) {
         match &mut self.kind {
             Kind::Replies { replies, stretches, .. } => {
@@ -138,7 +140,7 @@ impl<L> Gather<L> {
             }
             Kind::Shared(read) => read.reply.append(reply, stretch),
             Kind::Scan(scan) => {
-                // It has one part, which may come in several slices.
+                // A scan counts as one part, which may arrive in several slices.
                 if !scan.take(reply, stretch) {
                     return;
                 }
@@ -150,12 +152,12 @@ impl<L> Gather<L> {
         self.remaining -= 1;
     }
 
-    /// Takes an answer that adds nothing to the reply.
+    /// Counts a part that adds nothing to the reply.
     pub fn add_confirmation(&mut self) {
         self.remaining -= 1;
     }
 
-    /// Takes a lane's answer, or a slice of it.
+    /// Stores a lane's answer, or one slice of it.
     pub fn add_answer(&mut self, part: u32, answer: Answer, last: bool) {
         if let Kind::Answers { answers, .. } = &mut self.kind {
             answers[part as usize].push(answer);

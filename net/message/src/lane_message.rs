@@ -24,31 +24,31 @@ pub struct Migrant {
     pub session: Session,
     /// The input that has not run, and how far it has been parsed.
     pub input: (Vec<u8>, Parser),
-    /// No lane has served it yet.
+    /// Whether the connection has not been served by any lane yet.
     pub is_new: bool,
 }
 
-/// A transaction whose keys are all of one lane, or one lane's share of a larger one. Travels
-/// there, and back with its answers.
+/// A transaction whose keys all belong to one lane, or one lane's share of a larger transaction. It is sent to that
+/// lane, and returned with the replies.
 pub struct RemoteTransaction {
     /// The number of the command or transaction at the lane that sent it.
     pub coordinator: u32,
-    /// The commands of the transaction; those on data are answered in order.
+    /// The commands of the transaction. The receiver answers the data commands in order.
     pub commands: Box<Parcel>,
-    /// The client's marks on this lane end here; the transaction runs only if no watched key was
-    /// touched.
+    /// The client's WATCH, which this transaction ends on the receiving lane. The transaction runs only if no watched
+    /// key was touched.
     pub watch: Option<WatchId>,
     pub touched: bool,
     /// The transaction has run, but it is unknown whether its changes will survive a failover.
     pub is_unknown: bool,
     /// Nothing has run, because a lane of the same node had no memory left.
     pub is_refused: bool,
-    /// The number of this share, if several lanes run parts of one transaction, which holds all its
+    /// The index of this share, if the transaction is split across lanes. Such a transaction already holds all its
     /// slots.
     pub share: Option<usize>,
 }
 
-/// What a client had under way when it left, by the numbers of its lane.
+/// The outstanding work of a client that has disconnected. The indices refer to the tables of the client's lane.
 #[derive(Clone, Debug)]
 pub struct Abandoned {
     pub connection: ConnectionId,
@@ -67,7 +67,7 @@ impl Abandoned {
 }
 
 impl RemoteTransaction {
-    /// A transaction whose keys are all of one lane.
+    /// Creates a transaction whose keys all belong to one lane.
     pub fn new(coordinator: u32, watch: Option<WatchId>, commands: Box<Parcel>) -> Self {
         Self {
             coordinator,
@@ -81,12 +81,12 @@ impl RemoteTransaction {
     }
 }
 
-/// Why work has come back to the lane that sent it.
+/// The reason why a request or transaction was returned to its sender unexecuted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Returned {
-    /// The version of the shard table by which that lane does not own the keys.
+    /// The version of the shard table according to which the returning lane does not own the keys.
     pub version: u64,
-    /// It has waited there for as long as a client may be expected to.
+    /// Whether the work has already waited at the returning lane for the maximum time.
     pub is_late: bool,
 }
 
@@ -104,18 +104,19 @@ pub struct Await {
     pub gather: u32,
     pub shards: Vec<Shard>,
     pub replicas: u32,
-    /// None: for as long as it takes.
+    /// The timeout, or `None` to wait indefinitely.
     pub timeout_ms: Option<u64>,
-    /// Set for WAITAOF, to whether the primary's own journal is needed. The answer is then twice the number of replicas,
-    /// plus 1 if that journal is synced.
+    /// `Some` for WAITAOF, with whether the primary's own journal must be synced. The answer is then twice the number
+    /// of replicas, plus 1 if that journal is synced.
     pub journals: Option<bool>,
-    /// The sum of the shards' epochs in the sender's table. Under other epochs the answer is 0. Only under protocol 4.
+    /// The sum of the shards' epochs in the sender's table. If the receiver's epochs differ, the answer is 0. This
+    /// requires node protocol 4.
     pub epochs: Option<Epoch>,
 }
 
-/// One message between two lanes. Small: what is large is boxed.
+/// A message between two lanes. Large payloads are boxed to keep the enum small.
 pub enum LaneMessage {
-    /// A client has left while it waited for these.
+    /// A client has disconnected while it waited for these requests.
     Abandoned(Box<Abandoned>),
     Requests(Box<Parcel>),
     Answers(Box<Parcel>),
@@ -123,7 +124,7 @@ pub enum LaneMessage {
     Lock(Box<LockRequest>),
     Grant(Box<Grant>),
     Release(Box<Release>),
-    /// A command that has locked the slots of keys asks what they hold.
+    /// Requests the values of keys whose slots the sender's command has locked.
     LookUp(Box<LookUp>),
     LookedUp(Box<LookUp>),
     RemoteTransaction(Box<RemoteTransaction>),
@@ -131,14 +132,14 @@ pub enum LaneMessage {
     /// Returns a request of the receiver, alone in its parcel. It has not run, because the sender does not own its
     /// keys.
     NotHome(Box<Parcel>, Returned),
-    /// The same for a transaction.
+    /// Returns a transaction that has not run, because the sender does not own its keys.
     RemoteTransactionNotHome(Box<RemoteTransaction>, Returned),
     /// The sender no longer regards the receiver as the owner of these shards.
     Settle(Box<Settle>),
-    /// What the receiver had sent before its `Settle` of that version has run, or has come back.
+    /// Confirms that everything the receiver sent before its `Settle` of this version has run or has been returned.
     Settled(u64),
     Watch(Box<WatchRequest>),
-    /// The marks of a `Watch` are set; `gather` counts the lanes that have answered.
+    /// Confirms that the keys of a `Watch` are now watched. `gather` collects the confirmations of all lanes.
     Watched {
         gather: u32,
     },
@@ -147,7 +148,7 @@ pub enum LaneMessage {
         connection: ConnectionId,
         watch: WatchId,
     },
-    /// Ends a client's marks.
+    /// Stops watching a client's keys.
     Unwatch(WatchId),
     Ask {
         gather: u32,
@@ -167,7 +168,7 @@ pub enum LaneMessage {
         position: u8,
         is_wanted: bool,
     },
-    /// The client of an `Await` waits no longer.
+    /// Cancels an `Await`, because its client has stopped waiting.
     Enough {
         gather: u32,
     },
@@ -180,23 +181,23 @@ pub enum LaneMessage {
     ScriptUpdate(Bytes),
     /// A client has set `notify-keyspace-events` to this value in the layout `single`.
     KeyspaceEvents(Box<[u8]>),
-    /// It is answered with `Awaited` once the node enforces this version of a document.
+    /// Requests an `Awaited` once the receiving node enforces this version of a document.
     AwaitDocument {
         gather: u32,
         document: Document,
         version: u64,
     },
-    /// The answer to this request of the receiver will take its time.
+    /// Announces that the reply to this request of the receiver will be delayed.
     Late(ReturnTo),
     Lease(Box<LeaseNote>),
-    /// Commands of a connection of the receiver were slow here.
+    /// Reports commands of one of the receiver's connections that ran slowly on the sender.
     Slow {
         connection: ConnectionId,
         commands: Vec<SlowCommand>,
     },
-    /// A key has changed for which the sender's command of this number waits here.
+    /// A key has changed for which the blocked command with this number waits.
     Ready(Number),
-    /// The sender's command of this number no longer waits.
+    /// The sender's blocked command with this number has stopped waiting.
     Forget(Number),
     /// A connection of the sender no longer waits for the command that it has sent here.
     Unblock {
@@ -204,7 +205,7 @@ pub enum LaneMessage {
         sequence: u32,
         how: Unblock,
     },
-    /// This command of the receiver has the permit now.
+    /// Grants the permit, which allows locking slots out of order, to this command of the receiver.
     Permit(Holder),
     /// The script with the permit has to wait for a further slot, so the commands that wait for its slots must give way.
     MakeWay,
@@ -217,7 +218,8 @@ pub enum LaneMessage {
 }
 
 impl LaneMessage {
-    /// Whether it only concerns the receiver's keys, and neither its connections nor its scripts.
+    /// Returns whether a guest may handle the message, because it concerns only the receiver's keys and not its
+    /// connections or scripts.
     pub fn suits_guest(&self) -> bool {
         matches!(self, Self::Requests(parcel) if !parcel.has_script())
             || matches!(self, Self::RemoteTransaction(it) if !it.commands.has_script())

@@ -13,11 +13,11 @@ use std::sync::{Mutex, MutexGuard, atomic::AtomicPtr, atomic::Ordering};
 #[cfg(loom)]
 use loom::sync::{Mutex, MutexGuard, atomic::AtomicPtr, atomic::Ordering};
 
-/// The place where one thread offers its state.
+/// A cell through which one thread lends its state to others.
 #[derive(Default)]
 #[repr(align(128))]
 pub struct Loan {
-    /// It points into the frame of `lend`, and is null at all other times.
+    /// A pointer into the stack frame of `lend` while that runs, and otherwise null.
     offer: AtomicPtr<NonNull<dyn Any>>,
     borrower: Mutex<()>,
 }
@@ -42,7 +42,8 @@ impl Loan {
         NonNull::new(self.offer.load(Ordering::Relaxed))?;
         let lock = self.borrower.try_lock().ok()?;
         let offer = NonNull::new(self.offer.load(Ordering::Acquire))?;
-        // SAFETY: `lend` does not return before it has withdrawn the offer and then had the lock.
+        // SAFETY: the offer is valid while this thread holds the lock, because `lend` withdraws the offer and then
+        // acquires the lock before it returns.
         Some(Borrowed { value: unsafe { offer.read() }, lock })
     }
 }
@@ -65,7 +66,7 @@ pub struct Borrowed<'a, T: ?Sized> {
 }
 
 impl<'a, T: ?Sized> Borrowed<'a, T> {
-    /// Keeps only a part of the value, or gives it back if there is none.
+    /// Narrows the borrow to a part of the value. Ends the borrow if `part` returns `None`.
     #[inline]
     pub fn filter_map<U>(mut self, part: fn(&mut T) -> Option<&mut U>) -> Option<Borrowed<'a, U>> {
         Some(Borrowed { value: NonNull::from(part(&mut self)?), lock: self.lock })
@@ -85,7 +86,7 @@ impl<T: ?Sized> Deref for Borrowed<'_, T> {
 impl<T: ?Sized> DerefMut for Borrowed<'_, T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut T {
-        // SAFETY: as above.
+        // SAFETY: the lock excludes the owner and all other borrowers.
         unsafe { self.value.as_mut() }
     }
 }
@@ -136,7 +137,7 @@ mod loom_tests {
             let other = Arc::clone(&line);
             let other = thread::spawn(move || send(&other, checks_again));
             let wait = || send(&line, checks_again) | other.join().unwrap();
-            // SAFETY: a number may be used on any thread.
+            // SAFETY: only this thread lends, and the lent integer may be used on any thread.
             let is_woken = unsafe { line.loan.lend(&mut lane, wait) };
             assert!(is_woken || lane.into_inner() == 2, "a message is left");
         });
@@ -161,7 +162,7 @@ mod loom_tests {
             let guest = thread::spawn(move || send(&other, true));
             for _ in 0..2 {
                 line.doze.prepare_sleep();
-                // SAFETY: as above.
+                // SAFETY: only this thread lends, and the lent integer may be used on any thread.
                 unsafe { line.loan.lend(&mut lane, thread::yield_now) };
                 line.doze.awake();
                 read_messages(&lane, &line);

@@ -8,9 +8,9 @@
 //! ```
 //! A slot holds a pointer to its message, so that an empty mailbox takes only 256 bytes.
 //!
-//! Either side keeps the other's index as it last saw it, and looks again only when the queue seems
-//! full or empty: as long as there is room the two touch each other's cache line once a batch.
-//! (The technique: `MCRingBuffer`; Lee, Bu and Chandranmenon, IPDPS 2010.)
+//! Each side caches the other's index, and reloads it only when the queue seems
+//! full or empty. While there is room, they therefore touch each other's cache line once per batch.
+//! This is the technique of `MCRingBuffer` (Lee, Bu and Chandranmenon, IPDPS 2010).
 //!
 //! A sender may publish a watermark, which announces messages before it pushes them. A thread that learns of any later
 //! event, by whatever route, finds the watermark here and can wait until the announced messages have been taken.
@@ -31,11 +31,12 @@ use std::marker::PhantomData;
 /// The most messages that a mailbox can hold.
 const CAPACITY_MAX: usize = 8;
 
-/// Alone in two cache lines: x86 fetches lines in pairs.
+/// Gives a value two cache lines to itself, because x86 fetches lines in pairs.
 #[repr(align(128))]
 struct Padded<T>(T);
 
-/// With the two counts of its `Arc`, this fills two pairs of cache lines: one for each side to write.
+/// The state that both ends share. With the reference counts of its `Arc` it fills two pairs of cache lines, and each
+/// end writes to only one pair.
 #[repr(C)]
 struct Shared<T> {
     /// Written by the receiver alone.
@@ -55,9 +56,9 @@ struct Shared<T> {
 #[cfg(not(loom))]
 const _: () = assert!(size_of::<Shared<()>>() + 2 * size_of::<usize>() == 256);
 
-// SAFETY: a message is touched by one side at a time: the sender writes slot `tail` before it publishes
-// `tail + 1`, the receiver reads slots below the `tail` it has seen and gives them back by publishing
-// `head`; `Sender` and `Receiver` are not `Clone` and need `&mut self`. So `T` only has to be sent.
+// SAFETY: only one side accesses a message at a time. The sender writes slot `tail` before it publishes `tail + 1`. The
+// receiver reads only slots below a `tail` that it has loaded, and releases them by publishing `head`. `Sender` and
+// `Receiver` are not `Clone` and need `&mut self`, so `T: Send` is sufficient.
 unsafe impl<T: Send> Sync for Shared<T> {}
 
 impl<T> Shared<T> {
@@ -69,7 +70,7 @@ impl<T> Shared<T> {
 
 impl<T> Drop for Shared<T> {
     fn drop(&mut self) {
-        // Both sides are gone: messages that are left will not be taken.
+        // Both ends have been dropped, so the remaining messages must be freed here.
         let tail = self.tail.load(Ordering::Relaxed);
         let mut head = self.head.load(Ordering::Relaxed);
         while head != tail {
@@ -85,34 +86,34 @@ impl<T> Drop for Shared<T> {
 pub struct Watermark(u32);
 
 impl Watermark {
-    /// The position so many messages later.
+    /// Returns this position advanced by `messages`.
     #[must_use]
     pub fn after(self, messages: usize) -> Self {
         Self(self.0.wrapping_add(messages as u32))
     }
 }
 
-/// The side that pushes; on the sending lane.
+/// The sending end of a mailbox.
 pub struct Sender<T> {
     shared: Arc<Shared<T>>,
     tail: u32,
-    /// `head` as last seen: never more than the truth.
+    /// A cached copy of `head`, which may lag behind it.
     head_seen: u32,
 }
 
-/// The side that pops; on the receiving lane.
+/// The receiving end of a mailbox.
 pub struct Receiver<T> {
     shared: Arc<Shared<T>>,
     head: u32,
-    /// `tail` as last seen: never more than the truth.
+    /// A cached copy of `tail`, which may lag behind it.
     tail_seen: u32,
     /// `head` at the last `take_was_full`.
     head_checked: u32,
 }
 
-/// An empty mailbox for at most `capacity` messages.
+/// Creates an empty mailbox for at most `capacity` messages.
 pub fn channel<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
-    assert!((1..=CAPACITY_MAX).contains(&capacity), "a mailbox has so many slots");
+    assert!((1..=CAPACITY_MAX).contains(&capacity), "the capacity is out of range");
     let shared = Arc::new(Shared {
         head: AtomicU32::new(0),
         _after_head: [0; 108],
@@ -128,12 +129,12 @@ pub fn channel<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T> Sender<T> {
-    /// Appends a message; gives it back when the mailbox is full. After the last message of a batch
-    /// the sender asks the receiver's `Doze` whether to wake it.
+    /// Appends a message, or returns it if the mailbox is full. After the last message of a batch, the caller must
+    /// check the receiver's `Doze` to decide whether to wake it.
     #[inline]
     pub fn push(&mut self, message: T) -> Result<(), T> {
         if self.tail.wrapping_sub(self.head_seen) == self.shared.capacity {
-            // Acquire: the receiver is done with the slots it gives back.
+            // Acquire: the receiver has finished reading the slots below this head.
             self.head_seen = self.shared.head.load(Ordering::Acquire);
             if self.tail.wrapping_sub(self.head_seen) == self.shared.capacity {
                 return Err(message);
@@ -167,14 +168,14 @@ impl<T> Receiver<T> {
     #[inline]
     pub fn pop(&mut self) -> Option<T> {
         if self.head == self.tail_seen {
-            // Acquire: the messages below this tail are there.
+            // Acquire: the messages below this tail are fully written.
             self.tail_seen = self.shared.tail.load(Ordering::Acquire);
             if self.head == self.tail_seen {
                 return None;
             }
         }
-        // SAFETY: head < tail: the slot holds a message, whose writing has been seen (Acquire), and
-        // it is read once, since head moves on.
+        // SAFETY: `head` is below `tail`, so the slot holds a message, which the acquiring load has made visible. It is
+        // taken only once, because `head` advances.
         let message = unsafe { Box::from_raw(self.shared.slot(self.head).load(Ordering::Relaxed)) };
         self.head = self.head.wrapping_add(1);
         // Release: the slot has been read before the sender may write it again.
@@ -182,8 +183,8 @@ impl<T> Receiver<T> {
         Some(*message)
     }
 
-    /// The address of the next message, or one that is in the cache anyway if there is none. It is for prefetching, and has
-    /// no branch, so that the cache misses of many mailboxes overlap.
+    /// Returns the address of the next message for prefetching, or an already cached address if there is none. This is
+    /// branch-free, so that the cache misses of many mailboxes overlap.
     #[inline]
     pub fn next_address(&self) -> *const u8 {
         let tail = &self.shared.tail;
@@ -219,11 +220,11 @@ impl<T> Receiver<T> {
 
     /// Whether all messages up to that watermark have been taken.
     pub fn has_taken(&self, watermark: Watermark) -> bool {
-        // The indices wrap; neither is ever half of their range ahead.
+        // The indices wrap, but never differ by half of their range or more.
         self.head.wrapping_sub(watermark.0) <= u32::MAX / 2
     }
 
-    /// Whether no message is there now.
+    /// Returns whether the mailbox is currently empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.head == self.tail_seen && self.shared.tail.load(Ordering::Acquire) == self.head
@@ -236,13 +237,12 @@ pub fn fence_before_waking() {
     fence(Ordering::SeqCst);
 }
 
-/// Whether a lane sleeps or is about to. Each lane has one, which all its senders share.
+/// A flag that shows whether a lane sleeps or is about to. Each lane has one, which all its senders share.
 ///
-/// The receiver calls `prepare_sleep`, looks at its mailboxes once more, and blocks only if all are
-/// empty; the sender pushes, then asks `sender_should_wake`. Each writes, fences, and reads what
-/// the other wrote, so at least one of them sees the other's write: either the receiver finds the
-/// message, or the sender finds it asleep. (Dekker's pattern; two `SeqCst` fences forbid that both
-/// read the old values: the C++20 standard, section "atomics.order".)
+/// The receiver calls `prepare_sleep`, checks its mailboxes once more, and blocks only if all are empty. The sender
+/// pushes, and then calls `sender_should_wake`. Each side writes, fences, and reads the other's variable, so either the
+/// receiver finds the message, or the sender sees the flag. This is Dekker's pattern: with two `SeqCst` fences, they
+/// cannot both read the old values (C++20 standard, section "atomics.order").
 pub struct Doze {
     asleep: Padded<AtomicBool>,
 }
@@ -258,11 +258,11 @@ impl Doze {
         Self { asleep: Padded(AtomicBool::new(false)) }
     }
 
-    /// Before the receiver looks at its mailboxes for the last time and blocks.
+    /// Announces that the receiver will sleep. Call this before the final check of the mailboxes.
     #[inline]
     pub fn prepare_sleep(&self) {
-        // A store would do: a sender's swap that read an older value comes before it. loom does not
-        // know that (its swaps are atomic towards swaps alone), and here nothing is in a hurry.
+        // A store would suffice, because a sender's swap that read an older value is ordered before it. However, loom
+        // makes swaps atomic only with respect to other swaps, and this path is not hot.
         self.asleep.0.swap(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
     }
@@ -274,17 +274,17 @@ impl Doze {
         self.asleep.0.store(false, Ordering::Relaxed);
     }
 
-    /// `fence_before_waking` and `take_sleeper`, for a thread that has given work to one lane.
+    /// Calls `fence_before_waking` and then `take_sleeper`, for a thread that has sent work to a single lane.
     #[inline]
     pub fn sender_should_wake(&self) -> bool {
         fence_before_waking();
         self.take_sleeper()
     }
 
-    /// After `fence_before_waking`: whether the caller is the one that must wake the lane.
+    /// Clears the flag, and returns whether the caller must wake the lane. Call `fence_before_waking` first.
     #[inline]
     pub fn take_sleeper(&self) -> bool {
-        // Nearly always it is awake; a plain load leaves its cache line shared.
+        // The lane is nearly always awake, and a plain load keeps the cache line shared.
         self.asleep.0.load(Ordering::Relaxed) && self.asleep.0.swap(false, Ordering::Relaxed)
     }
 }
@@ -299,7 +299,7 @@ mod tests {
     #[test]
     fn messages_keep_their_order_and_the_bound_holds() {
         let (mut sender, mut receiver) = channel(4);
-        // Several times around, with every fill from 0 to 4.
+        // The ring wraps several times, at every fill level from 0 to 4.
         let (mut pushed, mut popped) = (0, 0);
         for round in 0..50 {
             for _ in 0..round % 5 {
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_taken_is_dropped_once() {
+    fn unread_messages_are_dropped_once() {
         let counted = Arc::new(());
         let (mut sender, mut receiver) = channel(8);
         for _ in 0..6 {
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_doze_asks_one_sender_once() {
+    fn only_one_sender_wakes_a_sleeping_lane() {
         let doze = Doze::new();
         assert!(!doze.sender_should_wake());
         doze.prepare_sleep();
@@ -391,12 +391,12 @@ mod tests {
         assert!(!doze.sender_should_wake());
     }
 
-    /// Two senders and a receiver that sleeps whenever it finds nothing, as lanes do; the channel of
-    /// one place stands for the eventfd.
+    /// Runs two senders and a receiver that sleeps whenever its mailboxes are empty, as a lane does. A channel of
+    /// capacity 1 simulates the eventfd.
     #[test]
     fn a_long_run_loses_neither_message_nor_wake_up() {
         const MESSAGES: usize = 300_000;
-        // Long beyond any scheduler's whim; passes only when a wake-up is lost, instead of hanging.
+        // This timeout far exceeds any scheduling delay. It turns a lost wake-up into a failure instead of a hang.
         const LOST: Duration = Duration::from_mins(2);
         let doze = Arc::new(Doze::new());
         let (bell, ring) = mpsc::sync_channel::<()>(1);
@@ -415,7 +415,7 @@ mod tests {
                         std::thread::yield_now();
                     }
                     if doze.sender_should_wake() {
-                        // Full: the bell rings already.
+                        // A full channel means that a wake-up is already pending.
                         let _ = bell.try_send(());
                     }
                 }
@@ -443,7 +443,7 @@ mod tests {
     }
 }
 
-/// Every interleaving and every reordering that the memory model allows, up to loom's bounds.
+/// These tests explore every interleaving and reordering that the memory model allows, up to loom's bounds.
 #[cfg(all(test, loom))]
 mod loom_tests {
     use loom::sync::{Condvar, Mutex};
@@ -451,7 +451,7 @@ mod loom_tests {
 
     use super::*;
 
-    /// Stands for the eventfd: a ring is kept until someone waits.
+    /// Simulates an eventfd: a signal stays pending until a thread waits for it.
     struct Bell {
         rung: Mutex<bool>,
         changed: Condvar,
@@ -555,7 +555,7 @@ mod loom_tests {
     }
 
     #[test]
-    fn what_is_left_is_dropped() {
+    fn unread_messages_are_dropped() {
         loom::model(|| {
             let (mut sender, mut receiver) = channel(2);
             let counted = Arc::new(());

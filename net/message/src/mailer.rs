@@ -24,14 +24,15 @@ use crate::sequence::{Counter, SequenceNumber};
 
 /// The capacity of a mailbox between two lanes, in blocks. While it is full, the sender keeps its next blocks.
 pub const MAILBOX_BLOCKS_MAX: usize = 8;
-/// Requests in one parcel; the next opens another. As many as a batch: a lane looks at the time
-/// between two parcels.
+/// The maximum number of requests in a parcel. It bounds the work between two of a lane's time checks, which happen
+/// between parcels.
 pub const PARCEL_REQUESTS_MAX: usize = 128;
-/// Bytes of requests in one parcel.
+/// A parcel is full once its requests reach this size.
 const PARCEL_BYTES_MAX: Threshold = Threshold::new(1 << 20, 60).with_salt(31);
-/// The size with which a new buffer begins.
+/// The initial capacity of a new buffer.
 const FIRST_BUFFER_BYTES: usize = 1024;
-/// A number is drawn again if the clock has moved meanwhile, so that no later number has an earlier time.
+/// The maximum number of attempts to draw a sequence number. A draw is repeated if the clock has advanced meanwhile, so
+/// that no later number has an earlier time.
 const DRAWS_MAX: usize = 3;
 
 /// The ends of this lane's mailboxes, one pair for each lane, including itself if there are several.
@@ -40,10 +41,10 @@ pub struct Peer {
     pub receiver: Receiver<Block>,
 }
 
-/// What waits to go to one lane, in the order of the fields.
+/// The queued output for one lane. It is sent in field order: `full`, `open`, then `parcel`.
 #[derive(Default)]
 struct Pending {
-    /// None rather than empty, because every pair of lanes has this twice.
+    /// The closed blocks. An empty queue is `None` to save memory, because this exists for every ordered pair of lanes.
     #[allow(clippy::box_collection, reason = "it is small while there is no queue")]
     full: Option<Box<VecDeque<Block>>>,
     open: OpenBlock,
@@ -54,7 +55,7 @@ struct Pending {
 }
 
 impl Pending {
-    /// Returns the block that takes the next record or message, behind everything that waits.
+    /// Returns the open block for the next record or message. Any open parcel is added first, to preserve the order.
     #[inline(always)]
     fn block(&mut self) -> &mut OpenBlock {
         if let Some(parcel) = self.parcel.take() {
@@ -87,7 +88,7 @@ impl Pending {
 
     /// Closes and numbers the new blocks that have to wait for space.
     #[cold]
-    fn keep_as(&mut self, drawn: (SequenceNumber, Millis)) {
+    fn number_unsent_blocks(&mut self, drawn: (SequenceNumber, Millis)) {
         if !self.block().is_empty() {
             self.close_full_block();
         }
@@ -113,23 +114,24 @@ pub struct Mailer {
     /// The number of this node's lanes. The lanes of other nodes are numbered after them.
     lanes: usize,
     pending: Vec<Pending>,
-    /// What waits for `take_own`.
+    /// The requests and answers for this lane itself that need no ordering. `take_own` returns them.
     own: Pending,
     /// Whether this lane's requests to itself get sequence numbers.
     is_ordered: bool,
-    /// Whether it has run all blocks up to a horizon that it loaded after its input arrived, and no later one in part.
+    /// Whether the lane has run all blocks up to a horizon that it loaded after its input arrived, and has not partly
+    /// run a later block.
     is_current: bool,
-    /// The number of the last block that it has sent to itself, until it has run that.
+    /// The sequence number of the last block that the lane sent to itself, until that block has run.
     own_number: Option<SequenceNumber>,
     numbers_drawn: u64,
     /// Counts the requests and messages that are added by other means than `forward`.
     others_added: u64,
-    /// The lanes for which something waits: those of this node, and those of other nodes.
+    /// The lanes with queued output, in one list for this node and one for other nodes.
     recipients: [Vec<LaneId>; 2],
     buffers: Pool<ReplyBuffer>,
     parcels: Pool<Box<Parcel>>,
-    /// Relays have been passed on in this turn.
-    tells: bool,
+    /// Whether this turn has forwarded relayed pushes.
+    has_relayed: bool,
     parcels_sent: u64,
     requests_sent: u64,
     /// All requests since the start, including those for this lane.
@@ -153,7 +155,7 @@ impl Mailer {
             recipients: Default::default(),
             buffers: Pool::default(),
             parcels: Pool::default(),
-            tells: false,
+            has_relayed: false,
             parcels_sent: 0,
             requests_sent: 0,
             requests_made: 0,
@@ -185,8 +187,8 @@ impl Mailer {
         self.is_current = is_current;
     }
 
-    /// A command on this lane's keys runs at once if its connection is owed fewer replies than this. Otherwise it goes
-    /// into the lane's own block.
+    /// Returns a limit on a connection's outstanding replies. Below it, a command on this lane's keys runs immediately.
+    /// Otherwise the command is queued in the lane's own block.
     #[inline(always)]
     pub fn owed_limit(&self) -> usize {
         if !self.is_ordered || (self.is_current && !rule::holds(Rule::LocalCommandIsOwedNothing)) {
@@ -207,37 +209,37 @@ impl Mailer {
         self.numbers_drawn
     }
 
-    /// A number that stays the same while the open blocks get only answers, and the plain commands of `forward`.
+    /// Returns a counter that stays unchanged while the open blocks receive only answers and the commands of `forward`.
     #[inline]
     pub fn plain_run(&self) -> u64 {
         self.numbers_drawn + self.others_added
     }
 
-    /// Whether anything waits for a lane.
+    /// Returns whether any output is queued for a lane.
     #[inline]
     pub fn has_messages(&self, to: LaneId) -> bool {
         self.pending[to.index()].listed_at.is_some()
     }
 
-    /// Whether anything waits to go to some lane.
+    /// Returns true if no lane has queued output.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.recipients.iter().all(Vec::is_empty)
     }
 
-    /// The lanes of this node for which something waits.
+    /// Returns the lanes of this node that have queued output.
     #[inline]
     pub fn local_recipients(&self) -> &[LaneId] {
         &self.recipients[0]
     }
 
-    /// The lanes of other nodes for which something waits.
+    /// Returns the lanes of other nodes that have queued output.
     #[inline]
     pub fn remote_recipients(&self) -> &[LaneId] {
         &self.recipients[1]
     }
 
-    /// Takes out everything that waits for a lane of another node, in order.
+    /// Removes and returns all queued messages for a lane of another node, in order.
     pub fn take_messages(&mut self, to: LaneId) -> VecDeque<LaneMessage> {
         let mut messages = VecDeque::new();
         while let Some(block) = self.pending.get_mut(to.index()).and_then(Pending::take_block) {
@@ -253,17 +255,17 @@ impl Mailer {
         messages
     }
 
-    /// Blocks that went to other lanes, since the start or the last `reset_counts`.
+    /// Returns the number of blocks sent to other lanes since startup or the last `reset_counts`.
     pub fn parcels_sent(&self) -> u64 {
         self.parcels_sent
     }
 
-    /// Requests that went to other lanes.
+    /// Returns the number of requests sent to other lanes.
     pub fn requests_sent(&self) -> u64 {
         self.requests_sent
     }
 
-    /// All requests since the start. Unlike the other counts, it is never reset.
+    /// Returns the number of all requests since startup. Unlike the other counts, it is never reset.
     #[inline]
     pub fn requests_made(&self) -> u64 {
         self.requests_made
@@ -292,7 +294,7 @@ impl Mailer {
         }
     }
 
-    /// As `request`, for the words of a command that has no large argument, including its name.
+    /// Like `request`, for a command without large arguments. `words` holds the command name and its arguments.
     #[inline(always)]
     pub fn forward(&mut self, to: LaneId, request: Request, words: &[&[u8]]) {
         if !self.add_record(to, &request, words[0], &words[1..]) {
@@ -341,7 +343,7 @@ impl Mailer {
         self.requests_sent += u64::from(to != self.me);
     }
 
-    /// The block that takes the next answer for a lane of this node.
+    /// Returns the open block for the next answer to a lane of this node.
     #[inline(always)]
     pub fn answers_for(&mut self, to: LaneId) -> &mut OpenBlock {
         self.records(to, to == self.me)
@@ -368,7 +370,7 @@ impl Mailer {
         self.own.take_block()
     }
 
-    /// Adds a message behind everything that waits for a lane.
+    /// Appends a message to the queued output for a lane.
     #[inline]
     pub fn post(&mut self, to: LaneId, message: LaneMessage) {
         debug_assert!(
@@ -388,59 +390,59 @@ impl Mailer {
         }
     }
 
-    /// Records that this turn's messages make that lane send pushes. Push barriers then wait until it has done so.
+    /// Records that this turn's messages will make lane `to` send pushes. Push barriers then wait until it has done so.
     pub fn post_relay(&mut self, to: LaneId, relays: &Relays) {
         self.post_note(to, Note::Relay(relays.begin()));
     }
 
-    /// Whether the last note that waits for a lane tells its clients to forget everything.
+    /// Returns whether the last queued note for a lane, ignoring relays, invalidates all keys that its clients cache.
     pub fn ends_in_forgetting(&mut self, to: LaneId) -> bool {
         let Some(notes) = self.last_notes(to) else { return false };
         let last = notes.iter().rev().find(|note| !matches!(note, Note::Relay(_)));
         matches!(last, Some(Note::InvalidateAll(None)))
     }
 
-    /// The notes at the end of what waits for a lane.
+    /// Returns the batch of notes at the end of a lane's queued output, if there is one.
     fn last_notes(&mut self, to: LaneId) -> Option<&mut Vec<Note>> {
         let pending = &mut self.pending[to.index()];
         let last = pending.open.last_message().filter(|_| pending.parcel.is_none());
         if let Some(LaneMessage::Notes(notes)) = last { Some(notes) } else { None }
     }
 
-    /// Records that this turn passes relays on.
+    /// Records that this turn forwards relayed pushes.
     pub fn note_tells(&mut self) {
-        self.tells = true;
+        self.has_relayed = true;
     }
 
-    /// Returns whether this turn has passed relays on, and resets the flag.
+    /// Returns whether this turn has forwarded relayed pushes, and resets the flag.
     #[inline]
     pub fn take_tells(&mut self) -> bool {
-        std::mem::take(&mut self.tells)
+        std::mem::take(&mut self.has_relayed)
     }
 
-    /// Posts an answered parcel as it is.
+    /// Posts a parcel of replies without copying them.
     #[inline]
     pub fn post_answers(&mut self, to: LaneId, parcel: Box<Parcel>) {
         self.post(to, LaneMessage::Answers(parcel));
     }
 
-    /// An empty parcel, reused if there is one.
+    /// Returns an empty parcel, from the pool if possible.
     pub fn fresh(&mut self) -> Box<Parcel> {
         self.parcels.take().unwrap_or_default()
     }
 
-    /// Keeps a parcel, emptied, for reuse.
+    /// Clears a parcel and returns it to the pool.
     pub fn recycle(&mut self, parcel: Box<Parcel>) {
         self.parcels.give(parcel);
     }
 
-    /// An empty buffer, reused if there is one.
+    /// Returns an empty buffer, from the pool if possible.
     #[inline]
     pub fn fresh_buffer(&mut self) -> ReplyBuffer {
         fresh_buffer(&mut self.buffers)
     }
 
-    /// Keeps a buffer, emptied, for reuse.
+    /// Clears a buffer and returns it to the pool.
     #[inline]
     pub fn recycle_buffer(&mut self, buffer: ReplyBuffer) {
         if buffer.bytes.capacity() > 0 {
@@ -465,8 +467,8 @@ impl Mailer {
         (self.buffers, self.parcels) = Default::default();
     }
 
-    /// Gives the new blocks for the lanes of this node one sequence number, and moves all that wait into their
-    /// mailboxes, as far as they fit. `sent_to` is called for each other lane that gets one.
+    /// Assigns one sequence number to the new blocks for this node's lanes, and pushes as many queued blocks as the
+    /// mailboxes can hold. `sent_to` is called for each other lane that receives a block.
     pub fn deliver(
         &mut self,
         peers: &mut [Option<Peer>],
@@ -489,7 +491,7 @@ impl Mailer {
             if pending.blocks() == 0 {
                 self.unlist(to);
             } else {
-                pending.keep_as(drawn);
+                pending.number_unsent_blocks(drawn);
                 self.mailboxes_full += 1;
             }
             if pushed > 0 && to != self.me {
@@ -528,7 +530,7 @@ impl Mailer {
         (number, time)
     }
 
-    /// Whether `deliver` or a link could take something now.
+    /// Returns whether `deliver` or a link could send any queued output now.
     #[inline]
     pub fn can_deliver(&self, peers: &[Option<Peer>]) -> bool {
         let has_room =
@@ -563,7 +565,7 @@ fn sender_to(peers: &mut [Option<Peer>], to: LaneId) -> &mut Sender<Block> {
     &mut peers[to.index()].as_mut().expect("each recipient has a mailbox").sender
 }
 
-/// Whether a parcel takes no further request.
+/// Returns whether a parcel has reached its limit of requests or bytes.
 #[inline]
 pub fn is_full(parcel: &Parcel) -> bool {
     parcel.requests.len() >= PARCEL_REQUESTS_MAX || parcel.request_bytes() >= PARCEL_BYTES_MAX.get()

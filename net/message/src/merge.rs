@@ -13,19 +13,19 @@ use ringlane_session::reply::RespReply;
 pub const UNREADABLE_KEY: &str = "CLUSTERDOWN This node cannot reach a majority of the Raft voters, and has no replica \
     that may answer for a key of the command.";
 
-/// `:`, a sign, 19 digits, CR.
+/// The maximum length of an integer line before its LF: the type byte, a sign, 19 digits and CR.
 const LINE_BYTES_MAX: usize = 22;
 
-/// An answer in the making, at the end of a buffer.
+/// A merged reply that is being built at the end of a buffer.
 pub struct Merged {
     merging: Merging,
     version: Version,
-    /// Where the answer begins.
+    /// The start of the reply in the buffer.
     from: Mark,
 }
 
 impl Merged {
-    /// Begins an answer in `out`; of so many elements, if it is an array.
+    /// Starts a reply in `out`. `elements` is its length if it is an array.
     #[inline]
     pub fn begin(merge: Merge, elements: usize, version: Version, out: &mut ReplyBuffer) -> Self {
         let from = out.mark();
@@ -33,10 +33,10 @@ impl Merged {
         Self { merging, version, from }
     }
 
-    /// Adds the next part, which is a stretch of `replies`.
+    /// Adds the next part, which is a range of `replies`.
     pub fn add(&mut self, replies: &ReplyBuffer, part: Stretch, out: &mut ReplyBuffer) {
         let head = head_of(replies, part);
-        // Clients would take an error among the elements of an MGET for a value.
+        // These errors fail the whole reply, because clients would mistake an error inside an MGET array for a value.
         let fails_all = matches!(head, Some((Head::Error, _)))
             && ["ORIGIN ", "OOM ", "NOPERM ", UNREADABLE_KEY]
                 .iter()
@@ -63,13 +63,13 @@ impl Merged {
         }
     }
 
-    /// Whether the answer is an error already, whatever parts follow.
+    /// Returns whether the reply is already an error, regardless of the remaining parts.
     #[inline]
     pub fn is_refused(&self) -> bool {
         self.merging.is_refused()
     }
 
-    /// Ends the answer, and returns its stretch.
+    /// Completes the reply, and returns its range in `out`.
     #[inline]
     pub fn finish(&self, out: &mut ReplyBuffer) -> Stretch {
         self.merging.finish(&mut RespReply::new(out, self.version));
@@ -77,7 +77,7 @@ impl Merged {
     }
 }
 
-/// Merges parts that are all there, in their order, into one answer.
+/// Merges a complete list of parts, in order, into one reply.
 pub fn merge_replies(
     merge: Merge,
     version: Version,
@@ -96,7 +96,7 @@ pub fn merge_replies(
     merged.finish(out);
 }
 
-/// The greatest of some replies, or None unless all are integers.
+/// Returns the greatest of the integer replies, but at least 0. Returns `None` if any reply is not an integer.
 pub fn greatest_integer(replies: &ReplyBuffer, parts: &[Stretch]) -> Option<i64> {
     parts.iter().try_fold(0, |greatest, part| {
         let Some((Head::Integer(value), _)) = head_of(replies, *part) else { return None };
@@ -104,13 +104,13 @@ pub fn greatest_integer(replies: &ReplyBuffer, parts: &[Stretch]) -> Option<i64>
     })
 }
 
-/// The head of an answer, and its length in bytes. None if there is no answer, or no number or
-/// array such as lanes send.
+/// Classifies a reply by its first line, and returns that line's length for an integer or array. Returns `None` if the
+/// reply is empty or the line is malformed.
 #[inline]
 fn head_of(replies: &ReplyBuffer, part: Stretch) -> Option<(Head, usize)> {
     let reply = replies.plain(part);
     let Some(first) = reply.first() else {
-        // A long answer may begin with a piece that is shared.
+        // A long reply may start with a shared blob instead of inline bytes.
         return (part.from != part.to).then_some((Head::Other, 0));
     };
     Some(match first {
@@ -130,7 +130,7 @@ fn head_of(replies: &ReplyBuffer, part: Stretch) -> Option<(Head, usize)> {
     })
 }
 
-/// The number of a `:n`, `*n` or `$n` line and the length of that line.
+/// Parses a `:n`, `*n` or `$n` line, and returns the number and the line's length.
 pub(crate) fn header_number(reply: &[u8]) -> Option<(i64, usize)> {
     let end = reply.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\r')?;
     if reply.get(end + 1) != Some(&b'\n') {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_become_one_answer_and_whatever_does_not_fit_an_error() {
+    fn parts_are_merged_and_malformed_parts_become_an_error() {
         const MISFIT_LINE: &str = "-ERR the answers of several lanes do not fit together\r\n";
         let most = format!(":{}\r\n", i64::MAX);
         for (how, parts, expected) in [

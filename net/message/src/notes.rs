@@ -16,13 +16,13 @@ use crate::relays::Relay;
 /// The most notes that one message carries.
 pub(crate) const NOTES_PER_MESSAGE_MAX: usize = 64;
 
-/// The three spaces of names that clients can subscribe to.
+/// The three namespaces that clients can subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Channel,
     /// A pattern over the names of channels.
     Pattern,
-    /// SSUBSCRIBE's: a space of its own, without patterns.
+    /// A shard channel of SSUBSCRIBE. Patterns do not match these.
     Shard,
 }
 
@@ -33,20 +33,20 @@ impl Kind {
 /// A published message.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// `Channel` or `Shard`: a pattern receives nothing itself.
+    /// `Channel` or `Shard`, because messages are never published to a pattern.
     pub kind: Kind,
     pub channel: Bytes,
     pub payload: Bytes,
 }
 
 impl Message {
-    /// Bytes that count as under way between two lanes.
+    /// Returns the message's size for flow control between lanes.
     pub fn cost(&self) -> usize {
         size_of::<Self>() + self.channel.len() + self.payload.len()
     }
 }
 
-/// A connection of the sending lane has begun or ceased to listen to a name.
+/// A connection of the sending lane has subscribed to or unsubscribed from a channel or pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub kind: Kind,
@@ -56,8 +56,7 @@ pub struct Change {
 
 /// A message between lanes on behalf of a client that subscribes, monitors or tracks keys.
 pub enum Note {
-    /// Subscriptions that have begun or ended. `ticket`: set if an answer is wanted, which carries
-    /// it.
+    /// Reports added and removed subscriptions. If `ticket` is set, the receiver returns it in `Registered`.
     Register {
         changes: Vec<Change>,
         ticket: Option<u32>,
@@ -81,13 +80,13 @@ pub enum Note {
     },
     /// A message on its way to a lane that has subscribers.
     Deliver(Message),
-    /// Messages of so many bytes have been written to all their connections.
+    /// Acknowledges that messages with this total cost have been written to all their connections.
     Delivered {
         cost: usize,
     },
-    /// A line for the lane's monitors.
+    /// A line for the receiving lane's MONITOR clients.
     Show(Bytes),
-    /// Prefixes of keys that the sending lane's clients have begun or ceased to track.
+    /// Key prefixes that the sending lane's clients have started or stopped tracking.
     Prefixes(Vec<(Bytes, bool)>),
     /// The sender has read these keys for a client that tracks them; the receiver owns them.
     Remember {
@@ -101,8 +100,7 @@ pub enum Note {
     Invalidate(Invalid),
     /// The lane's clients must invalidate all their cached keys.
     InvalidateAll(Option<Sweep>),
-    /// Invalidations for the connection `to`, which the connection `of` has chosen as its redirect.
-    /// No keys: all.
+    /// Invalidations that connection `of` redirects to connection `to`. If `keys` is `None`, all keys are invalidated.
     Redirect {
         to: ConnectionId,
         of: ConnectionId,
@@ -110,7 +108,7 @@ pub enum Note {
     },
     /// These keys of the receiver were read at replicas.
     Used(Vec<(Database, Vec<u8>)>),
-    /// Calls of a script of this connection were denied.
+    /// Reports commands that the ACL denied to a script of this connection.
     Denied(ConnectionId, Box<Rights>),
     /// The sender asks for a copy of a hot key.
     Borrow(OwnedKey),
@@ -119,16 +117,16 @@ pub enum Note {
     Wake,
     /// Messages that were published on another node may not have arrived.
     MessagesLost,
-    /// The redirect of this connection has gone.
+    /// The target of this connection's redirected invalidations has disconnected.
     RedirectBroken {
         of: ConnectionId,
     },
 }
 
-/// The connection whose command has made a change, if it tracks.
+/// The connection whose command made a change, if that connection uses tracking.
 pub type Writer = Option<(LaneId, ConnectionId)>;
 
-/// A key that has changed, and the client that changed it, if it was one alone.
+/// A changed key, and the client that changed it if there was only one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changed {
     pub key: Bytes,
@@ -140,14 +138,14 @@ pub struct Changed {
 /// Invalidations for the clients of one lane.
 #[derive(Debug)]
 pub enum Invalid {
-    /// A key that these connections have read has changed, or is not remembered any more.
+    /// A key that these connections have read has changed, or is no longer tracked.
     Read { key: Bytes, by: Vec<ConnectionId> },
     /// Keys have changed, each named once, for clients that track prefixes.
     Changed(Vec<Changed>),
 }
 
 impl Invalid {
-    /// Bytes that count as under way between two lanes.
+    /// Returns the size of the invalidations for flow control between lanes.
     pub fn cost(&self) -> usize {
         let beside = match self {
             Self::Read { key, by } => key.len() + by.len() * size_of::<ConnectionId>(),
@@ -161,13 +159,13 @@ fn cost_of_keys<'a>(keys: impl Iterator<Item = &'a Bytes>) -> usize {
     keys.map(|key| size_of::<Changed>() + key.len()).sum()
 }
 
-/// `cost` of keys on their way to the client that another has chosen as its redirect.
+/// Returns the size of redirected invalidations for flow control between lanes.
 pub fn cost_of_redirected(keys: &[Bytes]) -> usize {
     cost_of_keys(keys.iter())
 }
 
-/// A change of whole databases that all lanes make while all slots are held. Such changes come in
-/// the same order on each lane, so that this number is the same on all, and no client reads
-/// anything between the first lane's change and the last's.
+/// The number of a change to whole databases, which all lanes apply while all slots are locked. Every lane sees these
+/// changes in the same order, so the number is the same everywhere. No client can read while only some lanes have
+/// applied the change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sweep(pub u64);

@@ -23,15 +23,15 @@ use ringlane_store::AccessOptions;
 use crate::exec_options::{ExecOptions, Mark, Slices};
 use crate::pool::Reusable;
 
-/// Buffers that came back larger than this are not kept for reuse.
+/// Larger buffers are freed instead of reused when a parcel is cleared.
 const KEEP_BYTES_MAX: usize = 64 << 10;
-/// Lists of requests that came back longer than this are not kept for reuse.
+/// Request vectors with a larger capacity are freed instead of reused when a parcel is cleared.
 const KEEP_REQUESTS_MAX: usize = 1024;
 
-/// Where an answer goes, at the lane that asked.
+/// The destination of a reply on the requesting lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReturnTo {
-    /// A reserved place of a connection.
+    /// A reserved position in a connection's sequence of replies.
     Place { connection: ConnectionId, sequence: u32 },
     /// One part of an answer that is merged from several.
     Part { gather: u32, part: u32 },
@@ -40,15 +40,15 @@ pub enum ReturnTo {
 }
 
 impl ReturnTo {
-    /// The connection that gets the reply, unless that is a part of a larger one.
+    /// Returns the connection that receives the reply, or `None` for a part of a merged reply.
     #[inline]
     pub fn connection(self) -> Option<ConnectionId> {
         if let Self::Place { connection, .. } = self { Some(connection) } else { None }
     }
 }
 
-/// Tells the connections of a lane apart. Two with the same tag only wait for each other's cold values, and share their
-/// leases.
+/// Returns a short id for a connection within its lane. If two ids collide, the connections merely wait for each
+/// other's cold values and share their leases.
 #[inline]
 pub fn client_tag(connection: ConnectionId) -> u16 {
     connection.index as u16
@@ -64,15 +64,14 @@ const CARRIES_USER: u8 = 1;
 /// See `ExecOptions::is_read_only`. Only the layout `single` has it, so it is not sent to other nodes.
 const READ_ONLY: u8 = 2;
 
-/// One command for another lane, or for later.
+/// A command that is sent to another lane, or stored to run later.
 #[derive(Clone, Copy)]
 pub struct Request {
     pub return_to: ReturnTo,
     pub spec: &'static CommandSpec,
     /// The command's name in the letter case that the client used.
     pub name: names::SentName,
-    /// Range in `Parcel::args` of the arguments after the name. Empty until the request stands in a
-    /// parcel.
+    /// The range in `Parcel::args` of the arguments after the name. It is empty until the request is added to a parcel.
     args: (u32, u32),
     pub routed: Option<RoutedKey>,
     pub database: Database,
@@ -84,22 +83,23 @@ pub struct Request {
     pub at_replica: Option<FloorAge>,
     /// Set for commands of a client that uses client-side caching (`CLIENT TRACKING`).
     pub mark: Option<Mark>,
-    /// See `ExecOptions::sender`. Another node is told it only if it is also the request's `user`.
+    /// See `ExecOptions::sender`. It is sent to another node only if it is also the request's `user`.
     pub sender: Option<UserId>,
     /// The bits `CARRIES_USER` and `READ_ONLY`.
     restrictions: u8,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
-    /// The `client_tag` of its connection. Other nodes are told it only while a class has a lease.
+    /// The `client_tag` of the request's connection. It is sent to other nodes only while a class has a lease.
     pub client: u16,
-    /// The number of replies that its client gets first. Another node uses it to hold back a long reply.
+    /// The number of replies that the client must receive before this one. Another node uses it to hold back a long
+    /// reply.
     pub depth: u8,
 }
 
 const _: () = assert!(size_of::<Request>() <= 96);
 
 impl Request {
-    /// A request without arguments; they are added when it is put into a parcel.
+    /// Creates a request without arguments. `Parcel::push` adds them.
     #[inline(always)]
     pub fn new(
         return_to: ReturnTo,
@@ -110,7 +110,7 @@ impl Request {
         Self { name: names::small(spec), ..Self::unnamed(return_to, spec, routed, options) }
     }
 
-    /// As `new`, but it must be `named` before it is put into a parcel.
+    /// Like `new`, but without a name. Call `named` before adding the request to a parcel.
     #[inline(always)]
     pub fn unnamed(
         return_to: ReturnTo,
@@ -143,7 +143,7 @@ impl Request {
         }
     }
 
-    /// Its connection, if it has come from the lane `from`.
+    /// Returns the id of the request's client, given the lane that sent the request.
     #[inline]
     pub fn client_at(&self, from: LaneId) -> ClientId {
         ClientId { lane: from, number: self.client }
@@ -155,9 +155,10 @@ impl Request {
         self.sender.filter(|_| self.restrictions & CARRIES_USER != 0)
     }
 
-    /// Whether its client neither tracks keys, reads from replicas nor waits for them, and has had its rights checked.
+    /// Returns whether the request involves no tracking, replica read, replica acknowledgement or further check of
+    /// rights.
     #[inline(always)]
-    pub(crate) fn has_usual_options(&self) -> bool {
+    pub(crate) fn has_default_options(&self) -> bool {
         self.level == Level::Async
             && self.at_replica.is_none()
             && self.mark.is_none()
@@ -171,7 +172,7 @@ impl Request {
             (self.restrictions & READ_ONLY) | (u8::from(user.is_some()) * CARRIES_USER);
     }
 
-    /// The same request as a part of this connection's command.
+    /// Returns the request with `connection` as its client.
     #[inline]
     #[must_use]
     pub fn sent_by(self, connection: ConnectionId) -> Self {
@@ -183,14 +184,14 @@ impl Request {
         Reading { spec: self.spec, args, routed: self.routed, database: self.database, limits }
     }
 
-    /// The same request, with the name as the client has written it.
+    /// Returns the request with the command name as the client spelled it.
     #[inline]
     #[must_use]
     pub fn named(self, sent: &[u8]) -> Self {
         Self { name: names::as_sent(self.spec, sent), ..self }
     }
 
-    /// How the request's handler is to run, within the limits of this lane or thread.
+    /// Returns the options for running the request under the limits of this lane or thread.
     #[inline]
     pub fn options(&self, limits: HandlerLimits) -> ExecOptions {
         let Self { database, version, access_options, level, at_replica, mark, sender, .. } = *self;
@@ -222,7 +223,7 @@ impl Request {
         Some(RequiredAcks { shard, by_majority })
     }
 
-    /// Leaves a read that a replica has not answered to the primary. Returns false for any other request.
+    /// Turns an unanswered replica read into a request for the primary. Returns false for any other request.
     pub fn redirect_to_primary(&mut self) -> bool {
         let was_at_replica = self.at_replica.take().is_some();
         if was_at_replica {
@@ -238,7 +239,7 @@ impl Request {
         (self.args.1 - self.args.0) as usize
     }
 
-    /// The same command for one of its keys alone.
+    /// Returns an unrouted copy of the request, for running the command on just one of its keys.
     #[inline]
     #[must_use]
     pub fn of_one_key(self, return_to: ReturnTo) -> Self {
@@ -251,7 +252,7 @@ impl Request {
         self.routed.is_some() && matches!(self.return_to, ReturnTo::Part { .. })
     }
 
-    /// The slot of its keys, if it is known without reading them that they have only one.
+    /// Returns the slot of the request's keys, if they are known to share one without inspecting them.
     #[inline]
     pub fn only_slot(&self) -> Option<Slot> {
         let has_one = self.spec.keys == Keys::First || self.is_part_in_slot();
@@ -259,7 +260,7 @@ impl Request {
     }
 }
 
-/// Where an argument of a request lies.
+/// The location of an argument: a range of `Parcel::bytes`, or an index into `Parcel::blobs`.
 #[derive(Clone, Copy)]
 enum ArgumentAt {
     Bytes(u32, u32),
@@ -273,7 +274,7 @@ pub struct RequiredAcks {
     pub by_majority: bool,
 }
 
-/// A batch of requests on its way out, of answers on its way back. The same box travels both ways.
+/// A batch of requests, which then carries their replies back in the same allocation.
 #[derive(Default)]
 pub struct Parcel {
     pub requests: Vec<Request>,
@@ -282,22 +283,23 @@ pub struct Parcel {
     pub blobs: Vec<Bytes>,
     pub replies: ReplyBuffer,
     pub answers: Vec<(ReturnTo, Stretch)>,
-    /// When its requests first had to wait for an owner, by the clock that counts from boot. None if they have been
-    /// routed only once.
+    /// The time since boot at which the requests first had to wait for an owner. It is `None` if they were routed only
+    /// once.
     pub held_since: Option<Millis>,
     /// The acknowledgements that its replies must wait for, if any.
     pub required_acks: Option<RequiredAcks>,
-    /// How long its one request may go on waiting for a key, if it has waited elsewhere.
+    /// The remaining timeout of the parcel's single request, if it has already blocked on a key elsewhere.
     pub left_ms: Option<u64>,
-    /// Its one request has waited for its cold values, and they are readable.
+    /// Whether the cold values of the parcel's single request have been fetched.
     pub is_fetched: bool,
-    /// Its one request has waited, and is checked again before it runs.
+    /// Whether the parcel's single request has waited, and must be checked again before it runs.
     pub has_waited: bool,
-    /// The length of the cold values that the writes of its transaction have read.
+    /// The total size of the cold values that the transaction's writes have read.
     pub cold_bytes: usize,
-    /// For a share of a transaction, this lane's part of the replies to the earlier shares.
+    /// For a share of a transaction, the size of this lane's replies to the earlier shares.
     pub earlier_reply_bytes: usize,
-    /// For a share, the time of its transaction. For a part that waits for a slot, that of its command.
+    /// The time at which the requests run: the transaction's time for a share, or the command's time for a part that
+    /// waits for a slot.
     pub now: Option<Now>,
 }
 
@@ -306,7 +308,7 @@ impl Parcel {
         self.requests.iter().any(|it| it.spec.runs_script())
     }
 
-    /// A parcel with this request alone.
+    /// Creates a parcel with a single request.
     pub fn of_one(request: Request, args: Args<'_>) -> Box<Self> {
         let mut parcel = Box::<Self>::default();
         parcel.required_acks = request.required_acks();
@@ -314,7 +316,7 @@ impl Parcel {
         parcel
     }
 
-    /// Adds a request; `args` without the name. An argument that is one of `blobs` is shared, not
+    /// Adds a request. `args` excludes the command name. An argument that is one of `blobs` is shared instead of
     /// copied.
     #[inline]
     pub fn push(&mut self, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
@@ -336,20 +338,20 @@ impl Parcel {
         self.requests.push(Request { args: (first, self.args.len() as u32), ..request });
     }
 
-    /// The connection that sent these commands, if it tracks; `lane` is its lane.
+    /// Returns the connection that sent these commands, if it uses tracking. `lane` is that connection's lane.
     #[inline]
     pub fn writer(&self, lane: LaneId) -> Option<(LaneId, ConnectionId)> {
         let mark = self.requests.first()?.mark?;
         Some((lane, mark.connection))
     }
 
-    /// Appends a request's words to `slices`, its name first.
+    /// Appends a request's name and arguments to `slices`.
     pub fn slices<'a>(&'a self, request: &Request, slices: &mut impl Extend<&'a [u8]>) {
-        // One by one: a `SmallVec` is slow to extend itself by a chain.
+        // The items are added individually, because `SmallVec::extend` is slow for a chained iterator.
         self.words(request).for_each(|word| slices.extend([word]));
     }
 
-    /// The first arguments, as many as the slow log shows.
+    /// Returns the name and the first arguments, up to the slow log's limit.
     pub fn first_slices(&self, request: &Request) -> Vec<&[u8]> {
         self.words(request).take(slow::ARGS_MAX).collect()
     }
@@ -364,7 +366,7 @@ impl Parcel {
         std::iter::once(*request.name).chain(args)
     }
 
-    /// An argument of a request, counted from the one after its name.
+    /// Returns an argument of a request. Index 0 is the first one after the name.
     #[inline]
     pub fn argument(&self, request: &Request, index: usize) -> &[u8] {
         match self.args[request.args.0 as usize + index] {
@@ -373,7 +375,7 @@ impl Parcel {
         }
     }
 
-    /// Adds a request with a range of its arguments to another parcel, large values shared.
+    /// Copies a request with a range of its arguments to another parcel. Large values are shared.
     pub fn copy_to(&self, other: &mut Self, request: Request, arguments: Range<usize>) {
         let first = other.args.len() as u32;
         let from = request.args.0 as usize;
@@ -394,7 +396,7 @@ impl Parcel {
         other.requests.push(Request { args: (first, other.args.len() as u32), ..request });
     }
 
-    /// Visits every key that a request names, with its database; a key may come twice.
+    /// Visits every key that a request names, with its database. A key may be visited more than once.
     pub fn visit_keys(
         &self,
         request: &Request,
@@ -419,7 +421,7 @@ impl Parcel {
         look(&request.reading(Args::new(&words, &self.blobs), limits))
     }
 
-    /// Which keys a request's patterns may form.
+    /// Returns which keys the request may derive from patterns, as SORT does with BY and GET.
     pub fn formed_keys(&self, request: &Request) -> FormedKeys {
         if request.spec.formed_keys.is_none() {
             return FormedKeys::None;
@@ -429,7 +431,7 @@ impl Parcel {
         request.spec.formed_keys(slices.len(), |index| slices[index])
     }
 
-    /// Bytes of the requests, shared values not counted.
+    /// Returns the size of the copied arguments, excluding shared values.
     #[inline]
     pub fn request_bytes(&self) -> usize {
         self.bytes.len()
@@ -440,7 +442,7 @@ impl Parcel {
         self.requests.is_empty() && self.answers.is_empty()
     }
 
-    /// Answers a request that cannot be run.
+    /// Adds an error reply for a request that cannot run.
     pub fn refuse(&mut self, return_to: ReturnTo, version: Version, error: &CommandError) {
         let from = self.replies.mark();
         RespReply::new(&mut self.replies, version).error_line(error);
@@ -497,5 +499,5 @@ impl Reusable for Box<Parcel> {
     }
 }
 
-/// A key that travels, with its database.
+/// An owned key name with its database.
 pub type Named = (Database, Box<[u8]>);

@@ -29,7 +29,7 @@ impl Reusable for ReplyBuffer {
     }
 }
 
-/// Empty buffers. The one that came last is taken first, because it is the most likely to be in the processor's cache.
+/// A stack of empty buffers. The newest is reused first, because it is the most likely to be in the processor's cache.
 pub struct Pool<T> {
     items: Vec<T>,
     bytes: usize,

@@ -1,31 +1,30 @@
 //! A relay is a push that travels through another lane: a change by a command over several lanes, a message that a
-//! script publishes, or a redirected invalidation. A client's request can wait until the relays that were under way
-//! have been passed on, and no longer, however many begin meanwhile.
+//! script publishes, or a redirected invalidation. A client's request can wait until the relays that are currently in
+//! flight have been forwarded, without waiting for later ones.
 //!
-//! Relays under way are counted in two halves. New ones join the half of the present era; an era
-//! ends once the other half is empty. After three ends each half has been seen empty since, so
-//! every relay that was under way has been passed on. (The technique is that of sleepable
-//! read-copy-update in Linux.)
+//! Relays in flight are tracked in two counters. A new relay increments the counter of the current era, and an era ends
+//! once the other counter is zero. After three eras have ended, each counter has been observed at zero, so every
+//! earlier relay has been forwarded. Sleepable read-copy-update in Linux uses the same technique.
 //!
-//! Readers of the era fence first, and readers of a half fence between the era and that half. So of
-//! the lane that waits and the lane that ends the era, one sees what the other did: either the wait
-//! begins in the new era, or the half is found with all relays that were under way.
+//! A waiting lane fences before it reads the era, and a lane that ends an era fences between reading the era and the
+//! counter. One of them therefore sees the other's action: either the wait begins in the new era, or the counter
+//! includes all relays that were in flight.
 
 #[cfg(loom)]
 use loom::sync::atomic::{AtomicUsize, Ordering, fence};
 #[cfg(not(loom))]
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
 
-/// Ends of eras after which every earlier relay has been passed on.
+/// Once this many eras have ended, every earlier relay has been forwarded.
 const ERAS: usize = 3;
 
-/// One message under way by a second lane, which calls `Relays::end` once it has passed it on.
+/// A token for a push that travels through a second lane, which calls `Relays::end` after forwarding it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Relay {
     half: usize,
 }
 
-/// How many relays a lane has taken and not yet passed on.
+/// The number of relays that a lane has received and not yet forwarded, for each of the two counters.
 #[derive(Debug, Default)]
 pub struct Taken([usize; 2]);
 
@@ -40,7 +39,7 @@ impl Taken {
 #[derive(Clone, Copy, Debug)]
 pub struct Era(usize);
 
-/// All relays under way between the lanes.
+/// The shared counters of all relays in flight between lanes.
 #[derive(Debug)]
 pub struct Relays {
     era: AtomicUsize,
@@ -54,14 +53,14 @@ impl Default for Relays {
 }
 
 impl Relays {
-    /// Counts one more relay. Called before any client is answered that could tell of it.
+    /// Registers a new relay. Call this before sending any reply from which a client could learn of the change.
     pub fn begin(&self) -> Relay {
         let half = self.era.load(Ordering::Acquire) % 2;
         self.under_way[half].fetch_add(1, Ordering::AcqRel);
         Relay { half }
     }
 
-    /// Counts these relays as passed on.
+    /// Marks these relays as forwarded, and resets `taken`.
     pub fn end(&self, taken: &mut Taken) {
         for (under_way, taken) in self.under_way.iter().zip(&mut taken.0) {
             if *taken > 0 {
@@ -81,7 +80,7 @@ impl Relays {
         Era(self.era.load(Ordering::Acquire))
     }
 
-    /// Whether all relays that were under way in that era have been passed on. Ends eras if it can.
+    /// Returns whether all relays that were in flight at `since` have been forwarded. Advances the era where possible.
     pub fn have_passed(&self, since: Era) -> bool {
         loop {
             let era = self.era.load(Ordering::Acquire);
@@ -133,7 +132,8 @@ mod tests {
     }
 }
 
-/// The interleavings with few preemptions, and all reorderings that the memory model allows in them.
+/// These tests explore the interleavings with few preemptions, and all reorderings that the memory model allows in
+/// them.
 #[cfg(all(test, loom))]
 mod loom_tests {
     use loom::sync::Arc;
@@ -145,12 +145,12 @@ mod loom_tests {
     const PREEMPTIONS_MAX: usize = 3;
 
     #[test]
-    fn none_is_under_way_that_was_before() {
+    fn a_wait_ends_only_after_earlier_relays() {
         let mut model = loom::model::Builder::new();
         model.preemption_bound = Some(PREEMPTIONS_MAX);
         model.check(|| {
             let relays = Arc::new(Relays::default());
-            // 1: a client may know of the relay. 2: it has been passed on.
+            // At stage 1 a client may know of the relay, and at stage 2 it has been forwarded.
             let stage = Arc::new(AtomicUsize::new(0));
             let lane = {
                 let (relays, stage) = (Arc::clone(&relays), Arc::clone(&stage));

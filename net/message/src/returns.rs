@@ -10,10 +10,10 @@ use ringlane_store::{Effects, Exported, Notice, Reads};
 use crate::exec_options::Outcome;
 use crate::parcel::{Named, Parcel};
 
-/// The lane's number for the command that a helper has run.
+/// Identifies, within its lane, the command that a helper has run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whose {
-    /// An offloaded command, all of whose slots are that lane's.
+    /// An offloaded command whose slots all belong to one lane.
     Offload(u32),
     /// A command over several lanes.
     Coordinator(u32),
@@ -26,11 +26,12 @@ pub struct Done {
     /// `Fine` or `Failed`: a helper has no time limit.
     pub ran: Outcome,
     pub reply: ReplyBuffer,
-    /// The answer, if a script has called the command.
+    /// The reply, if a script called the command.
     pub called: Option<Result<Tape, CommandError>>,
-    /// Set if there is no answer yet: the command asks what these keys hold, and runs again then.
+    /// Set if the command has no reply yet because it needs the values of these keys. It runs again once they are
+    /// fetched.
     pub lookups: Option<Box<Lookups>>,
-    /// How many of the keys that it looked for were there, and how many not.
+    /// The command's keyspace hits and misses.
     pub reads: Reads,
     pub pattern_reads: ringlane_store::PatternTable,
     /// The checked-out keys, with their current values.
@@ -38,7 +39,7 @@ pub struct Done {
     /// The changes made, if a listener of the lane wants them.
     pub effects: Effects,
     pub notices: Vec<Notice>,
-    /// Ticks that the command took.
+    /// The command's duration in clock ticks.
     pub ticks: u64,
 }
 
@@ -48,7 +49,7 @@ pub struct Written {
     pub result: Result<Finished, String>,
 }
 
-/// What a job has done. The reply is `count` if there is one, and otherwise OK.
+/// The outcome of a successful job. The reply is `count` if there is one, and otherwise OK.
 #[derive(Clone, Copy)]
 pub enum Finished {
     Written,
@@ -58,19 +59,19 @@ pub enum Finished {
     },
     /// The settings have changed, but are not saved. The reply is this text.
     Unsaved(&'static str),
-    /// The Raft log has a change of a document, in this version at the latest.
+    /// A change of a document was committed to the Raft log, in this version or an earlier one.
     Committed {
         document: Document,
         version: u64,
         count: Option<usize>,
     },
-    /// The same for the name of the region, which is in the catalog.
+    /// Like `Committed`, for the region's name, which is stored in the catalog.
     RegionNamed {
         version: u64,
     },
 }
 
-/// The place of the reply that waits for such a job.
+/// The reserved position of the reply that waits for a disk job.
 #[derive(Clone, Copy)]
 pub struct ReplyPlace {
     pub connection: ConnectionId,

@@ -15,10 +15,10 @@ use ringlane_store::{cursor_slot, cursor_until, cursor_with_replicas};
 use crate::exec_options::ExecOptions;
 use crate::merge::header_number;
 
-/// Keys that one slice looks at: some 200 µs if they are not in the processor's cache.
+/// The number of keys that one slice examines. This takes about 200 µs if they are not in the processor's cache.
 pub const SLICE_KEYS: usize = 512;
 
-/// A SCAN under way.
+/// The state of a SCAN in progress.
 pub struct Scan {
     pub spec: &'static CommandSpec,
     pub options: ExecOptions,
@@ -26,45 +26,44 @@ pub struct Scan {
     pub args: Vec<Vec<u8>>,
     /// The lane of the next slice.
     pub lane: LaneId,
-    /// It keeps to that lane, and to the keys that this owns.
+    /// Whether the scan is limited to the keys that `lane` owns.
     pub is_alone: bool,
-    /// The slot where that lane's part ends and the next lane's begins. None: no lane comes after
-    /// it.
+    /// The slot at which the range of `lane` ends and the next lane's begins, or `None` for the last range.
     pub end: Option<Slot>,
-    /// Keys that COUNT still allows to look at. None if the arguments are wrong: the first lane
-    /// answers with the error.
+    /// The number of keys that COUNT still allows the scan to examine. It is `None` if the arguments are invalid, in
+    /// which case the first lane replies with the error.
     pub left: Option<usize>,
     pub found: usize,
-    /// The keys found so far, encoded one after another; or the error.
+    /// The encoded keys found so far, or an error reply.
     pub keys: ReplyBuffer,
-    /// The lane has come to the end of its part.
+    /// Whether the scan has finished the current lane's range, and must move to the next lane.
     pub changes_lane: bool,
     form: Form,
     /// For a stale read, the lanes that hold the replicas. They replace the owners.
     replicas: Option<Arc<Owners>>,
 }
 
-/// The form of the whole answer.
+/// The shape of the final reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// A cursor and keys, for SCAN.
     Page,
-    /// For KEYS.
+    /// An array of keys, for KEYS.
     Keys,
-    /// For DBSIZE.
+    /// The number of keys, for DBSIZE.
     Count,
 }
 
-/// The answer to a slice, taken apart: the part before the keys.
+/// The parsed start of a slice's reply, up to its first key.
 struct Found<'a> {
     cursor: &'a [u8],
     keys: usize,
-    /// The length of that part in bytes.
+    /// The number of bytes before the first key.
     length: usize,
 }
 
 impl<'a> Found<'a> {
-    /// None if the answer has another form.
+    /// Parses the start of a SCAN reply. Returns `None` if it is malformed.
     fn read(reply: &'a [u8]) -> Option<Self> {
         let (_, outer) = header_number(reply)?;
         let (digits, header) = header_number(reply.get(outer..)?)?;
@@ -82,7 +81,7 @@ pub fn is_long(args: Args<'_>) -> bool {
 }
 
 impl Scan {
-    /// A SCAN that keeps to this lane until it is aimed.
+    /// Creates a SCAN that is limited to `lane` unless `aim` is called.
     pub fn new(
         spec: &'static CommandSpec,
         options: ExecOptions,
@@ -105,7 +104,7 @@ impl Scan {
         }
     }
 
-    /// KEYS, as a SCAN that goes on to the end and so finds the keys of shards that move meanwhile.
+    /// Creates a complete scan for KEYS, which also finds the keys of shards that move meanwhile.
     pub fn listing(pattern: &[u8], options: ExecOptions, lane: LaneId) -> Self {
         let spec = table::find(b"scan").expect("it is in the table");
         let most = i64::MAX.to_string();
@@ -113,12 +112,12 @@ impl Scan {
         Self { form: Form::Keys, ..Self::new(spec, options, Args::new(&words, &[]), lane) }
     }
 
-    /// DBSIZE, without the keys that have expired.
+    /// Creates a complete scan for DBSIZE, which does not count expired keys.
     pub fn counting(options: ExecOptions, lane: LaneId) -> Self {
         Self { form: Form::Count, ..Self::listing(b"*", options, lane) }
     }
 
-    /// Chooses the lane that has the slot of the cursor, and where that lane's part ends.
+    /// Selects the lane that owns the cursor's slot, and finds the end of that lane's range.
     pub fn aim(&mut self, owners: &Owners) {
         self.is_alone = false;
         let owners = self.replicas.as_deref().unwrap_or(owners);
@@ -135,19 +134,19 @@ impl Scan {
         self.replicas = Some(holders);
     }
 
-    /// The cursor that the next slice gives to its store, unless the client's is malformed.
+    /// Returns the store cursor for the next slice, or `None` if the client's cursor is malformed.
     pub fn slice_cursor(&self) -> Option<u64> {
         let cursor = cursor_until(scan_cursor(&self.args[1]).ok()?, self.end);
         Some(if self.replicas.is_some() { cursor_with_replicas(cursor) } else { cursor })
     }
 
-    /// How many keys the next slice may look at.
+    /// Returns the number of keys that the next slice may examine.
     pub fn slice(&self) -> Option<usize> {
         self.left.map(|left| left.min(SLICE_KEYS))
     }
 
-    /// Takes the answer to a slice: a cursor, which is 0 at the end of the lane's part, and keys.
-    /// False: the scan goes on.
+    /// Adds the reply to a slice, whose cursor is 0 at the end of the lane's range. Returns whether the scan is
+    /// finished.
     pub fn take(&mut self, reply: &ReplyBuffer, stretch: Stretch) -> bool {
         let plain = reply.plain(stretch);
         let (Some(left), Some(slice), Some(b'*')) = (self.left, self.slice(), plain.first()) else {
@@ -161,7 +160,7 @@ impl Scan {
         if self.form != Form::Count {
             let from = stretch.from.after(length);
             self.keys.append(reply, Stretch { from, to: stretch.to });
-            // So that very many keys are not copied again with each slice.
+            // Sharing the buffer avoids copying a large result again with each slice.
             self.keys.share_end(PIECE_BYTES);
         }
         self.found += found;
@@ -170,12 +169,12 @@ impl Scan {
             self.changes_lane = self.end.is_some();
             return !self.changes_lane;
         }
-        // A slice uses up its keys, whatever it has found.
+        // The whole slice counts against COUNT, however many keys matched.
         self.left = Some(left - slice);
         left == slice
     }
 
-    /// Makes this the whole answer. Returns true: the scan is over.
+    /// Replaces the result with the error that `write` produces. Always returns true, because the scan is finished.
     fn refuse(&mut self, write: impl FnOnce(&mut ReplyBuffer)) -> bool {
         self.keys.clear();
         write(&mut self.keys);
@@ -183,7 +182,7 @@ impl Scan {
         true
     }
 
-    /// Writes the whole answer.
+    /// Writes the final reply.
     pub fn write(self, version: Version, out: &mut ReplyBuffer) {
         let mut keys = self.keys;
         if self.left.is_some() {

@@ -23,7 +23,7 @@ pub type SequenceNumber = u64;
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// The caller must have announced the blocks that get this number.
+    /// Allocates the next sequence number. The caller must already have published the watermarks of its blocks.
     #[inline]
     pub fn draw(&self) -> SequenceNumber {
         self.0.fetch_add(1, Ordering::Release) + 1

@@ -58,7 +58,7 @@ impl SlotSet {
         self.0[slot.index() / 64] >> (slot.index() % 64) & 1 == 1
     }
 
-    /// Ascending.
+    /// Iterates over the slots in ascending order.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Slot> {
         self.0.iter().enumerate().flat_map(|(word, bits)| {
@@ -69,14 +69,14 @@ impl SlotSet {
     }
 }
 
-/// What a command asks of a lane.
+/// The kind of a `LockRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// To take the slots, after the commands that have asked earlier.
+    /// Locks the slots, after the commands that requested them earlier.
     Take,
-    /// The same for the script with the permit, which holds other slots already.
+    /// Like `Take`, for the script with the permit, which already holds other slots.
     TakeLate,
-    /// To answer once all slots are free at one moment, or have not been for a long time. None is taken.
+    /// Requests an answer once all slots are free at the same time, or after a long wait. It locks nothing.
     Look,
 }
 
@@ -84,7 +84,8 @@ pub enum Ask {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     Taken,
-    /// No slot is taken, and the command must give back those of other lanes, for the script with the permit.
+    /// No slot was locked. The command must release its slots on other lanes, so that the script with the permit can
+    /// proceed.
     GaveWay,
     /// All slots are free. The answer to `Ask::Look`.
     Free,
@@ -100,30 +101,30 @@ pub enum Holder {
 /// A checked-out key and its current value on their way back. None means that the key was deleted.
 pub type Returned = (Named, Option<Exported>);
 
-/// The slots or keys of one lane that a command over several lanes needs to itself.
+/// A request by a multi-lane command for exclusive access to slots or keys of one lane.
 pub struct LockRequest {
     pub holder: Holder,
-    /// The position of the lane among those of the command.
+    /// The index of this lane among the command's lanes.
     pub group: usize,
     pub ask: Ask,
-    /// Ascending, no duplicates. Empty if the slots were granted before and only entries are
-    /// wanted.
+    /// The slots to lock, sorted and without duplicates. It is empty if they are already held and only entries are
+    /// needed.
     pub slots: Vec<Slot>,
     pub keys: KeyList,
     /// The command needs only its `keys`, and claims them instead of `slots`.
     pub claims: bool,
-    /// Once the slots are held, the grant says whether one of this client's marks was touched.
+    /// If set, the grant reports whether a key of this WATCH was touched before the slots were locked.
     pub watch: Option<WatchId>,
-    /// The number of a command that has waited for its keys: the grant says whether it may try now.
+    /// The number of a blocked command that is retrying. The grant reports whether an older command must go first.
     pub waiter: Option<Number>,
-    /// The command has the permit, and keeps the slots that it gets to its end.
+    /// Whether the command has the permit, and so keeps its slots until it finishes.
     pub has_permit: bool,
-    /// The time of a transaction or script that has begun to run. Its keys expire by that.
+    /// The start time of a running transaction or script, against which its keys' expiries are checked.
     pub now: Option<Now>,
 }
 
 impl LockRequest {
-    /// A request for entries alone, whose slots the command holds.
+    /// Creates a request for the entries of keys whose slots the command already holds.
     #[inline]
     pub fn of_entries(holder: Holder, keys: KeyList) -> Self {
         Self {
@@ -146,27 +147,27 @@ pub struct Grant {
     pub holder: Holder,
     pub group: usize,
     pub answer: Answer,
-    /// The keys of the request. If their slots are held, those that exist have their entries.
+    /// The keys of the request. If the slots were granted, each existing key carries its entry.
     pub keys: KeyList,
     /// A key that the client watches was touched.
     pub touched: bool,
     /// An older blocked command must try before this one.
     pub behind: bool,
-    /// The detail of changes that the listeners of that lane need.
+    /// The level of detail in which the granting lane's listeners need changes recorded.
     pub listens: Detail,
     /// The command's stamps must be greater than this one.
     pub clock: Stamp,
-    /// The time by which the lane has left out expired keys.
+    /// The time that the lane used to omit expired keys.
     pub now: Now,
     /// The number and the length of the cold values among the entries.
     pub cold_values: u64,
     pub cold_bytes: usize,
-    /// The cold values were too long. Stubs have come instead, and the commands must not run.
+    /// Whether the cold values were too large. The entries then hold stubs, and the commands must not run.
     pub is_refused: bool,
 }
 
 impl Grant {
-    /// An answer that only returns the keys of the request.
+    /// Creates a grant that only returns the request's keys, with defaults in the other fields.
     #[inline]
     pub fn to(request: LockRequest, answer: Answer) -> Self {
         Self {
@@ -186,7 +187,7 @@ impl Grant {
     }
 }
 
-/// Commands have run: their changes to this lane, and the slots to free if these were the last.
+/// The changes that commands have made to one lane's keys and, after the last command, the slots to unlock.
 #[derive(Default)]
 pub struct Release {
     pub slots: Vec<Slot>,
@@ -194,15 +195,15 @@ pub struct Release {
     pub keys: KeyList,
     /// Frees the `keys` of a command with `LockRequest::claims`.
     pub ends_claims: bool,
-    /// Set if the pairs among the `keys` are to be written, to the traces of their client.
+    /// If set, the key-value pairs in `keys` are written with these access options.
     pub writes_pairs: Option<AccessOptions>,
     /// The changes that led to the new states, for listeners of the lane.
     pub effects: Effects,
-    /// The client whose command it was, if it tracks.
+    /// The client that sent the command, if it uses tracking.
     pub writer: Option<(LaneId, ConnectionId)>,
     /// Set for a blocked command that has made an attempt.
     pub attempted: Option<Attempted>,
-    /// In the layout `single`, the place in the stream of all changes to the freed slots or keys.
+    /// In the layout `single`, the position in the replication stream for all changes to the released slots or keys.
     pub ticket: Option<StreamTicket>,
 }
 
@@ -214,18 +215,18 @@ pub struct Asked {
     pub field: Option<Bytes>,
 }
 
-/// Keys of one lane that a command asks about; comes back with the answers of one slice.
+/// A command's request for the values of keys on one lane. It is returned with the results of one slice of work.
 pub struct LookUp {
-    /// The command, at the lane that asks.
+    /// The index of the command's coordinator on the requesting lane.
     pub coordinator: u32,
     pub database: Database,
     pub access_options: AccessOptions,
     /// See `LockRequest::now`.
     pub now: Option<Now>,
     pub asked: Vec<Asked>,
-    /// Values found so far, for the first of `asked`.
+    /// The values found so far, which correspond to a prefix of `asked`.
     pub found: Vec<Option<Bytes>>,
-    /// The length of the cold values among them.
+    /// The total size of the cold values in `found`.
     pub cold_bytes: usize,
 }
 

@@ -71,7 +71,7 @@ pub fn messages_of(mut block: Block) -> VecDeque<LaneMessage> {
     }
 }
 
-/// A block with this message alone.
+/// Returns a block that contains only this message.
 pub fn block_of(message: LaneMessage) -> Block {
     let mut open = OpenBlock::default();
     open.add_message(message);

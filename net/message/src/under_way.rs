@@ -1,12 +1,12 @@
-//! This table holds the commands and replies that are in progress on a lane, by the numbers that messages between lanes
-//! carry. It knows nothing about its items. Each item has a reply place that a connection has reserved, which bounds
-//! their number.
+//! This table holds the commands and replies that are in progress on a lane, indexed by the numbers that messages
+//! between lanes carry. It knows nothing about its items. Each item belongs to an outstanding reply of a connection,
+//! which bounds the table's size.
 
 use slab::Slab;
 
-/// Items by number. An item keeps its number to its end; then the number is given to another.
+/// A table of items in progress. An item's number is stable until the item ends, and is then reused.
 pub struct UnderWay<T> {
-    /// `None`: reserved, or taken out for a step.
+    /// An entry is `None` while it is only reserved, or while its item is temporarily taken out.
     places: Slab<Option<T>>,
 }
 
@@ -17,7 +17,7 @@ impl<T> Default for UnderWay<T> {
 }
 
 impl<T> UnderWay<T> {
-    /// Reserves a number for an item that follows.
+    /// Reserves a number for an item that `put` stores later.
     pub fn reserve(&mut self) -> u32 {
         self.places.insert(None) as u32
     }
@@ -28,17 +28,17 @@ impl<T> UnderWay<T> {
         number
     }
 
-    /// The item of this number, which must be there and not taken out.
+    /// Returns the item with this number, which must exist and not be taken out.
     pub fn get(&mut self, number: u32) -> &mut T {
         self.find(number).expect("under way")
     }
 
-    /// The item of this number. None if it has ended or is taken out.
+    /// Returns the item with this number, or `None` if it has ended or is taken out.
     pub fn find(&mut self, number: u32) -> Option<&mut T> {
         self.places.get_mut(number as usize)?.as_mut()
     }
 
-    /// Takes an item out for a step. It keeps its number until it is put back or has ended.
+    /// Takes an item out temporarily. Its number stays reserved until `end` is called.
     pub fn take(&mut self, number: u32) -> T {
         self.places[number as usize].take().expect("under way")
     }
@@ -55,35 +55,35 @@ impl<T> UnderWay<T> {
         self.places.remove(number as usize);
     }
 
-    /// Takes an item out and ends it.
+    /// Removes an item and frees its number.
     pub fn remove(&mut self, number: u32) -> T {
         let it = self.take(number);
         self.end(number);
         it
     }
 
-    /// All items that are not taken out.
+    /// Iterates mutably over all items that are not taken out.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.places.iter_mut().filter_map(|(_, it)| it.as_mut())
     }
 
-    /// The number of an item that is not taken out.
-    pub fn number_of(&self, is_it: impl Fn(&T) -> bool) -> Option<u32> {
-        self.numbers_of(is_it).next()
+    /// Returns the number of the first item that matches the predicate and is not taken out.
+    pub fn number_of(&self, is_match: impl Fn(&T) -> bool) -> Option<u32> {
+        self.numbers_of(is_match).next()
     }
 
-    /// The numbers of all such items.
-    pub fn numbers_of(&self, is_it: impl Fn(&T) -> bool) -> impl Iterator<Item = u32> {
-        let such = self.places.iter().filter(move |(_, it)| it.as_ref().is_some_and(&is_it));
+    /// Returns the numbers of all items that match the predicate and are not taken out.
+    pub fn numbers_of(&self, is_match: impl Fn(&T) -> bool) -> impl Iterator<Item = u32> {
+        let such = self.places.iter().filter(move |(_, it)| it.as_ref().is_some_and(&is_match));
         such.map(|(number, _)| number as u32)
     }
 
-    /// All items that are not taken out, to look at.
+    /// Iterates over all items that are not taken out.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.places.iter().filter_map(|(_, it)| it.as_ref())
     }
 
-    /// How many are under way.
+    /// Returns the number of items, including those that are reserved or taken out.
     pub fn len(&self) -> usize {
         self.places.len()
     }
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_taken_out_keeps_its_number_until_its_end() {
+    fn a_taken_item_keeps_its_number_until_it_ends() {
         let mut all = UnderWay::default();
         let (first, second) = (all.insert("first"), all.insert("second"));
         assert_eq!(all.take(first), "first");

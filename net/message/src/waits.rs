@@ -6,19 +6,18 @@ use ringlane_io::ring::ConnectionId;
 
 use crate::parcel::{Named, ReturnTo, client_tag};
 
-/// The number of a blocked command: when it came, in microseconds, and in the lowest bits the lane
-/// that gave the number. So commands that wait at several lanes have one order, that of their
-/// coming.
+/// The id of a blocked command: its arrival time in microseconds, with the issuing lane in the lowest bits. All lanes
+/// therefore agree on the arrival order of blocked commands.
 pub type Number = u64;
 
-/// How a blocked command ends before there is something to take.
+/// How a blocked command ends before its keys become ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unblock {
-    /// Answered as at its timeout.
+    /// The command replies as if it had timed out.
     Timeout,
     /// `CLIENT UNBLOCK … ERROR`.
     Error,
-    /// The client has gone: no answer is wanted.
+    /// The client has disconnected, so no reply is needed.
     Gone,
 }
 
@@ -38,7 +37,7 @@ pub struct LeaseId {
     pub slot: u16,
 }
 
-/// What the lane of a key tells the lane of a plain GET, ahead of the reply.
+/// A notification about a lease, which the key's lane sends to the client's lane before the reply to a plain GET.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseEvent {
     /// The GET's connection holds the lease.
@@ -49,14 +48,14 @@ pub enum LeaseEvent {
     Queued,
 }
 
-/// What the lane of a connection asks of the lane of a lease. A client is named by its `client_tag`.
+/// A request from a connection's lane to the lane of a lease. Clients are identified by their `client_tag`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseOrder {
     /// This waiting GET is to be answered now.
     StopWaiting(Number),
     /// The client has left, so its leases end.
     Release { client: u16 },
-    /// The connection speaks for many clients, so the lease is not its own.
+    /// The connection is shared by many clients, so it must not count as the lease's owner.
     Disown { client: u16, token: u64 },
 }
 
@@ -72,8 +71,8 @@ pub enum LeaseNote {
 pub struct WatchId {
     /// The session's id.
     pub client: u64,
-    /// How often this client has ended watching before: a late message about an earlier round must
-    /// not meet a later one.
+    /// The number of the client's earlier WATCH rounds. It prevents a delayed message about one round from affecting a
+    /// later one.
     pub round: u32,
 }
 
@@ -83,7 +82,7 @@ pub enum Attempted {
     Ended(Number),
     /// No element was available. The command must be notified when one of these keys changes.
     FoundNothing(Waits),
-    /// An older command must try first, so this one did not look. It waits as before.
+    /// An older command must try first, so this one did not check its keys. It continues to wait.
     SteppedBack(Waits),
 }
 
@@ -127,7 +126,8 @@ impl QueueId {
         Self::of_client(lane, client_tag(connection))
     }
 
-    /// Another node does not say whose a part of a command is, so its requests keep their order by slot.
+    /// Returns the queue for a request from another node. Such parts of commands do not identify their client, so they
+    /// are ordered per slot.
     #[inline]
     pub fn of_peer(from: LaneId, slot: Slot) -> Self {
         Self { from, number: slot.number() }

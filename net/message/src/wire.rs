@@ -22,7 +22,7 @@ choices! {
     LeaseOrder { 0 StopWaiting(number) 1 Release { client } 2 Disown { client, token } }
 }
 
-/// Stands in the place of the optional last byte of an `Await` that has epochs.
+/// The marker for an `Await` with epochs. It replaces the optional last byte, which is otherwise 0 or 1.
 const WITH_EPOCHS: u8 = 2;
 
 impl Wire<'_> for Await {

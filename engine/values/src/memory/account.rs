@@ -4,16 +4,16 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::sync::OnceLock;
 
-/// Bytes of one store.
+/// The memory usage of one store, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Memory {
     /// Pages of the slab that are backed by memory: entries and small tables, free space included.
     pub slab_resident: usize,
-    /// Of those, bytes that were backed before they are needed.
+    /// The part of `slab_resident` that was prefaulted and is not needed yet.
     pub slab_ahead: usize,
-    /// Of the resident ones, bytes in entries and tables that live.
+    /// The part of `slab_resident` that live entries and tables occupy.
     pub slab_live: usize,
-    /// Of the live ones, those in hash tables.
+    /// The part of `slab_live` that hash tables occupy.
     pub tables: usize,
     /// Values and entries with allocations of their own, by usable size, and the records of tags.
     pub blobs: usize,
@@ -26,7 +26,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// What `Limits::bytes_max` is compared with: everything, nothing twice.
+    /// Returns the total usage, which is compared with `Limits::bytes_max`. No byte is counted twice.
     pub fn total(&self) -> usize {
         self.slab_resident + self.blobs + self.ghosts + self.wheel + self.fixed
     }
@@ -34,16 +34,16 @@ impl Memory {
 
 type SizeClass = fn(usize) -> usize;
 
-/// The process's own answers, if `set_size_class` gave them.
+/// The size classes of the process's allocator, once `set_size_class` has registered them.
 static SIZE_CLASSES: OnceLock<SizeClasses> = OnceLock::new();
 
-/// Sizes up to here are looked up, and differ by so much if their classes do.
-const LOOKED_UP_BYTES_MAX: usize = 4096;
-const LOOKED_UP_STEP: usize = 8;
+/// The classes of sizes up to this limit are cached in a table with one entry per `TABLE_STEP` bytes.
+const TABLE_BYTES_MAX: usize = 4096;
+const TABLE_STEP: usize = 8;
 
 struct SizeClasses {
-    /// Of the sizes up to 0, 8, 16, ..
-    small: [u16; LOOKED_UP_BYTES_MAX / LOOKED_UP_STEP + 1],
+    /// The size classes for requests of 0, 8, 16 and so on bytes.
+    small: [u16; TABLE_BYTES_MAX / TABLE_STEP + 1],
     of: SizeClass,
 }
 
@@ -57,21 +57,21 @@ pub fn set_size_class(of: SizeClass) {
 impl SizeClasses {
     fn new(of: SizeClass) -> Self {
         let small = std::array::from_fn(|step| {
-            u16::try_from(of(step * LOOKED_UP_STEP)).expect("a class is less than twice its size")
+            u16::try_from(of(step * TABLE_STEP)).expect("a class is less than twice its size")
         });
         Self { small, of }
     }
 
     #[inline]
     fn class(&self, bytes: usize) -> usize {
-        match self.small.get(bytes.div_ceil(LOOKED_UP_STEP)) {
+        match self.small.get(bytes.div_ceil(TABLE_STEP)) {
             Some(&class) => usize::from(class),
             None => (self.of)(bytes),
         }
     }
 }
 
-/// What the global allocator takes for so many bytes.
+/// Returns the number of bytes that the global allocator really uses for a request of `bytes`.
 #[inline]
 pub fn size_class(bytes: usize) -> usize {
     match SIZE_CLASSES.get() {
@@ -83,111 +83,111 @@ pub fn size_class(bytes: usize) -> usize {
 /// An allocator that can report the real size of an allocation.
 ///
 /// # Safety
-/// The answer must be the same for an allocation as long as it lives.
+/// The reported size must not change during the lifetime of an allocation.
 pub unsafe trait UsableSize: GlobalAlloc {
-    /// Bytes that the allocation takes.
+    /// Returns the real size of an allocation in bytes.
     ///
     /// # Safety
-    /// `pointer` was allocated by this allocator with this layout, and lives.
+    /// `pointer` must be a live allocation of this allocator with this layout.
     unsafe fn usable_size(&self, pointer: *mut u8, layout: Layout) -> usize;
 }
 
 thread_local! {
-    /// Without a destructor, so that it can be used as long as the thread runs.
-    static THREAD: ThreadBytes = const { ThreadBytes { held: Cell::new(0), taken: Cell::new(0) } };
+    /// These counters have no destructor, so that they stay usable until the thread exits.
+    static THREAD: ThreadBytes = const { ThreadBytes { net_allocated: Cell::new(0), total_allocated: Cell::new(0) } };
 }
 
-/// What this thread has done with memory, in bytes. Both wrap.
+/// The allocation counters of one thread. Both wrap on overflow.
 struct ThreadBytes {
-    /// Allocated less freed.
-    held: Cell<usize>,
-    /// Allocated, whatever became of them.
-    taken: Cell<usize>,
+    /// Bytes allocated minus bytes freed.
+    net_allocated: Cell<usize>,
+    /// Total bytes allocated, including those that have been freed since.
+    total_allocated: Cell<usize>,
 }
 
-/// Bytes that this thread has allocated less those that it has freed, by usable size, as far as a
-/// `CountingAllocator` is the global one. What one thread allocates and another frees counts for
-/// the first and against the second, so only the sum over all threads is what the process holds.
+/// Returns the usable bytes that this thread has allocated minus those that it has freed, provided that the global
+/// allocator is a `CountingAllocator`. One thread may free memory that another has allocated, so only the sum over all
+/// threads is the usage of the process.
 #[inline]
 pub fn thread_bytes() -> isize {
-    THREAD.with(|thread| thread.held.get()) as isize
+    THREAD.with(|thread| thread.net_allocated.get()) as isize
 }
 
-/// Bytes that this thread has ever allocated, by usable size, as far as a `CountingAllocator` is the
-/// global one; wraps. Between two looks at a process this is the most by which it may have grown.
+/// Returns the wrapping total of usable bytes that this thread has allocated, provided that the global allocator is a
+/// `CountingAllocator`. Its increase bounds this thread's contribution to the growth of the process.
 #[inline]
 pub fn thread_taken() -> usize {
-    THREAD.with(|thread| thread.taken.get())
+    THREAD.with(|thread| thread.total_allocated.get())
 }
 
-/// Counts what passes through an allocator, by thread: additions to a thread's own cells.
+/// An allocator wrapper that counts allocated and freed bytes in thread-local counters.
 pub struct CountingAllocator<A>(pub A);
 
 impl<A: UsableSize> CountingAllocator<A> {
     /// # Safety
-    /// As for `UsableSize::usable_size`, or null.
+    /// `pointer` must be null, or a live allocation of this allocator with this layout.
     #[inline]
-    unsafe fn came(&self, pointer: *mut u8, layout: Layout) {
+    unsafe fn count_allocation(&self, pointer: *mut u8, layout: Layout) {
         if !pointer.is_null() {
-            // SAFETY: the caller's word.
+            // SAFETY: the caller guarantees that a non-null pointer is a live allocation with this layout.
             let bytes = unsafe { self.0.usable_size(pointer, layout) };
-            // Never fails, and unlike `with` it is inlined into every part of a crate.
+            // `try_with` never fails here, and unlike `with` it is inlined into every codegen unit.
             let _ = THREAD.try_with(|thread| {
-                thread.held.set(thread.held.get().wrapping_add(bytes));
-                thread.taken.set(thread.taken.get().wrapping_add(bytes));
+                thread.net_allocated.set(thread.net_allocated.get().wrapping_add(bytes));
+                thread.total_allocated.set(thread.total_allocated.get().wrapping_add(bytes));
             });
         }
     }
 
     /// # Safety
-    /// As for `UsableSize::usable_size`.
+    /// `pointer` must be a live allocation of this allocator with this layout.
     #[inline]
-    unsafe fn goes(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's word.
+    unsafe fn count_deallocation(&self, pointer: *mut u8, layout: Layout) {
+        // SAFETY: the caller guarantees that the pointer is a live allocation with this layout.
         let bytes = unsafe { self.0.usable_size(pointer, layout) };
-        let _ = THREAD.try_with(|thread| thread.held.set(thread.held.get().wrapping_sub(bytes)));
+        let _ = THREAD.try_with(|thread| thread.net_allocated.set(thread.net_allocated.get().wrapping_sub(bytes)));
     }
 }
 
-// SAFETY: every call is passed on as it is.
+// SAFETY: every call is forwarded unchanged to the inner allocator.
 unsafe impl<A: UsableSize> GlobalAlloc for CountingAllocator<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's word; what was allocated lives.
+        // SAFETY: the caller upholds the contract of `alloc`, and the result is null or a live allocation.
         unsafe {
             let pointer = self.0.alloc(layout);
-            self.came(pointer, layout);
+            self.count_allocation(pointer, layout);
             pointer
         }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as for `alloc`.
+        // SAFETY: the caller upholds the contract of `alloc_zeroed`, and the result is null or a live allocation.
         unsafe {
             let pointer = self.0.alloc_zeroed(layout);
-            self.came(pointer, layout);
+            self.count_allocation(pointer, layout);
             pointer
         }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's word; it still lives.
+        // SAFETY: the caller upholds the contract of `dealloc`, and the allocation is measured before it is freed.
         unsafe {
-            self.goes(pointer, layout);
+            self.count_deallocation(pointer, layout);
             self.0.dealloc(pointer, layout);
         }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        // SAFETY: the caller's word. A failed reallocation leaves the old one, which was counted
-        // out and comes back in.
+        // SAFETY: the caller upholds the contract of `realloc`. After a failure the old allocation is still live, so
+        // its size is added back.
         unsafe {
-            self.goes(pointer, layout);
+            self.count_deallocation(pointer, layout);
             let moved = self.0.realloc(pointer, layout, bytes);
             if moved.is_null() {
-                self.came(pointer, layout);
+                self.count_allocation(pointer, layout);
             } else {
                 let layout = Layout::from_size_align_unchecked(bytes, layout.align());
-                self.came(moved, layout);
+                self.count_allocation(moved, layout);
             }
             moved
         }
@@ -200,7 +200,7 @@ mod tests {
 
     use super::*;
 
-    /// Four classes to a doubling, at least 8 bytes, as jemalloc has them.
+    /// Imitates jemalloc's size classes: four per power of two, at least 8 bytes apart.
     fn quarters(bytes: usize) -> usize {
         let step = (bytes.next_power_of_two() / 8).max(8);
         bytes.max(1).next_multiple_of(step)
@@ -209,27 +209,27 @@ mod tests {
     #[test]
     fn classes_are_those_of_the_allocator() {
         let classes = SizeClasses::new(quarters);
-        for bytes in 0..3 * LOOKED_UP_BYTES_MAX {
+        for bytes in 0..3 * TABLE_BYTES_MAX {
             assert_eq!(classes.class(bytes), quarters(bytes), "{bytes}");
         }
     }
 
     struct Rounding;
 
-    // SAFETY: passes everything on.
+    // SAFETY: every call is forwarded to `System`.
     unsafe impl GlobalAlloc for Rounding {
         unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-            // SAFETY: the caller's word.
+            // SAFETY: the caller upholds the contract of `alloc`.
             unsafe { System.alloc(layout) }
         }
 
         unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-            // SAFETY: the caller's word.
+            // SAFETY: the caller upholds the contract of `dealloc`.
             unsafe { System.dealloc(pointer, layout) }
         }
     }
 
-    // SAFETY: depends on the layout alone.
+    // SAFETY: the reported size depends only on the layout.
     unsafe impl UsableSize for Rounding {
         unsafe fn usable_size(&self, _pointer: *mut u8, layout: Layout) -> usize {
             layout.size().next_multiple_of(64)
@@ -237,9 +237,9 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_and_goes_is_counted_by_usable_size() {
+    fn allocations_and_frees_are_counted_by_usable_size() {
         let allocator = CountingAllocator(Rounding);
-        let (before, taken) = (thread_bytes(), thread_taken());
+        let (before, total_allocated) = (thread_bytes(), thread_taken());
         let layout = Layout::from_size_align(100, 8).expect("a layout");
         // SAFETY: allocated, reallocated and freed once each, with matching layouts.
         unsafe {
@@ -250,6 +250,6 @@ mod tests {
             allocator.dealloc(pointer, Layout::from_size_align(1000, 8).expect("a layout"));
         }
         assert_eq!(thread_bytes(), before);
-        assert_eq!(thread_taken() - taken, 128 + 1024, "what is freed was taken all the same");
+        assert_eq!(thread_taken() - total_allocated, 128 + 1024, "what is freed was taken all the same");
     }
 }

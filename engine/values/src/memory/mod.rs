@@ -20,7 +20,7 @@ pub fn prefetch_value<T>(value: &T) {
     }
 }
 
-/// Asks the processor to load a cache line and to take it away from other cores.
+/// Asks the processor to load a cache line in exclusive state, ready for a write.
 #[inline]
 pub fn prefetch_for_writing(address: *const u8) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]

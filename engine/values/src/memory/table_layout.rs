@@ -12,22 +12,21 @@ use std::sync::atomic::{AtomicPtr, Ordering};
 
 use allocator_api2::alloc::{AllocError, Allocator, Global};
 
-/// Control bytes that hashbrown looks at together.
+/// The number of control bytes that hashbrown probes at once.
 const GROUP_BYTES: usize = 16;
 
-/// Buckets of a group, from its first on, in one of which an element nearly always stands.
+/// An element is nearly always within this many buckets of the start of its probe sequence.
 const BUCKETS_LIKELY: usize = 4;
 
-/// Where the control bytes stand in a table of so many bytes with elements `T`.
+/// Returns the offset of the control bytes in a table of `T` whose allocation has `table_bytes` bytes.
 pub fn controls_offset<T>(table_bytes: usize) -> usize {
     let buckets = (table_bytes - GROUP_BYTES) / (size_of::<T>() + 1);
     let buckets = 1 << buckets.ilog2();
     (buckets * size_of::<T>()).next_multiple_of(GROUP_BYTES)
 }
 
-/// What a search for this hash looks at first in a table with these control bytes: the ends of a group of them, and of
-/// the buckets that are most likely, since either may reach into a second line. Only hints: where there is no table
-/// they point nowhere.
+/// Returns the addresses to prefetch for a lookup of `hash`: both ends of its control group and of its most likely
+/// buckets, since either range may span two cache lines. They are only hints, and dangle if the table is unallocated.
 #[inline]
 pub fn lines_of<T>(controls: *const u8, buckets: usize, hash: u64) -> [*const u8; 4] {
     let first = hash as usize & (buckets - 1);
@@ -41,35 +40,35 @@ pub fn lines_of<T>(controls: *const u8, buckets: usize, hash: u64) -> [*const u8
     ]
 }
 
-/// The global allocator for one table with elements `T`, whose control bytes it remembers.
-pub struct Located<T> {
+/// An allocator for one table of `T`. It forwards to the global allocator and records the address of the control bytes.
+pub struct TrackingAllocator<T> {
     controls: AtomicPtr<u8>,
     elements: PhantomData<fn() -> T>,
 }
 
-impl<T> Located<T> {
-    /// Of the table that was allocated last.
+impl<T> TrackingAllocator<T> {
+    /// Returns the address of the control bytes in the most recent allocation.
     #[inline]
     pub fn controls(&self) -> *const u8 {
         self.controls.load(Ordering::Relaxed)
     }
 }
 
-impl<T> Default for Located<T> {
+impl<T> Default for TrackingAllocator<T> {
     fn default() -> Self {
         Self { controls: AtomicPtr::default(), elements: PhantomData }
     }
 }
 
-/// For another table.
-impl<T> Clone for Located<T> {
+/// A clone serves a different table, so it starts without an address.
+impl<T> Clone for TrackingAllocator<T> {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-// SAFETY: everything comes from the global allocator and goes back to it.
-unsafe impl<T> Allocator for Located<T> {
+// SAFETY: all allocations and deallocations are forwarded to the global allocator.
+unsafe impl<T> Allocator for TrackingAllocator<T> {
     fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
         let memory = Global.allocate(layout)?;
         let start = memory.cast::<u8>().as_ptr();
@@ -79,7 +78,7 @@ unsafe impl<T> Allocator for Located<T> {
     }
 
     unsafe fn deallocate(&self, pointer: NonNull<u8>, layout: Layout) {
-        // SAFETY: the caller's word that this came from `allocate` with this layout.
+        // SAFETY: the caller guarantees that `allocate` returned the pointer for this layout.
         unsafe { Global.deallocate(pointer, layout) };
     }
 }
@@ -90,9 +89,9 @@ mod tests {
 
     use super::*;
 
-    fn elements_stand_where_they_are_expected<T: From<u8>>() {
+    fn check_element_addresses<T: From<u8>>() {
         for capacity in [1, 3, 5, 7, 14, 20, 100, 400, 1000] {
-            let mut table = HashTable::with_capacity_in(capacity, Located::<T>::default());
+            let mut table = HashTable::with_capacity_in(capacity, TrackingAllocator::<T>::default());
             let buckets = table.num_buckets();
             for bucket in [0, buckets / 2, buckets - 1] {
                 let entry = table.insert_unique(bucket as u64, T::from(1), |_| 0);
@@ -106,10 +105,10 @@ mod tests {
     }
 
     #[test]
-    fn elements_of_any_size_stand_where_they_are_expected() {
-        elements_stand_where_they_are_expected::<u8>();
-        elements_stand_where_they_are_expected::<u32>();
-        elements_stand_where_they_are_expected::<u64>();
-        elements_stand_where_they_are_expected::<u128>();
+    fn element_addresses_are_predicted_for_any_size() {
+        check_element_addresses::<u8>();
+        check_element_addresses::<u32>();
+        check_element_addresses::<u64>();
+        check_element_addresses::<u128>();
     }
 }

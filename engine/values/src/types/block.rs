@@ -5,32 +5,32 @@
 
 use super::PACKED_BYTES_MAX;
 
-/// Bytes of the head, where the elements begin.
+/// The size of the header, which is also the offset of the first element.
 pub const HEAD_BYTES: usize = 2;
 
 const COUNT_BITS: u32 = 14;
 const COUNT_MASK: u16 = (1 << COUNT_BITS) - 1;
 
-// An element takes a byte at least.
+// Each element takes at least one byte, so the count always fits in the header.
 const _: () = assert!(PACKED_BYTES_MAX <= COUNT_MASK as usize);
 
 fn head(block: &[u8]) -> u16 {
     block.first_chunk().map_or(0, |head| u16::from_be_bytes(*head))
 }
 
-/// Which of the type's kinds of block this is.
+/// Returns the block's kind, whose meaning depends on the collection type.
 #[inline]
 pub fn kind(block: &[u8]) -> u8 {
     (head(block) >> COUNT_BITS) as u8
 }
 
-/// How many elements it has.
+/// Returns the number of elements in the block.
 #[inline]
 pub fn count(block: &[u8]) -> usize {
     usize::from(head(block) & COUNT_MASK)
 }
 
-/// Writes the head, before which an empty block gets its place.
+/// Writes the header. An empty block is first extended to hold it.
 pub fn set_head(block: &mut Vec<u8>, kind: u8, count: usize) {
     debug_assert!(kind < 4 && count <= usize::from(COUNT_MASK));
     if block.len() < HEAD_BYTES {
@@ -40,13 +40,13 @@ pub fn set_head(block: &mut Vec<u8>, kind: u8, count: usize) {
     block[..HEAD_BYTES].copy_from_slice(&head.to_be_bytes());
 }
 
-/// What stands behind the head.
+/// Returns the encoded elements that follow the header.
 #[inline]
 pub fn elements(block: &[u8]) -> &[u8] {
     block.get(HEAD_BYTES..).unwrap_or_default()
 }
 
-/// Puts what `write` appends in the place of these bytes of the block.
+/// Replaces a range of the block with the bytes that `write` appends.
 pub fn replace(
     block: &mut Vec<u8>,
     range: std::ops::Range<usize>,
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_comes_back() {
+    fn a_header_round_trips() {
         let mut block = Vec::new();
         assert_eq!((kind(&block), count(&block), elements(&block)), (0, 0, &b""[..]));
         for (of, many) in [(0, 0), (1, 300), (3, PACKED_BYTES_MAX)] {

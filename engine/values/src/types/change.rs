@@ -9,9 +9,9 @@ use crate::memory::ROOM_BYTES_MAX;
 
 choices! {
     HashChange<'a> {
-        /// The field has this value and no expiry.
+        /// Sets a field's value and clears its expiry.
         0 Set { field: &'a [u8], value: &'a [u8] }
-        /// A field that is there has this expiry.
+        /// Sets or clears the expiry of an existing field.
         1 Expire { field: &'a [u8], at: Option<Due> }
         2 Remove { field: &'a [u8] }
     }
@@ -27,10 +27,10 @@ choices! {
 choices! {
     ListChange<'a> {
         0 Push { end: End, element: &'a [u8] }
-        /// So many elements went from this end.
+        /// Removes `count` elements from one end.
         1 Pop { end: End, count: u32 }
         2 Set { index: u64, element: &'a [u8] }
-        /// The element stands at this index now; what stood there and behind moved by one.
+        /// Inserts an element at `index`, and shifts the following elements by one.
         3 Insert { index: u64, element: &'a [u8] }
         4 Remove { index: u64, count: u64 }
     }
@@ -45,47 +45,47 @@ choices! {
 
 choices! { End { 0 Front 1 Back } }
 
-/// Changes that an edit has made, behind each other.
+/// The encoded changes of an edit, in order.
 #[derive(Clone, Debug, Default, Eq)]
 pub struct Changes {
     bytes: Vec<u8>,
-    some: bool,
-    /// Whether some of them concern other regions.
-    travels: bool,
+    has_any: bool,
+    /// Whether any of the changes must be sent to other regions.
+    affects_regions: bool,
     brief: bool,
 }
 
-/// Whether changes travel is not recorded, so it is not compared either.
+/// The flag for other regions is not part of the encoding, so equality ignores it.
 impl PartialEq for Changes {
     fn eq(&self, other: &Self) -> bool {
-        (&self.bytes, self.some, self.brief) == (&other.bytes, other.some, other.brief)
+        (&self.bytes, self.has_any, self.brief) == (&other.bytes, other.has_any, other.brief)
     }
 }
 
 impl Changes {
-    /// Keeps only whether there were any, not what they were.
+    /// Creates a recorder that only notes whether anything changed, without encoding the changes.
     pub fn brief() -> Self {
         Self { brief: true, ..Self::default() }
     }
 
     #[inline]
     pub fn push<'a>(&mut self, change: &impl Wire<'a>) {
-        (self.some, self.travels) = (true, true);
+        (self.has_any, self.affects_regions) = (true, true);
         if !self.brief {
             change.write(&mut self.bytes);
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        !self.some
+        !self.has_any
     }
 
-    /// Whether other regions need none of them.
+    /// Returns true if none of the changes has to be sent to other regions.
     pub fn are_quiet(&self) -> bool {
-        !self.travels
+        !self.affects_regions
     }
 
-    /// How many bytes they take.
+    /// Returns the size of the encoded changes.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
@@ -95,11 +95,11 @@ impl Changes {
         Reader::new(&self.bytes)
     }
 
-    /// Forgets them, and keeps some of their room.
+    /// Discards the changes, and keeps at most `ROOM_BYTES_MAX` of capacity.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(ROOM_BYTES_MAX);
-        (self.some, self.travels) = (false, false);
+        (self.has_any, self.affects_regions) = (false, false);
     }
 }
 
@@ -114,21 +114,22 @@ impl<T: CollectionType> Edit<'_, T> {
         }
     }
 
-    /// Does for a part of an edit what `Store::quietly_if` does. The edit still travels if it has other changes.
+    /// Runs `change`. If `is_quiet`, its changes alone do not cause the edit to be sent to other regions. This is the
+    /// equivalent of `Store::quietly_if` for a part of an edit.
     #[inline]
     pub fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R {
         let stays_quiet = is_quiet && self.changes.as_deref().is_some_and(Changes::are_quiet);
         let result = change(self);
         if stays_quiet && let Some(changes) = &mut self.changes {
-            changes.travels = false;
+            changes.affects_regions = false;
         }
         result
     }
 
-    /// Replays as many of the recorded changes as apply, and returns whether all did.
+    /// Replays all recorded changes that are applicable, and returns whether all were.
     ///
     /// # Errors
-    /// From some point on, the bytes are not changes of this type.
+    /// Fails at the first bytes that do not decode as a change of this type.
     pub fn repeat(&mut self, mut changes: Reader<'_>) -> Result<bool, Malformed> {
         let mut all_fit = true;
         while !changes.is_empty() {

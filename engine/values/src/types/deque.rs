@@ -12,39 +12,40 @@ use super::pack::{self, Item};
 use super::{DefragCursor, End};
 use crate::memory::relocation::Defragging;
 
-/// Chunks of a group: what inserting a chunk moves, and what an index walks over at the most.
+/// The maximum number of chunks in a group. It bounds the cost of inserting a chunk, and of finding an index in a
+/// group.
 const GROUP_CHUNKS_MAX: usize = 128;
-/// A chunk's buffer begins with so many bytes and doubles.
+/// The initial size of a chunk's buffer, which then grows by doubling.
 const CHUNK_BYTES_FIRST: usize = 256;
 
-/// What a chunk may hold; a single element may be longer.
+/// The size limits of a chunk. A chunk with a single element may exceed `bytes`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChunkLimit {
     pub bytes: usize,
     pub count: usize,
 }
 
-/// Bytes of an element in a chunk, its back length included.
+/// Returns the encoded size of an element, including its trailing length.
 pub(super) fn element_len(item: Item<'_>) -> usize {
     let length = item.packed_len();
     length + pack::back_len(length)
 }
 
-/// Writes an element with its back length into exactly its `element_len` bytes.
+/// Writes an element and its trailing length into a slice of exactly `element_len` bytes.
 pub(super) fn put_element(item: Item<'_>, place: &mut [u8]) {
     let (element, back) = place.split_at_mut(item.packed_len());
     pack::put(item, element);
     pack::put_back(element.len(), back);
 }
 
-/// The first element of a run of elements, and how many bytes it takes with its back length.
+/// Returns the first element of a run and its encoded size, including the trailing length.
 #[inline]
 pub(super) fn first(run: &[u8]) -> (Item<'_>, usize) {
     let (item, length) = pack::read(run);
     (item, length + pack::back_len(length))
 }
 
-/// The last element of a run, and how many bytes it takes with its back length.
+/// Returns the last element of a run and its encoded size, including the trailing length.
 #[inline]
 pub(super) fn last(run: &[u8]) -> (Item<'_>, usize) {
     let (length, back) = pack::read_back(run);
@@ -52,7 +53,7 @@ pub(super) fn last(run: &[u8]) -> (Item<'_>, usize) {
     (item, back + length)
 }
 
-/// Where in a run of `count` elements the one at `index` begins; `index == count`: its end.
+/// Returns the byte offset of element `index` in a run of `count` elements, or the run's length if `index == count`.
 pub(super) fn offset_of(run: &[u8], count: usize, index: usize) -> usize {
     debug_assert!(index <= count);
     if index <= count / 2 {
@@ -71,7 +72,7 @@ pub(super) fn offset_of(run: &[u8], count: usize, index: usize) -> usize {
     offset
 }
 
-/// A run of elements with slack around it.
+/// A buffer with a run of encoded elements, and spare capacity at both ends.
 #[derive(Clone, Debug)]
 struct Chunk {
     buffer: Box<[u8]>,
@@ -105,7 +106,7 @@ impl Chunk {
         self.used() + bytes <= limit.bytes && self.count() < limit.count
     }
 
-    /// Puts the run at `start` of a buffer of `capacity` bytes.
+    /// Moves the elements to offset `start`, and reallocates the buffer if `capacity` differs from its size.
     fn place(&mut self, capacity: usize, start: usize) {
         let used = self.used();
         if capacity == self.buffer.len() {
@@ -119,8 +120,8 @@ impl Chunk {
         self.end = (start + used) as u32;
     }
 
-    /// Makes room for `bytes` at an end, at an amortised cost of a few bytes moved for each byte
-    /// that comes. False: the chunk is to be left as it is, another one begun.
+    /// Makes room for `bytes` at one end, at a constant amortised cost per byte. Returns false if the caller should
+    /// start a new chunk instead.
     fn make_room(&mut self, end: End, bytes: usize, limit: ChunkLimit) -> bool {
         let (capacity, used) = (self.buffer.len(), self.used());
         let there = match end {
@@ -132,7 +133,7 @@ impl Chunk {
         }
         let needed = used + bytes;
         if capacity < limit.bytes.max(needed) && needed > capacity / 2 {
-            // All the new slack goes where it grows: doubling pays for the copy.
+            // All spare capacity is placed at the growing end. Doubling amortises the copy.
             let wanted = (2 * needed).max(CHUNK_BYTES_FIRST).min(limit.bytes.max(needed));
             let slack = wanted - used;
             self.place(wanted, if end == End::Front { slack } else { 0 });
@@ -149,7 +150,7 @@ impl Chunk {
         true
     }
 
-    /// Pushes an element if the limit lets it and room can be made cheaply.
+    /// Pushes an element. Returns false if it would exceed the limit, or if making room would be too expensive.
     fn push(&mut self, end: End, item: Item<'_>, limit: ChunkLimit) -> bool {
         let bytes = element_len(item);
         if self.count > 0 && !self.fits(bytes, limit) || !self.make_room(end, bytes, limit) {
@@ -170,50 +171,50 @@ impl Chunk {
         true
     }
 
-    /// Puts `item`, or nothing, in the place of `count` elements at `index`.
+    /// Removes `count` elements at `index`, and inserts `item` there if it is given.
     fn splice(&mut self, index: usize, count: usize, item: Option<Item<'_>>) {
         let run = self.run();
         let from = offset_of(run, self.count(), index);
         let tail = offset_of(run, self.count(), index + count);
-        let comes = item.map_or(0, element_len);
-        let used = self.used() + comes - (tail - from);
+        let inserted_bytes = item.map_or(0, element_len);
+        let used = self.used() + inserted_bytes - (tail - from);
         let (start, end) = (self.start as usize, self.end as usize);
         if start + used <= self.buffer.len() {
-            self.buffer.copy_within(start + tail..end, start + from + comes);
+            self.buffer.copy_within(start + tail..end, start + from + inserted_bytes);
         } else {
             let mut buffer = vec![0; used].into_boxed_slice();
             buffer[..from].copy_from_slice(&run[..from]);
-            buffer[from + comes..].copy_from_slice(&run[tail..]);
+            buffer[from + inserted_bytes..].copy_from_slice(&run[tail..]);
             self.buffer = buffer;
             self.start = 0;
         }
         self.end = self.start + used as u32;
         let from = self.start as usize + from;
         if let Some(item) = item {
-            put_element(item, &mut self.buffer[from..from + comes]);
+            put_element(item, &mut self.buffer[from..from + inserted_bytes]);
         }
         self.count = self.count - count as u32 + u32::from(item.is_some());
     }
 
-    /// Cuts what begins at `index` off.
+    /// Moves the elements from `index` onwards into a new chunk.
     fn split_off(&mut self, index: usize) -> Self {
         let offset = offset_of(self.run(), self.count(), index);
         let rest = Self::of_run(&self.run()[offset..], self.count() - index);
         self.end = self.start + offset as u32;
         self.count = index as u32;
-        self.give_back();
+        self.shrink_buffer();
         rest
     }
 
-    /// Gives slack back that is no longer of use.
-    fn give_back(&mut self) {
+    /// Shrinks the buffer to fit if more than an eighth of it is unused.
+    fn shrink_buffer(&mut self) {
         if self.buffer.len() - self.used() > self.buffer.len() / 8 {
             self.place(self.used(), 0);
         }
     }
 }
 
-/// Neighbouring chunks.
+/// A sequence of adjacent chunks, with their total element count.
 #[derive(Clone, Debug, Default)]
 struct Group {
     chunks: VecDeque<Chunk>,
@@ -229,19 +230,19 @@ impl Group {
         Self { chunks, count, chunk_bytes }
     }
 
-    /// Counts a chunk that comes.
+    /// Adds a new chunk's elements and bytes to the group's totals.
     fn count_in(&mut self, chunk: &Chunk) {
         self.count += chunk.count();
         self.chunk_bytes += chunk.heap();
     }
 
-    /// Bytes of the chunks' places, not of the chunks.
+    /// Returns the heap size of the deque of chunks, excluding the chunks' buffers.
     fn heap(&self) -> usize {
         heap_bytes(self.chunks.capacity() * size_of::<Chunk>())
     }
 }
 
-/// Where an element is.
+/// The position of an element in a `ListDeque`.
 #[derive(Clone, Copy)]
 struct ElementAt {
     group: usize,
@@ -254,14 +255,14 @@ struct ElementAt {
 pub struct ListDeque {
     groups: VecDeque<Group>,
     count: usize,
-    /// Bytes of chunks and groups by size class; without `groups`' own buffer.
+    /// The heap bytes of all chunks and groups by size class, excluding the buffer of `groups` itself.
     heap: usize,
 }
 
 impl Clone for ListDeque {
     fn clone(&self) -> Self {
         let mut copy = Self { groups: self.groups.clone(), count: self.count, heap: 0 };
-        // Copies of buffers may be of other capacities.
+        // Cloned buffers may have different capacities.
         copy.heap = copy.counted_heap();
         copy
     }
@@ -274,7 +275,7 @@ impl ListDeque {
         self.groups.iter().map(Group::heap).sum::<usize>() + chunks.map(Chunk::heap).sum::<usize>()
     }
 
-    /// A list of the elements of one run.
+    /// Creates a list from a run of `count` encoded elements.
     pub(super) fn of_run(run: &[u8], count: usize) -> Self {
         let mut list = Self::default();
         if count > 0 {
@@ -292,12 +293,12 @@ impl ListDeque {
         self.count == 0
     }
 
-    /// Heap bytes by size class, this struct not included.
+    /// Returns the heap usage by size class, excluding this struct.
     pub fn bytes(&self) -> usize {
         self.heap + heap_bytes(self.groups.capacity() * size_of::<Group>())
     }
 
-    /// The one run that holds everything, if one does.
+    /// Returns the encoded elements if the list consists of exactly one chunk.
     pub(super) fn single_run(&self) -> Option<&[u8]> {
         let single = self.groups.len() == 1 && self.groups[0].chunks.len() == 1;
         single.then(|| self.groups[0].chunks[0].run())
@@ -318,8 +319,8 @@ impl ListDeque {
         result
     }
 
-    /// Changes the places of a group's chunks; the chunks' own bytes and counts are the caller's
-    /// to add.
+    /// Calls `f` on a group, and accounts for any change in the capacity of its deque. The caller must account for the
+    /// chunks' own bytes and elements.
     fn group_mut<R>(&mut self, group: usize, f: impl FnOnce(&mut Group) -> R) -> R {
         let group = &mut self.groups[group];
         let heap = group.heap();
@@ -328,7 +329,7 @@ impl ListDeque {
         result
     }
 
-    /// Adds a chunk at an end. The list's count is the caller's.
+    /// Adds a chunk at one end. The caller must update the list's element count.
     fn add_chunk(&mut self, end: End, chunk: Chunk) {
         self.heap += chunk.heap();
         let group = match end {
@@ -353,7 +354,7 @@ impl ListDeque {
         });
     }
 
-    /// The group and the chunk at an end of a list that is not empty.
+    /// Returns the group and chunk indices at one end. The list must not be empty.
     fn at_end(&self, end: End) -> (usize, usize) {
         match end {
             End::Front => (0, 0),
@@ -370,10 +371,10 @@ impl ListDeque {
             if self.chunk_mut(group, chunk, |chunk| chunk.push(end, item, limit)) {
                 return;
             }
-            // The chunk becomes an inner one, unless it is the other end too.
+            // The full chunk gets no more pushes, so it is shrunk, unless it is also at the list's other end.
             let other = if end == End::Front { End::Back } else { End::Front };
             if self.at_end(other) != (group, chunk) {
-                self.chunk_mut(group, chunk, Chunk::give_back);
+                self.chunk_mut(group, chunk, Chunk::shrink_buffer);
             }
         }
         let mut chunk = Chunk::of_run(&[], 0);
@@ -383,7 +384,7 @@ impl ListDeque {
         self.count += 1;
     }
 
-    /// The element at an end.
+    /// Returns the first or last element.
     pub(super) fn peek(&self, end: End) -> Option<Item<'_>> {
         if self.count == 0 {
             return None;
@@ -393,7 +394,7 @@ impl ListDeque {
         Some(if end == End::Front { first(run).0 } else { last(run).0 })
     }
 
-    /// Takes the element at an end of a list that is not empty away, after `read` has seen it.
+    /// Passes the element at one end to `read`, and then removes it. The list must not be empty.
     pub(super) fn pop<R>(&mut self, end: End, read: impl FnOnce(Item<'_>) -> R) -> R {
         let (group, chunk) = self.at_end(end);
         let (left, result) = self.chunk_mut(group, chunk, |chunk| {
@@ -415,7 +416,7 @@ impl ListDeque {
         result
     }
 
-    /// Drops a chunk, and its group if that was all of it.
+    /// Removes a chunk, and also its group if that becomes empty.
     fn drop_chunk(&mut self, group: usize, chunk: usize) {
         let gone = self.group_mut(group, |group| group.chunks.remove(chunk)).expect("it is there");
         self.heap -= gone.heap();
@@ -431,7 +432,7 @@ impl ListDeque {
         }
     }
 
-    /// Where the element at `index < len` is.
+    /// Returns the position of the element at `index`, which must be in bounds.
     fn place_of(&self, index: usize) -> ElementAt {
         debug_assert!(index < self.count);
         let (group, index) = walk(self.groups.iter().map(|group| group.count), self.count, index);
@@ -450,7 +451,7 @@ impl ListDeque {
         Some(first(&chunk.run()[offset..]).0)
     }
 
-    /// Puts an element in the place of the one at `index < len`.
+    /// Replaces the element at `index`, which must be in bounds.
     pub(super) fn set(&mut self, index: usize, item: Item<'_>, limit: ChunkLimit) {
         let ElementAt { group, chunk, index: at } = self.place_of(index);
         let old = &self.groups[group].chunks[chunk];
@@ -461,17 +462,17 @@ impl ListDeque {
             self.chunk_mut(group, chunk, |chunk| {
                 chunk.splice(at, 1, Some(item));
                 if chunk.buffer.len() > limit.bytes {
-                    chunk.give_back();
+                    chunk.shrink_buffer();
                 }
             });
         } else {
-            // Inserted first: the list never is empty, and the index stays good.
+            // Inserting before removing keeps the list non-empty and the index valid.
             self.insert(index, item, limit);
             self.remove(index + 1, 1, limit, &mut None);
         }
     }
 
-    /// Puts an element before the one at `index <= len`.
+    /// Inserts an element at `index`, which must be at most the list's length.
     pub(super) fn insert(&mut self, index: usize, item: Item<'_>, limit: ChunkLimit) {
         if index == 0 || index == self.count {
             return self.push(if index == 0 { End::Front } else { End::Back }, item, limit);
@@ -496,7 +497,7 @@ impl ListDeque {
         self.insert_chunk(group, chunk, Chunk::of_run(&run, 1));
     }
 
-    /// Puts a chunk before the one at `chunk`, or at the group's end; counts it.
+    /// Inserts a chunk at index `at` of a group and updates all totals. Splits the group if it becomes too large.
     fn insert_chunk(&mut self, group: usize, at: usize, chunk: Chunk) {
         self.heap += chunk.heap();
         self.count += chunk.count();
@@ -517,8 +518,8 @@ impl ListDeque {
         self.groups.insert(group + 1, new);
     }
 
-    /// Takes `count` elements away from `index` on; they are there. Whole groups are not dropped
-    /// here but put into `garbage`, since there may be very many chunks in them.
+    /// Removes `count` elements starting at `index`. The range must be in bounds. Whole groups are moved into
+    /// `garbage`, because freeing all their chunks here could take long.
     pub(super) fn remove(
         &mut self,
         index: usize,
@@ -576,11 +577,12 @@ impl ListDeque {
         gone
     }
 
-    /// Joins a chunk that has become small with a neighbour, if both together leave slack.
+    /// Merges a small chunk with a neighbour if the result is at most three quarters full. Otherwise shrinks its
+    /// buffer.
     fn join(&mut self, group: usize, chunk: usize, limit: ChunkLimit) {
         let chunks = &self.groups[group].chunks;
         if chunks[chunk].used() > limit.bytes / 4 {
-            return self.chunk_mut(group, chunk, Chunk::give_back);
+            return self.chunk_mut(group, chunk, Chunk::shrink_buffer);
         }
         let together = |left: usize| {
             chunks.get(left).zip(chunks.get(left + 1)).is_some_and(|(one, other)| {
@@ -593,7 +595,7 @@ impl ListDeque {
         } else if chunk > 0 && together(chunk - 1) {
             chunk - 1
         } else {
-            return self.chunk_mut(group, chunk, Chunk::give_back);
+            return self.chunk_mut(group, chunk, Chunk::shrink_buffer);
         };
         let mut run = chunks[left].run().to_vec();
         run.extend_from_slice(chunks[left + 1].run());
@@ -602,7 +604,7 @@ impl ListDeque {
         self.chunk_mut(group, left, |chunk| *chunk = joined);
     }
 
-    /// As `Collection::defrag_some`.
+    /// Runs one slice of defragmentation. See `Collection::defrag_some`.
     pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         if cursor.0 == 0 {
             slice.deque(&mut self.groups);
@@ -620,8 +622,8 @@ impl ListDeque {
         cursor.0 as usize >= self.groups.len()
     }
 
-    /// Frees chunks from the end, one unit each, since a chunk is freed as one however many elements
-    /// are in it, until no units are left. True: nothing is left.
+    /// Frees chunks from the back until `units` is used up, and returns whether the list is empty. A chunk is a single
+    /// allocation, so it costs one unit regardless of its element count.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         while self.count > 0 && *units > 0 {
             let (group, chunk) = self.at_end(End::Back);
@@ -631,7 +633,8 @@ impl ListDeque {
         self.count == 0
     }
 
-    /// The runs from the one that holds `index` on, in either direction; none beyond the list.
+    /// Iterates over the chunks' runs, starting with the chunk that holds `index`. Yields nothing if `index` is out of
+    /// bounds.
     pub(super) fn runs(&self, index: usize, direction: End) -> Runs<'_> {
         if index >= self.count {
             return Runs { list: self, group: usize::MAX, chunk: 0, direction };
@@ -640,15 +643,15 @@ impl ListDeque {
         Runs { list: self, group: place.group, chunk: place.chunk, direction }
     }
 
-    /// How many elements of the chunk that holds `index < len` stand before it, and the chunk's
-    /// count.
+    /// Returns an element's index within its chunk, and that chunk's element count. `index` must be in bounds.
     pub(super) fn within(&self, index: usize) -> (usize, usize) {
         let place = self.place_of(index);
         (place.index, self.groups[place.group].chunks[place.chunk].count())
     }
 }
 
-/// Which of the counts the element at `index` falls into, and its index there; from the nearer end.
+/// Given the element counts of consecutive parts, returns the part that contains `index` and the index within that
+/// part. The search starts at the nearer end.
 fn walk(
     mut counts: impl DoubleEndedIterator<Item = usize> + ExactSizeIterator,
     total: usize,
@@ -658,7 +661,7 @@ fn walk(
     if index <= total / 2 {
         let mut left = index;
         for part in 0..parts {
-            let count = counts.next().expect("as many as there are");
+            let count = counts.next().expect("the iterator has an exact size");
             if left < count {
                 return (part, left);
             }
@@ -667,7 +670,7 @@ fn walk(
     } else {
         let mut begin = total;
         for part in (0..parts).rev() {
-            begin -= counts.next_back().expect("as many as there are");
+            begin -= counts.next_back().expect("the iterator has an exact size");
             if index >= begin {
                 return (part, index - begin);
             }
@@ -676,7 +679,7 @@ fn walk(
     unreachable!("the index is below the total of the counts")
 }
 
-/// The runs of chunks one after another.
+/// An iterator over the encoded elements of consecutive chunks, one chunk at a time.
 #[derive(Clone, Debug)]
 pub(super) struct Runs<'a> {
     list: &'a ListDeque,
@@ -704,7 +707,7 @@ impl<'a> Iterator for Runs<'a> {
                 if self.chunk > 0 {
                     self.chunk -= 1;
                 } else {
-                    // Past the first group there is none: the index is out of any range.
+                    // Before the first group, the index wraps out of range, which ends the iteration.
                     self.group = self.group.wrapping_sub(1);
                     self.chunk =
                         self.list.groups.get(self.group).map_or(0, |group| group.chunks.len() - 1);

@@ -5,12 +5,12 @@ use ringlane_base::{Now, Soonest};
 use super::{BodyView, CollectionType, Hash, List, Set, SortedSet, Stream};
 use crate::TypeName;
 
-/// When the first fields of a hash are due.
+/// Returns the earliest field expiry of a hash on each clock.
 pub fn next_field_expiry(body: BodyView<'_>) -> Soonest {
     Hash::view(body, Now::default()).next_expiry()
 }
 
-/// OBJECT ENCODING's word.
+/// Returns the name that OBJECT ENCODING reports.
 pub fn encoding(type_name: TypeName, body: BodyView<'_>) -> &'static str {
     let start = Now::default();
     match type_name {

@@ -9,22 +9,22 @@ use ringlane_base::{Clock, Due, Now, Soonest};
 use super::heap_bytes;
 use crate::memory::relocation::Defragging;
 
-/// Pairs of one chunk: 4 KiB.
+/// The maximum number of pairs in a chunk, which then takes 4 KiB.
 const CHUNK_PAIRS: usize = 256;
 
-/// Two neighbours with together at most this many pairs become one chunk.
+/// Two adjacent chunks can be merged if they have at most this many pairs in total.
 const MERGE_PAIRS_MAX: usize = CHUNK_PAIRS / 2;
 
-/// A time as its word, and a hash.
+/// An expiry encoded by `Due::to_word`, and the element's hash.
 type Pair = (u64, u64);
 
-/// Times and hashes, ordered.
+/// A sorted multiset of (expiry, hash) pairs.
 #[derive(Clone, Debug, Default)]
 pub struct DueIndex {
-    /// None is empty. Ordered, as are the pairs in each.
+    /// Non-empty chunks, whose concatenation is sorted.
     chunks: VecDeque<Vec<Pair>>,
     len: usize,
-    /// Bytes of the chunks.
+    /// The heap bytes of all chunks.
     chunks_bytes: usize,
 }
 
@@ -32,24 +32,23 @@ fn chunk_bytes(chunk: &Vec<Pair>) -> usize {
     heap_bytes(chunk.capacity() * size_of::<Pair>())
 }
 
-/// The least pair of this clock.
+/// Returns the smallest possible pair for a clock.
 fn start(clock: Clock) -> Pair {
     (Due::earliest(clock).to_word(), 0)
 }
 
 impl DueIndex {
-    /// How many pairs there are.
     #[inline]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Heap bytes by usable size.
+    /// Returns the heap usage, as the allocator counts it.
     pub fn bytes(&self) -> usize {
         heap_bytes(self.chunks.capacity() * size_of::<Vec<Pair>>()) + self.chunks_bytes
     }
 
-    /// As `Collection::defrag_some`; `cursor` is the number of the next chunk.
+    /// Runs one slice of `Collection::defrag_some`. `cursor` is the index of the next chunk.
     pub fn defrag_some(&mut self, cursor: &mut u64, slice: &mut Defragging) -> bool {
         if *cursor == 0 {
             slice.deque(&mut self.chunks);
@@ -64,7 +63,7 @@ impl DueIndex {
         *cursor as usize >= self.chunks.len()
     }
 
-    /// The earliest time of each clock.
+    /// Returns the earliest expiry on each clock.
     #[inline]
     pub fn soonest(&self) -> Soonest {
         if self.len == 0 {
@@ -77,7 +76,7 @@ impl DueIndex {
         Soonest::of(Clock::ALL.into_iter().filter_map(first))
     }
 
-    /// Whether every element is due.
+    /// Returns whether every element has expired.
     pub fn all_due(&self, now: Now) -> bool {
         let last_wall = match self.place_of(start(Clock::Steady)) {
             Some((0, 0)) | None => None,
@@ -88,12 +87,12 @@ impl DueIndex {
         last_wall.into_iter().chain(last).all(|pair| Due::from_word(pair.0).is_due(now))
     }
 
-    /// The chunk where this pair stands or belongs: the first that does not end before it.
+    /// Returns the index of the first chunk whose last pair is at least `pair`.
     fn chunk_of(&self, pair: Pair) -> usize {
         self.chunks.partition_point(|chunk| chunk.last().is_some_and(|last| *last < pair))
     }
 
-    /// Chunk and place in it of the first pair that is not before this one.
+    /// Returns the chunk index and the position in that chunk of the first pair that is at least `pair`.
     fn place_of(&self, pair: Pair) -> Option<(usize, usize)> {
         let number = self.chunk_of(pair);
         let chunk = self.chunks.get(number)?;
@@ -104,7 +103,8 @@ impl DueIndex {
         let pair = (at.to_word(), hash);
         let mut number = self.chunk_of(pair);
         if number == self.chunks.len() {
-            // Times mostly ascend: the last chunk is filled up, not split.
+            // Expiries mostly arrive in ascending order, so a full last chunk is followed by a new one instead of
+            // split.
             match self.chunks.back() {
                 Some(last) if last.len() < CHUNK_PAIRS => number -= 1,
                 Some(_) => self.push_chunk(number, Vec::with_capacity(CHUNK_PAIRS)),
@@ -131,11 +131,11 @@ impl DueIndex {
     }
 
     fn remove_chunk(&mut self, number: usize) {
-        let chunk = self.chunks.remove(number).expect("the caller saw it");
+        let chunk = self.chunks.remove(number).expect("the chunk exists");
         self.chunks_bytes -= chunk_bytes(&chunk);
     }
 
-    /// Takes one such pair out; false if there is none.
+    /// Removes one occurrence of the pair, and returns whether it existed.
     pub fn remove(&mut self, at: Due, hash: u64) -> bool {
         let pair = (at.to_word(), hash);
         let number = self.chunk_of(pair);
@@ -158,8 +158,8 @@ impl DueIndex {
         true
     }
 
-    /// Takes out up to `max` pairs that are due, the earliest of a clock first, at most one chunk of
-    /// them; none if nothing is due.
+    /// Removes and returns up to `max` of the earliest expired pairs, all from one chunk and one clock. The result is
+    /// empty if nothing has expired.
     pub fn take_due(&mut self, now: Now, max: usize) -> Vec<(Due, u64)> {
         for clock in Clock::ALL {
             let Some((number, from)) = self.place_of(start(clock)) else { continue };
@@ -183,7 +183,7 @@ impl DueIndex {
         Vec::new()
     }
 
-    /// Frees chunks, one unit each, until no units are left. True: nothing is left.
+    /// Frees chunks at one unit each until `units` is used up. Returns whether the index is empty.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         while *units > 0 && !self.chunks.is_empty() {
             *units -= 1;

@@ -5,12 +5,12 @@
 use ringlane_base::{Due, Now, Soonest};
 
 use super::hash_block::{self, BlockField, BlockFields};
-use super::hash_table::{Before, HashTable, OnPut, Record};
+use super::hash_table::{PreviousField, HashTable, OnPut, Record};
 use super::pack::Item;
 use super::table::Iter;
 use super::{Edit, HashChange, PACKED_BYTES_MAX, Packable, PackableView, Packs, Shared, block};
 
-/// A hash.
+/// A hash in either its packed or its large representation.
 pub type Hash = Packable<HashTable>;
 
 impl Packs for HashTable {
@@ -47,7 +47,6 @@ impl Packs for HashTable {
 }
 
 impl Hash {
-    /// The view of what is owned here.
     pub fn as_view(&self, now: Now) -> HashView<'_> {
         HashView { repr: self.repr(), now }
     }
@@ -55,14 +54,14 @@ impl Hash {
 
 type Repr<'a> = PackableView<'a, HashTable>;
 
-/// A hash, to read.
+/// A read-only view of a hash at a given time.
 #[derive(Clone, Copy, Debug)]
 pub struct HashView<'a> {
     repr: Repr<'a>,
     now: Now,
 }
 
-/// A field with all that belongs to it.
+/// A field with its value and expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashField<'a> {
     pub field: Item<'a>,
@@ -95,7 +94,7 @@ fn is_live(expiry: Option<Due>, now: Now) -> bool {
 }
 
 impl<'a> HashView<'a> {
-    /// All fields that stand here, those that are due too.
+    /// Returns the number of stored fields, including expired ones.
     pub fn len(self) -> usize {
         match self.repr {
             Repr::Packed(block) => block::count(block),
@@ -103,7 +102,7 @@ impl<'a> HashView<'a> {
         }
     }
 
-    /// Bytes that it takes; constant time.
+    /// Returns the memory usage in constant time.
     pub fn bytes(self) -> usize {
         match self.repr {
             Repr::Packed(block) => block.len(),
@@ -115,7 +114,7 @@ impl<'a> HashView<'a> {
         self.len() == 0
     }
 
-    /// Whether every field is due.
+    /// Returns whether every field has expired.
     pub fn is_all_due(self) -> bool {
         match self.repr {
             Repr::Packed(_) => self.fields().next().is_none(),
@@ -123,7 +122,7 @@ impl<'a> HashView<'a> {
         }
     }
 
-    /// As OBJECT ENCODING names it.
+    /// Returns the name that OBJECT ENCODING reports.
     pub fn encoding(self) -> &'static str {
         match self.repr {
             Repr::Packed(block) if hash_block::is_timed(block) => "listpackex",
@@ -132,7 +131,7 @@ impl<'a> HashView<'a> {
         }
     }
 
-    /// Value and expiry of a field, due or not.
+    /// Returns the value and expiry of a field, even if it has expired.
     #[inline]
     fn find(self, field: &[u8]) -> Option<(Item<'a>, Option<Due>)> {
         match self.repr {
@@ -153,13 +152,13 @@ impl<'a> HashView<'a> {
         self.get(field).is_some()
     }
 
-    /// When the field is due: None if there is no such field, `Some(None)` if it has no expiry.
+    /// Returns a field's expiry: `None` if the field does not exist, and `Some(None)` if it never expires.
     pub fn expiry(self, field: &[u8]) -> Option<Option<Due>> {
         let (_, expiry) = self.find(field)?;
         is_live(expiry, self.now).then_some(expiry)
     }
 
-    /// When the first fields are due, those that are due already included.
+    /// Returns the earliest field expiry on each clock, which may be in the past.
     pub fn next_expiry(self) -> Soonest {
         match self.repr {
             Repr::Packed(block) if hash_block::is_timed(block) => {
@@ -170,12 +169,12 @@ impl<'a> HashView<'a> {
         }
     }
 
-    /// Fields and values, in no particular order.
+    /// Iterates over the unexpired fields and their values, in no particular order.
     pub fn iter(self) -> impl Iterator<Item = (Item<'a>, Item<'a>)> {
         self.fields().map(|HashField { field, value, .. }| (field, value))
     }
 
-    /// The same, with expiries.
+    /// Like `iter`, but also yields each field's expiry.
     pub fn fields(self) -> HashFields<'a> {
         let walk = match self.repr {
             Repr::Packed(block) => Walk::Packed(hash_block::fields(block)),
@@ -184,7 +183,7 @@ impl<'a> HashView<'a> {
         HashFields { walk, now: self.now }
     }
 
-    /// A field, all of them equally likely. A small hash is walked.
+    /// Returns a uniformly random field and its value. This takes linear time for a packed hash.
     pub fn random(self, rng: &mut fastrand::Rng) -> Option<(Item<'a>, Item<'a>)> {
         let found = match self.repr {
             Repr::Packed(_) => {
@@ -199,14 +198,13 @@ impl<'a> HashView<'a> {
         Some((found.field, found.value))
     }
 
-    /// Shows about `count` fields from the cursor on (a packed hash all of them) and gives the
-    /// cursor to go on from, 0 when all have been seen. Begin with 0. A field that is there from
-    /// the first call to the last is shown at least once.
+    /// Visits about `count` fields starting at `cursor`, or all fields of a packed hash, and returns the next cursor. A
+    /// scan starts and ends with cursor 0. A field that exists throughout the scan is visited at least once.
     pub fn scan(self, cursor: u64, count: usize, visit: &mut dyn FnMut(Item<'a>, Item<'a>)) -> u64 {
         self.scan_fields(cursor, count, &mut |of| visit(of.field, of.value))
     }
 
-    /// The same with all that belongs to a field.
+    /// Like `scan`, but also passes each field's expiry.
     pub(super) fn scan_fields(
         self,
         cursor: u64,
@@ -234,7 +232,7 @@ enum Walk<'a> {
     Large(Iter<'a, Record>),
 }
 
-/// The fields of a hash that are not due.
+/// An iterator over the unexpired fields of a hash.
 #[derive(Clone)]
 pub struct HashFields<'a> {
     walk: Walk<'a>,
@@ -258,7 +256,7 @@ impl<'a> Iterator for HashFields<'a> {
     }
 }
 
-/// The same fields as a table.
+/// Builds a table from the fields of a packed block.
 fn large_of(block: &[u8]) -> HashTable {
     let mut table = HashTable::with_capacity(block::count(block) + 1);
     let (mut field_buffer, mut value_buffer) = (itoa::Buffer::new(), itoa::Buffer::new());
@@ -273,15 +271,15 @@ fn large_of(block: &[u8]) -> HashTable {
 }
 
 impl Edit<'_, Hash> {
-    /// Sets a field, which then has no expiry. True: there was no such field (or it was due).
+    /// Sets a field and clears its expiry. Returns true if the field was missing or had expired.
     pub fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         let before = self.put(field, value, OnPut::Clear);
         self.record(|| HashChange::Set { field, value });
         before.is_none_or(|before| !is_live(before.expiry, self.now))
     }
 
-    /// Sets a field, which keeps the expiry that it has. True as for `set`; a field that was due
-    /// begins without expiry.
+    /// Sets a field and keeps its expiry. Returns true if the field was missing or had expired, in which case it now
+    /// has no expiry.
     pub fn set_keeping_expiry(&mut self, field: &[u8], value: &[u8]) -> bool {
         let expiry = self.view().expiry(field);
         let on_put = if expiry.is_some() { OnPut::Keep } else { OnPut::Clear };
@@ -293,7 +291,7 @@ impl Edit<'_, Hash> {
         expiry.is_none()
     }
 
-    /// Removes a field. False: there was none, or it was due (and is gone now).
+    /// Removes a field, even an expired one. Returns true only if it existed and had not expired.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         let Some(before) = self.take(field) else { return false };
         let was_live = is_live(before.expiry, self.now);
@@ -302,8 +300,7 @@ impl Edit<'_, Hash> {
         was_live
     }
 
-    /// Sets when a field is due, or that it never is. False: there is no such field. It may be due
-    /// at once.
+    /// Sets or clears a field's expiry, which may be in the past. Returns false if the field does not exist.
     pub fn expire(&mut self, field: &[u8], at: Option<Due>) -> bool {
         if !self.view().contains(field) {
             return false;
@@ -313,7 +310,7 @@ impl Edit<'_, Hash> {
         true
     }
 
-    /// Removes up to `max` fields that are due and shows each. Gives their number.
+    /// Removes up to `max` expired fields, calls `removed` for each, and returns their number.
     pub fn expire_due(&mut self, max: usize, removed: &mut dyn FnMut(&[u8])) -> usize {
         let now = self.now;
         let changes = &mut self.changes;
@@ -346,7 +343,7 @@ impl Edit<'_, Hash> {
         }
     }
 
-    /// The value as a table, which it becomes.
+    /// Returns the table for modification, converting a packed hash first.
     fn large(&mut self) -> &mut HashTable {
         if let Hash::Packed(block) = self.value {
             *self.value = Hash::Large(Shared::new(large_of(block)));
@@ -357,13 +354,13 @@ impl Edit<'_, Hash> {
         }
     }
 
-    /// Sets a field. Gives what it was before, due or not.
-    fn put(&mut self, field: &[u8], value: &[u8], on_put: OnPut) -> Option<Before> {
+    /// Sets a field, and returns its previous state even if it had expired.
+    fn put(&mut self, field: &[u8], value: &[u8], on_put: OnPut) -> Option<PreviousField> {
         let Hash::Packed(block) = self.value else {
             return self.large().put(field, value, on_put);
         };
         let old = hash_block::find(block, field);
-        let before = old.map(|old| Before { expiry: old.expiry });
+        let before = old.map(|old| PreviousField { expiry: old.expiry });
         let expiry = match on_put {
             OnPut::Clear => None,
             OnPut::Keep => old.and_then(|old| old.expiry),
@@ -383,7 +380,7 @@ impl Edit<'_, Hash> {
         before
     }
 
-    /// Changes the expiry of a field if it is there, due or not.
+    /// Changes the expiry of a stored field, even an expired one. Ignores a missing field.
     fn put_expiry(&mut self, field: &[u8], at: Option<Due>) {
         let Hash::Packed(block) = self.value else {
             self.large().expire(field, at);
@@ -404,8 +401,8 @@ impl Edit<'_, Hash> {
         }
     }
 
-    /// Removes a field. Gives what it was before, due or not.
-    fn take(&mut self, field: &[u8]) -> Option<Before> {
+    /// Removes a field, and returns its previous state even if it had expired.
+    fn take(&mut self, field: &[u8]) -> Option<PreviousField> {
         match self.value {
             Hash::Large(large) => {
                 if large.is_shared() {
@@ -416,7 +413,7 @@ impl Edit<'_, Hash> {
             }
             Hash::Packed(block) => {
                 let found = hash_block::find(block, field)?;
-                let (before, place) = (Before { expiry: found.expiry }, found.place());
+                let (before, place) = (PreviousField { expiry: found.expiry }, found.place());
                 hash_block::remove(block, &place);
                 Some(before)
             }

@@ -12,22 +12,22 @@ use ringlane_base::Due;
 use super::block::{HEAD_BYTES, count, kind, replace, set_head};
 use super::pack::{Item, read, skip, write};
 
-/// The kind in the head of a timed block; a plain one, as an empty one, has 0.
+/// The header's kind for a block with expiries. Plain and empty blocks have kind 0.
 const TIMED: u8 = 1;
 
-/// A field of a block.
+/// A decoded field, with its position in the block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockField<'a> {
     pub field: Item<'a>,
     pub value: Item<'a>,
     pub expiry: Option<Due>,
-    /// Where it begins in the block, where its value does, and where the next field does.
+    /// The byte offsets of this field, of its value, and of the next field.
     start: usize,
     value_at: usize,
     end: usize,
 }
 
-/// Whether the block has places for expiries.
+/// Returns whether the block stores an expiry with each field.
 pub fn is_timed(block: &[u8]) -> bool {
     kind(block) == TIMED
 }
@@ -36,7 +36,7 @@ fn time_item(expiry: Option<Due>) -> Item<'static> {
     Item::Integer(expiry.map_or(0, Due::to_integer))
 }
 
-/// The fields of a block, in their order.
+/// An iterator over the fields of a block, in insertion order.
 #[derive(Clone, Debug)]
 pub struct BlockFields<'a> {
     block: &'a [u8],
@@ -49,7 +49,7 @@ pub fn fields(block: &[u8]) -> BlockFields<'_> {
 }
 
 impl<'a> BlockFields<'a> {
-    /// The field that begins here with this name.
+    /// Decodes the value and expiry of the current field, whose name has been read, and advances past them.
     #[inline]
     fn rest_of(&mut self, field: Item<'a>, field_len: usize) -> BlockField<'a> {
         let (start, value_at) = (self.at, self.at + field_len);
@@ -79,7 +79,7 @@ impl<'a> Iterator for BlockFields<'a> {
     }
 }
 
-/// The field of this name.
+/// Finds a field by name with a linear search.
 #[inline]
 pub fn find<'a>(block: &'a [u8], field: &[u8]) -> Option<BlockField<'a>> {
     let wanted = Item::of(field);
@@ -98,7 +98,7 @@ pub fn find<'a>(block: &'a [u8], field: &[u8]) -> Option<BlockField<'a>> {
     None
 }
 
-/// How many bytes the block has after `put`; `old` is what `find` gave for the field.
+/// Returns the size that the block would have after setting a field. `old` is the result of `find` for that field.
 pub fn len_after_put(
     block: &[u8],
     old: Option<BlockField<'_>>,
@@ -114,7 +114,7 @@ pub fn len_after_put(
     }
 }
 
-/// The place of a field that is there.
+/// The byte offsets of an existing field in its block.
 pub struct FieldSpan {
     start: usize,
     value_at: usize,
@@ -127,7 +127,7 @@ impl BlockField<'_> {
     }
 }
 
-/// Gives the field at its place a value and an expiry, which needs a timed block.
+/// Replaces the value and expiry of the field at `place`. Only a timed block can store an expiry.
 pub fn put_at(block: &mut Vec<u8>, place: &FieldSpan, value: &[u8], expiry: Option<Due>) {
     let timed = is_timed(block);
     debug_assert!(timed || expiry.is_none());
@@ -139,7 +139,7 @@ pub fn put_at(block: &mut Vec<u8>, place: &FieldSpan, value: &[u8], expiry: Opti
     });
 }
 
-/// Appends a field that is not there yet, without expiry.
+/// Appends a new field without an expiry.
 pub fn push(block: &mut Vec<u8>, field: &[u8], value: &[u8]) {
     set_head(block, kind(block), count(block) + 1);
     write(Item::of(field), block);
@@ -149,7 +149,7 @@ pub fn push(block: &mut Vec<u8>, field: &[u8], value: &[u8]) {
     }
 }
 
-/// Changes the expiry of the field at its place, in a timed block.
+/// Changes the expiry of the field at `place`. The block must be timed.
 pub fn set_expiry(block: &mut Vec<u8>, place: &FieldSpan, expiry: Option<Due>) {
     debug_assert!(is_timed(block));
     let from = place.value_at + skip(&block[place.value_at..]);
@@ -162,7 +162,7 @@ pub fn remove(block: &mut Vec<u8>, place: &FieldSpan) {
     set_head(block, kind, left);
 }
 
-/// The same fields in a block that has places for expiries.
+/// Returns a copy of the block in the timed format, which stores an expiry with each field.
 pub fn with_times(block: &[u8]) -> Vec<u8> {
     let mut timed = Vec::with_capacity(block.len() + count(block));
     set_head(&mut timed, TIMED, count(block));

@@ -20,17 +20,17 @@ const INTEGER: usize = 1;
 const TIMED: usize = 2;
 const EXPIRY_BYTES: usize = 8;
 
-/// Bytes of the longest head: 32 bits of length, two flags.
+/// The maximum size of a record's header, which encodes a 32-bit length and two flags.
 const HEAD_BYTES_MAX: usize = 5;
 
-/// Draws of `random` that may fall on fields that are due before it looks for one that is not.
+/// After drawing this many expired fields, `random` falls back to a linear search.
 const RANDOM_DRAWS_MAX: u32 = 64;
 
-/// One field, its value, its expiry.
+/// A field, its value and its optional expiry, encoded as one byte string.
 #[derive(Clone, Debug)]
 pub struct Record(Thin);
 
-/// A record, taken apart.
+/// The decoded contents of a `Record`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordParts<'a> {
     pub field: &'a [u8],
@@ -38,13 +38,13 @@ pub struct RecordParts<'a> {
     pub expiry: Option<Due>,
 }
 
-/// The bytes that stand before a record's field.
-struct Front {
+/// The encoded header and optional expiry that precede a record's field name.
+struct RecordPrefix {
     bytes: [u8; HEAD_BYTES_MAX + EXPIRY_BYTES],
     len: usize,
 }
 
-impl Front {
+impl RecordPrefix {
     fn of(parts: RecordParts<'_>) -> Self {
         let mut front = Self { bytes: [0; HEAD_BYTES_MAX + EXPIRY_BYTES], len: 0 };
         let integer = if matches!(parts.value, Item::Integer(_)) { INTEGER } else { 0 };
@@ -71,7 +71,7 @@ impl Front {
     }
 }
 
-/// The fewest low bytes that give the integer when its sign is extended.
+/// Returns the minimum number of bytes that represent the integer in two's complement.
 fn integer_bytes(integer: i64) -> usize {
     (64 - (integer ^ (integer >> 63)).leading_zeros() as usize) / 8 + 1
 }
@@ -84,7 +84,7 @@ impl Record {
     }
 
     fn assign(&mut self, parts: RecordParts<'_>) {
-        let front = Front::of(parts);
+        let front = RecordPrefix::of(parts);
         match parts.value {
             Item::Text(text) => self.0.assign(&[front.as_slice(), parts.field, text]),
             Item::Integer(integer) => {
@@ -95,7 +95,7 @@ impl Record {
         }
     }
 
-    /// The field's length and the flags, and how many bytes they take.
+    /// Decodes the header, which holds the field's length and the flags. Returns it with its encoded size.
     #[inline]
     fn head(bytes: &[u8]) -> (usize, usize) {
         let mut head = usize::from(bytes[0]);
@@ -146,7 +146,7 @@ impl Record {
         RecordParts { field, value, expiry }
     }
 
-    /// Changes the expiry alone.
+    /// Changes the expiry, in place if the record has one both before and after.
     fn set_expiry(&mut self, expiry: Option<Due>) {
         let (head, len) = Self::head(self.0.as_slice());
         if let Some(at) = expiry
@@ -177,9 +177,9 @@ pub enum OnPut {
     Keep,
 }
 
-/// What a field was before a change.
+/// The state of a field before a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Before {
+pub struct PreviousField {
     pub expiry: Option<Due>,
 }
 
@@ -187,13 +187,12 @@ pub struct Before {
 #[derive(Clone, Debug, Default)]
 pub struct HashTable {
     table: Segmented<Record>,
-    /// Bytes of the records outside of the table.
+    /// The heap bytes of the records' own allocations.
     records_bytes: usize,
     due: DueIndex,
 }
 
 impl HashTable {
-    /// An empty one with room for so many fields.
     pub fn with_capacity(fields: usize) -> Self {
         Self { table: Segmented::with_capacity(fields), ..Self::default() }
     }
@@ -207,7 +206,7 @@ impl HashTable {
         self.len() == 0
     }
 
-    /// Heap bytes by usable size.
+    /// Returns the heap usage, as the allocator counts it.
     pub fn bytes(&self) -> usize {
         self.table.bytes() + self.records_bytes + self.due.bytes()
     }
@@ -219,20 +218,20 @@ impl HashTable {
         Some(record.parts())
     }
 
-    /// What a search for this hash looks at first.
+    /// Returns the addresses to prefetch for a lookup of `hash`.
     #[inline]
     pub fn lines_of(&self, hash: u64) -> [*const u8; 4] {
         self.table.lines_of(hash)
     }
 
-    /// Where the record of this hash is, as a rule.
+    /// Returns the record that most likely has this hash, for prefetching.
     #[inline]
     pub fn hint(&self, hash: u64) -> Option<&Thin> {
         self.table.hint(hash).map(|record| &record.0)
     }
 
-    /// Sets a field. Gives what it was before, None if it was not there.
-    pub fn put(&mut self, field: &[u8], value: &[u8], on_put: OnPut) -> Option<Before> {
+    /// Sets a field. Returns its previous state, or `None` if it is new.
+    pub fn put(&mut self, field: &[u8], value: &[u8], on_put: OnPut) -> Option<PreviousField> {
         let hash = hash_bytes(field);
         let parts = RecordParts { field, value: Item::of(value), expiry: None };
         let (record, new) = self.table.find_or_insert(
@@ -256,10 +255,10 @@ impl HashTable {
         if let (Some(at), None) = (before, expiry) {
             self.due.remove(at, hash);
         }
-        Some(Before { expiry: before })
+        Some(PreviousField { expiry: before })
     }
 
-    /// Changes the expiry of a field; false if it is not there.
+    /// Changes the expiry of a field. Returns false if the field does not exist.
     pub fn expire(&mut self, field: &[u8], expiry: Option<Due>) -> bool {
         let hash = hash_bytes(field);
         let Some(record) = self.table.find_mut(hash, |record| same_bytes(record.field(), field))
@@ -281,8 +280,8 @@ impl HashTable {
         true
     }
 
-    /// Gives what the field was before, None if it was not there.
-    pub fn remove(&mut self, field: &[u8]) -> Option<Before> {
+    /// Removes a field. Returns its previous state, or `None` if it did not exist.
+    pub fn remove(&mut self, field: &[u8]) -> Option<PreviousField> {
         let hash = hash_bytes(field);
         let record =
             self.table.remove(hash, |record| same_bytes(record.field(), field), hash_of)?;
@@ -291,10 +290,10 @@ impl HashTable {
         if let Some(at) = expiry {
             self.due.remove(at, hash);
         }
-        Some(Before { expiry })
+        Some(PreviousField { expiry })
     }
 
-    /// Removes up to `max` fields that are due, the earliest of a clock first, and shows each. Gives
+    /// Removes up to `max` expired fields, the earliest of each clock first. Calls `removed` for each, and returns
     /// their number.
     pub fn remove_due(&mut self, now: Now, max: usize, mut removed: impl FnMut(&[u8])) -> usize {
         let mut left = max;
@@ -305,9 +304,9 @@ impl HashTable {
             }
             left -= due.len();
             for (at, hash) in due {
-                // Two fields of one hash and one time are both due, so it matters not which goes.
-                let is_it = |of: &Record| of.parts().expiry == Some(at) && hash_of(of) == hash;
-                let record = self.table.remove(hash, is_it, hash_of);
+                // If two fields have the same hash and expiry, both have expired, so either may be removed.
+                let is_match = |of: &Record| of.parts().expiry == Some(at) && hash_of(of) == hash;
+                let record = self.table.remove(hash, is_match, hash_of);
                 let record = record.expect("what the index holds is in the table");
                 self.records_bytes -= record.heap_bytes();
                 removed(record.field());
@@ -316,23 +315,23 @@ impl HashTable {
         max - left
     }
 
-    /// When the first fields are due.
+    /// Returns the earliest field expiry on each clock.
     #[inline]
     pub fn next_expiry(&self) -> Soonest {
         self.due.soonest()
     }
 
-    /// All fields, those that are due too.
+    /// Iterates over all records, including expired ones.
     pub fn records(&self) -> Iter<'_, Record> {
         self.table.iter()
     }
 
-    /// Whether every field is due.
+    /// Returns whether every field has expired.
     pub fn is_all_due(&self, now: Now) -> bool {
         self.due.len() == self.len() && self.due.all_due(now)
     }
 
-    /// A field that is not due, all of them equally likely.
+    /// Returns a uniformly random field that has not expired.
     pub fn random(&self, now: Now, rng: &mut fastrand::Rng) -> Option<RecordParts<'_>> {
         let is_live = |parts: &RecordParts<'_>| parts.expiry.is_none_or(|at| !at.is_due(now));
         if self.is_all_due(now) {
@@ -344,11 +343,11 @@ impl HashTable {
                 return Some(parts);
             }
         }
-        // Nearly all are due, and the upkeep has not come to remove them yet.
+        // Nearly all fields have expired, and active expiry has not removed them yet.
         self.records().map(Record::parts).find(is_live)
     }
 
-    /// As `Segmented::scan`; shows fields that are due too.
+    /// Scans the fields like `Segmented::scan`, including expired ones.
     pub fn scan<'a>(
         &'a self,
         cursor: u64,
@@ -358,7 +357,7 @@ impl HashTable {
         self.table.scan(cursor, count, hash_of, |record| visit(record.parts()))
     }
 
-    /// Compares what was kept count of with what is there.
+    /// Checks the cached byte count and the expiry index against the records.
     #[cfg(test)]
     pub fn check_bytes(&self) {
         assert_eq!(self.records().map(Record::heap_bytes).sum::<usize>(), self.records_bytes);
@@ -366,14 +365,14 @@ impl HashTable {
         assert_eq!(timed.count(), self.due.len());
     }
 
-    /// As `Collection::defrag_some`.
+    /// Runs one slice of defragmentation. See `Collection::defrag_some`.
     pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         self.table
             .defrag_some(&mut cursor.0, slice, hash_of, |record, slice| record.0.defrag(slice))
             && self.due.defrag_some(&mut cursor.1, slice)
     }
 
-    /// As `Collection::free_some`.
+    /// Frees the table incrementally. See `Collection::free_some`.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         let records_bytes = &mut self.records_bytes;
         self.due.free_some(units)
@@ -390,7 +389,7 @@ mod tests {
     const LATE: Millis = Millis(u64::MAX);
 
     #[test]
-    fn records_come_back_in_few_bytes() {
+    fn records_round_trip_and_are_compact() {
         let long = vec![b'f'; 300];
         let integers = [0, 1, -1, 127, 128, -128, -129, i64::MAX, i64::MIN];
         let mut values: Vec<_> = integers.into_iter().map(Item::Integer).collect();

@@ -9,7 +9,7 @@ use super::*;
 use crate::memory::account::size_class;
 use crate::types::{Body, Changes, CollectionType, PackLimits};
 
-/// A hash, its model, and a replica that only receives its changes.
+/// A hash and a replica that only receives its changes.
 struct Pair {
     hash: Hash,
     copy: Hash,
@@ -72,7 +72,7 @@ fn ten_small_fields_take_one_small_block() {
         pair.set(format!("field{number}").as_bytes(), format!("value{number:04}").as_bytes());
     }
     let Hash::Packed(block) = &pair.hash else { panic!("it is small") };
-    // Ten times 6 and 9 characters with a byte before each, and the head.
+    // The block has a header and ten pairs of 6 and 9 characters, each string with one length byte.
     assert_eq!(block.len(), 172);
 }
 
@@ -83,7 +83,7 @@ fn a_large_hash_costs_little_beyond_its_records() {
         pair.set(format!("field:{number:06}").as_bytes(), format!("value:{number:06}").as_bytes());
     }
     let Hash::Large(large) = &pair.hash else { panic!("it is large") };
-    // A head of one byte before field and value.
+    // Each record has a one-byte header before its field and value.
     let record = size_class(1 + 1 + 24);
     assert!(large.bytes() <= 100_000 * (record + 24), "{}", large.bytes());
     assert!(large.next_expiry().is_none());
@@ -112,7 +112,7 @@ fn it_becomes_large_beyond_exactly_the_limits() {
         assert_eq!(pair.view().get(b"first"), Some(Item::Integer(1)));
         assert_eq!(pair.view().get(&vec![b'f'; field]), Some(Item::of(&vec![b'v'; value])));
     }
-    // A value that grows in its place.
+    // Overwriting a field with a longer value also converts the hash.
     let mut pair = Pair::new(limits);
     pair.set(b"f", &[b'v'; 64]);
     assert!(!pair.set(b"f", &[b'v'; 65]));
@@ -126,7 +126,7 @@ fn no_block_passes_16_kib() {
         hash_max_listpack_value: usize::MAX,
         ..PackLimits::default()
     };
-    // The head, the field, a text with its length in two bytes.
+    // The overhead is 2 bytes for the header, 2 for the field, and 3 for the value's tag and length.
     for (len, encoding) in [
         (PACKED_BYTES_MAX - 2 - 2 - 3, "listpack"),
         (PACKED_BYTES_MAX - 2 - 2 - 2, "hashtable"),
@@ -171,7 +171,7 @@ fn integers_are_distinguished_from_similar_strings() {
 }
 
 #[test]
-fn fields_that_are_due_are_absent_until_they_go() {
+fn expired_fields_are_hidden_until_removed() {
     for limit in [128, 0] {
         let limits = PackLimits { hash_max_listpack_entries: limit, ..PackLimits::default() };
         let mut pair = Pair::new(limits);
@@ -208,7 +208,7 @@ fn fields_that_are_due_are_absent_until_they_go() {
         assert!(!pair.edit(|hash| hash.remove(b"c")), "it was due");
         assert_eq!(pair.view().len(), 2);
         pair.edit(|hash| hash.expire(b"a", Some(Due::at(Millis(u64::MAX)))));
-        // A block is a millisecond short of the end of time.
+        // The latest expiry that a packed block can store is one millisecond earlier than in a table.
         let latest = i64::MAX as u64 - u64::from(limit > 0);
         assert_eq!(pair.view().expiry(b"a"), Some(Some(Due::at(Millis(latest)))));
         assert_eq!(contents(pair.view()), contents(pair.copy.as_view(pair.now)));
@@ -223,7 +223,7 @@ fn a_hundred_thousand_fields_expire_in_slices() {
     for number in 0..100_000u64 {
         let field = number.to_be_bytes();
         edit.set(&field, b"value");
-        // Many at one time, in no order.
+        // The expiries are unordered and contain duplicates.
         edit.expire(&field, Some(Due::at(Millis(number.wrapping_mul(7919) % 50_000 + 1))));
     }
     for number in 0..1000u64 {
@@ -266,7 +266,7 @@ fn a_hundred_thousand_fields_expire_in_slices() {
 }
 
 #[test]
-fn what_is_shared_is_copied_by_a_change_only() {
+fn a_shared_structure_is_copied_only_on_change() {
     let mut pair = Pair::new(PackLimits { hash_max_listpack_entries: 0, ..PackLimits::default() });
     pair.set(b"a", b"1");
     let Hash::Large(shared) = pair.hash.clone() else { panic!("it is large") };
@@ -280,7 +280,7 @@ fn what_is_shared_is_copied_by_a_change_only() {
 }
 
 #[test]
-fn chance_falls_on_live_fields_alone() {
+fn random_returns_only_live_fields() {
     for limit in [128, 0] {
         let limits = PackLimits { hash_max_listpack_entries: limit, ..PackLimits::default() };
         let mut pair = Pair::new(limits);
@@ -300,7 +300,7 @@ fn chance_falls_on_live_fields_alone() {
             *drawn.entry(field.to_vec()).or_insert(0) += 1;
         }
         assert_eq!(drawn.len(), 10);
-        // 200 expected each, standard deviation 14.
+        // Each field is expected 200 times, with a standard deviation of 14.
         assert!(drawn.values().all(|times| (130..270).contains(times)), "{drawn:?}");
         for number in 0..10u8 {
             pair.edit(|hash| hash.remove(&[number]));
@@ -376,7 +376,7 @@ proptest! {
                     }
                 }
                 10 => {
-                    // The wall clock is set, too, there and back.
+                    // The wall clock sometimes also jumps forwards or backwards.
                     let set = if time % 7 == 0 { (time as i64 - 30) * 9 } else { 0 };
                     pair.now.steady = now.steady.plus(time / 4);
                     pair.now.wall = Millis((now.wall.0 + time / 4).saturating_add_signed(set).max(900));
@@ -397,7 +397,7 @@ proptest! {
         }
         check_bytes(&pair.hash);
         prop_assert_eq!(pair.hash.is_empty(), model.is_empty());
-        // At the beginning of time nothing is due, so this compares what stands there.
+        // Nothing has expired at time 0, so this compares all stored fields.
         prop_assert_eq!(&contents(pair.hash.as_view(Now::default())), &contents(pair.copy.as_view(Now::default())));
         prop_assert_eq!(pair.view().next_expiry(), Soonest::of(model.values().filter_map(|of| of.1)));
         let now = pair.now;

@@ -5,10 +5,10 @@
 
 use super::block::{HEAD_BYTES, count, elements, set_head};
 
-/// The kind in the block's head. An empty block is one of integers.
+/// The header's kind for a block of integers. An empty block has this kind too.
 pub const KIND: u8 = 0;
 
-/// Bytes that hold the integer: 1, 2, 4 or 8.
+/// Returns the number of bytes needed to store the integer: 1, 2, 4 or 8.
 fn width_of(integer: i64) -> usize {
     if i8::try_from(integer).is_ok() {
         1
@@ -21,12 +21,12 @@ fn width_of(integer: i64) -> usize {
     }
 }
 
-/// A block, to read.
+/// A read-only view of a block of integers.
 #[derive(Clone, Copy, Debug)]
 pub struct Integers<'a> {
     bytes: &'a [u8],
     len: usize,
-    /// 0 for an empty one.
+    /// The size of each integer in bytes, or 0 if the block is empty.
     width: usize,
 }
 
@@ -37,14 +37,14 @@ impl<'a> Integers<'a> {
         Self { bytes, len, width: bytes.len().checked_div(len).unwrap_or(0) }
     }
 
-    /// The integer at this place in the order.
+    /// Returns the integer at `index`.
     ///
     /// # Panics
-    /// If there are not so many.
+    /// If `index` is out of bounds.
     #[inline]
     pub fn get(self, index: usize) -> i64 {
         let bytes = &self.bytes[index * self.width..][..self.width];
-        let word = |bytes: &[u8]| bytes.try_into().expect("as wide as it is");
+        let word = |bytes: &[u8]| bytes.try_into().expect("the width is 8");
         match self.width {
             1 => i64::from(bytes[0] as i8),
             2 => i64::from(i16::from_le_bytes([bytes[0], bytes[1]])),
@@ -53,7 +53,7 @@ impl<'a> Integers<'a> {
         }
     }
 
-    /// Where the integer is, or where it belongs.
+    /// Returns `Ok` with the integer's index, or `Err` with the index at which to insert it.
     #[inline]
     pub fn find(self, integer: i64) -> Result<usize, usize> {
         let (mut from, mut to) = (0, self.len);
@@ -72,25 +72,25 @@ impl<'a> Integers<'a> {
         self.len
     }
 
-    /// Ascending.
+    /// Iterates in ascending order.
     pub fn iter(self) -> impl Iterator<Item = i64> {
         (0..self.len).map(move |index| self.get(index))
     }
 
-    /// Characters of the longest as text.
+    /// Returns the length of the longest decimal representation among the integers.
     pub fn text_len_max(self) -> usize {
         let ends = [0, self.len.wrapping_sub(1)].into_iter().filter(|&end| end < self.len);
         ends.map(|end| crate::integer_text_len(self.get(end))).max().unwrap_or(0)
     }
 }
 
-/// How many bytes the block has when it holds this integer too.
+/// Returns the size that the block would have after inserting the integer.
 pub fn len_after_insert(block: &[u8], integer: i64) -> usize {
     let integers = Integers::of(block);
     HEAD_BYTES + (integers.len + 1) * integers.width.max(width_of(integer))
 }
 
-/// Puts the integer at its place, which is where `find` says it belongs.
+/// Inserts the integer at index `place`, which must come from `Integers::find`.
 pub fn insert(block: &mut Vec<u8>, place: usize, integer: i64) {
     let old = Integers::of(block);
     let (len, width) = (old.len, old.width);
@@ -114,7 +114,7 @@ fn widen(block: &mut Vec<u8>, width: usize) {
     *block = wide;
 }
 
-/// Takes the integer at this place out.
+/// Removes the integer at index `place`.
 pub fn remove(block: &mut Vec<u8>, place: usize) {
     let old = Integers::of(block);
     let (len, at) = (old.len, HEAD_BYTES + place * old.width);

@@ -13,23 +13,23 @@ use super::{
     PackableView, Packs, Shared, Structure,
 };
 
-/// A chunk of a list that is limited by elements has no more bytes, as in Redis.
+/// The byte limit of a chunk when `list-max-listpack-size` is an element count, as in Redis.
 const COUNTED_CHUNK_BYTES_MAX: usize = 8 * 1024;
 
-/// `list-max-listpack-size`, decoded.
+/// Converts the setting `list-max-listpack-size` into the limits of a chunk.
 fn chunk_limit(limits: &PackLimits) -> ChunkLimit {
     match limits.list_max_listpack_size {
-        // 0 is taken for 1, as in Redis.
+        // 0 is treated as 1, as in Redis.
         count @ 0.. => ChunkLimit { bytes: COUNTED_CHUNK_BYTES_MAX, count: count.max(1) as usize },
         step @ ..0 => {
-            // -1: 4 KiB .. -5: 64 KiB; anything below is taken for -5.
+            // The values -1 to -5 mean 4 to 64 KiB. Lower values are treated as -5.
             let doublings = step.max(-5).unsigned_abs() - 1;
             ChunkLimit { bytes: 4096 << doublings, count: usize::MAX }
         }
     }
 }
 
-/// A list.
+/// A list in either its packed or its large representation.
 pub type List = Packable<ListDeque>;
 
 impl Packs for ListDeque {
@@ -68,13 +68,12 @@ impl Packs for ListDeque {
 }
 
 impl List {
-    /// The view of what is owned here.
     pub fn as_view(&self) -> ListView<'_> {
         self.repr()
     }
 }
 
-/// A list, to read.
+/// A read-only view of a list.
 pub type ListView<'a> = PackableView<'a, ListDeque>;
 
 impl<'a> ListView<'a> {
@@ -85,7 +84,7 @@ impl<'a> ListView<'a> {
         }
     }
 
-    /// Bytes that it takes; constant time.
+    /// Returns the memory usage in constant time.
     pub fn bytes(self) -> usize {
         match self {
             Self::Packed(block) => block.len(),
@@ -97,7 +96,7 @@ impl<'a> ListView<'a> {
         self.len() == 0
     }
 
-    /// As OBJECT ENCODING names it.
+    /// Returns the name that OBJECT ENCODING reports.
     pub fn encoding(self) -> &'static str {
         match self {
             Self::Packed(_) => "listpack",
@@ -105,8 +104,7 @@ impl<'a> ListView<'a> {
         }
     }
 
-    /// The element at an index from the front. A large list is walked by groups and chunks, from
-    /// the nearer end.
+    /// Returns the element at `index`. A large list is searched by group and chunk, starting at the nearer end.
     pub fn get(self, index: usize) -> Option<Item<'a>> {
         match self {
             Self::Packed(block) => {
@@ -117,7 +115,7 @@ impl<'a> ListView<'a> {
         }
     }
 
-    /// The element at an end.
+    /// Returns the first or last element.
     pub fn peek(self, end: End) -> Option<Item<'a>> {
         match (self, end) {
             (Self::Packed(block), _) if packed_count(block) == 0 => None,
@@ -127,22 +125,22 @@ impl<'a> ListView<'a> {
         }
     }
 
-    /// All elements, from the front.
+    /// Iterates from front to back.
     pub fn iter(self) -> ListIter<'a> {
         self.range(0, usize::MAX)
     }
 
-    /// All elements, from the back.
+    /// Iterates from back to front.
     pub fn iter_rev(self) -> ListIter<'a> {
         self.range_rev(self.len().saturating_sub(1), usize::MAX)
     }
 
-    /// Up to `length` elements from index `start` on.
+    /// Iterates over up to `length` elements, starting at index `start`.
     pub fn range(self, start: usize, length: usize) -> ListIter<'a> {
         self.walk(start, length.min(self.len().saturating_sub(start)), End::Front)
     }
 
-    /// Up to `length` elements from index `start` backward.
+    /// Iterates backwards over up to `length` elements, starting at index `start`.
     pub fn range_rev(self, start: usize, length: usize) -> ListIter<'a> {
         let there = if start < self.len() { start + 1 } else { 0 };
         self.walk(start, length.min(there), End::Back)
@@ -169,14 +167,14 @@ impl<'a> ListView<'a> {
     }
 }
 
-/// Elements one after another, from an index on, in one direction.
+/// A forward or backward iterator over a range of list elements.
 #[derive(Clone, Debug)]
 pub struct ListIter<'a> {
-    /// What is left of the run that the walk is in.
+    /// The unvisited elements of the current run.
     run: &'a [u8],
     runs: Option<Runs<'a>>,
     left: usize,
-    /// The end that the walk comes from.
+    /// `Front` for forward iteration, and `Back` for backward iteration.
     from: End,
 }
 
@@ -214,7 +212,7 @@ impl<'a> Iterator for ListIter<'a> {
 impl ExactSizeIterator for ListIter<'_> {}
 
 impl Edit<'_, List> {
-    /// Makes the list large if the packed block cannot take `bytes` and `elements` more.
+    /// Converts a packed list to a deque if adding `bytes` and `elements` would exceed its limits.
     fn unpack_for(&mut self, bytes: usize, elements: usize) {
         let List::Packed(block) = &mut *self.value else { return };
         let limit = chunk_limit(self.limits);
@@ -227,7 +225,7 @@ impl Edit<'_, List> {
         *self.value = List::Large(Shared::new(deque));
     }
 
-    /// Makes the list packed again when it has become half as small as need be, as Redis does.
+    /// Converts the list back to a packed block once it is a single chunk within half of the limits, as Redis does.
     fn pack_again(&mut self) {
         let List::Large(large) = &*self.value else { return };
         let deque: &ListDeque = large;
@@ -248,7 +246,7 @@ impl Edit<'_, List> {
         *self.value = List::Packed(block);
     }
 
-    /// Puts an element at an end.
+    /// Adds an element at the front or back.
     pub fn push(&mut self, end: End, element: &[u8]) {
         let item = Item::of(element);
         self.unpack_for(element_len(item), 1);
@@ -262,12 +260,12 @@ impl Edit<'_, List> {
         self.record(|| ListChange::Push { end, element });
     }
 
-    /// Takes the element at an end away.
+    /// Removes and returns the first or last element.
     pub fn pop(&mut self, end: End) -> Option<Vec<u8>> {
         self.pop_with(end, |item| item.to_vec())
     }
 
-    /// Takes the element at an end away, after `read` has seen it; None: the list is empty.
+    /// Passes the element at one end to `read`, and then removes it. Returns `None` if the list is empty.
     pub fn pop_with<R>(&mut self, end: End, read: impl FnOnce(Item<'_>) -> R) -> Option<R> {
         let result = match &mut *self.value {
             List::Packed(block) => {
@@ -287,7 +285,7 @@ impl Edit<'_, List> {
         Some(result)
     }
 
-    /// Replaces the element at an index. False: there is none.
+    /// Replaces the element at `index`. Returns false if the index is out of bounds.
     pub fn set(&mut self, index: usize, element: &[u8]) -> bool {
         let Some(old) = self.view().get(index) else { return false };
         let item = Item::of(element);
@@ -301,7 +299,7 @@ impl Edit<'_, List> {
         true
     }
 
-    /// Puts an element before the one at `index`, or at the end. False: the list is shorter.
+    /// Inserts an element at `index`. Returns false if the index is greater than the length.
     pub fn insert(&mut self, index: usize, element: &[u8]) -> bool {
         if index > self.view().len() {
             return false;
@@ -316,16 +314,16 @@ impl Edit<'_, List> {
         true
     }
 
-    /// Takes up to `count` elements away from `index` on. What takes long to free is not freed but
-    /// handed out, to be freed in slices (`Collection::free_some`).
+    /// Removes up to `count` elements starting at `index`. Returns any part that would take long to free, so that the
+    /// caller can free it in slices with `Collection::free_some`.
     pub fn remove(&mut self, index: usize, count: usize) -> Option<Collection> {
         let mut garbage = None;
         self.remove_into(index, count, &mut garbage);
         garbage.map(ListDeque::into_collection)
     }
 
-    /// Keeps up to `length` elements from `start` on. What takes long to free is handed out as by
-    /// `remove`.
+    /// Keeps only up to `length` elements starting at `start`. Like `remove`, returns any part that would take long to
+    /// free.
     pub fn trim(&mut self, start: usize, length: usize) -> Option<Collection> {
         let mut garbage = None;
         let end = start.saturating_add(length);
@@ -350,7 +348,7 @@ impl Edit<'_, List> {
     }
 }
 
-/// Puts `item`, or nothing, in the place of `count` elements at `index` of a block.
+/// Removes `count` elements at `index` of a packed block, and inserts `item` there if it is given.
 fn splice_packed(block: &mut Vec<u8>, index: usize, count: usize, item: Option<Item<'_>>) {
     if block.is_empty() {
         block.resize(ELEMENTS, 0);
@@ -358,16 +356,16 @@ fn splice_packed(block: &mut Vec<u8>, index: usize, count: usize, item: Option<I
     let (run, total) = (packed_run(block), packed_count(block));
     let from = ELEMENTS + offset_of(run, total, index);
     let tail = ELEMENTS + offset_of(run, total, index + count);
-    let comes = item.map_or(0, element_len);
+    let inserted_bytes = item.map_or(0, element_len);
     let old = block.len();
-    let new = old + comes - (tail - from);
+    let new = old + inserted_bytes - (tail - from);
     if new > old {
         block.resize(new, 0);
     }
-    block.copy_within(tail..old, from + comes);
+    block.copy_within(tail..old, from + inserted_bytes);
     block.truncate(new);
     if let Some(item) = item {
-        put_element(item, &mut block[from..from + comes]);
+        put_element(item, &mut block[from..from + inserted_bytes]);
     }
     set_packed_count(block, total - count + usize::from(item.is_some()));
 }

@@ -161,7 +161,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
     #[test]
-    fn a_list_is_what_a_deque_is(
+    fn a_list_behaves_like_a_deque(
         size in prop::sample::select(vec![-1, -2, -5, 1, 2, 5, 128]),
         steps in prop::collection::vec(step(), 1..250),
     ) {
@@ -174,7 +174,7 @@ proptest! {
     }
 }
 
-/// One of the steps, at random, such that lists reach some thousand elements.
+/// Returns a random step, weighted so that lists reach a few thousand elements.
 fn random_step(rng: &mut fastrand::Rng, growing: bool) -> Step {
     let element = match rng.u32(..10) {
         0..5 => format!("{}", rng.i64(..) >> rng.u32(..64)).into_bytes(),
@@ -262,7 +262,7 @@ fn large_lists_take_little_more_than_their_text() {
 
 #[test]
 fn a_list_becomes_large_exactly_at_the_limit_and_packed_again_at_half_of_it() {
-    // 8 KiB: two bytes of count and two of overhead an element.
+    // The limit of 8 KiB includes two bytes for the count, and two bytes of overhead per element.
     let limits = PackLimits::default();
     let elements = (8192 - 2) / 12;
     let last_bytes = (8192 - 2) % 12;
@@ -308,7 +308,7 @@ fn an_element_larger_than_a_chunk_has_its_own() {
 }
 
 #[test]
-fn a_trim_of_a_great_list_hands_the_rest_out() {
+fn trimming_a_large_list_returns_garbage() {
     let limits = PackLimits { list_max_listpack_size: 10, ..PackLimits::default() };
     let mut list = list_of(&limits, 10_000, |index| index.to_string().into_bytes());
     let mut edit = Edit { value: &mut list, limits: &limits, now: Now::default(), changes: None };
@@ -320,7 +320,7 @@ fn a_trim_of_a_great_list_hands_the_rest_out() {
 }
 
 #[test]
-fn a_copy_lives_on_its_own() {
+fn a_clone_is_independent() {
     let mut trial = Trial::new(2);
     for number in 0..1000u32 {
         trial.step(Step::Push(number % 2 == 0, number.to_string().into_bytes()));

@@ -51,10 +51,11 @@ use crate::TypeName;
 use crate::memory::account::size_class;
 use crate::memory::relocation::Defragging;
 
-/// No packed block is longer, so that it fits an entry's 16-bit length and is quick to move.
+/// The maximum size of a packed block, so that it fits an entry's 16-bit length and is quick to move.
 pub const PACKED_BYTES_MAX: usize = 16 * 1024 - 1;
 
-/// What the global allocator takes for so many bytes; nothing for none.
+/// Returns the number of bytes that the global allocator really uses for a request of `bytes`, or 0 for an empty
+/// request.
 #[inline]
 pub fn heap_bytes(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { size_class(bytes) }
@@ -62,22 +63,22 @@ pub fn heap_bytes(bytes: usize) -> usize {
 
 /// A collection type: its owned representation, and the view that reads it in place.
 pub trait CollectionType: Sized {
-    /// What it is when it is large.
+    /// The representation of a large collection of this type.
     type Structure: Structure;
     const TYPE: TypeName = Self::Structure::TYPE;
-    /// A view to read by; fields that are due at its time are absent from it.
+    /// A read-only view, which hides hash fields that have expired at the view's time.
     type View<'a>: Copy;
 
     fn empty() -> Self;
-    /// The value whose `into_body` was this packed block.
+    /// Restores a value from the packed block that `into_body` returned.
     fn from_packed(bytes: Vec<u8>) -> Self;
-    /// The value whose `into_body` was this structure, which must be of this type.
+    /// Restores a value from the structure that `into_body` returned. The structure must be of this type.
     fn from_large(large: Arc<Collection>) -> Self;
     fn into_body(self) -> Body;
     fn view(body: BodyView<'_>, now: Now) -> Self::View<'_>;
-    /// Whether nothing is left, so that the key should go.
+    /// Returns whether the value is empty, so that its key should be deleted.
     fn is_empty(&self) -> bool;
-    /// Does again what was recorded as this change. False: it does not fit, and nothing has changed.
+    /// Replays a recorded change. Returns false, and changes nothing, if it is not applicable.
     fn repeat(
         edit: &mut Edit<'_, Self>,
         change: &<Self::Structure as Structure>::Change<'_>,
@@ -88,19 +89,19 @@ pub trait CollectionType: Sized {
 #[derive(Clone, Debug)]
 pub enum Body {
     Packed(Vec<u8>),
-    /// It is shared only while another lane or thread uses it, and `Arc::make_mut` copies it then.
+    /// The structure is shared only while another lane or thread uses it. A write during that time copies it first.
     Large(Arc<Collection>),
 }
 
-/// The same, borrowed.
+/// A borrowed `Body`.
 #[derive(Clone, Copy, Debug)]
 pub enum BodyView<'a> {
     Packed(&'a [u8]),
     Large(&'a Collection),
 }
 
-/// Where in a collection `Collection::defrag_some` goes on; each type has its own meaning. The
-/// default is the beginning.
+/// The position at which `Collection::defrag_some` resumes. Its meaning depends on the type, and the default is the
+/// start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DefragCursor(u64, u64);
 
@@ -111,12 +112,12 @@ pub enum Collection {
     Set(SetTable),
     List(ListDeque),
     SortedSet(SortedTree),
-    /// Boxed, since it is longer than the others.
+    /// This variant is boxed because it is larger than the others.
     Stream(Box<StreamLog>),
 }
 
 impl Collection {
-    /// One without elements, to stand in for another; no key may keep it.
+    /// Returns an empty collection as a temporary placeholder. It must not remain the value of a key.
     pub fn empty(type_name: TypeName) -> Self {
         match type_name {
             TypeName::String => unreachable!("a string is no collection"),
@@ -128,9 +129,9 @@ impl Collection {
         }
     }
 
-    /// Heap bytes by usable size, this value's own allocation included. Takes constant time.
+    /// Returns the heap usage in constant time, including this value's own allocation.
     pub fn bytes(&self) -> usize {
-        // With the two counters of its `Arc`.
+        // The allocation also holds the two reference counts of the `Arc`.
         let own = size_class(2 * size_of::<usize>() + size_of::<Self>());
         own + match self {
             Self::Hash(hash) => hash.bytes(),
@@ -151,7 +152,7 @@ impl Collection {
         }
     }
 
-    /// Elements: fields of a hash (those that are due too), members, list elements, stream items.
+    /// Returns the number of fields (including expired ones), members, list elements or stream entries.
     pub fn len(&self) -> usize {
         match self {
             Self::Hash(hash) => hash.len(),
@@ -166,8 +167,8 @@ impl Collection {
         self.len() == 0
     }
 
-    /// Moves the allocations of the structure and its elements to where they leave fewer holes, from
-    /// a cursor on, until no units are left. Each call advances the cursor. True: all have been seen.
+    /// Moves the collection's allocations out of sparse pages, starting at `cursor`, until the slice's budget is used
+    /// up. Each call advances the cursor. Returns true once all allocations have been checked.
     pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         match self {
             Self::Hash(hash) => hash.defrag_some(cursor, slice),
@@ -183,8 +184,8 @@ impl Collection {
         }
     }
 
-    /// Frees some elements, one unit each, until no units are left. True: nothing is left, and
-    /// dropping the rest takes constant time.
+    /// Frees elements at one unit each until `units` is used up. Returns true once the collection is empty, so that
+    /// dropping it takes constant time.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         match self {
             Self::Hash(hash) => hash.free_some(units),
@@ -196,14 +197,14 @@ impl Collection {
     }
 }
 
-/// The structure of a type, as a variant of `Collection`, and what can happen to it.
+/// Links the large representation of a type to its `Collection` variant and to its type of changes.
 pub trait Structure: Clone + 'static {
     const TYPE: TypeName;
     type Change<'a>: Wire<'a>;
 
-    /// None: it is one of another type.
+    /// Returns the structure, or `None` if the collection has another type.
     fn of(collection: &Collection) -> Option<&Self>;
-    /// None: it is one of another type.
+    /// Returns the structure for modification, or `None` if the collection has another type.
     fn of_mut(collection: &mut Collection) -> Option<&mut Self>;
     fn into_collection(self) -> Collection;
 }
@@ -242,9 +243,9 @@ structures! {
 /// An end of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Where LPUSH puts, index 0.
+    /// The end with index 0, at which LPUSH inserts.
     Front,
-    /// Where RPUSH puts.
+    /// The end at which RPUSH inserts.
     Back,
 }
 
@@ -252,22 +253,22 @@ pub enum End {
 /// `PACKED_BYTES_MAX`. A large collection never becomes packed again, unless its type documents that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PackLimits {
-    /// Fields.
+    /// The maximum number of fields.
     pub hash_max_listpack_entries: usize,
-    /// Bytes of a field or a value.
+    /// The maximum length of a field or value in bytes.
     pub hash_max_listpack_value: usize,
     pub set_max_intset_entries: usize,
     pub set_max_listpack_entries: usize,
-    /// Bytes of a member.
+    /// The maximum length of a member in bytes.
     pub set_max_listpack_value: usize,
     pub zset_max_listpack_entries: usize,
-    /// Bytes of a member.
+    /// The maximum length of a member in bytes.
     pub zset_max_listpack_value: usize,
-    /// Positive: elements of a chunk. -1 to -5: a chunk has at most 4, 8, 16, 32, 64 KiB.
+    /// A positive value limits the elements per chunk. The values -1 to -5 limit a chunk to 4, 8, 16, 32 or 64 KiB.
     pub list_max_listpack_size: i32,
-    /// Bytes of a stream's block, 0: no bound.
+    /// The maximum size of a stream's block in bytes, or 0 for no configured limit.
     pub stream_node_max_bytes: usize,
-    /// Items of a stream's block, 0: no bound.
+    /// The maximum number of entries in a stream's block, or 0 for no configured limit.
     pub stream_node_max_entries: usize,
 }
 
@@ -288,12 +289,11 @@ impl Default for PackLimits {
     }
 }
 
-/// A value that is being changed. Its methods, which stand with each type, change the value and
-/// record what changed.
+/// Mutable access to a value, which records every change. Each type's module defines the methods for that type.
 pub struct Edit<'s, T> {
     pub value: &'s mut T,
     pub limits: &'s PackLimits,
     pub now: Now,
-    /// None if there is no listener.
+    /// The log of changes, or `None` if no listener needs them.
     pub changes: Option<&'s mut Changes>,
 }

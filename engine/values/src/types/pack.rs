@@ -1,29 +1,32 @@
 //! This module encodes, decodes and skips the elements of packed blocks. Each type defines what surrounds its elements,
 //! such as counts, order and trailing lengths.
 //!
-//! element: | head 1 | rest |, by the head:
-//!   0x00..=0x7f  text of that many bytes; the rest is the text
-//!   0x80..=0xbf  the integers 0..=63; no rest
-//!   0xc0..=0xdf  the integers 64..=8255: 5 bits here, 8 in the rest
-//!   0xe0..=0xe7  an integer in 1..=8 bytes, little-endian, signed
-//!   0xe8, 0xe9   text with its length in 2 or 4 bytes before it, little-endian
-//!   0xea         a double, 8 bytes (scores only; never an `Item`)
+//! An element is a header byte and a payload:
 //!
-//! back length, behind the elements of blocks that are walked backward: the element's bytes in
-//! groups of 7 bits, the lowest last; a byte with its top bit set has another one to its left.
+//! ```text
+//! 0x00..=0x7f  a string of that length; the payload is the string
+//! 0x80..=0xbf  the integers 0..=63; no payload
+//! 0xc0..=0xdf  the integers 64..=8255: 5 bits in the header, 8 in the payload
+//! 0xe0..=0xe7  an integer in 1..=8 bytes, little-endian, signed
+//! 0xe8, 0xe9   a string, preceded by its length in 2 or 4 bytes, little-endian
+//! 0xea         a double, 8 bytes (scores only; never an `Item`)
+//! ```
+//!
+//! In blocks that can be read backwards, each element has a trailing length, or *back length*. This is the element's
+//! size in groups of 7 bits, with the lowest group last. A set top bit means that another byte precedes this one.
 
 use ringlane_base::number::parse_integer;
 
-/// The longest text that can be an element: far above what the protocol lets in (512 MiB).
+/// The maximum length of an element. It is far above the protocol's limit of 512 MiB.
 pub const ELEMENT_BYTES_MAX: usize = u32::MAX as usize - 64;
 
-/// The longest text whose head is one byte.
+/// The maximum length of a string with a one-byte header.
 const SHORT_TEXT_MAX: usize = 0x7f;
 const TINY: u8 = 0x80;
-/// Integers below this are their own head.
+/// Non-negative integers below this limit are stored in the header byte itself.
 const TINY_END: i64 = 64;
 const SMALL: u8 = 0xc0;
-/// Integers from `TINY_END` to below this take two bytes.
+/// Integers in `TINY_END..SMALL_END` take two bytes.
 const SMALL_END: i64 = TINY_END + (1 << 13);
 const WIDE: u8 = 0xe0;
 const TEXT_2: u8 = 0xe8;
@@ -31,10 +34,10 @@ const TEXT_4: u8 = 0xe9;
 const DOUBLE: u8 = 0xea;
 const DOUBLE_LEN: usize = 9;
 
-/// Doubles beyond this are not written as integers: above it they no longer are all integers.
+/// Scores of a magnitude above 2^53 are never stored as integers, because doubles cannot represent every integer there.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// An element as every view hands it out: the bytes, or the integer that they spell.
+/// A decoded element: a byte string, or the integer that the string represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item<'a> {
     Text(&'a [u8]),
@@ -42,7 +45,7 @@ pub enum Item<'a> {
 }
 
 impl<'a> Item<'a> {
-    /// `Integer` when the bytes are the canonical spelling of a 64-bit integer. Two items made here
+    /// Returns `Integer` if the bytes are the canonical decimal form of an `i64`, and otherwise `Text`. Two such items
     /// are equal exactly when their bytes are.
     #[inline]
     pub fn of(bytes: &'a [u8]) -> Self {
@@ -55,7 +58,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// The element's bytes; an integer is spelled into `buffer`.
+    /// Returns the element's bytes. An integer is formatted into `buffer`.
     #[inline]
     pub fn bytes<'b>(&self, buffer: &'b mut itoa::Buffer) -> &'b [u8]
     where
@@ -67,7 +70,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// Length in bytes as text.
+    /// Returns the element's length as a string.
     #[inline]
     pub fn len(&self) -> usize {
         match self {
@@ -89,7 +92,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// How the element's bytes compare with these, as Redis compares members: byte by byte.
+    /// Compares the element with `bytes` lexicographically, as Redis compares members.
     #[inline]
     pub fn cmp_bytes(&self, bytes: &[u8]) -> std::cmp::Ordering {
         self.bytes(&mut itoa::Buffer::new()).cmp(bytes)
@@ -99,7 +102,7 @@ impl<'a> Item<'a> {
         self.bytes(&mut itoa::Buffer::new()).to_vec()
     }
 
-    /// How many bytes the element takes in a block, without a back length.
+    /// Returns the element's encoded size, excluding any trailing length.
     #[inline]
     pub fn packed_len(&self) -> usize {
         match *self {
@@ -115,7 +118,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Bytes that hold the integer as a signed one: 1..=8.
+/// Returns the minimum number of bytes, from 1 to 8, that represent the integer in two's complement.
 #[inline]
 fn width_of(integer: i64) -> usize {
     let magnitude_bits = 64 - (integer ^ (integer >> 63)).leading_zeros() as usize;
@@ -129,10 +132,10 @@ pub fn write(item: Item<'_>, out: &mut Vec<u8>) {
     put(item, &mut out[at..]);
 }
 
-/// Writes one element into exactly its `packed_len` bytes.
+/// Encodes one element into `place`.
 ///
 /// # Panics
-/// If the place is of another length, or the element longer than `ELEMENT_BYTES_MAX`.
+/// If `place` does not have exactly `packed_len` bytes, or the element is longer than `ELEMENT_BYTES_MAX`.
 pub fn put(item: Item<'_>, place: &mut [u8]) {
     match item {
         Item::Text(text) => {
@@ -161,10 +164,10 @@ pub fn put(item: Item<'_>, place: &mut [u8]) {
     }
 }
 
-/// The element that the block begins with, and how many bytes it takes.
+/// Decodes the first element of `block`, and returns it with its encoded size.
 ///
 /// # Panics
-/// If the block does not begin with an element; blocks are only ever written here.
+/// If the block does not begin with a valid element. Only this module encodes elements, so that would be a bug.
 #[inline(always)]
 pub fn read(block: &[u8]) -> (Item<'_>, usize) {
     let head = block[0];
@@ -191,10 +194,10 @@ pub fn read(block: &[u8]) -> (Item<'_>, usize) {
     }
 }
 
-/// How many bytes the block's first element or score takes.
+/// Returns the encoded size of the first element or score of `block`.
 ///
 /// # Panics
-/// As `read`.
+/// If the block does not begin with a complete header.
 #[inline]
 pub fn skip(block: &[u8]) -> usize {
     let head = block[0];
@@ -221,8 +224,8 @@ fn unsigned(bytes: &[u8]) -> usize {
     u64::from_le_bytes(word) as usize
 }
 
-/// The integer that the score is, if it is one and takes fewer bytes than a double.
-// The comparison means equality: what is written must come back to the bit.
+/// Returns the score as an integer element, if that is exact and shorter than a double.
+// The exact comparison is intended, because a score must round-trip without loss.
 #[allow(clippy::float_cmp)]
 fn score_item(score: f64) -> Option<Item<'static>> {
     if score.abs() > EXACT_MAX {
@@ -232,11 +235,11 @@ fn score_item(score: f64) -> Option<Item<'static>> {
     (integer as f64 == score).then_some(Item::Integer(integer))
 }
 
-/// Writes a score into exactly its `score_len` bytes: a small integer takes few, anything else 9.
-/// Minus zero becomes zero, which it equals.
+/// Encodes a score into `place`. A small integer takes few bytes, and any other score takes 9. Negative zero is stored
+/// as zero.
 ///
 /// # Panics
-/// If the place is of another length.
+/// If `place` does not have exactly `score_len` bytes.
 pub fn put_score(score: f64, place: &mut [u8]) {
     if let Some(item) = score_item(score) {
         return put(item, place);
@@ -245,12 +248,12 @@ pub fn put_score(score: f64, place: &mut [u8]) {
     place[1..].copy_from_slice(&score.to_le_bytes());
 }
 
-/// How many bytes a score takes.
+/// Returns the encoded size of a score.
 pub fn score_len(score: f64) -> usize {
     score_item(score).map_or(DOUBLE_LEN, |item| item.packed_len())
 }
 
-/// The score that the block begins with, and how many bytes it takes.
+/// Decodes the score at the start of `block`, and returns it with its encoded size.
 ///
 /// # Panics
 /// If the block does not begin with a score.
@@ -267,7 +270,7 @@ pub fn read_score(block: &[u8]) -> (f64, usize) {
     }
 }
 
-/// How many bytes the back length of an element of so many bytes takes.
+/// Returns the size of the trailing length for an element of `element_bytes` bytes.
 #[inline]
 pub fn back_len(element_bytes: usize) -> usize {
     match element_bytes {
@@ -279,16 +282,16 @@ pub fn back_len(element_bytes: usize) -> usize {
     }
 }
 
-/// Writes the back length of an element of so many bytes into exactly its `back_len` bytes.
+/// Encodes `element_bytes` as a trailing length into a slice of exactly `back_len` bytes.
 pub fn put_back(element_bytes: usize, place: &mut [u8]) {
-    // The leftmost byte has the highest group, and nothing to its left.
+    // The first byte holds the highest 7 bits, and is the only one without a continuation bit.
     for (group, byte) in place.iter_mut().rev().enumerate() {
         *byte = (element_bytes >> (7 * group)) as u8 | 0x80;
     }
     place[0] &= 0x7f;
 }
 
-/// The back length that the block ends with: the bytes of the element before it, and its own.
+/// Decodes the trailing length at the end of `block`. Returns the size of the last element and of the length itself.
 ///
 /// # Panics
 /// If the block is empty.
@@ -357,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_every_length_class_come_back() {
+    fn strings_of_every_length_class_round_trip() {
         for length in [0, 1, 63, 64, 127, 128, 129, 16_380, 16_384, 65_535, 65_536, 3_000_000] {
             let text = vec![b'x'; length];
             let overhead = round(Item::of(&text)) - length;
@@ -375,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn scores_come_back_to_the_bit_but_for_minus_zero() {
+    fn scores_round_trip_exactly_except_negative_zero() {
         for (score, bytes) in [
             (0.0, 1),
             (-0.0, 1),
@@ -401,7 +404,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_element_comes_back(bytes: Vec<u8>, integer: i64, shift in 0u32..64, score: f64) {
+        fn any_element_round_trips(bytes: Vec<u8>, integer: i64, shift in 0u32..64, score: f64) {
             round(Item::of(&bytes));
             round(Item::Integer(integer >> shift));
             let text = (integer >> shift).to_string();

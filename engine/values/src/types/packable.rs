@@ -12,26 +12,26 @@ use super::{Body, BodyView, Collection, CollectionType, Edit, Structure};
 
 /// A structure whose type also has a packed representation. The trait defines how both are read and changed.
 pub trait Packs: Structure {
-    /// As `CollectionType::View`.
+    /// The read-only view. See `CollectionType::View`.
     type View<'a>: Copy
     where
         Self: 'a;
 
     fn view(repr: PackableView<'_, Self>, now: Now) -> Self::View<'_>;
-    /// Elements of a packed block.
+    /// Returns the number of elements in a packed block.
     fn packed_len(block: &[u8]) -> usize;
-    /// As `CollectionType::repeat`.
+    /// Replays a recorded change. See `CollectionType::repeat`.
     fn repeat(edit: &mut Edit<'_, Packable<Self>>, change: &Self::Change<'_>) -> bool;
 }
 
-/// A value of a type whose structure is `S`.
+/// A collection that is either a packed block or a large structure `S`.
 #[derive(Clone, Debug)]
 pub enum Packable<S> {
     Packed(Vec<u8>),
     Large(Shared<S>),
 }
 
-/// The same, borrowed.
+/// A borrowed `Packable`.
 #[derive(Debug)]
 pub enum PackableView<'a, S> {
     Packed(&'a [u8]),
@@ -116,7 +116,7 @@ impl<S: Structure> Shared<S> {
         Self::of(Arc::new(structure.into_collection()))
     }
 
-    /// `collection` must be of this type.
+    /// Wraps a collection, which must hold an `S`.
     pub fn of(collection: Arc<Collection>) -> Self {
         debug_assert_eq!(collection.type_name(), S::TYPE);
         Self { collection, structure: PhantomData }
@@ -126,17 +126,17 @@ impl<S: Structure> Shared<S> {
         self.collection
     }
 
-    /// Whether a change would copy it first.
+    /// Returns whether the structure has other owners, so that `make_mut` would copy it.
     pub fn is_shared(&self) -> bool {
         Arc::strong_count(&self.collection) > 1
     }
 
-    /// To be changed; a copy of it if it is shared.
+    /// Returns the structure for modification, copying it first if it is shared.
     pub fn make_mut(&mut self) -> &mut S {
         S::of_mut(Arc::make_mut(&mut self.collection)).expect(HEADER)
     }
 
-    /// Whether the two are one.
+    /// Returns whether both point to the same allocation.
     #[cfg(test)]
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.collection, &other.collection)

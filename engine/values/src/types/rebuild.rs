@@ -18,17 +18,17 @@ use crate::{CollectionView, TypeName};
 /// Nothing has expired at this time. Expired elements are therefore sent too, and stay until the primary removes them.
 const BEGINNING: Now = Now { wall: Millis(0), steady: Millis(0) };
 
-/// Elements of a table that are taken together, at most.
+/// The maximum number of elements that one step of a table scan asks for.
 const ELEMENTS_STEP_MAX: usize = 256;
 
-/// Where the making of a collection goes on; each type has its own meaning. The default is the beginning.
+/// The position at which a rebuild resumes. Its meaning depends on the type, and the default is the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// A cursor, an index, or how many groups are done.
+    /// A scan cursor, a list index, or the number of completed consumer groups.
     at: u64,
-    /// The next entry of a stream, or of what its group has pending.
+    /// The id of the next stream entry, or of the current group's next pending entry.
     id: StreamId,
-    /// Of a stream: its entries are done.
+    /// Whether all entries of a stream have been written, so that its groups are next.
     groups: bool,
 }
 
@@ -88,7 +88,7 @@ pub fn part(
     }
 }
 
-/// Scans on until there are bytes enough; whether all has been seen.
+/// Continues a scan until `out` has at least `bytes_max` bytes. Returns whether the scan is complete.
 fn step(
     from: &mut Progress,
     bytes_max: usize,
@@ -112,7 +112,7 @@ fn set_field(of: HashField<'_>, out: &mut Changes) {
     }
 }
 
-/// First the entries, then what is known of those that are gone, then group after group.
+/// Writes the next part of a stream: first the entries, then the last id and the counters, and then each group.
 fn stream_part(
     stream: StreamView<'_>,
     from: &mut Progress,

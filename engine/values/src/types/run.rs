@@ -5,19 +5,19 @@
 
 use super::pack::{self, Item};
 
-/// A place between members: every member stands before it or not.
+/// A boundary in the order of members, such as one end of a range.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Edge<'a> {
-    /// In front of all members of this score, or behind them.
+    /// The boundary before all members with this score, or after them if `behind` is set.
     Score { score: f64, behind: bool },
-    /// In front of this member, or behind it, where all scores are the same.
+    /// The boundary before this member, or after it if `behind` is set. It assumes that all scores are equal.
     Lex { member: &'a [u8], behind: bool },
-    /// In front of this member of this score, or behind it.
+    /// The boundary before this score and member, or after them if `behind` is set.
     Member { score: f64, member: &'a [u8], behind: bool },
 }
 
 impl Edge<'_> {
-    /// Whether a member stands before the edge. `member` is asked only if the score leaves it open.
+    /// Returns whether an entry sorts before the edge. `member` is called only if the score does not decide.
     #[inline]
     pub(super) fn is_behind<'m>(&self, score: f64, member: impl FnOnce() -> Item<'m>) -> bool {
         let by_member = |bytes, behind| is_before(member, bytes, behind);
@@ -31,15 +31,15 @@ impl Edge<'_> {
     }
 }
 
-/// Whether a member stands before these bytes, or before what comes right `behind` them. Not inlined, so that a search
-/// by scores stays a short loop.
+/// Returns whether a member is less than `bytes`, or also equal if `behind` is set. This is not inlined, so that a
+/// search by score stays a tight loop.
 #[inline(never)]
 fn is_before<'m>(member: impl FnOnce() -> Item<'m>, bytes: &[u8], behind: bool) -> bool {
     let order = member().cmp_bytes(bytes);
     order.is_lt() || behind && order.is_eq()
 }
 
-/// An entry of a run, and how many bytes it takes.
+/// Returns the score, member and encoded size of a run's first entry.
 #[inline]
 pub(super) fn entry(run: &[u8]) -> (f64, Item<'_>, usize) {
     let (score, before) = pack::read_score(run);
@@ -47,7 +47,7 @@ pub(super) fn entry(run: &[u8]) -> (f64, Item<'_>, usize) {
     (score, member, before + length)
 }
 
-/// How many bytes a run's first entry takes.
+/// Returns the encoded size of a run's first entry.
 #[inline]
 pub(super) fn skip(run: &[u8]) -> usize {
     let before = pack::skip(run);
@@ -58,12 +58,12 @@ pub(super) fn entry_len(score: f64, member: Item<'_>) -> usize {
     pack::score_len(score) + member.packed_len()
 }
 
-/// Where in a run the entry at `index` begins; `index` may be the run's count.
+/// Returns the byte offset of the entry at `index`, which may equal the number of entries.
 pub(super) fn offset_of(run: &[u8], index: usize) -> usize {
     (0..index).fold(0, |offset, _| offset + skip(&run[offset..]))
 }
 
-/// How many entries stand before an edge, and where the next one begins.
+/// Returns the index and byte offset of the first entry after an edge.
 pub(super) fn position(run: &[u8], edge: Edge<'_>) -> (usize, usize) {
     let (mut index, mut offset) = (0, 0);
     while offset < run.len() {
@@ -78,15 +78,15 @@ pub(super) fn position(run: &[u8], edge: Edge<'_>) -> (usize, usize) {
     (index, offset)
 }
 
-/// Where a member's entry begins, and its score.
+/// Returns the byte offset and score of a member's entry.
 #[inline]
 pub(super) fn find(run: &[u8], member: Item<'_>) -> Option<(usize, f64)> {
     match member {
-        // A short text's head is its length: most others differ there.
+        // A short string's header byte is its length, which rules out most other members.
         Item::Text(text) if member.packed_len() == 1 + text.len() => {
             let head = text.len() as u8;
             match text.last_chunk::<TAIL>() {
-                // Members often begin alike (`user:..`) and end differently.
+                // Members often share a prefix such as `user:`, so the suffix is compared first.
                 Some(tail) => find_by(run, |element| {
                     element[0] == head
                         && element[..=text.len()].last_chunk() == Some(tail)
@@ -101,15 +101,15 @@ pub(super) fn find(run: &[u8], member: Item<'_>) -> Option<(usize, f64)> {
     }
 }
 
-/// Bytes at the end of a member that are compared at once, before the rest.
+/// The length of the suffix that is compared in one step, before the rest of a member.
 const TAIL: usize = 8;
 
 #[inline]
-fn find_by(run: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Option<(usize, f64)> {
+fn find_by(run: &[u8], is_match: impl Fn(&[u8]) -> bool) -> Option<(usize, f64)> {
     let mut offset = 0;
     while offset < run.len() {
         let at = offset + pack::skip(&run[offset..]);
-        if is_it(&run[at..]) {
+        if is_match(&run[at..]) {
             return Some((offset, pack::read_score(&run[offset..]).0));
         }
         offset = at + pack::skip(&run[at..]);
@@ -117,12 +117,13 @@ fn find_by(run: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Option<(usize, f64)> {
     None
 }
 
-/// Puts an entry where an offset says, behind `header` bytes that are no part of the run.
+/// Inserts an entry at `offset` of a run, which starts `header` bytes into the buffer.
 pub(super) fn insert(
     bytes: &mut Vec<u8>,
     header: usize,
     offset: usize,
-    (score, member): (f64, Item<'_>),
+    score: f64,
+    member: Item<'_>,
 ) {
     let (at, length, old) = (header + offset, entry_len(score, member), bytes.len());
     bytes.resize(old + length, 0);
@@ -130,29 +131,31 @@ pub(super) fn insert(
     put_entry(&mut bytes[at..at + length], score, member);
 }
 
-/// Takes the entry at an offset away.
+/// Removes the entry at `offset` of a run, which starts `header` bytes into the buffer.
 pub(super) fn remove(bytes: &mut Vec<u8>, header: usize, offset: usize) {
     let at = header + offset;
     let length = skip(&bytes[at..]);
     bytes.drain(at..at + length);
 }
 
-/// Takes the entry at `old` away and puts another one where `new` says, an offset that counts with
-/// the old entry still there.
+/// Removes the entry at offset `old`, and inserts another at offset `new`. Both offsets refer to the run before the
+/// change.
 pub(super) fn replace(
     bytes: &mut Vec<u8>,
     header: usize,
-    (old, new): (usize, usize),
-    (score, member): (f64, Item<'_>),
+    old: usize,
+    new: usize,
+    score: f64,
+    member: Item<'_>,
 ) {
     let (old, new, end) = (header + old, header + new, bytes.len());
     let old_end = old + skip(&bytes[old..]);
     let length = entry_len(score, member);
     let behind = old_end.max(new);
-    // What stands behind both places, and where it goes.
+    // These are the source and destination of the bytes after both positions.
     let tail = behind..end;
     let tail_to = behind + length + old - old_end;
-    // What stands between them, and where it goes.
+    // These are the source and destination of the bytes between the positions, and the new entry's offset.
     let (between, between_to, at) = if new <= old {
         (new..old, new + length, new)
     } else {
@@ -178,27 +181,27 @@ fn put_entry(place: &mut [u8], score: f64, member: Item<'_>) {
     pack::put(member, second);
 }
 
-/// Entries of a run from the back, found from the front, a window at a time.
+/// A reverse iterator over a run. Entries can only be decoded forwards, so it caches a window of their offsets.
 #[derive(Clone, Debug)]
 pub(super) struct Backward<'a> {
     run: &'a [u8],
-    /// Entries that are still to come, of the run's first ones.
+    /// The number of entries that have not been yielded yet.
     left: usize,
-    /// Where the last of them begin, in order.
+    /// The ascending offsets of the last `known` remaining entries.
     offsets: [u32; WINDOW],
     known: usize,
 }
 
-/// Entries whose places are found in one walk over a run.
+/// The number of offsets that one forward pass over a run caches.
 const WINDOW: usize = 64;
 
 impl<'a> Backward<'a> {
-    /// The run's first `left` entries, the last first.
+    /// Creates a reverse iterator over the first `left` entries of a run.
     pub(super) fn new(run: &'a [u8], left: usize) -> Self {
         Self { run, left, offsets: [0; WINDOW], known: 0 }
     }
 
-    fn look(&mut self) {
+    fn fill_window(&mut self) {
         self.known = self.left.min(WINDOW);
         let mut offset = offset_of(self.run, self.left - self.known);
         for place in &mut self.offsets[..self.known] {
@@ -216,7 +219,7 @@ impl<'a> Iterator for Backward<'a> {
             return None;
         }
         if self.known == 0 {
-            self.look();
+            self.fill_window();
         }
         self.left -= 1;
         self.known -= 1;

@@ -19,14 +19,14 @@ use super::{
 use crate::compare::same_bytes;
 use crate::memory::relocation::Defragging;
 
-/// The kind of a block of members; the other is `intset::KIND`.
+/// The header's kind for a block of arbitrary members. The other kind is `intset::KIND`.
 const MEMBERS: u8 = 1;
 
 /// The structure of a large set.
 #[derive(Clone, Debug, Default)]
 pub struct SetTable {
     table: Segmented<Thin>,
-    /// Bytes of the members outside of the table.
+    /// The heap bytes of the members' own allocations.
     members_bytes: usize,
 }
 
@@ -36,19 +36,18 @@ fn hash_of(member: &Thin) -> u64 {
 }
 
 impl SetTable {
-    /// What a search for this hash looks at first.
+    /// Returns the addresses to prefetch for a lookup of `hash`.
     #[inline]
     pub fn lines_of(&self, hash: u64) -> [*const u8; 4] {
         self.table.lines_of(hash)
     }
 
-    /// Where the member of this hash is, as a rule.
+    /// Returns the member that most likely has this hash, for prefetching.
     #[inline]
     pub fn hint(&self, hash: u64) -> Option<&Thin> {
         self.table.hint(hash)
     }
 
-    /// An empty one with room for so many members.
     pub fn with_capacity(members: usize) -> Self {
         Self { table: Segmented::with_capacity(members), members_bytes: 0 }
     }
@@ -62,7 +61,7 @@ impl SetTable {
         self.len() == 0
     }
 
-    /// Heap bytes by usable size.
+    /// Returns the heap usage, as the allocator counts it.
     pub fn bytes(&self) -> usize {
         self.table.bytes() + self.members_bytes
     }
@@ -72,7 +71,7 @@ impl SetTable {
         self.table.find(hash_bytes(member), |of| same_bytes(of.as_slice(), member)).is_some()
     }
 
-    /// True: it is new.
+    /// Adds a member, and returns whether it is new.
     #[inline]
     pub fn insert(&mut self, member: &[u8]) -> bool {
         let (thin, new) = self.table.find_or_insert(
@@ -87,29 +86,29 @@ impl SetTable {
         new
     }
 
-    /// True: it was there.
+    /// Removes a member, and returns whether it existed.
     pub fn remove(&mut self, member: &[u8]) -> bool {
-        let is_it = |of: &Thin| same_bytes(of.as_slice(), member);
-        let Some(thin) = self.table.remove(hash_bytes(member), is_it, hash_of) else {
+        let is_match = |of: &Thin| same_bytes(of.as_slice(), member);
+        let Some(thin) = self.table.remove(hash_bytes(member), is_match, hash_of) else {
             return false;
         };
         self.members_bytes -= thin.heap_bytes();
         true
     }
 
-    /// As `Collection::defrag_some`.
+    /// Runs one slice of defragmentation. See `Collection::defrag_some`.
     pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         self.table.defrag_some(&mut cursor.0, slice, hash_of, Thin::defrag)
     }
 
-    /// As `Collection::free_some`.
+    /// Frees the table incrementally. See `Collection::free_some`.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         let members_bytes = &mut self.members_bytes;
         self.table.free_some(units, |member| *members_bytes -= member.heap_bytes())
     }
 }
 
-/// A set.
+/// A set in either its packed or its large representation.
 pub type Set = Packable<SetTable>;
 
 impl Packs for SetTable {
@@ -139,7 +138,6 @@ impl Packs for SetTable {
 }
 
 impl Set {
-    /// The view of what is owned here.
     pub fn as_view(&self) -> SetView<'_> {
         SetTable::view(self.repr(), Now::default())
     }
@@ -152,11 +150,11 @@ enum Repr<'a> {
     Table(&'a SetTable),
 }
 
-/// A set, to read.
+/// A read-only view of a set.
 #[derive(Clone, Copy, Debug)]
 pub struct SetView<'a>(Repr<'a>);
 
-/// Where a member of a block begins and ends.
+/// Returns the byte range of a member in a packed block.
 fn find_member(block: &[u8], member: Item<'_>) -> Option<std::ops::Range<usize>> {
     let mut at = HEAD_BYTES;
     while at < block.len() {
@@ -187,7 +185,7 @@ impl<'a> SetView<'a> {
         }
     }
 
-    /// Bytes that it takes; constant time.
+    /// Returns the memory usage in constant time. The members of an intset count as 8 bytes each.
     pub fn bytes(self) -> usize {
         match self.0 {
             Repr::Integers(integers) => integers.len() * size_of::<i64>(),
@@ -200,7 +198,7 @@ impl<'a> SetView<'a> {
         self.len() == 0
     }
 
-    /// As OBJECT ENCODING names it.
+    /// Returns the name that OBJECT ENCODING reports.
     pub fn encoding(self) -> &'static str {
         match self.0 {
             Repr::Integers(_) => "intset",
@@ -217,7 +215,7 @@ impl<'a> SetView<'a> {
         }
     }
 
-    /// The same for a member of another set.
+    /// Like `contains`, for an already decoded `Item`, such as a member of another set.
     #[inline]
     pub fn contains_item(self, member: Item<'_>) -> bool {
         match (self.0, member) {
@@ -228,7 +226,7 @@ impl<'a> SetView<'a> {
         }
     }
 
-    /// All members: integers of a block ascending, others in no particular order.
+    /// Iterates over all members. The order is ascending for an intset, and otherwise unspecified.
     pub fn iter(self) -> SetIter<'a> {
         SetIter(match self.0 {
             Repr::Integers(integers) => Walk::Integers(integers, 0),
@@ -237,7 +235,7 @@ impl<'a> SetView<'a> {
         })
     }
 
-    /// A member, all of them equally likely.
+    /// Returns a uniformly random member.
     pub fn random(self, rng: &mut fastrand::Rng) -> Option<Item<'a>> {
         let len = self.len();
         if len == 0 {
@@ -256,9 +254,8 @@ impl<'a> SetView<'a> {
         }
     }
 
-    /// Shows about `count` members from the cursor on (a packed set all of them) and gives the
-    /// cursor to go on from, 0 when all have been seen. Begin with 0. A member that is there from
-    /// the first call to the last is shown at least once.
+    /// Visits about `count` members starting at `cursor`, or all members of a packed set, and returns the next cursor.
+    /// A scan starts and ends with cursor 0. A member that exists throughout the scan is visited at least once.
     pub fn scan(self, cursor: u64, count: usize, visit: &mut dyn FnMut(Item<'a>)) -> u64 {
         match self.0 {
             Repr::Integers(_) | Repr::Members(_) => {
@@ -276,13 +273,13 @@ impl<'a> SetView<'a> {
 
 #[derive(Clone)]
 enum Walk<'a> {
-    /// With the next one's place.
+    /// An intset and the index of its next integer.
     Integers(Integers<'a>, usize),
     Members(&'a [u8]),
     Table(Iter<'a, Thin>),
 }
 
-/// The members of a set.
+/// An iterator over the members of a set.
 #[derive(Clone)]
 pub struct SetIter<'a>(Walk<'a>);
 
@@ -308,7 +305,7 @@ impl<'a> Iterator for SetIter<'a> {
     }
 }
 
-/// The integers as a block of members.
+/// Converts an intset into a block that can hold arbitrary members.
 fn members_of(integers: Integers<'_>) -> Vec<u8> {
     let mut block = Vec::new();
     set_head(&mut block, MEMBERS, integers.len());
@@ -319,7 +316,7 @@ fn members_of(integers: Integers<'_>) -> Vec<u8> {
 }
 
 impl Edit<'_, Set> {
-    /// True: the member is new.
+    /// Adds a member, and returns whether it is new.
     pub fn insert(&mut self, member: &[u8]) -> bool {
         let new = match self.value {
             Set::Large(large) => {
@@ -337,7 +334,7 @@ impl Edit<'_, Set> {
         new
     }
 
-    /// True: the member was there.
+    /// Removes a member, and returns whether it existed.
     pub fn remove(&mut self, member: &[u8]) -> bool {
         let removed = match self.value {
             Set::Large(large) => {
@@ -354,7 +351,7 @@ impl Edit<'_, Set> {
         removed
     }
 
-    /// Removes a member, all of them equally likely.
+    /// Removes and returns a uniformly random member.
     pub fn pop(&mut self, rng: &mut fastrand::Rng) -> Option<Vec<u8>> {
         let member = self.view().random(rng)?.to_vec();
         self.remove(&member);
@@ -363,7 +360,7 @@ impl Edit<'_, Set> {
 
     fn insert_packed(&mut self, member: &[u8]) -> bool {
         let Set::Packed(block) = self.value else {
-            unreachable!("the caller looked");
+            unreachable!("the caller has checked that the set is packed");
         };
         let item = Item::of(member);
         if block::kind(block) != intset::KIND {
@@ -389,10 +386,11 @@ impl Edit<'_, Set> {
         self.insert_member(member, item)
     }
 
-    /// Puts the member into a block of members, if it is not there.
+    /// Adds a member to a `MEMBERS` block, which becomes a table if it exceeds a limit. Returns whether the member is
+    /// new.
     fn insert_member(&mut self, member: &[u8], item: Item<'_>) -> bool {
         let Set::Packed(block) = self.value else {
-            unreachable!("the caller looked");
+            unreachable!("the caller has checked that the set is packed");
         };
         if find_member(block, item).is_some() {
             return false;
@@ -409,7 +407,7 @@ impl Edit<'_, Set> {
         true
     }
 
-    /// The value as a table, which it becomes.
+    /// Returns the table for modification, converting a packed set first.
     fn large(&mut self) -> &mut SetTable {
         if let Set::Packed(block) = self.value {
             let view = SetView::of_block(block);

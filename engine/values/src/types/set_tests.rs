@@ -109,7 +109,7 @@ fn encodings_change_beyond_exactly_the_limits() {
     assert!(pair.insert(b"512"));
     assert_eq!((pair.encoding(), pair.view().len()), ("hashtable", 513));
 
-    // Integers and then a text: as many as a block of members holds, and one more.
+    // Adding a string to an intset gives a listpack up to the entry limit, and a hash table above it.
     for (integers, encoding) in [(127, "listpack"), (128, "hashtable")] {
         let mut pair = Pair::new(PackLimits::default());
         for number in 0..integers {
@@ -128,7 +128,7 @@ fn encodings_change_beyond_exactly_the_limits() {
         assert_eq!(pair.encoding(), encoding, "{len}");
         assert!(pair.view().contains(&vec![b'm'; len]) && pair.view().contains(b"1"));
     }
-    // Integers that are too long as texts.
+    // An integer whose decimal form exceeds the listpack's value limit forces a hash table.
     let limits = PackLimits { set_max_listpack_value: 5, ..PackLimits::default() };
     for (integer, encoding) in [("12345", "listpack"), ("-12345", "hashtable")] {
         let mut pair = Pair::new(limits);
@@ -136,7 +136,7 @@ fn encodings_change_beyond_exactly_the_limits() {
         pair.insert(b"text");
         assert_eq!(pair.encoding(), encoding);
     }
-    // A block of members stays one when only integers are left.
+    // A listpack does not become an intset again when only integers are left.
     let mut pair = Pair::new(PackLimits::default());
     pair.insert(b"text");
     pair.insert(b"1");
@@ -210,7 +210,7 @@ fn every_member_is_as_likely_as_another_and_all_are_popped() {
             *drawn.entry(member).or_insert(0) += 1;
         }
         assert_eq!(drawn.len(), 50);
-        // 200 expected each, standard deviation 14.
+        // Each member is expected 200 times, with a standard deviation of 14.
         assert!(drawn.values().all(|times| (130..270).contains(times)), "{drawn:?}");
         let mut popped = BTreeSet::new();
         while let Some(member) = pair.edit(|set| set.pop(&mut rng)) {
@@ -222,7 +222,7 @@ fn every_member_is_as_likely_as_another_and_all_are_popped() {
 }
 
 #[test]
-fn what_is_shared_is_copied_by_a_change_only() {
+fn a_shared_structure_is_copied_only_on_change() {
     let mut pair = Pair::new(PackLimits { set_max_listpack_entries: 0, ..PackLimits::default() });
     pair.insert(b"a");
     let Set::Large(shared) = pair.set.clone() else { panic!("it is large") };

@@ -19,27 +19,27 @@ use super::{
 };
 use crate::memory::relocation::Defragging;
 
-/// Where a member is: half of its hash, and its leaf. Members with equal halves in one leaf have
-/// equal spots, and it does not matter whose is whose.
+/// A table entry that maps half of a member's hash to its leaf. Members of one leaf with the same half have equal
+/// entries, which are interchangeable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spot {
     hash: u32,
     leaf: LeafId,
 }
 
-/// The half of a member's hash that is kept.
+/// Returns the 32 bits of a member's hash that the table stores.
 fn hash_of(member: &[u8]) -> u32 {
     half(hash_bytes(member))
 }
 
-/// The same of its whole hash.
+/// Returns the upper 32 bits of a full hash.
 fn half(hash: u64) -> u32 {
     (hash >> 32) as u32
 }
 
-/// The hash that places a spot in the table, whose upper bits choose the segment: the half, spread
-/// over 64 bits by multiplication with an odd number (2^64 divided by the golden ratio).
-fn placed(hash: u32) -> u64 {
+/// Expands a stored 32-bit hash to the 64 bits that the table needs, whose upper bits select the segment. The odd
+/// multiplier is 2^64 divided by the golden ratio.
+fn table_hash(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
@@ -51,17 +51,17 @@ pub struct SortedTree {
 }
 
 impl SortedTree {
-    /// Whether a member is in the leaf of a spot.
+    /// Returns whether a member is in the leaf that `spot` points to.
     pub fn holds(&self, spot: Spot, member: &[u8]) -> bool {
         run::find(self.tree.run(spot.leaf), Item::of(member)).is_some()
     }
 
-    /// One without members, to stand in for another.
+    /// Returns an empty set for use as a placeholder.
     pub fn empty() -> Self {
         Self::of_run(&[], 0)
     }
 
-    /// A large set of the entries of one run.
+    /// Builds a large set from a run of `count` entries.
     fn of_run(run: &[u8], count: usize) -> Self {
         let mut large = Self { table: Segmented::with_capacity(count + 1), tree: Tree::new() };
         let mut offset = 0;
@@ -82,16 +82,16 @@ impl SortedTree {
         self.len() == 0
     }
 
-    /// Heap bytes by size class, this struct not included.
+    /// Returns the heap usage by size class, excluding this struct.
     pub fn bytes(&self) -> usize {
         self.table.bytes() + self.tree.bytes()
     }
 
-    /// A member's place and score.
+    /// Returns a member's position and score.
     fn find(&self, member: &[u8]) -> Option<(MemberAt, f64)> {
         let (hash, item) = (hash_of(member), Item::of(member));
         let mut found = None;
-        self.table.find(placed(hash), |spot| {
+        self.table.find(table_hash(hash), |spot| {
             if spot.hash == hash {
                 found = run::find(self.tree.run(spot.leaf), item)
                     .map(|(offset, score)| (MemberAt { leaf: spot.leaf, offset }, score));
@@ -101,68 +101,68 @@ impl SortedTree {
         found
     }
 
-    /// What a search for the member of this hash (`hash_bytes`) looks at first.
+    /// Returns the addresses to prefetch for a lookup of the member whose `hash_bytes` is `hash`.
     #[inline]
     pub fn lines_of(&self, hash: u64) -> [*const u8; 4] {
-        self.table.lines_of(placed(half(hash)))
+        self.table.lines_of(table_hash(half(hash)))
     }
 
-    /// Where that member is, as a rule.
+    /// Returns the table entry that most likely belongs to this hash, for prefetching.
     #[inline]
     pub fn hint(&self, hash: u64) -> Option<&Spot> {
-        self.table.hint(placed(half(hash)))
+        self.table.hint(table_hash(half(hash)))
     }
 
-    /// Prefetches the pointer to the leaf of a spot.
+    /// Prefetches the header of the leaf that `spot` points to.
     #[inline]
     pub fn prefetch_leaf(&self, spot: Spot) {
         self.tree.prefetch_leaf(spot.leaf);
     }
 
-    /// Begins to load the leaf of a spot.
+    /// Prefetches the entries of the leaf that `spot` points to.
     #[inline]
     pub fn prefetch_run(&self, spot: Spot) {
         self.tree.prefetch_run(spot.leaf);
     }
 
-    /// Puts a member in that is not there.
+    /// Inserts a member, which must not exist yet.
     fn insert(&mut self, score: f64, member: &[u8]) {
         let (hash, table) = (hash_of(member), &mut self.table);
         let leaf =
             self.tree.insert(score, member, |member, from, to| moved(table, member, from, to));
-        table.insert(placed(hash), Spot { hash, leaf }, |spot| placed(spot.hash));
+        table.insert(table_hash(hash), Spot { hash, leaf }, |spot| table_hash(spot.hash));
     }
 
-    /// Gives a member that is there another score.
-    fn change(&mut self, (place, old): (MemberAt, f64), score: f64, member: &[u8]) {
+    /// Changes the score of the existing member at `place` from `old` to `score`.
+    fn change(&mut self, place: MemberAt, old: f64, score: f64, member: &[u8]) {
         if self.tree.change_within(place, score, member) {
             return;
         }
         let table = &mut self.table;
-        // Meanwhile the member's spot names a leaf that no longer holds it or no longer exists. That is harmless,
-        // because equal spots are interchangeable.
+        // Until `relocate`, the member's table entry points to a leaf that no longer holds it or no longer exists. That
+        // is harmless, because equal entries are interchangeable.
         self.tree.remove(place, old, member, |member, from, to| moved(table, member, from, to));
         let leaf =
             self.tree.insert(score, member, |member, from, to| moved(table, member, from, to));
         relocate(table, hash_of(member), place.leaf, leaf);
     }
 
-    /// Takes a member out whose place and score these are.
-    fn remove(&mut self, (place, score): (MemberAt, f64), member: &[u8]) {
+    /// Removes a member, given its position and score.
+    fn remove(&mut self, place: MemberAt, score: f64, member: &[u8]) {
         let (hash, table) = (hash_of(member), &mut self.table);
         let spot = Spot { hash, leaf: place.leaf };
-        let gone = table.remove(placed(hash), |other| *other == spot, |spot| placed(spot.hash));
+        let gone = table.remove(table_hash(hash), |other| *other == spot, |spot| table_hash(spot.hash));
         debug_assert!(gone.is_some(), "table and tree hold the same members");
         self.tree.remove(place, score, member, |member, from, to| moved(table, member, from, to));
     }
 
-    /// As `Collection::defrag_some`.
+    /// Runs one slice of defragmentation. See `Collection::defrag_some`.
     pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
-        self.table.defrag_some(&mut cursor.0, slice, |spot| placed(spot.hash), |_, _| ())
+        self.table.defrag_some(&mut cursor.0, slice, |spot| table_hash(spot.hash), |_, _| ())
             && self.tree.defrag_some(&mut cursor.1, slice)
     }
 
-    /// Frees some leaves or members, one unit each, until no units are left. True: nothing is left.
+    /// Frees leaves and table entries at one unit each until `units` is used up. Returns whether all have been freed.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         self.tree.free_some(units) && *units > 0 && self.table.free_some(units, |_| ())
     }
@@ -174,11 +174,11 @@ fn moved(table: &mut Segmented<Spot>, member: Item<'_>, from: LeafId, to: LeafId
 
 fn relocate(table: &mut Segmented<Spot>, hash: u32, from: LeafId, to: LeafId) {
     let spot = Spot { hash, leaf: from };
-    let found = table.find_mut(placed(hash), |other| *other == spot);
+    let found = table.find_mut(table_hash(hash), |other| *other == spot);
     found.expect("every member of a leaf has a spot").leaf = to;
 }
 
-/// A sorted set.
+/// A sorted set in either its packed or its large representation.
 pub type SortedSet = Packable<SortedTree>;
 
 impl Packs for SortedTree {
@@ -208,13 +208,12 @@ impl Packs for SortedTree {
 }
 
 impl SortedSet {
-    /// The view of what is owned here.
     pub fn as_view(&self) -> SortedView<'_> {
         self.repr()
     }
 }
 
-/// A sorted set, to read. A rank is a member's place from the lowest score on, from 0.
+/// A read-only view of a sorted set. A rank is a member's zero-based index in ascending order.
 pub type SortedView<'a> = PackableView<'a, SortedTree>;
 
 impl<'a> SortedView<'a> {
@@ -225,7 +224,7 @@ impl<'a> SortedView<'a> {
         }
     }
 
-    /// Bytes that it takes; constant time.
+    /// Returns the memory usage in constant time.
     pub fn bytes(self) -> usize {
         match self {
             Self::Packed(block) => block.len(),
@@ -237,7 +236,7 @@ impl<'a> SortedView<'a> {
         self.len() == 0
     }
 
-    /// As OBJECT ENCODING names it.
+    /// Returns the name that OBJECT ENCODING reports.
     pub fn encoding(self) -> &'static str {
         match self {
             Self::Packed(_) => "listpack",
@@ -254,14 +253,14 @@ impl<'a> SortedView<'a> {
         }
     }
 
-    /// A member's rank and score; `reverse`: the rank from the highest score on.
+    /// Returns a member's rank and score. With `reverse`, ranks count from the highest score.
     pub fn rank(self, member: &[u8], reverse: bool) -> Option<(usize, f64)> {
         let score = self.score(member)?;
         let rank = self.rank_of(Edge::Member { score, member, behind: false });
         Some((if reverse { self.len() - 1 - rank } else { rank }, score))
     }
 
-    /// How many members stand before an edge: the rank of the first one behind it.
+    /// Returns the number of members before an edge, which is the rank of the first member after it.
     pub fn rank_of(self, edge: Edge<'_>) -> usize {
         match self {
             Self::Packed(block) => run::position(packed_run(block), edge).0,
@@ -269,22 +268,22 @@ impl<'a> SortedView<'a> {
         }
     }
 
-    /// How many members stand between two edges.
+    /// Returns the number of members between two edges.
     pub fn count_between(self, from: Edge<'_>, to: Edge<'_>) -> usize {
         self.rank_of(to).saturating_sub(self.rank_of(from))
     }
 
-    /// The member of a rank, and its score.
+    /// Returns the member and score at a rank.
     pub fn at(self, rank: usize) -> Option<(Item<'a>, f64)> {
         self.range(rank, 1).next()
     }
 
-    /// All members, from the lowest score on.
+    /// Iterates over all members in ascending order.
     pub fn iter(self) -> SortedIter<'a> {
         self.range(0, usize::MAX)
     }
 
-    /// Up to `length` members from a rank on, ascending.
+    /// Iterates over up to `length` members in ascending order, starting at `rank`.
     pub fn range(self, rank: usize, length: usize) -> SortedIter<'a> {
         let left = length.min(self.len().saturating_sub(rank));
         if left == 0 {
@@ -295,7 +294,7 @@ impl<'a> SortedView<'a> {
         SortedIter::Up(Up { run, next, left })
     }
 
-    /// Up to `length` members from a rank on, descending: that member, the one before it, ..
+    /// Iterates over up to `length` members in descending order, starting at `rank`.
     pub fn range_rev(self, rank: usize, length: usize) -> SortedIter<'a> {
         let there = if rank < self.len() { rank + 1 } else { 0 };
         let left = length.min(there);
@@ -306,7 +305,8 @@ impl<'a> SortedView<'a> {
         SortedIter::Down(Down { run: Backward::new(run, index + 1), next, left })
     }
 
-    /// The run that holds a rank below the count, the index in it, and the leaf that it is.
+    /// Returns the run that contains `rank`, the index in that run and, for a large set, its leaf. `rank` must be in
+    /// bounds.
     fn start(self, rank: usize) -> (&'a [u8], usize, Option<(&'a Tree, LeafId)>) {
         match self {
             Self::Packed(block) => (packed_run(block), rank, None),
@@ -317,13 +317,13 @@ impl<'a> SortedView<'a> {
         }
     }
 
-    /// A member, all of them equally likely.
+    /// Returns a uniformly random member and its score.
     pub fn random(self, rng: &mut fastrand::Rng) -> Option<(Item<'a>, f64)> {
         if self.is_empty() { None } else { self.at(rng.usize(..self.len())) }
     }
 
-    /// Shows about `count` members from the cursor on and gives the next cursor, 0 at the end: as
-    /// `Segmented::scan`. A packed set is shown whole.
+    /// Visits about `count` members starting at `cursor`, or all members of a packed set. Returns the next cursor, or 0
+    /// at the end. See `Segmented::scan` for the guarantees.
     pub fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Item<'a>, f64)) -> u64 {
         let large = match self {
             Self::Packed(_) => {
@@ -336,7 +336,7 @@ impl<'a> SortedView<'a> {
         large.table.scan(
             cursor,
             count,
-            |spot| placed(spot.hash),
+            |spot| table_hash(spot.hash),
             |spot| {
                 let run = large.tree.run(spot.leaf);
                 let mut offset = 0;
@@ -352,8 +352,8 @@ impl<'a> SortedView<'a> {
     }
 }
 
-/// Members with their scores one after another, from a rank on.
-// A box would be an allocation for each range that is read from the top.
+/// An iterator over a range of members and their scores.
+// Boxing the larger variant would cost an allocation for each reverse range.
 #[allow(clippy::large_enum_variant)]
 #[derive(Clone, Debug)]
 pub enum SortedIter<'a> {
@@ -383,12 +383,12 @@ impl<'a> Iterator for SortedIter<'a> {
 
 impl ExactSizeIterator for SortedIter<'_> {}
 
-/// Ascending.
+/// The state of an ascending `SortedIter`.
 #[derive(Clone, Debug)]
 pub struct Up<'a> {
-    /// What is left of the run that the walk is in.
+    /// The unvisited entries of the current run.
     run: &'a [u8],
-    /// The leaf that it is of.
+    /// The tree and the current leaf, or `None` for a packed set.
     next: Option<(&'a Tree, LeafId)>,
     left: usize,
 }
@@ -408,11 +408,11 @@ impl<'a> Up<'a> {
     }
 }
 
-/// Descending.
+/// The state of a descending `SortedIter`.
 #[derive(Clone, Debug)]
 pub struct Down<'a> {
     run: Backward<'a>,
-    /// The leaf that the run is of.
+    /// The tree and the current leaf, or `None` for a packed set.
     next: Option<(&'a Tree, LeafId)>,
     left: usize,
 }
@@ -431,18 +431,18 @@ impl<'a> Down<'a> {
     }
 }
 
-/// What became of a member that was put.
+/// The outcome of setting a member's score.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Put {
     Added,
-    /// It had this score.
+    /// The score has changed from this previous value.
     Changed(f64),
-    /// It had that score already.
+    /// The member already had the requested score.
     Same,
 }
 
 impl Put {
-    // Equality is meant: an equal score changes nothing.
+    // The exact comparison is intended, because only an identical score changes nothing.
     #[allow(clippy::float_cmp)]
     fn of(old: f64, new: f64) -> Self {
         if old == new { Self::Same } else { Self::Changed(old) }
@@ -450,7 +450,7 @@ impl Put {
 }
 
 impl Edit<'_, SortedSet> {
-    /// Gives a member a score, which is not NaN.
+    /// Adds a member or updates its score, which must not be NaN.
     pub fn put(&mut self, member: &[u8], score: f64) -> Put {
         debug_assert!(!score.is_nan(), "handlers refuse NaN");
         // Negative zero equals zero and is stored as zero.
@@ -462,8 +462,8 @@ impl Edit<'_, SortedSet> {
         put
     }
 
-    /// Puts a member into the block. None: the set is large, or has become so since the block may
-    /// not hold the entry; nothing was put.
+    /// Adds or updates a member of a packed set. Returns `None` without doing so if the set is large, or has just been
+    /// converted because the entry does not fit.
     fn put_packed(&mut self, member: &[u8], score: f64) -> Option<Put> {
         let SortedSet::Packed(block) = &mut *self.value else { return None };
         let item = Item::of(member);
@@ -492,8 +492,8 @@ impl Edit<'_, SortedSet> {
         let edge = Edge::Member { score, member, behind: false };
         let (_, offset) = run::position(packed_run(block), edge);
         match old {
-            Some((old, _)) => run::replace(block, ELEMENTS, (old, offset), (score, item)),
-            None => run::insert(block, ELEMENTS, offset, (score, item)),
+            Some((old, _)) => run::replace(block, ELEMENTS, old, offset, score, item),
+            None => run::insert(block, ELEMENTS, offset, score, item),
         }
         set_packed_count(block, count);
         Some(put)
@@ -503,13 +503,13 @@ impl Edit<'_, SortedSet> {
         let SortedSet::Large(large) = &mut *self.value else {
             unreachable!("what is not packed is large");
         };
-        let Some(found) = large.find(member) else {
+        let Some((place, old)) = large.find(member) else {
             large.make_mut().insert(score, member);
             return Put::Added;
         };
-        let put = Put::of(found.1, score);
+        let put = Put::of(old, score);
         if put != Put::Same {
-            large.make_mut().change(found, score, member);
+            large.make_mut().change(place, old, score, member);
         }
         put
     }
@@ -525,9 +525,9 @@ impl Edit<'_, SortedSet> {
                 score
             }
             SortedSet::Large(large) => {
-                let found = large.find(member)?;
-                large.make_mut().remove(found, member);
-                found.1
+                let (place, score) = large.find(member)?;
+                large.make_mut().remove(place, score, member);
+                score
             }
         };
         self.record(|| SortedChange::Remove { member });
@@ -547,14 +547,14 @@ impl Edit<'_, SortedSet> {
             SortedSet::Large(large) => {
                 let (leaf, index) = large.tree.at(rank);
                 let offset = run::offset_of(large.tree.run(leaf), index);
-                large.make_mut().remove((MemberAt { leaf, offset }, score), &member);
+                large.make_mut().remove(MemberAt { leaf, offset }, score, &member);
             }
         }
         self.record(|| SortedChange::Remove { member: &member });
         Some((member, score))
     }
 
-    /// Takes the member with the lowest (`Front`) or the highest score away.
+    /// Removes and returns the member with the lowest (`Front`) or highest (`Back`) score.
     pub fn pop(&mut self, end: End) -> Option<(Vec<u8>, f64)> {
         match end {
             End::Front => self.remove_at(0),

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::types::{Body, Changes, CollectionType, PackLimits};
 
-/// A score that can be a key. Never NaN, never minus zero.
+/// A totally ordered score for use as a map key. It is never NaN or negative zero.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Score(f64);
 
@@ -152,7 +152,7 @@ impl Trial {
         }
     }
 
-    /// Looks at what one draw of everything hits.
+    /// Compares each kind of query with the model, for one score and member.
     fn check_around(&self, rng: &mut fastrand::Rng, score: f64, member: &[u8]) {
         let (view, score) = (self.set.as_view(), score + 0.0);
         assert_eq!(view.score(member), self.scores.get(member).copied());
@@ -215,7 +215,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
     #[test]
-    fn a_sorted_set_is_what_an_ordered_map_is(
+    fn a_sorted_set_behaves_like_an_ordered_map(
         packed in prop::sample::select(vec![0usize, 4, 128, 100_000]),
         steps in prop::collection::vec(step(), 1..400),
         looks in prop::collection::vec((member(), score()), 40),
@@ -236,7 +236,7 @@ fn a_hundred_thousand_random_operations() {
     let mut rng = fastrand::Rng::with_seed(7);
     let mut trial = Trial::new(128);
     for number in 0..100_000 {
-        // Mostly growing, then mostly shrinking, then growing again.
+        // The set alternates between phases of growing and shrinking.
         let shrinking = (number / 20_000) % 2 == 1;
         let member = match rng.u32(..10) {
             0..4 => rng.u32(..6000).to_string().into_bytes(),
@@ -265,7 +265,7 @@ fn a_hundred_thousand_random_operations() {
 }
 
 #[test]
-fn scores_that_change_a_little_change_places_a_little() {
+fn small_score_changes_keep_the_set_ordered() {
     let mut rng = fastrand::Rng::with_seed(11);
     for packed in [0, 100_000] {
         let mut trial = Trial::new(packed);
@@ -277,7 +277,7 @@ fn scores_that_change_a_little_change_places_a_little() {
         for step in 0..20_000 {
             let member = name(rng.u32(..members));
             let old = trial.scores[&member];
-            // Scores of all lengths, 1 to 9 bytes.
+            // The scores cover encoded lengths from 1 to 9 bytes.
             let score = match rng.u32(..12) {
                 0 => old + 0.5,
                 1 => old * 1.001,
@@ -301,7 +301,7 @@ fn an_entry_is_replaced_wherever_the_other_one_belongs() {
     let run_of = |entries: &[(f64, &str)]| {
         entries.iter().fold(b"head".to_vec(), |mut run, (score, member)| {
             let end = run.len() - 4;
-            run::insert(&mut run, 4, end, (*score, Item::of(member.as_bytes())));
+            run::insert(&mut run, 4, end, *score, Item::of(member.as_bytes()));
             run
         })
     };
@@ -311,7 +311,7 @@ fn an_entry_is_replaced_wherever_the_other_one_belongs() {
                 members.iter().map(|member| (1000.0, member.as_str())).collect();
             let mut run = run_of(&entries);
             let [from, to] = [old, new].map(|index| run::offset_of(&run[4..], index));
-            run::replace(&mut run, 4, (from, to), (score, Item::of(b"other")));
+            run::replace(&mut run, 4, from, to, score, Item::of(b"other"));
             entries.insert(new, (score, "other"));
             entries.remove(if new <= old { old + 1 } else { old });
             assert_eq!(run, run_of(&entries), "{old} to {new}, {score}");
@@ -412,7 +412,7 @@ fn small_sets_take_few_bytes() {
     assert_eq!(block.len(), 142);
 }
 
-/// Bytes for each member beyond its 12 own ones.
+/// Builds a set of 12-byte members, and returns the overhead per member in bytes.
 fn overhead(count: u32, score: impl Fn(u32) -> f64, order: impl Fn(u32) -> u32) -> f64 {
     let limits = PackLimits::default();
     let mut set = SortedSet::empty();
@@ -427,8 +427,8 @@ fn overhead(count: u32, score: impl Fn(u32) -> f64, order: impl Fn(u32) -> u32) 
 
 #[test]
 fn large_sets_take_less_than_half_of_a_skip_list() {
-    // A skip list with a hash table beside it takes some 55 bytes a member.
-    // Each number once: the factor has no divisor in common with 100,000.
+    // A skip list with its hash table takes about 55 bytes per member. `scattered` is a permutation, because its factor
+    // is coprime to 100,000.
     let scattered = |number: u32| (u64::from(number) * 7_368_787 % 100_000) as u32;
     for (name, bytes, most) in [
         ("by time", overhead(100_000, f64::from, |number| number), 24.0),
@@ -462,7 +462,7 @@ fn a_large_set_is_freed_in_slices() {
 }
 
 #[test]
-fn a_copy_lives_on_its_own() {
+fn a_clone_is_independent() {
     let mut trial = Trial::new(0);
     for number in 0..500u32 {
         trial.step(Step::Put(number.to_string().into_bytes(), f64::from(number % 9)));

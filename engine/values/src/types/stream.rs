@@ -4,10 +4,11 @@
 //!
 //! ```text
 //! block: | fields 1 | name .. | entry | entry | ..      (all as elements of `pack`)
-//! entry: | own 1 | milliseconds | sequence | value ..      own = 0: with the names of the block
-//!                                          | name value .. own > 0: so many fields of its own
+//! entry: | own 1 | milliseconds | sequence | value ..      own = 0: uses the block's field names
+//!                                          | name value .. own > 0: the number of its own fields
 //! ```
-//! Milliseconds count from the block's first id, and the sequence too within the same millisecond.
+//! Milliseconds are relative to the block's first id. So is the sequence of an entry in the same millisecond as that
+//! id.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -30,21 +31,21 @@ use crate::memory::relocation::Defragging;
 const BLOCK_ENTRIES_MAX: usize = 4096;
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 
-/// What an element of a `BTreeMap` that is filled in ascending order takes beside itself: its nodes
-/// have 11 places, 6 of them used, and a few words of their own.
+/// Estimates the memory per element of a `BTreeMap` that is filled in ascending order. Each node has a small header and
+/// 11 slots, of which 6 are used.
 const fn tree_bytes(element: usize) -> usize {
     (11 * element + 16) / 6
 }
 
-/// What a block takes in the map of blocks.
+/// The memory per block in the map of blocks.
 const BLOCK_NODE_BYTES: usize = tree_bytes(size_of::<StreamId>() + size_of::<Block>());
 
-/// What an element of a map or a set from ids takes, with a value of so many bytes.
+/// Estimates the memory per element of a B-tree whose keys are ids and whose values have `value` bytes.
 pub(super) const fn id_node_bytes(value: usize) -> usize {
     tree_bytes(size_of::<StreamId>() + value)
 }
 
-/// The id of an entry: milliseconds, then a sequence within them.
+/// The id of a stream entry: a time in milliseconds, and a sequence number within that millisecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct StreamId {
     pub ms: u64,
@@ -55,7 +56,7 @@ impl StreamId {
     pub const MIN: Self = Self { ms: 0, seq: 0 };
     pub const MAX: Self = Self { ms: u64::MAX, seq: u64::MAX };
 
-    /// The least id above; None: there is none.
+    /// Returns the next greater id, or `None` for `MAX`.
     #[must_use]
     pub fn next(self) -> Option<Self> {
         match self.seq.checked_add(1) {
@@ -64,7 +65,7 @@ impl StreamId {
         }
     }
 
-    /// The greatest id below; None: there is none.
+    /// Returns the next smaller id, or `None` for `MIN`.
     #[must_use]
     pub fn previous(self) -> Option<Self> {
         match self.seq.checked_sub(1) {
@@ -80,16 +81,17 @@ impl std::fmt::Display for StreamId {
     }
 }
 
-/// Neighbouring entries.
+/// A packed block of consecutive entries.
 #[derive(Clone, Debug)]
 struct Block {
     bytes: Vec<u8>,
     count: u32,
-    /// Entries that were here and are gone: the block fills up by them too, as in Redis.
-    gone: u32,
-    /// What all those entries would take in Redis. Blocks end where its do, so that approximate trimming leaves as many.
+    /// The number of deleted entries. As in Redis, they still count towards the block's limit.
+    removed: u32,
+    /// The size of all entries, including deleted ones, in a Redis listpack. Blocks end at the same entries as in
+    /// Redis, so that approximate trimming gives the same result.
     listpack_bytes: u32,
-    /// The greatest id that was ever in it.
+    /// The greatest id ever added to the block.
     last: StreamId,
 }
 
@@ -110,12 +112,12 @@ impl Block {
     }
 }
 
-/// A walk through the entries of a block.
+/// An iterator over the entries of a block.
 #[derive(Clone, Debug)]
 struct Walk<'a> {
     base: StreamId,
     bytes: &'a [u8],
-    /// Where the block's own names begin, and how many there are.
+    /// The offset of the block's common field names. `fields` is their number.
     names: usize,
     fields: usize,
     at: usize,
@@ -154,26 +156,26 @@ impl<'a> Iterator for Walk<'a> {
     }
 }
 
-/// An entry, borrowed.
+/// A borrowed stream entry.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamEntry<'a> {
     pub id: StreamId,
     fields: usize,
-    /// The block's names, if the entry has them; otherwise they stand before the values.
+    /// The block's common field names, if the entry uses them. Otherwise each name precedes its value in `body`.
     names: Option<&'a [u8]>,
     body: &'a [u8],
-    /// Where it stands in its block.
+    /// The entry's start and end offsets in its block.
     span: (usize, usize),
 }
 
 impl<'a> StreamEntry<'a> {
-    /// How many fields it has.
-    #[allow(clippy::len_without_is_empty)] // An entry has a field at least.
+    /// Returns the number of fields.
+    #[allow(clippy::len_without_is_empty)] // An entry has at least one field.
     pub fn len(&self) -> usize {
         self.fields
     }
 
-    /// Its fields with their values, in order.
+    /// Iterates over the fields and their values, in order.
     pub fn fields(self) -> impl Iterator<Item = (Item<'a>, Item<'a>)> {
         let (mut names, mut body) = (self.names, self.body);
         let take = |from: &mut &'a [u8]| {
@@ -191,20 +193,21 @@ impl<'a> StreamEntry<'a> {
     }
 }
 
-/// What is trimmed: all but the latest entries, or all below an id.
+/// The target of a trim: a maximum length (MAXLEN) or a minimum id (MINID).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrimTo {
     Length(u64),
     Id(StreamId),
 }
 
-/// How far a trim goes.
+/// The options of a trim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trim {
     pub to: TrimTo,
-    /// Only whole blocks go.
+    /// Whether only whole blocks are removed, as in approximate trimming.
     pub whole_blocks: bool,
-    /// No block goes once more entries than this would be gone; 0: no bound.
+    /// Trimming stops at the first block that would raise the number of removed entries above this limit. 0 means no
+    /// limit.
     pub entries_max: u64,
 }
 
@@ -213,20 +216,20 @@ pub struct Trim {
 pub struct StreamLog {
     blocks: BTreeMap<StreamId, Block>,
     length: u64,
-    /// The greatest id ever.
+    /// The greatest id ever added.
     pub(super) last: StreamId,
-    /// The greatest id that XDEL has taken out.
+    /// The greatest id that XDEL has removed.
     pub(super) deleted: StreamId,
-    /// Entries ever added.
+    /// The number of entries ever added.
     pub(super) added: u64,
     pub(super) groups: BTreeMap<Box<[u8]>, Group>,
-    /// Whether it was ever changed: an untouched one is no value yet.
-    pub(super) made: bool,
-    /// Heap bytes of everything below this struct.
+    /// Whether the stream has ever been modified. Until then, its key does not exist.
+    pub(super) is_created: bool,
+    /// The heap bytes of the blocks and groups, excluding this struct.
     pub(super) bytes: usize,
 }
 
-static NOTHING: StreamLog = StreamLog::new();
+static EMPTY_LOG: StreamLog = StreamLog::new();
 
 impl StreamLog {
     pub(crate) const fn new() -> Self {
@@ -237,12 +240,12 @@ impl StreamLog {
             deleted: StreamId::MIN,
             added: 0,
             groups: BTreeMap::new(),
-            made: false,
+            is_created: false,
             bytes: 0,
         }
     }
 
-    /// Heap bytes, its own place included.
+    /// Returns the heap usage, including this struct's own allocation.
     pub fn bytes(&self) -> usize {
         heap_bytes(size_of::<Self>()) + self.bytes
     }
@@ -255,7 +258,7 @@ impl StreamLog {
         self.length == 0
     }
 
-    /// As `Collection::defrag_some`. Groups are seen as far as the first call's units last.
+    /// Runs one slice of `Collection::defrag_some`. Groups are processed only in the first call, within its budget.
     pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         let from = StreamId { ms: cursor.0, seq: cursor.1 };
         if from == StreamId::MIN {
@@ -278,7 +281,8 @@ impl StreamLog {
         true
     }
 
-    /// Frees blocks and then what the groups have, one unit each, until no units are left.
+    /// Frees blocks, then pending entries and groups, at one unit each until `units` is used up. Returns whether all
+    /// have been freed.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         while *units > 0 {
             let Some((_, block)) = self.blocks.pop_last() else { break };
@@ -319,7 +323,7 @@ impl StreamLog {
         let listpack_bytes = fields.iter().step_by(2).fold(LISTPACK_HEADER_BYTES, |sum, name| {
             sum.saturating_add(listpack_size(Item::of(name)))
         });
-        let mut block = Block { bytes: Vec::new(), count: 0, gone: 0, listpack_bytes, last: id };
+        let mut block = Block { bytes: Vec::new(), count: 0, removed: 0, listpack_bytes, last: id };
         pack::write(Item::Integer(fields.len() as i64 / 2), &mut block.bytes);
         for name in fields.iter().step_by(2) {
             pack::write(Item::of(name), &mut block.bytes);
@@ -334,10 +338,10 @@ impl StreamLog {
         self.length += 1;
         self.added += 1;
         self.last = id;
-        self.made = true;
+        self.is_created = true;
     }
 
-    /// The block that would hold the id.
+    /// Returns the block that would contain `id`, with its base id.
     fn block_of(&self, id: StreamId) -> Option<(StreamId, &Block)> {
         self.blocks.range(..=id).next_back().map(|(base, block)| (*base, block))
     }
@@ -345,18 +349,18 @@ impl StreamLog {
     fn delete(&mut self, id: StreamId) -> bool {
         let Some((base, block)) = self.block_of(id) else { return false };
         let Some(entry) = block.walk(base).find(|entry| entry.id == id) else { return false };
-        self.cut(base, entry.span, 1);
+        self.cut(base, entry.span.0, entry.span.1, 1);
         self.deleted = self.deleted.max(id);
         true
     }
 
-    /// Takes `count` neighbouring entries out of a block.
-    fn cut(&mut self, base: StreamId, (start, end): (usize, usize), count: u32) {
+    /// Removes the `count` consecutive entries in the byte range `start..end` of a block.
+    fn cut(&mut self, base: StreamId, start: usize, end: usize, count: u32) {
         let block = self.blocks.get_mut(&base).expect("the entries were found in it");
         self.bytes -= block.heap();
         self.length -= u64::from(count);
         block.count -= count;
-        block.gone += count;
+        block.removed += count;
         if block.count == 0 {
             self.blocks.remove(&base);
             return;
@@ -365,7 +369,7 @@ impl StreamLog {
         self.bytes += block.heap();
     }
 
-    /// Takes out all entries below this id.
+    /// Removes all entries with ids below `before`.
     fn trim_before(&mut self, before: StreamId) {
         while let Some(first) = self.blocks.first_entry() {
             let base = *first.key();
@@ -382,19 +386,19 @@ impl StreamLog {
                 span = Some((start, entry.span.1));
                 count += 1;
             }
-            if let Some(span) = span {
-                self.cut(base, span, count);
+            if let Some((start, end)) = span {
+                self.cut(base, start, end, count);
             }
             return;
         }
     }
 
-    /// The id below which a trim takes everything out; None: it takes out nothing.
+    /// Returns the id below which a trim would remove all entries, or `None` if it would remove nothing.
     fn trim_end(&self, trim: Trim) -> Option<StreamId> {
-        let (mut length, mut gone, mut end) = (self.length, 0, None);
+        let (mut length, mut removed, mut end) = (self.length, 0, None);
         for (&base, block) in &self.blocks {
             let count = u64::from(block.count);
-            let over = trim.entries_max > 0 && gone + count > trim.entries_max;
+            let over = trim.entries_max > 0 && removed + count > trim.entries_max;
             if over || matches!(trim.to, TrimTo::Length(most) if length <= most) {
                 break;
             }
@@ -403,7 +407,7 @@ impl StreamLog {
                 TrimTo::Id(least) => block.last < least,
             };
             if whole {
-                (length, gone) = (length - count, gone + count);
+                (length, removed) = (length - count, removed + count);
                 end = Some(block.last.next().unwrap_or(StreamId::MAX));
                 continue;
             }
@@ -415,14 +419,14 @@ impl StreamLog {
         end
     }
 
-    /// The least id that is there.
+    /// Returns the id of the first entry.
     pub(super) fn first(&self) -> Option<StreamId> {
         StreamView(self).first().map(|entry| entry.id)
     }
 }
 
-/// Within a block of which something stays: the id of the first entry that does, if others stand
-/// before it. `length`: that of the stream from this block on.
+/// For a block that a trim does not remove entirely, returns the id below which entries are removed, or `None` if all
+/// stay. `length` is the number of entries in this and all later blocks.
 fn partial_end(walk: Walk<'_>, to: TrimTo, length: u64) -> Option<StreamId> {
     let mut walk = walk;
     match to {
@@ -437,13 +441,13 @@ fn partial_end(walk: Walk<'_>, to: TrimTo, length: u64) -> Option<StreamId> {
     }
 }
 
-/// What a group's name takes.
+/// Returns the memory of a group's name and of its entry in the map of groups.
 pub(super) fn group_key_bytes(name: &[u8]) -> usize {
     heap_bytes(name.len()) + tree_bytes(size_of::<Box<[u8]>>() + size_of::<Group>())
 }
 
-/// The bytes of Redis's block besides its entries and their common names, and those of an entry besides its id and
-/// fields.
+/// The fixed overheads of a stream listpack in Redis: per block, excluding the common field names, and per entry,
+/// excluding the id and fields.
 const LISTPACK_HEADER_BYTES: u32 = 15;
 const LISTPACK_ENTRY_BYTES: u32 = 4;
 
@@ -473,10 +477,10 @@ fn has_room(block: &Block, size: usize, limits: &PackLimits) -> bool {
     let bytes_max = most(limits.stream_node_max_bytes, BLOCK_BYTES_MAX);
     let entries_max = most(limits.stream_node_max_entries, BLOCK_ENTRIES_MAX);
     block.bytes.len().max(block.listpack_bytes as usize) + size < bytes_max
-        && ((block.count + block.gone) as usize) < entries_max
+        && ((block.count + block.removed) as usize) < entries_max
 }
 
-/// Appends an entry to its block, which names fields already. `fields`: name, value, name, ….
+/// Appends an entry to a block whose common field names have been written. `fields` alternates names and values.
 fn push_entry(block: &mut Block, base: StreamId, id: StreamId, fields: &[&[u8]]) {
     let mut walk = block.walk(base);
     walk.at = walk.names;
@@ -508,7 +512,7 @@ fn push_entry(block: &mut Block, base: StreamId, id: StreamId, fields: &[&[u8]])
     block.last = id;
 }
 
-/// A stream.
+/// An owned, copy-on-write stream.
 #[derive(Clone, Debug)]
 pub struct Stream(Shared<StreamLog>);
 
@@ -520,7 +524,7 @@ impl CollectionType for Stream {
         Self(Shared::new(StreamLog::new()))
     }
 
-    /// Only what was never changed is packed: into nothing.
+    /// Streams have no packed form, so the block must be empty. It represents a new stream.
     fn from_packed(bytes: Vec<u8>) -> Self {
         debug_assert!(bytes.is_empty());
         Self::empty()
@@ -536,22 +540,21 @@ impl CollectionType for Stream {
 
     fn view(body: BodyView<'_>, _now: Now) -> StreamView<'_> {
         match body {
-            BodyView::Packed(_) => StreamView(&NOTHING),
+            BodyView::Packed(_) => StreamView(&EMPTY_LOG),
             BodyView::Large(large) => StreamView(packable::structure(large)),
         }
     }
 
     fn is_empty(&self) -> bool {
-        !self.0.made
+        !self.0.is_created
     }
 
     fn repeat(edit: &mut Edit<'_, Self>, change: &StreamChange<'_>) -> bool {
-        edit.repeat_change(change)
+        edit.replay_change(change)
     }
 }
 
 impl Stream {
-    /// The view of what is owned here.
     pub fn as_view(&self) -> StreamView<'_> {
         StreamView(&self.0)
     }
@@ -561,7 +564,7 @@ impl Stream {
     }
 }
 
-/// A stream, to read.
+/// A read-only view of a stream.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamView<'a>(&'a StreamLog);
 
@@ -570,7 +573,7 @@ impl<'a> StreamView<'a> {
         self.0.len()
     }
 
-    /// Bytes that it takes; constant time.
+    /// Returns the memory usage in constant time.
     pub fn bytes(self) -> usize {
         self.0.bytes()
     }
@@ -579,27 +582,27 @@ impl<'a> StreamView<'a> {
         self.0.length == 0
     }
 
-    /// As OBJECT ENCODING names it.
+    /// Returns the name that OBJECT ENCODING reports.
     pub fn encoding(self) -> &'static str {
         "stream"
     }
 
-    /// The greatest id ever, 0-0 if there was none.
+    /// Returns the greatest id ever added, or 0-0 if there is none.
     pub fn last_id(self) -> StreamId {
         self.0.last
     }
 
-    /// The greatest id that was deleted one by one, 0-0 if there was none.
+    /// Returns the greatest id that was deleted individually, or 0-0 if there is none.
     pub fn max_deleted_id(self) -> StreamId {
         self.0.deleted
     }
 
-    /// How many entries were ever added.
+    /// Returns the number of entries ever added.
     pub fn entries_added(self) -> u64 {
         self.0.added
     }
 
-    /// How many blocks the entries fill.
+    /// Returns the number of blocks.
     pub fn blocks(self) -> usize {
         self.0.blocks.len()
     }
@@ -616,28 +619,28 @@ impl<'a> StreamView<'a> {
         self.range(id, id).next()
     }
 
-    /// The entries from `from` to `to`, both included.
+    /// Iterates over the entries with ids in `from..=to`.
     pub fn range(self, from: StreamId, to: StreamId) -> Entries<'a> {
         Entries { blocks: self.blocks_of(from, to), walk: None, from, to }
     }
 
-    /// The same, from `to` down to `from`.
+    /// Iterates over the entries with ids in `from..=to`, in descending order.
     pub fn range_back(self, from: StreamId, to: StreamId) -> EntriesBack<'a> {
         EntriesBack { blocks: self.blocks_of(from, to), block: Vec::new(), from, to }
     }
 
     fn blocks_of(self, from: StreamId, to: StreamId) -> btree_map::Range<'a, StreamId, Block> {
         let start = self.0.block_of(from).map_or(from, |(base, _)| base);
-        // Nothing is to be found the wrong way round.
+        // `min` avoids a panic for an inverted range, which matches no entries.
         self.0.blocks.range(start.min(to)..=to)
     }
 
-    /// The id below which a trim takes everything out; None: it takes out nothing.
+    /// Returns the id below which a trim would remove all entries, or `None` if it would remove nothing.
     pub fn trim_end(self, trim: Trim) -> Option<StreamId> {
         self.0.trim_end(trim)
     }
 
-    /// The groups by their names.
+    /// Iterates over the consumer groups, ordered by name.
     pub fn groups(self) -> impl ExactSizeIterator<Item = (&'a [u8], &'a Group)> {
         self.0.groups.iter().map(|(name, group)| (&**name, group))
     }
@@ -651,7 +654,7 @@ impl<'a> StreamView<'a> {
     }
 }
 
-/// Entries in order.
+/// An ascending iterator over a range of entries.
 #[derive(Clone, Debug)]
 pub struct Entries<'a> {
     blocks: btree_map::Range<'a, StreamId, Block>,
@@ -680,11 +683,11 @@ impl<'a> Iterator for Entries<'a> {
     }
 }
 
-/// Entries from the last to the first.
+/// A descending iterator over a range of entries.
 #[derive(Clone, Debug)]
 pub struct EntriesBack<'a> {
     blocks: btree_map::Range<'a, StreamId, Block>,
-    /// What is left of a block; blocks are walked forward.
+    /// The remaining entries of the current block. They are buffered because blocks can only be decoded forwards.
     block: Vec<StreamEntry<'a>>,
     from: StreamId,
     to: StreamId,
@@ -710,14 +713,14 @@ impl Edit<'_, Stream> {
         self.value.as_view()
     }
 
-    /// Adds an entry, whose id must be above `last_id`. `fields`: name, value, name, value, ….
+    /// Adds an entry, whose id must be greater than `last_id`. `fields` alternates names and values.
     pub fn append(&mut self, id: StreamId, fields: &[&[u8]]) {
         debug_assert!(id > self.view().last_id() && fields.len().is_multiple_of(2));
         self.value.log_mut().append(id, fields, self.limits);
         self.record(|| StreamChange::Add { id, fields: Cow::Borrowed(fields) });
     }
 
-    /// Takes out one entry; whether it was there.
+    /// Removes an entry, and returns whether it existed.
     pub fn delete(&mut self, id: StreamId) -> bool {
         let deleted = self.value.log_mut().delete(id);
         if deleted {
@@ -726,7 +729,7 @@ impl Edit<'_, Stream> {
         deleted
     }
 
-    /// Takes out old entries; how many.
+    /// Removes the oldest entries as `trim` specifies, and returns their number.
     pub fn trim(&mut self, trim: Trim) -> u64 {
         let Some(before) = self.view().0.trim_end(trim) else { return 0 };
         let length = self.view().0.length;
@@ -734,16 +737,16 @@ impl Edit<'_, Stream> {
         length - self.view().0.length
     }
 
-    /// Takes out all entries below this id.
+    /// Removes all entries with ids below `before`.
     pub(super) fn trim_before(&mut self, before: StreamId) {
         self.value.log_mut().trim_before(before);
         self.record(|| StreamChange::Trim { before });
     }
 
-    /// Sets what is known of entries that are gone (XSETID).
+    /// Sets the last id, the number of entries ever added, and the greatest deleted id, as XSETID does.
     pub fn set_state(&mut self, last: StreamId, added: u64, deleted: StreamId) {
         let log = self.value.log_mut();
-        (log.last, log.added, log.deleted, log.made) = (last, added, deleted, true);
+        (log.last, log.added, log.deleted, log.is_created) = (last, added, deleted, true);
         self.record(|| StreamChange::State { last, added, deleted });
     }
 }

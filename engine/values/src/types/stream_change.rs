@@ -8,23 +8,23 @@ use ringlane_base::wire::{Malformed, Reader, Wire, choices};
 use super::{Delivery, Edit, Stream, StreamId};
 
 choices! {
-    /// One primitive change, as those of the other types: absolute and deterministic.
+    /// A primitive change of a stream. Like the changes of other types, it is absolute and deterministic.
     StreamChange<'a> {
-        /// Name, value, name, value, …; the id is the stream's last one now.
+        /// Appends an entry, whose id becomes the stream's last id. `fields` alternates names and values.
         0 Add { id: StreamId, fields: Cow<'a, [&'a [u8]]> }
         1 Delete { id: StreamId }
-        /// All entries below this id are gone.
+        /// Removes all entries below this id.
         2 Trim { before: StreamId }
-        /// The stream's last id, the entries ever added, the greatest id ever deleted.
+        /// Sets the stream's last id, the number of entries ever added, and the greatest deleted id.
         3 State { last: StreamId, added: u64, deleted: StreamId }
-        /// The group is there and has read so far.
+        /// Creates a group if necessary, and sets its read position.
         4 Group { group: &'a [u8], last: StreamId, read: Option<u64> }
         5 GroupRemove { group: &'a [u8] }
-        /// The consumer is there and was seen and active then.
+        /// Creates a consumer if necessary, and sets its seen and active times.
         6 Consumer { group: &'a [u8], consumer: &'a [u8], seen: Millis, active: Option<Millis> }
-        /// With all that it had pending.
+        /// Removes a consumer and its pending entries.
         7 ConsumerRemove { group: &'a [u8], consumer: &'a [u8] }
-        /// The entry is pending at this consumer.
+        /// Marks an entry as pending for this consumer.
         8 Pending {
             group: &'a [u8],
             id: StreamId,
@@ -48,12 +48,12 @@ impl Wire<'_> for StreamId {
     }
 }
 
-/// Counters above this could not count on.
+/// Larger counters are rejected, because they could overflow when incremented.
 const COUNT_MAX: u64 = i64::MAX as u64;
 
 impl Edit<'_, Stream> {
-    /// As `CollectionType::repeat`.
-    pub(super) fn repeat_change(&mut self, change: &StreamChange<'_>) -> bool {
+    /// Replays a recorded change. See `CollectionType::repeat`.
+    pub(super) fn replay_change(&mut self, change: &StreamChange<'_>) -> bool {
         let has_group = |name: &[u8]| self.view().group(name).is_some();
         match change {
             StreamChange::Add { id, fields } => {

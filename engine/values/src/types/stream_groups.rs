@@ -9,29 +9,29 @@ use super::stream::{Stream, StreamId, StreamLog, StreamView, group_key_bytes, id
 use super::{Edit, StreamChange, heap_bytes};
 use crate::memory::relocation::Defragging;
 
-/// A place in the map of consumers, about.
+/// The approximate memory per entry in the map of consumers.
 const CONSUMER_NODE_BYTES: usize = 2 * size_of::<Consumer>() + 2 * size_of::<Box<[u8]>>();
-/// What an entry that is pending takes, at its group, by its age and at its consumer.
+/// The memory per pending entry, in the group's map, the index by age and the consumer's set.
 const PENDING_BYTES: usize =
     id_node_bytes(size_of::<Pending>()) + id_node_bytes(size_of::<Millis>()) + id_node_bytes(0);
 
-/// A group.
+/// A consumer group of a stream.
 #[derive(Clone, Debug, Default)]
 pub struct Group {
-    /// The greatest id that was given out.
+    /// The last delivered id.
     pub last: StreamId,
-    /// How many entries there were up to `last`, ever; None: not known.
+    /// The number of entries ever added up to `last`, or `None` if that is unknown.
     pub read: Option<u64>,
     pending: BTreeMap<StreamId, Pending>,
-    /// The same by when they were given out.
+    /// An index of `pending` by delivery time.
     by_age: BTreeSet<(Millis, StreamId)>,
     consumers: BTreeMap<Box<[u8]>, Consumer>,
-    /// Names by the consumers' numbers; a consumer that has gone leaves its number free.
+    /// The consumers' names, indexed by consumer number. `None` marks a number that can be reused.
     names: Vec<Option<Box<[u8]>>>,
     bytes: usize,
 }
 
-/// An entry that was given out and is not acknowledged.
+/// An entry that has been delivered but not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
     consumer: u32,
@@ -39,46 +39,46 @@ pub struct Pending {
     pub deliveries: u64,
 }
 
-/// That an entry is given out.
+/// The delivery of an entry to a consumer.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
     /// The receiving consumer, which is created if the group does not have it.
     pub consumer: &'a [u8],
     pub at: Millis,
-    /// How often the entry has been given out, this time included.
+    /// The number of deliveries of the entry, including this one.
     pub count: u64,
 }
 
 impl Delivery<'_> {
-    /// The count stays here, because replies and files hold it as a signed integer.
+    /// The delivery count saturates at this value, because replies and files hold it as a signed integer.
     pub const COUNT_MAX: u64 = i64::MAX as u64;
 }
 
-/// A consumer.
+/// A member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consumer {
     number: u32,
-    /// When it last tried.
+    /// The time of the last attempt to read or claim entries.
     pub seen: Millis,
-    /// When it last got something.
+    /// The time of the last successful read or claim.
     pub active: Option<Millis>,
     pending: BTreeSet<StreamId>,
 }
 
 impl Consumer {
-    /// How many entries it has yet to acknowledge.
+    /// Returns the number of entries that the consumer has not acknowledged.
     pub fn pending_len(&self) -> usize {
         self.pending.len()
     }
 }
 
 impl Group {
-    /// Heap bytes.
+    /// Returns the heap usage.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Moves its trees to where they leave fewer holes, as far as the units last.
+    /// Moves the group's containers out of sparse pages, within the slice's budget.
     pub(super) fn defrag(&mut self, slice: &mut Defragging) {
         slice.map(&mut self.pending);
         slice.set(&mut self.by_age);
@@ -100,29 +100,29 @@ impl Group {
         self.pending.len()
     }
 
-    /// What is pending under this id, and the name of the consumer that has it.
+    /// Returns the consumer's name and the delivery state of a pending entry.
     pub fn pending_of(&self, id: StreamId) -> Option<(&[u8], Pending)> {
         let pending = self.pending.get(&id)?;
         Some((self.name_of(pending), *pending))
     }
 
-    /// What is pending from `from` to `to`, both included, in order.
+    /// Iterates over the pending entries with ids in `from..=to`, in ascending order.
     pub fn pending_range(
         &self,
         from: StreamId,
         to: StreamId,
     ) -> impl DoubleEndedIterator<Item = (StreamId, &[u8], Pending)> {
-        // Nothing is to be found the wrong way round.
+        // `min` avoids a panic for an inverted range, which matches no entries.
         let range = self.pending.range(from.min(to)..=to).filter(move |(id, _)| **id >= from);
         range.map(|(id, pending)| (*id, self.name_of(pending), *pending))
     }
 
-    /// What is pending, the longest first.
+    /// Iterates over the pending entries, starting with the oldest delivery.
     pub fn pending_by_age(&self) -> impl Iterator<Item = (StreamId, Pending)> {
         self.by_age.iter().map(|(_, id)| (*id, self.pending[id]))
     }
 
-    /// What is pending of one consumer.
+    /// Iterates over one consumer's pending entries with ids in `from..=to`.
     pub fn pending_of_consumer(
         &self,
         consumer: &[u8],
@@ -134,7 +134,7 @@ impl Group {
         range.filter(move |id| **id >= from).map(|id| (*id, self.pending[id]))
     }
 
-    /// The consumers by their names.
+    /// Iterates over the consumers, ordered by name.
     pub fn consumers(&self) -> impl ExactSizeIterator<Item = (&[u8], &Consumer)> {
         self.consumers.iter().map(|(name, consumer)| (&**name, consumer))
     }
@@ -143,7 +143,7 @@ impl Group {
         self.consumers.get(name)
     }
 
-    /// Frees entries that are pending, one unit each, until no units are left. True: none is left.
+    /// Frees pending entries at one unit each until `units` is used up. Returns whether all have been freed.
     pub(super) fn free_some(&mut self, units: &mut u32) -> bool {
         while *units > 0 {
             let Some((&id, _)) = self.pending.last_key_value() else { break };
@@ -168,7 +168,7 @@ impl Group {
             (consumer.seen, consumer.active) = (seen, active);
             return consumer.number;
         }
-        // Looked for only if there is one: many consumers may come at once.
+        // The linear search runs only if a free number exists, so that adding many consumers stays cheap.
         let free = if self.names.len() > self.consumers.len() {
             self.names.iter().position(Option::is_none)
         } else {
@@ -187,7 +187,7 @@ impl Group {
         number as u32
     }
 
-    /// None: there is no such consumer; else how many entries it had pending, which are gone.
+    /// Removes a consumer and its pending entries. Returns their number, or `None` if the consumer does not exist.
     fn remove_consumer(&mut self, name: &[u8]) -> Option<u64> {
         let consumer = self.consumers.remove(name)?;
         for id in &consumer.pending {
@@ -216,7 +216,7 @@ impl Group {
 }
 
 impl StreamLog {
-    /// Whether entries from `from` on may have been deleted one by one.
+    /// Returns whether entries at or after `from` may have been deleted individually.
     fn has_gaps_from(&self, from: StreamId) -> bool {
         self.first().is_some() && self.deleted > StreamId::MIN && self.deleted >= from
     }
@@ -256,7 +256,7 @@ impl StreamView<'_> {
     pub fn lag(self, group: &Group) -> Option<i64> {
         let log = self.structure();
         let Some(first) = log.first() else { return Some(0) };
-        // All that is there is ahead, whatever was counted before.
+        // The group has read none of the remaining entries, so its read counter is irrelevant.
         if group.last < first && log.deleted < first {
             return Some(log.len() as i64);
         }
@@ -267,11 +267,11 @@ impl StreamView<'_> {
         Some((log.added as i64).wrapping_sub(read? as i64))
     }
 
-    /// What `read` of a group that was given entries up to `last` becomes with the entry that follows,
-    /// whose id this is.
+    /// Returns a group's new `read` counter after the delivery of its next entry, `id`. `last` and `read` are the
+    /// group's previous state.
     pub fn read_after(self, (last, read): (StreamId, Option<u64>), id: StreamId) -> Option<u64> {
         let log = self.structure();
-        // What was trimmed between the two is not counted by one.
+        // The counter can simply be incremented only if no entry between `last` and `id` was trimmed or deleted.
         let is_next = log.first().is_some_and(|first| last >= first) && !log.has_gaps_from(last);
         match read {
             Some(read) if is_next => Some(read + 1),
@@ -281,7 +281,7 @@ impl StreamView<'_> {
 }
 
 impl Edit<'_, Stream> {
-    /// Changes a group that is there, keeping the account of memory.
+    /// Calls `change` on a group if it exists, and updates the stream's memory count.
     fn with_group<R>(&mut self, name: &[u8], change: impl FnOnce(&mut Group) -> R) -> Option<R> {
         let log = self.value.log_mut();
         let group = log.groups.get_mut(name)?;
@@ -291,10 +291,10 @@ impl Edit<'_, Stream> {
         Some(result)
     }
 
-    /// Makes a group, or sets how far one has read.
+    /// Creates a group, or updates its read position.
     pub fn set_group(&mut self, name: &[u8], last: StreamId, read: Option<u64>) {
         let log = self.value.log_mut();
-        log.made = true;
+        log.is_created = true;
         if let Some(group) = log.groups.get_mut(name) {
             (group.last, group.read) = (last, read);
         } else {
@@ -304,7 +304,7 @@ impl Edit<'_, Stream> {
         self.record(|| StreamChange::Group { group: name, last, read });
     }
 
-    /// Whether there was such a group.
+    /// Removes a group, and returns whether it existed.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let log = self.value.log_mut();
         let Some(group) = log.groups.remove(name) else { return false };
@@ -313,7 +313,7 @@ impl Edit<'_, Stream> {
         true
     }
 
-    /// Makes a consumer of a group that is there, or sets its times.
+    /// Creates a consumer in an existing group, or updates its times.
     pub fn set_consumer(
         &mut self,
         group: &[u8],
@@ -325,8 +325,9 @@ impl Edit<'_, Stream> {
         self.record(|| StreamChange::Consumer { group, consumer, seen, active });
     }
 
-    /// Notes that a consumer of an existing group has asked for entries, and returns whether it is new. A known consumer's
-    /// time does not travel by itself, or every poll would replace the stream in other regions.
+    /// Records that a consumer of an existing group has asked for entries, and returns whether it is new. Updating only
+    /// a known consumer's time sends nothing to other regions, because every poll would otherwise replace the stream
+    /// there.
     pub fn see_consumer(&mut self, group: &[u8], consumer: &[u8]) -> bool {
         let known = self.view().group(group).and_then(|group| group.consumer(consumer));
         let (is_new, active, now) =
@@ -335,7 +336,7 @@ impl Edit<'_, Stream> {
         is_new
     }
 
-    /// None: there is no such consumer; else how many entries it had pending, which are gone.
+    /// Removes a consumer and its pending entries. Returns their number, or `None` if the consumer does not exist.
     pub fn remove_consumer(&mut self, group: &[u8], consumer: &[u8]) -> Option<u64> {
         let pending = self.with_group(group, |group| group.remove_consumer(consumer))??;
         self.record(|| StreamChange::ConsumerRemove { group, consumer });
@@ -355,7 +356,7 @@ impl Edit<'_, Stream> {
         });
     }
 
-    /// Acknowledges an entry; whether it was pending.
+    /// Acknowledges an entry, and returns whether it was pending.
     pub fn settle(&mut self, group: &[u8], id: StreamId) -> bool {
         let settled = self.with_group(group, |group| group.settle(id)) == Some(true);
         if settled {

@@ -8,18 +8,18 @@ use super::*;
 use crate::types::{Changes, Delivery};
 
 type Entry = Vec<(Vec<u8>, Vec<u8>)>;
-/// Group, then id: consumer, time, deliveries.
-type Given = BTreeMap<StreamId, (Vec<u8>, u64, u64)>;
+/// The pending entries of one group by id, each with its consumer, delivery time and delivery count.
+type PendingEntries = BTreeMap<StreamId, (Vec<u8>, u64, u64)>;
 
 #[derive(Default)]
 struct Model {
     entries: BTreeMap<StreamId, Entry>,
     last: StreamId,
     added: u64,
-    groups: BTreeMap<Vec<u8>, Given>,
+    groups: BTreeMap<Vec<u8>, PendingEntries>,
 }
 
-/// A stream with the changes that made it.
+/// The stream under test, with its recorded changes.
 struct Subject {
     stream: Stream,
     changes: Changes,
@@ -41,19 +41,19 @@ impl Subject {
     }
 }
 
-fn shown(entry: StreamEntry<'_>) -> (StreamId, Entry) {
+fn owned_entry(entry: StreamEntry<'_>) -> (StreamId, Entry) {
     assert_eq!(entry.fields().count(), entry.len());
     (entry.id, entry.fields().map(|(name, value)| (name.to_vec(), value.to_vec())).collect())
 }
 
 fn entries(view: StreamView<'_>) -> Vec<(StreamId, Entry)> {
-    view.range(StreamId::MIN, StreamId::MAX).map(shown).collect()
+    view.range(StreamId::MIN, StreamId::MAX).map(owned_entry).collect()
 }
 
-fn given(view: StreamView<'_>) -> BTreeMap<Vec<u8>, Given> {
-    let of_group = |group: &Group| -> Given {
+fn pending_entries(view: StreamView<'_>) -> BTreeMap<Vec<u8>, PendingEntries> {
+    let of_group = |group: &Group| -> PendingEntries {
         let all = group.pending_range(StreamId::MIN, StreamId::MAX);
-        let all: Given = all
+        let all: PendingEntries = all
             .map(|(id, name, it)| (id, (name.to_vec(), it.delivered_at.0, it.deliveries)))
             .collect();
         let by_consumer: usize = group.consumers().map(|(_, it)| it.pending_len()).sum();
@@ -144,9 +144,9 @@ fn change_groups(rng: &mut fastrand::Rng, subject: &mut Subject, model: &mut Mod
     let consumer = [&b"alice"[..], b"bob", b"carol"][rng.usize(..3)];
     let id = random_id(rng, model);
     let (at, deliveries) = (rng.u64(..100), rng.u64(..5));
-    let Some(given) = model.groups.get_mut(group) else {
+    let Some(pending_entries) = model.groups.get_mut(group) else {
         subject.edit(|stream| stream.set_group(group, id, None));
-        model.groups.insert(group.to_vec(), Given::new());
+        model.groups.insert(group.to_vec(), PendingEntries::new());
         return;
     };
     match rng.u8(..20) {
@@ -155,21 +155,21 @@ fn change_groups(rng: &mut fastrand::Rng, subject: &mut Subject, model: &mut Mod
             model.groups.remove(group);
         }
         1 => {
-            let had = given.len();
-            given.retain(|_, (owner, _, _)| owner != consumer);
+            let had = pending_entries.len();
+            pending_entries.retain(|_, (owner, _, _)| owner != consumer);
             let gone = subject.edit(|stream| stream.remove_consumer(group, consumer));
-            assert_eq!(gone.unwrap_or(0) as usize, had - given.len());
+            assert_eq!(gone.unwrap_or(0) as usize, had - pending_entries.len());
         }
         2 => subject.edit(|stream| stream.set_consumer(group, consumer, Millis(at), None)),
         3 => subject.edit(|stream| stream.set_group(group, id, Some(deliveries))),
         4..8 => {
             let settled = subject.edit(|stream| stream.settle(group, id));
-            assert_eq!(settled, given.remove(&id).is_some());
+            assert_eq!(settled, pending_entries.remove(&id).is_some());
         }
         _ => {
             let delivery = Delivery { consumer, at: Millis(at), count: deliveries };
             subject.edit(|stream| stream.deliver(group, id, delivery));
-            given.insert(id, (consumer.to_vec(), at, deliveries));
+            pending_entries.insert(id, (consumer.to_vec(), at, deliveries));
         }
     }
 }
@@ -181,13 +181,13 @@ fn check_reads(rng: &mut fastrand::Rng, view: StreamView<'_>, model: &Model) {
     } else {
         Vec::new()
     };
-    let forward: Vec<_> = view.range(a, b).map(shown).collect();
-    let mut backward: Vec<_> = view.range_back(a, b).map(shown).collect();
+    let forward: Vec<_> = view.range(a, b).map(owned_entry).collect();
+    let mut backward: Vec<_> = view.range_back(a, b).map(owned_entry).collect();
     backward.reverse();
     assert_eq!(forward, expected);
     assert_eq!(backward, expected);
     assert_eq!(
-        view.get(a).map(shown),
+        view.get(a).map(owned_entry),
         model.entries.get_key_value(&a).map(|(k, v)| (*k, v.clone()))
     );
     assert_eq!(view.len(), model.entries.len());
@@ -223,8 +223,8 @@ fn run(seed: u64, limits: PackLimits) {
             let (ours, theirs) = (subject.stream.as_view(), copy.stream.as_view());
             assert_eq!(entries(ours), model.entries.clone().into_iter().collect::<Vec<_>>());
             assert_eq!(entries(theirs), entries(ours));
-            assert_eq!(given(ours), model.groups);
-            assert_eq!(given(theirs), model.groups);
+            assert_eq!(pending_entries(ours), model.groups);
+            assert_eq!(pending_entries(theirs), model.groups);
             assert_eq!(theirs.max_deleted_id(), ours.max_deleted_id());
         }
     }
@@ -237,7 +237,7 @@ fn run(seed: u64, limits: PackLimits) {
 }
 
 #[test]
-fn streams_are_as_the_model() {
+fn streams_match_the_model() {
     for seed in 1..4 {
         run(seed, PackLimits::default());
         run(seed + 100, PackLimits { stream_node_max_entries: 4, ..PackLimits::default() });
@@ -267,7 +267,7 @@ fn entries_with_the_names_of_their_block_are_short() {
 }
 
 #[test]
-fn ids_have_neighbours_but_at_the_ends() {
+fn ids_have_neighbours_except_at_the_ends() {
     let id = |ms, seq| StreamId { ms, seq };
     assert_eq!(id(3, 4).next(), Some(id(3, 5)));
     assert_eq!(id(3, u64::MAX).next(), Some(id(4, 0)));

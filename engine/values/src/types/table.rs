@@ -13,36 +13,36 @@ use hashbrown::hash_table::Iter as SegmentIter;
 
 use super::heap_bytes;
 use crate::memory::relocation::Defragging;
-use crate::memory::table_layout::{self, Located};
+use crate::memory::table_layout::{self, TrackingAllocator};
 
-/// A segment of more buckets splits instead of growing.
+/// A full segment with this many buckets splits instead of growing.
 const SEGMENT_BUCKETS_MAX: usize = 512;
 
-/// The smallest table that hashbrown makes.
+/// The number of buckets in hashbrown's smallest table.
 const BUCKETS_MIN: usize = 4;
 
-/// Two halves with together at most this many elements become one segment again.
+/// Two sibling segments are merged if they have at most this many elements in total.
 const MERGE_ELEMENTS_MAX: usize = SEGMENT_BUCKETS_MAX / 8 * 7 / 4;
 
-/// No segment is chosen by more top bits: enough for five thousand million elements, after which
-/// segments grow.
+/// The maximum number of hash bits that select a segment. It suffices for five billion elements, after which segments
+/// grow instead of splitting.
 const DEPTH_MAX: u32 = 24;
 
-/// The index has at most this many places per segment, but may always have `INDEX_MIN`. A uniform hash stays below
-/// three. Deliberate collisions lead to longer segments instead of a huge index.
+/// The index has at most this many entries per segment, but may always have `INDEX_MIN`. A uniform hash needs fewer
+/// than three. Deliberate collisions lead to larger segments instead of a huge index.
 const INDEX_PER_SEGMENT_MAX: usize = 16;
 const INDEX_MIN: usize = 64;
 
-/// Segments stand in chunks, so that not even their heads are moved all at once.
+/// Segments are stored in chunks of this size, so that growth never moves all segment headers at once.
 const CHUNK_SEGMENTS: usize = 64;
 
-/// Bits of a scan's cursor: what a double holds, since some clients keep cursors in one.
+/// The width of a scan cursor. It fits a double exactly, because some clients store cursors as doubles.
 const CURSOR_BITS: u32 = 53;
 
-/// Segments that one call of `scan` sees beyond those that its count asks for.
+/// One call of `scan` visits at most `count` plus this many segments.
 const SCAN_SEGMENTS_MAX: usize = 64;
 
-/// Draws of `random` before it takes the nearest element instead.
+/// After drawing this many empty buckets, `random` picks from the next non-empty segment instead.
 const RANDOM_DRAWS_MAX: u32 = 128;
 
 const _: () = assert!(DEPTH_MAX + SEGMENT_BUCKETS_MAX.ilog2() + 7 <= 64);
@@ -57,7 +57,7 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
     static SEED: OnceLock<(u64, SharedSeed)> = OnceLock::new();
     let (own, shared) = SEED.get_or_init(|| {
         use std::hash::{BuildHasher, RandomState};
-        // The standard library asks the system for randomness; each state is another key.
+        // `RandomState` is seeded by the operating system, and each instance has a different key.
         let draw = || RandomState::new().build_hasher().finish();
         (draw(), SharedSeed::from_u64(draw()))
     });
@@ -66,25 +66,25 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
     hasher.finish()
 }
 
-type Table<T> = HashTable<T, Located<T>>;
+type Table<T> = HashTable<T, TrackingAllocator<T>>;
 
 fn new_table<T>(capacity: usize) -> Table<T> {
-    HashTable::with_capacity_in(capacity, Located::default())
+    HashTable::with_capacity_in(capacity, TrackingAllocator::default())
 }
 
-/// One part of the table.
+/// A small hash table for the elements that share a hash prefix.
 #[derive(Clone)]
 struct Segment<T> {
     table: Table<T>,
-    /// The top bits that its elements share, from the top of `DEPTH_MAX` bits.
+    /// The hash prefix of the segment's elements, left-aligned in `DEPTH_MAX` bits.
     start: u32,
-    /// How many bits those are.
+    /// The length of the prefix in bits.
     depth: u32,
 }
 
 impl<T> Segment<T> {
-    /// The bucket of the element that `eq` accepts. Nearly always that is the first whose tag matches, which is compared
-    /// here: hashbrown would call `eq` by a pointer.
+    /// Returns the bucket of the element that matches `eq`. That is nearly always the first with a matching tag, which
+    /// is compared inline because hashbrown would call `eq` through a pointer.
     #[inline(always)]
     fn bucket_of(&self, hash: u64, mut eq: impl FnMut(&T) -> bool) -> Option<usize> {
         let likely = self.table.find_bucket_index(inner(hash), |_| true)?;
@@ -96,7 +96,7 @@ impl<T> Segment<T> {
         self.table.find_bucket_index(inner(hash), eq)
     }
 
-    /// The first place behind it.
+    /// Returns the exclusive end of the segment's range of hash prefixes.
     fn end(&self) -> u32 {
         self.start + (1 << (DEPTH_MAX - self.depth))
     }
@@ -111,7 +111,7 @@ impl<T> Segment<T> {
         heap_bytes(self.table.allocation_size())
     }
 
-    /// Makes the table one for `capacity` elements.
+    /// Rehashes the elements into a new table with the given capacity.
     fn rebuild(&mut self, capacity: usize, hash_of: impl Fn(&T) -> u64) {
         let mut table = new_table(capacity);
         for element in self.table.drain() {
@@ -120,7 +120,7 @@ impl<T> Segment<T> {
         self.table = table;
     }
 
-    /// Whether so few elements are left that a smaller table is due.
+    /// Returns whether the segment has so few elements that it should shrink.
     #[inline]
     fn is_sparse(&self) -> bool {
         let (len, buckets) = (self.table.len(), self.table.num_buckets());
@@ -135,7 +135,7 @@ fn inner(hash: u64) -> u64 {
     hash.rotate_left(64 - DEPTH_MAX - 9)
 }
 
-/// Elements that hashbrown puts into so many buckets.
+/// Returns the capacity of a hashbrown table with this number of buckets.
 fn capacity_of(buckets: usize) -> usize {
     if buckets < 8 { buckets.saturating_sub(1) } else { buckets / 8 * 7 }
 }
@@ -144,20 +144,20 @@ fn capacity_of(buckets: usize) -> usize {
 /// `hash_of` must be given the same hash for an element each time.
 #[derive(Clone)]
 pub struct Segmented<T> {
-    /// The number of the segment by the top `depth` bits of the hash: `1 << depth` places.
+    /// Maps the top `depth` bits of a hash to a segment number. It has `1 << depth` entries.
     index: Vec<u32>,
     depth: u32,
-    /// Segments that are chosen by as many bits as the index has.
+    /// The number of segments whose depth equals the depth of the index.
     deepest: usize,
     len: usize,
-    /// Bytes of the segments' tables.
+    /// The heap bytes of the segments' tables.
     tables_bytes: usize,
     /// The most buckets that any segment has had.
     buckets_max: usize,
     segments: Chunks<T>,
 }
 
-/// Segments by number.
+/// A chunked array of segments, indexed by segment number.
 #[derive(Clone)]
 struct Chunks<T>(Vec<Vec<Segment<T>>>);
 
@@ -214,7 +214,7 @@ impl<T> Default for Segmented<T> {
 }
 
 impl<T> Segmented<T> {
-    /// An empty table whose first segment has room for about so many elements.
+    /// Creates an empty table with room for `capacity` elements, up to the maximum of one segment.
     pub fn with_capacity(capacity: usize) -> Self {
         let room = capacity.min(capacity_of(SEGMENT_BUCKETS_MAX));
         let first = Segment { table: new_table(room), start: 0, depth: 0 };
@@ -235,7 +235,7 @@ impl<T> Segmented<T> {
         self.len == 0
     }
 
-    /// Heap bytes of the table itself by usable size; what its elements own is not counted.
+    /// Returns the heap usage of the table itself, excluding allocations that its elements own.
     pub fn bytes(&self) -> usize {
         heap_bytes(self.index.capacity() * size_of::<u32>())
             + self.segments.bytes()
@@ -245,7 +245,7 @@ impl<T> Segmented<T> {
     /// The number of the segment for this hash.
     #[inline]
     fn number(&self, hash: u64) -> usize {
-        // Two steps, since a depth of 0 would shift by 64.
+        // The shift has two steps, because a depth of 0 would otherwise shift by 64.
         self.index[((hash >> 1) >> (63 - self.depth)) as usize] as usize
     }
 
@@ -255,15 +255,15 @@ impl<T> Segmented<T> {
         segment.table.get_bucket(segment.bucket_of(hash, eq)?)
     }
 
-    /// What a search for this hash looks at first.
+    /// Returns the addresses to prefetch for a lookup of `hash`.
     #[inline]
     pub fn lines_of(&self, hash: u64) -> [*const u8; 4] {
         let table = &self.segments.at(self.number(hash)).table;
         table_layout::lines_of::<T>(table.allocator().controls(), table.num_buckets(), inner(hash))
     }
 
-    /// The first element whose tag matches, not compared: where the element is, as a rule, if it is
-    /// there at all.
+    /// Returns the first element whose tag matches `hash`, without comparing it. If the wanted element exists, this is
+    /// usually it.
     #[inline]
     pub fn hint(&self, hash: u64) -> Option<&T> {
         self.segments.at(self.number(hash)).table.find(inner(hash), |_| true)
@@ -275,7 +275,7 @@ impl<T> Segmented<T> {
         segment.table.get_bucket_mut(segment.bucket_of(hash, eq)?)
     }
 
-    /// The element that `eq` accepts, or a new one; and whether it is new.
+    /// Finds the element that matches `eq`, or inserts the result of `make`. Returns the element and whether it is new.
     #[inline]
     pub fn find_or_insert(
         &mut self,
@@ -292,7 +292,7 @@ impl<T> Segmented<T> {
         (element.expect("it has just been found there"), false)
     }
 
-    /// Puts an element in that is not there yet.
+    /// Inserts an element, which must not exist yet.
     pub fn insert(&mut self, hash: u64, element: T, hash_of: impl Fn(&T) -> u64) -> &mut T {
         let mut number = self.number(hash);
         if self.segments.at(number).is_full() {
@@ -304,7 +304,7 @@ impl<T> Segmented<T> {
         table.insert_unique(inner(hash), element, |_| unreachable!("there is room")).into_mut()
     }
 
-    /// Takes the element out that `eq` accepts.
+    /// Removes and returns the element that matches `eq`.
     #[inline]
     pub fn remove(
         &mut self,
@@ -322,7 +322,7 @@ impl<T> Segmented<T> {
         Some(element)
     }
 
-    /// Makes room for one element more in a full segment, or in those that it splits into.
+    /// Rehashes, grows or splits a full segment to make room for one more element.
     #[cold]
     fn make_room(&mut self, number: usize, hash_of: &impl Fn(&T) -> u64) {
         let segment = self.segments.at(number);
@@ -331,7 +331,7 @@ impl<T> Segmented<T> {
         if buckets < BUCKETS_MIN {
             self.rebuild(number, capacity_of(BUCKETS_MIN), hash_of);
         } else if len < full - full / 8 {
-            // Mostly tombstones: the same size again.
+            // Tombstones have used up the capacity, so rehashing at the same size is enough.
             self.rebuild(number, full, hash_of);
         } else if buckets < SEGMENT_BUCKETS_MAX || !self.may_split(number) {
             self.rebuild(number, full + 1, hash_of);
@@ -362,7 +362,7 @@ impl<T> Segmented<T> {
         let is_upper = |hash: u64| (hash >> (64 - DEPTH_MAX)) as u32 >= middle;
         let hashes: Vec<u64> = old.table.iter().map(hash_of).collect();
         let upper_len = hashes.iter().filter(|&&hash| is_upper(hash)).count();
-        // One more than they have, since one is about to come.
+        // Each half gets room for the element that is about to be inserted.
         let mut lower = new_table(hashes.len() - upper_len + 1);
         let mut upper = new_table(upper_len + 1);
         for (element, hash) in old.table.drain().zip(hashes) {
@@ -390,7 +390,7 @@ impl<T> Segmented<T> {
         self.point_at(upper_number);
     }
 
-    /// Points a segment's part of the index at its number.
+    /// Sets all index entries in a segment's hash range to that segment's number.
     fn point_at(&mut self, number: usize) {
         let segment = self.segments.at(number);
         let shift = DEPTH_MAX - self.depth;
@@ -398,7 +398,7 @@ impl<T> Segmented<T> {
         self.index[places].fill(number as u32);
     }
 
-    /// Makes a sparse segment smaller, or one with its other half.
+    /// Merges a sparse segment with its sibling where possible, and shrinks it if it is still sparse.
     #[cold]
     fn shrink(&mut self, number: usize, hash_of: &impl Fn(&T) -> u64) {
         let mut merged = number;
@@ -410,13 +410,13 @@ impl<T> Segmented<T> {
         let segment = self.segments.at(merged);
         if segment.is_sparse() {
             let len = segment.table.len();
-            // Some room to grow, so that one that comes and goes does not rebuild each time.
+            // Spare capacity prevents alternating insertions and removals from rebuilding the segment each time.
             let capacity = if len == 0 { 0 } else { len + len / 2 + 1 };
             self.rebuild(merged, capacity, hash_of);
         }
     }
 
-    /// The numbers of this segment and its other half, the lower first, if they may become one.
+    /// Returns the numbers of a segment and its sibling, in hash order, if they can be merged.
     fn mergeable(&self, number: usize) -> Option<(usize, usize)> {
         let segment = self.segments.at(number);
         if segment.depth == 0 {
@@ -460,7 +460,7 @@ impl<T> Segmented<T> {
         }
     }
 
-    /// Drops the index's last bit, by which no segment is chosen any more.
+    /// Halves the index once no segment needs its last bit.
     fn halve_index(&mut self) {
         self.index = self.index.iter().copied().step_by(2).collect();
         self.depth -= 1;
@@ -468,12 +468,12 @@ impl<T> Segmented<T> {
         self.deepest = self.segments.0.iter().flatten().filter(|of| of.depth == depth).count();
     }
 
-    /// All elements, in no particular order.
+    /// Iterates over all elements, in no particular order.
     pub fn iter(&self) -> Iter<'_, T> {
         Iter { table: self, next: 1, segment: self.segments.at(0).table.iter() }
     }
 
-    /// An element, all of them equally likely: a segment, then a bucket, until one is taken.
+    /// Returns a uniformly random element, by drawing a segment and a bucket until the bucket is occupied.
     pub fn random(&self, rng: &mut fastrand::Rng) -> Option<&T> {
         if self.len == 0 {
             return None;
@@ -487,7 +487,7 @@ impl<T> Segmented<T> {
                 return Some(element);
             }
         }
-        // Next to never: a table fills a sixteenth of its buckets at least on the whole.
+        // This fallback is very rare, because at least a sixteenth of all buckets are occupied.
         let from = rng.usize(..segments);
         (from..segments).chain(0..from).find_map(|number| {
             let table = &self.segments.at(number).table;
@@ -495,12 +495,12 @@ impl<T> Segmented<T> {
         })
     }
 
-    /// Shows about `count` elements from the cursor on and gives the cursor to go on from: 0 when
-    /// all have been seen. Begin with 0.
+    /// Visits about `count` elements starting at `cursor`, and returns the next cursor. A scan starts and ends with
+    /// cursor 0.
     ///
-    /// A cursor is a place in the order of the hashes, so an element that is there from the first
-    /// call to the last is shown at least once, whatever grows or shrinks in between; and one that
-    /// is neither removed nor put back is shown once only.
+    /// A cursor is a position in hash order, so an element that exists throughout the scan is visited at least once,
+    /// even if the table grows or shrinks between calls. An element that is not removed or reinserted is visited
+    /// exactly once.
     pub fn scan<'a>(
         &'a self,
         cursor: u64,
@@ -521,7 +521,7 @@ impl<T> Segmented<T> {
             found.clear();
             found.extend(all.filter(|&(place, _)| place >= cursor));
             if found.len() > left {
-                // Those with one place go together, since a cursor cannot stand between them.
+                // Elements with the same position are visited together, because a cursor cannot separate them.
                 let last = found.select_nth_unstable_by_key(left - 1, |&(place, _)| place).1.0;
                 for &(_, element) in found.iter().filter(|&&(place, _)| place <= last) {
                     visit(element);
@@ -541,8 +541,8 @@ impl<T> Segmented<T> {
         if cursor >> CURSOR_BITS == 0 { cursor } else { 0 }
     }
 
-    /// As `Collection::defrag_some`, a whole segment at a time; `cursor` is the number of the next.
-    /// `defrag_element` may change nothing that an element's hash depends on.
+    /// Runs one slice of `Collection::defrag_some`, in whole segments. `cursor` is the number of the next segment.
+    /// `defrag_element` must not change an element's hash.
     pub fn defrag_some(
         &mut self,
         cursor: &mut u64,
@@ -564,10 +564,10 @@ impl<T> Segmented<T> {
                 defrag_element(element, slice);
             }
             let table = &segment.table;
-            let place = (table.allocator().controls(), table.allocation_size());
+            let (pointer, bytes) = (table.allocator().controls(), table.allocation_size());
             let (len, capacity) = (table.len(), capacity_of(table.num_buckets()));
-            // SAFETY: the control bytes stand in the table's allocation, if it has one.
-            unsafe { slice.relocate(place, len, || self.rebuild(number, capacity, &hash_of)) };
+            // SAFETY: the control bytes are inside the table's allocation. An unallocated table has size 0.
+            unsafe { slice.relocate(pointer, bytes, len, || self.rebuild(number, capacity, &hash_of)) };
             *cursor += 1;
             if slice.units == 0 {
                 break;
@@ -576,8 +576,8 @@ impl<T> Segmented<T> {
         *cursor as usize >= self.segments.len()
     }
 
-    /// Frees elements, one unit each, until no units are left. True: nothing is left. After the
-    /// first call the table may only be freed on, measured and dropped. `freed` sees each element.
+    /// Frees elements at one unit each until `units` is used up, and calls `freed` for each. Returns whether the table
+    /// is empty. After the first call, the table may only be freed further, measured or dropped.
     pub fn free_some(&mut self, units: &mut u32, mut freed: impl FnMut(&T)) -> bool {
         self.index = Vec::new();
         while let Some(mut segment) = self.segments.pop() {
@@ -611,7 +611,7 @@ impl<'a, T> IntoIterator for &'a Segmented<T> {
     }
 }
 
-/// The elements of a table, segment after segment.
+/// An iterator over the elements of a table, segment by segment.
 pub struct Iter<'a, T> {
     table: &'a Segmented<T>,
     /// The number of the segment after this one.

@@ -9,23 +9,23 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn fair(element: &u64) -> u64 {
+fn uniform(element: &u64) -> u64 {
     hash_bytes(&element.to_le_bytes())
 }
 
 /// Every fourth element has the same hash; others share their top 30 bits.
-fn unfair(element: &u64) -> u64 {
-    if element.is_multiple_of(4) { 0xDEAD_BEEF_DEAD_BEEF } else { fair(element) >> 30 | 7 << 60 }
+fn colliding(element: &u64) -> u64 {
+    if element.is_multiple_of(4) { 0xDEAD_BEEF_DEAD_BEEF } else { uniform(element) >> 30 | 7 << 60 }
 }
 
-/// All the same but for the lowest bits, which no cursor holds.
-fn hopeless(element: &u64) -> u64 {
+/// Returns hashes that differ only in the lowest bits, which a scan cursor does not include.
+fn nearly_constant(element: &u64) -> u64 {
     u64::MAX - element % 3
 }
 
 type HashOf = fn(&u64) -> u64;
 
-const HASHES: [HashOf; 3] = [fair, unfair, hopeless];
+const HASHES: [HashOf; 3] = [uniform, colliding, nearly_constant];
 
 fn insert(table: &mut Segmented<u64>, element: u64, hash_of: HashOf) -> bool {
     table.find_or_insert(hash_of(&element), |of| *of == element, || element, hash_of).1
@@ -35,7 +35,7 @@ fn remove(table: &mut Segmented<u64>, element: u64, hash_of: HashOf) -> bool {
     table.remove(hash_of(&element), |of| *of == element, hash_of).is_some()
 }
 
-/// Whether index, segments, counts and bytes agree.
+/// Asserts that the index, segments, counts and byte totals are consistent.
 fn check(table: &Segmented<u64>, hash_of: HashOf) {
     assert_eq!(table.index.len(), 1 << table.depth);
     let segments: Vec<_> = table.segments.0.iter().flatten().collect();
@@ -61,28 +61,28 @@ fn check(table: &Segmented<u64>, hash_of: HashOf) {
 }
 
 #[test]
-fn a_hundred_thousand_come_and_go_in_small_segments() {
+fn segments_stay_small_through_growth_and_shrinking() {
     let mut table = Segmented::default();
     for element in 0..100_000 {
-        assert!(insert(&mut table, element, fair));
-        assert!(!insert(&mut table, element, fair));
+        assert!(insert(&mut table, element, uniform));
+        assert!(!insert(&mut table, element, uniform));
     }
-    check(&table, fair);
+    check(&table, uniform);
     assert!(table.buckets_max <= SEGMENT_BUCKETS_MAX);
     assert!(table.index.len() <= table.segments.len() * 4);
-    // Eight bytes and a control byte each, at 7/16 of the buckets in the worst case.
+    // A bucket takes eight bytes and a control byte, and the load factor is 7/16 in the worst case.
     assert!(table.bytes() <= 100_000 * 24, "{}", table.bytes());
     for element in 0..100_000 {
-        assert_eq!(table.find(fair(&element), |of| *of == element), Some(&element));
+        assert_eq!(table.find(uniform(&element), |of| *of == element), Some(&element));
     }
     assert_eq!(table.iter().collect::<HashSet<_>>().len(), 100_000);
     for element in 0..100_000 {
-        assert!(remove(&mut table, element, fair));
+        assert!(remove(&mut table, element, uniform));
         if element % 10_000 == 0 {
-            check(&table, fair);
+            check(&table, uniform);
         }
     }
-    check(&table, fair);
+    check(&table, uniform);
     assert_eq!((table.len(), table.segments.len(), table.depth), (0, 1, 0));
     assert!(table.bytes() < 4096, "{}", table.bytes());
 }
@@ -91,21 +91,21 @@ fn a_hundred_thousand_come_and_go_in_small_segments() {
 fn churn_at_one_size_does_not_grow_the_table() {
     let mut table = Segmented::default();
     for element in 0..400 {
-        insert(&mut table, element, fair);
+        insert(&mut table, element, uniform);
     }
     let bytes = table.bytes();
     for element in 400..50_000 {
-        insert(&mut table, element, fair);
-        remove(&mut table, element - 400, fair);
+        insert(&mut table, element, uniform);
+        remove(&mut table, element - 400, uniform);
     }
-    check(&table, fair);
-    // Two halves of the same size at most, and the index.
+    check(&table, uniform);
+    // The limit allows for one split into two segments of the original size, and for the index.
     assert!(table.bytes() <= bytes * 2 + 512);
 }
 
 #[test]
 fn colliding_hashes_make_long_segments_not_a_long_index() {
-    for hash_of in [unfair, hopeless] {
+    for hash_of in [colliding, nearly_constant] {
         let mut table = Segmented::default();
         for element in 0..4000 {
             insert(&mut table, element, hash_of);
@@ -127,10 +127,10 @@ fn every_element_is_as_likely_as_another() {
     for (count, removed) in [(5, 0), (300, 0), (3000, 0), (3000, 2900)] {
         let mut table = Segmented::default();
         for element in 0..count {
-            insert(&mut table, element, fair);
+            insert(&mut table, element, uniform);
         }
         for element in 0..removed {
-            remove(&mut table, element, fair);
+            remove(&mut table, element, uniform);
         }
         let left = count - removed;
         let mut rng = fastrand::Rng::with_seed(3);
@@ -138,7 +138,7 @@ fn every_element_is_as_likely_as_another() {
         for _ in 0..left * 200 {
             drawn[*table.random(&mut rng).expect("not empty") as usize] += 1;
         }
-        // 200 expected each, standard deviation 14.
+        // Each element is expected 200 times, with a standard deviation of 14.
         assert!(drawn[removed as usize..].iter().all(|times| (125..290).contains(times)));
     }
     assert_eq!(Segmented::<u64>::default().random(&mut fastrand::Rng::with_seed(1)), None);
@@ -148,13 +148,13 @@ fn every_element_is_as_likely_as_another() {
 fn a_scan_gives_about_what_was_asked_for() {
     let mut table = Segmented::default();
     for element in 0..20_000 {
-        insert(&mut table, element, fair);
+        insert(&mut table, element, uniform);
     }
     for count in [1, 10, 700, 5000, 1_000_000] {
         let (mut cursor, mut seen) = (0, 0);
         loop {
             let mut shown = 0;
-            cursor = table.scan(cursor, count, fair, |_| shown += 1);
+            cursor = table.scan(cursor, count, uniform, |_| shown += 1);
             seen += shown;
             assert!(cursor >> CURSOR_BITS == 0);
             assert!(shown <= count);
@@ -166,15 +166,15 @@ fn a_scan_gives_about_what_was_asked_for() {
         assert_eq!(seen, 20_000, "nothing twice when nothing changes");
     }
     for wild in [1 << CURSOR_BITS, u64::MAX, (1 << CURSOR_BITS) - 1] {
-        assert_eq!(table.scan(wild, 10, fair, |_| {}), 0);
+        assert_eq!(table.scan(wild, 10, uniform, |_| {}), 0);
     }
 }
 
 #[test]
-fn freeing_takes_one_unit_an_element() {
+fn freeing_takes_one_unit_per_element() {
     let mut table = Segmented::default();
     for element in 0..10_000u64 {
-        insert(&mut table, element, fair);
+        insert(&mut table, element, uniform);
     }
     let mut freed = HashSet::new();
     let mut calls = 0;
@@ -219,7 +219,7 @@ proptest! {
         prop_assert_eq!(table.iter().copied().collect::<BTreeSet<_>>(), model);
     }
 
-    /// What stays is seen, whatever else comes and goes between the calls.
+    /// A scan visits every element that stays in the table, despite insertions and removals between calls.
     #[test]
     fn a_scan_misses_nothing(
         which in 0usize..3,
@@ -241,7 +241,7 @@ proptest! {
             if cursor == 0 {
                 break;
             }
-            // Splits and merges between the calls.
+            // These changes force splits and merges between the calls.
             turn += 1;
             for element in 10_000..10_000 + swing {
                 if turn % 2 == 1 {

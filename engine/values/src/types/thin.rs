@@ -3,7 +3,7 @@
 //! unsafe code of the collections is here.
 //!
 //! ```text
-//! inside: | length << 1 | 1 | bytes 7 |     outside: the address of | length 1, 3 or 5 | bytes |
+//! inline: | length << 1 | 1 | bytes 7 |     on the heap: the address of | length 1, 3 or 5 | bytes |
 //! ```
 //! The length in an allocation is one byte if it is below 253, and otherwise 253 followed by two bytes or 254 followed
 //! by four. Addresses are even, so the lowest bit of the first byte distinguishes the two cases.
@@ -14,10 +14,10 @@ use std::ptr::NonNull;
 use crate::memory::account::size_class;
 use crate::memory::relocation::Defragging;
 
-/// The longest bytes that need no allocation.
+/// The maximum length of a string that is stored inline.
 pub const INLINE_BYTES_MAX: usize = 7;
 
-/// The longest bytes there can be; the protocol's bounds are far below.
+/// The maximum length of a string. The protocol's limits are far lower.
 pub const THIN_BYTES_MAX: usize = u32::MAX as usize;
 
 /// Lengths below this are written in one byte.
@@ -25,27 +25,27 @@ const SHORT_LEN_END: usize = 253;
 const LEN_2: u8 = 253;
 const LEN_4: u8 = 254;
 
-/// The address' lowest byte must come first.
+/// The tag bit requires that a pointer's lowest byte is stored first.
 const _: () = assert!(cfg!(target_endian = "little"));
 const _: () = assert!(size_of::<Thin>() == 8 && size_of::<usize>() == 8);
 
 #[derive(Clone, Copy)]
 union Stored {
-    inside: [u8; 8],
-    outside: NonNull<u8>,
+    inline_bytes: [u8; 8],
+    pointer: NonNull<u8>,
 }
 
-/// Owned bytes in eight.
+/// An owned byte string with an eight-byte handle.
 pub struct Thin {
     place: Stored,
 }
 
-// SAFETY: it owns its allocation alone, and the global allocator serves every thread.
+// SAFETY: a `Thin` is the sole owner of its allocation, which any thread may free.
 unsafe impl Send for Thin {}
 // SAFETY: a shared reference only reads.
 unsafe impl Sync for Thin {}
 
-/// Bytes that the length takes in the allocation.
+/// Returns the size of the length prefix in an allocation.
 #[inline]
 fn head_len(len: usize) -> usize {
     match len {
@@ -55,48 +55,49 @@ fn head_len(len: usize) -> usize {
     }
 }
 
-/// The layout of an allocation for so many bytes: even, so that the address is.
+/// Returns the allocation layout for a string of `len` bytes. The alignment of 2 keeps the pointer's tag bit clear.
 #[inline]
 fn layout(len: usize) -> Layout {
     Layout::from_size_align(head_len(len) + len, 2).expect("at most 4 GiB and 4 bytes")
 }
 
 impl Thin {
-    /// The ends of the first so many bytes of its allocation, if it has one: hints, which may point beyond it.
+    /// Returns the first and last address of the allocation's first `bytes` bytes, or `None` for an inline string. They
+    /// are only prefetch hints, and may point past the allocation.
     #[inline]
     pub fn lines(&self, bytes: usize) -> Option<[*const u8; 2]> {
-        if self.is_inside() {
+        if self.is_inline() {
             return None;
         }
-        // SAFETY: as `is_inside` said.
-        let start: *const u8 = unsafe { self.place.outside }.as_ptr();
+        // SAFETY: the string is not inline, so the union holds a pointer.
+        let start: *const u8 = unsafe { self.place.pointer }.as_ptr();
         Some([start, start.wrapping_add(bytes - 1)])
     }
 
-    /// A copy of the bytes.
+    /// Copies `bytes` into a new string.
     ///
     /// # Panics
-    /// Beyond `THIN_BYTES_MAX`.
+    /// If the length exceeds `THIN_BYTES_MAX`.
     #[inline]
     pub fn new(bytes: &[u8]) -> Self {
         Self::concat(&[bytes])
     }
 
-    /// A copy of the parts, one after the other.
+    /// Concatenates `parts` into a new string.
     ///
     /// # Panics
-    /// Beyond `THIN_BYTES_MAX` in all.
+    /// If the total length exceeds `THIN_BYTES_MAX`.
     pub fn concat(parts: &[&[u8]]) -> Self {
         let len = parts.iter().map(|part| part.len()).sum();
         if len <= INLINE_BYTES_MAX {
-            let mut inside = [0; 8];
-            inside[0] = (len as u8) << 1 | 1;
+            let mut inline_bytes = [0; 8];
+            inline_bytes[0] = (len as u8) << 1 | 1;
             let mut at = 1;
             for part in parts {
-                inside[at..at + part.len()].copy_from_slice(part);
+                inline_bytes[at..at + part.len()].copy_from_slice(part);
                 at += part.len();
             }
-            return Self { place: Stored { inside } };
+            return Self { place: Stored { inline_bytes } };
         }
         assert!(len <= THIN_BYTES_MAX, "requests are bounded far below");
         let layout = layout(len);
@@ -104,8 +105,7 @@ impl Thin {
         let Some(start) = NonNull::new(unsafe { alloc(layout) }) else {
             handle_alloc_error(layout)
         };
-        // SAFETY: the head and then the parts fill exactly the layout's bytes, which are new, so
-        // nothing overlaps.
+        // SAFETY: the length prefix and the parts fill the allocation exactly. It is new, so it overlaps no part.
         unsafe {
             let mut at = write_head(start, len);
             for part in parts {
@@ -113,10 +113,10 @@ impl Thin {
                 at = at.add(part.len());
             }
         }
-        Self { place: Stored { outside: start } }
+        Self { place: Stored { pointer: start } }
     }
 
-    /// Becomes a copy of the parts; keeps its allocation if the length stays the same.
+    /// Replaces the contents with the concatenation of `parts`. Reuses the allocation if the length is unchanged.
     pub fn assign(&mut self, parts: &[&[u8]]) {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         if len != self.len() {
@@ -131,30 +131,30 @@ impl Thin {
         }
     }
 
-    /// Moves what is outside if that leaves fewer holes.
+    /// Reallocates a heap string if it is in a sparse page.
     pub fn defrag(&mut self, slice: &mut Defragging) {
-        let place = (self.as_slice().as_ptr(), self.heap_bytes());
-        // SAFETY: bytes that take any room on the heap stand in an allocation of that size.
-        unsafe { slice.relocate(place, 0, || *self = self.clone()) };
+        let (pointer, bytes) = (self.as_slice().as_ptr(), self.heap_bytes());
+        // SAFETY: unless `heap_bytes` is 0, the string is in an allocation of that size.
+        unsafe { slice.relocate(pointer, bytes, 0, || *self = self.clone()) };
     }
 
     #[inline]
-    fn is_inside(&self) -> bool {
-        // SAFETY: all eight bytes are always written, by an address or by bytes.
-        unsafe { self.place.inside[0] & 1 != 0 }
+    fn is_inline(&self) -> bool {
+        // SAFETY: both variants of the union initialise all eight bytes.
+        unsafe { self.place.inline_bytes[0] & 1 != 0 }
     }
 
-    /// Where the bytes are, and how many.
+    /// Returns the address and length of the string.
     #[inline]
     fn span(&self) -> (NonNull<u8>, usize) {
-        if self.is_inside() {
-            // SAFETY: as `is_inside` said.
-            let inside = unsafe { &self.place.inside };
-            return (NonNull::from(&inside[1]), usize::from(inside[0] >> 1));
+        if self.is_inline() {
+            // SAFETY: the tag bit shows that the string is inline.
+            let inline_bytes = unsafe { &self.place.inline_bytes };
+            return (NonNull::from(&inline_bytes[1]), usize::from(inline_bytes[0] >> 1));
         }
-        // SAFETY: it is the address of an allocation that begins with a head, as `concat` wrote it.
+        // SAFETY: the union points to an allocation that starts with the length prefix written by `concat`.
         unsafe {
-            let start = self.place.outside;
+            let start = self.place.pointer;
             match start.read() {
                 LEN_2 => (start.add(3), usize::from(start.add(1).cast::<u16>().read_unaligned())),
                 LEN_4 => (start.add(5), start.add(1).cast::<u32>().read_unaligned() as usize),
@@ -165,26 +165,26 @@ impl Thin {
 
     #[inline]
     pub fn as_slice(&self) -> &[u8] {
-        if self.is_inside() {
-            // SAFETY: as `is_inside` said.
-            let inside = unsafe { &self.place.inside };
-            return &inside[1..=usize::from(inside[0] >> 1)];
+        if self.is_inline() {
+            // SAFETY: the tag bit shows that the string is inline.
+            let inline_bytes = unsafe { &self.place.inline_bytes };
+            return &inline_bytes[1..=usize::from(inline_bytes[0] >> 1)];
         }
         let (start, len) = self.span();
-        // SAFETY: the allocation holds `len` bytes from there on and lives as long as this.
+        // SAFETY: the allocation holds `len` bytes at `start`, and lives as long as `self`.
         unsafe { std::slice::from_raw_parts(start.as_ptr(), len) }
     }
 
     #[inline]
     pub fn as_mut_slice(&mut self) -> &mut [u8] {
-        if self.is_inside() {
-            // SAFETY: as `is_inside` said.
-            let inside = unsafe { &mut self.place.inside };
-            let len = usize::from(inside[0] >> 1);
-            return &mut inside[1..=len];
+        if self.is_inline() {
+            // SAFETY: the tag bit shows that the string is inline.
+            let inline_bytes = unsafe { &mut self.place.inline_bytes };
+            let len = usize::from(inline_bytes[0] >> 1);
+            return &mut inline_bytes[1..=len];
         }
         let (start, len) = self.span();
-        // SAFETY: as for `as_slice`, and this is borrowed alone.
+        // SAFETY: the allocation holds `len` bytes at `start`, and `self` is borrowed exclusively.
         unsafe { std::slice::from_raw_parts_mut(start.as_ptr(), len) }
     }
 
@@ -198,20 +198,20 @@ impl Thin {
         self.len() == 0
     }
 
-    /// What the bytes take in the allocator, beyond the eight.
+    /// Returns the real size of the allocation, or 0 for an inline string.
     #[inline]
     pub fn heap_bytes(&self) -> usize {
-        if self.is_inside() { 0 } else { size_class(layout(self.len()).size()) }
+        if self.is_inline() { 0 } else { size_class(layout(self.len()).size()) }
     }
 }
 
-/// Writes the length; returns where the bytes begin.
+/// Writes the length prefix, and returns the address after it.
 ///
 /// # Safety
-/// `head_len(len)` bytes may be written at `start`.
+/// `start` must be valid for writes of `head_len(len)` bytes.
 #[inline]
 unsafe fn write_head(start: NonNull<u8>, len: usize) -> NonNull<u8> {
-    // SAFETY: the caller's word; words are written unaligned.
+    // SAFETY: the caller guarantees room for the prefix, and multi-byte lengths use unaligned writes.
     unsafe {
         match head_len(len) {
             1 => start.write(len as u8),
@@ -231,10 +231,10 @@ unsafe fn write_head(start: NonNull<u8>, len: usize) -> NonNull<u8> {
 impl Drop for Thin {
     #[inline]
     fn drop(&mut self) {
-        if !self.is_inside() {
+        if !self.is_inline() {
             let layout = layout(self.len());
             // SAFETY: `concat` allocated it with the layout of this length, and nothing else frees it.
-            unsafe { dealloc(self.place.outside.as_ptr(), layout) };
+            unsafe { dealloc(self.place.pointer.as_ptr(), layout) };
         }
     }
 }
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_of_every_length_class_come_back() {
+    fn bytes_of_every_length_class_round_trip() {
         for len in [0, 1, 6, 7, 8, 9, 252, 253, 254, 255, 256, 16_384, 65_535, 65_536, 3_000_000] {
             let bytes: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
             let thin = Thin::new(&bytes);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clone_is_of_its_own() {
+    fn a_clone_is_independent() {
         for text in [&b"short"[..], b"a long text that stands outside"] {
             let mut first = Thin::new(text);
             let second = first.clone();

@@ -11,9 +11,9 @@ use super::run::{self, Edge};
 use crate::memory::prefetch;
 use crate::memory::relocation::Defragging;
 
-/// A leaf is split rather than passing this; a single entry may be longer.
+/// A leaf is split before it exceeds this size, unless it has only one entry.
 const LEAF_BYTES_MAX: usize = 768;
-/// A leaf below this is joined with a neighbour.
+/// A leaf below this size is merged with a neighbour if possible.
 const LEAF_BYTES_MIN: usize = LEAF_BYTES_MAX / 4;
 const LEAF_BYTES_JOINED: usize = LEAF_BYTES_MAX / 4 * 3;
 
@@ -23,21 +23,21 @@ const BRANCH_CHILDREN_JOINED: usize = BRANCH_CHILDREN_MAX / 4 * 3;
 
 const CACHE_LINE_BYTES: usize = 64;
 
-/// Leaves whose places are allocated together: no growth moves more.
+/// The number of leaves per chunk of the arena. Growing the arena moves at most one chunk.
 const ARENA_STEP: usize = 128;
 
-/// The name of a leaf.
+/// The stable index of a leaf in the arena.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LeafId(u32);
 
-/// Where a member is: its leaf, and where in the leaf's run its entry begins.
+/// The position of a member: its leaf, and the byte offset of its entry in that leaf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MemberAt {
     pub leaf: LeafId,
     pub offset: usize,
 }
 
-/// No leaf.
+/// The sentinel for a missing leaf.
 const NONE: LeafId = LeafId(u32::MAX);
 
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ struct Leaf {
     run: Vec<u8>,
     count: u32,
     before: LeafId,
-    /// Of a free place: the next free one.
+    /// The next leaf in order or, in an unused slot, the next slot of the free list.
     behind: LeafId,
 }
 
@@ -58,7 +58,7 @@ impl Leaf {
         self.count as usize
     }
 
-    /// Makes room for so many bytes more, just as many as the allocator gives anyway.
+    /// Reserves `bytes` of additional capacity, rounded up only to the allocator's size class.
     fn reserve(&mut self, bytes: usize) {
         let needed = self.run.len() + bytes;
         if needed > self.run.capacity() {
@@ -66,7 +66,7 @@ impl Leaf {
         }
     }
 
-    fn give_back(&mut self) {
+    fn shrink_buffer(&mut self) {
         if self.run.capacity() - self.run.len() > self.run.capacity() / 4 {
             self.run.shrink_to(heap_bytes(self.run.len()));
         }
@@ -78,12 +78,12 @@ impl Leaf {
     }
 }
 
-/// The leaves, and the count of all bytes of the tree.
+/// The arena of leaves, which also tracks the heap usage of the whole tree.
 #[derive(Clone, Debug)]
 struct Leaves {
     steps: Vec<Vec<Leaf>>,
     free: LeafId,
-    /// Bytes of runs, arena and branches by size class, without `steps`' own buffer.
+    /// The heap bytes of runs, arena chunks and branches by size class, excluding the buffer of `steps` itself.
     heap: usize,
 }
 
@@ -92,7 +92,7 @@ impl Leaves {
         &self.steps[id.0 as usize / ARENA_STEP][id.0 as usize % ARENA_STEP]
     }
 
-    /// To change what no count depends on.
+    /// Returns a leaf without updating the memory count. Use `change` to modify its run.
     fn get_mut(&mut self, id: LeafId) -> &mut Leaf {
         &mut self.steps[id.0 as usize / ARENA_STEP][id.0 as usize % ARENA_STEP]
     }
@@ -107,7 +107,7 @@ impl Leaves {
         result
     }
 
-    /// A new leaf behind another one, or the only one.
+    /// Allocates a leaf and links it after `before`, which is `NONE` for the tree's only leaf.
     fn add(&mut self, run: Vec<u8>, count: u32, before: LeafId) -> LeafId {
         let behind = if before == NONE { NONE } else { self.get(before).behind };
         let leaf = Leaf { run, count, before, behind };
@@ -144,7 +144,7 @@ impl Leaves {
         LeafId(((steps - 1) * ARENA_STEP + step.len() - 1) as u32)
     }
 
-    /// Frees a leaf's run and place.
+    /// Unlinks a leaf, frees its run, and adds its slot to the free list.
     fn remove(&mut self, id: LeafId) {
         let free = self.free;
         let leaf = self.get_mut(id);
@@ -161,13 +161,13 @@ impl Leaves {
     }
 }
 
-/// A subtree, as the branch above it knows it.
+/// A branch's entry for one of its subtrees.
 #[derive(Clone, Debug)]
 struct Child {
     count: usize,
-    /// Of the first member below.
+    /// The score of the subtree's first member.
     score: f64,
-    /// The leaf that holds the first member below; with no branch below, all of them.
+    /// The subtree's first leaf. If `below` is `None`, this leaf is the whole subtree.
     first: LeafId,
     below: Option<Box<Branch>>,
 }
@@ -183,7 +183,7 @@ impl Child {
         Self { count, score: first.score, first: first.first, below: Some(branch) }
     }
 
-    /// Takes over what has changed below; something must be left there.
+    /// Recomputes the cached count, first score and first leaf. The subtree must not be empty.
     fn refresh(&mut self, leaves: &Leaves) {
         self.count = match &self.below {
             None => leaves.get(self.first).count(),
@@ -192,7 +192,7 @@ impl Child {
         self.refresh_first(leaves);
     }
 
-    /// Takes over what is first below.
+    /// Updates the cached first score and first leaf from the subtree.
     fn refresh_first(&mut self, leaves: &Leaves) {
         match &self.below {
             None => self.score = leaves.get(self.first).first().0,
@@ -226,26 +226,26 @@ impl Branch {
         heap_bytes(self.children.capacity() * size_of::<Child>())
     }
 
-    /// A branch that is not the root, with its box.
+    /// Returns the heap usage of a non-root branch, including its box.
     fn boxed_heap(&self) -> usize {
         self.heap() + heap_bytes(size_of::<Self>())
     }
 
-    /// The branches below.
+    /// Returns the heap usage of all descendant branches.
     fn below_heap(&self) -> usize {
         let branches = self.children.iter().filter_map(|child| child.below.as_ref());
         branches.map(|branch| branch.boxed_heap() + branch.below_heap()).sum()
     }
 
-    /// How many children begin before an edge: the edge is in the last of them.
+    /// Returns the number of children that start before an edge. The last of them contains the edge.
     fn children_before(&self, edge: Edge<'_>, leaves: &Leaves) -> usize {
         self.children.partition_point(|child| {
             edge.is_behind(child.score, || leaves.get(child.first).first().1)
         })
     }
 
-    /// Puts the entry where it belongs. Returns its leaf, none if it is to be tried again, and what
-    /// had to be split off to the right of this branch.
+    /// Inserts an entry into this subtree. Returns its leaf, or `None` if the caller must retry, and the new right
+    /// sibling if this branch was split.
     fn insert<F: FnMut(Item<'_>, LeafId, LeafId)>(
         &mut self,
         leaves: &mut Leaves,
@@ -277,7 +277,7 @@ impl Branch {
         (leaf, Some(Child::of_branch(right)))
     }
 
-    /// Takes the entry at an edge's left away, whose place is known.
+    /// Removes the entry at `place`, which must be the last entry before `edge`.
     fn remove<F: FnMut(Item<'_>, LeafId, LeafId)>(
         &mut self,
         leaves: &mut Leaves,
@@ -295,7 +295,7 @@ impl Branch {
             leaves.change(child.first, |leaf| {
                 run::remove(&mut leaf.run, 0, place.offset);
                 leaf.count -= 1;
-                leaf.give_back();
+                leaf.shrink_buffer();
                 leaf.run.len() < LEAF_BYTES_MIN
             })
         };
@@ -314,7 +314,7 @@ impl Branch {
         }
     }
 
-    /// Drops a child that has nothing left.
+    /// Removes an empty child.
     fn drop_child(&mut self, at: usize, leaves: &mut Leaves) {
         let heap = self.heap();
         let child = self.children.remove(at);
@@ -328,7 +328,7 @@ impl Branch {
         }
     }
 
-    /// Joins a child with the one on its right, if both together leave slack.
+    /// Merges a child with its right sibling if the result is at most three quarters full. Returns whether it did.
     fn join<F: FnMut(Item<'_>, LeafId, LeafId)>(
         &mut self,
         at: usize,
@@ -368,7 +368,7 @@ impl Branch {
         true
     }
 
-    /// Frees branches below, one unit each. True: none is left.
+    /// Frees descendant branches at one unit each. Returns whether all have been freed.
     fn free_some(&mut self, leaves: &mut Leaves, units: &mut u32) -> bool {
         while let Some(branch) = self.children.last_mut().and_then(|child| child.below.as_mut()) {
             if !branch.free_some(leaves, units) || *units == 0 {
@@ -378,7 +378,7 @@ impl Branch {
             leaves.heap -= branch.boxed_heap();
             self.children.pop();
         }
-        // Children without a branch below hold nothing that is freed one by one.
+        // The remaining children only refer to leaves, and own no allocations.
         self.children.clear();
         true
     }
@@ -393,18 +393,18 @@ fn each_member(run: &[u8], mut visit: impl FnMut(Item<'_>)) {
     }
 }
 
-/// Puts an entry into a leaf, or splits the leaf to make room. Returns the leaf that holds the entry
-/// now, none if it is to be tried again, and what was split off.
+/// Inserts an entry into a leaf, or splits the leaf to make room. Returns the entry's leaf, or `None` if the caller
+/// must retry, and the new right sibling if there is one.
 fn insert_in_leaf<F: FnMut(Item<'_>, LeafId, LeafId)>(
     leaves: &mut Leaves,
     id: LeafId,
     insertion: &mut Insertion<'_, F>,
 ) -> (Option<LeafId>, Option<Child>) {
-    let entry = (insertion.score, insertion.member);
-    let length = run::entry_len(entry.0, entry.1);
+    let (score, member) = (insertion.score, insertion.member);
+    let length = run::entry_len(score, member);
     let put = |leaf: &mut Leaf, offset: usize| {
         leaf.reserve(length);
-        run::insert(&mut leaf.run, 0, offset, entry);
+        run::insert(&mut leaf.run, 0, offset, score, member);
         leaf.count += 1;
     };
     let leaf = leaves.get(id);
@@ -413,8 +413,8 @@ fn insert_in_leaf<F: FnMut(Item<'_>, LeafId, LeafId)>(
         leaves.change(id, |leaf| put(leaf, offset));
         return (Some(id), None);
     }
-    // A long entry gets a leaf of its own. So does what comes behind all others: what grows at its
-    // end, as by time, leaves full leaves behind.
+    // A long entry gets its own leaf. So does an entry at the end of the set, so that ascending insertions, such as
+    // timestamps, produce full leaves.
     let alone = length > LEAF_BYTES_MAX / 2 || leaf.count == 1;
     if index == leaf.count() && (alone || leaf.behind == NONE) {
         let right = leaves.add(Vec::new(), 0, id);
@@ -427,7 +427,7 @@ fn insert_in_leaf<F: FnMut(Item<'_>, LeafId, LeafId)>(
     leaves.change(id, |leaf| {
         leaf.run.truncate(at);
         leaf.count = cut as u32;
-        leaf.give_back();
+        leaf.shrink_buffer();
         if cut == 0 {
             put(leaf, 0);
         }
@@ -436,8 +436,8 @@ fn insert_in_leaf<F: FnMut(Item<'_>, LeafId, LeafId)>(
     ((cut == 0).then_some(id), Some(Child::of_leaf(right, leaves)))
 }
 
-/// The entry that begins nearest to the middle of a leaf of two or more, but not the first, and
-/// where it begins.
+/// Returns the index and offset of the entry that starts nearest to the middle of a leaf, excluding the first entry.
+/// The leaf must have at least two.
 fn middle_of(leaf: &Leaf) -> (usize, usize) {
     let middle = leaf.run.len() / 2;
     let (mut cut, mut at) = (1, run::offset_of(&leaf.run, 1));
@@ -451,7 +451,7 @@ fn middle_of(leaf: &Leaf) -> (usize, usize) {
     (cut, at)
 }
 
-/// Members in order of score, then bytes.
+/// A B+tree of members, ordered by score and then lexicographically.
 #[derive(Debug)]
 pub(super) struct Tree {
     root: Branch,
@@ -463,7 +463,7 @@ impl Clone for Tree {
     fn clone(&self) -> Self {
         let (root, leaves) = (self.root.clone(), self.leaves.clone());
         let mut copy = Self { root, leaves, count: self.count };
-        // Copies of buffers may be of other capacities.
+        // Cloned buffers may have different capacities.
         copy.leaves.heap = copy.counted_heap();
         copy
     }
@@ -489,7 +489,7 @@ impl Tree {
             + runs.sum::<usize>()
     }
 
-    /// Heap bytes by size class, this struct not included.
+    /// Returns the heap usage by size class, excluding this struct.
     pub(super) fn bytes(&self) -> usize {
         self.leaves.heap + heap_bytes(self.leaves.steps.capacity() * size_of::<Vec<Leaf>>())
     }
@@ -499,7 +499,7 @@ impl Tree {
         prefetch(std::ptr::from_ref(self.leaves.get(id)).cast());
     }
 
-    /// Begins to load a leaf's run.
+    /// Prefetches the entries of a leaf.
     pub(super) fn prefetch_run(&self, id: LeafId) {
         let run = &self.leaves.get(id).run;
         for line in run.chunks(CACHE_LINE_BYTES) {
@@ -507,7 +507,7 @@ impl Tree {
         }
     }
 
-    /// A leaf's run.
+    /// Returns the encoded entries of a leaf.
     pub(super) fn run(&self, id: LeafId) -> &[u8] {
         &self.leaves.get(id).run
     }
@@ -524,17 +524,17 @@ impl Tree {
         self.count += 1;
         if self.root.children.is_empty() {
             let mut run = Vec::new();
-            run::insert(&mut run, 0, 0, (score, insertion.member));
+            run::insert(&mut run, 0, 0, score, insertion.member);
             let leaf = self.leaves.add(run, 1, NONE);
             self.push_to_root(Child::of_leaf(leaf, &self.leaves));
             return leaf;
         }
-        // Each round makes the leaf smaller that has no room for the entry.
+        // The loop terminates because each failed attempt splits the target leaf.
         loop {
             let (leaf, split) = self.root.insert(&mut self.leaves, &mut insertion);
             if let Some(split) = split {
                 let left = Box::new(std::mem::take(&mut self.root));
-                // Its list was counted as the root's already.
+                // The old root's vector of children is already counted, so only the box is added.
                 self.leaves.heap += left.boxed_heap() - left.heap();
                 self.push_to_root(Child::of_branch(left));
                 self.push_to_root(split);
@@ -551,8 +551,8 @@ impl Tree {
         self.leaves.heap = self.leaves.heap + self.root.heap() - heap;
     }
 
-    /// Takes a member away whose place and score these are. `moved` learns of every other member
-    /// that goes from one leaf to another.
+    /// Removes a member, given its position and score. `moved` is called for every other member that moves to another
+    /// leaf.
     pub(super) fn remove(
         &mut self,
         place: MemberAt,
@@ -570,15 +570,15 @@ impl Tree {
         }
     }
 
-    /// Gives a member another score, if it stays in its leaf and no branch need know. False: nothing
-    /// was done.
+    /// Changes a member's score if it stays in its leaf and no branch needs an update. Otherwise returns false and
+    /// changes nothing.
     pub(super) fn change_within(&mut self, place: MemberAt, score: f64, member: &[u8]) -> bool {
         let run = &self.leaves.get(place.leaf).run;
         let edge = Edge::Member { score, member, behind: false };
         let (_, offset) = run::position(run, edge);
         let item = Item::of(member);
         let (old, new) = (run::skip(&run[place.offset..]), run::entry_len(score, item));
-        // The branches know of the leaf's first entry; what is last may belong to the next leaf.
+        // Branches cache the leaf's first score, and an entry that would be last may belong in the next leaf.
         if place.offset == 0 || offset == 0 || offset == run.len() {
             return false;
         }
@@ -587,12 +587,12 @@ impl Tree {
         }
         self.leaves.change(place.leaf, |leaf| {
             leaf.reserve(new.saturating_sub(old));
-            run::replace(&mut leaf.run, 0, (place.offset, offset), (score, item));
+            run::replace(&mut leaf.run, 0, place.offset, offset, score, item);
         });
         true
     }
 
-    /// How many members stand before an edge.
+    /// Returns the number of members before an edge.
     pub(super) fn rank(&self, edge: Edge<'_>) -> usize {
         let (mut branch, mut rank) = (&self.root, 0);
         loop {
@@ -608,10 +608,10 @@ impl Tree {
         }
     }
 
-    /// The leaf of the member of a rank below the count, and its index there.
+    /// Returns the leaf that contains `rank`, and the index in that leaf. `rank` must be in bounds.
     pub(super) fn at(&self, rank: usize) -> (LeafId, usize) {
         debug_assert!(rank < self.count);
-        // The root knows the first leaf, which is what is read most.
+        // The first leaf is read most often, and can be reached without a descent.
         let first = self.root.children.first().expect("the rank is below the count").first;
         if rank < self.leaves.get(first).count() {
             return (first, rank);
@@ -633,25 +633,25 @@ impl Tree {
         }
     }
 
-    /// The leaf before one.
+    /// Returns the previous leaf.
     pub(super) fn before(&self, id: LeafId) -> Option<LeafId> {
         let before = self.leaves.get(id).before;
         (before != NONE).then_some(before)
     }
 
-    /// The leaf behind one.
+    /// Returns the next leaf.
     pub(super) fn behind(&self, id: LeafId) -> Option<LeafId> {
         let behind = self.leaves.get(id).behind;
         (behind != NONE).then_some(behind)
     }
 
-    /// How many members a leaf has.
+    /// Returns the number of members in a leaf.
     pub(super) fn leaf_len(&self, id: LeafId) -> usize {
         self.leaves.get(id).count()
     }
 
-    /// As `Collection::defrag_some`; `cursor` is the number of the next leaf. Branches below the root
-    /// stay: there is at most one for sixteen leaves.
+    /// Runs one slice of `Collection::defrag_some`. `cursor` is the index of the next leaf. Branches below the root are
+    /// not moved, because there is at most one per sixteen leaves.
     pub(super) fn defrag_some(&mut self, cursor: &mut u64, slice: &mut Defragging) -> bool {
         if *cursor == 0 {
             slice.vec(&mut self.root.children);
@@ -672,8 +672,8 @@ impl Tree {
         }
     }
 
-    /// Frees leaves and branches, one unit each, until no units are left. True: nothing is left.
-    /// Once begun, the tree is good for nothing else.
+    /// Frees leaves and branches at one unit each until `units` is used up, and returns whether all have been freed.
+    /// After the first call, the tree must not be used for anything else.
     pub(super) fn free_some(&mut self, units: &mut u32) -> bool {
         while let Some(step) = self.leaves.steps.last_mut() {
             let Some(leaf) = step.pop() else {

@@ -20,7 +20,7 @@ fn describe(message: &LaneMessage) -> String {
     }
 }
 
-/// Mostly the same values, so that records often share a header.
+/// Returns a request whose options rarely vary, so that records often share a header.
 fn random_request(random: &mut fastrand::Rng) -> Request {
     let mut rare = |most: u32| if random.u8(..12) == 0 { random.u32(..=most) } else { 0 };
     let connection = ConnectionId { index: rare(u32::MAX), generation: rare(0xff_ffff) };
@@ -50,7 +50,7 @@ fn random_request(random: &mut fastrand::Rng) -> Request {
     request
 }
 
-/// Adds an answer to this request, and returns it as a message unless it was taken back.
+/// Adds a random answer to a request. Returns the equivalent message, or `None` if the write was rolled back.
 fn add_answer(
     open: &mut OpenBlock,
     request: &Request,
@@ -105,7 +105,7 @@ fn a_block_returns_everything_in_the_order_in_which_it_was_added() {
 }
 
 #[test]
-fn a_word_that_a_record_cannot_hold_makes_a_request_travel_in_a_parcel() {
+fn an_oversized_argument_does_not_fit_a_record() {
     let request = random_request(&mut fastrand::Rng::with_seed(1));
     let long = vec![0; 1 << 16];
     assert!(fits_record(&request, &[&long[1..]]) && !fits_record(&request, &[&long]));

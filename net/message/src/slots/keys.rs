@@ -20,7 +20,7 @@ pub enum Need {
     Value,
 }
 
-/// What travels with a key.
+/// The data that is sent along with a key.
 #[derive(Clone)]
 enum Carried {
     Nothing,
@@ -69,7 +69,7 @@ impl Listed {
         self.take_outcome().flatten()
     }
 
-    /// Takes the state that travels with the key, if one does.
+    /// Takes the key's attached state, if any. `Some(None)` means that the key was deleted.
     #[allow(clippy::option_option, reason = "the inner one is the state, as `give_back` takes it")]
     #[inline]
     pub fn take_outcome(&mut self) -> Option<Option<Exported>> {
@@ -196,7 +196,8 @@ impl KeyList {
         })
     }
 
-    /// Moves the entries into a list of the same keys, which returns them unchanged. This list can be used to ask again.
+    /// Moves the entries into a new list with the same keys, for returning them unchanged. This list can then be reused
+    /// for another request.
     #[must_use]
     pub fn split_off_entries(&mut self) -> Self {
         let mut back = Self::with_capacity(self.len(), 0);

@@ -1,11 +1,11 @@
-//! This module copies a collection in parts while it changes. The receiver applies the same changes to the portion that
-//! it has, as far as they fit, and the next part corrects what they have done wrong there.
+//! This module copies a collection in parts while it changes. The receiver applies the concurrent changes to its
+//! partial copy where they are applicable, and the next part corrects any resulting errors.
 //!
 //! - A hash, set or sorted set needs no correction.
-//! - A list keeps a correct prefix. The next part removes what is behind that prefix, and continues from there.
-//! - A stream gets the greatest possible last id between two parts, so that it refuses entries that come too early.
+//! - A list keeps a correct prefix. The next part removes everything after that prefix, and continues from there.
+//! - A stream gets the greatest possible last id between two parts, so that it rejects entries that arrive too early.
 //!
-//! A part is longer by what has been appended since the previous one, so the copy always gains on the writers.
+//! Each part is extended by the bytes appended since the previous one, so the copy always gains on the writers.
 
 use ringlane_base::wire::{Reader, Wire};
 
@@ -19,13 +19,13 @@ const PART_GROWTH: usize = 2;
 pub struct PartialSend {
     progress: Progress,
     part_bytes: usize,
-    /// The fields below describe the time since the last part.
+    /// The bytes appended since the last part. The following flags cover the same period.
     appended_bytes: usize,
     is_edited: bool,
     is_set_back: bool,
     /// The last id of a stream has been set, so the receiver accepts new entries.
     accepts_entries: bool,
-    /// The length of a list here and at the receiver.
+    /// The length of the source list. `received` is the length of the receiver's copy.
     length: u64,
     received: u64,
 }
@@ -80,7 +80,8 @@ impl PartialSend {
         }
     }
 
-    /// Follows what a change does at the receiver, and returns whether it has added to what remains to be sent.
+    /// Tracks the effect of a list change on the receiver's copy. Returns whether it adds to the data that remains to
+    /// be sent.
     fn observe_list(&mut self, change: &ListChange<'_>) -> bool {
         match *change {
             ListChange::Push { end: End::Front, .. } => return self.note_inserted(0),
@@ -118,7 +119,8 @@ impl PartialSend {
         self.progress.at -= self.progress.at.saturating_sub(index).min(count);
     }
 
-    /// Does the same for a stream.
+    /// Tracks the effect of a stream change on the receiver's copy. Returns whether it adds to the data that remains to
+    /// be sent.
     fn observe_stream(&mut self, change: &StreamChange<'_>) -> bool {
         let has_all_entries = self.progress.groups;
         match change {
@@ -128,7 +130,7 @@ impl PartialSend {
             StreamChange::Pending { .. } => return has_all_entries,
             StreamChange::State { .. } => self.accepts_entries = true,
             StreamChange::GroupRemove { .. } if has_all_entries => {
-                // The groups are counted, and the later ones have moved up.
+                // The progress is a group index, and the removal has shifted the later groups down by one.
                 self.progress.at = self.progress.at.saturating_sub(1);
                 (self.progress.id, self.is_set_back) = (StreamId::MIN, true);
             }
@@ -143,7 +145,7 @@ impl PartialSend {
         false
     }
 
-    /// Returns the size of the part that begins.
+    /// Starts a new part, and returns its size limit.
     fn begin_part(&mut self) -> usize {
         if std::mem::take(&mut self.is_set_back) {
             self.part_bytes = self.part_bytes.saturating_mul(PART_GROWTH);
