@@ -12,7 +12,7 @@ use super::topology::Kind;
 use super::{QUESTION_MAX, info_number, run_id};
 use crate::address::Address;
 
-/// The same keys take at most this many times as much memory in one server as in another.
+/// The maximum ratio between the memory that two servers need for the same keys.
 const SIZE_RATIO_MAX: u64 = 4;
 
 /// A server may hold this part more than its `maxmemory`.

@@ -23,7 +23,8 @@ use super::{POLL_INTERVAL, SILENCE_MAX, lock};
 
 /// The limit on connecting, on each reply before PSYNC, and on each write.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// The same for a question on a second connection. It ends within ten seconds of the source's last bytes.
+/// The timeout that replaces `HANDSHAKE_MAX` for a query on a second connection. The query ends within ten seconds of
+/// the source's last bytes.
 const ASKING_MAX: Duration = Duration::from_secs(2);
 /// A reader that has waited for bytes this recently is taken to be waiting still.
 const AWAITED_WITHIN: Duration = Duration::from_secs(1);

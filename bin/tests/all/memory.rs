@@ -16,8 +16,8 @@ const MEASURED: usize = 2;
 /// How far the process may pass the limit, however late the thread comes that looks after the memory:
 /// lanes wait for it.
 const SLACK: usize = LIMIT / 20;
-/// The same where nothing may go for what has begun to arrive (docs/decisions/memory-limit.md): the slower the
-/// machine, the more clients have had their turn. All that they have ready is half as much again.
+/// Replaces `SLACK` where nothing may be evicted for partly received commands (docs/decisions/memory-limit.md). The
+/// slower the machine, the more clients have had their turn. All their pending data is half as much again.
 const SLACK_WITHOUT_EVICTION: usize = LIMIT / 4;
 
 /// Commands of one client, written one after another.

@@ -387,7 +387,7 @@ pub fn ask(address: &str, password: &str, question: Question) -> Reply {
     ask_with(address, PlainOptions::new(password), question)
 }
 
-/// The same with options that may have certificates.
+/// Like `ask`, with options that may include certificates.
 pub fn ask_with(address: &str, options: PlainOptions, question: Question) -> Reply {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;

@@ -447,7 +447,7 @@ impl Replicas {
         self.lane.replica(shard)
     }
 
-    /// The same, to mark a read that has just run.
+    /// Returns a shard's replica mutably, to mark a read that has just run.
     pub fn replica_mut(&mut self, shard: Shard) -> Option<&mut Replica<Group>> {
         self.lane.replica_mut(shard)
     }

@@ -12,7 +12,7 @@ use crate::memory::MemoryLinks;
 
 /// The maximum number of concurrent full syncs. Each change to the store is compared with all of them.
 const SYNCS_MAX: usize = 4;
-/// The same limit including syncs that wait for memory at the receiver, which must not hold up the others.
+/// Like `SYNCS_MAX`, but including syncs that wait for memory at the receiver, which must not hold up the others.
 const BEGUN_MAX: usize = 4 * SYNCS_MAX;
 
 /// Identifies a full sync.

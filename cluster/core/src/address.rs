@@ -19,7 +19,7 @@ pub struct Address {
     pub lane_port: u16,
     /// The main port for TLS clients. 0 if there is none, and while the cluster speaks protocol 2.
     pub tls_port: u16,
-    /// The same as `lane_port`, for TLS clients.
+    /// The counterpart of `lane_port` for TLS clients.
     pub tls_lane_port: u16,
     /// Whether the node offers TLS at its node port. `None` until it has said so, which needs protocol 3.
     pub node_tls: Option<bool>,

@@ -134,7 +134,7 @@ impl Planner {
             self.homes.clear();
         } else if !is_current || !holds(Rule::KeepPlacement) {
             let mut now: Vec<Vec<NodeId>> =
-                table.rows().map(|row| holders(row, table, recovery)).collect();
+                table.rows().map(|(shard, row)| holders(shard, row, table, recovery)).collect();
             restart::keep_places(&mut now, table, obstacles);
             let nodes = ring::place(&now, &hosts, table.copies().count());
             self.wanted = lane_assignment::assignment(table, &nodes, recovery);
@@ -344,7 +344,7 @@ fn place_single(
 
 /// The nodes that hold the shard and are not leaving it, with the primary first, and then those that have found it. The
 /// home of a shifted shard counts as its primary.
-fn holders((shard, row): (Shard, &Row), table: &Topology, recovery: &Recovery) -> Vec<NodeId> {
+fn holders(shard: Shard, row: &Row, table: &Topology, recovery: &Recovery) -> Vec<NodeId> {
     let stays = row
         .assignments
         .iter()

@@ -52,7 +52,7 @@ impl Census {
         Self::despite(table, is_there, |_, _| false)
     }
 
-    /// The same where `is_blocked` tells of two nodes that the first cannot copy shards to the second.
+    /// Like `Self::of`, where `is_blocked(a, b)` says that node `a` cannot copy shards to node `b`.
     pub fn despite(
         table: &Topology,
         is_there: impl Fn(NodeId) -> bool,

@@ -31,7 +31,7 @@ use crate::zones::Zone;
 /// A primary's request is sent to the same leader again after this time at the earliest.
 const ASK_AGAIN_MS: u64 = 300;
 
-/// The same for a change of a document. It is shorter than the interval at which the proposer repeats one.
+/// Like `ASK_AGAIN_MS`, for a change of a document. It is shorter than the interval at which the proposer repeats one.
 const CHANGE_AGAIN_MS: u64 = 200;
 
 /// A message between the control planes of two nodes. Any message may be lost, so senders repeat them.
@@ -142,7 +142,7 @@ pub struct Control {
     is_donor: bool,
     /// The classes that this node gives a cluster that has never had any.
     first_classes: Option<ClassesChange>,
-    /// The same for the users.
+    /// The users that this node gives a cluster that has never had any.
     first_users: Option<UsersChange>,
     sent_documents: Throttle,
     awaits_tls_ports: bool,
@@ -202,7 +202,7 @@ impl Control {
         self.first_classes = classes.and_then(|classes| ClassesChange::new(0, classes));
     }
 
-    /// Does the same for the users. The change must be based on version 0.
+    /// Like `offer_classes`, for the users. The change must be based on version 0.
     pub fn offer_users(&mut self, users: Option<UsersChange>) {
         self.first_users = users;
     }

@@ -168,7 +168,7 @@ mod tests {
         reports.told(shard, member(3), Epoch(1), place(1, 90));
         reports.told(shard, member(3), Epoch(2), place(1, 9));
         assert_eq!(plan(&mut reports, &table), [], "the other may have more");
-        // The same under a new Raft leader, from which only this member has requested a lease.
+        // Repeat the check under a new Raft leader, from which only this member has requested a lease.
         let mut fresh = Grants::default();
         let question =
             Question { start: Start(1), asked_at: Millis(0), read: LogIndex(0), resigns: false };

@@ -45,7 +45,8 @@ pub struct Leader {
     layout: LayoutDriver,
     /// No shard may begin yet, because a new cluster does not have its layout.
     awaits_first_layout: bool,
-    /// The same, because it does not have its classes, its users or the TLS ports of its nodes.
+    /// No shard may begin yet, because a new cluster does not have its classes, its users or the TLS ports of its
+    /// nodes.
     awaits_configuration: bool,
     /// The node on which the shards of a new cluster begin, because it has their keys.
     donor: Option<NodeId>,

@@ -66,7 +66,7 @@ pub(crate) fn choose_primaries(held: Vec<Vec<usize>>, quotas: &[usize]) -> Vec<V
     plan.held
 }
 
-/// Does the same with quotas in proportion to the weights of the hosts. Each shard must have a holder.
+/// Like `choose_primaries`, with quotas in proportion to the weights of the hosts. Each shard must have a holder.
 pub(crate) fn share_primaries(held: Vec<Vec<usize>>, hosts: &[Host]) -> Vec<Vec<usize>> {
     let quotas = primary_quotas(&held, hosts).1;
     choose_primaries(held, &quotas)

@@ -225,7 +225,7 @@ pub enum SettingsChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub protocol: u16,
-    /// The same on all nodes, so that the cursors of SCAN stay valid when a shard moves.
+    /// All nodes share this seed, so that the cursors of SCAN stay valid when a shard moves.
     pub hash_seed: u64,
     /// Counts the changes.
     version: u64,

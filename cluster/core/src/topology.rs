@@ -37,7 +37,7 @@ const FORMAT_VERSION_WITH_ACCESS: u8 = 5;
 const FORMAT_VERSION_WITH_ZONES: u8 = 6;
 /// The format version of entries and tables that hold anything of protocol 4.
 const FORMAT_VERSION_OF_PROTOCOL_4: u8 = 7;
-/// The same for protocol 5.
+/// The format version of entries and tables that hold anything of protocol 5.
 const FORMAT_VERSION_OF_PROTOCOL_5: u8 = 8;
 
 /// A node's administrative state.

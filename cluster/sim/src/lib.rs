@@ -84,7 +84,7 @@ pub fn run(seed: u64, without: Option<Rule>, trace: bool) -> Result<Report, Stri
     run_without(without, || World::new(seed, None, trace)?.run())
 }
 
-/// The same for a seed's operation on a cluster with many shards.
+/// Like `run`, for a seed's operation on a cluster with many shards.
 pub fn operate(seed: u64, without: Option<Rule>, trace: bool) -> Result<Report, String> {
     let operation = Operation::of(seed);
     run_without(without, || World::new(seed, Some(operation), trace)?.operate(operation))

@@ -86,7 +86,8 @@ impl Passwords {
         self.hashes.iter().fold(Choice::from(0), |found, own| found | own.equals(hash)).into()
     }
 
-    /// Does the same work however many passwords there are, so that its time does not tell whether a user exists.
+    /// Checks a password. The work is independent of the number of passwords, so that timing does not reveal whether a
+    /// user exists.
     pub fn accepts(&self, password: &[u8]) -> bool {
         let Some(hash) = Hash::of_attempt(password) else { return self.accepts_any };
         for _ in self.hashes.len()..PASSWORDS_MAX {

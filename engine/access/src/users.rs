@@ -17,7 +17,7 @@ pub struct Users {
     version: u64,
     /// Sorted by id, so `default` is the first.
     by_id: Vec<Arc<User>>,
-    /// The same users, sorted by name.
+    /// The users of `by_id`, sorted by name.
     by_name: Vec<Arc<User>>,
 }
 

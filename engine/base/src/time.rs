@@ -149,8 +149,8 @@ impl Due {
         }
     }
 
-    /// The same moment as it is kept where the steady clock is ahead by so much (behind, if negative). The
-    /// wall clock is everybody's.
+    /// Converts the deadline for a steady clock that is `ahead_ms` ahead (behind, if negative). A deadline on the wall
+    /// clock is unchanged.
     #[must_use]
     pub fn moved(self, ahead_ms: i64) -> Self {
         match self.clock() {

@@ -395,7 +395,8 @@ impl Regions {
 }
 
 impl Publication {
-    /// The same for a write that adds to an integer. One that creates its key still replaces any old cells.
+    /// Returns a copy for a write that adds to an integer. An increment that creates its key still replaces any old
+    /// cells.
     #[inline]
     #[must_use]
     pub fn as_increment(self) -> Self {

@@ -73,7 +73,7 @@ impl Store {
         self.evict_for(cell, outside, entries)
     }
 
-    /// The same for an entry of this slot, from which nothing is evicted meanwhile.
+    /// Like `make_room`, for an entry of this slot, from which nothing is evicted meanwhile.
     #[cold]
     pub(crate) fn make_room_beside(
         &mut self,

@@ -33,7 +33,7 @@ pub enum OwnedValue {
 }
 
 impl OwnedValue {
-    /// The same value, borrowed for storing.
+    /// Borrows the value for writing it to a store.
     pub fn as_new(&self) -> NewValue<'_> {
         match self {
             Self::Text(text) => NewValue::Text(text),
@@ -44,7 +44,7 @@ impl OwnedValue {
         }
     }
 
-    /// The same value, borrowed as a store shows it.
+    /// Borrows the value in the form that a store's reads return.
     pub fn as_value(&self) -> Value<'_> {
         match self {
             Self::Text(text) => Value::Text(text),

@@ -109,7 +109,8 @@ impl Store {
         }
     }
 
-    /// Does the same for an entry. The table's layout stays the same, even if the entry is removed.
+    /// Like `fetch`, for an entry that has been looked up. The table's layout stays the same, even if the entry is
+    /// removed.
     pub(crate) fn fetch_found(&mut self, ticket: &FetchTicket, found: Found) -> bool {
         if !cold::fetch_cold(self, ticket, found) {
             return true;
@@ -123,7 +124,7 @@ impl Store {
         self.has_fetch_room_in(1)
     }
 
-    /// The same for a reader that may use only one of this many parts of that memory.
+    /// Like `has_fetch_room`, for a reader that may use only `1 / parts` of the memory for reading ahead.
     pub(crate) fn has_fetch_room_in(&self, parts: usize) -> bool {
         self.cold.has_fetch_room(parts) && self.compression.may_decompress_ahead(parts)
     }

@@ -12,7 +12,7 @@ use crate::Store;
 
 /// The units of upkeep that marking one key counts for.
 const MARKING_UNITS: usize = 4;
-/// The same for comparing a counter with its record, and publishing it.
+/// The units of upkeep for comparing a counter with its record, and publishing it.
 const ADOPTION_UNITS: usize = 8;
 
 #[derive(Default)]

@@ -55,7 +55,7 @@ impl Sender {
         sender.ok_or_else(|| LoginError::Rejected.into())
     }
 
-    /// The same sender with its user's latest rules, or `None` if that user has been deleted or disabled.
+    /// Returns this sender with its user's latest rules, or `None` if that user has been deleted or disabled.
     pub fn updated(&self, live: &LiveSettings) -> Option<Self> {
         let user = live.users.successor(&self.user).filter(|user| user.is_enabled())?;
         Some(Self { user: Arc::clone(user), ..*self })

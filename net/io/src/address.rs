@@ -14,7 +14,7 @@ pub enum Address {
 }
 
 impl Address {
-    /// The address of a connection that has gone.
+    /// The address of a connection that has been closed.
     pub const NOWHERE: Self = Self::Ip(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0));
 
     /// The address of both ends of a Unix socket that has no path.

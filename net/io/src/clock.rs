@@ -13,7 +13,7 @@ use ringlane_base::{Millis, Now};
 use rustix::time::{ClockId, clock_gettime};
 use tracing::warn;
 
-/// Ticks of a counter that runs evenly: the time-stamp counter where there is one.
+/// Reads a counter with a constant rate: the time-stamp counter where there is one.
 #[inline]
 pub fn ticks() -> u64 {
     #[cfg(feature = "testing")]
@@ -32,7 +32,7 @@ pub fn ticks() -> u64 {
     }
 }
 
-/// Ticks a microsecond, measured once against the monotonic clock.
+/// Returns the ticks per microsecond, measured once against the monotonic clock.
 #[inline]
 pub fn ticks_per_us() -> u64 {
     static RATE: OnceLock<u64> = OnceLock::new();
@@ -59,11 +59,11 @@ pub fn name() -> String {
     }
 }
 
-/// Microseconds, by the wall clock, for which a reading of the thread's CPU time is used again.
+/// The microseconds for which a reading of the thread's CPU time is reused.
 const CPU_READING_US: u64 = 250;
 
-/// Times a lane's stretches of work. The wall is read from the tick counter; the CPU time, which takes
-/// a system call (4% of what a request costs that comes alone), at most every `CPU_READING_US`.
+/// Times a lane's intervals of work. Elapsed time comes from the tick counter. CPU time needs a system call (4% of the
+/// cost of an unpipelined request), so it is read at most every `CPU_READING_US`.
 pub struct WorkClock {
     ticks_per_us: u64,
     began: u64,
@@ -85,7 +85,7 @@ impl WorkClock {
         Self { ticks_per_us: ticks_per_us(), began: now, read_at: now, cpu_read }
     }
 
-    /// A stretch begins.
+    /// Begins an interval.
     #[inline]
     pub fn begin(&mut self) {
         self.began = ticks();
@@ -95,20 +95,20 @@ impl WorkClock {
         }
     }
 
-    /// A stretch begins on another thread, where `cpu_us` has no meaning.
+    /// Begins an interval on another thread, where `cpu_us` has no meaning.
     #[inline]
     pub fn begin_without_cpu_time(&mut self) {
         self.began = ticks();
     }
 
-    /// Microseconds since the stretch began.
+    /// Returns the microseconds since the interval began.
     #[inline]
     pub fn wall_us(&self) -> u64 {
         ticks().wrapping_sub(self.began) / self.ticks_per_us
     }
 
-    /// Microseconds of CPU time since the stretch began. May count some of the stretches just
-    /// before it, never more than `CPU_READING_US`, and never more than `wall_us`.
+    /// Returns the microseconds of CPU time since the interval began. The result may include up to `CPU_READING_US`
+    /// from earlier intervals, but never exceeds `wall_us`.
     pub fn cpu_us(&self) -> u64 {
         ((thread_cpu_ns() - self.cpu_read) / 1000).min(self.wall_us())
     }
@@ -118,15 +118,15 @@ impl WorkClock {
 /// clock follows smaller differences, such as those of a slewed clock or of two readings a millisecond apart.
 const STEP_MS_MIN: u64 = 500;
 
-/// Two looks at a clock farther apart than this, in milliseconds, are not of one moment.
+/// Two clock readings count as simultaneous if they are at most this many milliseconds apart.
 const MOMENT_MS_MAX: i64 = 50;
 
-/// Attempts to read both clocks at one moment. All fail only if the thread is held up in the middle
-/// of each; then the last reading is taken.
+/// The maximum number of attempts to read both clocks simultaneously. If the thread is preempted during each of them,
+/// the last reading is used.
 const LOOKS_MAX: u32 = 8;
 
-/// How far the wall clock has been set since the process began, in milliseconds, ahead or (negative)
-/// back: the steady clock is the wall clock without it. One for all lanes.
+/// The sum of the wall clock's steps since the process began, in milliseconds, shared by all lanes. The steady clock is
+/// the wall clock minus this value.
 static SET_MS: AtomicI64 = AtomicI64::new(0);
 
 /// Both clocks at one moment, in milliseconds.
@@ -192,13 +192,13 @@ thread_local! {
     static PASSED_MS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// As if so much time had passed, for the lanes of this thread.
+/// Advances `since_boot` by `time` for the lanes of this thread.
 #[cfg(feature = "testing")]
 pub fn pass(time: Duration) {
     PASSED_MS.set(PASSED_MS.get() + time.as_millis() as u64);
 }
 
-/// Now, by both clocks. Two lanes that ask at the same time are told the same.
+/// Returns the time by both clocks. Lanes that call this at the same moment get the same result.
 #[inline]
 pub fn now() -> Now {
     #[cfg(feature = "testing")]
@@ -218,9 +218,10 @@ pub fn now() -> Now {
 /// set.
 #[cold]
 fn look_again(ahead: i64) -> (Reading, i64) {
-    // Again only if another lane has noted a step meanwhile.
+    // The loop repeats only if another lane has recorded a step meanwhile.
     loop {
-        // Read before the clocks: if another lane notes the step in between, this one looks again.
+        // This is loaded before the clocks are read, so that the loop repeats if another lane records the step in
+        // between.
         let set = SET_MS.load(Ordering::Acquire);
         let reading = Reading::careful();
         let Some(step_ms) = reading.step(ahead + set) else { return (reading, set) };
@@ -260,7 +261,7 @@ pub fn thread_cpu_ns() -> u64 {
 mod tests {
     use super::*;
 
-    /// The steady clock after each of these readings, the first of which is of the start.
+    /// Returns the steady clock after each reading. The first reading is from the start of the process.
     fn steady(readings: &[(i64, i64)]) -> Vec<i64> {
         let ahead = readings[0].0 - readings[0].1;
         let mut set = 0;
@@ -274,15 +275,15 @@ mod tests {
     #[test]
     fn the_steady_clock_ignores_steps_and_follows_slewing() {
         const HOUR: i64 = 3_600_000;
-        // Nothing happens: the wall clock's own numbers, though the other is read a little later.
+        // Without a step it equals the wall clock, although the boot clock is read slightly later.
         assert_eq!(steady(&[(5000, 20), (6000, 1021), (7000, 2020)]), [5000, 6000, 7000]);
-        // Set ahead, back, back to what it was, to the beginning of time.
+        // The wall clock is set forward, back, to the right time, and to the Unix epoch.
         let set = [(5000, 0), (6000 + HOUR, 1000), (7000 - HOUR, 2000), (8000, 3000), (0, 4000)];
         assert_eq!(steady(&set), [5000, 6000, 7000, 8000, 9000]);
-        // Less than a step is followed, however often: up to a step, which takes it all back.
+        // Small differences are followed until they add up to a step, which undoes all of them.
         let followed = [(5000, 0), (5300, 100), (5599, 200), (5899, 300), (5999, 400)];
         assert_eq!(steady(&followed), [5000, 5300, 5599, 5300, 5400]);
-        // A leap second is a step; a suspended machine is not, time has passed.
+        // A leap second is a step. A suspension is not, because time has really passed.
         assert_eq!(steady(&[(5000, 0), (5500, 1500)]), [5000, 6500]);
         assert_eq!(steady(&[(5000, 0), (5000 + HOUR, HOUR)]), [5000, 5000 + HOUR]);
     }

@@ -42,10 +42,10 @@ pub struct Listener {
     file: Option<Arc<SocketFile>>,
 }
 
-/// A socket that listens there.
+/// Opens a socket that listens on `address`.
 ///
 /// # Errors
-/// The system's answer, above all that the address is in use.
+/// Returns the system's error, most often that the address is in use.
 pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<Socket> {
     let socket =
         Socket::new(Domain::for_address(address), Type::STREAM.cloexec(), Some(Protocol::TCP))?;
@@ -53,7 +53,7 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<Socket> {
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
-    // Every accepted socket inherits it, which saves a call each.
+    // Accepted sockets inherit this option, which saves a system call for each.
     socket.set_tcp_nodelay(true)?;
     if is_loopback(address.ip()) {
         ignore_congestion(&socket);
@@ -74,7 +74,7 @@ impl Listener {
     /// Opens a listening socket.
     ///
     /// # Errors
-    /// The system's answer, above all that the address is in use.
+    /// Returns the system's error, most often that the address is in use.
     pub fn open(port_kind: PortKind, address: SocketAddr, backlog: u32) -> io::Result<Self> {
         let socket = listen(address, backlog)?;
         let address = socket.local_addr()?.as_socket().expect("bound to an IP address");
@@ -91,7 +91,7 @@ impl Listener {
     /// it was usually left by a killed server.
     ///
     /// # Errors
-    /// The system's answer, or that the path holds something else than a socket, which stays.
+    /// A system call failed, or the path exists and is not a socket. Such a file is left alone.
     pub fn open_unix(
         path: &Path,
         group: Option<&str>,
@@ -107,7 +107,7 @@ impl Listener {
         let socket = Socket::new(Domain::UNIX, Type::STREAM.cloexec(), None)?;
         socket.bind(&SockAddr::unix(path)?)?;
         let file = SocketFile::at(path)?;
-        // Before the first client can connect.
+        // The group and permissions are set before the first client can connect.
         if let Some(group) = group {
             chown(path, None, Some(group_number(group)?))?;
         }
@@ -127,10 +127,10 @@ impl Listener {
         })
     }
 
-    /// The peer's and the own address of a socket that was accepted here.
+    /// Returns the peer and local addresses of a socket that this listener has accepted.
     ///
     /// # Errors
-    /// The peer has gone.
+    /// The peer has disconnected.
     pub fn ends(&self, socket: &impl AsRawFd) -> io::Result<(Address, Address)> {
         if self.address.is_unix() {
             return Ok((self.address, self.address));
@@ -152,7 +152,7 @@ impl Listener {
 /// The file of a Unix socket. It is removed when the last listener is dropped.
 struct SocketFile {
     path: PathBuf,
-    /// Device and number, which tell the file from one that another server has put in its place.
+    /// The device and inode numbers, which show whether another server has replaced the file.
     identity: (u64, u64),
 }
 
@@ -191,11 +191,11 @@ pub struct Listeners {
     pub listeners: Vec<Listener>,
 }
 
-/// Prepares a client's socket that was not accepted here like those that were. Returns the peer's
-/// address and the own one.
+/// Sets the options of an accepted socket on a client's socket from another source. Returns its peer and local
+/// addresses.
 ///
 /// # Errors
-/// The peer has gone, or the descriptor is no socket.
+/// The peer has disconnected, or the descriptor is not a socket.
 pub fn take_over(socket: &impl AsFd) -> io::Result<(Address, Address)> {
     let socket = socket2::SockRef::from(socket);
     socket.set_nonblocking(true)?;
@@ -207,7 +207,7 @@ pub fn take_over(socket: &impl AsFd) -> io::Result<(Address, Address)> {
     Ok((peer.into(), local.into()))
 }
 
-/// Treats a connection to another node on loopback as `listen` treats those of clients there.
+/// Gives a loopback connection to another node the congestion control that `listen` sets for loopback clients.
 pub(crate) fn tune_if_loopback(socket: &impl AsFd) {
     let socket = socket2::SockRef::from(socket);
     let peer = socket.peer_addr().ok().and_then(|it| it.as_socket());
@@ -222,7 +222,7 @@ fn ignore_congestion(socket: &Socket) {
     let _ = socket.set_tcp_congestion(b"reno");
 }
 
-/// The peer's and the own address of an accepted socket.
+/// Returns the peer and local addresses of an accepted socket.
 fn addresses(socket: &impl AsRawFd) -> io::Result<(SocketAddr, SocketAddr)> {
     // SAFETY: borrowed for these two calls, while the caller holds the socket.
     let socket = unsafe { std::os::fd::BorrowedFd::borrow_raw(socket.as_raw_fd()) };
@@ -233,13 +233,13 @@ fn addresses(socket: &impl AsRawFd) -> io::Result<(SocketAddr, SocketAddr)> {
     Ok((ip(socket.peer_addr()?)?, ip(socket.local_addr()?)?))
 }
 
-/// Sets the keep-alive probes of an accepted socket; they begin after so many idle seconds. A channel relies on those of
-/// its trunk.
+/// Enables keep-alive probes on an accepted socket after `seconds` of idleness. A channel relies on the probes of its
+/// trunk.
 pub fn keep_alive(socket: &impl AsRawFd, seconds: u32) {
     if socket.as_raw_fd() < 0 {
         return;
     }
-    // SAFETY: as above.
+    // SAFETY: the caller holds the socket while the descriptor is borrowed.
     let socket = unsafe { std::os::fd::BorrowedFd::borrow_raw(socket.as_raw_fd()) };
     let probes = socket2::TcpKeepalive::new()
         .with_time(std::time::Duration::from_secs(u64::from(seconds)))
@@ -249,7 +249,7 @@ pub fn keep_alive(socket: &impl AsRawFd, seconds: u32) {
     let _ = socket2::SockRef::from(&socket).set_tcp_keepalive(&probes);
 }
 
-/// Whether an address is of this machine itself.
+/// Returns whether the address is a loopback address, including an IPv4-mapped one.
 pub fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }

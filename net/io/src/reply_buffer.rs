@@ -3,8 +3,7 @@
 
 use bytes::Bytes;
 
-/// Bytes of a long reply that travel as one piece: a slow reader's pending output is counted by
-/// pieces.
+/// The size of the pieces into which a long reply is split. A slow reader's pending output is counted in pieces.
 pub const PIECE_BYTES: usize = 64 << 10;
 
 /// Replies of other lanes still arrive after their connection has been paused, and spare capacity counts towards
@@ -12,7 +11,7 @@ pub const PIECE_BYTES: usize = 64 << 10;
 const DOUBLING_BYTES_MAX: usize = 4 << 20;
 const GROWTH_PART: usize = 8;
 
-/// Encoded replies. A large value is not copied in: it stands beside the bytes, at its offset.
+/// Encoded replies. A large value is not copied, but kept by reference together with its offset.
 #[derive(Debug, Default)]
 pub struct ReplyBuffer {
     /// Everything but the large values.
@@ -29,7 +28,7 @@ pub struct Mark {
     blobs: usize,
 }
 
-/// A stretch of a `ReplyBuffer`.
+/// A range of a `ReplyBuffer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
     pub from: Mark,
@@ -37,26 +36,26 @@ pub struct Stretch {
 }
 
 impl Mark {
-    /// How many of `ReplyBuffer::bytes` stand before it.
+    /// Returns the offset in `ReplyBuffer::bytes`.
     #[inline]
     pub fn bytes_before(self) -> usize {
         self.bytes
     }
 
-    /// The position so many bytes later; no large value stands between.
+    /// Returns the position advanced by `bytes`. There must be no large value in between.
     #[must_use]
     #[inline]
     pub fn after(self, bytes: usize) -> Self {
         Self { bytes: self.bytes + bytes, ..self }
     }
 
-    /// How many large values stand before it.
+    /// Returns the number of large values before this position.
     #[inline]
     pub fn blobs_before(self) -> usize {
         self.blobs
     }
 
-    /// The position behind so many large values that stand here or earlier.
+    /// Returns the position after `blobs` further large values, whose offsets must not exceed this one.
     #[must_use]
     #[inline]
     pub fn after_blobs(self, blobs: usize) -> Self {
@@ -88,13 +87,13 @@ impl ReplyBuffer {
         self.blob_bytes
     }
 
-    /// Length of the longest of the large values; 0 without one. Looks at each.
+    /// Returns the length of the longest large value, or 0 if there is none. This takes linear time.
     #[inline]
     pub fn longest_blob(&self) -> usize {
         self.blobs.iter().map(|(_, blob)| blob.len()).max().unwrap_or(0)
     }
 
-    /// A large value at the end; its header must have been written to `bytes` before.
+    /// Appends a large value. Its header must already have been written to `bytes`.
     #[inline]
     pub fn push_blob(&mut self, blob: Bytes) {
         self.blob_bytes += blob.len();
@@ -119,7 +118,7 @@ impl ReplyBuffer {
         stretch.to.bytes - stretch.from.bytes + blob_bytes
     }
 
-    /// Bytes behind a mark.
+    /// Returns the number of bytes written since `from`.
     #[inline]
     pub fn len_since(&self, from: Mark) -> usize {
         self.len_of(Stretch { from, to: self.mark() })
@@ -131,7 +130,7 @@ impl ReplyBuffer {
         Stretch { from: Mark { bytes: 0, blobs: 0 }, to: self.mark() }
     }
 
-    /// Takes back everything written since `mark`.
+    /// Removes everything written since `mark`.
     #[inline]
     pub fn truncate(&mut self, mark: Mark) {
         self.bytes.truncate(mark.bytes);
@@ -155,7 +154,7 @@ impl ReplyBuffer {
         }
     }
 
-    /// The large values of a stretch whose bytes have been appended at `base`.
+    /// Appends the large values of a stretch whose bytes have been appended at `base`.
     #[inline(never)]
     fn append_blobs(&mut self, other: &Self, stretch: Stretch, base: usize) {
         for (offset, blob) in &other.blobs[stretch.from.blobs..stretch.to.blobs] {
@@ -182,8 +181,8 @@ impl ReplyBuffer {
         all
     }
 
-    /// Cuts everything into pieces that are shared, not copied, when they are appended elsewhere.
-    /// Each is at most `bytes_max` long, but for a large value.
+    /// Splits the buffer into pieces that are shared, not copied, when they are appended elsewhere. Except for large
+    /// values, each is at most `bytes_max` long.
     pub fn cut_into_pieces(&mut self, bytes_max: usize) {
         if self.bytes.len() <= bytes_max {
             return;
@@ -223,7 +222,7 @@ impl ReplyBuffer {
         self.plain(stretch).len() + blobs.iter().map(|(_, blob)| blob.len()).sum::<usize>()
     }
 
-    /// Appends all bytes of a stretch to plain ones; large values are copied.
+    /// Copies all bytes of a stretch to `out`, including its large values.
     pub fn copy_stretch(&self, stretch: Stretch, out: &mut Vec<u8>) {
         let mut from = stretch.from.bytes;
         for (offset, blob) in &self.blobs[stretch.from.blobs..stretch.to.blobs] {
@@ -275,8 +274,8 @@ impl ReplyBuffer {
         !self.blobs.is_empty()
     }
 
-    /// The pieces to send, in order, from `skip` bytes on; at most `pieces_max` of them, and of
-    /// `bytes_max` together.
+    /// Fills `pieces` with the I/O vectors for the bytes from `skip` on: at most `pieces_max` vectors, with at most
+    /// `bytes_max` bytes in total.
     pub fn pieces(
         &self,
         skip: usize,

@@ -26,7 +26,7 @@ use ringlane_base::LaneId;
 pub use uring::Depth;
 use uring::Uring;
 
-/// The tick that wakes an idle lane for its clock.
+/// The interval of the tick that wakes an idle lane.
 pub const TICK_MS: u64 = 50;
 
 /// The alarm that wakes a lane for its delayed replication messages.
@@ -88,7 +88,7 @@ macro_rules! ask {
 
 /// Everything the lane asks of the kernel goes through here.
 pub struct Ring {
-    // Before the buffers, which it reads into.
+    // Declared first, so that it is dropped before the buffers that it reads into.
     kernel: Kernel,
     buffers: Buffers,
     channels: Channels,
@@ -138,7 +138,7 @@ impl Ring {
         ask!(self, kernel => kernel.register_socket(id, socket));
     }
 
-    /// Lets go of a connection's socket, which has nothing under way.
+    /// Unregisters a connection's socket, which must have no pending requests.
     pub fn forget_socket(&mut self, id: ConnectionId) {
         if !self.channels.forget(id) {
             ask!(self, kernel => kernel.forget_socket(id));
@@ -179,7 +179,7 @@ impl Ring {
         }
     }
 
-    /// Receives into one buffer, and then no more.
+    /// Receives once, into a single buffer.
     pub fn receive_one(&mut self, id: ConnectionId, socket: RawFd, brings: Brings) {
         if let Some(place) = channel_of(socket) {
             return self.channels.receive(place);
@@ -191,7 +191,7 @@ impl Ring {
         }
     }
 
-    /// Ends a connection's receiving; its last completion comes with `more` unset.
+    /// Cancels a connection's receive. Its last completion has `more` unset.
     pub fn cancel_receive(&mut self, id: ConnectionId) {
         if !self.channels.cancel_receive(id) {
             ask!(self, kernel => kernel.cancel_receive(id));
@@ -219,9 +219,9 @@ impl Ring {
         if let Some(place) = channel_of(socket) {
             // SAFETY: the caller guarantees that the bytes are there.
             let bytes = unsafe { std::slice::from_raw_parts(bytes, length) };
-            return self.channels.send((id, place), [bytes], true);
+            return self.channels.send(id, place, [bytes], true);
         }
-        // SAFETY: as the caller has it.
+        // SAFETY: the caller keeps the bytes valid until the send has ended.
         unsafe {
             match &mut self.kernel {
                 Kernel::Uring(kernel) => kernel.send(id, socket, bytes, length),
@@ -248,9 +248,9 @@ impl Ring {
         if let Some(place) = channel_of(socket) {
             // SAFETY: the caller guarantees that the bytes are there.
             let bytes = unsafe { std::slice::from_raw_parts(bytes, length) };
-            return self.channels.send((id, place), [bytes], false);
+            return self.channels.send(id, place, [bytes], false);
         }
-        // SAFETY: as the caller has it.
+        // SAFETY: the caller keeps the bytes valid until the send has ended.
         unsafe {
             match &mut self.kernel {
                 Kernel::Uring(kernel) => kernel.try_send(id, socket, bytes, length),
@@ -260,8 +260,8 @@ impl Ring {
         }
     }
 
-    /// After `enter` and `reap`: whether the kernel has taken all that was asked, and every completion has
-    /// been reaped. Then each `try_send` without a completion has sent all of its bytes.
+    /// Returns whether the kernel has accepted all requests and every completion has been reaped. Call it after `enter`
+    /// and `reap`. If it is true, each `try_send` without a completion has sent all of its bytes.
     #[inline]
     pub fn is_settled(&mut self) -> bool {
         ask!(self, kernel => kernel.is_settled())
@@ -282,12 +282,12 @@ impl Ring {
             let list =
                 unsafe { std::slice::from_raw_parts((*header).msg_iov, (*header).msg_iovlen) };
             let pieces = list.iter().map(|piece| {
-                // SAFETY: the same holds for the pieces.
+                // SAFETY: the caller guarantees that the pieces are valid.
                 unsafe { std::slice::from_raw_parts(piece.iov_base.cast::<u8>(), piece.iov_len) }
             });
-            return self.channels.send((id, place), pieces, true);
+            return self.channels.send(id, place, pieces, true);
         }
-        // SAFETY: as the caller has it.
+        // SAFETY: the caller keeps the header and the pieces valid until the send has ended.
         unsafe {
             match &mut self.kernel {
                 Kernel::Uring(kernel) => kernel.send_pieces(id, socket, header),
@@ -312,11 +312,11 @@ impl Ring {
         ask!(self, kernel => kernel.set_alarm());
     }
 
-    /// Has the kernel do what was asked, and waits for at least one completion if `wait`; else only fetches
-    /// those that are due. Nothing completes outside of this call.
+    /// Submits the queued requests and collects the completions that are ready. With `wait`, it blocks until there is
+    /// at least one. Nothing completes outside of this call.
     ///
     /// # Errors
-    /// Anything but an interruption or a full completion queue, which are both no failure.
+    /// Returns any error of the kernel except an interruption or a full completion queue.
     pub fn enter(&mut self, wait: bool) -> io::Result<()> {
         let has_work = self.channels.is_active() && self.submit_trunks();
         let wait = wait && !has_work;
@@ -327,7 +327,7 @@ impl Ring {
         }
     }
 
-    /// The same as `enter`, but it waits for this many milliseconds at most.
+    /// Like `enter`, but waits for at most `wait_ms` milliseconds.
     ///
     /// # Errors
     /// As for `enter`.
@@ -342,7 +342,7 @@ impl Ring {
         }
     }
 
-    /// Moves all completions that are there into `into`.
+    /// Moves all available completions into `into`.
     pub fn reap(&mut self, into: &mut Vec<Completion>) {
         ask!(self, kernel => kernel.reap(into));
         if self.channels.is_active() {
@@ -407,14 +407,14 @@ impl Ring {
         unsafe { std::slice::from_raw_parts(self.buffers.start_of(buffer), length) }
     }
 
-    /// Fits the number of receive buffers to this limit of a node with so many lanes. Call it regularly.
+    /// Adjusts the number of receive buffers to `maxmemory` and the node's number of lanes. Call it regularly.
     pub fn fit_buffers(&mut self, maxmemory: Option<u64>, lanes: usize) {
         if let Kernel::Uring(kernel) = &mut self.kernel {
             kernel.fit_buffers(Depth::FULL.within(maxmemory, lanes), &self.buffers);
         }
     }
 
-    /// Does the same as `fit_buffers` for a lane that receives only heartbeats.
+    /// Reduces the number of receive buffers, for a lane that receives only heartbeats.
     pub fn keep_few_buffers(&mut self) {
         if let Kernel::Uring(kernel) = &mut self.kernel {
             kernel.fit_buffers(Depth::IDLE, &self.buffers);
@@ -464,8 +464,8 @@ mod tests {
     const ID: ConnectionId = ConnectionId { index: 1, generation: 2 };
     const BACKENDS: [IoBackend; 2] = [IoBackend::Uring(Depth::FULL), IoBackend::Epoll];
 
-    /// Enters without waiting. The result that a `try_send` of these bytes completes with, if it
-    /// does.
+    /// Calls `Ring::try_send` and enters the ring without waiting. Returns the result of the completion, if there is
+    /// one.
     fn try_send(
         ring: &mut Ring,
         id: ConnectionId,
@@ -483,7 +483,7 @@ mod tests {
         completions.first().map(|completion| completion.result)
     }
 
-    /// Rings of both ways, each with a socket that it knows and the other end.
+    /// Returns a ring of each I/O backend, with a registered socket and its peer.
     fn benches(id: ConnectionId) -> impl Iterator<Item = (Ring, UnixStream, UnixStream)> {
         BACKENDS.into_iter().map(move |io_backend| {
             let mut ring = Ring::new(io_backend).expect("a ring");
@@ -494,7 +494,7 @@ mod tests {
         })
     }
 
-    /// The next completions, which are there.
+    /// Waits for the next completions.
     fn next(ring: &mut Ring) -> Vec<Completion> {
         let mut completions = Vec::new();
         while completions.is_empty() {
@@ -506,7 +506,7 @@ mod tests {
 
     #[test]
     fn a_tried_send_tells_only_what_it_could_not_send() {
-        // A ring registers no links; their sockets go by descriptor.
+        // The sockets of links are not in the table of registered files, so sends use their descriptors.
         for id in [ID, ConnectionId { index: LINKS_FROM, ..ID }] {
             for (mut ring, near, far) in benches(id) {
                 try_sends(&mut ring, id, &near, far);
@@ -537,7 +537,7 @@ mod tests {
             assert_eq!((ended.result, ended.more), (-libc::ECANCELED, false));
             ring.receive_one(ID, socket, Brings::LongValues);
             assert!(!said(&mut ring, b"three"));
-            // The end comes behind the last bytes, even if both are there at once.
+            // The end of the stream is reported after the last bytes, even if both have already arrived.
             far.write_all(b"four").expect("a socket");
             drop(far);
             ring.receive(ID, socket, Brings::Usual);
@@ -613,7 +613,7 @@ mod tests {
         }
     }
 
-    /// A timeout that repeats by itself is refused before Linux 6.4, at once and every time.
+    /// Kernels before Linux 6.4 reject every multishot timeout immediately.
     #[test]
     fn a_tick_is_one_that_every_kernel_knows() {
         for io_backend in BACKENDS {

@@ -59,7 +59,7 @@ pub enum Found {
     Replies,
     /// The lane has not taken the request, which must now be written to the socket.
     Refusal,
-    /// The task is woken when that changes.
+    /// Nothing has arrived yet. The task is woken when something does.
     Nothing,
 }
 
@@ -81,8 +81,8 @@ impl Shortcut {
         true
     }
 
-    /// Appends the replies that have arrived to `input`. The caller may read the socket only after this has found
-    /// nothing although `is_socket_readable`.
+    /// Appends the replies that have arrived to `input`. The caller may read the socket only after a call with
+    /// `is_socket_readable` has returned `Found::Nothing`.
     pub fn take(
         &self,
         input: &mut Vec<u8>,
@@ -149,7 +149,7 @@ impl fmt::Debug for Shortcut {
 }
 
 impl Slot {
-    /// Returns whether there were any.
+    /// Moves the waiting replies to `input`. Returns whether there were any.
     fn move_replies(&mut self, input: &mut Vec<u8>) -> bool {
         if self.content != Content::Replies || self.bytes.is_empty() {
             return false;

@@ -21,7 +21,7 @@ use crate::listeners;
 pub struct Socket {
     /// None for a channel (`ring/channels.rs`), which only the ring of its lane knows.
     descriptor: Option<OwnedFd>,
-    /// The descriptor by which the ring is told of it.
+    /// The descriptor that is passed to the ring. It is negative for a channel.
     raw: RawFd,
     tls: Option<Box<Tls>>,
     speaks_memcached: bool,
@@ -130,7 +130,7 @@ impl Socket {
         Some(tls.unsent())
     }
 
-    /// Records that the kernel has taken some bytes, and returns how many bytes of output have left thereby.
+    /// Records that the kernel has taken some bytes. Returns how many bytes of plaintext output now count as sent.
     #[inline]
     pub fn on_sent(&mut self, taken: usize) -> usize {
         self.tls().map_or(taken, |tls| tls.on_sent(taken))
@@ -242,7 +242,8 @@ impl Tls {
         !self.records.is_empty()
     }
 
-    /// Encrypts the translation of so many bytes of output, which may be empty. The result is that of `encrypt`.
+    /// Encrypts `translated`, which may be empty and stands for `output_bytes` of output. Returns false if the
+    /// connection must be closed.
     #[must_use]
     pub fn encrypt_translated(&mut self, translated: &[u8], output_bytes: usize) -> bool {
         let is_fine = translated.is_empty() || self.encrypt(translated);

@@ -10,9 +10,9 @@ use crate::{SPARE_BYTES_MAX, UNANSWERED_MAX};
 pub enum Form {
     /// The reply is the echo, whatever the RESP reply is. `noreply` has this form and no echo.
     Fixed,
-    /// The same without a RESP command. The reply follows the one before it.
+    /// Like `Fixed`, but without a RESP command. The reply follows the one before it.
     Attached,
-    /// The same as `Fixed`, and then the connection closes.
+    /// Like `Fixed`, and then the connection closes.
     Closing,
     Text(Text),
     Meta(Meta),

@@ -48,7 +48,7 @@ const HOLES_OF_PAGES_PART: usize = 3;
 /// The time until the next check: short if the last one found the limit near and memory use changing, otherwise long.
 const CHECK_INTERVAL_SHORT: Duration = Duration::from_millis(2);
 const CHECK_INTERVAL_LONG: Duration = Duration::from_millis(50);
-/// The same while all lanes rest and memory use does not change.
+/// The time until the next check while all lanes rest and memory use does not change.
 const CHECK_INTERVAL_AT_REST: Duration = Duration::from_millis(500);
 /// The limit is near when less than this part of it is left.
 const NEAR_PART: usize = 8;

@@ -23,7 +23,7 @@ const TASKS_MAX: usize = 16;
 /// rewrite it is the second part, because a full cache evicts keys for that memory.
 const BACKLOG_PARTS: [usize; 2] = [2 * Share::DiskQueue.part(), 512];
 const BACKLOG_BYTES: (usize, usize) = (512 << 10, 32 << 20);
-/// The same for the messages of other nodes. They stop later, because a replica falls behind meanwhile.
+/// Like `BACKLOG_PARTS`, for the messages of other nodes. They stop later, because a replica falls behind meanwhile.
 const LINK_BACKLOG_PARTS: [usize; 2] = [Share::DiskQueue.part(), 256];
 const LINK_BACKLOG_BYTES: (usize, usize) = (1 << 20, 32 << 20);
 

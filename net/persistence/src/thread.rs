@@ -26,7 +26,8 @@ const FRAME_BYTES_MAX: usize = 1 << 20;
 /// The longest sleep while the clock can make something due.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The same while the lanes rest, nothing is under way, and the last item is so old that its sync has been due.
+/// Replaces `TICK` while the lanes rest, nothing is in progress, and the last item is so old that its sync has been
+/// due.
 const REST_TICK: Duration = Duration::from_millis(500);
 const QUIET: Duration = Duration::from_secs(2);
 

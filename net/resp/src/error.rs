@@ -2,15 +2,14 @@
 //! because users search for them.
 
 
-/// A malformed request. The parser has forgotten the command it was in; the caller answers
-/// `-ERR Protocol error: <this>` and closes the connection, since nothing says where the next
-/// command begins.
+/// A malformed request. The parser has dropped the current command. The caller replies `-ERR Protocol error: <this>`
+/// and closes the connection, because the start of the next command is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    /// The number after `*` is no number, or passes `Limits::args_max`.
+    /// The count after `*` is not a number, or exceeds `Limits::args_max`.
     #[error("invalid multibulk length")]
     InvalidMultibulkLength,
-    /// The number after `$` is no number, is negative, or passes `Limits::bulk_bytes_max`.
+    /// The length after `$` is not a number, is negative, or exceeds `Limits::bulk_bytes_max`.
     #[error("invalid bulk length")]
     InvalidBulkLength,
     /// An argument does not begin with `$` but with this byte.
@@ -25,7 +24,7 @@ pub enum ProtocolError {
     /// No line break within `COUNT_LINE_BYTES_MAX` after `$`.
     #[error("too big bulk count string")]
     TooBigBulkCount,
-    /// A quote without its partner, or a closing quote followed by something other than a space.
+    /// An unclosed quote, or a closing quote followed by something other than a space.
     #[error("unbalanced quotes in request")]
     UnbalancedQuotes,
     /// More arguments than a client that has not authenticated may send.
@@ -34,10 +33,10 @@ pub enum ProtocolError {
     /// A longer argument than a client that has not authenticated may send.
     #[error("unauthenticated bulk length")]
     UnauthenticatedBulkLength,
-    /// An argument is not followed by CR LF. (Redis does not look.)
+    /// An argument is not followed by CR LF. Redis does not check this.
     #[error("expected CRLF after the argument")]
     ExpectedLineEnd,
-    /// The command passes `Limits::command_bytes_max`.
+    /// The command exceeds `Limits::command_bytes_max`.
     #[error("too big request")]
     TooBigCommand,
     /// There was no memory for an argument that had begun to arrive.

@@ -10,10 +10,10 @@ pub const COMMAND_BYTES_MAX: usize = 1 << 30;
 
 /// An argument of at least this many bytes gets an allocation of its own (a blob).
 pub const BLOB_BYTES_MIN: usize = 16 << 10;
-/// What is reserved for a blob as a rule: fewer copies of what grows.
+/// The default initial capacity of a blob, which saves reallocations as it grows.
 pub const BLOB_RESERVE_BYTES: usize = 64 << 10;
 
-/// Bounds of what one connection may send; they may differ from call to call (AUTH raises them).
+/// The limits on what one connection may send. They may change between calls, because AUTH raises them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Arguments of one command, its name included.
@@ -22,19 +22,19 @@ pub struct Limits {
     pub bulk_bytes_max: usize,
     /// Bytes of an inline command's line, without its end.
     pub inline_bytes_max: usize,
-    /// Bytes of one command in all, headers included (`client-query-buffer-limit`). Positions are
-    /// `u32`: below 4 GiB.
+    /// The total bytes of one command, headers included (`client-query-buffer-limit`). It must be below 4 GiB, because
+    /// positions are `u32`.
     pub command_bytes_max: usize,
     /// An argument of at least this many bytes is a blob.
     pub blob_bytes_min: usize,
-    /// Bytes reserved for a large argument when it begins, unless it is shorter or more has come.
+    /// The initial capacity for a large argument, unless the argument is shorter or more of it has already arrived.
     pub blob_reserve_bytes: usize,
-    /// Only chooses the words of an error.
+    /// Whether the client has authenticated. This only selects the error message.
     pub authenticated: bool,
 }
 
 impl Limits {
-    /// What a client may send that still owes its password: what HELLO and AUTH need, and no more.
+    /// Returns the limits before authentication, which are just enough for HELLO and AUTH.
     pub const fn unauthenticated() -> Self {
         Self {
             args_max: 10,
@@ -47,7 +47,7 @@ impl Limits {
         }
     }
 
-    /// `bulk_bytes_max`: the setting `proto-max-bulk-len`. All else as Redis has it by default.
+    /// Returns Redis's default limits, with `bulk_bytes_max` as `proto-max-bulk-len`.
     pub fn authenticated(bulk_bytes_max: usize) -> Self {
         Self {
             args_max: ARGS_MAX,

@@ -13,17 +13,17 @@ use bytes::Bytes;
 
 use crate::{Limits, ProtocolError, inline, limits};
 
-/// The longest line of a count or length that is waited for. 20 digits would do.
+/// The maximum length of a line with a count or length. 20 digits would be enough.
 const COUNT_LINE_BYTES_MAX: u8 = 32;
 /// The shortest argument: `$0 CR LF CR LF`.
 const ARG_BYTES_MIN: usize = 6;
-/// The digits of a number on the quick way.
+/// The most digits of a number on the fast path.
 const SHORT_DIGITS_MAX: usize = 4;
 
-/// Where an argument of a command lies.
+/// The location of a command's argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arg {
-    /// Bytes of the `input` of the very call that returned the command.
+    /// A range in the `input` of the call that returned the command.
     Range { start: u32, end: u32 },
     /// The n-th blob that this command pushed, counted from 0.
     Blob(u32),
@@ -77,7 +77,7 @@ pub enum Step {
     /// The input ends within a command. The caller drops `input[..consumed]` and calls again with
     /// the rest, which is unchanged and has more bytes appended.
     Incomplete { consumed: usize },
-    /// No command, but something to pass over: a blank line, `*0`, `*-1`.
+    /// Input to skip that is not a command: a blank line, `*0` or `*-1`.
     Empty { consumed: usize },
     /// The end of a command that `Parser::discard` has given up.
     Discarded { consumed: usize },
@@ -95,7 +95,8 @@ impl Step {
     }
 }
 
-/// How a command begins that is like an earlier one up to the end of its name.
+/// The parsed prefix of a command up to the end of its name, which is reused for commands that begin with the same
+/// bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Opening {
     /// The command's arguments, its name included.
@@ -106,15 +107,15 @@ pub struct Opening {
 }
 
 impl Opening {
-    /// The opening of a command that `Parser::parse` has just found, if its name lies in the input: whatever begins
-    /// with the same `length` bytes begins as it does.
+    /// Returns the opening of a command that `Parser::parse` has just returned, if its name is in the input. It is
+    /// valid for any command with the same first `length` bytes.
     pub fn of(args: &[Arg]) -> Option<Self> {
         let name @ Arg::Range { end, .. } = *args.first()? else { return None };
         Some(Self { count: args.len() as u32, name, end: end + 2 })
     }
 
-    /// Parses a command with this opening, if all its arguments are small and wholly there: pushes them as
-    /// `Parser::parse` would, and returns the command's length. None: nothing has been pushed.
+    /// Parses a command with this opening, if all its arguments are small and complete. Pushes them as `Parser::parse`
+    /// would, and returns the command's length. Otherwise it pushes nothing and returns None.
     #[inline(always)]
     pub fn parse_small(self, input: &[u8], limits: &Limits, args: &mut Vec<Arg>) -> Option<usize> {
         let args_before = args.len();
@@ -154,7 +155,7 @@ enum State {
     BlobEnd,
 }
 
-/// Where the parser stands within a command.
+/// The parser's progress within a command.
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     state: State,
@@ -164,9 +165,9 @@ struct Progress {
     line_ending: bool,
     /// Bytes seen of a number's line, the leading `*` or `$` included.
     line_bytes: u8,
-    /// The next byte to look at, counted from the start of the input.
+    /// The offset in the input of the next byte to parse.
     position: u32,
-    /// Arguments still to come, the present one included.
+    /// The number of remaining arguments, including the current one.
     remaining: u32,
     /// The number being read, then the length of the argument.
     number: u64,
@@ -183,7 +184,7 @@ impl Progress {
         number: 0,
     };
 
-    /// Where a command stands whose next argument begins here, with so many to come.
+    /// Returns the state of a command with `remaining` arguments left, the next of which begins at `position`.
     fn within((position, remaining): (usize, usize)) -> Self {
         let (position, remaining) = (position as u32, remaining as u32);
         Self { state: State::Length, position, remaining, ..Self::START }
@@ -199,16 +200,16 @@ impl Progress {
     }
 }
 
-/// What is held of a command with a blob that did not arrive in one call.
+/// The saved parts of a command with a blob that did not arrive in one call.
 #[derive(Debug, Default)]
 struct Spill {
-    /// Small arguments, copied out of inputs that are gone.
+    /// Small arguments, copied from the inputs of earlier calls.
     kept: Vec<u8>,
     /// The command's complete blobs.
     blobs: Vec<Bytes>,
     /// The blob that is arriving.
     growing: Vec<u8>,
-    /// Bytes of the command in inputs that are gone.
+    /// The bytes of the command that earlier calls have consumed.
     taken: usize,
     /// The command has been given up, so its arguments are skipped.
     discards: bool,
@@ -262,8 +263,8 @@ impl Parser {
         Some(spill.growing.len() + self.progress.number as usize)
     }
 
-    /// Lets `read` append up to the given number of bytes to that argument, which first gets room for `reserved` bytes in
-    /// all. The caller must have no unparsed input. Returns how many bytes were appended.
+    /// Lets `read` append up to the given number of bytes to the arriving large argument, whose capacity is first
+    /// raised to `reserved`. The caller must have no unparsed input. Returns how many bytes were appended.
     pub fn fill_blob(
         &mut self,
         limits: &Limits,
@@ -294,7 +295,7 @@ impl Parser {
         added
     }
 
-    /// Whether the command of such an argument has this name.
+    /// Returns whether the command whose large argument is arriving has this name.
     pub fn is_arriving(&self, name: &[u8]) -> bool {
         let (Some(spill), Some(&Arg::Kept { start, end })) = (&self.spill, self.args.first())
         else {
@@ -356,7 +357,7 @@ impl Parser {
         self.parse_rest(input, limits, progress, Found { args, args_before, blobs })
     }
 
-    /// The way of everything but small arguments that are all there.
+    /// The slow path, for everything except complete commands with small arguments.
     #[cold]
     fn parse_rest(
         &mut self,
@@ -377,7 +378,7 @@ impl Parser {
         step
     }
 
-    /// As `parse_rest`; on an error `found` may hold a part of the command.
+    /// Implements `parse_rest`. After an error, `found` may hold a part of the command.
     fn advance(
         &mut self,
         input: &[u8],
@@ -409,7 +410,7 @@ impl Parser {
             blobs: &mut *blobs,
             blobs_before,
         };
-        // The arguments of a command that takes many calls are moved once, not once a call.
+        // The arguments of a command that takes many calls are moved only once, not in every call.
         let known = if resumed { held.len() } else { 0 };
         let target = if resumed { &mut held } else { &mut *args };
         let outcome = run.advance(&mut progress, target)?;
@@ -420,7 +421,7 @@ impl Parser {
                 return Ok(Step::Discarded { consumed: progress.position as usize });
             }
             Outcome::Finished => {
-                // A hundred thousand arguments change hands without being moved.
+                // Swapping the vectors avoids copying a long list of arguments.
                 if args.is_empty() {
                     std::mem::swap(args, &mut held);
                 } else {
@@ -459,7 +460,7 @@ impl Parser {
     }
 }
 
-/// Where a call's findings go.
+/// The vectors that receive the parsed arguments and blobs.
 struct Found<'a> {
     args: &'a mut Vec<Arg>,
     args_before: usize,
@@ -487,7 +488,7 @@ enum Outcome {
     Suspended,
 }
 
-/// One call of the slow way.
+/// The state of one call on the slow path.
 struct Run<'a> {
     input: &'a [u8],
     limits: &'a Limits,
@@ -503,7 +504,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Goes on until the command or the input ends.
+    /// Parses until the command or the input ends.
     fn advance(
         &mut self,
         progress: &mut Progress,
@@ -567,10 +568,9 @@ impl Run<'_> {
         Ok(if count == 0 { Outcome::Empty } else { Outcome::Finished })
     }
 
-    /// The number of arguments; 0 for what is to be passed over.
+    /// Parses the number of arguments. Returns 0 for a command to skip, and None if the line is incomplete.
     fn count(&self, progress: &mut Progress) -> Result<Option<u32>, ProtocolError> {
-        let errors = (ProtocolError::InvalidMultibulkLength, ProtocolError::TooBigMultibulkCount);
-        if !self.number(progress, errors)? {
+        if !self.number(progress, ProtocolError::InvalidMultibulkLength, ProtocolError::TooBigMultibulkCount)? {
             return Ok(None);
         }
         let count = if progress.negative { 0 } else { progress.number };
@@ -586,7 +586,7 @@ impl Run<'_> {
         Ok(Some(progress.remaining))
     }
 
-    /// The header of an argument.
+    /// Parses the header of an argument. Returns false if it is incomplete.
     fn length(&mut self, progress: &mut Progress) -> Result<bool, ProtocolError> {
         if progress.line_bytes == 0 {
             match self.input.get(progress.position as usize) {
@@ -599,8 +599,7 @@ impl Run<'_> {
                 None => return Ok(false),
             }
         }
-        let errors = (ProtocolError::InvalidBulkLength, ProtocolError::TooBigBulkCount);
-        if !self.number(progress, errors)? {
+        if !self.number(progress, ProtocolError::InvalidBulkLength, ProtocolError::TooBigBulkCount)? {
             return Ok(false);
         }
         let length = progress.number;
@@ -623,12 +622,13 @@ impl Run<'_> {
         Ok(true)
     }
 
-    /// The rest of a line that holds a number, byte by byte since it may come so. False: the input
-    /// ends within it. The errors: no number; no end.
+    /// Parses the rest of a line with a number, one byte at a time because it may be split anywhere. Returns false if
+    /// the line is incomplete. Fails with `invalid` for a malformed number, and with `too_long` for an overlong line.
     fn number(
         &self,
         progress: &mut Progress,
-        (invalid, too_long): (ProtocolError, ProtocolError),
+        invalid: ProtocolError,
+        too_long: ProtocolError,
     ) -> Result<bool, ProtocolError> {
         while let Some(&byte) = self.input.get(progress.position as usize) {
             probe::looked_at(1);
@@ -641,7 +641,7 @@ impl Run<'_> {
             match byte {
                 b'\n' if progress.line_ending => return Ok(true),
                 _ if progress.line_ending => return Err(invalid),
-                // As Redis, no leading zeros.
+                // Leading zeros are invalid, as in Redis.
                 b'0'..=b'9' if digits == 0 || progress.number > 0 => {
                     let digit = u64::from(byte - b'0');
                     progress.number = progress.number.saturating_mul(10).saturating_add(digit);
@@ -656,7 +656,7 @@ impl Run<'_> {
         Ok(false)
     }
 
-    /// A small argument.
+    /// Parses a small argument. Returns false if it is incomplete.
     fn body(&self, progress: &mut Progress, args: &mut Vec<Arg>) -> Result<bool, ProtocolError> {
         let start = progress.position as usize;
         let end = start + progress.number as usize;
@@ -670,7 +670,7 @@ impl Run<'_> {
         Ok(true)
     }
 
-    /// CR LF at `position`. False: the input ends before it.
+    /// Checks for CR LF at `position`. Returns false if the input ends too early.
     fn line_end(&self, position: usize) -> Result<bool, ProtocolError> {
         match self.input.get(position..position + 2) {
             Some(b"\r\n") => {
@@ -682,7 +682,7 @@ impl Run<'_> {
         }
     }
 
-    /// What has come of a large argument.
+    /// Consumes the available bytes of a large argument. Returns whether it is complete.
     fn blob(&mut self, progress: &mut Progress) -> Result<bool, ProtocolError> {
         let rest = &self.input[progress.position as usize..];
         let piece = &rest[..rest.len().min(progress.number as usize)];
@@ -690,7 +690,7 @@ impl Run<'_> {
         let needed = self.growing.len() + kept.len();
         if needed > self.growing.capacity() {
             let length = self.growing.len() + progress.number as usize;
-            // Never much more than has come, whatever is announced; doubling keeps the cost linear.
+            // The capacity follows the bytes received, not the announced length. Doubling keeps the cost linear.
             let room = needed
                 .max(self.limits.blob_reserve_bytes)
                 .max(self.growing.capacity() * 2)
@@ -730,8 +730,8 @@ impl Run<'_> {
     }
 }
 
-/// Takes arguments that are small, wholly there and plainly written; stops before any other. From and to: where the
-/// next one begins, and how many there are still to be.
+/// Parses arguments as long as they are small, complete and well-formed. Takes and returns the position of the next
+/// argument and the number of remaining ones.
 #[inline(always)]
 fn small_arguments(
     input: &[u8],
@@ -774,26 +774,26 @@ fn short_length(input: &[u8], position: usize) -> Option<(usize, usize)> {
     short_number(input, position + 1)
 }
 
-/// A number of one to four digits with its CR LF, as nearly all are, and the position behind it.
-/// `None` says nothing about what is there.
+/// Parses a number of one to four digits and its CR LF, which covers nearly all numbers. Returns it with the position
+/// after the line. `None` does not mean that the input is invalid.
 #[inline(always)]
 fn short_number(input: &[u8], position: usize) -> Option<(usize, usize)> {
     const LINE_END: u32 = u16::from_le_bytes(*b"\r\n") as u32;
-    // Whatever follows such a line in a whole command is longer than this.
+    // In a complete command, at least four bytes remain here.
     let line = input.get(position..)?;
     let head = u32::from_le_bytes(*line.first_chunk()?);
     let [first, second, ..] = head.to_le_bytes().map(|byte| usize::from(byte.wrapping_sub(b'0')));
     if head >> 8 & 0xFFFF == LINE_END && first < 10 {
         return Some((first, position + 3));
     }
-    // A leading zero is left to the slow way, which refuses it.
+    // A leading zero is left to the slow path, which rejects it.
     if head >> 16 == LINE_END && (1..10).contains(&first) && second < 10 {
         return Some((first * 10 + second, position + 4));
     }
     longer_number(line).map(|(number, length)| (number, position + length))
 }
 
-/// `short_number` of three or four digits, and the length of its line.
+/// Handles three or four digits for `short_number`. Returns the number and the length of its line.
 fn longer_number(line: &[u8]) -> Option<(usize, usize)> {
     let mut number = 0;
     for (index, &byte) in line.iter().take(SHORT_DIGITS_MAX + 1).enumerate() {
@@ -812,7 +812,7 @@ fn longer_number(line: &[u8]) -> Option<(usize, usize)> {
     None
 }
 
-/// Counts the bytes that are looked at, in tests.
+/// Counts the bytes that the parser examines, in tests.
 #[cfg(not(test))]
 mod probe {
     #[inline(always)]

@@ -4,14 +4,14 @@
 
 /// Aggregates nested deeper than this are refused by `Value::parse`.
 pub const REPLY_DEPTH_MAX: usize = 32;
-/// The longest line of a reply that is waited for, in bytes.
+/// The maximum length of a line in a reply, in bytes.
 pub const REPLY_LINE_BYTES_MAX: usize = 1 << 20;
-/// The most elements still to come that an aggregate, or several within each other, may announce.
+/// The maximum number of outstanding elements, summed over nested aggregates.
 const PENDING_MAX: u64 = u32::MAX as u64;
-/// Elements for which room is made before they have come.
+/// The maximum number of elements that are preallocated for an aggregate.
 const RESERVE_MAX: usize = 1024;
 
-/// These bytes are no reply; nothing says where the next one begins.
+/// The input is not a valid reply, so the start of the next reply is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed RESP reply")]
 pub struct MalformedReply;
@@ -20,7 +20,7 @@ pub struct MalformedReply;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     Simple(Vec<u8>),
-    /// With its code: `ERR …`. RESP3's bulk errors too.
+    /// A simple error or a RESP3 bulk error, including its code, such as `ERR`.
     Error(Vec<u8>),
     Integer(i64),
     Bulk(Vec<u8>),
@@ -34,17 +34,17 @@ pub enum Value {
     Push(Vec<Value>),
     Double(f64),
     Boolean(bool),
-    /// Without its format (`txt:`).
+    /// A verbatim string without its format prefix (`txt:`).
     Verbatim(Vec<u8>),
     /// Decimal digits.
     BigNumber(Vec<u8>),
 }
 
 impl Value {
-    /// The first reply in `input` and its length in bytes; `None`: it is not all there. Attributes
-    /// (`|`) are passed over.
+    /// Returns the first reply in `input` and its length in bytes, or `None` if it is incomplete. Attributes (`|`) are
+    /// skipped.
     pub fn parse(input: &[u8]) -> Result<Option<(Self, usize)>, MalformedReply> {
-        // A reply that is not all there is not built half.
+        // Finding the end first avoids building a part of an incomplete reply.
         let Some(length) = skip(input)? else { return Ok(None) };
         let mut rest = &input[..length];
         let value = Self::read(&mut rest, REPLY_DEPTH_MAX)?;
@@ -103,17 +103,17 @@ impl Value {
     }
 }
 
-/// The length in bytes of the first reply in `input`; `None`: it is not all there.
+/// Returns the length in bytes of the first reply in `input`, or `None` if it is incomplete.
 pub fn skip(input: &[u8]) -> Result<Option<usize>, MalformedReply> {
     ReplyEnd::new().find(input)
 }
 
-/// Finds where a reply ends that arrives in pieces, without reading again what it has read.
+/// Finds the end of a reply that arrives in pieces, without rescanning earlier elements.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyEnd {
     /// Replies still to come, the outermost included.
     pending: u64,
-    /// Where the next header begins. May lie beyond the input: a long string is stepped over.
+    /// The offset of the next header.
     position: usize,
 }
 
@@ -128,8 +128,8 @@ impl ReplyEnd {
         Self { pending: 1, position: 0 }
     }
 
-    /// `input` begins with the reply's first byte and may have grown since the last call. The
-    /// reply's length; `None`: it is not all there. (A header line that is cut is read again.)
+    /// Returns the reply's length, or `None` if it is incomplete. `input` begins with the reply's first byte, and may
+    /// have grown since the last call. An incomplete header line is parsed again.
     pub fn find(&mut self, input: &[u8]) -> Result<Option<usize>, MalformedReply> {
         while self.pending > 0 {
             let Some(rest) = input.get(self.position..) else { return Ok(None) };
@@ -145,7 +145,7 @@ impl ReplyEnd {
                         return Err(MalformedReply);
                     }
                     if rest.len() < length {
-                        // Looked at again when the end is there, so that it is checked.
+                        // The next call parses this header again, so that the string's CR LF is checked.
                         self.pending += 1;
                         return Ok(None);
                     }
@@ -153,7 +153,7 @@ impl ReplyEnd {
                 Header::Aggregate(kind, elements) => {
                     self.pending += match kind {
                         b'%' => elements as u64 * 2,
-                        // An attribute stands before the reply that it describes.
+                        // An attribute precedes the reply that it describes.
                         b'|' => elements as u64 * 2 + 1,
                         _ => elements as u64,
                     };
@@ -170,7 +170,7 @@ impl ReplyEnd {
 
 /// The first line of a reply.
 enum Header<'a> {
-    /// All of it: `+ - : , # (`. The text has been checked.
+    /// A complete one-line reply (`+ - : , # (`), whose content has been validated.
     Line(u8, &'a [u8]),
     Null,
     NullArray,
@@ -181,7 +181,7 @@ enum Header<'a> {
 }
 
 impl<'a> Header<'a> {
-    /// The header and the length of its line; `None`: the line is not all there.
+    /// Returns the header and the length of its line, or `None` if the line is incomplete.
     fn read(input: &'a [u8]) -> Result<Option<(Self, usize)>, MalformedReply> {
         let Some((&kind, rest)) = input.split_first() else { return Ok(None) };
         let window = &rest[..rest.len().min(REPLY_LINE_BYTES_MAX)];

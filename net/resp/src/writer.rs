@@ -9,7 +9,7 @@ pub enum Version {
     Resp3,
 }
 
-/// Numbers below this are written by table.
+/// Numbers below this are formatted with a lookup table.
 const TABLE_LENGTH: usize = 1000;
 
 /// The decimal digits of 0 to 999 with CR LF, lowest byte first; the highest byte says how many
@@ -52,11 +52,11 @@ impl<'a> Writer<'a> {
         Self { out, version }
     }
 
-    /// `+text`: a text of ours, without line breaks.
+    /// Writes `+text` for a constant string without line breaks.
     #[inline]
     pub fn simple(&mut self, text: &'static str) {
         debug_assert!(!text.contains(['\r', '\n']), "a simple string is one line");
-        // Nearly always one of these, and copying a text of unknown length is a call.
+        // These two are by far the most common, and a constant length avoids a call of `memcpy`.
         match text {
             "OK" => self.out.extend_from_slice(b"+OK\r\n"),
             "QUEUED" => self.out.extend_from_slice(b"+QUEUED\r\n"),
@@ -64,7 +64,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// `-CODE message`; the text brings its code. Line breaks become spaces.
+    /// Writes `-CODE message`. `text` includes the code. Line breaks become spaces.
     #[cold]
     pub fn error(&mut self, text: &[u8]) {
         self.out.push(b'-');
@@ -92,15 +92,15 @@ impl<'a> Writer<'a> {
 
     #[inline(never)]
     fn any_bulk(mut self, bytes: &[u8]) {
-        // Once for all: the writes below then find room.
+        // One reservation covers all three writes.
         self.out.reserve(bytes.len() + 32);
         self.header(b'$', bytes.len());
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// A bulk string of 8 to 32 bytes: room for the longest at once, stores of known lengths into it
-    /// that may overlap, then back.
+    /// Writes a bulk string of 8 to 32 bytes. It extends the buffer by the maximum length, fills it with fixed-size
+    /// stores that may overlap, and truncates the excess.
     #[inline]
     fn short_bulk(&mut self, bytes: &[u8]) {
         let start = self.out.len();
@@ -122,8 +122,8 @@ impl<'a> Writer<'a> {
         self.out.truncate(start + end + 2);
     }
 
-    /// The line before a bulk string whose bytes go another way (a shared blob). The caller sends
-    /// them, then `line_end`.
+    /// Writes the header of a bulk string whose bytes are a shared blob. The caller appends the blob, and then calls
+    /// `line_end`.
     #[inline]
     pub fn bulk_header(&mut self, length: usize) {
         self.header(b'$', length);
@@ -159,7 +159,7 @@ impl<'a> Writer<'a> {
         self.header(b'*', length);
     }
 
-    /// RESP2: an array of `2 * pairs`.
+    /// Begins a map, which in RESP2 is an array of `2 * pairs` elements.
     pub fn map(&mut self, pairs: usize) {
         match self.version {
             Version::Resp2 => self.header(b'*', pairs * 2),
@@ -167,7 +167,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// RESP2: an array.
+    /// Begins a set, which in RESP2 is an array.
     pub fn set(&mut self, length: usize) {
         match self.version {
             Version::Resp2 => self.header(b'*', length),
@@ -175,7 +175,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Something the client did not ask for. RESP2: an array.
+    /// Begins a push, which in RESP2 is an array.
     pub fn push(&mut self, length: usize) {
         match self.version {
             Version::Resp2 => self.header(b'*', length),
@@ -183,20 +183,20 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// RESP2: a bulk string. Both spell the number as Redis does.
+    /// Writes a double, formatted as in Redis. In RESP2 it is a bulk string.
     pub fn double(&mut self, value: f64) {
         let mut text = Vec::with_capacity(DOUBLE_BYTES_MAX);
         write_double(&mut text, value);
         self.scalar(b',', &text);
     }
 
-    /// A double in a spelling of the caller's. RESP2: a bulk string.
-    pub fn spelled_double(&mut self, text: &str) {
+    /// Writes a double that the caller has formatted. In RESP2 it is a bulk string.
+    pub fn formatted_double(&mut self, text: &str) {
         debug_assert!(text.parse::<f64>().is_ok(), "the text is a number");
         self.scalar(b',', text.as_bytes());
     }
 
-    /// RESP2: `:1` or `:0`.
+    /// Writes a boolean, which in RESP2 is `:1` or `:0`.
     pub fn boolean(&mut self, value: bool) {
         self.out.extend_from_slice(match (self.version, value) {
             (Version::Resp2, true) => b":1\r\n",
@@ -206,7 +206,7 @@ impl<'a> Writer<'a> {
         });
     }
 
-    /// Text for a person to read. RESP2: a bulk string.
+    /// Writes a verbatim string of the format `txt`. In RESP2 it is a bulk string.
     pub fn verbatim(&mut self, text: &str) {
         match self.version {
             Version::Resp2 => self.bulk(text.as_bytes()),
@@ -227,7 +227,7 @@ impl<'a> Writer<'a> {
         self.finish_line(start);
     }
 
-    /// Text of a format of three letters (`txt`, `mkd`). RESP2: a bulk string.
+    /// Writes a verbatim string with a three-letter format (`txt`, `mkd`). In RESP2 it is a bulk string.
     pub fn verbatim_as(&mut self, format: [u8; 3], text: &[u8]) {
         match self.version {
             Version::Resp2 => self.bulk(text),
@@ -241,8 +241,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// `digits`: an integer of any size in decimal. RESP2: a bulk string. Line breaks, which only a
-    /// script could hide in it, become spaces.
+    /// Writes a decimal integer of any size. In RESP2 it is a bulk string. Line breaks, which only a script could
+    /// supply, become spaces.
     pub fn big_number(&mut self, digits: &[u8]) {
         let start = match self.version {
             Version::Resp2 => {
@@ -270,13 +270,13 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// `kind`, the number, CR LF.
+    /// Writes `kind`, the number and CR LF.
     #[inline]
     fn header(&mut self, kind: u8, number: usize) {
         match LINES.get(number) {
             Some(&line) => {
                 let end = self.out.len() + 1 + (line >> 56) as usize;
-                // All eight bytes at once, then back: one store instead of a copy of unknown length.
+                // Writing eight bytes and truncating takes one store instead of a variable-length copy.
                 self.out.extend_from_slice(&(line << 8 | u64::from(kind)).to_le_bytes());
                 self.out.truncate(end);
             }
@@ -291,8 +291,8 @@ impl<'a> Writer<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// Ends the line whose text began at `start`. A line break within it would let whoever chose the
-    /// text answer in our name.
+    /// Ends the line that began at `start`. Line breaks within it become spaces, so that untrusted text cannot inject a
+    /// reply.
     fn finish_line(&mut self, start: usize) {
         for byte in &mut self.out[start..] {
             if matches!(byte, b'\r' | b'\n') {
@@ -305,11 +305,11 @@ impl<'a> Writer<'a> {
 
 /// Lengths of strings that `short_bulk` writes.
 const SHORT_BYTES: std::ops::RangeInclusive<usize> = 8..=32;
-/// `$32`, CR LF, the bytes, CR LF; and what the table's entry writes beyond its line.
+/// The space that `short_bulk` needs: `$32`, CR LF, the bytes, CR LF, and slack for fixed-size stores.
 const SHORT_LINE: usize = 48;
 const _: () = assert!(*SHORT_BYTES.end() + 5 + 2 <= SHORT_LINE);
 
-/// `-2.2250738585072014e-308` and some.
+/// Enough for the longest formatted double, such as `-2.2250738585072014e-308`.
 const DOUBLE_BYTES_MAX: usize = 32;
 /// Doubles up to here are written in full if they are integers: 2^62, as in Redis 8.
 const DOUBLE_INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
@@ -328,8 +328,8 @@ pub fn write_command(out: &mut Vec<u8>, words: &[&[u8]]) {
     }
 }
 
-/// Appends the shortest spelling that reads back the same, laid out as Redis 8 does (fpconv, but for integers,
-/// which are written in full): `3`, `0.1`, `100000000000000000`, `1e+21`, `inf`, `-inf`, `nan`.
+/// Appends the shortest representation that parses back to the same value. The layout is that of Redis 8 (fpconv,
+/// except that integers are written in full): `3`, `0.1`, `100000000000000000`, `1e+21`, `inf`, `-inf`, `nan`.
 pub fn write_double(out: &mut Vec<u8>, value: f64) {
     if value.is_nan() {
         out.extend_from_slice(b"nan");
@@ -411,7 +411,7 @@ mod tests {
             (|w| w.integer(-1), ":-1\r\n", ":-1\r\n"),
             (|w| w.integer(i64::MIN), ":-9223372036854775808\r\n", ":-9223372036854775808\r\n"),
             (|w| w.integer(i64::MAX), ":9223372036854775807\r\n", ":9223372036854775807\r\n"),
-            (|w| w.spelled_double("1.50"), "$4\r\n1.50\r\n", ",1.50\r\n"),
+            (|w| w.formatted_double("1.50"), "$4\r\n1.50\r\n", ",1.50\r\n"),
             (|w| w.bulk(b""), "$0\r\n\r\n", "$0\r\n\r\n"),
             (|w| w.bulk(b"a\r\nb"), "$4\r\na\r\nb\r\n", "$4\r\na\r\nb\r\n"),
             (|w| w.bulk_header(1 << 29), "$536870912\r\n", "$536870912\r\n"),

@@ -125,7 +125,7 @@ impl Lanes {
         self.post_socket(lane, Message::Serve(socket, speaks_for))
     }
 
-    /// The same for the server's own import, which needs no password and may write while other clients may not.
+    /// Like `serve`, for the server's own import, which needs no password and may write while other clients may not.
     pub fn serve_import(&self, socket: OwnedFd) -> Result<(), OwnedFd> {
         self.post_socket(self.emptiest(), Message::Import(socket))
     }

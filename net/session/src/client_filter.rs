@@ -65,7 +65,7 @@ impl Wanted {
 /// A condition on connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Condition {
-    /// Ascending.
+    /// Client ids in ascending order.
     Ids(Vec<u64>),
     Type(Kind),
     Peer(Wanted),
@@ -76,24 +76,24 @@ enum Condition {
     LibraryName(Vec<u8>),
     LibraryVersion(Vec<u8>),
     Database(i64),
-    /// All of these letters.
+    /// The connection has all of these flags.
     Flags(Vec<u8>),
     /// `CLIENT CAPA`: never true, since the capabilities of clients are not kept.
     Capable,
-    /// Connected for at least so many seconds.
+    /// Connected for at least this many seconds.
     Age(u64),
-    /// Silent for at least so many seconds.
+    /// Idle for at least this many seconds.
     Idle(u64),
 }
 
-/// The connections that every given condition holds for.
+/// Selects the connections that meet all of its conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// Conditions, each with whether it must hold or must not.
     conditions: Vec<(Condition, bool)>,
-    /// The client that asks, if it is to be left out.
+    /// The id of the calling client, if `SKIPME` excludes it.
     skip: Option<u64>,
-    /// The client that asks: `kill_matching` leaves its end to the command itself.
+    /// The id of the calling client. `kill_matching` leaves closing it to the command itself.
     pub asking: u64,
 }
 
@@ -104,7 +104,7 @@ enum Reader {
     Kill,
 }
 
-/// The client that asks, and how many databases the server has.
+/// The calling client, and the server's number of databases.
 #[derive(Clone, Copy, Debug)]
 pub struct Asking {
     pub client: u64,
@@ -178,7 +178,7 @@ impl Filter {
         Ok(self)
     }
 
-    /// Adds a condition; one that was given before is replaced.
+    /// Adds a condition, replacing an earlier one of the same kind and polarity.
     fn add(&mut self, condition: Condition, holds: bool) {
         let kind = std::mem::discriminant(&condition);
         self.conditions.retain(|(it, held)| *held != holds || std::mem::discriminant(it) != kind);
@@ -229,7 +229,7 @@ impl Condition {
         Ok(Self::Database(number))
     }
 
-    /// Reads the condition of this name. `holds` is false if `NOT-` stood before it.
+    /// Parses the condition with this name. `holds` is false if it had the prefix `NOT-`.
     fn parse(name: &[u8], value: &[u8], holds: bool) -> Result<Self, CommandError> {
         let named = |wanted| parse::is(name, wanted);
         Ok(if named("type") {
@@ -310,7 +310,7 @@ fn check_letters(value: &[u8], known: &[u8], what: &str) -> Result<(), CommandEr
     Err(CommandError::Text(format!("ERR Unknown {what} found in the provided filter: {value}")))
 }
 
-/// Reads a number above zero. `small` is the error for a smaller one, `none` that for no number.
+/// Parses a positive integer. `small` is the error for zero or less, and `none` the error for a non-integer.
 fn positive(text: &[u8], small: &'static str, none: &'static str) -> Result<u64, CommandError> {
     match number::parse_integer(text) {
         Some(number @ 1..) => Ok(number as u64),
@@ -346,8 +346,7 @@ mod tests {
         sessions
     }
 
-    /// The clients that match, where client 2 says these words after `CLIENT LIST` or `CLIENT
-    /// KILL`.
+    /// Returns the clients that match when client 2 sends `CLIENT LIST` or `CLIENT KILL` with these arguments.
     fn meant(list: bool, words: &[&str]) -> Result<Vec<u64>, String> {
         let mut args: Vec<&[u8]> = vec![b"client", b"verb"];
         args.extend(words.iter().map(|word| word.as_bytes()));

@@ -12,7 +12,7 @@ use crate::proxy::{Sender, SpeaksFor};
 use crate::session::{Claim, PortRole, RelayingReplica, ReplyMode, Session};
 
 const FORMAT_VERSION: u8 = 1;
-/// Stands in the place of the format version if the relay is a trunk. Only under protocol 4.
+/// Replaces the format version if the relay is a trunk. Only under protocol 4.
 const TRUNK: u8 = 2;
 /// Marks a client that has sent `CLIENT IMPORT-SOURCE ON`.
 const IMPORTS: u8 = 1;
@@ -68,7 +68,7 @@ pub fn frame_of(session: &Session, login: Option<(UserId, u64)>) -> Vec<u8> {
     frame
 }
 
-/// Splits bytes that begin with such a frame into its content and the rest.
+/// Splits bytes that begin with a frame from `frame_of` into the frame's content and the rest.
 pub fn split(bytes: &[u8]) -> (&[u8], &[u8]) {
     let from = &mut Reader::new(bytes);
     let content = from.bytes(usize::MAX).expect("this node has written the frame");
@@ -138,7 +138,8 @@ pub fn restore(bytes: &[u8], session: &mut Session) -> Result<(), Malformed> {
     from.end()
 }
 
-/// Writes the request that names a sender. The secret tells it from the commands of HTTP clients in the same stream.
+/// Writes the request that names a sender. The secret distinguishes it from the commands of HTTP clients in the same
+/// stream.
 pub fn write_sender(secret: u64, sender: Sender, users_version: u64, stream: &mut Vec<u8>) {
     let out = &mut Vec::new();
     secret.write(out);
@@ -147,7 +148,7 @@ pub fn write_sender(secret: u64, sender: Sender, users_version: u64, stream: &mu
     write_command(stream, &[SENDER, out]);
 }
 
-/// Applies such a request. Returns false, and changes nothing, if the words are anything else.
+/// Applies a request from `write_sender`. Returns false, and changes nothing, for any other command.
 pub fn restore_sender(words: &[&[u8]], session: &mut Session) -> bool {
     let (&[SENDER, bytes], Some(secret), true) = (words, session.relay_secret, session.is_relayed)
     else {

@@ -11,19 +11,19 @@ use ringlane_resp::{Version, Writer};
 /// Values of this size and more are shared with the socket, smaller ones copied.
 const SHARED_BYTES_MIN: Threshold = Threshold::new(16 << 10, 40).with_salt(25);
 
-/// No buffer is cut off below this size.
+/// Buffers below this size are exempt from `limit_replies`.
 const CUT_BYTES_MIN: usize = 1 << 20;
 
 static BUFFER_BYTES_MAX: OnceLock<usize> = OnceLock::new();
 
-/// Makes a buffer with so many bytes take an error in place of each further string. This is for a process whose mappings
-/// are limited, where the reply to one command could otherwise end it. Call it once, before the server starts.
+/// Limits reply buffers to `bytes`, beyond which each further string is replaced by an error. In a process with limited
+/// mappings, one huge reply could otherwise cause an abort. Call it once, before the server starts.
 pub fn limit_replies(bytes: usize) {
     BUFFER_BYTES_MAX.get_or_init(|| bytes);
     ringlane_script::Tape::limit_replies(bytes);
 }
 
-/// Writes answers as RESP2 or RESP3 into a buffer.
+/// Writes replies as RESP2 or RESP3 into a buffer.
 pub struct RespReply<'a> {
     out: &'a mut ReplyBuffer,
     version: Version,
@@ -53,7 +53,7 @@ impl<'a> RespReply<'a> {
         self.version
     }
 
-    /// An error, for code that has no `dyn Reply` at hand.
+    /// Writes an error, for callers that do not use the `Reply` trait.
     pub fn error_line(&mut self, error: &CommandError) {
         self.writer().error(&error.text());
     }
@@ -62,7 +62,7 @@ impl<'a> RespReply<'a> {
         self.writer().array(length);
     }
 
-    /// The head of a message that the client did not ask for: RESP3 a push, RESP2 an array.
+    /// Begins a push, which in RESP2 is an array.
     pub fn push_header(&mut self, length: usize) {
         self.writer().push(length);
     }
@@ -75,8 +75,8 @@ impl<'a> RespReply<'a> {
         self.writer().bulk(bytes);
     }
 
-    /// A whole reply that was encoded before, in the client's version of the protocol. A long one is
-    /// shared.
+    /// Appends a complete reply that is already encoded in the client's protocol version. A long one is shared, not
+    /// copied.
     pub fn encoded(&mut self, reply: &Bytes) {
         if reply.len() < SHARED_BYTES_MIN.get() {
             self.out.bytes.extend_from_slice(reply);
@@ -85,7 +85,7 @@ impl<'a> RespReply<'a> {
         }
     }
 
-    /// A text made of pieces, none of them copied: RESP3 `=txt:`, RESP2 a bulk string.
+    /// Writes a verbatim string from pieces without copying them. In RESP2 it is a bulk string.
     pub fn verbatim_pieces(&mut self, pieces: &[Bytes]) {
         const FORMAT: &[u8] = b"txt:";
         let length = pieces.iter().map(Bytes::len).sum::<usize>();
@@ -190,8 +190,8 @@ impl Reply for RespReply<'_> {
         Writer::new(&mut self.out.bytes, Version::Resp2).double(value);
     }
 
-    fn spelled_double(&mut self, text: &str) {
-        self.writer().spelled_double(text);
+    fn formatted_double(&mut self, text: &str) {
+        self.writer().formatted_double(text);
     }
 
     fn boolean(&mut self, value: bool) {

@@ -20,7 +20,7 @@ use crate::blocked_command::BlockedCommand;
 use crate::proxy::SpeaksFor;
 use crate::written::Written;
 
-/// What the client of a role port takes its node for. The lane keeps it current.
+/// The role of the node as a client of its role port sees it. The lane keeps it current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PortRole {
     /// The node has known no primary since the client connected.
@@ -150,7 +150,7 @@ pub struct Session {
     pub knows_single: bool,
     /// The client has sent `READONLY`.
     pub read_only: bool,
-    /// What its reads must see (`CLIENT READS`).
+    /// The consistency requirements of the client's reads (`CLIENT READS`).
     pub reader: Reader,
     /// Set while the command that is being dispatched reads from replicas.
     pub at_replica: Option<FloorAge>,
@@ -159,7 +159,7 @@ pub struct Session {
     pub library_version: Vec<u8>,
     /// When the client connected, by the steady clock.
     pub connected_ms: u64,
-    /// When the last command came, by the steady clock.
+    /// When the last command arrived, by the steady clock.
     pub active_ms: u64,
     /// The last command's row in the table.
     pub last_command: Option<u16>,
@@ -170,7 +170,7 @@ pub struct Session {
     pub watched: HashSet<WatchedKey>,
     /// This lane has learnt that a watched key has changed, so EXEC will run nothing.
     pub watch_touched: bool,
-    /// How often the client has ended watching; see `WatchId::round`.
+    /// How often the client's watched keys have been reset; see `WatchId::round`.
     pub watch_round: u32,
 }
 

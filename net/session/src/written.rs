@@ -35,9 +35,9 @@ enum Doubt {
 /// The writes that may have been lost between two tables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AtRisk {
-    /// Of these shards, the writes that were not known to be replicated.
+    /// The shards that may have lost writes not known to be replicated.
     pub unconfirmed: ShardSet,
-    /// Of these shards, all writes.
+    /// The shards that may have lost any write.
     pub all: ShardSet,
     /// Writes of the layout `single`, which are not tracked.
     pub has_untracked: bool,

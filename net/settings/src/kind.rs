@@ -44,7 +44,7 @@ pub enum Kind {
     Choice(fn() -> Vec<&'static str>),
     /// Any text without line breaks.
     Text,
-    /// The same of any number of words.
+    /// Like `Text`, but it may consist of any number of words.
     Words,
     /// At most two words. One with spaces or quotes in it is written in quotes.
     Passwords,

@@ -218,7 +218,7 @@ pub(crate) struct Differing {
     pub capped: Vec<String>,
     /// Whether `layout` was given. The cluster's layout overrides it.
     pub has_layout: bool,
-    /// The same for `copies`.
+    /// Whether `copies` was given. The cluster's value overrides it.
     pub has_copies: bool,
 }
 

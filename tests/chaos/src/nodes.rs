@@ -195,7 +195,7 @@ impl Cluster {
         self.end_together(&[number])
     }
 
-    /// The same for several nodes at once.
+    /// Like `end`, for several nodes at once.
     pub fn end_together(&mut self, numbers: &[usize]) -> Result<Duration> {
         let began = Instant::now();
         numbers.iter().try_for_each(|number| self.signal(*number, Signal::TERM))?;

@@ -18,7 +18,7 @@ pub enum Node {
     },
 }
 
-/// The same as `parse`, without the options that only Ringlane has. Some of their replies depend on the clock.
+/// Like `parse`, without the options that only Ringlane has. Some of their replies depend on the clock.
 pub fn parse_common(description: &str) -> Vec<Node> {
     let common = description.split(" [SLIDING").next().unwrap_or_default();
     parse(&common.replace(" | IFVERSION version", ""))

@@ -81,7 +81,7 @@ impl Peer {
         Self::all_with(&[])
     }
 
-    /// The same with further arguments.
+    /// Like `all`, with further arguments for the servers.
     pub fn all_with(arguments: &[&str]) -> impl Iterator<Item = Self> {
         let origins = Origin::ALL.into_iter().filter(|origin| origin.is_installed());
         origins.map(|origin| Self::start(origin, arguments))

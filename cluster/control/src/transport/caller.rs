@@ -100,7 +100,7 @@ impl Caller {
         self.connect_for(address, introduction, PROTOCOL_OLDEST).await
     }
 
-    /// The same, if the node offers at least this protocol.
+    /// Like `connect`, but requires the node to offer at least this protocol.
     async fn connect_for(
         &self,
         address: &str,

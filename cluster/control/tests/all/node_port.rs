@@ -63,7 +63,7 @@ fn a_client_at_the_node_port_is_told_the_main_port() {
     let port = cluster.nodes[0].options.address.port;
     assert!(answer.starts_with("-ERR") && answer.contains(&port.to_string()), "{answer}");
     wait("so is the log", || complains(&cluster.nodes[0], "not a Ringlane node"));
-    // The same the other way: --join leads to some other server.
+    // The opposite mistake: --join leads to some other server.
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = other.local_addr().unwrap().port() - NODE_PORT_OFFSET;
     thread::spawn(move || {

@@ -152,7 +152,7 @@ impl Reader {
         self.reads != Reads::Causal && !self.promises.lag && !self.promises.token
     }
 
-    /// The same for all its reads that are unanswered.
+    /// Like `accepts_stale`, for all of the connection's unanswered reads.
     pub fn has_accepted_stale(&self) -> bool {
         self.accepts_stale() && !self.promises.earlier
     }

@@ -111,7 +111,7 @@ impl Shape {
         }
     }
 
-    /// The same after the loss of a node or a zone, once its replicas have been rebuilt.
+    /// Returns the `utilisation` after the loss of a node or a zone, once its replicas have been rebuilt.
     pub fn utilisation_after_loss(
         &self,
         nodes: usize,

@@ -43,7 +43,8 @@ impl FoundReplicas {
     /// Reads a changed row. Returns whether there is a found replica that can no longer be used.
     pub fn read_row(
         &mut self,
-        (shard, row): (Shard, &Row),
+        shard: Shard,
+        row: &Row,
         table: &Topology,
         me: Member,
         now: Millis,

@@ -182,7 +182,7 @@ impl<P: Payload> Lane<P> {
         {
             journal.note_removal(shard);
         }
-        if journal.found.read_row((shard, row), table, me, now) {
+        if journal.found.read_row(shard, row, table, me, now) {
             self.give_up_found(shard, out);
         }
     }

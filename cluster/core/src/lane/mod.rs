@@ -33,7 +33,7 @@ pub const SILENT_MS: u64 = 500;
 /// The longest time between two turns of a lane, in which replicas with pending work are checked.
 pub const TURN_MS_MAX: u64 = 50;
 
-/// The same while the lane `is_calm`.
+/// Replaces `TURN_MS_MAX` while the lane `is_calm`.
 pub const CALM_TURN_MS_MAX: u64 = 500;
 
 /// The maximum number of replicas handled in one turn, at a few microseconds each. A new node or a change of primaries

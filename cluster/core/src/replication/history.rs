@@ -204,7 +204,7 @@ impl<P: Payload> Log<P> {
         self.trim_up_to(u64::MAX, bytes_max);
     }
 
-    /// The same, but it keeps the groups after this number.
+    /// Like `trim`, but keeps the groups after `number`.
     pub fn trim_up_to(&mut self, number: u64, bytes_max: usize) {
         while self.bytes > bytes_max
             && self.groups.front().is_some_and(|group| group.place.number <= number)

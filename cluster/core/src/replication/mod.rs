@@ -466,7 +466,7 @@ impl<P: Payload> Replica<P> {
         }
     }
 
-    /// The same, but a primary keeps the groups that its reachable replicas have not acknowledged.
+    /// Like `trim`, but a primary keeps the groups that its reachable replicas have not acknowledged.
     pub fn trim_acknowledged(&mut self, bytes_max: usize) {
         match (&self.primary, &mut self.held) {
             (Some(primary), Some(log)) => log.trim_up_to(primary.needless_up_to(), bytes_max),

@@ -100,7 +100,7 @@ impl Source {
         missed.map(|dot| dot.stamp).max().filter(|_| holds(Rule::RefuseOldValues))
     }
 
-    /// The same as `newest_forgotten`, for one key and the tombstones that were folded here.
+    /// Like `newest_forgotten`, for one key and the tombstones that were folded here.
     pub fn newest_folded(&self, shard: Shard, state: &State<'_>, store: &Store) -> Option<Stamp> {
         let is_known = |dot| self.seen.covers(dot) || self.forgotten.covers(dot);
         let floor = store.summaries(shard).horizon(state.subject, state.key, is_known);

@@ -15,7 +15,7 @@ const FAULTS: usize = 30;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     RandomFaults,
-    /// The same while `copies` and the zones of the nodes change.
+    /// Like `RandomFaults`, while `copies` and the zones of the nodes change.
     Reconfiguration,
     /// With one copy, shards wait for a node that is down for a long time, because it has a journal.
     OneCopy,

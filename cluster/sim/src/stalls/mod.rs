@@ -28,7 +28,8 @@ pub enum Scenario {
     Freeze,
     /// Both replicas stall for longer than the backlog lasts, and the primary is lost during their repair.
     StallAndLoss,
-    /// The same stall in a full cache in the layout `single`, with replicas that have to free memory afterwards.
+    /// The stall of `StallAndLoss` in a full cache in the layout `single`, with replicas that have to free memory
+    /// afterwards.
     StallWhenFull,
 }
 

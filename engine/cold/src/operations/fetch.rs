@@ -123,7 +123,7 @@ fn consider_promotion(store: &mut impl Host, found: Found, bytes: &[u8]) {
         let bits = if is_repeated {
             store.eviction().replica_bits()
         } else {
-            store.entries_mut().newborn_bits(hash)
+            store.entries_mut().new_entry_bits(hash)
         };
         store.entries_mut().set_clock(found, bits);
         store.cold_mut().units += units_to_move(bytes.len());
@@ -195,7 +195,7 @@ pub(crate) fn find_cold(entries: &Entries, record: Record<'_>, value_offset: u64
     Some(Found::new(slot, segment_id, bucket))
 }
 
-/// Does the same in all databases, because loading a journal can move entries between them.
+/// Like `find_cold`, but searches all databases, because loading a journal can move entries between them.
 pub(crate) fn find_cold_anywhere(
     entries: &Entries,
     record: Record<'_>,

@@ -101,7 +101,7 @@ pub fn promote(store: &mut impl Host, key: &Key<'_>) -> bool {
     store.find(key).is_none_or(|found| promote_found(store, found))
 }
 
-/// Does the same for an entry. `found` stays valid.
+/// Like `promote`, for an entry that has been looked up. `found` stays valid.
 #[inline(never)]
 pub fn promote_found(store: &mut impl Host, found: Found) -> bool {
     let Some(value) = store.entry(found).cold() else { return true };

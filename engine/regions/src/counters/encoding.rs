@@ -22,8 +22,8 @@ pub enum Status {
     Live,
     /// The key does not exist, and the record is forgotten like a tombstone.
     Deleted,
-    /// The same, but it carries a request. It does not count against the limit of tombstones, or one reset would cause
-    /// the next.
+    /// Like `Deleted`, but the record carries a request. It does not count against the limit of tombstones, or one
+    /// reset would cause the next.
     Requested,
 }
 

@@ -146,7 +146,7 @@ impl Filter {
         horizon.is_some_and(|it| dot.stamp < it) && holds(Rule::SenderHasInvalidated)
     }
 
-    /// The same for a folded tag.
+    /// Like `may_have_forgotten`, for a folded tag.
     pub fn may_have_folded(&self, dot: Dot, sender: &VersionVector) -> bool {
         self.folded.horizon(sender).is_some_and(|it| dot.stamp < it)
             && holds(Rule::SenderHasFoldedTags)

@@ -36,7 +36,7 @@ pub struct LoadPressure {
     pub slack: i64,
     /// The lowest heat of the keys that it may still shed.
     pub shed_heat: Option<u8>,
-    /// The same two for spilling, which begins before the limit is reached.
+    /// The counterparts of `excess` and `shed_heat` for spilling, which begins before the limit is reached.
     pub spill_excess: i64,
     pub spill_heat: Option<u8>,
 }

@@ -42,7 +42,8 @@ impl Store {
         view_of::<T>(self.find_used(key), now)
     }
 
-    /// The same of one that is about to be changed: a use, but as in Redis no hit and no miss.
+    /// Like `view`, for a collection that is about to be changed. It marks the key as used but, as in Redis, counts
+    /// neither a hit nor a miss.
     ///
     /// # Errors
     /// The key holds another type.
@@ -117,11 +118,11 @@ impl Store {
     #[inline]
     fn put_large(&mut self, before: &Before, large: Arc<Collection>, charged: usize) -> bool {
         let is_resized = self.cold.is_on() && large.bytes() != charged;
-        let is_fielded = self.entries.put_back(before, large, charged);
+        let has_expiring_fields = self.entries.put_back(before, large, charged);
         if let Some(found) = before.found.filter(|_| is_resized) {
             self.note_new_value(found);
         }
-        is_fielded
+        has_expiring_fields
     }
 
     /// Puts a structure into an entry that holds a stand-in of its type.

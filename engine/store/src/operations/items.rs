@@ -23,11 +23,11 @@ impl Store {
         let (stamp, flags, place) = (entry.stamp(), entry.extras().flags(), entry.place());
         // SAFETY: it has just been found there.
         let value =
-            unsafe { Entry::again(place).plain().or_else(|| self.read_encoded_hit(key, place)) }?;
+            unsafe { Entry::from_place(place).plain().or_else(|| self.read_encoded_hit(key, place)) }?;
         Some(Item { value, stamp, flags })
     }
 
-    /// Does the same without leaving a trace.
+    /// Like `get_item`, but does not record the access.
     pub fn peek_item(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
         let found = self.find_live(key)?;
         let entry = Some(self.entry(found)).filter(|it| is_string(*it))?;
@@ -35,7 +35,7 @@ impl Store {
         Some(Item { value: self.read(key, found)?, stamp, flags })
     }
 
-    /// The expiry of a string, and whether it is marked as stale. This leaves no trace.
+    /// Returns the expiry of a string, and whether it is marked as stale, without recording an access.
     pub fn freshness(&mut self, key: &Key<'_>) -> Option<(Option<Due>, bool)> {
         let entry =
             self.find_live(key).map(|found| self.entry(found)).filter(|it| is_string(*it))?;

@@ -4,9 +4,9 @@
 
 use ringlane_base::{Database, KeyHash, Slot};
 use ringlane_entries::Entry;
-use ringlane_entries::memory::{KEYS_TOGETHER, TRACES_TOGETHER, ask_together};
+use ringlane_entries::memory::{KEYS_PER_PREFETCH, LOOKUPS_PER_PREFETCH, prefetch_together};
 use ringlane_entries::table::hashing::Hashing;
-use ringlane_entries::table::slot_table::{SlotTable, WayStep};
+use ringlane_entries::table::slot_table::{SlotTable, PathStage};
 use ringlane_values::memory::prefetch;
 use ringlane_values::types::{Collection, member_hash, sorted};
 
@@ -18,19 +18,19 @@ pub struct Trace<'s> {
     collection: &'s Collection,
     hash: u64,
     /// The member's place in a sorted set, once it has been looked up in the table.
-    spot: Option<sorted::Spot>,
+    spot: Option<sorted::LeafRef>,
 }
 
-/// Begins to load the fields and members at the end of the traces: for a few at a time, while those before them are a
-/// step further on.
+/// Prefetches the field or member that each `Trace` leads to. Small groups are pipelined, each one step behind the
+/// previous group.
 #[inline]
-pub fn follow(access_options: &mut [Trace<'_>]) {
-    let count = access_options.len();
-    for round in 1..=count.div_ceil(TRACES_TOGETHER) + 2 {
-        let edge = |behind: usize| (round.saturating_sub(behind) * TRACES_TOGETHER).min(count);
-        ask_together(&access_options[edge(1)..edge(0)], Trace::table_lines);
-        ask_together(&mut access_options[edge(2)..edge(1)], Trace::member_lines);
-        for trace in &access_options[edge(3)..edge(2)] {
+pub fn follow(traces: &mut [Trace<'_>]) {
+    let count = traces.len();
+    for round in 1..=count.div_ceil(LOOKUPS_PER_PREFETCH) + 2 {
+        let edge = |behind: usize| (round.saturating_sub(behind) * LOOKUPS_PER_PREFETCH).min(count);
+        prefetch_together(&traces[edge(1)..edge(0)], Trace::table_lines);
+        prefetch_together(&mut traces[edge(2)..edge(1)], Trace::member_lines);
+        for trace in &traces[edge(3)..edge(2)] {
             if let (Some(spot), Collection::SortedSet(tree)) = (trace.spot, trace.collection) {
                 tree.prefetch_run(spot);
             }
@@ -94,12 +94,12 @@ impl Store {
         keys: &[K],
         place: impl Fn(&K) -> (Slot, KeyHash) + Copy,
     ) {
-        while keys.len() >= asked.slots + KEYS_TOGETHER && asked.entries < KEYS_AHEAD {
+        while keys.len() >= asked.slots + KEYS_PER_PREFETCH && asked.entries < KEYS_AHEAD {
             self.fetch_step(asked, keys, place);
         }
     }
 
-    /// The same when no further key comes, as far as the entries of those that `is_near` their turn.
+    /// Continues `fetch_first` after the last key was added, up to the entries of the keys for which `is_near` is true.
     #[inline]
     pub fn fetch_near<K>(
         &self,
@@ -113,7 +113,7 @@ impl Store {
         }
     }
 
-    /// The same for all of them.
+    /// Like `fetch_near`, for all remaining keys.
     #[inline]
     pub fn fetch_rest<K>(
         &self,
@@ -140,7 +140,7 @@ impl Store {
         let mut ready = keys.len();
         let mut next = |asked: &mut usize| {
             let from = *asked;
-            *asked = std::mem::replace(&mut ready, from).clamp(from, from + KEYS_TOGETHER);
+            *asked = std::mem::replace(&mut ready, from).clamp(from, from + KEYS_PER_PREFETCH);
             keys[from..*asked].iter().map(place_of)
         };
         for (table, _) in next(&mut asked.slots) {
@@ -148,22 +148,22 @@ impl Store {
         }
         // Some slot is large enough to have a directory, which must be loaded too.
         if self.wide_bytes() > 0 {
-            let steps = [WayStep::Directory, WayStep::Index, WayStep::Segment];
+            let steps = [PathStage::Directory, PathStage::Index, PathStage::Segment];
             for (asked, step) in asked.ways.iter_mut().zip(steps) {
-                next(asked).for_each(|(table, hash)| table.prefetch_way(hash, step));
+                next(asked).for_each(|(table, hash)| table.prefetch_path(hash, step));
             }
         }
-        ask_together(next(&mut asked.tables), |(table, hash)| {
+        prefetch_together(next(&mut asked.tables), |(table, hash)| {
             Some(table.plain(hash).1.lines_of(hash))
         });
         if self.compression.is_on() {
             // A compressed entry typically has three or four lines, and its class is in the last.
-            return ask_together(next(&mut asked.entries), |(table, hash)| {
+            return prefetch_together(next(&mut asked.entries), |(table, hash)| {
                 let [start, _] = self.likely_entry(table, hash)?.lines();
                 Some([0, 64, 128, 176].map(|offset| start.wrapping_add(offset)))
             });
         }
-        ask_together(next(&mut asked.entries), |(table, hash)| {
+        prefetch_together(next(&mut asked.entries), |(table, hash)| {
             self.likely_entry(table, hash).map(Entry::lines)
         });
     }
@@ -174,8 +174,8 @@ impl Store {
         for key in keys {
             prefetch(std::ptr::from_ref(table_of(key)).cast());
         }
-        for some in keys.chunks(TRACES_TOGETHER) {
-            ask_together(some, |key| {
+        for some in keys.chunks(LOOKUPS_PER_PREFETCH) {
+            prefetch_together(some, |key| {
                 let hash = Hashing::placed(key.hash, self.database_table().physical(key.database));
                 Some(table_of(key).plain(hash).1.lines_of(hash))
             });
@@ -218,22 +218,22 @@ mod tests {
             store.edit::<Set, _>(&set, 1, |set| set.insert(member)).expect("it fits");
             store.edit::<SortedSet, _>(&sorted, 1, |set| set.put(member, 1.0)).expect("it fits");
         }
-        let access_options = |key: Key<'_>| -> Vec<Trace<'_>> {
+        let traces = |key: Key<'_>| -> Vec<Trace<'_>> {
             let trace = |member: &String| store.trace(key.slot, key.hash, member.as_bytes());
             members.iter().map(|member| trace(member).expect("it is large")).collect()
         };
         for key in [hash, set] {
-            assert!(access_options(key).iter_mut().all(|trace| trace.member_lines().is_some()));
+            assert!(traces(key).iter_mut().all(|trace| trace.member_lines().is_some()));
         }
-        let mut access_options = access_options(sorted);
-        for count in [0, 1, 7, 8, 9, 64, access_options.len()] {
-            follow(&mut access_options[..count]);
-            assert!(access_options[..count].iter().all(|trace| trace.spot.is_some()), "{count}");
+        let mut traces = traces(sorted);
+        for count in [0, 1, 7, 8, 9, 64, traces.len()] {
+            follow(&mut traces[..count]);
+            assert!(traces[..count].iter().all(|trace| trace.spot.is_some()), "{count}");
         }
-        let Collection::SortedSet(tree) = access_options[0].collection else {
+        let Collection::SortedSet(tree) = traces[0].collection else {
             panic!("a sorted set")
         };
-        let spots = access_options.iter().filter_map(|trace| trace.spot).zip(&members);
+        let spots = traces.iter().filter_map(|trace| trace.spot).zip(&members);
         // Now and then another member has the same tag.
         let found = spots.filter(|(spot, member)| tree.holds(*spot, member.as_bytes())).count();
         assert!(found > members.len() / 4 * 3, "{found} of {MEMBERS}");

@@ -58,8 +58,9 @@ impl Store {
         })
     }
 
-    /// Does the same for a store with cold values, until it has to wait for the disk. No command may run until the walk has
-    /// ended. All slots are pinned meanwhile, so that the only change is the eviction of a value that cannot be read.
+    /// Like `visit_live`, for a store with cold values, until it has to wait for the disk. No command may run until the
+    /// walk has ended. All slots are pinned meanwhile, so that the only change is the eviction of a value that cannot
+    /// be read.
     pub fn visit_fetched<E>(
         &mut self,
         walk: &mut SnapshotWalk,
@@ -172,7 +173,7 @@ impl Store {
         Ok(())
     }
 
-    /// Does the same for the collection that `build` makes at the key. After an error the key does not exist.
+    /// Like `restore_text`, for the collection that `build` creates at the key. After an error the key does not exist.
     pub fn restore_collection(
         &mut self,
         key: &Key<'_>,

@@ -12,10 +12,10 @@ use super::{Account, COLD, Demand, LAP, MAIN, PROBATION, SpillState, Supply};
 /// much waits to be spilled.
 const GAP_PART: usize = 64;
 
-/// A demand frees this part of the pool beyond what is too much, so that demands are rare. At most so many bytes.
+/// A demand frees `1 / AHEAD_PART` of the pool beyond the excess, up to `AHEAD_BYTES_MAX`, so that demands are rare.
 const AHEAD_PART: usize = 256;
 const AHEAD_BYTES_MAX: usize = 4 << 20;
-/// The same for the cold keys.
+/// The counterpart of `AHEAD_PART` for the cold keys, as a fraction of a lap.
 const COLD_AHEAD: u64 = LAP / 2048;
 
 /// Demands that are not met yet can evict this part of the keys at most, or the excess if that is more. What a lap

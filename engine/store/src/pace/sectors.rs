@@ -6,7 +6,7 @@ use ringlane_base::{SLOTS_PER_SHARD, Shard, ShardSet};
 use ringlane_cold as cold;
 use ringlane_cold::VictimFate;
 use ringlane_entries::Found;
-use ringlane_entries::eviction::victims::LOOKS_MAX;
+use ringlane_entries::eviction::victims::VICTIM_CHECKS_MAX;
 use ringlane_entries::eviction::{self, Eviction, Hands, LEVEL, Queue, Queues, USES, weight_of};
 
 use super::ledger::scale;
@@ -40,7 +40,7 @@ enum Method {
     Counter { mask: u8, is_volatile: bool },
     /// A part of a lap evicts that part of the keys, by chance.
     Random,
-    /// The same for the keys with an expiry, which are drawn from the timer wheel.
+    /// Like `Random`, for the keys with an expiry, which are drawn from the timer wheel.
     Wheel,
 }
 
@@ -343,7 +343,7 @@ impl Store {
             {
                 return Some(1);
             }
-            Method::Queues => Eviction::met(clock).map(|next| (next, clock & USES)),
+            Method::Queues => Eviction::after_pass(clock).map(|next| (next, clock & USES)),
             Method::Counter { is_volatile: true, .. } if !header.has_expiry() => return Some(1),
             Method::Counter { mask, .. } => (clock & mask > 0).then(|| (clock - 1, clock & mask)),
             Method::Random | Method::Wheel => None,
@@ -380,9 +380,9 @@ impl Store {
         let (count, least) = &mut self.sectors.spared;
         (*count, *least) = (*count + 1, level.min(*least));
         is_urgent
-            && *count > LOOKS_MAX
+            && *count > VICTIM_CHECKS_MAX
             && level <= *least
-            && self.eviction().entries() > 8 * LOOKS_MAX
+            && self.eviction().entries() > 8 * VICTIM_CHECKS_MAX
     }
 
     /// The next entry of a hand, after a jump to a random place if `jumps`.

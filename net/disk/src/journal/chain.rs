@@ -113,7 +113,7 @@ impl Chain {
         Ok((!files.is_empty()).then_some(Self { directory, files }))
     }
 
-    /// The same for one file, complete or not.
+    /// Scans a single journal file, complete or not.
     pub fn scan_file(path: &Path) -> Result<Self, Damage> {
         let directory = Directory::real(parent(path));
         let mut file = VerifiedFile::scan(directory.disk(), path, is_named_complete(path))?;

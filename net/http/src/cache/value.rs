@@ -35,7 +35,7 @@ pub fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Problem> {
     })
 }
 
-/// The same for a query whose parameters are all optional.
+/// Parses a query string whose parameters are all optional.
 fn optional_query<T: DeserializeOwned + Default>(uri: &Uri) -> Result<T, Problem> {
     if uri.query().is_some() { query(uri) } else { Ok(T::default()) }
 }

@@ -92,7 +92,7 @@ fn percent(of: u64) -> f64 {
 const READS: &[&str] = &["keyspace_hits", "keyspace_misses"];
 /// The minimum number of commands or reads, so that a few slow commands or misses trigger no alert.
 const ENOUGH: u64 = 1000;
-/// The same for reads of cold values, of which a slow disk finishes few.
+/// Replaces `ENOUGH` for reads of cold values, of which a slow disk finishes few.
 const ENOUGH_FETCHES: u64 = 100;
 
 #[rustfmt::skip]

@@ -8,15 +8,15 @@ use ringlane_hooks::threshold::Threshold;
 
 /// How many receive buffers a lane has.
 pub const RECEIVE_BUFFERS: u16 = 256;
-/// How many of them are used. With few, receives end for lack of a buffer.
+/// The number of receive buffers in use. A low value makes receives fail for lack of a buffer.
 const BUFFERS_USED: Threshold = Threshold::new(RECEIVE_BUFFERS as usize, 4).with_salt(32);
-/// Receive buffers of their own for connections that send long values. They are few, so that other
-/// clients never wait for a buffer, and for no more work than these few hold.
+/// The number of separate receive buffers for connections that send long values. Other clients therefore never lack a
+/// buffer because of them, and the small number bounds the work that they wait behind.
 pub const LONG_RECEIVE_BUFFERS: u16 = 32;
 /// Bytes of one receive buffer.
 pub const RECEIVE_BUFFER_BYTES: usize = 8 * 1024;
 
-/// The buffers of a connection's bytes.
+/// The group of buffers into which a connection receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Brings {
     /// The lane's `RECEIVE_BUFFERS`.
@@ -26,7 +26,7 @@ pub enum Brings {
 }
 
 impl Brings {
-    /// Whose buffer this is.
+    /// Returns the group of a buffer.
     pub fn of(buffer: u16) -> Self {
         if buffer < RECEIVE_BUFFERS { Self::Usual } else { Self::LongValues }
     }
@@ -40,7 +40,7 @@ impl Brings {
     }
 }
 
-/// The memory of all buffers, one behind the other.
+/// The contiguous memory of all buffers.
 pub struct Buffers(*mut u8);
 
 impl Buffers {
@@ -75,7 +75,8 @@ impl Buffers {
             (usize::from(buffers.start) * RECEIVE_BUFFER_BYTES).next_multiple_of(page_bytes);
         let end = usize::from(buffers.end) * RECEIVE_BUFFER_BYTES / page_bytes * page_bytes;
         if start < end && end <= Self::BYTES {
-            // SAFETY: inside the mapping, and the caller's word. A failure leaves the pages resident.
+            // SAFETY: the range is inside the mapping, and the caller guarantees that it is unused. A failure leaves
+            // the pages resident.
             unsafe { libc::madvise(self.0.add(start).cast(), end - start, libc::MADV_DONTNEED) };
         }
     }
@@ -96,7 +97,7 @@ impl Drop for Buffers {
     }
 }
 
-/// Anonymous zeroed pages.
+/// Maps anonymous zeroed pages.
 pub fn map(bytes: usize) -> io::Result<*mut u8> {
     // SAFETY: a fresh private mapping that overlaps nothing.
     let address = unsafe {
@@ -110,12 +111,12 @@ pub fn map(bytes: usize) -> io::Result<*mut u8> {
     Ok(address.cast())
 }
 
-/// Gives back what `map` gave.
+/// Unmaps memory that `map` has returned.
 ///
 /// # Safety
 /// The memory was mapped with this length, and is no longer used.
 pub unsafe fn unmap(address: *mut u8, bytes: usize) {
-    // SAFETY: as the caller has it.
+    // SAFETY: the caller guarantees that this is an unused mapping of this length.
     let unmapped = unsafe { rustix::mm::munmap(address.cast(), bytes) };
     unmapped.expect("it was mapped so");
 }

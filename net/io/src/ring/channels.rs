@@ -32,10 +32,10 @@ use trunk::Trunk;
 
 /// The number of the first buffer of channels. They have as many as sockets have.
 pub const FIRST_BUFFER: u16 = RECEIVE_BUFFERS + LONG_RECEIVE_BUFFERS;
-/// The credit with which a channel begins, and which it keeps up while the lane has many clients for its memory.
+/// A channel's initial credit, which stays its window while the lane has little memory per client.
 const WINDOW_BYTES_MIN: usize = 32 << 10;
-/// The credit that it keeps up otherwise. The kernel takes as much from a socket at once. A sender that has used up its
-/// credit waits for a round trip.
+/// A channel's window while memory is ample. The kernel reads as much from a socket at once. A sender that has used up
+/// its credit waits for a round trip.
 const WINDOW_BYTES_MAX: usize = 256 << 10;
 /// The most channels that the lane is given to adopt in one turn.
 const OPENINGS_MAX: usize = 32;
@@ -58,7 +58,7 @@ pub enum Room {
 pub struct Opening {
     pub socket: Socket,
     pub session: Vec<u8>,
-    /// The peer's and the own address of the trunk.
+    /// The peer and local addresses of the trunk.
     pub ends: (Address, Address),
     pub is_encrypted: bool,
 }
@@ -66,7 +66,7 @@ pub struct Opening {
 struct Channel {
     /// None until its socket is registered.
     id: Option<ConnectionId>,
-    /// The place of its trunk, or None once the peer has closed it or the trunk is lost.
+    /// The index of its trunk, or None once the peer has closed the channel or the trunk is lost.
     trunk: Option<usize>,
     number: u32,
     /// How many bytes it may send.
@@ -89,10 +89,10 @@ struct Bundle {
     trunk: Trunk,
     /// This node has opened the trunk, and closes it after its last channel.
     is_own: bool,
-    /// The places of the channels, by their numbers.
+    /// Maps channel numbers to indexes in `Channels::table`.
     places: HashMap<u32, usize>,
     last_number: u32,
-    /// The places of channels whose sends wait for room, oldest first.
+    /// The indexes of channels whose sends wait for room, oldest first.
     waiting: Vec<usize>,
 }
 
@@ -113,22 +113,22 @@ pub struct Channels {
     bundles: Slab<Bundle>,
     table: Slab<Channel>,
     places: HashMap<ConnectionId, usize>,
-    /// The place of the trunk that takes new channels.
+    /// The index of the trunk that takes new channels.
     current: Option<usize>,
     probe: Probe,
     room: Room,
-    /// The places of channels that may have to give credit.
+    /// The indexes of channels that may have to give credit.
     granting: Vec<usize>,
     openings: Vec<Opening>,
     completions: Vec<Completion>,
     orders: Vec<Order>,
     buffers: Vec<Vec<u8>>,
     free_buffers: Vec<u16>,
-    /// Counts the turns, in which the trunks take turns to be read first.
+    /// The number of turns, which rotates the trunk that is read first.
     turns: usize,
 }
 
-/// Returns the place of a channel from its descriptor, or None for any other descriptor.
+/// Returns the index of a channel from its descriptor, or None for any other descriptor.
 #[inline]
 pub fn channel_of(descriptor: RawFd) -> Option<usize> {
     (descriptor < -1).then(|| (-2 - descriptor) as usize)
@@ -330,7 +330,8 @@ impl Channels {
     /// it is worth repeating. Any other send completes only if it leaves bytes behind.
     pub(super) fn send<'a>(
         &mut self,
-        (id, place): (ConnectionId, usize),
+        id: ConnectionId,
+        place: usize,
         pieces: impl IntoIterator<Item = &'a [u8]>,
         waits: bool,
     ) {

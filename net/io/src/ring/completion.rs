@@ -23,11 +23,11 @@ pub enum Token {
     Ignore,
 }
 
-/// A connection of this lane: its place in the table, and the generation of that place.
+/// Identifies a connection of this lane by its index in the table and the generation of that index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ConnectionId {
     pub index: u32,
-    /// Counts the occupants of the place (24 bits), so that a late completion matches no connection.
+    /// Counts the reuses of the index (24 bits), so that a late completion matches no connection.
     pub generation: u32,
 }
 
@@ -35,13 +35,13 @@ fields! {
     ConnectionId { index, generation }
 }
 
-/// Places from here on are of links to other nodes: no client has one so high. Both rows have no gaps.
+/// The first index of links to other nodes, above that of any client. Clients and links are each numbered densely.
 pub const LINKS_FROM: u32 = 1 << 31;
 
-/// The upstream of a relayed client has the client's place plus this.
+/// The offset from a relayed client's index to that of its upstream.
 const UPSTREAMS_FROM: u32 = 1 << 30;
 
-/// The places of trunks begin here. Their completions never leave the ring.
+/// The first index of trunks. Their completions never leave the ring.
 const TRUNKS_FROM: u32 = 3 << 29;
 
 impl ConnectionId {
@@ -59,18 +59,18 @@ impl ConnectionId {
             .then(|| Self { index: self.index - UPSTREAMS_FROM, ..self })
     }
 
-    /// A trunk needs no generation, because it keeps its place until its last completion.
+    /// A trunk needs no generation, because it keeps its index until its last completion.
     pub(super) fn of_trunk(place: usize) -> Self {
         Self { index: TRUNKS_FROM + place as u32, generation: 0 }
     }
 
-    /// The place of the trunk, if this is the id of one.
+    /// Returns the trunk's index, if this is the id of a trunk.
     pub(super) fn trunk(self) -> Option<usize> {
         (TRUNKS_FROM..LINKS_FROM).contains(&self.index).then(|| (self.index - TRUNKS_FROM) as usize)
     }
 }
 
-/// Bits of a generation; the rest of the upper half is the kind.
+/// The bits of a generation. The remaining 8 bits of a packed token's upper half hold its kind.
 pub const GENERATION_MASK: u32 = 0x00FF_FFFF;
 
 impl Token {
@@ -106,7 +106,7 @@ impl Token {
     }
 }
 
-/// One completion.
+/// The result of a request to the ring.
 #[derive(Clone, Copy, Debug)]
 pub struct Completion {
     pub token: Token,
@@ -114,6 +114,6 @@ pub struct Completion {
     pub result: i32,
     /// The receive buffer that holds the bytes, if one was used; give it back with `recycle`.
     pub buffer: Option<u16>,
-    /// Whether the multishot request behind it goes on.
+    /// Whether the multishot request stays active.
     pub more: bool,
 }

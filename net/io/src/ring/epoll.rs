@@ -30,14 +30,14 @@ const READABLE: u32 = (libc::EPOLLIN | libc::EPOLLRDHUP | libc::EPOLLET) as u32 
 /// The peer has sent an urgent byte (`MSG_OOB`). A read stops there even if more has arrived.
 const URGENT: u32 = libc::EPOLLPRI as u32;
 const ROOM: u32 = libc::EPOLLOUT as u32;
-/// The peer has sent its last, or the connection has failed: behind the last bytes a read tells which.
+/// The peer has shut down its side, or the connection has failed. The read after the last bytes shows which.
 const ENDED: u32 = (libc::EPOLLRDHUP | libc::EPOLLHUP | libc::EPOLLERR) as u32;
 
 /// A receive that the lane has asked for.
 #[derive(Clone, Copy)]
 struct Receives {
     brings: Brings,
-    /// One buffer, and then no more.
+    /// The receive ends after one buffer.
     one: bool,
 }
 
@@ -54,12 +54,12 @@ struct Socket {
     id: ConnectionId,
     descriptor: RawFd,
     receives: Option<Receives>,
-    /// Something has come, and no read has found the socket empty since.
+    /// Input has arrived, and no read has found the socket empty since.
     is_readable: bool,
     /// A short read does not show that the socket is empty, because the end of the stream or bytes
     /// behind an urgent byte may follow without another event.
     reads_until_empty: bool,
-    /// The queue of `Epoll::readable` that it stands in.
+    /// The queue of `Epoll::readable` that contains this socket.
     queue: Option<Brings>,
     /// The lane has been told that there was no buffer for it.
     went_without: bool,
@@ -67,21 +67,21 @@ struct Socket {
     is_full: bool,
     /// Epoll reports when the socket becomes writable.
     watches_writable: bool,
-    /// Waits for room.
+    /// The send that waits for the socket to become writable.
     sending: Option<Sending>,
 }
 
 pub struct Epoll {
     descriptor: OwnedFd,
     events: Vec<libc::epoll_event>,
-    /// Rung by other lanes. They may do so when this one has ended.
+    /// The eventfd by which other lanes wake this one. They may still write to it after this lane has ended.
     waker: Arc<OwnedFd>,
     timer: OwnedFd,
     has_doorbell: bool,
     has_alarm: bool,
     /// The listening sockets by their numbers.
     listeners: Vec<RawFd>,
-    /// Sockets of clients, links, upstreams and trunks, by their places.
+    /// The sockets of clients, links, upstreams and trunks, each by index.
     sockets: [Vec<Option<Socket>>; 4],
     /// Sockets to be read into each group of buffers, those that have waited longest first.
     readable: [VecDeque<ConnectionId>; 2],
@@ -94,7 +94,7 @@ impl Epoll {
     pub fn new() -> io::Result<Self> {
         // SAFETY: no address is passed.
         let descriptor = answer(unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) })?;
-        // SAFETY: just made for us.
+        // SAFETY: the descriptor was just created, and has no other owner.
         let descriptor = unsafe { OwnedFd::from_raw_fd(descriptor) };
         let epoll = Self {
             descriptor,
@@ -133,7 +133,7 @@ impl Epoll {
     ) -> io::Result<()> {
         let mut event = libc::epoll_event { events, u64: token.pack() };
         let epoll = self.descriptor.as_raw_fd();
-        // SAFETY: the event is read during the call alone.
+        // SAFETY: the kernel reads the event only during the call.
         answer(unsafe { libc::epoll_ctl(epoll, operation, descriptor, &raw mut event) }).map(drop)
     }
 
@@ -173,7 +173,7 @@ impl Epoll {
             let descriptor = socket.descriptor;
             let (row, place) = place_of(id);
             self.sockets[row][place] = None;
-            // Fails for one that epoll did not take.
+            // This fails for a socket whose registration has failed.
             let _ = self.control(libc::EPOLL_CTL_DEL, descriptor, Token::Ignore, 0);
         }
     }
@@ -183,7 +183,7 @@ impl Epoll {
     }
 
     pub fn wake_lane(bell: &OwnedFd) {
-        // Fails only if it has been rung too often to count, and then the lane is awake.
+        // This fails only if the eventfd's counter is full, and then the lane is awake.
         let _ = rustix::io::write(bell, &1_u64.to_ne_bytes());
     }
 
@@ -221,7 +221,7 @@ impl Epoll {
                     more: true,
                 }),
                 Err(error) => match error.raw_os_error() {
-                    // Another lane was faster, or epoll tells again.
+                    // Another lane has accepted the connection, or epoll will report it again.
                     Some(libc::EAGAIN | libc::EINTR) => return,
                     reason => {
                         // This cannot fail for a listener that epoll has just reported.
@@ -287,14 +287,14 @@ impl Epoll {
     /// As for `Ring::try_send`.
     pub unsafe fn try_send(&mut self, id: ConnectionId, bytes: *const u8, length: usize) {
         let Some(socket) = self.socket(id) else { return };
-        // SAFETY: as the caller has it.
+        // SAFETY: the caller guarantees that the bytes are valid.
         let result = unsafe { socket.give(bytes, length) };
         if usize::try_from(result) != Ok(length) {
             self.complete(Token::Send(id), result);
         }
     }
 
-    /// Sends what a socket takes of that which waits for room, and has epoll tell of more.
+    /// Continues a socket's pending send, and watches for writability if bytes remain.
     fn continue_sending(&mut self, id: ConnectionId) {
         let Some(socket) = self.socket(id) else { return };
         if let Some(result) = socket.continue_sending() {
@@ -324,7 +324,7 @@ impl Epoll {
         if !std::mem::replace(&mut self.has_doorbell, true)
             && self.register(eventfd, Token::Doorbell, READABLE).is_err()
         {
-            // The lane looks, and asks again.
+            // A spurious completion makes the lane check for messages and register the doorbell again.
             self.has_doorbell = false;
             self.complete(Token::Doorbell, 0);
         }
@@ -341,7 +341,7 @@ impl Epoll {
         self.has_alarm = true;
     }
 
-    /// Asks epoll what has come, and reads it. A negative `wait_ms` is no limit.
+    /// Waits for events, and reads the readable sockets. A negative `wait_ms` means no timeout.
     pub fn enter(&mut self, wait_ms: i32, buffers: &Buffers) -> io::Result<()> {
         let has_work = !self.completions.is_empty()
             || self
@@ -355,7 +355,7 @@ impl Epoll {
             self.complete(Token::Alarm, 0);
         }
         let (epoll, events) = (self.descriptor.as_raw_fd(), self.events.as_mut_ptr());
-        // SAFETY: there is room for so many events; as many as it answers are written.
+        // SAFETY: the vector has capacity for `EVENTS_MAX` events, and the kernel initializes as many as it returns.
         let count = unsafe {
             let count = libc::epoll_wait(epoll, events, EVENTS_MAX as i32, timeout_ms);
             self.events.set_len(count.max(0) as usize);
@@ -398,7 +398,7 @@ impl Epoll {
         }
     }
 
-    /// Reads the sockets whose bytes go to a group of buffers, as far as there are any.
+    /// Reads the queued sockets of a buffer group while the group has free buffers.
     fn read_sockets(&mut self, brings: Brings, buffers: &Buffers) {
         for _ in 0..self.readable[brings as usize].len() {
             if self.free[brings as usize].is_empty() {
@@ -412,7 +412,7 @@ impl Epoll {
         }
     }
 
-    /// Whether a socket that stood in a queue is still to be read from there.
+    /// Marks a socket as dequeued, and returns whether it still receives into this buffer group.
     fn takes_its_turn(&mut self, id: ConnectionId, brings: Brings) -> bool {
         let Some(socket) = self.socket(id).filter(|it| it.queue == Some(brings)) else {
             return false;
@@ -435,7 +435,7 @@ impl Epoll {
                 socket.is_readable = false;
                 return;
             }
-            // Less than there is room for: that was all.
+            // A short read normally means that the socket is empty.
             socket.is_readable = socket.reads_until_empty || result == RECEIVE_BUFFER_BYTES as i32;
             socket.went_without = false;
             let more = result > 0 && !one;
@@ -472,7 +472,7 @@ impl Epoll {
         }
     }
 
-    /// All that was tried has been sent before the call returned.
+    /// `try_send` is synchronous here, so only completions can be outstanding.
     pub fn is_settled(&self) -> bool {
         self.completions.is_empty()
     }
@@ -499,14 +499,14 @@ impl Socket {
     /// There are `length` bytes at `bytes`.
     unsafe fn give(&mut self, bytes: *const u8, length: usize) -> i32 {
         let flags = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT;
-        // SAFETY: as the caller has it.
+        // SAFETY: the caller guarantees that the bytes are valid.
         let result = outcome(unsafe { libc::send(self.descriptor, bytes.cast(), length, flags) });
         let taken = usize::try_from(result);
         self.is_full = result == -libc::EAGAIN || taken.is_ok_and(|taken| taken < length);
         result
     }
 
-    /// Sends what waits for room, if there is some. The result once that is over.
+    /// Continues the pending send unless the socket is full. Returns the result if the send has ended.
     fn continue_sending(&mut self) -> Option<i32> {
         if self.is_full {
             return None;
@@ -527,14 +527,14 @@ impl Socket {
                 // SAFETY: the caller of `send_pieces` keeps the header and the pieces in place.
                 let result = outcome(unsafe { libc::sendmsg(self.descriptor, header, flags) });
                 self.is_full = result == -libc::EAGAIN;
-                // The lane asks for the rest.
+                // After a partial send, the lane submits the rest itself.
                 (!self.is_full).then_some(result)
             }
         }
     }
 }
 
-/// The row and the place in it of a socket.
+/// Returns the two indexes of a socket in `Epoll::sockets`.
 #[inline]
 fn place_of(id: ConnectionId) -> (usize, usize) {
     if let Some(place) = id.trunk() {
@@ -546,7 +546,7 @@ fn place_of(id: ConnectionId) -> (usize, usize) {
     }
 }
 
-/// What a call of the system answered.
+/// Converts the return value of a system call into a `Result`.
 fn answer(result: i32) -> io::Result<i32> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }

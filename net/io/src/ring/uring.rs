@@ -27,15 +27,15 @@ pub struct Depth {
 }
 
 impl Depth {
-    /// 200 KiB.
+    /// The default depth, whose queues take 200 KiB.
     pub const FULL: Self = Self { submissions: 1024, completions: 8192, buffers: RECEIVE_BUFFERS };
-    /// 36 KiB: a turn that answers very many connections enters it several times.
+    /// A depth whose queues take 36 KiB. A turn that replies to very many connections enters the ring several times.
     pub const SHORT: Self = Self { submissions: 256, completions: 1024, buffers: RECEIVE_BUFFERS };
     /// For a lane that receives only heartbeats.
     pub const IDLE: Self = Self { buffers: 8, ..Self::FULL };
 
-    /// The same with fewer receive buffers, if those of so many lanes would take too much of `maxmemory`. A turn
-    /// then serves fewer connections, so the queues shrink in proportion, but not below those of `SHORT`.
+    /// Returns this depth with fewer receive buffers, if the buffers of all lanes would take too much of `maxmemory`. A
+    /// turn then serves fewer connections, so the queues shrink in proportion, but not below those of `SHORT`.
     #[must_use]
     pub fn within(self, maxmemory: Option<u64>, lanes: usize) -> Self {
         let share = |limit| (Share::ReceiveBuffers.of(limit) as u64).max(BUFFERS_BYTES_MIN);
@@ -56,7 +56,7 @@ impl Depth {
 const BUFFERS_BYTES_MIN: u64 = 8 << 20;
 const BUFFERS_MIN: u64 = 32;
 
-/// Connections whose sockets can be registered with a ring; sends to others go by descriptor.
+/// The most sockets that can be registered with a ring. Sends to further ones use their descriptors.
 const SOCKETS_MAX: u64 = 16 * 1024;
 
 /// `IORING_ENTER_GETEVENTS`.
@@ -70,23 +70,23 @@ struct BufferRing {
 }
 
 pub struct Uring {
-    // Before what it reads.
+    // Declared first, so that it is dropped before the memory that the kernel reads.
     kernel: IoUring,
     usual_buffers: BufferRing,
     long_buffers: BufferRing,
     /// The usual buffers with a lower number than this go back to the kernel when they are recycled.
     buffers_wanted: u16,
-    /// The others, and whether some of them may still be resident.
+    /// The buffers that are withheld from the kernel, and whether some of them may still be resident.
     parked: Vec<u16>,
     has_resident_parked: bool,
     /// The buffers that completions have named, and that have not been recycled.
     lent: usize,
     tick: Box<types::Timespec>,
-    /// Whether the kernel's table of registered files holds the socket of the connection at a place.
+    /// For each connection index, whether its socket is in the kernel's table of registered files.
     registered: Vec<bool>,
 }
 
-/// Has the options that need Linux 6.1.
+/// Returns a builder with the options that need Linux 6.1.
 pub fn builder() -> io_uring::Builder {
     let mut builder = IoUring::builder();
     builder.setup_single_issuer().setup_defer_taskrun().setup_submit_all();
@@ -125,8 +125,8 @@ impl Uring {
             Brings::Usual => &mut self.usual_buffers,
             Brings::LongValues => &mut self.long_buffers,
         };
-        // SAFETY: the descriptors are page aligned, hold `count` entries, and live until the ring is
-        // gone, as the order of the fields has it.
+        // SAFETY: the descriptors are page aligned, hold `count` entries, and outlive the ring because of the order of
+        // the fields.
         unsafe {
             self.kernel.submitter().register_buf_ring_with_flags(
                 buffer_ring.descriptors as u64,
@@ -142,10 +142,10 @@ impl Uring {
         Ok(())
     }
 
-    /// Makes an empty table of files. Without one, every send goes by descriptor.
+    /// Creates an empty table of registered files. Without one, every send uses the descriptor.
     fn make_file_table(&mut self) {
         static RELEASES_AT_ONCE: OnceLock<bool> = OnceLock::new();
-        // As many as the process may open: the kernel allows no more.
+        // The kernel limits the table to the number of files that the process may open.
         let open_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let places = open_max.unwrap_or(SOCKETS_MAX).min(SOCKETS_MAX);
         if self.kernel.submitter().register_files_sparse(places as u32).is_ok()
@@ -166,8 +166,8 @@ impl Uring {
         peer.read(&mut [0]).map(drop)
     }
 
-    /// Has the kernel keep the socket in its table, which saves each send from looking its descriptor up: 2 to
-    /// 5% of what a request without a pipeline costs.
+    /// Adds the socket to the table of registered files. This saves a descriptor lookup in each send, which is 2 to 5%
+    /// of the cost of an unpipelined request.
     pub fn register_socket(&mut self, id: ConnectionId, socket: RawFd) {
         if let Some(registered) = self.registered.get_mut(id.index as usize) {
             let update = self.kernel.submitter().register_files_update(id.index, &[socket]);
@@ -192,7 +192,7 @@ impl Uring {
     /// Queues a submission; enters the ring first if the queue is full.
     fn push(&mut self, entry: &squeue::Entry) {
         loop {
-            // SAFETY: each caller below argues that what its entry points to outlives the request.
+            // SAFETY: each caller guarantees that the memory to which its entry points outlives the request.
             if unsafe { self.kernel.submission().push(entry) }.is_ok() {
                 return;
             }
@@ -321,7 +321,7 @@ impl Uring {
         self.push(&entry);
     }
 
-    /// A timeout that repeats by itself came with Linux 6.4.
+    /// Sets a single timeout, because multishot timeouts need Linux 6.4.
     pub fn set_tick(&mut self) {
         let entry = opcode::Timeout::new(&raw const *self.tick)
             .count(0)
@@ -339,7 +339,7 @@ impl Uring {
     pub fn enter(&mut self, wait: bool) -> io::Result<()> {
         self.publish_buffers();
         let queued = self.kernel.submission().len() as u32;
-        // SAFETY: no argument is passed; the entries queued were each argued for.
+        // SAFETY: no argument is passed, and the queued entries are valid (see `push`).
         let result = unsafe {
             self.kernel.submitter().enter::<libc::sigset_t>(
                 queued,
@@ -386,8 +386,8 @@ impl Uring {
         }
     }
 
-    /// Changes the number of usual buffers to that of this depth. Those that are too many leave as they are recycled, and
-    /// a later call gives their memory back.
+    /// Changes the number of usual buffers to that of this depth. Surplus buffers are parked as they are recycled, and
+    /// a later call frees their memory.
     pub fn fit_buffers(&mut self, depth: Depth, buffers: &Buffers) {
         let wanted = depth.buffers;
         if std::mem::replace(&mut self.buffers_wanted, wanted) != wanted {
@@ -417,7 +417,7 @@ impl Uring {
     }
 }
 
-/// An interruption, a full completion queue and the end of a time limit are no failures.
+/// Treats an interruption, a full completion queue and a timeout as success.
 #[inline]
 fn check_entry(result: io::Result<usize>) -> io::Result<()> {
     match result {
@@ -471,7 +471,8 @@ impl BufferRing {
 
 impl Drop for BufferRing {
     fn drop(&mut self) {
-        // SAFETY: mapped so in `new`. The kernel's ring went before, as the order of the fields has it.
+        // SAFETY: `new` has mapped this length. The kernel's ring has been dropped already, because of the order of the
+        // fields.
         unsafe { unmap(self.descriptors.cast(), Self::bytes(self.count)) };
     }
 }

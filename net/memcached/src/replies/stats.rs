@@ -67,7 +67,7 @@ pub fn put_general(form: Form, info: &[u8], out: &mut Vec<u8>) {
                 names.iter().copied().map(number).fold(0, u64::saturating_add).to_string()
             }
         };
-        put_stat(form, (name, &value), out);
+        put_stat(form, name, &value, out);
     }
     put_end(form, out);
 }
@@ -80,12 +80,12 @@ pub fn put_settings(form: Form, options: &Options, out: &mut Vec<u8>) {
         ("client_flags_size", size_of::<u32>()),
         ("udpport", 0),
     ] {
-        put_stat(form, (name, &value.to_string()), out);
+        put_stat(form, name, &value.to_string(), out);
     }
-    for stat in
+    for (name, value) in
         [("cas_enabled", "yes"), ("binding_protocol", "auto-negotiate"), ("lru_crawler", "no")]
     {
-        put_stat(form, stat, out);
+        put_stat(form, name, value, out);
     }
     put_end(form, out);
 }
@@ -97,7 +97,7 @@ pub fn put_end(form: Form, out: &mut Vec<u8>) {
     }
 }
 
-fn put_stat(form: Form, (name, value): (&str, &str), out: &mut Vec<u8>) {
+fn put_stat(form: Form, name: &str, value: &str, out: &mut Vec<u8>) {
     let (key, value) = (name.as_bytes(), value.as_bytes());
     if let Some(packet) = form.packet() {
         packet.put_head(

@@ -55,7 +55,7 @@ impl RedisLog {
             .find(|it| may_be_file(it))
     }
 
-    /// The same, unless the journal has replaced the log as it is now.
+    /// Returns `path`, unless the journal has replaced the log in its current state.
     pub fn unloaded(&self, journal: &JournalPlace) -> Option<&Path> {
         let mut markers = journal.successors_of_log().map(|it| it.join(MARKER_FILE));
         self.path().filter(|_| !markers.any(|marker| self.is_replaced(&marker)))

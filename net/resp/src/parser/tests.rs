@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::BLOB_BYTES_MIN;
 
-/// What a whole input comes to: commands, then whether an error ended it.
+/// The commands parsed from an input, and the error that ended it, if any.
 type Received = (Vec<Vec<Vec<u8>>>, Option<ProtocolError>);
 
 /// A connection: a buffer that keeps what the parser leaves, as the network core does.
@@ -27,7 +27,7 @@ impl Connection {
             return;
         }
         self.buffer.extend_from_slice(piece);
-        // What lies there from other connections must stay.
+        // The arguments and blobs of other connections must be preserved.
         let mut args = vec![Arg::Blob(77)];
         let mut blobs = vec![Bytes::from_static(b"another's")];
         let mut start = 0;
@@ -90,7 +90,7 @@ fn plain_limits() -> Limits {
     Limits::authenticated(512 << 20)
 }
 
-/// Whole, cut in two at every byte, byte by byte. A long input is cut at some bytes only.
+/// Parses the input whole, split in two at every byte, and byte by byte. A long input is split at only some positions.
 fn check(limits: Limits, input: &[u8], commands: &[&[&[u8]]], error: Option<ProtocolError>) {
     let commands = commands.iter().map(|args| args.iter().map(|arg| arg.to_vec()).collect());
     let expected: Received = (commands.collect(), error);
@@ -116,7 +116,7 @@ fn well_formed_commands() {
             &[&[b"SET", b"k", b"hello, world"], &[b"PING"]],
         ),
         (b"*0\r\n*-1\r\n*-7\r\n*1\r\n$1\r\nx\r\n", &[&[b"x"]]),
-        // An unfinished command says nothing yet.
+        // An incomplete command yields nothing yet.
         (b"*2\r\n$3\r\nGET\r\n$1\r\n", &[]),
         (b"PING\r\n", &[&[b"PING"]]),
         (b"PING\n", &[&[b"PING"]]),
@@ -296,7 +296,7 @@ fn a_large_value_in_small_pieces_costs_linear_time_and_little_memory() {
             Step::Command { consumed } => assert_eq!(consumed, buffer.len()),
             Step::Empty { .. } | Step::Discarded { .. } => unreachable!("it is a command"),
         }
-        // Doubling, from 64 KiB: what has come decides, not what was announced.
+        // The capacity doubles from 64 KiB with the bytes received, regardless of the announced length.
         assert!(parser.pending_bytes() <= 2 * seen + (64 << 10) + 1024);
     }
     assert!(probe::take() <= input.len() + 16);
@@ -333,7 +333,7 @@ fn many_small_arguments_in_pieces_are_looked_at_once() {
     };
     assert_eq!(step, Step::Command { consumed: input.len() });
     assert_eq!(args.len(), 100_000);
-    // A header that is cut is begun on the quick way and finished on the slow one.
+    // A split header is begun on the fast path and finished on the slow path.
     assert!(probe::take() <= input.len());
 }
 
@@ -433,7 +433,7 @@ proptest! {
         prop_assert_eq!(receive(plain_limits(), pieces), (commands, None));
     }
 
-    /// Bytes that look like the protocol, and others.
+    /// The input mixes fragments of RESP with other bytes.
     #[test]
     fn any_bytes_parse_the_same_in_any_pieces(
         words in prop::collection::vec(
@@ -448,7 +448,7 @@ proptest! {
     }
 }
 
-/// Commands in one piece or two, each parsed as it comes and with its opening known.
+/// Parses commands in one piece or two, each with and without a known `Opening`.
 #[test]
 fn a_known_opening_changes_nothing() {
     let limits = Limits::authenticated(1 << 20);

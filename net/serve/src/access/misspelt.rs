@@ -8,7 +8,7 @@ const TAKE_PASSWORDS: [&[u8]; 6] = [b"acl", b"auth", b"config", b"hello", b"migr
 /// No longer name resembles one of those.
 const NAME_BYTES_MAX: usize = 16;
 
-/// The same as `table::resolve`, except for the text of the error.
+/// Like `table::resolve`, except for the error message.
 pub fn resolve(words: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     table::resolve(words).map_err(|error| {
         let name = words.first().copied().unwrap_or_default();

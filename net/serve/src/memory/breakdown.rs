@@ -11,7 +11,7 @@ use crate::offload::helpers::HELPERS_MAX;
 use crate::shared::origins::OriginQueue;
 use crate::shared::state::Shared;
 
-/// The allocation of a long value is rounded up by at most this part of it.
+/// The allocation of a long value is rounded up by at most `1 / ROUNDING_PART`.
 const ROUNDING_PART: usize = 5;
 
 /// Every store allocates a cache line for each slot, but only those of the slots that it uses become resident.
@@ -23,15 +23,15 @@ pub struct Totals {
     pub resident: usize,
     /// The part of it that is mapped from files, which is mostly code.
     pub files: usize,
-    /// What the stores and the allocator have handed out.
+    /// The bytes allocated from the stores and the allocator.
     pub used: usize,
-    /// What the allocator has beyond that. Some of these pages may not be resident.
+    /// The bytes that the allocator retains without having allocated them. Some of these pages may not be resident.
     pub unused: usize,
-    /// The long values and pieces in the clients' replies. Those that a store has too count as keys.
+    /// The bytes of long values and pieces in the clients' replies. Values shared with a store count as keys instead.
     pub in_replies: usize,
 }
 
-/// What the lanes and the other threads say that they hold.
+/// Sums the memory that the lanes and the other threads report.
 pub fn reported(shared: &Shared, reports: &[LaneReport]) -> Breakdown {
     let mut bytes = Breakdown::default();
     for report in reports {
@@ -46,7 +46,7 @@ pub fn reported(shared: &Shared, reports: &[LaneReport]) -> Breakdown {
     bytes
 }
 
-/// What the allocator has handed out for slots that no store uses.
+/// Returns the bytes allocated for slots that their stores do not use.
 pub fn unused_slot_bytes(reports: &[LaneReport]) -> usize {
     let scratch_stores =
         reports.iter().filter(|it| it.has_scratch_store).count() + reports.len().min(HELPERS_MAX);
@@ -64,7 +64,7 @@ pub fn complete(mut bytes: Breakdown, totals: Totals) -> Breakdown {
     // The end of a long value's allocation is never written, so it is not resident.
     let untouched = counted.saturating_sub(anonymous).min(bytes[Consumer::Keys] / ROUNDING_PART);
     bytes[Consumer::Keys] -= untouched;
-    // Nor is the spare capacity of a buffer.
+    // The spare capacity of buffers is not resident either.
     let spare = counted.saturating_sub(anonymous + untouched);
     bytes[Consumer::Other] = bytes[Consumer::Other].saturating_sub(spare);
     let rest = anonymous.saturating_sub(counted);

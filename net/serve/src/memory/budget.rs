@@ -22,15 +22,15 @@ use crate::lane::state::{
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::state::Shared;
 
-/// A store with its own budget claims memory in advance for a value that takes one part in this many of the budget.
-/// Shorter values fit into the headroom that each memory check leaves.
+/// A store with its own budget claims memory in advance for a value larger than `1 / CLAIM_PART` of the budget. Shorter
+/// values fit into the headroom that each memory check leaves.
 const CLAIM_PART: usize = 16;
 
 /// The number of entries that the eviction hands may pass in one turn.
 pub const EVICTION_UNITS: u32 = 1000;
 
-/// Requests do not wait for memory while a script holds so many of the node's slots. Its keys cannot be evicted before
-/// it ends, and other writers soon wait for its slots anyway.
+/// Requests do not wait for memory while a script holds at least this many of the node's slots. Its keys cannot be
+/// evicted before it ends, and other writers soon wait for its slots anyway.
 const SCRIPT_SLOTS_MIN: usize = 512;
 
 /// The pool of a node without `maxmemory`.
@@ -125,7 +125,7 @@ impl LaneState {
         if limit.is_some() {
             line.publish_store(&memory, self.store.reserved_bytes());
             line.publish_buffers(buffers);
-            let (taken, account) = (ringlane_store::thread_taken(), self.shared.memory.account());
+            let (taken, account) = (ringlane_store::thread_allocated(), self.shared.memory.account());
             self.metrics.stats.looks_awaited +=
                 u64::from(self.budget.credit.charge(taken, account, line));
         }
@@ -177,7 +177,8 @@ impl LaneState {
         wants_upkeep
     }
 
-    /// A larger value would be evicted after all other keys. A load goes by `maxmemory` itself.
+    /// Returns the size limit of one value. A larger value would evict all other keys and then be evicted itself.
+    /// During loading, the limit is `maxmemory`.
     fn room_for_one_value(&self, maxmemory: usize) -> usize {
         let budget = self.shared.memory.budget();
         if budget == 0 || self.shared.disk.is_loading() { maxmemory } else { budget }
@@ -259,8 +260,8 @@ impl LaneState {
             && (!self.cluster.is_spread || spec.keys_of(args).next().is_some_and(is_refused))
     }
 
-    /// Makes room for a long value before it is kept, so that it is not evicted as soon as it is there. Buffers of the
-    /// lane `from` hold it.
+    /// Makes room for a long value before it is stored, so that it is not evicted immediately. The value is still in
+    /// the buffers of lane `from`.
     #[inline]
     pub fn claim_room(&mut self, from: LaneId, spec: &CommandSpec, args: Args<'_>) {
         if spec.flags.contains(Flags::IMPORTS) && self.store.has_cold_file() {

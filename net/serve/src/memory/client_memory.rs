@@ -14,9 +14,9 @@ use crate::memory::connections::SMALL_BYTES;
 pub const CLIENTS_LOOKED_AT: usize = 4096;
 
 impl LaneState {
-    /// Closes connections of this lane, the largest first, if those of all lanes take more than
-    /// `maxmemory-clients`. Each lane closes its share of the surplus, out of some connections at a
-    /// time. Those spared by `CLIENT NO-EVICT` stay.
+    /// Closes connections of this lane, the largest first, if those of all lanes exceed `maxmemory-clients`. Each lane
+    /// frees its share of the excess, choosing from a sample of its connections. Connections with `CLIENT NO-EVICT` are
+    /// exempt.
     pub fn keep_clients_within_bound(&mut self) {
         let Some(bound) = self.config.live.clients_bytes_max() else { return };
         let all = self.shared.memory.client_bytes();
@@ -70,9 +70,9 @@ impl LaneClients {
             self.client_memory.tell(connection);
         }
         if connection.is_memory_constrained {
-            connection.is_owed_enough()
+            connection.has_reply_backpressure()
         } else {
-            connection.waits_for_its_reader() || connection.has_full_window()
+            connection.waits_for_client_read() || connection.has_full_window()
         }
     }
 

@@ -5,8 +5,8 @@ use ringlane_io::ring::ConnectionId;
 
 use crate::clients::connection::{Connection, Footprint};
 
-/// Output up to this size is not counted before it is sent, nor a footprint up to this size again
-/// when it has left.
+/// Output up to this size is not counted before it is sent. A connection whose footprint is at most this size is not
+/// recounted after a send.
 pub const SMALL_BYTES: usize = 4 << 10;
 
 /// The memory of a lane's connections.
@@ -38,7 +38,7 @@ impl ClientMemory {
         self.sum.owned > self.queue_limit
     }
 
-    /// Whether there is a limit at all.
+    /// Whether the connections' buffers have a limit.
     #[inline]
     pub fn is_bounded(&self) -> bool {
         self.limit != usize::MAX
@@ -56,7 +56,7 @@ impl ClientMemory {
         self.sum.total() > self.limit
     }
 
-    /// Counts a connection as it is now, and tells it whether buffers are short.
+    /// Updates the totals with a connection's current footprint, and sets its `is_memory_constrained`.
     #[inline]
     pub fn count(&mut self, connection: &mut Connection) {
         let now = connection.footprint();
@@ -79,8 +79,7 @@ impl ClientMemory {
     }
 }
 
-/// The one connection that may pass the limit of `Intake`. Times are in milliseconds, by the steady
-/// clock.
+/// The one connection that may exceed the limit of `Intake`. Times are in milliseconds on the steady clock.
 pub(super) struct Admitted {
     pub(super) id: ConnectionId,
     pub(super) since: u64,
@@ -101,7 +100,7 @@ pub struct Intake {
     pub(super) answered: usize,
     pub(super) limit: usize,
     pub(super) admitted: Option<Admitted>,
-    /// The place of the connection that was last checked for a command to discard.
+    /// The index of the connection that was last checked for a command to discard.
     pub(super) next_check: usize,
 }
 
@@ -144,7 +143,7 @@ impl Intake {
         self.bytes > self.limit / 2
     }
 
-    /// Whether room would not be tight with so many more bytes.
+    /// Returns whether `is_tight` would be false after adding `bytes`.
     pub fn has_ample_room_for(&self, bytes: usize) -> bool {
         self.bytes + bytes <= self.limit / 2
     }

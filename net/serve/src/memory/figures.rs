@@ -78,7 +78,7 @@ impl Figures {
         self.used.saturating_sub(self.dataset)
     }
 
-    /// The most bytes that have been resident, and no less than are used now.
+    /// Returns the peak resident bytes, or the bytes in use if that is more.
     pub fn peak(&self) -> usize {
         self.resident.peak.max(self.used)
     }
@@ -95,7 +95,7 @@ impl Figures {
     }
 }
 
-/// `part` divided by `whole`; 0 if `whole` is.
+/// Returns `part` divided by `whole`, or 0 if `whole` is 0.
 pub fn ratio(part: usize, whole: usize) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }

@@ -12,11 +12,11 @@ use crate::clients::parked::{Reason, Wait};
 use crate::lane::state::{LaneClients, LaneState};
 use crate::memory::connections::{Admitted, SMALL_BYTES};
 
-/// While others wait, the one connection that may exceed the limit must receive this many bytes ...
+/// While others wait, the one connection that may exceed the limit must receive this many bytes per `WINDOW_MS`.
 const PROGRESS_BYTES: usize = 64 << 10;
-/// ... within this many milliseconds, so that a slow client cannot block the rest; ...
+/// The time in which the admitted connection must make progress, so that a slow client cannot block the rest.
 const WINDOW_MS: u64 = 100;
-/// ... and it keeps its turn for at most this many milliseconds.
+/// The longest time for which one connection stays admitted while others wait.
 const TURN_MS_MAX: u64 = 2000;
 /// The bytes that a connection may receive before it can be paused again. The kernel takes up to 32 buffers from a
 /// socket at once.
@@ -24,7 +24,7 @@ const NEXT_BYTES: usize = 32 * RECEIVE_BUFFER_BYTES;
 /// After this many consecutive receives that did not fill a buffer, a connection is assumed to send little.
 const CALM_RECEIVES: u8 = 16;
 
-/// The connections that one call of `discard_long_commands` looks at.
+/// The most connections that one call of `discard_long_commands` checks.
 const DISCARD_CHECKS_MAX: usize = 256;
 
 /// Bytes of an unfinished command beyond which its connection counts as one that sends long values.
@@ -52,7 +52,7 @@ pub fn discard_long_commands(state: &mut LaneState) {
 }
 
 impl LaneClients {
-    /// Counts the input of a connection after some has come or was executed.
+    /// Recounts a connection's input after bytes have arrived or commands have run.
     #[inline]
     pub fn count_input(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(id) else { return };
@@ -64,8 +64,7 @@ impl LaneClients {
             self.client_memory.count(connection);
         }
         if now == 0 && connection.input.arriving == 0 {
-            // The connection may have queued much since, or have freed it, with no answer on which
-            // it would be counted.
+            // The connection may have queued or freed much memory without a reply that would have caused a recount.
             if connection.counted.total() > SMALL_BYTES {
                 self.client_memory.count(connection);
             }
@@ -94,16 +93,15 @@ impl LaneClients {
         self.connections.len().saturating_mul(NEXT_BYTES) > self.intake.limit
     }
 
-    /// Reads from a connection: continuously, or one buffer while room is short. Where room might
-    /// become short before connections can be held back, those that have brought much also get one
-    /// buffer.
+    /// Starts a connection's receive: multishot normally, or for a single buffer while memory is short. If memory could
+    /// run out before connections can be paused, those that have recently sent much also get a single buffer.
     pub fn receive(&mut self, id: ConnectionId, ring: &mut Ring) {
         let crowded = self.is_crowded();
         let Some(connection) = self.connections.get(id) else { return };
         let socket = connection.socket();
         let is_long = connection.input.arriving >= LONG_BYTES_MIN;
         let brings = if is_long { Brings::LongValues } else { Brings::Usual };
-        let might_be_much = crowded && connection.input.calm_receives < CALM_RECEIVES;
+        let might_be_much = crowded && connection.input.short_receives < CALM_RECEIVES;
         let is_single = connection.input.single_receives > 0;
         connection.input.single_receives -= u8::from(is_single);
         if is_single || might_be_much || self.intake.is_tight() || self.client_memory.is_over() {
@@ -119,10 +117,10 @@ impl LaneClients {
     pub fn note_received(&mut self, id: ConnectionId, length: usize, more: bool, ring: &mut Ring) {
         let Some(connection) = self.connections.get(id) else { return };
         if length < RECEIVE_BUFFER_BYTES {
-            connection.input.calm_receives = connection.input.calm_receives.saturating_add(1);
+            connection.input.short_receives = connection.input.short_receives.saturating_add(1);
             return;
         }
-        let was_calm = std::mem::take(&mut connection.input.calm_receives) >= CALM_RECEIVES;
+        let was_calm = std::mem::take(&mut connection.input.short_receives) >= CALM_RECEIVES;
         if was_calm && more && self.is_crowded() {
             ring.cancel_receive(id);
         }
@@ -150,10 +148,10 @@ impl LaneClients {
         }
     }
 
-    /// True if another connection may pass the limit now.
+    /// Returns whether another connection may be admitted to exceed the limit now.
     fn next_is_due(&mut self, now: u64) -> bool {
         if self.intake.forwarded > self.intake.limit {
-            // Large arguments are on their way: the other lanes will answer, whatever clients do.
+            // Forwarded arguments are freed when the other lanes reply, which does not depend on any client.
             return false;
         }
         let Some(admitted) = &mut self.intake.admitted else { return true };

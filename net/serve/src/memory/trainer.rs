@@ -24,10 +24,10 @@ pub fn start(shared: &Arc<Shared>) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Has the classes trained that wait for it.
+/// Wakes the thread to train the dictionaries that are due.
 pub fn wake(shared: &Shared) {
     if let Some(trainer) = shared.trainer.get() {
-        // If the queue is full, the thread has been called already.
+        // If the queue is full, a wake-up is already pending.
         let _ = trainer.try_send(());
     }
 }

@@ -84,7 +84,7 @@ pub(crate) enum Source {
     Error(fn(u64) -> Value),
     /// A field for each of `latency-tracking-info-percentiles`.
     Percentiles,
-    /// The same for `/metrics`, with `sum` and `count`.
+    /// Like `Percentiles`, for `/metrics`, with `sum` and `count`.
     Summary,
     /// A field for each bucket of a histogram, named by its bound in microseconds; with `sum` and `count`.
     Histogram,

@@ -475,12 +475,12 @@ impl Link {
         &mut self.output
     }
 
-    /// The same for a reply that has to wait for the journal.
+    /// Like `output`, for a reply that has to wait for the journal.
     pub fn held_output(&mut self) -> &mut Vec<u8> {
         self.held.buffer()
     }
 
-    /// The same for a probe or its response, which overtakes held replies.
+    /// Like `output`, for a probe or its response, which overtakes held replies.
     pub fn urgent_output(&mut self) -> &mut Vec<u8> {
         &mut self.output
     }

@@ -88,7 +88,7 @@ pub enum PeerMessage {
         replicas: u32,
     },
     /// The client of an `Await` waits no longer.
-    Enough {
+    CancelAwait {
         gather: u32,
     },
     /// A change to scripts or functions, encoded by `ringlane_script`.
@@ -100,7 +100,7 @@ pub enum PeerMessage {
         gather: u32,
         version: u64,
     },
-    /// The same for the other documents. It requires protocol 4.
+    /// Like `AwaitUsers`, for the other documents. It requires protocol 4.
     AwaitDocument {
         gather: u32,
         document: Document,
@@ -204,7 +204,7 @@ choices! {
         15 ScriptUpdate(update)
         32 KeyspaceEvents(value)
         64 AwaitUsers { gather, version }
-        16 Enough { gather }
+        16 CancelAwait { gather }
         17 Abandoned(id)
         18 RemoteTransactionAbandoned { number }
         19 Close
@@ -832,7 +832,7 @@ mod tests {
             (PeerMessage::Await(with_epochs), "0d00000000000000000000000201010500000000000000"),
             (PeerMessage::Awaited { gather: 1, replicas: 2 }, "0e0100000002000000"),
             (PeerMessage::ScriptUpdate(word("n")), "0f010000006e"),
-            (PeerMessage::Enough { gather: 1 }, "1001000000"),
+            (PeerMessage::CancelAwait { gather: 1 }, "1001000000"),
             (PeerMessage::Abandoned(id), "110201000003"),
             (PeerMessage::RemoteTransactionAbandoned { number: 1 }, "1201000000"),
             (PeerMessage::Close, "13"),

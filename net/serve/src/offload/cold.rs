@@ -96,7 +96,7 @@ impl Offload {
         call.map_or(self.commands.requests[self.next].database, |call| call.database)
     }
 
-    /// The old hold goes last, so that a value in both is not read again.
+    /// The old hold is released last, so that a value in both holds is not read again.
     fn replace_hold(&mut self, hold: Hold, store: &mut Store) {
         std::mem::replace(&mut self.hold, hold).release(store);
     }

@@ -12,7 +12,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::parcel::{Named, Request};
-use ringlane_message::returns::{Done, Whose};
+use ringlane_message::returns::{Done, CommandOwner};
 use ringlane_message::slots::Release;
 use ringlane_script::{Needs, PausedScript};
 use ringlane_session::reply::RespReply;
@@ -38,18 +38,17 @@ enum Slice {
     More,
     /// Cold values are being fetched.
     Fetches,
-    /// The lanes are being asked for the script's call.
+    /// The script's call waits for replies from the lanes.
     Asks,
     /// The next command goes to the helpers.
     CheckedOut(Box<Order>),
-    /// The script turns to keys of other lanes, or needs the permit.
+    /// The script accesses keys of other lanes, or needs the permit.
     UsesUndeclaredKeys,
 }
 
 impl LaneState {
-    /// Takes the slots of all keys, which are free: a command of them has just found them so. Then
-    /// goes on with a command that has asked for more time, or with commands that did not fit into
-    /// a slice.
+    /// Locks the slots of all keys, which have just been checked to be free. Then continues with the command that has
+    /// asked for more time, or with the commands that did not fit into a slice.
     #[cold]
     pub fn begin_offload(&mut self, offload: Offload) {
         let mut offload = Box::new(offload);
@@ -115,11 +114,11 @@ impl LaneState {
         }
     }
 
-    /// Runs the next commands in place.
+    /// Runs the next commands on this lane.
     fn run_slice(&mut self, index: u32, mut offload: Box<Offload>) {
         self.metrics.stats.transaction_slices += u64::from(!offload.is_request());
         let writer = offload.commands.writer(offload.from);
-        // A transaction was held to the memory limit at EXEC, as a whole.
+        // EXEC has already checked the memory limit for the whole transaction.
         let slice = self.visit_as_one(writer, !offload.is_request(), |state| {
             state.at_time(Some(offload.now), |state| state.run_until(index, &mut offload))
         });
@@ -167,7 +166,7 @@ impl LaneState {
                 Run::Store(_) if availability == Availability::OnDisk => return Slice::Fetches,
                 Run::Store(_) if availability == Availability::TooLarge => {
                     RespReply::new(replies, request.version).error_line(&TOO_MUCH_COLD_DATA);
-                    // A bulk command goes on key by key instead.
+                    // A bulk command is retried key by key instead of failing.
                     if !request.is_part_in_slot() {
                         self.metrics
                             .stats
@@ -201,7 +200,7 @@ impl LaneState {
         }
     }
 
-    /// Runs the next slice of a script. If it is paused again, it returns to `offload`.
+    /// Runs the next slice of a script. If the script pauses again, it is stored back in `offload`.
     fn run_script(
         &mut self,
         offload: &mut Offload,
@@ -237,7 +236,7 @@ impl LaneState {
         ran
     }
 
-    /// Takes the slots that the script has touched since it was last paused.
+    /// Locks the slots that the script has touched since it was last paused.
     fn hold_touched(&mut self, offload: &mut Offload) {
         let mut touched = offload.take_touched(self.cluster.owners.slots_of(self.lane));
         // A script touches no slot of another command, so those that are held are its own.
@@ -254,8 +253,7 @@ impl LaneState {
         offload.slots.extend(touched);
     }
 
-    /// Decides how a paused script goes on: with its next slice, or once a helper has run the
-    /// command that it has called.
+    /// Decides how a paused script continues: with its next slice, or after its pending call has been served.
     fn after_pause(&mut self, index: u32, offload: &mut Offload) -> Slice {
         self.hold_touched(offload);
         let is_request = offload.is_request();
@@ -268,17 +266,17 @@ impl LaneState {
             if is_request {
                 return Slice::UsesUndeclaredKeys;
             }
-            // Its transaction has begun already. Another script than EXEC has seen now goes by this
-            // name.
+            // The transaction has already begun, and the name now refers to a different script than the one that EXEC
+            // checked.
             script.on_answer(Err(CHANGED), 0);
             return Slice::More;
         }
-        if self.ask_for_script(Whose::Offload(index), script) {
+        if self.ask_for_script(CommandOwner::Offload(index), script) {
             return Slice::Asks;
         }
         let own = offload.commands.requests[offload.next];
         let Some((mut order, commands)) =
-            script.order(Whose::Offload(index), &own, self.config.live.databases)
+            script.order(CommandOwner::Offload(index), &own, self.config.live.databases)
         else {
             return Slice::More;
         };
@@ -287,7 +285,7 @@ impl LaneState {
         Slice::CheckedOut(order.with_values(self.lane, commands, surroundings, &mut self.store))
     }
 
-    /// The next command, with the values of its keys, for the helpers.
+    /// Builds the order for a helper to run the next command, with the values of its keys.
     fn check_out(&mut self, index: u32, offload: &mut Offload) -> Box<Order> {
         let request = offload.commands.requests[offload.next];
         let mut keys: Vec<Named> = Vec::new();
@@ -299,15 +297,15 @@ impl LaneState {
         let surroundings = self.surroundings(self.store.now());
         let commands = std::mem::take(&mut offload.commands);
         let may_wait = offload.is_request() && request.spec.flags.contains(Flags::BLOCKING);
-        let whose = Whose::Offload(index);
+        let whose = CommandOwner::Offload(index);
         let position = offload.next;
         let lookups = offload.lookups.take();
         let order = Ordered { whose, request, position, may_wait, called: false, keys, lookups };
         order.with_values(self.lane, commands, surroundings, &mut self.store)
     }
 
-    /// Looks up keys that patterns of the next command name. All are of this lane, and their slots
-    /// held. Once all are known, the command goes on.
+    /// Looks up the keys that the next command's patterns name. They all belong to this lane, and their slots are
+    /// locked. The command continues after the last lookup.
     fn look_up_for_offload(&mut self, index: u32, offload: &mut Offload) -> Slice {
         let request = offload.commands.requests[offload.next];
         let lookups = offload.lookups.as_mut().expect("looked by the caller");
@@ -354,13 +352,13 @@ impl LaneState {
             }
             let field = lookups.name(index, &mut name);
             let key = self.store.key(database, &name);
-            script.map_or(Ok(()), |script| script.check_reach(&key))?;
+            script.map_or(Ok(()), |script| script.check_key_access(&key))?;
             if is_on_disk(&mut self.store, &key) {
                 return Ok(false);
             }
             let bytes = cold_bytes(&mut self.store, &key);
             let found =
-                self.look_for(request.access_options, None, &key, field.map(|field| &field[..]));
+                self.look_up_pattern_key(request.access_options, None, &key, field.map(|field| &field[..]));
             lookups.push(found);
             lookups.count_cold(bytes, self.config.handler_limits);
         }
@@ -380,7 +378,7 @@ impl LaneState {
         }
     }
 
-    /// Sends an order to the helpers, or keeps it until their queue has a place and the lane has memory credit.
+    /// Sends an order to the helpers, or keeps it until their queue has room and the lane has memory credit.
     pub fn order(&mut self, order: Box<Order>) {
         self.metrics.stats.commands_offloaded += u64::from(!order.again);
         let helpers =
@@ -393,11 +391,11 @@ impl LaneState {
         }
     }
 
-    /// Takes back a command that a helper has run, and sends the next if the queue has a place.
+    /// Handles a helper's result, and sends waiting orders if the queue has room.
     pub fn finish_order(&mut self, done: Done) {
         match done.whose {
-            Whose::Offload(index) => self.take_back(index, done),
-            Whose::Coordinator(index) => self.on_done_for_scratch(index, done),
+            CommandOwner::Offload(index) => self.take_back(index, done),
+            CommandOwner::Coordinator(index) => self.on_done_for_scratch(index, done),
         }
         self.send_waiting_orders();
     }
@@ -452,7 +450,7 @@ impl LaneState {
         self.continue_offload(index, offload, if ended { Slice::Ended } else { Slice::More });
     }
 
-    /// Answers an offloaded command or transaction, frees its slots, and lets the connection go on.
+    /// Replies to an offloaded command or transaction, unlocks its slots, and resumes the connection.
     pub fn end_offload(&mut self, offload: Offload) {
         let writer = offload.commands.writer(offload.from);
         let Offload {
@@ -486,7 +484,7 @@ impl LaneState {
         }
     }
 
-    /// The connection's command has been answered: commands that were planned behind it run now.
+    /// Runs a connection's following commands after its offloaded command has been answered.
     fn resume_after_offload(&mut self, id: ConnectionId) {
         if let Some(connection) = self.clients.connections.get(id) {
             connection.parked.remove(Reason::Helper);
@@ -494,11 +492,10 @@ impl LaneState {
         self.lift_barrier(id);
     }
 
-    /// Runs commands that were held back behind one of their connection, until one of them must be
-    /// waited for again.
+    /// Runs a connection's held-back commands, until one of them parks the connection again.
     pub fn run_held_back(&mut self, id: ConnectionId) {
         loop {
-            // Connections do not wait for each other: each has an order of its own.
+            // Order matters only within a connection, so the commands of others are skipped.
             let next = self.tasks.offloads.held_back.iter().position(|held| held.connection == id);
             let Some(held) = next.and_then(|next| self.tasks.offloads.held_back.remove(next))
             else {

@@ -15,7 +15,7 @@ use crate::shared::state::Shared;
 
 /// The most jobs on settings, of all lanes together, that may wait for their thread.
 const WAITING_MAX: usize = 64;
-/// The same for jobs on documents, which change users, classes and links. Further ones are refused.
+/// The most jobs on documents (users, classes and links) that may wait for their thread. Further ones are refused.
 const WAITING_ON_DOCUMENTS_MAX: usize = 256;
 
 type Task = Box<dyn FnOnce(&Shared, &Settings) -> Outcome + Send>;
@@ -25,7 +25,7 @@ enum Work {
     Commit(Proposal),
 }
 
-/// Work that may wait.
+/// A job that may block on a disk or on the Raft log.
 pub struct DiskJob {
     is_on_documents: bool,
     work: Work,
@@ -51,7 +51,7 @@ struct Order {
     ticket: ReplyPlace,
 }
 
-/// A handle to the threads, which end when the last lane has gone.
+/// A handle to the threads, which end when the last lane has dropped it.
 #[derive(Clone)]
 pub struct DiskThread {
     on_settings: flume::Sender<Order>,
@@ -62,7 +62,7 @@ impl DiskThread {
     /// Starts the threads. From now on, a node of a cluster follows the documents in the Raft log.
     ///
     /// # Errors
-    /// The system gives no further thread.
+    /// A thread could not be spawned.
     pub fn start(shared: Arc<Shared>, settings: Arc<Settings>) -> io::Result<Self> {
         if let Some(cluster_state) = &shared.cluster_state {
             cluster_state.documents().attach(Arc::clone(&settings));

@@ -11,12 +11,12 @@ use ringlane_io::clock;
 use ringlane_io::reply_buffer::{PIECE_BYTES, ReplyBuffer};
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::parcel::{Named, Parcel, Request};
-use ringlane_message::returns::{Done, Whose};
+use ringlane_message::returns::{Done, CommandOwner};
 use ringlane_metrics::process::allocator;
 use ringlane_script::{Tape, call_offloaded};
 use ringlane_store::{
     Budget, Detail, Exported, Listener, NoticeClasses, Options, PackLimits, Reads, Store,
-    WritePolicy, thread_taken,
+    WritePolicy, thread_allocated,
 };
 
 use crate::execute::run::{run_here, run_looking_up};
@@ -24,13 +24,12 @@ use crate::shared::inbox::Message;
 use crate::shared::state::Shared;
 use crate::wait::attempt::{Attempt, run_waiting};
 
-/// Helpers of a server: one a lane, but no more than this. One very long command leaves the others
-/// to the rest of them.
+/// A server has one helper per lane, up to this limit. While one runs a very long command, the others serve the queue.
 pub const HELPERS_MAX: usize = 4;
 /// Commands of all lanes that may wait for a helper. Further ones wait at their lanes.
 pub const ORDERS_MAX: Threshold = Threshold::new(64, 2);
-/// How far helpers step back for the lanes when they share a core (`nice(2)`): at 10 the scheduler
-/// gives them a tenth of what a busy lane has.
+/// The `nice(2)` value of helpers. At 10, a helper that shares a core with a busy lane gets a tenth of the lane's CPU
+/// time.
 const NICENESS: i32 = 10;
 /// Units of upkeep between two commands, in which the scratch store frees what the last one left.
 const UPKEEP_UNITS: u32 = 4096;
@@ -52,11 +51,12 @@ pub struct Surroundings {
 /// A command to run.
 pub struct Order {
     pub lane: LaneId,
-    pub whose: Whose,
+    pub whose: CommandOwner,
     pub commands: Box<Parcel>,
     /// The position of the command among `commands`.
     pub position: usize,
-    /// True for a command that waits when there is nothing to take. On a helper there is something.
+    /// Whether it is a blocking command. It never blocks on a helper, because it is offloaded only when data is
+    /// available.
     pub may_wait: bool,
     /// A script has called the command and waits for the answer.
     pub called: bool,
@@ -71,7 +71,7 @@ pub struct Order {
     pub checked_out: Vec<Named>,
 }
 
-/// A handle to the helpers, which end when the last lane has gone.
+/// A handle to the helpers, which end when the last lane has dropped it.
 #[derive(Clone)]
 pub struct OffloadHelpers(flume::Sender<Box<Order>>);
 
@@ -79,7 +79,7 @@ impl OffloadHelpers {
     /// Starts the helper threads and waits until they have their stores, which count as part of the empty server.
     ///
     /// # Errors
-    /// The system gives no further thread.
+    /// A thread could not be spawned.
     pub fn start(shared: &Arc<Shared>, databases: u8) -> std::io::Result<Self> {
         let (helpers, orders) = Self::without_threads();
         let (ready, all_ready) = flume::bounded::<()>(0);
@@ -105,7 +105,7 @@ impl OffloadHelpers {
         (Self(sender), orders)
     }
 
-    /// Hands an order over. Gives it back if too many wait.
+    /// Queues an order, or returns it if the queue is full.
     pub fn send(&self, order: Box<Order>) -> Result<(), Box<Order>> {
         self.0.try_send(order).map_err(flume::TrySendError::into_inner)
     }
@@ -122,10 +122,10 @@ fn work(shared: &Shared, mut worker: OffloadWorker, orders: &flume::Receiver<Box
     // works all the same.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
     while let Some(order) = worker.next_order(orders) {
-        let before = thread_taken();
+        let before = thread_allocated();
         worker.carry_out(shared, *order);
         // If this does not fit, the lanes send no further orders for a while.
-        shared.memory.account().reserve(thread_taken().wrapping_sub(before));
+        shared.memory.account().reserve(thread_allocated().wrapping_sub(before));
     }
 }
 
@@ -145,7 +145,7 @@ impl OffloadWorker {
         Self(scratch)
     }
 
-    /// Waits for an order, and gives memory back if that takes long. None once the last lane has gone.
+    /// Waits for an order, and releases memory after `IDLE_AFTER`. Returns None once the last lane has ended.
     fn next_order(&mut self, orders: &flume::Receiver<Box<Order>>) -> Option<Box<Order>> {
         orders.recv_timeout(IDLE_AFTER).ok().or_else(|| {
             self.0.return_all_memory();

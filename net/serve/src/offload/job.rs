@@ -9,14 +9,14 @@ use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_message::parcel::ReturnTo;
 use ringlane_resp::Version;
 
-/// One walk under way: KEYS over this lane's store.
+/// A KEYS command that is scanning this lane's store.
 pub struct Job {
     pub(super) from: LaneId,
     pub(super) return_to: ReturnTo,
     pub(super) database: Database,
     pub(super) version: Version,
     pub(super) pattern: Vec<u8>,
-    /// The user, if it is restricted. An error is answered in the first slice, because no job ends as it begins.
+    /// The user, if it is restricted. An error is reported in the first slice, because `start_job` never replies.
     pub(super) user: Result<Option<Arc<User>>, CommandError>,
     pub(super) cursor: u64,
     pub(super) found: usize,

@@ -11,11 +11,11 @@ use crate::execute::rights::user_of_job;
 use crate::lane::state::LaneState;
 use crate::offload::job::Job;
 
-/// Entries that a slice of a job looks at, some 100 ns each.
+/// The number of entries that a job scans in one slice, at about 100 ns each.
 pub const JOB_UNITS: usize = 1000;
 
 impl LaneState {
-    /// Begins a walk over this lane's store for a request.
+    /// Queues a scan of this lane's store for a KEYS request.
     pub fn start_job(&mut self, from: LaneId, request: &Request, args: Args<'_>) {
         let user = user_of_job(self, from, request);
         self.tasks.jobs.push_back(Job {
@@ -31,7 +31,7 @@ impl LaneState {
         });
     }
 
-    /// Goes on with the walk at the head of the queue for one slice.
+    /// Runs one slice of the scan at the head of the queue.
     pub fn work_on_jobs(&mut self) {
         let Some(mut job) = self.tasks.jobs.pop_front() else { return };
         let user = match &job.user {
@@ -53,7 +53,7 @@ impl LaneState {
         });
         job.found += found;
         job.keys.share_end(PIECE_BYTES);
-        self.notify_key_changes(); // Of keys that it found to have expired.
+        self.notify_key_changes(); // The scan may have expired keys.
         if job.cursor != 0 {
             return self.tasks.jobs.push_back(job);
         }

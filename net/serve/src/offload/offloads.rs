@@ -1,5 +1,4 @@
-//! This module holds the state of a lane's offloaded commands and transactions: the slots that each holds, and how far
-//! it has come.
+//! This module holds the state of a lane's offloaded commands and transactions: their locked slots and their progress.
 
 use std::collections::VecDeque;
 
@@ -10,7 +9,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_message::ask::RunningFunction;
 use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::parcel::{Named, Parcel, Request, ReturnTo};
-use ringlane_message::returns::Whose;
+use ringlane_message::returns::CommandOwner;
 use ringlane_message::slots::keys::Need;
 use ringlane_message::slots::{Returned, SlotSet};
 use ringlane_message::under_way::UnderWay;
@@ -23,9 +22,9 @@ use crate::execute::held::HeldCommand;
 use crate::offload::helpers::{OffloadHelpers, Order, Surroundings};
 use crate::offload::scripts::{ScriptOffload, tape_of};
 
-/// Where the answer of an offloaded command goes.
+/// The source of an offloaded command, which determines where its reply is sent.
 pub(super) enum Origin {
-    /// To the place that the request names.
+    /// A single request, whose reply is sent to its `return_to`.
     Request,
     /// The rest of a transaction of this lane's connection, whose first replies are written.
     Rest { connection: ConnectionId, sequence: u32 },
@@ -49,8 +48,7 @@ pub struct Offload {
     pub(super) waits: Option<ConnectionId>,
     /// Set if the next command is a script, and paused.
     pub(super) script: Option<ScriptOffload>,
-    /// Set if the next command, or the one that a script has called, has keys to look up that its
-    /// patterns name: how far it has come with them.
+    /// The progress of the pattern lookups of the next command, or of the command that a script has called.
     pub(super) lookups: Option<Box<Lookups>>,
     /// The cold values of the next commands.
     pub(super) hold: Hold,
@@ -59,14 +57,14 @@ pub struct Offload {
 }
 
 impl Offload {
-    /// A request that stands alone in its parcel, of a client of lane `from`. `waits`: the
-    /// connection that goes on once it has been answered.
+    /// Offloads the only request in a parcel, from a client of lane `from`. `waits` is the connection to resume after
+    /// the reply.
     pub fn of_request(from: LaneId, alone: Box<Parcel>, waits: Option<ConnectionId>) -> Self {
         Self::new(Origin::Request, from, alone, waits)
     }
 
-    /// The rest of a transaction of this lane's connection, from command `next` on. Its replies
-    /// belong to this place.
+    /// Offloads the rest of a transaction of this lane's connection, from command `next` on. `sequence` is the position
+    /// reserved for its replies.
     pub fn of_rest(
         lane: LaneId,
         connection: ConnectionId,
@@ -93,8 +91,8 @@ impl Offload {
         Self { next, replies, answers, ..offload }
     }
 
-    /// Has a transaction hold the slots of its watched keys too. A later write to one of them could otherwise reach the
-    /// replicas before the transaction.
+    /// Makes a transaction lock the slots of its watched keys too. A later write to one of them could otherwise reach
+    /// the replicas before the transaction.
     pub fn watching(self, watched: &[Slot]) -> Self {
         Self { slots: watched.to_vec(), ..self }
     }
@@ -147,7 +145,7 @@ impl Offload {
         self.from
     }
 
-    /// Takes the script, which goes on on a scratch store, with its commands and its slots.
+    /// Takes out the script with its commands and slots, to continue on a scratch store.
     pub fn take_to_scratch(&mut self) -> (ScriptOffload, Box<Parcel>, Vec<Slot>) {
         let script = self.script.take().expect("a script wants to go there");
         (script, std::mem::take(&mut self.commands), std::mem::take(&mut self.slots))
@@ -182,7 +180,7 @@ pub fn give_back(store: &mut Store, values: Vec<Returned>) {
 
 /// A command that goes to the helpers.
 pub struct Ordered {
-    pub whose: Whose,
+    pub whose: CommandOwner,
     pub request: Request,
     pub position: usize,
     pub may_wait: bool,
@@ -190,8 +188,7 @@ pub struct Ordered {
     pub called: bool,
     /// The keys of the command, each once.
     pub keys: Vec<Named>,
-    /// How far the command has come with the keys that its patterns name, if it has any and has not
-    /// just begun.
+    /// The progress of the command's pattern lookups, if it has begun any.
     pub lookups: Option<Box<Lookups>>,
 }
 
@@ -239,13 +236,13 @@ impl Ordered {
 /// The offloaded commands and transactions of a lane.
 pub struct Offloads {
     pub(super) under_way: UnderWay<Box<Offload>>,
-    /// Numbers of those whose next slice is due.
+    /// The indexes of the offloads whose next slice is due.
     pub(super) due: VecDeque<u32>,
     pub(super) helpers: Option<OffloadHelpers>,
-    /// Orders for which the helpers' queue had no place: one for each command under way, at most.
+    /// Orders that could not be sent to the helpers yet, at most one for each offloaded command.
     pub(super) waiting: VecDeque<Box<Order>>,
-    /// Commands that a pause had held back, and that now wait behind an offloaded one of their
-    /// connection: of each connection no more than a batch has.
+    /// Commands that a pause had held back, and that now wait behind an offloaded command of their connection. Each
+    /// connection has at most one batch here.
     pub(super) held_back: VecDeque<HeldCommand>,
 }
 
@@ -279,12 +276,12 @@ impl Offloads {
         self.under_way.len()
     }
 
-    /// Lets a command go on whose cold values have arrived.
+    /// Schedules the next slice of an offload, for example after its cold values have arrived.
     pub fn resume(&mut self, index: u32) {
         self.due.push_back(index);
     }
 
-    /// Lets a script go on with the answer to its call.
+    /// Resumes a script with the reply to its call.
     pub fn answer_call(&mut self, index: u32, reply: &ReplyBuffer, stretch: Stretch) {
         let script = self.under_way.get(index).script.as_mut().expect("it waits for this");
         script.on_answer(Ok(tape_of(reply, stretch)), 0);
@@ -322,7 +319,7 @@ impl Offloads {
         self.helpers.as_ref().map_or(0, OffloadHelpers::waiting)
     }
 
-    /// Orders of this lane for which the helpers' queue has no place yet.
+    /// Returns the number of this lane's orders that are not in the helpers' queue yet.
     pub fn kept(&self) -> usize {
         self.waiting.len()
     }

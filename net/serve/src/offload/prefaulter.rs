@@ -1,17 +1,15 @@
-//! This thread backs the lanes' arenas with memory before they need it, because the system may take a millisecond to
-//! find some. It serves the lanes in order and knows nothing about what they store.
-//!
-//! Background threads fault in a store's pages and unmap large allocations, without touching their contents.
+//! This thread faults in the pages of the lanes' arenas before they are needed, because a page fault may take a
+//! millisecond. It serves the lanes in order, and never touches the contents of the pages.
 
 use std::sync::Arc;
 
 use ringlane_store::Arena;
 
-/// Arenas of each lane that may wait for the thread. One that finds no place asks again with the
-/// next page that it takes, and until then backs its pages itself.
+/// The queue's capacity per lane. If the queue is full, an arena asks again when it takes its next page, and faults in
+/// its own pages until then.
 const WAITING_PER_LANE_MAX: usize = 2;
 
-/// A lane's handle to the thread, which ends when the last lane has gone.
+/// A lane's handle to the thread, which ends when the last lane has dropped it.
 #[derive(Clone)]
 pub struct Prefaulter(flume::Sender<Arc<Arena>>);
 
@@ -19,7 +17,7 @@ impl Prefaulter {
     /// Starts the thread.
     ///
     /// # Errors
-    /// The system gives no further thread.
+    /// A thread could not be spawned.
     pub fn start(lanes: usize) -> std::io::Result<Self> {
         let (sender, short) = flume::bounded::<Arc<Arena>>(lanes * WAITING_PER_LANE_MAX);
         std::thread::Builder::new().name("backer".to_owned()).spawn(move || {
@@ -30,7 +28,7 @@ impl Prefaulter {
         Ok(Self(sender))
     }
 
-    /// Has the next pages of an arena backed. Never waits: false if there is no place for it (see
+    /// Asks the thread to prefault the next pages of an arena. Returns false without blocking if the queue is full (see
     /// `WAITING_PER_LANE_MAX`).
     pub fn back(&self, arena: Arc<Arena>) -> bool {
         self.0.try_send(arena).is_ok()

@@ -7,7 +7,7 @@ use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_message::ask::RunningFunction;
 use ringlane_message::exec_options::{ExecOptions, Outcome};
 use ringlane_message::parcel::{Named, Parcel, Request};
-use ringlane_message::returns::Whose;
+use ringlane_message::returns::CommandOwner;
 use ringlane_resp::Version;
 use ringlane_resp::reply::Value;
 use ringlane_script::{LaneScripts, LaneStores, PausedScript, Tape};
@@ -33,7 +33,7 @@ impl ScriptOffload {
         Self { paused, answer: None, begun: clock::ticks(), taken: 0 }
     }
 
-    /// Takes the answer to the script's call, which took so many ticks.
+    /// Stores the reply to the script's call, and the ticks that the call took.
     pub fn on_answer(&mut self, answer: Result<Tape, CommandError>, ticks: u64) {
         self.answer = Some((answer, ticks));
         self.taken += ticks;
@@ -84,11 +84,11 @@ impl ScriptOffload {
         }
     }
 
-    /// An order for the helpers to run the command that the script has called, alone in a parcel.
-    /// None: it waits for no command. `script`: the request of the script.
+    /// Builds an order for the helpers to run the command that the script has called, and a parcel with only that
+    /// command. `script` is the script's own request. Returns None if no call is pending.
     pub fn order(
         &self,
-        whose: Whose,
+        whose: CommandOwner,
         script: &Request,
         databases: u8,
     ) -> Option<(Ordered, Box<Parcel>)> {
@@ -120,7 +120,7 @@ impl ScriptOffload {
 }
 
 impl ScriptOffload {
-    /// The facts for FUNCTION STATS, if the request has called a function.
+    /// Returns the data for FUNCTION STATS, if the request has called a function.
     pub fn function(
         &self,
         commands: &Parcel,
@@ -129,7 +129,7 @@ impl ScriptOffload {
     ) -> Option<RunningFunction> {
         self.paused.is_function().then(|| RunningFunction {
             name: self.paused.name().to_owned(),
-            command: slow::told(
+            command: slow::shown_args(
                 request.spec,
                 &commands.first_slices(request),
                 1 + request.arguments(),

@@ -68,7 +68,7 @@ pub enum OriginAnswer {
     Absent,
     /// The origin has taken a write or a deletion.
     Delivered,
-    /// The same call would never succeed.
+    /// A retry of the call would never succeed.
     Refused(String),
     /// The origin has refused the call for a reason that may pass, such as wrong credentials or a conflict with other rows.
     RefusedForNow(String),

@@ -12,7 +12,7 @@ use ringlane_io::ring::Waker;
 use ringlane_locks::Permit;
 use ringlane_memory::NodeMemory;
 use ringlane_message::loan::Loan;
-use ringlane_message::mailbox::Doze;
+use ringlane_message::mailbox::SleepFlag;
 use ringlane_message::relays::Relays;
 use ringlane_message::sequence::Counter;
 use ringlane_metrics::hotkeys::Session;
@@ -39,7 +39,7 @@ use crate::shared::region_status::SharedRegionStatus;
 pub struct LaneLine {
     /// For waking the lane, as soon as it runs.
     pub waker: OnceLock<Waker>,
-    pub doze: Doze,
+    pub doze: SleepFlag,
     /// Offers the lane to guests while it sleeps.
     pub loan: Loan,
     /// An eventfd by which other threads wake this lane. It is set once the lane runs.
@@ -126,7 +126,7 @@ pub struct Shared {
     pub uring_error: String,
     pub main_port: u16,
     pub lane_ports: Vec<u16>,
-    /// The same ports for TLS. A port that is not open is 0.
+    /// The ports for TLS clients. A port that is not open is 0.
     pub tls_port: u16,
     pub tls_lane_ports: Vec<u16>,
     /// None unless `tls-port` or `http-tls` is set.

@@ -23,7 +23,7 @@ fn confirmation(word: &str, name: &str, count: usize) -> String {
     format!("*3\r\n{}{}:{count}\r\n", bulk(word), bulk(name))
 }
 
-/// The same as a push of RESP3.
+/// Converts an encoded array into a RESP3 push.
 fn pushed(text: &str) -> String {
     format!(">{}", &text[1..])
 }

@@ -337,7 +337,7 @@ fn a_heavy_command_of_a_script_is_offloaded() {
             let [from, to] = keys;
             let answer = client.call(&["EVAL", union, "3", from, to, "{k}text", &count]);
             assert_eq!(answer, half);
-            // The same in a transaction.
+            // Repeat the check inside a transaction.
             client.say("MULTI");
             client.call(&["EVAL", union, "3", from, to, "{k}text", &count]);
             client.call(&["SCARD", to]);

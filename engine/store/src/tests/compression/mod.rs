@@ -121,7 +121,7 @@ fn settle(store: &mut Store) {
     }
 }
 
-/// Does the same before and after the wait for a provisional dictionary.
+/// Runs `settle` before and after the wait for a provisional dictionary.
 fn wait(store: &mut Store) {
     settle(store);
     turn(store, 1000);

@@ -84,7 +84,7 @@ pub fn verify_rdb(path: &Path, source: impl Read) -> Result<Verified, String> {
     contents.map(|it| it.verified).map_err(reason_of)
 }
 
-/// The same for the RDB file at the beginning of a log. Returns its length.
+/// Like `verify_rdb`, for the RDB file at the beginning of a log. Returns its length.
 pub fn verify_preamble(path: &Path, source: impl Read) -> Result<u64, String> {
     let mut reader = Reader::new(source).map_err(|it| reason_of(read_error(path, &it)))?;
     read(path, &mut reader, Now::default()).map_err(reason_of)?;

@@ -28,12 +28,12 @@ impl Running {
         Self::with_lanes(2, arguments)
     }
 
-    /// The same with so many lanes. `RINGLANE_IO` chooses their I/O backend.
+    /// Like `Self::with`, with the given number of lanes. `RINGLANE_IO` chooses their I/O backend.
     pub fn with_lanes(lanes: usize, arguments: &[(&str, &str)]) -> Self {
         Self::with_file(lanes, arguments, "")
     }
 
-    /// The same with the text of a settings file.
+    /// Like `with_lanes`, with the contents of a settings file.
     pub fn with_file(lanes: usize, arguments: &[(&str, &str)], file: &str) -> Self {
         let machine = Machine { cores: vec![0, 1], cpus: 2, memory_bytes: 4 << 30 };
         let always = [("port", "0"), ("lanes", &lanes.to_string())];

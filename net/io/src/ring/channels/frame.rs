@@ -19,9 +19,9 @@ pub enum Frame<'a> {
     /// The relaying node opens a channel for the client with this session.
     Open(&'a [u8]),
     Data(&'a [u8]),
-    /// The receiver of this frame may send so many more bytes of data.
+    /// The number of additional data bytes that the receiver of this frame may send.
     Credit(u32),
-    /// The sender has so many bytes for which it lacks credit.
+    /// The number of bytes for which the sender lacks credit.
     Wants(u32),
     /// The sender sends no more data, but still receives.
     End,

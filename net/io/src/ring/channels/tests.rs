@@ -109,7 +109,7 @@ impl Stream {
     fn act(&mut self, channels: &mut Channels, place: usize, text: &[u8], reads: bool) {
         if !self.is_sending && self.sent < text.len() {
             self.is_sending = true;
-            channels.send((id(place), place), text[self.sent..].chunks(50_000).take(2), true);
+            channels.send(id(place), place, text[self.sent..].chunks(50_000).take(2), true);
         }
         if !reads {
             channels.cancel_receive(id(place));
@@ -198,7 +198,7 @@ fn a_peer_that_breaks_the_rules_loses_its_trunk() {
         end.turn(&mut frames(&[(1, Frame::Open(b"session"))]), usize::MAX);
         end.accept();
         end.turn(&mut wrong, usize::MAX);
-        end.channels.send((id(0), 0), [&b"reply"[..]], false);
+        end.channels.send(id(0), 0, [&b"reply"[..]], false);
         assert_eq!(end.turn(&mut Vec::new(), 1)[0].result, -libc::EPIPE);
         end.turn(&mut Vec::new(), 1);
         assert!(end.channels.forget(id(0)) && !end.channels.is_active());

@@ -18,7 +18,7 @@ pub const OUTPUT_BYTES_MAX: usize = 8 << 20;
 const TURN_BYTES_MAX: usize = 128 << 10;
 /// The socket is not read while this many of the ring's buffers wait to be decrypted.
 const ARRIVED_BUFFERS_MAX: usize = 64;
-/// What each empty buffer keeps of its memory.
+/// The maximum capacity that an empty buffer keeps.
 const KEEP_BYTES_MAX: usize = 64 << 10;
 
 /// What the ring is to do for a trunk. The bytes of a send stay in place until it has ended.

@@ -116,7 +116,7 @@ fn answered_by_arrays() -> Vec<(&'static str, usize)> {
     ]
 }
 
-/// The same with the number that each answers.
+/// Like `answered_by_arrays`, for commands with an integer reply, each with the expected number.
 fn answered_by_numbers() -> Vec<(&'static str, usize)> {
     let (all, half) = (ELEMENTS, ELEMENTS / 2);
     let both = all + half;

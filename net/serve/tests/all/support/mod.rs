@@ -51,7 +51,7 @@ impl Running {
         let machine = Machine { cores: vec![0, 1], cpus: 2, memory_bytes: 4 << 30 };
         let mut all = vec![("port".to_owned(), "0".to_owned())];
         all.push(("lanes".to_owned(), lanes.to_string()));
-        // The same tests go both ways.
+        // `RINGLANE_IO` lets the tests run with either I/O backend.
         all.extend(std::env::var("RINGLANE_IO").map(|way| ("io".to_owned(), way)));
         all.extend(arguments.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
         all.extend(
