@@ -339,7 +339,7 @@ settings! {
     OutboxMax "outbox-max" Memory Live Memory { min: 0, max: u64::MAX }, Fixed("0"),
         "Limits the memory of writes that have not yet reached their origin. The limit is divided equally among origins and lanes, and writes above it get an OOM error. 0 means one eighth of `maxmemory`, or 256mb if `maxmemory` is 0";
     KeepLastUpdated "keep-last-updated" Memory Live Flag, Fixed("no"),
-        "Records when each key was last written, for OBJECT LASTUPDATED and HTTP, at a cost of 8 bytes per key. With `no`, only writes over HTTP record it";
+        "Records when each key was last written, for OBJECT LASTUPDATED and HTTP, at a cost of 8 bytes per key. With `no`, only keys with a version record it";
     Databases "databases" Memory Start CappedInteger { min: 1, max: 128 }, Fixed("16"),
         "Sets the number of databases that SELECT can choose from. A cluster with the layout `spread` has one";
 
@@ -442,7 +442,7 @@ settings! {
     HttpTls "http-tls" Tls Start Flag, Fixed("no"),
         "Makes the HTTP port speak HTTPS, with the certificate in `tls-cert-file`";
     NodeTls "node-tls" Tls Live Flag, Fixed("yes"),
-        "Encrypts the traffic between nodes, which needs no certificate files. Once all nodes offer it, the cluster refuses unencrypted links. Set it to `no` before a downgrade";
+        "Encrypts the traffic between nodes, which needs no certificate files. Once all nodes offer it, the cluster refuses unencrypted links";
     TlsCluster "tls-cluster" Tls Live Flag, Fixed("no"),
         "Makes nodes verify each other's certificates against the certificate authorities, in addition to the cluster's password. It applies only with `tls-port`";
     TlsReplication "tls-replication" Tls Live Flag, Fixed("no"),
