@@ -1,6 +1,5 @@
 //! Defines why users cannot be changed, in the words of Valkey. No error holds a password or its hash.
 
-
 use ringlane_command::parse;
 use ringlane_command::spec::REDACTED;
 
@@ -28,15 +27,21 @@ pub enum Cause {
     UnknownName,
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgumentOfSubcommand,
-    #[error("Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any \
-         effect. Try 'resetkeys' to start with an empty list of patterns")]
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any \
+         effect. Try 'resetkeys' to start with an empty list of patterns"
+    )]
     AfterAllKeys,
-    #[error("Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
-         effect. Try 'resetchannels' to start with an empty list of channels")]
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
+         effect. Try 'resetchannels' to start with an empty list of channels"
+    )]
     AfterAllChannels,
     #[error("The password you are trying to remove from the user does not exist")]
     NoSuchPassword,
-    #[error("The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters")]
+    #[error(
+        "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
+    )]
     MalformedHash,
     #[error("The provided database ID is out of range")]
     DatabaseOutOfRange,

@@ -103,7 +103,7 @@ impl Reading<'_> {
 }
 
 /// Whether a command on a scratch store would use a value that has stayed on disk (`Store::export_stub`).
-pub fn meets_stub(store: &Store, spec: &CommandSpec, args: Args<'_>, database: Database) -> bool {
+pub fn uses_stub(store: &Store, spec: &CommandSpec, args: Args<'_>, database: Database) -> bool {
     let mut meets = false;
     if value_use(spec, args) != ValueUse::Nothing {
         spec.visit_keys(args, database, store.databases(), &mut |database, bytes| {

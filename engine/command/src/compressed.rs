@@ -12,7 +12,7 @@ pub(crate) const UNITS_PER_ELEMENT: usize = 2;
 /// Whether decompressing the command's values would exceed the offload threshold. This is never true of a single-key
 /// command, because a long value is decompressed before the command runs.
 #[inline(always)]
-pub fn decompresses_much(
+pub fn exceeds_decompression_limit(
     store: &Store,
     spec: &CommandSpec,
     args: Args<'_>,

@@ -189,7 +189,7 @@ impl HandlerLimits {
     /// # Errors
     /// See `claim`.
     #[inline]
-    pub fn claim_kept(&self, bytes: usize) -> Result<(), CommandError> {
+    pub fn claim_stored(&self, bytes: usize) -> Result<(), CommandError> {
         if bytes > self.stored_bytes_at_once_max() { Err(CommandError::Offload) } else { Ok(()) }
     }
 

@@ -73,7 +73,8 @@ fn has_invalid_expiry(args: &[&[u8]]) -> bool {
 /// Whether an option follows the keyword FIELDS.
 fn has_late_option(args: &[&[u8]]) -> bool {
     let fields = args.iter().position(|word| is(word, "fields")).unwrap_or(args.len());
-    has(&args[fields..], &["nx", "xx", "gt", "lt", "fnx", "fxx"]) || has(&args[fields..], EXPIRY_OPTIONS)
+    has(&args[fields..], &["nx", "xx", "gt", "lt", "fnx", "fxx"])
+        || has(&args[fields..], EXPIRY_OPTIONS)
 }
 
 /// Whether LIMIT has a negative offset.

@@ -88,7 +88,7 @@ impl<'a> Condition<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryOption<'a> {
     /// No expiry option was given.
-    Unsaid,
+    Unspecified,
     /// `KEEPTTL`
     Keep,
     /// `PERSIST`
@@ -113,7 +113,7 @@ pub struct SetOptions<'a> {
 impl<'a> SetOptions<'a> {
     const NONE: Self = Self {
         condition: Condition::Always,
-        expiry: ExpiryOption::Unsaid,
+        expiry: ExpiryOption::Unspecified,
         get: false,
         is_sliding: false,
         is_versioned: false,
@@ -227,7 +227,7 @@ impl<'a> SetOptions<'a> {
 
 /// Reads the options of GETEX, from argument 2 on.
 pub fn parse_getex(args: Args<'_>) -> Result<ExpiryOption<'_>, CommandError> {
-    let mut expiry = ExpiryOption::Unsaid;
+    let mut expiry = ExpiryOption::Unspecified;
     let mut rest = args.from(2).iter().copied();
     while let Some(option) = rest.next() {
         let requested = if is(option, "persist") {
@@ -254,7 +254,7 @@ fn merge_expiry<'a>(
     requested: ExpiryOption<'a>,
 ) -> Result<ExpiryOption<'a>, CommandError> {
     let compatible = match (before, requested) {
-        (ExpiryOption::Unsaid, _)
+        (ExpiryOption::Unspecified, _)
         | (ExpiryOption::Keep, ExpiryOption::Keep)
         | (ExpiryOption::Persist, ExpiryOption::Persist) => true,
         (ExpiryOption::Given(before, _), ExpiryOption::Given(requested, _)) => before == requested,
@@ -308,7 +308,7 @@ pub fn store_expiry(
     name: &'static str,
 ) -> Result<Expiry, CommandError> {
     match option {
-        ExpiryOption::Unsaid | ExpiryOption::Persist => Ok(Expiry::Never),
+        ExpiryOption::Unspecified | ExpiryOption::Persist => Ok(Expiry::Never),
         ExpiryOption::Keep => Ok(Expiry::Keep),
         ExpiryOption::Given(unit, text) => expiry_time(unit, text, now, name).map(Expiry::At),
     }

@@ -7,7 +7,6 @@
 //! `table::lookup` and `table::resolve` take a command's name as clients send it, and obey `rename-command`.
 //! `table::find` takes the name of a row, which is what nodes send each other.
 
-use std::fmt;
 use std::sync::OnceLock;
 
 use crate::spec::CommandSpec;
@@ -16,34 +15,18 @@ use crate::{compatibility, table};
 static INSTALLED: OnceLock<Renames> = OnceLock::new();
 
 /// Why a rename is refused. The renames before it are unchanged.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenameError {
     /// No command has this name, here or in Redis and Valkey.
+    #[error("there is no command '{0}', or it has been renamed already")]
     Unknown(String),
     /// The name is that of a subcommand.
+    #[error("'{0}' is a subcommand, and only whole commands can be renamed")]
     Subcommand(String),
     /// Another command is served under this name.
+    #[error("'{0}' is the name of a command already")]
     Taken(String),
 }
-
-impl fmt::Display for RenameError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unknown(name) => {
-                write!(formatter, "there is no command '{name}', or it has been renamed already")
-            }
-            Self::Subcommand(name) => {
-                write!(
-                    formatter,
-                    "'{name}' is a subcommand, and only whole commands can be renamed"
-                )
-            }
-            Self::Taken(name) => write!(formatter, "'{name}' is the name of a command already"),
-        }
-    }
-}
-
-impl std::error::Error for RenameError {}
 
 /// The renamed commands, each with its current name, or with `None` if it is disabled.
 #[derive(Default)]

@@ -48,7 +48,7 @@ pub trait Reply {
         self.double(value);
     }
     /// Writes an already formatted double, which in RESP2 is a bulk string.
-    fn spelled_double(&mut self, text: &str) {
+    fn formatted_double(&mut self, text: &str) {
         self.bulk(text.as_bytes());
     }
     /// Writes a boolean, which in RESP2 is `:1` or `:0`.

@@ -29,7 +29,7 @@ impl SlowCommand {
     /// Appends the number of omitted arguments to an entry that holds only the first `FIRST_ARGS`. `arguments` is the
     /// total count.
     #[must_use]
-    pub fn of_many(mut self, arguments: usize) -> Self {
+    pub fn with_total_args(mut self, arguments: usize) -> Self {
         debug_assert!(self.args.len() == FIRST_ARGS && arguments > ARGS_MAX);
         self.args.push(left_out(arguments - FIRST_ARGS));
         self
@@ -54,7 +54,7 @@ fn shortened(spec: &CommandSpec, args: &[&[u8]]) -> Vec<Vec<u8>> {
 
 /// Returns a command's arguments as SLOWLOG shows them. `arguments` is their total count. `first` must hold all of
 /// them, or at least `FIRST_ARGS` if there are more than `ARGS_MAX`.
-pub fn told(spec: &CommandSpec, first: &[&[u8]], arguments: usize) -> Vec<Vec<u8>> {
+pub fn shown_args(spec: &CommandSpec, first: &[&[u8]], arguments: usize) -> Vec<Vec<u8>> {
     if arguments <= ARGS_MAX {
         return shortened(spec, &first[..arguments]);
     }
@@ -96,7 +96,8 @@ mod tests {
         assert!(kept[0].ends_with(b"xxx... (2 more bytes)"));
         assert_eq!(kept[31], b"... (9 more arguments)");
         assert_eq!(shortened(get, &many[..32]).len(), 32);
-        let long = SlowCommand::new(get, &many[..FIRST_ARGS], (Millis(1), 1)).of_many(many.len());
+        let long =
+            SlowCommand::new(get, &many[..FIRST_ARGS], (Millis(1), 1)).with_total_args(many.len());
         assert_eq!(long.args, kept);
         assert_eq!(shown(&[b"AUTH", b"pw"])[1..], [REDACTED]);
         assert_eq!(shown(&[b"auth", b"default", b"pw"])[1..], [REDACTED, REDACTED]);

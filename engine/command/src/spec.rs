@@ -176,7 +176,7 @@ bitflags! {
         /// Replies with push messages, which `CLIENT REPLY` does not suppress.
         const ANSWERS_BY_PUSH = 1 << 20;
         /// Allowed on a RESP2 connection in subscriber mode.
-        const WHILE_LISTENING = 1 << 21;
+        const WHILE_SUBSCRIBED = 1 << 21;
         /// Exempt from `CLIENT PAUSE`, because it may end the pause or stop the server.
         const PASSES_PAUSE = 1 << 22;
         /// Preserves the `CLIENT CACHING` setting for the next command.
@@ -477,10 +477,11 @@ impl CommandSpec {
     /// does not count for string commands, which store large values without copying them. Their handlers check the
     /// limit themselves if they do more.
     #[inline]
-    pub fn is_given_much(&self, args: Args<'_>, limits: HandlerLimits) -> bool {
+    pub fn has_large_arguments(&self, args: Args<'_>, limits: HandlerLimits) -> bool {
         let many = args.len() > limits.elements_at_once_max;
-        let long =
-            || self.group != Group::String && args.are_longer_than(limits.stored_bytes_at_once_max());
+        let long = || {
+            self.group != Group::String && args.are_longer_than(limits.stored_bytes_at_once_max())
+        };
         (many || long()) && self.may_offload_for_arguments()
     }
 

@@ -5,7 +5,7 @@ use ringlane_values::TypeName;
 
 use crate::eviction::{queue_bits, weight_of};
 use crate::expiry::wheel::Item;
-use crate::expiry::{is_fielded, soonest};
+use crate::expiry::{has_expiring_fields, soonest};
 use crate::memory::slab::Handle;
 use crate::metadata::Dot;
 use crate::shards::Counted;
@@ -73,7 +73,7 @@ impl Entries {
         trailer: Option<&'d Trailer>,
     ) -> Result<(), (Draft<'d>, bool)> {
         let (old, physical) = (self.entry(found), self.databases.physical(key.database));
-        let (old_expiry, fielded, header) = (old.expiry(), is_fielded(old), old.header());
+        let (old_expiry, fielded, header) = (old.expiry(), has_expiring_fields(old), old.header());
         let scheduled = header.in_wheel()
             && expiry.is_some_and(|at| old_expiry.is_some_and(|before| before.precedes(at)));
         let is_hash = payload.type_name() == TypeName::Hash;
@@ -93,7 +93,7 @@ impl Entries {
         if let (Some(at), false) = (expiry, scheduled) {
             self.schedule(key, at);
         }
-        let has_expiring_fields_now = is_hash && is_fielded(self.entry(found));
+        let has_expiring_fields_now = is_hash && has_expiring_fields(self.entry(found));
         self.fields_changed(found.slot(), physical, fielded, has_expiring_fields_now);
         Ok(())
     }
@@ -109,7 +109,7 @@ impl Entries {
     ) -> Draft<'d> {
         let physical = self.databases.physical(key.database);
         let clock = if self.shards.is_own(self.slot_index(key.slot)) {
-            self.newborn_bits(Hashing::placed(key.hash, physical))
+            self.new_entry_bits(Hashing::placed(key.hash, physical))
         } else {
             self.eviction.replica_bits()
         };
@@ -126,8 +126,8 @@ impl Entries {
 
     /// The eviction bits of a new entry with this hash.
     #[inline]
-    pub fn newborn_bits(&mut self, hash: u64) -> u8 {
-        self.eviction.newborn(hash, &mut self.stats)
+    pub fn new_entry_bits(&mut self, hash: u64) -> u8 {
+        self.eviction.initial_bits(hash, &mut self.stats)
     }
 
     /// Puts a new entry into the table and into all accounts.
@@ -263,7 +263,7 @@ impl Entries {
     #[inline(always)]
     pub fn free(&mut self, handle: Handle) {
         if let Some(large) = entry::free(&self.slab, handle) {
-            self.upkeep.bury_large(large);
+            self.upkeep.defer_free_large(large);
         }
     }
 

@@ -3,7 +3,7 @@
 //! A cursor visits each entry that stays in its slot at least once. If the current segment has been rehashed since the
 //! last step, the cursor restarts that segment.
 
-use crate::memory::{TRACES_TOGETHER, ask_together};
+use crate::memory::{LOOKUPS_PER_PREFETCH, prefetch_together};
 use crate::table::segment::Segment;
 use crate::table::slot_table::{Position, SegmentId};
 use crate::{Entries, Entry, Found};
@@ -168,9 +168,9 @@ impl Entries {
 
     /// Prefetches a few entries starting at bucket `first`, and returns the bucket at which to continue.
     fn prefetch_buckets(&self, segment: &Segment, first: u32) -> u32 {
-        let mut buckets = first..first + 4 * TRACES_TOGETHER as u32;
+        let mut buckets = first..first + 4 * LOOKUPS_PER_PREFETCH as u32;
         let handles = buckets.by_ref().filter_map(|it| segment.table.get_bucket(it as usize));
-        ask_together(handles.take(TRACES_TOGETHER), |handle| {
+        prefetch_together(handles.take(LOOKUPS_PER_PREFETCH), |handle| {
             Some(Entry::of(&self.slab, handle).lines())
         });
         buckets.start

@@ -173,7 +173,7 @@ impl Databases {
     }
 
     #[inline]
-    pub fn came(&mut self, physical: u8, expiry: Option<Due>) {
+    pub fn add_entry(&mut self, physical: u8, expiry: Option<Due>) {
         self.counts[usize::from(physical)].keys += 1;
         self.entries += 1;
         // An entry of a flushed database is counted again when it is rebuilt, for example by a spill.
@@ -182,7 +182,7 @@ impl Databases {
     }
 
     #[inline]
-    pub fn went(&mut self, physical: u8, expiry: Option<Due>) {
+    pub fn remove_entry(&mut self, physical: u8, expiry: Option<Due>) {
         self.counts[usize::from(physical)].keys -= 1;
         self.entries -= 1;
         if self.logical[usize::from(physical)].is_none() {
@@ -293,10 +293,10 @@ mod tests {
     fn a_flushed_entry_that_is_rebuilt_still_counts_as_dead() {
         let mut databases = Databases::new(2);
         let physical = databases.physical(Database(0));
-        databases.came(physical, None);
+        databases.add_entry(physical, None);
         databases.flush(Database(0));
-        databases.went(physical, None);
-        databases.came(physical, None);
+        databases.remove_entry(physical, None);
+        databases.add_entry(physical, None);
         assert_eq!((databases.dead(), databases.keys(Database(0))), (1, 0));
     }
 }

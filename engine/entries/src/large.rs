@@ -7,7 +7,7 @@ use ringlane_base::{Now, Soonest};
 use ringlane_values::TypeName;
 use ringlane_values::types::{BodyView, Collection, CollectionType, HashTable, Structure};
 
-use crate::expiry::{is_fielded, next_field_expiry};
+use crate::expiry::{has_expiring_fields, next_field_expiry};
 use crate::table::entry;
 use crate::table::found::handle_at;
 use crate::{Entries, Entry, Found, Key, WrongType};
@@ -28,7 +28,7 @@ impl Entries {
     ///
     /// # Errors
     /// The key holds another type.
-    pub fn glance<T: CollectionType>(
+    pub fn peek_collection<T: CollectionType>(
         &self,
         key: &Key<'_>,
     ) -> Result<Option<T::View<'_>>, WrongType> {
@@ -104,7 +104,7 @@ impl Entries {
     /// Queues the elements that an edit has removed from a collection, so that `work` frees them in slices.
     pub fn free_in_slices(&mut self, garbage: Option<Collection>) {
         if let Some(garbage) = garbage {
-            self.upkeep.bury_large(Arc::new(garbage));
+            self.upkeep.defer_free_large(Arc::new(garbage));
         }
     }
 
@@ -137,7 +137,7 @@ impl Entries {
     /// Like `release_blob`, but for a large collection.
     pub fn release_large(&mut self, found: Found, type_name: TypeName) {
         let entry = self.entry(found);
-        let (physical, fielded) = (entry.header().physical(), is_fielded(entry));
+        let (physical, fielded) = (entry.header().physical(), has_expiring_fields(entry));
         self.fields_changed(found.slot(), physical, fielded, false);
         let handle = handle_at(&mut self.slots, found);
         let (_, charged) = entry::take_large(&self.slab, handle).expect("it is large");

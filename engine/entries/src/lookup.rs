@@ -146,7 +146,7 @@ impl Entries {
     #[inline(always)]
     pub unsafe fn mark_at(&mut self, place: NonNull<u8>) -> Entry<'_> {
         // SAFETY: guaranteed by the caller. Entries do not move while the store is borrowed.
-        let entry = unsafe { Entry::again(place) };
+        let entry = unsafe { Entry::from_place(place) };
         let clock = entry.header().clock();
         let used = self.eviction.used(clock, &mut self.rng);
         if used != clock {

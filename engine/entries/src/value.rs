@@ -118,16 +118,9 @@ pub enum Removal {
 }
 
 /// The write does not fit under the limits and nothing can be evicted for it. Nothing changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the memory limit is reached and nothing can be evicted")]
 pub struct OutOfMemory;
-
-impl std::fmt::Display for OutOfMemory {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("the memory limit is reached and nothing can be evicted")
-    }
-}
-
-impl std::error::Error for OutOfMemory {}
 
 /// Why a change from another store could not be applied. The two stores now differ, so the replica needs a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -64,4 +64,3 @@ impl From<Malformed> for Cause {
         Self::BadHeader
     }
 }
-

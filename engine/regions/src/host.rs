@@ -98,7 +98,8 @@ pub trait Host: Fetcher + Sized {
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        expiry: Expiry, trailer: Option<&Trailer>,
+        expiry: Expiry,
+        trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory>;
 

@@ -37,7 +37,10 @@ impl Run<'_> {
     ) -> Option<DirectCall> {
         let (stores, selected, limits) =
             (self.lane_stores.as_mut()?, self.state.database, self.limits);
-        if spec.formed_keys.is_some() || on_scratch.has_stubs || spec.is_given_much(args, limits) {
+        if spec.formed_keys.is_some()
+            || on_scratch.has_stubs
+            || spec.has_large_arguments(args, limits)
+        {
             return None;
         }
         if spec.merge.is_by_key() {

@@ -21,12 +21,12 @@ use crate::allowance::Loan;
 use crate::direct_calls::LaneStores;
 use crate::flags::{self, ScriptFlags};
 use crate::isolation::Isolation;
-use crate::named::{functions_declare_all_keys, declares_all_keys};
+use crate::named::{declares_all_keys, functions_declare_all_keys};
 use crate::registry::{Kept, Registry, Script, mentions_publish, sha1_hex};
 use crate::rights::Rights;
 use crate::run::{
-    HeavyCall, Listeners, Observed, Published, READ_ONLY_REPLICA, KeyScope, ReadKey, Run, RunState,
-    StoreKind, Watcher,
+    CallMetricsOptions, HeavyCall, KeyScope, Listeners, Published, READ_ONLY_REPLICA, ReadKey, Run,
+    RunState, StoreKind, Watcher,
 };
 use crate::tape::Tape;
 use crate::undeclared_keys::{AllFree, Needs, OnScratch, Permission, SlotAccess, Touched};
@@ -113,7 +113,7 @@ impl PausedScript {
     ///
     /// # Errors
     /// The script may not access the key.
-    pub fn check_reach(&self, key: &Key<'_>) -> Result<(), CommandError> {
+    pub fn check_key_access(&self, key: &Key<'_>) -> Result<(), CommandError> {
         self.state.scope.check(key)
     }
 
@@ -190,7 +190,7 @@ pub struct LaneScripts {
     watcher: Option<Rc<dyn Watcher>>,
     /// Statistics of the commands that scripts have called, indexed by command id.
     called: Vec<CommandStats>,
-    observed: Observed,
+    metrics_options: CallMetricsOptions,
     /// The slow commands of the last finished script.
     slow: VecDeque<SlowCommand>,
     slot_access: Rc<dyn SlotAccess>,
@@ -235,7 +235,7 @@ impl LaneScripts {
             listeners: None,
             watcher: None,
             called: vec![CommandStats::default(); table::ID_COUNT],
-            observed: Observed::default(),
+            metrics_options: CallMetricsOptions::default(),
             slow: VecDeque::new(),
             slot_access: Rc::new(AllFree),
             on_scratch: None,
@@ -269,7 +269,7 @@ impl LaneScripts {
     }
 
     /// Starts recording changes of scripts and libraries as updates for other nodes.
-    pub fn set_tells(&mut self) {
+    pub fn enable_updates(&mut self) {
         self.updates.get_or_insert_default();
     }
 
@@ -285,7 +285,7 @@ impl LaneScripts {
         self.updates.as_ref().is_some_and(|update| !update.is_empty())
     }
 
-    /// Returns the updates for other nodes, in the encoding that `hear` reads.
+    /// Returns the updates for other nodes, in the encoding that `apply_update` reads.
     pub fn take_updates(&mut self) -> Vec<Bytes> {
         self.updates.as_mut().map(std::mem::take).unwrap_or_default()
     }
@@ -297,7 +297,7 @@ impl LaneScripts {
     }
 
     /// Applies an update from another node. Returns false if this version does not understand it.
-    pub fn hear(&mut self, update: &[u8]) -> bool {
+    pub fn apply_update(&mut self, update: &[u8]) -> bool {
         match ScriptUpdate::read(update) {
             Some(ScriptUpdate::Script { text, loaded }) => {
                 self.registry.keep(sha1_hex(text), text, loaded);
@@ -330,7 +330,7 @@ impl LaneScripts {
     }
 
     /// Sets the kind of store on which the next commands run.
-    pub fn set_place(&mut self, place: StoreKind) {
+    pub fn set_store_kind(&mut self, place: StoreKind) {
         self.place = place;
         self.is_full = false;
     }
@@ -340,7 +340,7 @@ impl LaneScripts {
         self.on_scratch = Some(on_scratch);
     }
 
-    /// Sets whether the lanes lack memory, which a scratch store cannot tell. This lasts until `set_place`.
+    /// Sets whether the lanes lack memory, which a scratch store cannot tell. This lasts until `set_store_kind`.
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
     }
@@ -408,8 +408,8 @@ impl LaneScripts {
     }
 
     /// Sets how latencies and slow commands are recorded for the calls of scripts.
-    pub fn set_observed(&mut self, observed: Observed) {
-        self.observed = observed;
+    pub fn set_call_metrics_options(&mut self, metrics_options: CallMetricsOptions) {
+        self.metrics_options = metrics_options;
     }
 
     /// Takes the slow commands of the script that has just ended, oldest first.
@@ -418,7 +418,7 @@ impl LaneScripts {
     }
 
     /// Resets the statistics of the commands that scripts have called.
-    pub fn forget_called(&mut self) {
+    pub fn reset_call_stats(&mut self) {
         self.called.fill(CommandStats::default());
     }
 
@@ -502,7 +502,7 @@ impl LaneScripts {
             listeners: self.listeners.as_deref(),
             watcher: self.watcher.as_deref(),
             called: &mut self.called,
-            observed: self.observed,
+            metrics_options: self.metrics_options,
             slot_access: &*self.slot_access,
             on_scratch: self.on_scratch.as_ref(),
             lane_stores: lane_stores.map(|it| it as _),
@@ -836,14 +836,17 @@ impl LaneScripts {
             reads: Reads::default(),
             calls: Vec::new(),
             slow: VecDeque::new(),
-            watched_calls_at_start: self.watcher.as_ref().map_or(0, |watcher| watcher.told()),
+            watched_calls_at_start: self
+                .watcher
+                .as_ref()
+                .map_or(0, |watcher| watcher.recorded_calls()),
             heavy: None,
             listing: None,
             errors: ErrorCodes::default(),
             read_keys: self
                 .listeners
                 .as_ref()
-                .is_some_and(|it| it.keep_copies())
+                .is_some_and(|it| it.has_tracking_clients())
                 .then(HashSet::new),
         };
         let mut run = Run {
@@ -853,7 +856,7 @@ impl LaneScripts {
             listeners: self.listeners.as_deref(),
             watcher: self.watcher.as_deref(),
             called: &mut self.called,
-            observed: self.observed,
+            metrics_options: self.metrics_options,
             slot_access: &*self.slot_access,
             on_scratch: self.on_scratch.as_ref(),
             lane_stores: None,

@@ -53,8 +53,8 @@ pub use no_writes::writes_nothing;
 pub use registry::{Registry, sha1_hex};
 pub use rights::{DENIALS_MAX, Rights, check_formed_keys};
 pub use run::{
-    HeavyCall, Listeners, Observed, PUBLISHED_MAX, Published, READS_MAX, StoreKind, Watcher,
-    call_offloaded,
+    CallMetricsOptions, HeavyCall, Listeners, PUBLISHED_MAX, Published, READS_MAX, StoreKind,
+    Watcher, call_offloaded,
 };
 pub use tape::Tape;
 pub use undeclared_keys::{AllFree, Needs, OnScratch, SlotAccess};

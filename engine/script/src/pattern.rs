@@ -414,7 +414,11 @@ mod tests {
             ("%ba(", Use::First),
             ("[%d%a]*%d", Use::First),
         ] {
-            assert_eq!(run_until_tenth_check(&text, pattern, what), Err(Refusal::Stopped(())), "{pattern}");
+            assert_eq!(
+                run_until_tenth_check(&text, pattern, what),
+                Err(Refusal::Stopped(())),
+                "{pattern}"
+            );
         }
         let half = "a".repeat(50_000) + "b";
         assert_eq!(run_until_tenth_check(&text, &half, Use::Plain), Err(Refusal::Stopped(())));

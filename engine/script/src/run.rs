@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ringlane_base::{ClientId, Database, Slot};
 use ringlane_command::caching::check_write;
 use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
-use ringlane_command::compressed::decompresses_much;
+use ringlane_command::compressed::exceeds_decompression_limit;
 use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::lookups::look_up;
 use ringlane_command::slow::SlowCommand;
@@ -68,7 +68,7 @@ pub trait Listeners {
     fn count(&self, channel: &[u8], sharded: bool) -> u32;
 
     /// Whether any client uses tracking, so that the keys which scripts read must be recorded.
-    fn keep_copies(&self) -> bool;
+    fn has_tracking_clients(&self) -> bool;
 }
 
 /// An observer of the commands that scripts call.
@@ -76,14 +76,14 @@ pub trait Watcher {
     /// Records a command that has run in `database`.
     fn called(&self, database: Database, args: &[&[u8]]);
     /// Returns the number of calls that are recorded and not yet passed on.
-    fn told(&self) -> usize;
+    fn recorded_calls(&self) -> usize;
     /// Discards all but the first `count` recorded calls.
     fn forget(&self, count: usize);
 }
 
 /// The settings for latency tracking and the slow log of the commands that scripts call.
 #[derive(Clone, Copy, Debug)]
-pub struct Observed {
+pub struct CallMetricsOptions {
     /// Whether latencies are recorded.
     pub latencies: bool,
     /// A command is slow if it takes at least this many ticks.
@@ -92,7 +92,7 @@ pub struct Observed {
     pub slow_max: usize,
 }
 
-impl Default for Observed {
+impl Default for CallMetricsOptions {
     fn default() -> Self {
         Self { latencies: false, slow_ticks: u64::MAX, slow_max: 0 }
     }
@@ -136,7 +136,7 @@ pub struct RunState {
     /// Whether a write command has started.
     pub wrote: bool,
     pub permission: Permission,
-    /// The value of `Watcher::told` when the script began.
+    /// The value of `Watcher::recorded_calls` when the script began.
     pub watched_calls_at_start: usize,
     /// The script's hits and misses before it had the permit. `calls` has the id and ticks of each command in that
     /// time. A restart subtracts both from the statistics.
@@ -169,7 +169,7 @@ pub struct Run<'a> {
     pub watcher: Option<&'a dyn Watcher>,
     /// Statistics of the commands that scripts have called, indexed by command id.
     pub called: &'a mut [CommandStats],
-    pub observed: Observed,
+    pub metrics_options: CallMetricsOptions,
     pub slot_access: &'a dyn SlotAccess,
     /// The contents of the scratch store, if a script with undeclared keys runs on one.
     pub on_scratch: Option<&'a OnScratch>,
@@ -236,12 +236,12 @@ impl Run<'_> {
         failed: bool,
     ) {
         let stats = &mut self.called[usize::from(spec.id)];
-        stats.count(1, ticks, self.observed.latencies);
+        stats.count(1, ticks, self.metrics_options.latencies);
         stats.counts.failed += u64::from(failed);
         if self.may_restart() && self.state.calls.len() < CALLS_NOTED_MAX {
             self.state.calls.push((spec.id, ticks));
         }
-        if ticks >= self.observed.slow_ticks {
+        if ticks >= self.metrics_options.slow_ticks {
             self.note_slow(spec, slices, ticks);
         }
     }
@@ -250,7 +250,7 @@ impl Run<'_> {
     fn note_slow(&mut self, spec: &'static CommandSpec, slices: &[&[u8]], ticks: u64) {
         let ended = self.store.now().wall;
         self.state.slow.push_back(SlowCommand::new(spec, slices, (ended, ticks)));
-        if self.state.slow.len() > self.observed.slow_max {
+        if self.state.slow.len() > self.metrics_options.slow_max {
             self.state.slow.pop_front();
         }
     }
@@ -413,8 +413,8 @@ impl Run<'_> {
         let (database, limits) = (self.state.database, self.limits);
         let many_keys = spec.merge.is_by_key() && args.len() > limits.elements_at_once_max;
         if many_keys
-            || spec.is_given_much(args, limits)
-            || decompresses_much(self.store, spec, args, database, limits)
+            || spec.has_large_arguments(args, limits)
+            || exceeds_decompression_limit(self.store, spec, args, database, limits)
         {
             return Err(CommandError::Offload);
         }

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use ringlane_base::{Database, SLOT_COUNT, Slot};
-use ringlane_command::cold::meets_stub;
+use ringlane_command::cold::uses_stub;
 use ringlane_command::{Access, Args, CommandError, CommandSpec, FormedKeys, Merge, Run as Runs};
 
 use crate::listing::Listing;
@@ -268,7 +268,7 @@ impl Run<'_> {
             has_all = has_all && on_scratch.contains(database, key);
         });
         if has_all
-            && !(on_scratch.has_stubs && meets_stub(self.store, spec, args, self.state.database))
+            && !(on_scratch.has_stubs && uses_stub(self.store, spec, args, self.state.database))
         {
             return None;
         }

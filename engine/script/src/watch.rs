@@ -127,7 +127,11 @@ impl Watch {
     #[inline]
     pub fn before_call(&mut self) -> Option<AbortReason> {
         self.calls += 1;
-        if self.calls.is_multiple_of(CALLS_PER_TIME_CHECK) { self.check_time() } else { self.abort_reason }
+        if self.calls.is_multiple_of(CALLS_PER_TIME_CHECK) {
+            self.check_time()
+        } else {
+            self.abort_reason
+        }
     }
 
     /// Returns whether the script should pause before a command. It never pauses for its first two commands.

@@ -127,7 +127,7 @@ pub use ringlane_entries::{Effect, Effects, Name};
 pub use ringlane_entries::{Reads, Stats};
 pub use ringlane_entries::{Role, ShardCounts};
 pub use ringlane_values::memory::account::{
-    CountingAllocator, Memory, UsableSize, set_size_class, thread_bytes, thread_taken,
+    CountingAllocator, Memory, UsableSize, set_size_class, thread_allocated, thread_bytes,
 };
 pub use ringlane_values::memory::relocation::{DefragHooks, set_defrag};
 pub use ringlane_values::memory::{prefetch, prefetch_for_writing, prefetch_value};

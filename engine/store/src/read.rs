@@ -23,7 +23,7 @@ impl Store {
     pub fn get(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
         let place = self.find_used(key)?.place();
         // SAFETY: the key's entry was just found at `place`.
-        unsafe { Entry::again(place).plain().or_else(|| self.read_encoded_hit(key, place)) }
+        unsafe { Entry::from_place(place).plain().or_else(|| self.read_encoded_hit(key, place)) }
     }
 
     /// Finds the key, marks it as used, and counts a hit or a miss.
@@ -36,7 +36,7 @@ impl Store {
             Some((_, entry)) if !self.is_gone(entry) => {
                 let place = entry.place();
                 // SAFETY: the entry was just found at `place`, and extending its expiry does not move it.
-                if self.caching.count_hit(&self.entries, unsafe { Entry::again(place) }) {
+                if self.caching.count_hit(&self.entries, unsafe { Entry::from_place(place) }) {
                     self.slide(key);
                 }
                 place
@@ -52,7 +52,7 @@ impl Store {
             if self.context().access_options.marks_used {
                 self.entries.mark_at(place)
             } else {
-                Entry::again(place)
+                Entry::from_place(place)
             }
         })
     }
@@ -118,8 +118,9 @@ impl Store {
     ) -> Option<Value<'_>> {
         // SAFETY: the caller guarantees it.
         unsafe {
-            self.entries.stats_mut().cold.hits +=
-                u64::from(Entry::again(place).cold().is_some_and(|it| self.cold.is_on_disk(it)));
+            self.entries.stats_mut().cold.hits += u64::from(
+                Entry::from_place(place).cold().is_some_and(|it| self.cold.is_on_disk(it)),
+            );
             self.read_encoded(key, place)
         }
     }
@@ -130,7 +131,7 @@ impl Store {
     unsafe fn read_encoded(&mut self, key: &Key<'_>, place: NonNull<u8>) -> Option<Value<'_>> {
         let mut buffer = std::mem::take(&mut self.plain_buffer);
         // SAFETY: the caller guarantees it.
-        let entry = unsafe { Entry::again(place) };
+        let entry = unsafe { Entry::from_place(place) };
         debug_assert!(
             self.context().is_replaying
                 || entry.header().is_cold()
@@ -211,7 +212,7 @@ impl Store {
         place: NonNull<u8>,
     ) -> Option<Value<'_>> {
         // SAFETY: the caller guarantees it, and entries stay where they are while the store is borrowed.
-        unsafe { Entry::again(place).plain().or_else(|| self.read_encoded(key, place)) }
+        unsafe { Entry::from_place(place).plain().or_else(|| self.read_encoded(key, place)) }
     }
 
     /// The plain value of an entry, or None if it is cold and not readable.

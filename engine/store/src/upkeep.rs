@@ -235,7 +235,7 @@ impl Store {
         let reserve = (max / RESERVE_SHARE).min(RESERVE_BYTES_MAX);
         let wanted = if self.is_restoring_reserve { reserve / 4 * 3 } else { reserve / 4 };
         // What is free or about to be is as good as evicted.
-        let freed = self.slab().pool_bytes() + self.buried_bytes();
+        let freed = self.slab().pool_bytes() + self.deferred_large_bytes();
         self.used_bytes() - freed > max - wanted
     }
 

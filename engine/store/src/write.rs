@@ -247,7 +247,8 @@ impl Store {
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        expiry: Expiry, trailer: Option<&Trailer>,
+        expiry: Expiry,
+        trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
         if self.compression.is_on() {
@@ -263,7 +264,8 @@ impl Store {
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        expiry: Expiry, trailer: Option<&Trailer>,
+        expiry: Expiry,
+        trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
         // A write that depends on the old value is a patch. It is not compressed, because more patches are likely to
@@ -284,7 +286,8 @@ impl Store {
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        expiry: Expiry, trailer: Option<&Trailer>,
+        expiry: Expiry,
+        trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
         let kept = found.filter(|_| expiry == Expiry::Keep);

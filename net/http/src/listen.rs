@@ -18,8 +18,10 @@ use crate::threads::Threads;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Listening on this address failed. No socket stays open.
-    #[error("cannot listen on {0} for HTTP: {1}; choose another port with \
-         --http-port (0 for none) or other addresses with --http-bind")]
+    #[error(
+        "cannot listen on {0} for HTTP: {1}; choose another port with \
+         --http-port (0 for none) or other addresses with --http-bind"
+    )]
     Listen(SocketAddr, io::Error),
     /// The first thread could not be started.
     #[error("cannot start the HTTP thread: {0}")]

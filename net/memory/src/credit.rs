@@ -9,7 +9,7 @@ use crate::shared::LaneMemory;
 
 #[derive(Debug, Default)]
 pub struct Credit {
-    /// `thread_taken` when the credit was last charged.
+    /// `thread_allocated` when the credit was last charged.
     taken: usize,
     left: usize,
     /// The number of the last measurement that the lane has seen.

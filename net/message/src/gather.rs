@@ -11,7 +11,7 @@ use ringlane_store::regions::RoundId;
 use crate::ask::{Answer, Finish};
 use crate::exec_options::ExecOptions;
 use crate::parcel::Parcel;
-use crate::returns::Whose;
+use crate::returns::CommandOwner;
 use crate::scan::Scan;
 use crate::under_way::UnderWay;
 use crate::waits::WatchId;
@@ -102,7 +102,7 @@ pub enum Recipient {
     /// The coordinator of a command or transaction under locks, which is running a command on whole databases.
     Step { coordinator: u32 },
     /// A paused script that has called a command about the server.
-    Script(Whose),
+    Script(CommandOwner),
     /// A round of the store's invalidation broadcast, which needs the greatest of the integer replies.
     Round(RoundId),
     /// The command has restarted or timed out, so its remaining parts are discarded.

@@ -169,7 +169,7 @@ pub enum LaneMessage {
         is_wanted: bool,
     },
     /// Cancels an `Await`, because its client has stopped waiting.
-    Enough {
+    CancelAwait {
         gather: u32,
     },
     /// The number of replicas that have the writes so far.

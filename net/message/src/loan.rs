@@ -99,7 +99,7 @@ mod loom_tests {
     use loom::thread;
 
     use super::*;
-    use crate::mailbox::Doze;
+    use crate::mailbox::SleepFlag;
 
     /// The number of messages that have been read. loom reports any concurrent access.
     type Lane = UnsafeCell<usize>;
@@ -107,7 +107,7 @@ mod loom_tests {
     #[derive(Default)]
     struct Line {
         loan: Loan,
-        doze: Doze,
+        doze: SleepFlag,
         posted: AtomicUsize,
     }
 

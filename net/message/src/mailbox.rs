@@ -130,7 +130,7 @@ pub fn channel<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
 
 impl<T> Sender<T> {
     /// Appends a message, or returns it if the mailbox is full. After the last message of a batch, the caller must
-    /// check the receiver's `Doze` to decide whether to wake it.
+    /// check the receiver's `SleepFlag` to decide whether to wake it.
     #[inline]
     pub fn push(&mut self, message: T) -> Result<(), T> {
         if self.tail.wrapping_sub(self.head_seen) == self.shared.capacity {
@@ -148,7 +148,7 @@ impl<T> Sender<T> {
         Ok(())
     }
 
-    /// Whether `push` would succeed. A sender that finds no room after `Doze::prepare_sleep` may sleep, because the
+    /// Whether `push` would succeed. A sender that finds no room after `SleepFlag::prepare_sleep` may sleep, because the
     /// receiver will learn of it from `take_was_full`.
     #[inline]
     pub fn has_room(&self) -> bool {
@@ -231,7 +231,7 @@ impl<T> Receiver<T> {
     }
 }
 
-/// Call this between pushing or taking messages and `Doze::take_sleeper`. One call serves any number of mailboxes.
+/// Call this between pushing or taking messages and `SleepFlag::take_sleeper`. One call serves any number of mailboxes.
 #[inline]
 pub fn fence_before_waking() {
     fence(Ordering::SeqCst);
@@ -243,17 +243,17 @@ pub fn fence_before_waking() {
 /// pushes, and then calls `sender_should_wake`. Each side writes, fences, and reads the other's variable, so either the
 /// receiver finds the message, or the sender sees the flag. This is Dekker's pattern: with two `SeqCst` fences, they
 /// cannot both read the old values (C++20 standard, section "atomics.order").
-pub struct Doze {
+pub struct SleepFlag {
     asleep: Padded<AtomicBool>,
 }
 
-impl Default for Doze {
+impl Default for SleepFlag {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Doze {
+impl SleepFlag {
     pub fn new() -> Self {
         Self { asleep: Padded(AtomicBool::new(false)) }
     }
@@ -381,7 +381,7 @@ mod tests {
 
     #[test]
     fn only_one_sender_wakes_a_sleeping_lane() {
-        let doze = Doze::new();
+        let doze = SleepFlag::new();
         assert!(!doze.sender_should_wake());
         doze.prepare_sleep();
         assert!(doze.sender_should_wake());
@@ -398,7 +398,7 @@ mod tests {
         const MESSAGES: usize = 300_000;
         // This timeout far exceeds any scheduling delay. It turns a lost wake-up into a failure instead of a hang.
         const LOST: Duration = Duration::from_mins(2);
-        let doze = Arc::new(Doze::new());
+        let doze = Arc::new(SleepFlag::new());
         let (bell, ring) = mpsc::sync_channel::<()>(1);
         let mut receivers = Vec::new();
         let mut threads = Vec::new();
@@ -527,7 +527,7 @@ mod loom_tests {
     fn a_sender_that_sleeps_at_a_full_mailbox_is_woken() {
         loom::model(|| {
             let (mut sender, mut receiver) = channel(2);
-            let doze = Arc::new(Doze::new());
+            let doze = Arc::new(SleepFlag::new());
             let bell = Arc::new(Bell { rung: Mutex::new(false), changed: Condvar::new() });
             let (its_doze, its_bell) = (Arc::clone(&doze), Arc::clone(&bell));
             let thread = thread::spawn(move || {
@@ -573,7 +573,7 @@ mod loom_tests {
 
     /// The receiver blocks as a lane does. If a wake-up could be lost, loom would report a deadlock.
     fn sleeps_and_is_woken(senders: usize, messages: usize) {
-        let doze = Arc::new(Doze::new());
+        let doze = Arc::new(SleepFlag::new());
         let bell = Arc::new(Bell { rung: Mutex::new(false), changed: Condvar::new() });
         let mut receivers = Vec::new();
         let mut threads = Vec::new();

@@ -396,7 +396,7 @@ impl Mailer {
     }
 
     /// Returns whether the last queued note for a lane, ignoring relays, invalidates all keys that its clients cache.
-    pub fn ends_in_forgetting(&mut self, to: LaneId) -> bool {
+    pub fn ends_with_invalidate_all(&mut self, to: LaneId) -> bool {
         let Some(notes) = self.last_notes(to) else { return false };
         let last = notes.iter().rev().find(|note| !matches!(note, Note::Relay(_)));
         matches!(last, Some(Note::InvalidateAll(None)))
@@ -410,13 +410,13 @@ impl Mailer {
     }
 
     /// Records that this turn forwards relayed pushes.
-    pub fn note_tells(&mut self) {
+    pub fn note_relayed(&mut self) {
         self.has_relayed = true;
     }
 
     /// Returns whether this turn has forwarded relayed pushes, and resets the flag.
     #[inline]
-    pub fn take_tells(&mut self) -> bool {
+    pub fn take_relayed(&mut self) -> bool {
         std::mem::take(&mut self.has_relayed)
     }
 

@@ -51,7 +51,7 @@ impl Message {
 pub struct Change {
     pub kind: Kind,
     pub name: Bytes,
-    pub comes: bool,
+    pub is_added: bool,
 }
 
 /// A message between lanes on behalf of a client that subscribes, monitors or tracks keys.

@@ -12,7 +12,7 @@ use crate::parcel::{Named, Parcel};
 
 /// Identifies, within its lane, the command that a helper has run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whose {
+pub enum CommandOwner {
     /// An offloaded command whose slots all belong to one lane.
     Offload(u32),
     /// A command over several lanes.
@@ -21,7 +21,7 @@ pub enum Whose {
 
 /// The result of a command that a helper has run.
 pub struct Done {
-    pub whose: Whose,
+    pub whose: CommandOwner,
     pub commands: Box<Parcel>,
     /// `Fine` or `Failed`: a helper has no time limit.
     pub ran: Outcome,

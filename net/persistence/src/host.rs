@@ -220,7 +220,7 @@ impl Host for Server {
     fn load_library_update(&self, update: &[u8]) -> Result<(), String> {
         self.node
             .interpreter()
-            .hear(update)
+            .apply_update(update)
             .then_some(())
             .ok_or_else(|| "a function library is malformed".to_owned())
     }

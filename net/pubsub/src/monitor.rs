@@ -114,7 +114,7 @@ impl Monitors {
     /// Whether lines about script calls are waiting to be sent.
     #[inline]
     pub fn has_called(&self) -> bool {
-        self.any() && self.called.told() > 0
+        self.any() && self.called.recorded_calls() > 0
     }
 
     /// Takes the buffered lines about script calls, and the number of lines that did not fit.
@@ -169,7 +169,7 @@ impl Watcher for Called {
         called.lines.push(Bytes::from(line));
     }
 
-    fn told(&self) -> usize {
+    fn recorded_calls(&self) -> usize {
         self.0.borrow().lines.len()
     }
 

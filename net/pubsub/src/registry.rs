@@ -86,7 +86,7 @@ impl Listeners for SharedRegistry {
         self.borrow().route(kind, channel).receivers
     }
 
-    fn keep_copies(&self) -> bool {
+    fn has_tracking_clients(&self) -> bool {
         self.is_tracked.get() || self.trackings.load(Ordering::Acquire) > 0
     }
 }
@@ -105,7 +105,7 @@ impl Registry {
                 .count();
             Entry { literal, home, ..Entry::default() }
         });
-        entry.counts.change(from, change.comes);
+        entry.counts.change(from, change.is_added);
         if entry.counts.is_empty() {
             names.swap_remove(&change.name);
             self.foreign -= usize::from(counts_as_foreign);
@@ -184,8 +184,8 @@ impl Registry {
 mod tests {
     use super::*;
 
-    fn change(registry: &mut Registry, lane: u16, kind: Kind, name: &'static str, comes: bool) {
-        let change = Change { kind, name: Bytes::from_static(name.as_bytes()), comes };
+    fn change(registry: &mut Registry, lane: u16, kind: Kind, name: &'static str, is_added: bool) {
+        let change = Change { kind, name: Bytes::from_static(name.as_bytes()), is_added };
         registry.change(LaneId(lane), &change, kind != Kind::Pattern && name != "away");
     }
 

@@ -204,7 +204,7 @@ impl PubSub {
         mailer: &mut Mailer,
         reserve: impl FnOnce(&Confirmation) -> u32,
     ) -> Option<Confirmation> {
-        let ended = changes.iter().filter(|change| !change.comes).cloned().collect();
+        let ended = changes.iter().filter(|change| !change.is_added).cloned().collect();
         let confirmation = Confirmation { connection, reply, ended };
         let remote = self.register_locally(changes, mailer);
         if remote.is_empty() && !must_follow_queue(&confirmation, &self.delivery) {
@@ -447,7 +447,7 @@ mod tests {
     #[test]
     fn nothing_is_published_while_a_lane_is_behind() {
         let ((mut pubsub, mut mailer), mut sink) = (pubsub(0), Vec::new());
-        let change = Change { kind: Kind::Channel, name: bytes("b"), comes: true };
+        let change = Change { kind: Kind::Channel, name: bytes("b"), is_added: true };
         pubsub.on_register(LaneId(1), &[change], None, &mut mailer);
         let large = message("b", &"x".repeat(IN_TRANSIT_BYTES_MAX.get()));
         assert!(pubsub.announce(&large, &mut mailer, &mut sink));

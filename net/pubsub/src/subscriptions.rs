@@ -44,7 +44,7 @@ impl Subscriptions {
             if !self.of(kind).contains(*name) {
                 let name = Bytes::copy_from_slice(name);
                 self.names[kind as usize].insert(name.clone());
-                update.changes.push(Change { kind, name, comes: true });
+                update.changes.push(Change { kind, name, is_added: true });
             }
             self.confirm(reply, word, kind, Some(name));
         }
@@ -69,7 +69,7 @@ impl Subscriptions {
         }
         for name in names {
             if self.names[kind as usize].shift_remove(&name) {
-                update.changes.push(Change { kind, name: name.clone(), comes: false });
+                update.changes.push(Change { kind, name: name.clone(), is_added: false });
             }
             self.confirm(reply, word, kind, Some(&name));
         }
@@ -80,7 +80,7 @@ impl Subscriptions {
     pub(crate) fn end_all(self) -> Vec<Change> {
         let kinds = [Kind::Channel, Kind::Pattern, Kind::Shard].into_iter().zip(self.names);
         let changes = kinds.flat_map(|(kind, names)| {
-            names.into_iter().map(move |name| Change { kind, name, comes: false })
+            names.into_iter().map(move |name| Change { kind, name, is_added: false })
         });
         changes.collect()
     }

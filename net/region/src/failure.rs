@@ -22,7 +22,9 @@ pub enum Failure {
     Tls(rustls::Error),
     #[error("did not complete a TLS handshake; check that this is its TLS port, or use redis://")]
     NotTls,
-    #[error("closed the connection without an answer; check that it is running, and whether it needs TLS")]
+    #[error(
+        "closed the connection without an answer; check that it is running, and whether it needs TLS"
+    )]
     ClosedAtOnce,
     #[error("closed the connection")]
     Closed,

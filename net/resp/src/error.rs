@@ -1,7 +1,6 @@
 //! Defines the protocol errors of requests. The messages are those that Redis sends after `ERR Protocol error: `,
 //! because users search for them.
 
-
 /// A malformed request. The parser has dropped the current command. The caller replies `-ERR Protocol error: <this>`
 /// and closes the connection, because the start of the next command is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,4 +47,3 @@ pub enum ProtocolError {
 fn printable(byte: u8) -> char {
     if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '?' }
 }
-

@@ -570,7 +570,11 @@ impl Run<'_> {
 
     /// Parses the number of arguments. Returns 0 for a command to skip, and None if the line is incomplete.
     fn count(&self, progress: &mut Progress) -> Result<Option<u32>, ProtocolError> {
-        if !self.number(progress, ProtocolError::InvalidMultibulkLength, ProtocolError::TooBigMultibulkCount)? {
+        if !self.number(
+            progress,
+            ProtocolError::InvalidMultibulkLength,
+            ProtocolError::TooBigMultibulkCount,
+        )? {
             return Ok(None);
         }
         let count = if progress.negative { 0 } else { progress.number };
@@ -599,7 +603,11 @@ impl Run<'_> {
                 None => return Ok(false),
             }
         }
-        if !self.number(progress, ProtocolError::InvalidBulkLength, ProtocolError::TooBigBulkCount)? {
+        if !self.number(
+            progress,
+            ProtocolError::InvalidBulkLength,
+            ProtocolError::TooBigBulkCount,
+        )? {
             return Ok(false);
         }
         let length = progress.number;

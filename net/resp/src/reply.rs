@@ -1,7 +1,6 @@
 //! Reads RESP2 and RESP3 replies, to find where one ends or to decode it. It is used to merge the replies of
 //! several lanes, and by clients and tests. It does not trust its input.
 
-
 /// Aggregates nested deeper than this are refused by `Value::parse`.
 pub const REPLY_DEPTH_MAX: usize = 32;
 /// The maximum length of a line in a reply, in bytes.

@@ -122,7 +122,7 @@ impl Outgoing {
         };
         // A flush bypasses flow control, because clients that already have their replies rely on it.
         let send_flush = |lane, sweep, mailer: &mut Mailer| {
-            if !mailer.ends_in_forgetting(lane) {
+            if !mailer.ends_with_invalidate_all(lane) {
                 mailer.post_note(lane, Note::InvalidateAll(sweep));
                 cover_redirects(lane, mailer);
             }

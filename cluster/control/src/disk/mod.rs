@@ -49,10 +49,7 @@ pub enum DiskError {
     /// The node would start in a new directory, because `port 0` was set or unset.
     #[error("this node would leave {} behind, because its directory is named after tls-port with port 0, and \
          after port otherwise: rename it to {} or, if it belongs to another node, create that directory", .old.display(), .new.display())]
-    LeftBehind {
-        old: PathBuf,
-        new: PathBuf,
-    },
+    LeftBehind { old: PathBuf, new: PathBuf },
 }
 
 const REMEDY: &str = "move the node's directory away to start as a new node, then remove the old node with \

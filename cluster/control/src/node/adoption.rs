@@ -37,7 +37,9 @@ enum Stage {
 /// Why this node must not bootstrap a cluster now.
 #[derive(Debug, thiserror::Error)]
 pub enum Obstacle {
-    #[error("this node is loading the keys that the cluster will adopt: INFO persistence shows the progress")]
+    #[error(
+        "this node is loading the keys that the cluster will adopt: INFO persistence shows the progress"
+    )]
     Loading,
     /// The donor has this node port.
     #[error("{0} has the keys that the cluster will adopt, so only that node can bootstrap it")]

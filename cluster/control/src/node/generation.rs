@@ -96,8 +96,10 @@ pub enum GenerationError {
     #[error("cannot start Raft: {0}")]
     Raft(String),
     /// There is no shard table to take over from. The node continues unchanged.
-    #[error("this node has no shard table to recover the cluster from: run the takeover at a \
-         node that was part of the cluster")]
+    #[error(
+        "this node has no shard table to recover the cluster from: run the takeover at a \
+         node that was part of the cluster"
+    )]
     NoTable,
 }
 

@@ -29,8 +29,10 @@ pub(super) fn choose(
 ) -> BTreeMap<Shard, Member> {
     let number = |node: NodeId| present.binary_search_by_key(&node, |host| host.node).ok();
     let is_present = |node| number(node).is_some();
-    let choices =
-        table.rows().zip(wanted).map(|((shard, row), wanted)| choice(shard, row, wanted, table, is_present));
+    let choices = table
+        .rows()
+        .zip(wanted)
+        .map(|((shard, row), wanted)| choice(shard, row, wanted, table, is_present));
     let choices: Vec<Choice> = choices.filter(|it| !it.nodes.is_empty()).collect();
     // The vacancies are filled first, because that usually evens out the nodes without any other handover.
     let has_vacancy = choices.iter().any(|it| it.is_vacant);

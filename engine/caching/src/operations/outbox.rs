@@ -18,7 +18,7 @@ impl Caching {
     /// Reports each write in a slot's hash of this name to the lane, and returns their number.
     pub fn announce_outbox(&mut self, entries: &Entries, slot: Slot, name: &[u8]) -> usize {
         let event = if is_refused_name(name) { Event::Refused } else { Event::Queued };
-        let hash = entries.glance::<Hash>(&entries.key(Database(0), name)).ok().flatten();
+        let hash = entries.peek_collection::<Hash>(&entries.key(Database(0), name)).ok().flatten();
         let keys = hash.into_iter().flat_map(HashView::iter).map(|(field, _)| {
             entries.key(Database(0), field.bytes(&mut itoa::Buffer::new())).into()
         });
@@ -184,7 +184,7 @@ pub(crate) fn look_into_outbox(
 }
 
 fn outbox_field<'s>(entries: &'s Entries, name: &[u8], key: &Key<'_>) -> Option<&'s [u8]> {
-    let hash = entries.glance::<Hash>(&entries.key(Database(0), name)).ok()??;
+    let hash = entries.peek_collection::<Hash>(&entries.key(Database(0), name)).ok()??;
     let Item::Text(field) = hash.get(key.bytes)? else { return None };
     Some(field)
 }
@@ -192,7 +192,7 @@ fn outbox_field<'s>(entries: &'s Entries, name: &[u8], key: &Key<'_>) -> Option<
 /// The client's write has been made, so this may exceed the memory limit.
 fn set_outbox_field(store: &mut impl Host, name: &[u8], key: &Key<'_>, field: &[u8]) {
     let hash = store.key(Database(0), name);
-    if store.glance::<Hash>(&hash).is_err() {
+    if store.peek_collection::<Hash>(&hash).is_err() {
         store.remove(&hash, Removal::Deleted);
     }
     store

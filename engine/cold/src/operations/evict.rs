@@ -269,7 +269,7 @@ fn rank_and_age(entries: &mut Entries, found: Found, spares_hot: bool) -> Option
     let lowered = |mask| (bits & mask > 0).then(|| bits - 1);
     let (level, aged, is_hot) = match entries.limits().policy {
         Policy::Adaptive | Policy::NoEviction => {
-            (bits & USES, Eviction::met(bits), bits & USES > 0)
+            (bits & USES, Eviction::after_pass(bits), bits & USES > 0)
         }
         Policy::AllkeysLru | Policy::VolatileLru => (bits & USES, lowered(USES), bits & USES > 1),
         Policy::AllkeysLfu | Policy::VolatileLfu => {

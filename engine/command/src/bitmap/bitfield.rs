@@ -109,7 +109,7 @@ pub fn bitfield(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
     let value = context.store.get_to_change(&key);
     let length = length_of(value)?;
-    context.limits.claim_kept(bytes_to_patch(value, last, 1))?;
+    context.limits.claim_stored(bytes_to_patch(value, last, 1))?;
     // A new key is written in several steps, which together are one fill.
     let is_fill = value.is_none() && context.store.sharing(key.bytes) == RegionMode::Invalidate;
     let mut changed = last >= length;

@@ -60,7 +60,7 @@ pub fn setbit(context: &mut Context<'_>) -> Result<(), CommandError> {
     let before = byte >> shift & 1;
     // Nothing is written if the bit exists and already has this value.
     if index >= length || before != bit {
-        context.limits.claim_kept(patched)?;
+        context.limits.claim_stored(patched)?;
         let byte = byte & !(1 << shift) | bit << shift;
         context.store.set_range(&key, index, &[byte])?;
         context.notify(NoticeClasses::STRING, "setbit", &key);

@@ -50,7 +50,8 @@ pub fn dump(context: &mut Context<'_>) -> Result<(), CommandError> {
     let now = context.store.now();
     let found = context.store.peek_shape(&key).is_some();
     context.store.looked_up(&key, found);
-    let Some(value) = context.store.peek(&key).filter(|value| !is_fully_expired(*value, now)) else {
+    let Some(value) = context.store.peek(&key).filter(|value| !is_fully_expired(*value, now))
+    else {
         context.reply.null();
         return Ok(());
     };

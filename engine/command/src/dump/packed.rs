@@ -158,7 +158,8 @@ pub fn ziplist(block: &[u8]) -> Option<Vec<Vec<u8>>> {
     let declared = u32::from_le_bytes(bytes.array()?);
     let tail = u32::from_le_bytes(bytes.array()?);
     let count = u16::from_le_bytes(bytes.array()?);
-    if usize::try_from(declared).ok()? != block.len() || usize::try_from(tail).ok()? >= block.len() {
+    if usize::try_from(declared).ok()? != block.len() || usize::try_from(tail).ok()? >= block.len()
+    {
         return None;
     }
     let mut elements = Vec::new();

@@ -267,8 +267,10 @@ impl Request {
         set: Option<SortedView<'_>>,
     ) -> Result<usize, CommandError> {
         let by_place = matches!(self.centre, Some(Centre::Point(_) | Centre::Centroid(_)));
-        let by_member =
-            matches!(self.centre, Some(Centre::Member(_) | Centre::MissingKey | Centre::Centroid(_)));
+        let by_member = matches!(
+            self.centre,
+            Some(Centre::Member(_) | Centre::MissingKey | Centre::Centroid(_))
+        );
         let round = matches!(self.shape, None | Some(Shape::Circle { .. }));
         let square = matches!(self.shape, None | Some(Shape::Box { .. }));
         match args.from(at) {

@@ -117,7 +117,7 @@ fn expire(
     name: &'static str,
 ) -> Result<(), CommandError> {
     let key = context.key(1);
-    context.store.glance::<Hash>(&key)?;
+    context.store.peek_collection::<Hash>(&key)?;
     let (now, rules) = (context.store.now(), context.rules());
     let at = field_expiry(unit, &context.args[2], now, rules, name)?;
     let count = |after: &[&[u8]]| match after {
@@ -186,7 +186,7 @@ fn write_integers(context: &mut Context<'_>, integers: &[i64]) {
 /// `HPERSIST key FIELDS numfields field [field …]`
 pub fn hpersist(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (key, rules) = (context.key(1), context.rules());
-    context.store.glance::<Hash>(&key)?;
+    context.store.peek_collection::<Hash>(&key)?;
     let fields = fields(context.args, rules)?;
     let answers = context.store.edit::<Hash, _>(&key, 0, |hash| {
         let mut persist = |field: &&[u8]| match hash.view().expiry(field) {
@@ -246,7 +246,7 @@ fn times(context: &mut Context<'_>, convert: fn(Due, Now) -> u64) -> Result<(), 
 /// `HGETDEL key FIELDS numfields field [field …]`
 pub fn hgetdel(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (key, rules) = (context.key(1), context.rules());
-    let view = context.store.glance::<Hash>(&key)?;
+    let view = context.store.peek_collection::<Hash>(&key)?;
     let fields = fields(context.args, rules)?;
     claim_values(context.limits, view, fields)?;
     let reply = &mut *context.reply;
@@ -349,7 +349,7 @@ const HSETEX: ExpirySyntax = ExpirySyntax {
 /// follow the fields.
 pub fn hgetex(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    context.store.glance::<Hash>(&key)?;
+    context.store.peek_collection::<Hash>(&key)?;
     let (now, rules) = (context.store.now(), context.rules());
     let mut wanted = ExpiryChange::Unspecified;
     let fields = fields_among_options(
@@ -359,12 +359,14 @@ pub fn hgetex(context: &mut Context<'_>) -> Result<(), CommandError> {
         |word, rest| HGETEX.take(&mut wanted, word, rest, now, rules),
     )?;
     let expiry = match wanted {
-        ExpiryChange::Unspecified | ExpiryChange::Keep => return write_values(context, &key, fields),
+        ExpiryChange::Unspecified | ExpiryChange::Keep => {
+            return write_values(context, &key, fields);
+        }
         ExpiryChange::Never => None,
         ExpiryChange::At(at) => Some(at),
     };
     let past = expiry.is_some_and(|at| at.is_due(context.store.expiry_now()));
-    claim_values(context.limits, context.store.glance::<Hash>(&key)?, fields)?;
+    claim_values(context.limits, context.store.peek_collection::<Hash>(&key)?, fields)?;
     let reply = &mut *context.reply;
     // The reply starts only after the memory check has passed. The fields are processed in order, so with an expiry in
     // the past, a repeated field is null the second time.
@@ -416,8 +418,12 @@ struct SetRequest<'a> {
 impl<'a> SetRequest<'a> {
     /// Parses the arguments after the key.
     fn parse(args: Args<'a>, now: Now, rules: Rules) -> Result<Self, CommandError> {
-        let mut request =
-            Self { key: None, presence: Presence::Any, wanted: ExpiryChange::Unspecified, pairs: &[] };
+        let mut request = Self {
+            key: None,
+            presence: Presence::Any,
+            wanted: ExpiryChange::Unspecified,
+            pairs: &[],
+        };
         request.pairs = fields_among_options(
             args.from(2),
             2,

@@ -94,8 +94,9 @@ fn patterns<'a>(
 impl<'a> Options<'a> {
     fn parse(context: &Context<'a>, writes: bool, is_local: bool) -> Result<Self, CommandError> {
         let args = context.args;
-        let check =
-            |pattern, refusal| if is_local { check_reach(context, pattern, refusal) } else { Ok(()) };
+        let check = |pattern, refusal| {
+            if is_local { check_reach(context, pattern, refusal) } else { Ok(()) }
+        };
         let mut options = Self {
             by: None,
             get: Vec::new(),
@@ -286,13 +287,14 @@ fn claim(
     is_local: bool,
 ) -> Result<(), CommandError> {
     let store = &*context.store;
-    let (length, bytes) = match (store.glance::<List>(key), store.glance::<Set>(key)) {
-        (Ok(list), _) => list.map_or((0, 0), |list| (list.len(), list.bytes())),
-        (_, Ok(set)) => set.map_or((0, 0), |set| (set.len(), set.bytes())),
-        (Err(_), Err(_)) => {
-            store.glance::<SortedSet>(key)?.map_or((0, 0), |set| (set.len(), set.bytes()))
-        }
-    };
+    let (length, bytes) =
+        match (store.peek_collection::<List>(key), store.peek_collection::<Set>(key)) {
+            (Ok(list), _) => list.map_or((0, 0), |list| (list.len(), list.bytes())),
+            (_, Ok(set)) => set.map_or((0, 0), |set| (set.len(), set.bytes())),
+            (Err(_), Err(_)) => store
+                .peek_collection::<SortedSet>(key)?
+                .map_or((0, 0), |set| (set.len(), set.bytes())),
+        };
     let chosen = options.range(length).len();
     let read = if options.keeps_order() { chosen } else { length };
     let mut elements = read.saturating_mul(2);

@@ -60,7 +60,7 @@ fn move_element(
     let element = peek(context.store, &from)?.and_then(|list| list.peek(ends.from));
     if let Some(element) = element {
         // The element is copied out of the source, into the destination and into the reply.
-        limits.claim_kept(element.len().saturating_mul(2))?;
+        limits.claim_stored(element.len().saturating_mul(2))?;
     }
     let Some(element) = element.map(|item| item.to_vec()) else {
         return match if_empty {

@@ -60,7 +60,11 @@ pub fn lpos(context: &mut Context<'_>) -> Result<(), CommandError> {
     if let Some(list) = context.store.view::<List>(&key)? {
         let length = list.len();
         let comparisons = if options.len_max == 0 { length } else { options.len_max.min(length) };
-        context.limits.claim_of(comparisons / list::COMPARISONS_PER_ELEMENT, length, list.bytes())?;
+        context.limits.claim_of(
+            comparisons / list::COMPARISONS_PER_ELEMENT,
+            length,
+            list.bytes(),
+        )?;
         let items = if options.reverse { list.iter_rev() } else { list.iter() };
         let scan_limit = if options.len_max == 0 { length } else { options.len_max };
         let wanted = match options.count {

@@ -205,13 +205,13 @@ fn extend(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcom
         return Ok(Err(Refusal::NotStored));
     }
     if options.mode == Mode::Append {
-        limits.claim_kept(bytes_to_patch(Some(item.value), old_bytes, added.len()))?;
+        limits.claim_stored(bytes_to_patch(Some(item.value), old_bytes, added.len()))?;
         context.store.mark_fresh(key);
         context.store.append(key, added)?;
         context.store.annotate(key, stamped(None));
         context.notify(NoticeClasses::STRING, "append", key);
     } else {
-        limits.claim_kept(bytes)?;
+        limits.claim_stored(bytes)?;
         let (text, flags) = (with_bytes(item.value, |old| [added, old].concat())?, item.flags);
         context.store.mark_fresh(key);
         put_with(context, key, NewValue::Text(&text), Expiry::Keep, Some(stamped(Some(flags))))?;

@@ -5,7 +5,7 @@ use crate::spec::ServeCommand as On;
 
 commands! { PUBSUB;
     "psubscribe" AtLeast(2) Neither None Single => Serve(On::Psubscribe), "pattern [pattern ...]"
-        [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] [] []
+        [PUBSUB NOSCRIPT LOADING STALE WHILE_SUBSCRIBED ANSWERS_BY_PUSH] [PUBSUB] [] []
         PubSub "2.0.0" "O(N) in the patterns" "Subscribes to the channels that match patterns.",
         needs ChannelPatterns;
     "publish" Exactly(3) Neither None Single => Serve(On::Publish), "channel message"
@@ -18,7 +18,7 @@ commands! { PUBSUB;
         PubSub "2.8.0" "Depends on the subcommand" "Inspects channels and their subscribers."
         of PUBSUB_SUBCOMMANDS;
     "punsubscribe" AtLeast(1) Neither None Single => Serve(On::Punsubscribe), "[pattern [pattern ...]]"
-        [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] [] []
+        [PUBSUB NOSCRIPT LOADING STALE WHILE_SUBSCRIBED ANSWERS_BY_PUSH] [PUBSUB] [] []
         PubSub "2.0.0" "O(N) in the patterns" "Unsubscribes from the given patterns, or from all of them.";
     "spublish" Exactly(3) Neither First Single => Serve(On::Spublish), "shardchannel message"
         [PUBSUB LOADING STALE FAST MAY_REPLICATE NO_BARRIER PUBLISHES] [PUBSUB] ["not_key"] []
@@ -27,20 +27,20 @@ commands! { PUBSUB;
         needs Channel;
     "ssubscribe" AtLeast(2) Neither All Single => Serve(On::Ssubscribe),
         "shardchannel [shardchannel ...]"
-        [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] ["not_key"] []
+        [PUBSUB NOSCRIPT LOADING STALE WHILE_SUBSCRIBED ANSWERS_BY_PUSH] [PUBSUB] ["not_key"] []
         PubSub "7.0.0" "O(N) in the channels" "Subscribes to shard channels.",
         needs Channels;
     "subscribe" AtLeast(2) Neither None Single => Serve(On::Subscribe), "channel [channel ...]"
-        [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] [] []
+        [PUBSUB NOSCRIPT LOADING STALE WHILE_SUBSCRIBED ANSWERS_BY_PUSH] [PUBSUB] [] []
         PubSub "2.0.0" "O(N) in the channels" "Subscribes to channels.",
         needs Channels;
     "sunsubscribe" AtLeast(1) Neither All Single => Serve(On::Sunsubscribe),
         "[shardchannel [shardchannel ...]]"
-        [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] ["not_key"] []
+        [PUBSUB NOSCRIPT LOADING STALE WHILE_SUBSCRIBED ANSWERS_BY_PUSH] [PUBSUB] ["not_key"] []
         PubSub "7.0.0" "O(N) in the channels"
         "Unsubscribes from the given shard channels, or from all of them.";
     "unsubscribe" AtLeast(1) Neither None Single => Serve(On::Unsubscribe), "[channel [channel ...]]"
-        [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] [] []
+        [PUBSUB NOSCRIPT LOADING STALE WHILE_SUBSCRIBED ANSWERS_BY_PUSH] [PUBSUB] [] []
         PubSub "2.0.0" "O(N) in the channels" "Unsubscribes from the given channels, or from all of them.";
 }
 

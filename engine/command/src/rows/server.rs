@@ -27,10 +27,10 @@ commands! { SERVER;
         Connection "6.0.0" "O(1)"
         "Selects the protocol version and returns information about the server.", hides OfHello;
     "ping" AtLeast(1) Neither None Single => Serve(On::Ping), "[message]"
-        [FAST NO_BARRIER WHILE_LISTENING] [CONNECTION] [] [ALL_SHARDS SUCCEEDED]
+        [FAST NO_BARRIER WHILE_SUBSCRIBED] [CONNECTION] [] [ALL_SHARDS SUCCEEDED]
         Connection "1.0.0" "O(1)" "Returns PONG, or the given message.";
     "quit" AtLeast(1) Neither None Single => Serve(On::Quit), ""
-        [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY RUNS_IN_MULTI WHILE_LISTENING]
+        [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY RUNS_IN_MULTI WHILE_SUBSCRIBED]
         [CONNECTION] [] []
         Connection "1.0.0" "O(1)" "Closes the connection.", instead "7.2.0" "closing the connection";
     "readonly" Exactly(1) Neither None Single => Serve(On::ReadOnly), ""
@@ -40,7 +40,7 @@ commands! { SERVER;
         [LOADING STALE FAST NO_BARRIER] [CONNECTION] [] []
         Cluster "3.0.0" "O(1)" "Reverses READONLY.";
     "reset" Exactly(1) Neither None Single => Serve(On::Reset), ""
-        [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY RUNS_IN_MULTI ENDS_MULTI WHILE_LISTENING]
+        [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY RUNS_IN_MULTI ENDS_MULTI WHILE_SUBSCRIBED]
         [CONNECTION] [] []
         Connection "6.2.0" "O(1)" "Resets the connection to its initial state.";
     "select" Exactly(2) Neither None Single => Serve(On::Select), "index"

@@ -96,7 +96,7 @@ fn glance_all<'s>(
     store: &'s Store,
     keys: &[Key<'_>],
 ) -> Result<Vec<Option<SetView<'s>>>, CommandError> {
-    keys.iter().map(|key| Ok(store.glance::<Set>(key)?)).collect()
+    keys.iter().map(|key| Ok(store.peek_collection::<Set>(key)?)).collect()
 }
 
 /// Checks the cost of the operation against the handler's limits. A member may be looked up, copied and inserted into a
@@ -213,7 +213,9 @@ fn store(
     let sets = glance_all(context.store, &keys)?;
     claim(context.limits, operation, &sets)?;
     let result = match operation {
-        Operation::Intersection => set_of(intersection_of(&sets).into_iter().flatten(), context.store),
+        Operation::Intersection => {
+            set_of(intersection_of(&sets).into_iter().flatten(), context.store)
+        }
         Operation::Union => union_of(&sets, context.store),
         Operation::Difference => set_of(difference_of(&sets).into_iter(), context.store),
     };

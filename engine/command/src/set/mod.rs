@@ -105,7 +105,7 @@ pub fn smove(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Ok(());
     };
     let there = source.contains(member);
-    context.store.glance::<Set>(&to)?;
+    context.store.peek_collection::<Set>(&to)?;
     if !there || from.bytes == to.bytes {
         context.reply.integer(i64::from(there));
         return Ok(());
@@ -184,7 +184,7 @@ fn pop_one(context: &mut Context<'_>, key: &Key<'_>) -> Result<(), CommandError>
 /// Replies with all members and removes the key. Its memory is freed in slices.
 fn pop_all(context: &mut Context<'_>, key: &Key<'_>, length: usize) -> Result<(), CommandError> {
     context.reply.set(length);
-    let Some(set) = context.store.glance::<Set>(key)? else { return Ok(()) };
+    let Some(set) = context.store.peek_collection::<Set>(key)? else { return Ok(()) };
     for member in set.iter() {
         write_item(context.reply, member);
     }

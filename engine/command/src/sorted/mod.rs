@@ -230,7 +230,9 @@ pub(crate) fn add_scored(
     let mut additions = Additions::default();
     if !(absent && options.condition == Condition::Present) {
         context.store.edit::<SortedSet, _>(&key, growth, |set| {
-            members.iter().try_for_each(|&(given, member)| additions.add(set, options, given, member))
+            members
+                .iter()
+                .try_for_each(|&(given, member)| additions.add(set, options, given, member))
         })??;
     }
     if additions.added + additions.changed > 0 {

@@ -19,7 +19,7 @@ fn take(
     end: End,
     count: usize,
 ) -> Result<Vec<Scored>, CommandError> {
-    if let Some(set) = context.store.glance::<SortedSet>(key)? {
+    if let Some(set) = context.store.peek_collection::<SortedSet>(key)? {
         let members = match end {
             End::Front => set.range(0, count),
             End::Back => set.range_rev(set.len().saturating_sub(1), count),

@@ -224,7 +224,7 @@ fn remove(
     ranks: impl Fn(SortedView<'_>) -> Range<usize>,
 ) -> Result<(), CommandError> {
     let key = context.key(1);
-    if let Some(set) = context.store.glance::<SortedSet>(&key)? {
+    if let Some(set) = context.store.peek_collection::<SortedSet>(&key)? {
         let doomed = ranks(set);
         let visits = doomed.len().saturating_mul(VISITS_PER_MEMBER);
         claim_members(context.limits, visits, set, set.range(doomed.start, doomed.len()))?;

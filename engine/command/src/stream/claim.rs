@@ -144,7 +144,8 @@ pub fn xclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
     let arguments = context.args.from(5);
     let ids: Vec<StreamId> = arguments.iter().map_while(|text| id(text).ok()).collect();
     let options = Options::parse(&arguments[ids.len()..], context.store.now().wall)?;
-    if let (Some(stream), false) = (context.store.glance::<Stream>(&key)?, options.just_id) {
+    if let (Some(stream), false) = (context.store.peek_collection::<Stream>(&key)?, options.just_id)
+    {
         let entries = ids.iter().filter_map(|id| stream.get(*id));
         claim_bytes_of(context.limits, stream, entries)?;
     }

@@ -45,7 +45,7 @@ pub fn stream(context: &mut Context<'_>) -> Result<(), CommandError> {
     // As in Redis, the key is checked before the options.
     context.store.view::<Stream>(&key)?.ok_or(CommandError::NoSuchKey)?;
     let full = full_count(context)?;
-    let stream = context.store.glance::<Stream>(&key)?.ok_or(CommandError::NoSuchKey)?;
+    let stream = context.store.peek_collection::<Stream>(&key)?.ok_or(CommandError::NoSuchKey)?;
     if let Some(count) = full {
         // Each pending entry is listed twice, under its group and under its consumer.
         let pending = stream.groups().map(|(_, group)| 2 * group.pending_len().min(count));

@@ -178,7 +178,7 @@ pub fn xadd(context: &mut Context<'_>) -> Result<(), CommandError> {
         context.reply.null();
         return Ok(());
     }
-    if let (Some(trim), Some(stream)) = (trim, context.store.glance::<Stream>(&key)?) {
+    if let (Some(trim), Some(stream)) = (trim, context.store.peek_collection::<Stream>(&key)?) {
         trim::claim(context.limits, stream, trim, options.references)?;
     }
     let now = context.store.now().wall;

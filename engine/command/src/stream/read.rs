@@ -159,7 +159,8 @@ pub fn xread(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     for (index, after) in &served {
         let key = context.key(*index);
-        let stream = context.store.glance::<Stream>(&key)?.expect("its existence was checked");
+        let stream =
+            context.store.peek_collection::<Stream>(&key)?.expect("its existence was checked");
         let from = after.next().expect("a greater id exists");
         let entries = stream.range(from, StreamId::MAX);
         claim_entries(context.limits, stream, entries, limit(options.count))?;
@@ -257,7 +258,8 @@ pub fn xreadgroup(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     for (index, from) in &served {
         let key = context.key(*index);
-        let stream = context.store.glance::<Stream>(&key)?.expect("its existence was checked");
+        let stream =
+            context.store.peek_collection::<Stream>(&key)?.expect("its existence was checked");
         let known = stream.group(group).expect("its existence was checked");
         claim_reading(context.limits, stream, known, consumer, *from, &options)?;
     }

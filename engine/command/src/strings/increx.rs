@@ -120,7 +120,7 @@ impl Number for Extended {
     }
 
     fn answer(self, context: &mut Context<'_>) {
-        context.reply.spelled_double(&self.to_text());
+        context.reply.formatted_double(&self.to_text());
     }
 }
 

@@ -162,7 +162,7 @@ pub fn getex(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     length_of(context.store.peek(&key))?;
     let expiry = match option {
-        ExpiryOption::Unsaid | ExpiryOption::Keep => None,
+        ExpiryOption::Unspecified | ExpiryOption::Keep => None,
         ExpiryOption::Persist => Some(None),
         ExpiryOption::Given(unit, text) => {
             Some(Some(options::expiry_time(unit, text, context.store.now(), "getex")?))
@@ -423,7 +423,7 @@ pub fn append(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Err(CommandError::StringTooLong);
     }
     if value.is_some() {
-        limits.claim_kept(bytes_to_patch(value, length, suffix.len()))?;
+        limits.claim_stored(bytes_to_patch(value, length, suffix.len()))?;
     }
     let length = length + suffix.len();
     if context.store.get_to_change(&key).is_some() {
@@ -454,7 +454,7 @@ pub fn setrange(context: &mut Context<'_>) -> Result<(), CommandError> {
     if offset.saturating_add(patch.len()) > limits.value_bytes_max {
         return Err(CommandError::StringTooLong);
     }
-    limits.claim_kept(bytes_to_patch(value, offset, patch.len()))?;
+    limits.claim_stored(bytes_to_patch(value, offset, patch.len()))?;
     let length = context.store.set_range(&key, offset, patch)?;
     context.notify(NoticeClasses::STRING, "setrange", &key);
     context.reply.integer(length as i64);

@@ -126,8 +126,9 @@ fn ask(answer: &mut dyn FnMut(&[&[u8]]) -> Vec<u8>) -> Vec<String> {
     let mut fields: Vec<&str> = fields.trim_matches(['[', ']']).split(' ').collect();
     fields.sort_unstable();
     answers.push(fields.join(" "));
-    answers
-        .push(comparable_stream_info(&show(&answer(&[b"XINFO", b"STREAM", b"k", b"FULL", b"COUNT", b"0"]))));
+    answers.push(comparable_stream_info(&show(&answer(&[
+        b"XINFO", b"STREAM", b"k", b"FULL", b"COUNT", b"0",
+    ]))));
     answers
 }
 

@@ -8,7 +8,8 @@ use ringlane_base::Database;
 use ringlane_store::Budget;
 
 use crate::support::{
-    Lane, NOW, check_full, check_notifications, compared, elements, run_on, notifications_of, script, walk,
+    Lane, NOW, check_full, check_notifications, compared, elements, notifications_of, run_on,
+    script, walk,
 };
 
 const WRONG: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";

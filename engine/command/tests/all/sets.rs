@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use ringlane_command::table;
 use ringlane_store::Budget;
 
-use crate::support::{Lane, check_full, check_notifications, compared, elements, run_on, walk, words};
+use crate::support::{
+    Lane, check_full, check_notifications, compared, elements, run_on, walk, words,
+};
 
 const WRONG: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 

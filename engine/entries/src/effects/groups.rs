@@ -5,7 +5,7 @@
 
 use ringlane_base::wire::{Malformed, Reader, Wire};
 use ringlane_base::{Millis, SHARD_COUNT, Shard, Slot};
-use ringlane_values::memory::ROOM_BYTES_MAX;
+use ringlane_values::memory::RETAINED_BYTES_MAX;
 
 use crate::effects::withheld::Withheld;
 use crate::{Detail, Effect, Entries, Listener, Name};
@@ -66,7 +66,8 @@ impl Groups {
 
     /// Recycles the buffer of a group that has been handed out.
     fn end(&mut self, mut group: Vec<u8>) {
-        let bytes_max = if self.spare.len() < SPARE_MAX { ROOM_BYTES_MAX } else { SMALL_BYTES_MAX };
+        let bytes_max =
+            if self.spare.len() < SPARE_MAX { RETAINED_BYTES_MAX } else { SMALL_BYTES_MAX };
         if group.capacity() <= bytes_max && self.spare.len() < SMALL_SPARE_MAX {
             group.clear();
             self.spare.push(group);

@@ -14,7 +14,7 @@ use std::fmt;
 use ringlane_base::wire::{Malformed, Reader, Wire, choices};
 use ringlane_base::{Database, Due, Millis, Shard};
 use ringlane_values::TypeName;
-use ringlane_values::memory::ROOM_BYTES_MAX;
+use ringlane_values::memory::RETAINED_BYTES_MAX;
 use ringlane_values::types::rebuild::{self, Progress};
 use ringlane_values::types::{
     Changes, HashChange, ListChange, SetChange, SortedChange, StreamChange,
@@ -358,7 +358,7 @@ impl Effects {
     /// Removes all effects, and frees excess capacity.
     pub fn clear(&mut self) {
         self.0.clear();
-        self.0.shrink_to(ROOM_BYTES_MAX);
+        self.0.shrink_to(RETAINED_BYTES_MAX);
     }
 }
 

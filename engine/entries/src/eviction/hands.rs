@@ -133,7 +133,7 @@ impl Hand {
     }
 
     /// The estimated idle time of an entry that this hand found unused: half a lap, in milliseconds.
-    pub fn rest_ms(&self) -> u64 {
+    pub fn estimated_idle_ms(&self) -> u64 {
         self.lap_ms / 2
     }
 

@@ -94,14 +94,14 @@ impl Queues {
     }
 
     #[inline]
-    pub fn came(&mut self, clock: u8, weight: usize) {
+    pub fn add_entry(&mut self, clock: u8, weight: usize) {
         let queue = self.of(clock);
         queue.entries += 1;
         queue.bytes += weight;
     }
 
     #[inline]
-    pub fn went(&mut self, clock: u8, weight: usize) {
+    pub fn remove_entry(&mut self, clock: u8, weight: usize) {
         let queue = self.of(clock);
         queue.entries -= 1;
         queue.bytes -= weight;
@@ -226,7 +226,7 @@ impl Eviction {
 
     /// Returns the eviction bits of a new entry with this hash.
     #[inline]
-    pub fn newborn(&mut self, hash: u64, stats: &mut Stats) -> u8 {
+    pub fn initial_bits(&mut self, hash: u64, stats: &mut Stats) -> u8 {
         match self.policy {
             Policy::Adaptive => self.initial_adaptive_bits(hash, stats),
             Policy::AllkeysLru | Policy::VolatileLru => FRESH | 1,
@@ -258,7 +258,7 @@ impl Eviction {
 
     /// The bits of an entry after its queue's hand has passed it under `adaptive`, or None if it is to be evicted.
     #[inline]
-    pub fn met(clock: u8) -> Option<u8> {
+    pub fn after_pass(clock: u8) -> Option<u8> {
         if clock & MAIN != 0 {
             (clock & USES != 0).then(|| clock - 1)
         } else if clock & USES != 0 {
@@ -306,13 +306,13 @@ impl Eviction {
     }
 
     #[inline]
-    pub fn came(&mut self, clock: u8, weight: usize) {
-        self.queues.came(clock, weight);
+    pub fn add_entry(&mut self, clock: u8, weight: usize) {
+        self.queues.add_entry(clock, weight);
     }
 
     #[inline]
-    pub fn went(&mut self, clock: u8, weight: usize) {
-        self.queues.went(clock, weight);
+    pub fn remove_entry(&mut self, clock: u8, weight: usize) {
+        self.queues.remove_entry(clock, weight);
     }
 
     /// Adds or subtracts many entries at once.

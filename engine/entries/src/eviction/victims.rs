@@ -11,7 +11,7 @@ use crate::table::found::handle_at;
 use crate::{Entries, Entry, Found, Key, Policy};
 
 /// The maximum number of entries that one search for a victim checks before it settles for an entry that has been used.
-pub const LOOKS_MAX: usize = 512;
+pub const VICTIM_CHECKS_MAX: usize = 512;
 /// The number of entries that a sampling policy compares.
 const SAMPLES: usize = 16;
 /// If fewer than one key in this many has an expiry, volatile policies find their victims through the timer wheels.
@@ -124,21 +124,21 @@ impl Entries {
                 continue;
             }
             checks += 1;
-            if checks > LOOKS_MAX {
+            if checks > VICTIM_CHECKS_MAX {
                 return Some(found);
             }
-            match Eviction::met(clock) {
+            match Eviction::after_pass(clock) {
                 Some(next) => self.set_clock(found, next),
                 None => return Some(found),
             }
         }
     }
 
-    /// Decrements the counter of each entry under the hand until it finds one at zero. After `LOOKS_MAX` entries,
+    /// Decrements the counter of each entry under the hand until it finds one at zero. After `VICTIM_CHECKS_MAX` entries,
     /// returns the one with the lowest counter.
     pub fn aged_victim(&mut self, counter: u8, volatile: bool) -> Option<Found> {
         let mut least: Option<(u8, Found)> = None;
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..VICTIM_CHECKS_MAX {
             let found = self.candidate(|store| store.step(false))?;
             let entry = self.entry(found);
             let header = entry.header();

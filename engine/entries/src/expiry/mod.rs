@@ -40,6 +40,6 @@ pub fn has_only_due_fields(entry: Entry<'_>, now: Now) -> bool {
 
 /// Whether some field of the entry has an expiry.
 #[inline]
-pub fn is_fielded(entry: Entry<'_>) -> bool {
+pub fn has_expiring_fields(entry: Entry<'_>) -> bool {
     !next_field_expiry(entry).is_none()
 }

@@ -98,8 +98,11 @@ impl Entries {
     /// Rebuilds the wheels when too many of their items are stale, because keys were deleted or their expiry was
     /// shortened repeatedly. Also schedules the keys of promoted shards.
     pub(crate) fn rebuild_wheels(&mut self, budget: usize) -> usize {
-        let expiring = self.databases.expiring_entries() + self.databases.entries_with_expiring_fields();
-        if self.upkeep.wheel_rebuild.is_none() && self.wheels.items() > expiring * 2 + STALE_ITEMS_MIN {
+        let expiring =
+            self.databases.expiring_entries() + self.databases.entries_with_expiring_fields();
+        if self.upkeep.wheel_rebuild.is_none()
+            && self.wheels.items() > expiring * 2 + STALE_ITEMS_MIN
+        {
             self.wheels.clear();
             self.upkeep.wheel_rebuild = Some(Default::default());
         }

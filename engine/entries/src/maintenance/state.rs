@@ -59,7 +59,7 @@ impl Upkeep {
     }
 
     /// Queues a large collection to be freed in slices. A small or shared one is dropped immediately.
-    pub fn bury_large(&mut self, large: Arc<Collection>) {
+    pub fn defer_free_large(&mut self, large: Arc<Collection>) {
         // A shared collection is left to its other holder, whose next change would otherwise have to copy it.
         let bytes = large.bytes();
         if bytes > LARGE_BYTES_MIN && Arc::strong_count(&large) == 1 {

@@ -121,12 +121,12 @@ impl Entries {
 
     /// Frees a collection that no longer belongs to a key, in slices if it is large.
     #[inline]
-    pub fn bury_large(&mut self, large: Arc<Collection>) {
-        self.upkeep.bury_large(large);
+    pub fn defer_free_large(&mut self, large: Arc<Collection>) {
+        self.upkeep.defer_free_large(large);
     }
 
     /// Returns the bytes of the large collections that wait to be freed.
-    pub fn buried_bytes(&self) -> usize {
+    pub fn deferred_large_bytes(&self) -> usize {
         self.upkeep.large_bytes
     }
 

@@ -19,18 +19,18 @@ pub mod slab;
 
 /// The number of keys that each prefetch stage handles per step. A key needs five or six cache lines in total, and a
 /// CPU drops prefetches beyond about two dozen.
-pub const KEYS_TOGETHER: usize = 4;
+pub const KEYS_PER_PREFETCH: usize = 4;
 /// The number of lookups that are prefetched together when no command runs in between, which allows more than
-/// `KEYS_TOGETHER`.
-pub const TRACES_TOGETHER: usize = 2 * KEYS_TOGETHER;
-/// Prefetches the cache lines of at most `TRACES_TOGETHER` items, computing all addresses first. A prefetch stalls
+/// `KEYS_PER_PREFETCH`.
+pub const LOOKUPS_PER_PREFETCH: usize = 2 * KEYS_PER_PREFETCH;
+/// Prefetches the cache lines of at most `LOOKUPS_PER_PREFETCH` items, computing all addresses first. A prefetch stalls
 /// later instructions while its address is translated, but adjacent prefetches are translated in parallel.
 #[inline(always)]
-pub fn ask_together<T, const N: usize>(
+pub fn prefetch_together<T, const N: usize>(
     items: impl IntoIterator<Item = T>,
     lines_of: impl Fn(T) -> Option<[*const u8; N]>,
 ) {
-    let mut asked = ArrayVec::<_, TRACES_TOGETHER>::new();
+    let mut asked = ArrayVec::<_, LOOKUPS_PER_PREFETCH>::new();
     for item in items {
         if let Some(lines) = lines_of(item) {
             asked.push(lines);

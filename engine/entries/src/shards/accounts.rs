@@ -23,7 +23,7 @@ impl Entries {
             account.counts.outboxes += usize::from(is_outbox);
             account.counts.fields_changed(false, fielded);
             account.counts.add_expiry(expiry);
-            account.queues.came(clock, weight);
+            account.queues.add_entry(clock, weight);
             if role != Role::Own {
                 return false;
             }
@@ -31,9 +31,9 @@ impl Entries {
         if is_outbox {
             *self.databases.outboxes_mut(physical) += 1;
         }
-        self.databases.came(physical, expiry);
+        self.databases.add_entry(physical, expiry);
         self.databases.fields_changed(physical, false, fielded);
-        self.eviction.came(clock, weight);
+        self.eviction.add_entry(clock, weight);
         true
     }
 
@@ -51,7 +51,7 @@ impl Entries {
             account.counts.outboxes -= usize::from(is_outbox);
             account.counts.fields_changed(fielded, false);
             account.counts.remove_expiry(expiry);
-            account.queues.went(clock, weight);
+            account.queues.remove_entry(clock, weight);
             if role != Role::Own {
                 return;
             }
@@ -60,8 +60,8 @@ impl Entries {
         if is_outbox {
             *self.databases.outboxes_mut(physical) -= 1;
         }
-        self.databases.went(physical, expiry);
-        self.eviction.went(clock, weight);
+        self.databases.remove_entry(physical, expiry);
+        self.eviction.remove_entry(clock, weight);
     }
 
     /// Updates the counts after an entry's expiry has changed from `before` to `now`.
@@ -107,14 +107,14 @@ impl Entries {
     #[inline]
     pub(crate) fn weight_changed(&mut self, slot: usize, before: (u8, usize), now: (u8, usize)) {
         if let Some((account, role)) = self.shards.account(slot) {
-            account.queues.went(before.0, before.1);
-            account.queues.came(now.0, now.1);
+            account.queues.remove_entry(before.0, before.1);
+            account.queues.add_entry(now.0, now.1);
             if role != Role::Own {
                 return;
             }
         }
-        self.eviction.went(before.0, before.1);
-        self.eviction.came(now.0, now.1);
+        self.eviction.remove_entry(before.0, before.1);
+        self.eviction.add_entry(now.0, now.1);
     }
 
     /// Prefetches the account that a write to the shard changes.

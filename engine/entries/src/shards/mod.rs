@@ -14,7 +14,7 @@ use ringlane_base::{Due, SLOTS_PER_SHARD, Shard};
 use crate::classes::OUTBOX_PREFIX;
 use crate::databases::Counts;
 use crate::eviction::{Queues, queue_bits, weight_of};
-use crate::expiry::is_fielded;
+use crate::expiry::has_expiring_fields;
 use crate::table::entry::Entry;
 use crate::table::summary::Summary;
 
@@ -117,7 +117,7 @@ impl Counted {
             physical: header.physical(),
             clock: queue_bits(entry),
             expiry: entry.expiry(),
-            fielded: is_fielded(entry),
+            fielded: has_expiring_fields(entry),
             is_outbox: entry.key().starts_with(OUTBOX_PREFIX),
             is_cold: header.is_cold(),
             weight: weight_of(entry),

@@ -575,7 +575,7 @@ impl<'a> Entry<'a> {
         Self { start: unsafe { slab.place_pointer(place) }, life: PhantomData }
     }
 
-    /// Returns the entry's address, from which `again` can recreate the view.
+    /// Returns the entry's address, from which `from_place` can recreate the view.
     #[inline]
     pub fn place(self) -> NonNull<u8> {
         self.start
@@ -586,7 +586,7 @@ impl<'a> Entry<'a> {
     /// # Safety
     /// The entry is still at that address, and stays there for `'a`.
     #[inline]
-    pub unsafe fn again(place: NonNull<u8>) -> Self {
+    pub unsafe fn from_place(place: NonNull<u8>) -> Self {
         Self { start: place, life: PhantomData }
     }
 
@@ -752,7 +752,9 @@ impl<'a> Entry<'a> {
                 Encoding::Outside => match &self.outside().heap {
                     HeapValue::Blob(bytes) => Value::Blob(bytes),
                     HeapValue::Other(Other::Chunks(_)) => return None,
-                    HeapValue::Other(Other::Large(_)) => unreachable!("a string is not a collection"),
+                    HeapValue::Other(Other::Large(_)) => {
+                        unreachable!("a string is not a collection")
+                    }
                 },
                 Encoding::Compressed | Encoding::Cold => return None,
             })

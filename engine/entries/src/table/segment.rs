@@ -233,7 +233,9 @@ impl Segment {
         self.prefetch_all(memory.slab());
         let mut table = Table::with_capacity_in(capacity, memory);
         for handle in self.table.drain() {
-            table.insert_unique(hash_of(&handle), handle, |_| unreachable!("the capacity is sufficient"));
+            table.insert_unique(hash_of(&handle), handle, |_| {
+                unreachable!("the capacity is sufficient")
+            });
         }
         self.table = table;
         self.generation = self.generation.wrapping_add(1);

@@ -49,7 +49,7 @@ pub enum SegmentId {
 
 /// A stage in prefetching the path to a segment, in a slot that has several segments.
 #[derive(Clone, Copy, Debug)]
-pub enum WayStep {
+pub enum PathStage {
     Directory,
     Index,
     Segment,
@@ -219,12 +219,12 @@ impl SlotTable {
 
     /// Prefetches one stage of the path from the slot to the segment for this hash.
     #[inline]
-    pub fn prefetch_way(&self, hash: u64, step: WayStep) {
+    pub fn prefetch_path(&self, hash: u64, step: PathStage) {
         let Some(wide) = self.wide() else { return };
         match step {
-            WayStep::Directory => prefetch(std::ptr::from_ref(wide).cast()),
-            WayStep::Index => wide.plain.prefetch_index(hash),
-            WayStep::Segment => wide.plain.prefetch_segment(hash),
+            PathStage::Directory => prefetch(std::ptr::from_ref(wide).cast()),
+            PathStage::Index => wide.plain.prefetch_index(hash),
+            PathStage::Segment => wide.plain.prefetch_segment(hash),
         }
     }
 
@@ -291,7 +291,12 @@ impl SlotTable {
         self.first_to_grow(rehash).rebuild(capacity, |handle| rehash.plain(handle));
     }
 
-    fn grow_plain(&mut self, number: u32, rehash: Rehash<'_>, on_hardened: &mut dyn FnMut(&Handle, u64)) {
+    fn grow_plain(
+        &mut self,
+        number: u32,
+        rehash: Rehash<'_>,
+        on_hardened: &mut dyn FnMut(&Handle, u64),
+    ) {
         let Shape::Wide(wide) = &mut self.0 else { unreachable!("it is wide") };
         let Some(skewed) = wide.plain.grow(number, |handle| rehash.plain(handle)) else { return };
         let segment = wide.plain.segment_mut(skewed);

@@ -285,7 +285,8 @@ fn write_total(
         key,
         found,
         Payload::Integer(total),
-        expiry, Some(&trailer),
+        expiry,
+        Some(&trailer),
         IfFull::Exceed,
     );
     let written = written.expect("the system is out of memory for a slab cell");

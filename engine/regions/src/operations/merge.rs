@@ -324,13 +324,7 @@ fn write_received(
         Err(OutOfMemory)
     } else {
         let expiry = value.expiry.map_or(Expiry::Never, Expiry::At);
-        store.encode_and_store(
-            key,
-            found,
-            Payload::of(new),
-            expiry, Some(&trailer),
-            IfFull::Refuse,
-        )
+        store.encode_and_store(key, found, Payload::of(new), expiry, Some(&trailer), IfFull::Refuse)
     };
     store.regions_mut().stats.dropped += u64::from(written.is_err());
     let found = store.place_of(key, written.unwrap_or(Written::Nowhere));

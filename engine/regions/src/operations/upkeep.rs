@@ -20,7 +20,7 @@ use crate::{Host, Regions, work_on_resets};
 /// oldest tombstones of a full room are folded into summaries. Those from scans that have not ended may take as much
 /// again.
 const ROOM_PART: usize = 2 * Share::Tombstones.part();
-const ROOM_BYTES_MAX: usize = 256 << 20;
+const RETAINED_BYTES_MAX: usize = 256 << 20;
 /// The list of recent writes may take this fraction of the lane's memory, up to these bytes. A region that is further
 /// behind catches up by a scan.
 const RECENT_PART: usize = Share::RecentWrites.part();
@@ -53,7 +53,8 @@ impl Regions {
 
     #[inline]
     pub(crate) fn rooms(&self, entries: &Entries) -> Rooms {
-        let bytes = self.region_memory(entries).map_or(ROOM_BYTES_MAX, |bytes| bytes / ROOM_PART);
+        let bytes =
+            self.region_memory(entries).map_or(RETAINED_BYTES_MAX, |bytes| bytes / ROOM_PART);
         Rooms { bytes, is_syncing: self.is_syncing }
     }
 
@@ -147,6 +148,6 @@ pub fn work_on_regions(store: &mut impl Host, budget: usize) -> usize {
 pub(crate) fn discard_body(entries: &mut Entries, body: Body) {
     match body {
         Body::Packed(_) => {}
-        Body::Large(large) => entries.bury_large(large),
+        Body::Large(large) => entries.defer_free_large(large),
     }
 }

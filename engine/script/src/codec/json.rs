@@ -1,7 +1,7 @@
 //! Implements cjson, which encodes and decodes JSON with the options and error messages of the Lua library of that
 //! name: <https://www.kyne.com.au/~mark/software/lua-cjson-manual.html>.
 
-use super::{Fault, TimeCheck, STEPS_PER_TIME_CHECK, Scratch, TOO_MANY_ITEMS};
+use super::{Fault, STEPS_PER_TIME_CHECK, Scratch, TOO_MANY_ITEMS, TimeCheck};
 use crate::number;
 use crate::tape::{Item, Tape};
 

@@ -1,7 +1,7 @@
 //! Implements cmsgpack, which encodes and decodes `MessagePack` like the Lua library of that name:
 //! <https://github.com/msgpack/msgpack/blob/master/spec.md>.
 
-use super::{Fault, TimeCheck, STEPS_PER_TIME_CHECK, Scratch, TOO_MANY_ITEMS};
+use super::{Fault, STEPS_PER_TIME_CHECK, Scratch, TOO_MANY_ITEMS, TimeCheck};
 use crate::number;
 use crate::tape::{Item, Tape};
 
@@ -12,7 +12,9 @@ pub fn pack(scratch: &mut Scratch, check_time: TimeCheck<'_>) -> Result<(), Faul
     }
     let start = scratch.output.bytes.len();
     for (index, item) in scratch.input.items.iter().enumerate() {
-        if index % STEPS_PER_TIME_CHECK == STEPS_PER_TIME_CHECK - 1 && check_time(STEPS_PER_TIME_CHECK) {
+        if index % STEPS_PER_TIME_CHECK == STEPS_PER_TIME_CHECK - 1
+            && check_time(STEPS_PER_TIME_CHECK)
+        {
             return Err(Fault::Stopped);
         }
         write(&scratch.input, *item, &mut scratch.output.bytes);
@@ -178,7 +180,9 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn value(&mut self, depth: usize) -> Result<(), &'static str> {
         self.steps += 1;
-        if self.steps.is_multiple_of(STEPS_PER_TIME_CHECK) && (self.check_time)(STEPS_PER_TIME_CHECK) {
+        if self.steps.is_multiple_of(STEPS_PER_TIME_CHECK)
+            && (self.check_time)(STEPS_PER_TIME_CHECK)
+        {
             return Err(ABORTED);
         }
         if self.tape.items.len() > self.items_max {

@@ -1,7 +1,7 @@
 //! Implements struct, which packs values in C layout like the Lua library of that name:
 //! <https://www.inf.puc-rio.br/~roberto/struct/>.
 
-use super::{Fault, TimeCheck, STEPS_PER_TIME_CHECK, Scratch, TOO_MANY_ITEMS};
+use super::{Fault, STEPS_PER_TIME_CHECK, Scratch, TOO_MANY_ITEMS, TimeCheck};
 use crate::number;
 use crate::tape::Item;
 
@@ -71,7 +71,9 @@ impl<'a> Layout<'a> {
         while let Some(&kind) = self.format.get(self.at) {
             self.at += 1;
             self.steps += 1;
-            if self.steps.is_multiple_of(STEPS_PER_TIME_CHECK) && (self.check_time)(STEPS_PER_TIME_CHECK) {
+            if self.steps.is_multiple_of(STEPS_PER_TIME_CHECK)
+                && (self.check_time)(STEPS_PER_TIME_CHECK)
+            {
                 return Err(FormatError::Aborted);
             }
             let size = match kind {

@@ -8,7 +8,7 @@ use mlua_sys::{self as ffi, lua_Debug, lua_State};
 use super::fiber::{self, Pause};
 use super::natives::raise_table;
 use super::{Bridge, memory};
-use crate::watch::{INSTRUCTIONS_PER_TIME_CHECK, AbortReason};
+use crate::watch::{AbortReason, INSTRUCTIONS_PER_TIME_CHECK};
 
 /// The address of this static is the bridge's key in Lua's registry, for functions without upvalues.
 static BRIDGE_KEY: u8 = 0;

@@ -43,7 +43,10 @@ impl Fibers {
     /// # Safety
     /// Everything that `script` borrows must live until it ends or `self` is dropped. Values that its frames own leak
     /// if it is never resumed.
-    pub unsafe fn begin(&mut self, script: impl FnOnce(&ScriptYielder) -> Option<Failure>) -> Option<Stop> {
+    pub unsafe fn begin(
+        &mut self,
+        script: impl FnOnce(&ScriptYielder) -> Option<Failure>,
+    ) -> Option<Stop> {
         assert!(self.running.is_none(), "a state runs one script at a time");
         let stack = match self.spare.take() {
             Some(stack) => stack,

@@ -190,7 +190,8 @@ const INSTRUCTIONS_PER_TIME_CHECK_MIN: i32 = 16;
 pub unsafe fn instructions_per_time_check(state: *mut lua_State) -> i32 {
     // SAFETY: the state is live, and no reference to its `Memory` is kept.
     let largest = unsafe { (*memory_of(state)).largest };
-    let instructions = i32::try_from(SCANNED_BYTES_PER_TIME_CHECK / largest.max(1)).unwrap_or(i32::MAX);
+    let instructions =
+        i32::try_from(SCANNED_BYTES_PER_TIME_CHECK / largest.max(1)).unwrap_or(i32::MAX);
     instructions.clamp(INSTRUCTIONS_PER_TIME_CHECK_MIN, INSTRUCTIONS_PER_TIME_CHECK)
 }
 

@@ -34,7 +34,7 @@ use fiber::{Fibers, ScriptYielder, Stop};
 use inputs::{Inputs, push_strings};
 pub use memory::GARBAGE_KIBIBYTES;
 use memory::{Collection, Memory};
-use stack::{ITEMS_MAX, COMMAND_ERROR_FIELD, Shape};
+use stack::{COMMAND_ERROR_FIELD, ITEMS_MAX, Shape};
 
 pub use fiber::Pause;
 

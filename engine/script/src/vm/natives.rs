@@ -7,7 +7,7 @@ use std::ptr;
 
 use mlua_sys::{self as ffi, lua_CFunction, lua_Debug, lua_State};
 
-use super::alarm::{interrupt, request_time_check, pause_after, raise_abort_error};
+use super::alarm::{interrupt, pause_after, raise_abort_error, request_time_check};
 use super::base::{
     bit, collect_garbage, handled_call, is_protected, load, load_string, next, pairs,
     protected_call, random, random_seed, raw_get, raw_set, repeat, set_metatable,

@@ -421,7 +421,9 @@ impl Reader<'_> {
                         TableKind::Array { length, count } if length == count => {
                             self.read_elements(index, length, depth)
                         }
-                        TableKind::Array { .. } | TableKind::Object => self.read_pairs(index, depth),
+                        TableKind::Array { .. } | TableKind::Object => {
+                            self.read_pairs(index, depth)
+                        }
                     }
                 }
                 Shape::Flat => {

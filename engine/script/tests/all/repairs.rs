@@ -16,7 +16,11 @@ fn unpack_counts_beyond_32_bits() {
     for range in ["-2, 2147483647", "0, 2147483647", "-2147483648, -2", "-1e300, 1e300", "1, 8001"]
     {
         let script = format!("return {{unpack({{1, 2, 3}}, {range})}}");
-        assert_reply_starts_with(&mut lane, &script, "-ERR user_script:1: too many results to unpack");
+        assert_reply_starts_with(
+            &mut lane,
+            &script,
+            "-ERR user_script:1: too many results to unpack",
+        );
     }
     for (values, expected) in [
         ("unpack({1, 2, 3}, -1, 5)", ":7"),
@@ -84,7 +88,11 @@ fn types_without_a_table_share_no_metatable_that_scripts_can_change() {
 #[test]
 fn scripts_have_no_finalizers_and_a_state_may_end_at_any_time() {
     let mut lane = Lane::new();
-    assert_reply_starts_with(&mut lane, "return newproxy(true)", "-ERR user_script:1: Script attempted to access");
+    assert_reply_starts_with(
+        &mut lane,
+        "return newproxy(true)",
+        "-ERR user_script:1: Script attempted to access",
+    );
     // The `__gc` metamethod of a table is never called.
     lane.check(
         "local ran = 0 \
@@ -189,7 +197,11 @@ fn an_error_without_words_is_one() {
     for script in ["error({})", "error({err = {}})", "error(setmetatable({}, {__index = error}))"] {
         assert_reply_starts_with(&mut lane, script, "-ERR unknown error");
     }
-    assert_reply_starts_with(&mut lane, "return redis.error_reply({})", "-ERR wrong number or type of arguments");
+    assert_reply_starts_with(
+        &mut lane,
+        "return redis.error_reply({})",
+        "-ERR wrong number or type of arguments",
+    );
     // Fields are read raw, without calling metamethods.
     for script in ["return t", "error(t)"] {
         let table = "local t = setmetatable({err = 'CODE words'}, {__index = error}) ";
@@ -274,5 +286,9 @@ fn there_is_no_debugger_to_be_left_behind() {
     let mut lane = Lane::new();
     lane.check("return redis.breakpoint()", "nil");
     lane.check("return redis.debug('x')", "nil");
-    assert_reply_starts_with(&mut lane, "return debug.getinfo(1)", "-ERR user_script:1: Script attempted to access");
+    assert_reply_starts_with(
+        &mut lane,
+        "return debug.getinfo(1)",
+        "-ERR user_script:1: Script attempted to access",
+    );
 }

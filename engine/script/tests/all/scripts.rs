@@ -316,7 +316,7 @@ fn undeclared_keys_are_refused_by_name() {
         answer.starts_with("-ERR Script attempted to access undeclared key 'other'"),
         "{answer}"
     );
-    lane.set_place(ringlane_script::StoreKind::Scratch);
+    lane.set_store_kind(ringlane_script::StoreKind::Scratch);
     let answer = lane.eval("return redis.call('get','{a}1')", &["{a}2", "b"], &[]);
     assert!(answer.contains("undeclared key '{a}1'"), "{answer}");
     assert_eq!(lane.eval("return redis.call('get',KEYS[1])", &["{a}1", "b"], &[]), "\"v\"");
@@ -491,7 +491,10 @@ fn patterns_neither_run_for_ever_nor_end_the_stack() {
     limits.time.instructions = 1_000_000_000;
     lane.scripts.set_limits(limits);
     for call in ["find(s,'.-.-b')", "match(s,'a*a*a*b')", "gsub(s,'a-a-b','')"] {
-        let said = eval_without_sha1(&mut lane, &format!("local s = string.rep('a',5000) return string.{call}"));
+        let said = eval_without_sha1(
+            &mut lane,
+            &format!("local s = string.rep('a',5000) return string.{call}"),
+        );
         assert!(said.contains("pattern too complex"), "{call}: {said}");
     }
     // A long subject alone is not an error.
@@ -527,7 +530,8 @@ fn libraries_at_work_on_much_are_looked_at() {
         ("local s='['..string.rep('1,',9999)..'1]'", "cjson.decode(s)"),
         ("local t={} for i=1,5000 do t[i]=i end", "cmsgpack.pack(t)"),
     ] {
-        let said = eval_without_sha1(&mut lane, &format!("{before} for i=1,200 do {call} end return 1"));
+        let said =
+            eval_without_sha1(&mut lane, &format!("{before} for i=1,200 do {call} end return 1"));
         assert!(said.starts_with("-ERR Script interrupted: "), "{call}: {said}");
     }
 }

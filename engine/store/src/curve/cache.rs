@@ -14,7 +14,7 @@ use crate::{Policy, Stats};
 const HELD: u8 = 16;
 
 /// Entries that one choice looks at before it takes the last of them, as in the store.
-const LOOKS_MAX: usize = 512;
+const VICTIM_CHECKS_MAX: usize = 512;
 
 /// Entries that `volatile-ttl` compares, as in the store.
 const SAMPLES: usize = 16;
@@ -91,8 +91,8 @@ impl Cache {
         let before = self.clocks[place] & !HELD;
         let now = if is_use { self.eviction.used(before, rng) } else { before };
         if weights.0 != weights.1 {
-            self.eviction.went(before, weights.0);
-            self.eviction.came(now, weights.1);
+            self.eviction.remove_entry(before, weights.0);
+            self.eviction.add_entry(now, weights.1);
         }
         self.clocks[place] = now | HELD;
     }
@@ -103,8 +103,8 @@ impl Cache {
         if !self.make_room(weight, keys, rng) {
             return false;
         }
-        let clock = self.eviction.newborn(keys.hash(place), &mut self.stats);
-        self.eviction.came(clock, weight);
+        let clock = self.eviction.initial_bits(keys.hash(place), &mut self.stats);
+        self.eviction.add_entry(clock, weight);
         self.clocks[place] = clock | HELD;
         true
     }
@@ -113,7 +113,7 @@ impl Cache {
     pub fn go(&mut self, place: usize, weight: usize) {
         let clock = std::mem::take(&mut self.clocks[place]);
         if clock != 0 {
-            self.eviction.went(clock & !HELD, weight);
+            self.eviction.remove_entry(clock & !HELD, weight);
         }
     }
 
@@ -187,14 +187,14 @@ impl Cache {
 
     fn adaptive_victim(&mut self, keys: &impl Keys) -> Option<usize> {
         let mut last = None;
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..VICTIM_CHECKS_MAX {
             let main = !self.eviction.probation_is_over();
             let place = self.next(usize::from(main), MAIN, if main { MAIN } else { 0 })?;
             let clock = self.clocks[place] & !HELD;
-            let Some(next) = Eviction::met(clock) else { return Some(place) };
+            let Some(next) = Eviction::after_pass(clock) else { return Some(place) };
             if (clock ^ next) & MAIN != 0 {
-                self.eviction.went(clock, keys.weight(place));
-                self.eviction.came(next, keys.weight(place));
+                self.eviction.remove_entry(clock, keys.weight(place));
+                self.eviction.add_entry(next, keys.weight(place));
             }
             self.clocks[place] = next | HELD;
             last = Some(place);
@@ -205,7 +205,7 @@ impl Cache {
     /// Lowers the counter of every key the hand meets until one is at zero.
     fn aged_victim(&mut self, counter: u8, may_go: impl Fn(usize) -> bool) -> Option<usize> {
         let mut least: Option<(u8, usize)> = None;
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..VICTIM_CHECKS_MAX {
             let place = self.next(0, 0, 0)?;
             if !may_go(place) {
                 continue;
@@ -232,7 +232,7 @@ impl Cache {
         self.hands[0] = rng.usize(..self.clocks.len());
         let mut best: Option<(u64, usize)> = None;
         let mut left = samples;
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..VICTIM_CHECKS_MAX {
             let place = self.next(0, 0, 0)?;
             let Some(left_ms) = keys.left_ms(place) else { continue };
             if best.is_none_or(|(least, _)| left_ms < least) {

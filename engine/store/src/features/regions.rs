@@ -141,7 +141,8 @@ impl regions::Host for Store {
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        expiry: Expiry, trailer: Option<&Trailer>,
+        expiry: Expiry,
+        trailer: Option<&Trailer>,
         if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
         self.encode_and_store(key, found, payload, expiry, trailer, if_full)

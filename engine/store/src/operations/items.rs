@@ -22,8 +22,9 @@ impl Store {
         let entry = self.find_used(key).filter(|it| is_string(*it))?;
         let (stamp, flags, place) = (entry.stamp(), entry.extras().flags(), entry.place());
         // SAFETY: it has just been found there.
-        let value =
-            unsafe { Entry::from_place(place).plain().or_else(|| self.read_encoded_hit(key, place)) }?;
+        let value = unsafe {
+            Entry::from_place(place).plain().or_else(|| self.read_encoded_hit(key, place))
+        }?;
         Some(Item { value, stamp, flags })
     }
 

@@ -86,7 +86,7 @@ impl Store {
         Some(ObjectInfo {
             type_name: entry.header().type_name(),
             encoding,
-            idle_seconds: if resting { hand.rest_ms() / 1000 } else { 0 },
+            idle_seconds: if resting { hand.estimated_idle_ms() / 1000 } else { 0 },
             frequency,
             bytes: weight_of(entry) + share,
         })

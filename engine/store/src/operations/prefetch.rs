@@ -6,7 +6,7 @@ use ringlane_base::{Database, KeyHash, Slot};
 use ringlane_entries::Entry;
 use ringlane_entries::memory::{KEYS_PER_PREFETCH, LOOKUPS_PER_PREFETCH, prefetch_together};
 use ringlane_entries::table::hashing::Hashing;
-use ringlane_entries::table::slot_table::{SlotTable, PathStage};
+use ringlane_entries::table::slot_table::{PathStage, SlotTable};
 use ringlane_values::memory::prefetch;
 use ringlane_values::types::{Collection, member_hash, sorted};
 
@@ -230,9 +230,7 @@ mod tests {
             follow(&mut traces[..count]);
             assert!(traces[..count].iter().all(|trace| trace.spot.is_some()), "{count}");
         }
-        let Collection::SortedSet(tree) = traces[0].collection else {
-            panic!("a sorted set")
-        };
+        let Collection::SortedSet(tree) = traces[0].collection else { panic!("a sorted set") };
         let spots = traces.iter().filter_map(|trace| trace.spot).zip(&members);
         // Now and then another member has the same tag.
         let found = spots.filter(|(spot, member)| tree.holds(*spot, member.as_bytes())).count();

@@ -172,7 +172,7 @@ impl Pacer {
 
         let (flushed, fixed) = (store.flushed_bytes(), store.memory().fixed);
         let reclaimable = store.reclaimable_bytes() + flushed;
-        let returning = store.buried_bytes() + flushed;
+        let returning = store.deferred_large_bytes() + flushed;
         let handed_over = account.handed_over.min(buffers);
         let is_compressing = store.is_compression_lagging();
         self.is_compressing = is_compressing;

@@ -42,8 +42,12 @@ fn give_back(store: &mut Store, key: &Key<'_>, text: &[u8], expiry: Option<Due>)
 }
 
 fn fields(store: &mut Store, key: &Key<'_>) -> Option<Vec<Vec<u8>>> {
-    let mut fields: Vec<_> =
-        store.glance::<Hash>(key).unwrap()?.iter().map(|(field, _)| field.to_vec()).collect();
+    let mut fields: Vec<_> = store
+        .peek_collection::<Hash>(key)
+        .unwrap()?
+        .iter()
+        .map(|(field, _)| field.to_vec())
+        .collect();
     fields.sort();
     Some(fields)
 }

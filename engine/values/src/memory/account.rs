@@ -116,7 +116,7 @@ pub fn thread_bytes() -> isize {
 /// Returns the wrapping total of usable bytes that this thread has allocated, provided that the global allocator is a
 /// `CountingAllocator`. Its increase bounds this thread's contribution to the growth of the process.
 #[inline]
-pub fn thread_taken() -> usize {
+pub fn thread_allocated() -> usize {
     THREAD.with(|thread| thread.total_allocated.get())
 }
 
@@ -145,7 +145,9 @@ impl<A: UsableSize> CountingAllocator<A> {
     unsafe fn count_deallocation(&self, pointer: *mut u8, layout: Layout) {
         // SAFETY: the caller guarantees that the pointer is a live allocation with this layout.
         let bytes = unsafe { self.0.usable_size(pointer, layout) };
-        let _ = THREAD.try_with(|thread| thread.net_allocated.set(thread.net_allocated.get().wrapping_sub(bytes)));
+        let _ = THREAD.try_with(|thread| {
+            thread.net_allocated.set(thread.net_allocated.get().wrapping_sub(bytes))
+        });
     }
 }
 
@@ -239,7 +241,7 @@ mod tests {
     #[test]
     fn allocations_and_frees_are_counted_by_usable_size() {
         let allocator = CountingAllocator(Rounding);
-        let (before, total_allocated) = (thread_bytes(), thread_taken());
+        let (before, total_allocated) = (thread_bytes(), thread_allocated());
         let layout = Layout::from_size_align(100, 8).expect("a layout");
         // SAFETY: allocated, reallocated and freed once each, with matching layouts.
         unsafe {
@@ -250,6 +252,10 @@ mod tests {
             allocator.dealloc(pointer, Layout::from_size_align(1000, 8).expect("a layout"));
         }
         assert_eq!(thread_bytes(), before);
-        assert_eq!(thread_taken() - total_allocated, 128 + 1024, "what is freed was taken all the same");
+        assert_eq!(
+            thread_allocated() - total_allocated,
+            128 + 1024,
+            "what is freed was taken all the same"
+        );
     }
 }

@@ -11,7 +11,7 @@ pub mod relocation;
 pub mod table_layout;
 
 /// The capacity that a reusable buffer keeps when it is empty.
-pub const ROOM_BYTES_MAX: usize = 64 << 10;
+pub const RETAINED_BYTES_MAX: usize = 64 << 10;
 /// Asks the processor to load all cache lines of a value.
 #[inline]
 pub fn prefetch_value<T>(value: &T) {

@@ -82,7 +82,8 @@ impl Defragging {
 
     pub fn deque<T>(&mut self, deque: &mut VecDeque<T>) {
         let Some(first) = deque.front() else { return };
-        let (pointer, bytes) = (std::ptr::from_ref(first).cast(), deque.capacity() * size_of::<T>());
+        let (pointer, bytes) =
+            (std::ptr::from_ref(first).cast(), deque.capacity() * size_of::<T>());
         let reallocate = || {
             let mut fresh = VecDeque::with_capacity(deque.capacity());
             fresh.append(deque);

@@ -91,7 +91,8 @@ mod tests {
 
     fn check_element_addresses<T: From<u8>>() {
         for capacity in [1, 3, 5, 7, 14, 20, 100, 400, 1000] {
-            let mut table = HashTable::with_capacity_in(capacity, TrackingAllocator::<T>::default());
+            let mut table =
+                HashTable::with_capacity_in(capacity, TrackingAllocator::<T>::default());
             let buckets = table.num_buckets();
             for bucket in [0, buckets / 2, buckets - 1] {
                 let entry = table.insert_unique(bucket as u64, T::from(1), |_| 0);

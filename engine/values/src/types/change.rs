@@ -5,7 +5,7 @@ use ringlane_base::Due;
 use ringlane_base::wire::{Malformed, Reader, Wire, choices};
 
 use super::{CollectionType, Edit, End, Structure};
-use crate::memory::ROOM_BYTES_MAX;
+use crate::memory::RETAINED_BYTES_MAX;
 
 choices! {
     HashChange<'a> {
@@ -95,10 +95,10 @@ impl Changes {
         Reader::new(&self.bytes)
     }
 
-    /// Discards the changes, and keeps at most `ROOM_BYTES_MAX` of capacity.
+    /// Discards the changes, and keeps at most `RETAINED_BYTES_MAX` of capacity.
     pub fn clear(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(ROOM_BYTES_MAX);
+        self.bytes.shrink_to(RETAINED_BYTES_MAX);
         (self.has_any, self.affects_regions) = (false, false);
     }
 }

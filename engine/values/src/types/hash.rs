@@ -5,7 +5,7 @@
 use ringlane_base::{Due, Now, Soonest};
 
 use super::hash_block::{self, BlockField, BlockFields};
-use super::hash_table::{PreviousField, HashTable, OnPut, Record};
+use super::hash_table::{HashTable, OnPut, PreviousField, Record};
 use super::pack::Item;
 use super::table::Iter;
 use super::{Edit, HashChange, PACKED_BYTES_MAX, Packable, PackableView, Packs, Shared, block};

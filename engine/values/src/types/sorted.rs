@@ -22,7 +22,7 @@ use crate::memory::relocation::Defragging;
 /// A table entry that maps half of a member's hash to its leaf. Members of one leaf with the same half have equal
 /// entries, which are interchangeable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Spot {
+pub struct LeafRef {
     hash: u32,
     leaf: LeafId,
 }
@@ -46,13 +46,13 @@ fn table_hash(hash: u32) -> u64 {
 /// The members of a large sorted set.
 #[derive(Clone, Debug)]
 pub struct SortedTree {
-    table: Segmented<Spot>,
+    table: Segmented<LeafRef>,
     tree: Tree,
 }
 
 impl SortedTree {
     /// Returns whether a member is in the leaf that `spot` points to.
-    pub fn holds(&self, spot: Spot, member: &[u8]) -> bool {
+    pub fn holds(&self, spot: LeafRef, member: &[u8]) -> bool {
         run::find(self.tree.run(spot.leaf), Item::of(member)).is_some()
     }
 
@@ -109,19 +109,19 @@ impl SortedTree {
 
     /// Returns the table entry that most likely belongs to this hash, for prefetching.
     #[inline]
-    pub fn hint(&self, hash: u64) -> Option<&Spot> {
+    pub fn hint(&self, hash: u64) -> Option<&LeafRef> {
         self.table.hint(table_hash(half(hash)))
     }
 
     /// Prefetches the header of the leaf that `spot` points to.
     #[inline]
-    pub fn prefetch_leaf(&self, spot: Spot) {
+    pub fn prefetch_leaf(&self, spot: LeafRef) {
         self.tree.prefetch_leaf(spot.leaf);
     }
 
     /// Prefetches the entries of the leaf that `spot` points to.
     #[inline]
-    pub fn prefetch_run(&self, spot: Spot) {
+    pub fn prefetch_run(&self, spot: LeafRef) {
         self.tree.prefetch_run(spot.leaf);
     }
 
@@ -130,7 +130,7 @@ impl SortedTree {
         let (hash, table) = (hash_of(member), &mut self.table);
         let leaf =
             self.tree.insert(score, member, |member, from, to| moved(table, member, from, to));
-        table.insert(table_hash(hash), Spot { hash, leaf }, |spot| table_hash(spot.hash));
+        table.insert(table_hash(hash), LeafRef { hash, leaf }, |spot| table_hash(spot.hash));
     }
 
     /// Changes the score of the existing member at `place` from `old` to `score`.
@@ -150,8 +150,9 @@ impl SortedTree {
     /// Removes a member, given its position and score.
     fn remove(&mut self, place: MemberAt, score: f64, member: &[u8]) {
         let (hash, table) = (hash_of(member), &mut self.table);
-        let spot = Spot { hash, leaf: place.leaf };
-        let gone = table.remove(table_hash(hash), |other| *other == spot, |spot| table_hash(spot.hash));
+        let spot = LeafRef { hash, leaf: place.leaf };
+        let gone =
+            table.remove(table_hash(hash), |other| *other == spot, |spot| table_hash(spot.hash));
         debug_assert!(gone.is_some(), "table and tree hold the same members");
         self.tree.remove(place, score, member, |member, from, to| moved(table, member, from, to));
     }
@@ -168,12 +169,12 @@ impl SortedTree {
     }
 }
 
-fn moved(table: &mut Segmented<Spot>, member: Item<'_>, from: LeafId, to: LeafId) {
+fn moved(table: &mut Segmented<LeafRef>, member: Item<'_>, from: LeafId, to: LeafId) {
     relocate(table, hash_of(member.bytes(&mut itoa::Buffer::new())), from, to);
 }
 
-fn relocate(table: &mut Segmented<Spot>, hash: u32, from: LeafId, to: LeafId) {
-    let spot = Spot { hash, leaf: from };
+fn relocate(table: &mut Segmented<LeafRef>, hash: u32, from: LeafId, to: LeafId) {
+    let spot = LeafRef { hash, leaf: from };
     let found = table.find_mut(table_hash(hash), |other| *other == spot);
     found.expect("every member of a leaf has a spot").leaf = to;
 }

@@ -567,7 +567,9 @@ impl<T> Segmented<T> {
             let (pointer, bytes) = (table.allocator().controls(), table.allocation_size());
             let (len, capacity) = (table.len(), capacity_of(table.num_buckets()));
             // SAFETY: the control bytes are inside the table's allocation. An unallocated table has size 0.
-            unsafe { slice.relocate(pointer, bytes, len, || self.rebuild(number, capacity, &hash_of)) };
+            unsafe {
+                slice.relocate(pointer, bytes, len, || self.rebuild(number, capacity, &hash_of))
+            };
             *cursor += 1;
             if slice.units == 0 {
                 break;

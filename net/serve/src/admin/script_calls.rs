@@ -5,7 +5,7 @@ use ringlane_base::LaneId;
 use ringlane_command::{Run, ServeCommand};
 use ringlane_message::gather::{Gather, Kind, Recipient};
 use ringlane_message::lane_message::LaneMessage;
-use ringlane_message::returns::Whose;
+use ringlane_message::returns::CommandOwner;
 use ringlane_resp::Version;
 
 use crate::admin::info;
@@ -15,7 +15,7 @@ use crate::pubsub::commands;
 
 impl LaneState {
     /// Returns true if the script waits for such a command, whose answer comes in a later turn.
-    pub fn ask_for_script(&mut self, whose: Whose, script: &mut ScriptOffload) -> bool {
+    pub fn ask_for_script(&mut self, whose: CommandOwner, script: &mut ScriptOffload) -> bool {
         let Some(call) = script.paused.heavy().filter(|_| !script.is_answered()) else {
             return false;
         };

@@ -8,7 +8,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_session::WATCHED_KEYS_MAX;
 
 use crate::execute::call::Target;
-use crate::execute::refusals::{CROSS_SLOT, OF_ONE_SLOT};
+use crate::execute::refusals::{CROSS_SLOT, CROSS_SLOT_ON_MAIN_PORT};
 use crate::execute::served::{Served, Step, ok};
 use crate::lane::state::LaneState;
 use crate::multi::queue::Transaction;
@@ -50,10 +50,14 @@ pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
         state.end_watching(id);
         return Err(CommandError::Fixed(ABORTED));
     }
-    if (on_lane_port || state.cluster.is_spread) && transaction.is_of_several_slots() {
+    if (on_lane_port || state.cluster.is_spread) && transaction.spans_slots() {
         state.end_watching(id);
         state.metrics.stats.cross_slots += 1;
-        return Err(CommandError::Fixed(if on_lane_port { CROSS_SLOT } else { OF_ONE_SLOT }));
+        return Err(CommandError::Fixed(if on_lane_port {
+            CROSS_SLOT
+        } else {
+            CROSS_SLOT_ON_MAIN_PORT
+        }));
     }
     let verdict = if transaction.needs_memory() && state.lacks_memory(Target::Several, true) {
         Err(CommandError::OutOfMemory)
@@ -82,7 +86,7 @@ pub fn watch(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     let slots = args.from(1).iter().map(|key| Slot::of(key));
     if state.cluster.is_spread && slots.clone().zip(slots.skip(1)).any(|(one, next)| one != next) {
         state.metrics.stats.cross_slots += 1;
-        return Err(CommandError::Fixed(OF_ONE_SLOT));
+        return Err(CommandError::Fixed(CROSS_SLOT_ON_MAIN_PORT));
     }
     state.begin_watching(id, args.from(1));
     Ok(Step::Done)

@@ -323,7 +323,7 @@ impl Connection {
                 return true;
             }
         }
-        if self.is_memory_constrained && self.waits_for_its_reader() {
+        if self.is_memory_constrained && self.waits_for_client_read() {
             return !self.input.is_empty();
         }
         // Most clients write a whole pipeline before they read, and a blocked client may disconnect.
@@ -422,7 +422,7 @@ impl Connection {
     /// are paused until the client reads.
     pub fn release_spare_input(&mut self) {
         let (waits, has) = (self.input.len(), self.input.capacity());
-        let much = has > 2 * waits && self.waits_for_its_reader();
+        let much = has > 2 * waits && self.waits_for_client_read();
         if has > 0 && (waits == 0 || much) && !self.lists.contains(Lists::BATCH) {
             self.input.bytes = self.input.bytes[self.input.start..].to_vec();
             self.input.seen = self.input.seen.saturating_sub(self.input.start);
@@ -448,15 +448,15 @@ impl Connection {
     /// Whether commands are paused until the client reads, because too much output is pending or because the socket is
     /// full while memory is constrained.
     #[inline]
-    pub fn waits_for_its_reader(&self) -> bool {
+    pub fn waits_for_client_read(&self) -> bool {
         self.output_len() >= self.output_pause_bytes()
             || (self.is_memory_constrained && self.pending_send.send_state == SendState::Waiting)
     }
 
     /// Whether commands are paused because too many replies are outstanding or too much output is pending.
     #[inline]
-    pub fn is_owed_enough(&self) -> bool {
-        self.lacks_places() || self.waits_for_its_reader()
+    pub fn has_reply_backpressure(&self) -> bool {
+        self.lacks_places() || self.waits_for_client_read()
     }
 
     #[inline]
@@ -527,7 +527,7 @@ impl Connection {
             && self.session.speaks_for.is_none()
             && !self.input.ended
             && self.input.len() <= INPUT_BYTES_MAX
-            && !self.waits_for_its_reader()
+            && !self.waits_for_client_read()
     }
 
     /// Whether all commands that have begun have been answered.
@@ -582,7 +582,7 @@ impl Connection {
         self.phase == Phase::Open
             && !self.parked.stops_commands()
             && self.leaving_for.is_none()
-            && !self.is_owed_enough()
+            && !self.has_reply_backpressure()
     }
 
     /// Whether the output should wait for later replies from other lanes, so that one send carries them all. It does

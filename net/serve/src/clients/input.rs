@@ -29,7 +29,7 @@ pub struct Input {
     /// The turn in which bytes last arrived.
     pub received_turn: u64,
     /// The number of consecutive receives that did not fill a buffer.
-    pub calm_receives: u8,
+    pub short_receives: u8,
     /// The number of upcoming receives that are limited to one buffer each, because a long value may follow.
     pub single_receives: u8,
     /// Bytes of memory that unexecuted input took when last counted; see `intake`.

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | all requests of a lane | eviction, an overdrawn account, or replicas whose backlog is full | `engine/store/src/pace/pacer.rs`, `net/memory/src/throttle.rs` |
 //! | | another lane that is behind with the stream | `Lane::is_stream_congested` |
-//! | the input of a connection | the client to read, or fewer outstanding replies | `Connection::is_owed_enough` |
+//! | the input of a connection | the client to read, or fewer outstanding replies | `Connection::has_reply_backpressure` |
 //! | | earlier pushes | `lane/turn/push_barrier.rs` |
 //! | a request that has begun | a locked slot | `net/locks` |
 //! | | a cold or long compressed value | `cold/queues.rs` |

@@ -255,7 +255,7 @@ impl Replies {
     }
 
     /// Takes the beginning of a long reply before its place is filled, unless an earlier reply is still owed.
-    pub fn take_beginning(&mut self, sequence: u32, reply: &mut ReplyBuffer) {
+    pub fn write_partial_reply(&mut self, sequence: u32, reply: &mut ReplyBuffer) {
         if sequence == self.first_place {
             if matches!(self.places.front(), Some(LateReply::Waiting)) {
                 self.output.append_all(reply);

@@ -49,7 +49,8 @@ fn must_queue(state: &mut LaneState, id: QueueId, reading: &Reading<'_>) -> bool
 fn enqueue(
     state: &mut LaneState,
     id: QueueId,
-    request: &Request, args: Args<'_>,
+    request: &Request,
+    args: Args<'_>,
     left_ms: Option<u64>,
 ) {
     let mut parcel = state.exchange.mailer.fresh();

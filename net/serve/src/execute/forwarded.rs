@@ -161,7 +161,8 @@ fn count_run(
     from: LaneId,
     last: &Request,
     words: &[&[u8]],
-    count: u64, ticks: u64,
+    count: u64,
+    ticks: u64,
 ) {
     if is_part(last) {
         state.metrics.stats.add_time(last.spec, ticks);
@@ -192,7 +193,8 @@ impl<'a> InParcel<'a> {
     pub(super) fn new(
         parcel: &'a Parcel,
         next: usize,
-        replies: ReplyBuffer, answers: Vec<(ReturnTo, Stretch)>,
+        replies: ReplyBuffer,
+        answers: Vec<(ReturnTo, Stretch)>,
     ) -> Self {
         let rest = &parcel.requests[next..];
         let key = rest.iter().find_map(|request| request.routed).filter(|_| rest.len() > 1);

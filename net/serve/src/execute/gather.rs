@@ -10,7 +10,7 @@ use ringlane_message::ask::{Answer, Answers};
 use ringlane_message::gather::{Gather, Kind, Merger, Recipient, SharedRead, Spread};
 use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::merge::{greatest_integer, merge_replies};
-use ringlane_message::returns::Whose;
+use ringlane_message::returns::CommandOwner;
 use ringlane_resp::Version;
 use ringlane_session::reply::RespReply;
 use ringlane_store::Reads;
@@ -144,10 +144,10 @@ impl LaneState {
                 }
             }
             Recipient::Step { coordinator } => self.on_step(coordinator, reply, stretch),
-            Recipient::Script(Whose::Offload(index)) => {
+            Recipient::Script(CommandOwner::Offload(index)) => {
                 self.tasks.offloads.answer_call(index, reply, stretch);
             }
-            Recipient::Script(Whose::Coordinator(index)) => {
+            Recipient::Script(CommandOwner::Coordinator(index)) => {
                 self.tasks.coordinators.answer_call(index, reply, stretch);
             }
             Recipient::Round(round) => {

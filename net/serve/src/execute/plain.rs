@@ -31,7 +31,7 @@ use crate::clients::long_reads::LongReads;
 use crate::clients::role_port;
 use crate::cold::fetches::Fetches;
 use crate::cold::writers::Write;
-use crate::execute::batch::{Action, ArgumentBuffer, Batch, PrefetchKey, Planned, TIMED_GROUP_MAX};
+use crate::execute::batch::{Action, ArgumentBuffer, Batch, Planned, PrefetchKey, TIMED_GROUP_MAX};
 use crate::execute::call::Target;
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::dispatch::{note_for_leases, options_of};
@@ -321,7 +321,9 @@ impl ColdChecks {
         self,
         store: &mut Store,
         connection: &Connection,
-        spec: &CommandSpec, target: Target, routed: Option<&RoutedKey>,
+        spec: &CommandSpec,
+        target: Target,
+        routed: Option<&RoutedKey>,
         words: &[&[u8]],
     ) -> bool {
         self != Self::None && self.may_wait(store, connection, spec, target, routed, words)
@@ -332,7 +334,9 @@ impl ColdChecks {
         self,
         store: &mut Store,
         connection: &Connection,
-        spec: &CommandSpec, target: Target, routed: Option<&RoutedKey>,
+        spec: &CommandSpec,
+        target: Target,
+        routed: Option<&RoutedKey>,
         words: &[&[u8]],
     ) -> bool {
         // `dispatch` reads the clock after each command.
@@ -442,7 +446,8 @@ impl<'a> Client<'a> {
                         && lane != LaneId::NOBODY =>
                 {
                     here |= u64::from(self.copy_or_forward(lane, spec, *routed, words)) << done;
-                    let has_enough = here > 0 && self.connection.replies.len() >= self.output_threshold;
+                    let has_enough =
+                        here > 0 && self.connection.replies.len() >= self.output_threshold;
                     if has_enough || (is_long_read && self.connection.note_long_read()) {
                         return behind(here);
                     }
@@ -463,7 +468,9 @@ impl<'a> Client<'a> {
             }
             connection.replies.reply_written(mark);
             here |= 1 << done;
-            if connection.replies.len() >= self.output_threshold || self.key_watchers.is_touched(store) {
+            if connection.replies.len() >= self.output_threshold
+                || self.key_watchers.is_touched(store)
+            {
                 return behind(here);
             }
         }
@@ -476,8 +483,10 @@ impl<'a> Client<'a> {
         &mut self,
         shared: &Shared,
         spec: &CommandSpec,
-        commands: &[Planned], here: u64,
-        ticks: u64, keeps_latency: bool,
+        commands: &[Planned],
+        here: u64,
+        ticks: u64,
+        keeps_latency: bool,
     ) {
         self.stats.count(spec, here.count_ones().into(), ticks, keeps_latency);
         if self.stats.slot_sampler().is_due(ticks) {

@@ -13,7 +13,8 @@ use smallvec::SmallVec;
 use crate::clients::connection::{Connections, Lists, Phase};
 use crate::clients::parked::Reason;
 use crate::execute::batch::{
-    Action, BATCH_COMMANDS_MAX, Batch, InputBytes, PrefetchKey, KeyCollector, Planned, BatchLimits, Source, is_full,
+    Action, BATCH_COMMANDS_MAX, Batch, BatchLimits, InputBytes, KeyCollector, Planned, PrefetchKey,
+    Source, is_full,
 };
 use crate::execute::call::Target;
 use crate::execute::openings::{CachedOpening, Openings};
@@ -89,7 +90,8 @@ impl LaneState {
                     let (args, blobs) = (&args[first_arg..], &blobs[first_blob..]);
                     let spec = known
                         .or_else(|| find(&mut self.clients.openings, begins, args, rest, blobs));
-                    let collector = KeyCollector { keys, command: commands.len() as u32, member: None };
+                    let collector =
+                        KeyCollector { keys, command: commands.len() as u32, member: None };
                     self.place(spec, args, rest, blobs, collector)
                 }
                 Ok(Step::Discarded { .. }) => Action::Discarded,
@@ -106,7 +108,10 @@ impl LaneState {
             self.store.fetch_first(asked, keys, PrefetchKey::place);
             // Any command of a connection that reads from replicas may have to be retried.
             let is_long = blobs.len() > first_blob;
-            if one_by_one || (is_long && reads_replicas) || self.blocks_later_commands(id, &action, is_long) {
+            if one_by_one
+                || (is_long && reads_replicas)
+                || self.blocks_later_commands(id, &action, is_long)
+            {
                 break;
             }
         }
@@ -136,7 +141,8 @@ impl LaneState {
             && let Some(length) = opening.parse_small(rest, &self.config.limits, args)
         {
             let key = args[first_arg + 1].resolve(rest, &[]);
-            let mut collector = KeyCollector { keys, command: commands.len() as u32, member: spec.member };
+            let mut collector =
+                KeyCollector { keys, command: commands.len() as u32, member: spec.member };
             let (target, routed) = self.locate(1, key, &mut collector);
             if reads_replicas
                 && let Some(routed) = routed
@@ -188,7 +194,9 @@ impl LaneState {
         collector: &mut KeyCollector<'_>,
     ) -> (Target, Option<RoutedKey>) {
         match (spec.keys, spec.merge) {
-            (Keys::First, Merge::Single) if is_store(spec) => self.locate(1, argument(1), collector),
+            (Keys::First, Merge::Single) if is_store(spec) => {
+                self.locate(1, argument(1), collector)
+            }
             (_, Merge::Single) => {
                 match spec.key_positions(count, argument).next().filter(|_| is_store(spec)) {
                     Some(index) => self.locate(index, argument(index), collector),
@@ -299,7 +307,8 @@ impl LaneState {
         let command = &batch.commands[named.command as usize];
         let member = batch.argument(command, ring, position)?;
         let (slot, hash) = named.place();
-        (member.len() <= PREFETCHED_MEMBER_BYTES_MAX).then(|| self.store.trace(slot, hash, member))?
+        (member.len() <= PREFETCHED_MEMBER_BYTES_MAX)
+            .then(|| self.store.trace(slot, hash, member))?
     }
 
     /// Whether later commands of the connection must wait until this one has been answered.

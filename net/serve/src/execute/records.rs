@@ -118,7 +118,9 @@ fn run_in_parcel(state: &mut LaneState, reading: &mut Reading<'_>) {
     let (mut parcel, mut words) = (state.exchange.mailer.fresh(), Slices::new());
     while !mailer::is_full(&parcel)
         && let Some(request) = reading.peek(&mut words, &state.store)
-        && (takes_all || parcel.is_empty() || forwarded::needs_general_path(state, from, &request, &words))
+        && (takes_all
+            || parcel.is_empty()
+            || forwarded::needs_general_path(state, from, &request, &words))
     {
         parcel.push(request.named(words[0]), &words[1..], &[]);
         reading.pass();

@@ -30,7 +30,7 @@ const WHOLE_IN_TRANSACTION: &str = "ERR Commands on whole databases run on all n
 /// The error on a lane port for keys in several slots.
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 /// The variant of `CROSS_SLOT` for the main port of a cluster, whose clients may not know about slots.
-pub const OF_ONE_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: in a cluster the keys need a common \
+pub const CROSS_SLOT_ON_MAIN_PORT: &str = "CROSSSLOT Keys in request don't hash to the same slot: in a cluster the keys need a common \
      hash tag, as in {user:1}:cart {user:1}:name. Or lift this limit with `ringlane cluster layout single`";
 
 /// Answers a command whose arguments were discarded as they arrived, because there was no memory for them.
@@ -66,7 +66,8 @@ impl LaneState {
     #[cold]
     pub fn refuse_unresolved(&mut self, id: ConnectionId, args: Args<'_>) {
         let connection = self.clients.connections.running(id);
-        let unsupported_error = self.shared.cluster_state.as_ref().and_then(|_| unsupported_error(args));
+        let unsupported_error =
+            self.shared.cluster_state.as_ref().and_then(|_| unsupported_error(args));
         let named = args.get(0).and_then(table::lookup);
         let may_ask = connection.session.authenticated
             || named.is_some_and(|spec| spec.flags.contains(Flags::NO_AUTH));
@@ -163,7 +164,11 @@ impl LaneState {
                 return None;
             }
             self.metrics.stats.cross_slots += 1;
-            return Some(CommandError::Fixed(if at_lane_port { CROSS_SLOT } else { OF_ONE_SLOT }));
+            return Some(CommandError::Fixed(if at_lane_port {
+                CROSS_SLOT
+            } else {
+                CROSS_SLOT_ON_MAIN_PORT
+            }));
         }
         // If the slot has no owner, the command waits for one, on any port.
         if !at_lane_port || self.owns(first) { None } else { self.moved(id, first) }
@@ -223,7 +228,7 @@ pub fn awaits_upgrade(nodes: Option<&Nodes>, spec: &CommandSpec) -> bool {
 /// Returns the error for a command that a RESP2 subscriber or a monitor may not run.
 pub fn forbidden(connection: &Connection, spec: &CommandSpec) -> Option<CommandError> {
     let listens = connection.listening.is_some() && connection.session.version == Version::Resp2;
-    if listens && !spec.flags.contains(Flags::WHILE_LISTENING) {
+    if listens && !spec.flags.contains(Flags::WHILE_SUBSCRIBED) {
         let name = spec.name;
         return Some(CommandError::Text(format!(
             "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \

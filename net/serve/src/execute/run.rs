@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringlane_access::User;
 use ringlane_command::caching::check_write;
-use ringlane_command::compressed::decompresses_much;
+use ringlane_command::compressed::exceeds_decompression_limit;
 use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::script::Scripts;
 use ringlane_command::{
@@ -169,7 +169,8 @@ pub fn run_key(
     out: &mut ReplyBuffer,
 ) -> Outcome {
     let reads = store.reads();
-    let ran = call(store, Invocation { merge: Merge::Single, spec }, args, routed, options, None, out);
+    let ran =
+        call(store, Invocation { merge: Merge::Single, spec }, args, routed, options, None, out);
     if ran == Outcome::Offload {
         store.set_reads(reads); // The reads are counted when the command runs again.
     }
@@ -259,13 +260,14 @@ fn run_whole(
     scripts: Scripts<'_>,
     out: &mut ReplyBuffer,
 ) -> Outcome {
-    if spec.is_given_much(args, options.limits)
-        || decompresses_much(store, spec, args, options.database, options.limits)
+    if spec.has_large_arguments(args, options.limits)
+        || exceeds_decompression_limit(store, spec, args, options.database, options.limits)
     {
         return Outcome::Offload;
     }
     let reads = store.reads();
-    let ran = call(store, Invocation { merge: spec.merge, spec }, args, routed, options, scripts, out);
+    let ran =
+        call(store, Invocation { merge: spec.merge, spec }, args, routed, options, scripts, out);
     if ran == Outcome::Offload && !spec.runs_script() {
         store.set_reads(reads); // The reads are counted where the command runs.
     }

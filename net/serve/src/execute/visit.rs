@@ -93,7 +93,8 @@ impl LaneState {
     pub fn visit_store(
         &mut self,
         visit: &Visit<'_>,
-        out: &mut ReplyBuffer, ticks: &mut u64,
+        out: &mut ReplyBuffer,
+        ticks: &mut u64,
         run: impl FnOnce(&mut Store, &mut Host<'_>, &mut ReplyBuffer) -> Outcome,
     ) -> Outcome {
         self.enter(visit);
@@ -215,7 +216,7 @@ impl LaneState {
     }
 
     /// Looks up a key for a command whose patterns name it.
-    pub fn look_for(
+    pub fn look_up_pattern_key(
         &mut self,
         access_options: AccessOptions,
         now: Option<Now>,

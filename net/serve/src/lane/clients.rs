@@ -136,7 +136,8 @@ impl LaneState {
             .is_some_and(|since| now.saturating_sub(since) > limits.soft_seconds * 1000);
         let hard = limits.hard_bytes > 0
             && waiting as u64 > limits.hard_bytes
-            && connection.output_len_without_largest_value().saturating_sub(connection.early_bytes) as u64
+            && connection.output_len_without_largest_value().saturating_sub(connection.early_bytes)
+                as u64
                 > limits.hard_bytes;
         if hard || soft {
             self.metrics.stats.output_limit_closed += 1;

@@ -30,7 +30,7 @@ use ringlane_metrics::sampling::Sampler;
 use ringlane_pubsub::PubSub;
 use ringlane_pubsub::monitor::Monitors;
 use ringlane_resp::{BLOB_BYTES_MIN, Limits};
-use ringlane_script::{Clocks, LaneScripts, Observed, ScriptLimits, TimeLimits};
+use ringlane_script::{CallMetricsOptions, Clocks, LaneScripts, ScriptLimits, TimeLimits};
 use ringlane_session::proxy::SpeaksFor;
 use ringlane_session::reply::RespReply;
 use ringlane_settings::{LiveSettings, OriginKind, OriginSettings, Settings};
@@ -282,7 +282,7 @@ fn scripts_of(shared: &Shared, pubsub: &PubSub) -> LaneScripts {
     let mut scripts = LaneScripts::new(Arc::clone(&shared.scripts), SCRIPT_CLOCKS);
     scripts.set_listeners(pubsub.listeners());
     if shared.cluster_state.is_some() {
-        scripts.set_tells();
+        scripts.enable_updates();
     }
     scripts
 }
@@ -575,7 +575,7 @@ impl LaneState {
                 threshold.saturating_mul(1000).saturating_mul(self.config.ticks_per_us)
             });
         let slow = self.config.slow_ticks.min(threshold);
-        self.tasks.scripts.set_observed(Observed {
+        self.tasks.scripts.set_call_metrics_options(CallMetricsOptions {
             latencies: self.config.live.latency_tracking,
             slow_ticks: slow,
             slow_max: self.config.live.slowlog_max_len,
@@ -685,7 +685,7 @@ impl LaneState {
             self.close(id);
         }
         let Some(connection) = self.clients.connections.get(id) else { return };
-        if reply.has_blobs() && connection.waits_for_its_reader() {
+        if reply.has_blobs() && connection.waits_for_client_read() {
             connection.early_bytes += reply.len_of(stretch) - reply.plain(stretch).len();
         }
         let waited = connection.blocked.is_some();

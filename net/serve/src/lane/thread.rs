@@ -173,8 +173,9 @@ impl ThreadSetup {
                 handle.map(Handle::Executor).map_err(Failure::of_executor)
             }
             IoBackend::Epoll => {
-                let handle =
-                    std::thread::Builder::new().name(name).spawn(move || serve_without_executor(self));
+                let handle = std::thread::Builder::new()
+                    .name(name)
+                    .spawn(move || serve_without_executor(self));
                 handle.map(Handle::Plain).map_err(Failure::Thread)
             }
         }

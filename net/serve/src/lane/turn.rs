@@ -693,7 +693,7 @@ impl Lane {
                 self.state.on_not_home(Work::RemoteTransaction(remote_transaction), returned);
             }
             LaneMessage::Await(wanted) => self.state.on_await(from, *wanted),
-            LaneMessage::Enough { gather } => self.state.cluster.on_enough(from, gather),
+            LaneMessage::CancelAwait { gather } => self.state.cluster.on_cancel_await(from, gather),
             LaneMessage::Awaited { gather, replicas } => self.state.on_awaited(gather, replicas),
             LaneMessage::Abandoned(abandoned) => {
                 let departed = Departed::Connection(abandoned.connection);

@@ -125,7 +125,8 @@ impl LaneState {
         if limit.is_some() {
             line.publish_store(&memory, self.store.reserved_bytes());
             line.publish_buffers(buffers);
-            let (taken, account) = (ringlane_store::thread_allocated(), self.shared.memory.account());
+            let (taken, account) =
+                (ringlane_store::thread_allocated(), self.shared.memory.account());
             self.metrics.stats.looks_awaited +=
                 u64::from(self.budget.credit.charge(taken, account, line));
         }

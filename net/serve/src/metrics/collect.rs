@@ -142,7 +142,7 @@ pub fn reset(state: &mut LaneState) {
     state.metrics.stats.slowlog = slowlog;
     state.metrics.stats.events = events;
     state.tasks.scripts.errors = ErrorCodes::default();
-    state.tasks.scripts.forget_called();
+    state.tasks.scripts.reset_call_stats();
     state.exchange.mailer.reset_counts();
     state.shared.lines[state.lane.index()].inbox.reset();
     if state.lane == LaneId(0) {

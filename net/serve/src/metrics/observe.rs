@@ -60,7 +60,7 @@ impl LaneState {
     ) {
         if count(&mut self.metrics.stats, &self.config, spec, ticks) {
             let slow = self.slow(spec, ticks, first).into_iter();
-            let slow = slow.map(|command| command.of_many(arguments)).collect();
+            let slow = slow.map(|command| command.with_total_args(arguments)).collect();
             self.log_slow(Some(id), slow);
         }
     }

@@ -352,7 +352,7 @@ impl LaneState {
                 && let Some(connection) =
                     self.clients.connections.get(bulk.connection).filter(|it| it.socket.is_some())
             {
-                connection.replies.take_beginning(bulk.sequence, &mut bulk.reply);
+                connection.replies.write_partial_reply(bulk.sequence, &mut bulk.reply);
                 bulk.is_streamed |= bulk.reply.is_empty();
                 connection.mark_dirty(&mut self.clients.dirty);
                 return self.tasks.bulk_commands.paused.push((index, bulk.connection));

@@ -36,7 +36,7 @@ fn has_full_socket(connections: &Connections, id: ConnectionId) -> bool {
     connections.at(id.index as usize).is_some_and(|it| {
         it.id == id
             && it.phase == Phase::Open
-            && it.waits_for_its_reader()
+            && it.waits_for_client_read()
             && it.pending_send.send_state != SendState::Tried
     })
 }
@@ -58,6 +58,6 @@ pub fn resume(state: &mut LaneState) {
             .clients
             .connections
             .get(id)
-            .is_none_or(|it| it.phase != Phase::Open || !it.waits_for_its_reader())
+            .is_none_or(|it| it.phase != Phase::Open || !it.waits_for_client_read())
     });
 }

@@ -70,7 +70,8 @@ impl LaneState {
             && pairs::can_travel(call.spec, call.args, &self.store)
         {
             let (owners, lanes) = (&*self.cluster.owners, self.shared.lanes());
-            coordinator.groups = groups::of_pairs(call.args, options.database, owners, lanes, &self.store);
+            coordinator.groups =
+                groups::of_pairs(call.args, options.database, owners, lanes, &self.store);
             coordinator.writes_pairs = true;
         }
         coordinator.checked_in = Some(self.clients.logins.epoch());

@@ -102,7 +102,7 @@ impl Transaction {
     }
 
     /// Whether the transaction has keys of several slots, on a lane port or in a cluster.
-    pub fn is_of_several_slots(&self) -> bool {
+    pub fn spans_slots(&self) -> bool {
         self.several_slots
     }
 

@@ -54,7 +54,9 @@ impl LaneState {
     /// Requests the next slice of a SCAN, or finishes it if its COUNT is used up.
     pub fn continue_scan(&mut self, gather: u32) {
         let begun = self.exchange.gathers.get(gather);
-        let Kind::Scan(scan) = &mut begun.kind else { unreachable!("the gather belongs to a SCAN") };
+        let Kind::Scan(scan) = &mut begun.kind else {
+            unreachable!("the gather belongs to a SCAN")
+        };
         if std::mem::take(&mut scan.changes_lane)
             && let Some(first) = scan.end
         {

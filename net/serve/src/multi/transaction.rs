@@ -27,7 +27,7 @@ use crate::clients::connection::Connections;
 use crate::clients::parked::Reason;
 use crate::execute::call::{Call, Target};
 use crate::execute::cold::lacks_values;
-use crate::execute::refusals::OF_ONE_SLOT;
+use crate::execute::refusals::CROSS_SLOT_ON_MAIN_PORT;
 use crate::lane::state::LaneState;
 use crate::memory::connections::SMALL_BYTES;
 use crate::multi::coordinator::coordinators::{Coordinator, Heavy};
@@ -220,7 +220,7 @@ impl LaneState {
             }
             if is_across {
                 self.metrics.stats.cross_slots += 1;
-                return self.refuse(id, &CommandError::Fixed(OF_ONE_SLOT));
+                return self.refuse(id, &CommandError::Fixed(CROSS_SLOT_ON_MAIN_PORT));
             }
             self.metrics.stats.transactions_touched += 1;
             return self.clients.reply(id, |reply| reply.null_array());

@@ -303,7 +303,7 @@ impl InFlight {
                     PeerMessage::AwaitDocument { gather, document, version }
                 }
             }
-            LaneMessage::Enough { gather } => PeerMessage::Enough { gather },
+            LaneMessage::CancelAwait { gather } => PeerMessage::CancelAwait { gather },
             LaneMessage::Awaited { gather, replicas } => PeerMessage::Awaited { gather, replicas },
             LaneMessage::Watched { gather } => PeerMessage::Watched { gather },
             LaneMessage::Touched { connection, watch } => {
@@ -409,7 +409,7 @@ impl InFlight {
             PeerMessage::AwaitDocument { gather, document, version } => {
                 LaneMessage::AwaitDocument { gather, document, version }
             }
-            PeerMessage::Enough { gather } => LaneMessage::Enough { gather },
+            PeerMessage::CancelAwait { gather } => LaneMessage::CancelAwait { gather },
             PeerMessage::Awaited { gather, replicas } => {
                 LaneMessage::Awaited { gather: self.waits.take(&gather)?, replicas }
             }

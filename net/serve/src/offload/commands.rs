@@ -12,7 +12,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::parcel::{Named, Request};
-use ringlane_message::returns::{Done, CommandOwner};
+use ringlane_message::returns::{CommandOwner, Done};
 use ringlane_message::slots::Release;
 use ringlane_script::{Needs, PausedScript};
 use ringlane_session::reply::RespReply;
@@ -357,8 +357,12 @@ impl LaneState {
                 return Ok(false);
             }
             let bytes = cold_bytes(&mut self.store, &key);
-            let found =
-                self.look_up_pattern_key(request.access_options, None, &key, field.map(|field| &field[..]));
+            let found = self.look_up_pattern_key(
+                request.access_options,
+                None,
+                &key,
+                field.map(|field| &field[..]),
+            );
             lookups.push(found);
             lookups.count_cold(bytes, self.config.handler_limits);
         }

@@ -11,7 +11,7 @@ use ringlane_io::clock;
 use ringlane_io::reply_buffer::{PIECE_BYTES, ReplyBuffer};
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::parcel::{Named, Parcel, Request};
-use ringlane_message::returns::{Done, CommandOwner};
+use ringlane_message::returns::{CommandOwner, Done};
 use ringlane_metrics::process::allocator;
 use ringlane_script::{Tape, call_offloaded};
 use ringlane_store::{

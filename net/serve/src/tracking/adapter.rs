@@ -170,7 +170,7 @@ impl LaneState {
                 Output::Written(from, cost) => self.watchers.pubsub.flow().written(from, cost),
                 Output::Relayed(relay) => {
                     self.exchange.relayed.add(relay);
-                    self.exchange.mailer.note_tells();
+                    self.exchange.mailer.note_relayed();
                 }
             }
         }

@@ -154,7 +154,8 @@ impl LaneState {
             (Outcome::Fine | Outcome::Failed, None) => {
                 if let Some(note) = lease_update(&self.store, from, &parcel, None) {
                     self.watchers.blocked.lease_tasks.send(
-                        self.lane, from,
+                        self.lane,
+                        from,
                         note,
                         &mut self.exchange.mailer,
                     );
@@ -211,7 +212,8 @@ impl LaneState {
                 })
         {
             self.watchers.blocked.lease_tasks.send(
-                self.lane, *from,
+                self.lane,
+                *from,
                 note,
                 &mut self.exchange.mailer,
             );

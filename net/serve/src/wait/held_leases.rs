@@ -73,7 +73,8 @@ impl HeldLeases {
     /// Records a lease on `lane` that ends at `until`. Returns the GETs that must stop waiting.
     pub(super) fn note_held(
         &mut self,
-        lane: LaneId, until: Millis,
+        lane: LaneId,
+        until: Millis,
         lease: LeaseId,
         bytes_in: u64,
     ) -> Vec<WaitingGet> {
@@ -89,7 +90,8 @@ impl HeldLeases {
     /// of its own connection. Returns whether it may keep waiting.
     pub(super) fn note_waiting(
         &mut self,
-        place: u32, get: WaitingGet,
+        place: u32,
+        get: WaitingGet,
         lease: Option<LeaseId>,
         bytes_in: u64,
     ) -> bool {

@@ -42,12 +42,7 @@ impl LeaseTasks {
     }
 
     /// Sends a note from this lane to any lane.
-    pub(super) fn send(
-        &mut self,
-        from: LaneId, to: LaneId,
-        note: LeaseNote,
-        mailer: &mut Mailer,
-    ) {
+    pub(super) fn send(&mut self, from: LaneId, to: LaneId, note: LeaseNote, mailer: &mut Mailer) {
         // A `LeaseOrder` must not overtake the commands of its connection in the lane's own block.
         if to == from && !(matches!(note, LeaseNote::Order(_)) && mailer.is_behind()) {
             self.push(LeaseTask::Note(note));

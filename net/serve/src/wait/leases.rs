@@ -126,7 +126,8 @@ fn stop_waits(state: &mut LaneState, gets: Vec<WaitingGet>) {
 
 fn order(state: &mut LaneState, to: LaneId, order: LeaseOrder) {
     state.watchers.blocked.lease_tasks.send(
-        state.lane, to,
+        state.lane,
+        to,
         LeaseNote::Order(order),
         &mut state.exchange.mailer,
     );

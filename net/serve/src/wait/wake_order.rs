@@ -131,7 +131,12 @@ impl LaneState {
 }
 
 /// Pauses a wake order. The key's slot is reserved if the current command may overtake other requests.
-fn pause_wake_order(locks: &mut Locks, watchers: &mut LaneWatchers, key: &OwnedKey, walk: WakeOrder) {
+fn pause_wake_order(
+    locks: &mut Locks,
+    watchers: &mut LaneWatchers,
+    key: &OwnedKey,
+    walk: WakeOrder,
+) {
     if watchers.blocked.wake_orders.insert(key.clone(), walk).is_none() {
         locks.reserve(key.slot);
     }

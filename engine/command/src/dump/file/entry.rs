@@ -123,12 +123,7 @@ impl Restorer {
             return store.restore_text(key, NewValue::Text(text), &state);
         }
         store.restore_collection(key, &state, |store| {
-            build::collection(
-                store,
-                key,
-                entry.kind, entry.body, entry.version,
-                &mut self.buffers,
-            )
+            build::collection(store, key, entry.kind, entry.body, entry.version, &mut self.buffers)
         })
     }
 

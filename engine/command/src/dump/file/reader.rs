@@ -213,7 +213,12 @@ impl<R: Read> Reader<R> {
             match self.window.byte()? {
                 kind if rdb_type::is_supported(kind, self.version) => {
                     let key = self.window.string()?;
-                    return match Parts::skip_if_short(&mut self.window, kind, self.version, self.part_bytes)? {
+                    return match Parts::skip_if_short(
+                        &mut self.window,
+                        kind,
+                        self.version,
+                        self.part_bytes,
+                    )? {
                         None => Ok(Located::Entry { kind, key }),
                         Some(parts) => self.begin_parts(parts, key),
                     };

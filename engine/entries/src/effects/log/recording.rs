@@ -4,7 +4,7 @@ use ringlane_values::TypeName;
 use ringlane_values::types::Changes;
 
 use crate::effects::EffectsIter;
-use crate::effects::log::{NOT_LISTENING, ListenerState};
+use crate::effects::log::{ListenerState, NOT_LISTENING};
 use crate::table::entry::Header;
 use crate::table::found::handle_at;
 use crate::{Detail, Effect, Effects, Entries, Entry, Found, Key, Listener, Name, Value, Written};
@@ -15,7 +15,8 @@ impl Entries {
     pub fn listen(&mut self, listener: Listener, detail: Detail) {
         let before = self.log.listeners[listener as usize];
         let read = before.read.min(self.log.effects.bytes());
-        let state = if detail == Detail::Nothing { NOT_LISTENING } else { ListenerState { detail, read } };
+        let state =
+            if detail == Detail::Nothing { NOT_LISTENING } else { ListenerState { detail, read } };
         self.log.set_listener(listener, state);
     }
 
@@ -53,7 +54,8 @@ impl Entries {
     pub fn mark_effects_read(&mut self, listener: Listener) {
         let ListenerState { detail, .. } = self.log.listeners[listener as usize];
         if detail > Detail::Nothing {
-            self.log.set_listener(listener, ListenerState { detail, read: self.log.effects.bytes() });
+            self.log
+                .set_listener(listener, ListenerState { detail, read: self.log.effects.bytes() });
         }
     }
 

@@ -182,7 +182,10 @@ impl Metadata {
         if end == 0 {
             self.close_page(number);
         } else if needed < page.backed_bytes() {
-            slab.arena.get().expect("the arena exists if a page does").give_back_end(number, needed);
+            slab.arena
+                .get()
+                .expect("the arena exists if a page does")
+                .give_back_end(number, needed);
             self.set_backed(number, needed);
         }
     }

@@ -66,8 +66,8 @@ impl Lane {
         Self { store, scripts, database: Database(0), elements_at_once_max: usize::MAX }
     }
 
-    pub fn set_place(&mut self, place: StoreKind) {
-        self.scripts.set_place(place);
+    pub fn set_store_kind(&mut self, place: StoreKind) {
+        self.scripts.set_store_kind(place);
     }
 
     /// Runs a command, given as its name and arguments, and returns the reply.

@@ -8,7 +8,7 @@ use ringlane_base::wire::Wire;
 use ringlane_base::{Database, Shard, Slot};
 use ringlane_entries::Entry;
 use ringlane_entries::effects::groups::{GROUP_HEAD_BYTES, begin_group};
-use ringlane_entries::effects::{PART_BYTES, encode_and_store, write_part};
+use ringlane_entries::effects::{PART_BYTES, write_entry, write_part};
 use ringlane_entries::eviction::FRESH;
 use ringlane_entries::read_ahead::{READS_AHEAD_MAX, ReadAhead};
 use ringlane_entries::rule::{Rule, holds};
@@ -221,7 +221,7 @@ impl FullSync {
                 Some(key) => {
                     if let Some(value) = store.value_of(entry, &mut buffer) {
                         write_usage(store, entry, group);
-                        encode_and_store(key, entry, value, changes, group);
+                        write_entry(key, entry, value, changes, group);
                         write_metadata(store, key, entry, group);
                     }
                 }
@@ -283,7 +283,7 @@ impl Long {
                 offset + bytes.len() == blob.len()
             }
             Value::Text(_) | Value::Integer(_) | Value::Blob(_) => {
-                encode_and_store(key, entry, value, changes, group);
+                write_entry(key, entry, value, changes, group);
                 true
             }
             Value::Collection(view) => {

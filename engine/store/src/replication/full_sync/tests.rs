@@ -49,7 +49,8 @@ fn contents(store: &Store) -> BTreeMap<(Database, Vec<u8>), Vec<u8>> {
             Value::Blob(blob) => blob.to_vec(),
             Value::Integer(integer) => integer.to_le_bytes().to_vec(),
             Value::Collection(view) if view.type_name == TypeName::Hash => {
-                let hash = store.glance::<Hash>(&store.key(database, name)).unwrap().unwrap();
+                let hash =
+                    store.peek_collection::<Hash>(&store.key(database, name)).unwrap().unwrap();
                 let mut fields: Vec<_> =
                     hash.iter().map(|it| [it.0.to_vec(), it.1.to_vec()].concat()).collect();
                 fields.sort();

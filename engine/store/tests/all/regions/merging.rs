@@ -94,7 +94,7 @@ fn a_value_brings_its_tags_its_sliding_span_and_the_time_left() {
     for store in [&mut b.primary, &mut b.replica] {
         assert_eq!(store.metadata(&key(COPIED)), a.metadata(&key(COPIED)));
         assert_eq!(store.expiry(&key(COPIED)), Some(Some(after(store, 400))));
-        assert!(store.glance::<Hash>(&hash).unwrap().unwrap().contains(b"f"));
+        assert!(store.peek_collection::<Hash>(&hash).unwrap().unwrap().contains(b"f"));
     }
     wait(&mut b.primary, 1000);
     work(&mut b.primary);

@@ -89,8 +89,12 @@ fn get(store: &mut Store, name: &str) -> Option<String> {
         Value::Blob(blob) => blob.to_vec(),
         Value::Integer(integer) => integer.to_string().into(),
         Value::Collection(_) => {
-            let mut members: Vec<_> =
-                store.glance::<Set>(&key(name)).unwrap()?.iter().map(|it| it.to_vec()).collect();
+            let mut members: Vec<_> = store
+                .peek_collection::<Set>(&key(name))
+                .unwrap()?
+                .iter()
+                .map(|it| it.to_vec())
+                .collect();
             members.sort();
             members.join(&b' ')
         }

@@ -41,7 +41,7 @@ pub fn contents(store: &Store) -> Contents {
             Value::Blob(blob) => vec![blob.to_vec()],
             Value::Integer(integer) => vec![integer.to_string().into()],
             Value::Collection(view) if view.type_name == TypeName::List => store
-                .glance::<List>(&key)
+                .peek_collection::<List>(&key)
                 .unwrap()
                 .unwrap()
                 .range(0, usize::MAX)
@@ -49,7 +49,7 @@ pub fn contents(store: &Store) -> Contents {
                 .collect(),
             Value::Collection(_) => {
                 let mut fields: Vec<_> = store
-                    .glance::<Hash>(&key)
+                    .peek_collection::<Hash>(&key)
                     .unwrap()
                     .unwrap()
                     .iter()

@@ -90,19 +90,25 @@ fn elements(store: &mut Store) -> Vec<Vec<String>> {
         all.sort();
         all
     };
-    let fields = store.glance::<Hash>(&hash).unwrap().unwrap().fields();
+    let fields = store.peek_collection::<Hash>(&hash).unwrap().unwrap().fields();
     let fields =
         fields.map(|it| format!("{:?}", (it.field, it.value, it.expiry.map(|at| at.wall(NOW)))));
-    let stream = store.glance::<Stream>(&stream).unwrap().unwrap();
+    let stream = store.peek_collection::<Stream>(&stream).unwrap().unwrap();
     let entries = stream.range(StreamId::MIN, StreamId::MAX);
     let pending = stream.group(b"group").unwrap().pending_range(StreamId::MIN, StreamId::MAX);
     vec![
         vec![text.escape_ascii().to_string()],
-        store.glance::<List>(&list).unwrap().unwrap().iter().map(|it| format!("{it:?}")).collect(),
+        store
+            .peek_collection::<List>(&list)
+            .unwrap()
+            .unwrap()
+            .iter()
+            .map(|it| format!("{it:?}"))
+            .collect(),
         in_order(fields.collect()),
         in_order(
             store
-                .glance::<Set>(&set)
+                .peek_collection::<Set>(&set)
                 .unwrap()
                 .unwrap()
                 .iter()
@@ -110,7 +116,7 @@ fn elements(store: &mut Store) -> Vec<Vec<String>> {
                 .collect(),
         ),
         store
-            .glance::<SortedSet>(&sorted)
+            .peek_collection::<SortedSet>(&sorted)
             .unwrap()
             .unwrap()
             .iter()

@@ -329,7 +329,7 @@ impl Lane {
             let order = (&state.shared.sequence, state.store.now().steady);
             state.exchange.mailer.deliver(peers, order, |to| recipients.push(to));
         }
-        if state.exchange.mailer.take_tells() {
+        if state.exchange.mailer.take_relayed() {
             state.shared.relays.end(&mut state.exchange.relayed);
         }
         if recipients.is_empty() && senders.is_empty() {

@@ -14,7 +14,7 @@ use ringlane_base::LaneId;
 use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_io::clock;
 use ringlane_io::ring::Ring;
-use ringlane_store::thread_taken;
+use ringlane_store::thread_allocated;
 
 use super::Lane;
 use crate::disk::adapter as disk;
@@ -186,7 +186,7 @@ impl Lane {
             return Err(Refusal::NeedsOwner);
         }
         // The allocator counts by thread, but this turn's allocations must be charged to the borrowed lane.
-        let taken = thread_taken();
+        let taken = thread_allocated();
         let owners_reading = host.state.budget.credit.replace_reading(taken);
         let sleeps_on = host.take_guest_turn();
         let charged = host.state.budget.credit.replace_reading(owners_reading).wrapping_sub(taken);

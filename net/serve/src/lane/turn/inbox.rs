@@ -88,7 +88,8 @@ impl Lane {
         // The peer may already have disconnected.
         let Ok((peer, local)) = listeners::take_over(&socket) else { return };
         let mut socket = Socket::from(socket);
-        let Some(mut session) = self.state.open_session(PortKind::Main, peer, local, &mut socket, None)
+        let Some(mut session) =
+            self.state.open_session(PortKind::Main, peer, local, &mut socket, None)
         else {
             return;
         };

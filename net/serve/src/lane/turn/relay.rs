@@ -162,8 +162,7 @@ impl Lane {
     ) -> Result<Session, Option<String>> {
         self.state.metrics.stats.connections_received += 1;
         // The other node has applied protected mode.
-        let session =
-            self.state.open_session(PortKind::Main, Address::LOCAL, local, socket, None);
+        let session = self.state.open_session(PortKind::Main, Address::LOCAL, local, socket, None);
         let mut session = session.ok_or(None)?;
         session.peer = peer;
         let refusal = match relayed_session::restore(encoded, &mut session) {

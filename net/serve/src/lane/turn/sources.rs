@@ -3,7 +3,7 @@
 
 use ringlane_io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
 use ringlane_memory::Standing;
-use ringlane_store::thread_taken;
+use ringlane_store::thread_allocated;
 
 use super::{Lane, long_values};
 use crate::clients::connection::{Connection, Lists};
@@ -113,10 +113,10 @@ impl Lane {
         }
         let any = !batch.sources.is_empty();
         self.state.prefetch(&mut batch, &self.ring);
-        let allocated = self.state.budget.credit.is_closed().then(thread_taken);
+        let allocated = self.state.budget.credit.is_closed().then(thread_allocated);
         let taken = self.state.execute_batch(&batch, &mut self.unfinished, &self.ring);
         if let Some(before) = allocated {
-            self.state.budget.credit.note_short_commands(thread_taken().wrapping_sub(before));
+            self.state.budget.credit.note_short_commands(thread_allocated().wrapping_sub(before));
         }
         batch.fit(taken, self.state.config.batch_ticks);
         self.state.finish_batch(&mut batch, &mut self.unfinished, &mut self.ring);

@@ -238,7 +238,9 @@ impl Bench {
             println!("{client} {} {}", char::from(mark), rest.escape_ascii());
         }
         match Sent::of(mark) {
-            _ if self.is_cluster() && rest.starts_with(EVENT) => self.apply_event(&rest[EVENT.len()..]),
+            _ if self.is_cluster() && rest.starts_with(EVENT) => {
+                self.apply_event(&rest[EVENT.len()..])
+            }
             Sent::Words => self.send(client, &encode(&words(rest))),
             Sent::Typed => self.send(client, &[rest, b"\r\n"].concat()),
             Sent::Bytes if rest.is_empty() => self.clients[client] = None,

@@ -62,11 +62,22 @@ impl TlsWork {
 impl Lane {
     /// Serves a client that has finished its handshake.
     pub(super) fn admit_tls(&mut self, client: TlsClient) {
-        let TlsClient { port_kind, is_role_port, mut socket, ends: (peer, local), certificate_name, server_name } =
-            client;
+        let TlsClient {
+            port_kind,
+            is_role_port,
+            mut socket,
+            ends: (peer, local),
+            certificate_name,
+            server_name,
+        } = client;
         self.state.metrics.stats.connections_received += 1;
-        let session =
-            self.state.open_session(port_kind, peer, local, &mut socket, certificate_name.as_deref());
+        let session = self.state.open_session(
+            port_kind,
+            peer,
+            local,
+            &mut socket,
+            certificate_name.as_deref(),
+        );
         if let Some(mut session) = session {
             (session.is_tls, session.server_name) = (true, server_name);
             session.port_role = is_role_port.then_some(PortRole::Undecided);

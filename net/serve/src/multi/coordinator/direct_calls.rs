@@ -36,7 +36,8 @@ pub(super) struct Caller<'a> {
 impl Caller<'_> {
     /// Prepares a store for the calls, and returns the state that `leave` restores.
     fn enter(&self, store: &mut Store) -> SavedState {
-        let before = SavedState { now: store.replace_now(self.now), passes_limit: store.passes_limit() };
+        let before =
+            SavedState { now: store.replace_now(self.now), passes_limit: store.passes_limit() };
         store.begin_command();
         store.set_access_options(self.access_options);
         // The scratch store has decided whether the script may write.

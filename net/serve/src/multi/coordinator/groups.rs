@@ -60,7 +60,8 @@ pub(super) fn group_of_lane(groups: &mut Vec<Group>, lane: LaneId) -> &mut Group
 pub(super) fn of_pairs(
     args: Args<'_>,
     database: Database,
-    owners: &Owners, lanes: usize,
+    owners: &Owners,
+    lanes: usize,
     store: &Store,
 ) -> Vec<Group> {
     let pairs = args.len() / 2;

@@ -109,7 +109,7 @@ impl LaneState {
             let field = lookups.name(number, &mut name).cloned();
             let key = self.store.key(database, &name);
             if let Some(Err(refusal)) =
-                scratch.paused_script().map(|script| script.check_reach(&key))
+                scratch.paused_script().map(|script| script.check_key_access(&key))
             {
                 return LookupProgress::Refused(refusal);
             }
@@ -123,7 +123,7 @@ impl LaneState {
                 lookups.push(if on_scratch {
                     look_up(scratch.store_mut(), &key, field.as_deref())
                 } else {
-                    self.look_for(
+                    self.look_up_pattern_key(
                         request.access_options,
                         coordinator.fixed_time(),
                         &key,
@@ -176,7 +176,7 @@ impl LaneState {
                 break;
             }
             *bytes += cold_bytes(&mut self.store, &key);
-            found.push(self.look_for(*access_options, *now, &key, field.as_deref()));
+            found.push(self.look_up_pattern_key(*access_options, *now, &key, field.as_deref()));
             if clock::ticks().wrapping_sub(begun) > self.config.slice_ticks() {
                 break;
             }

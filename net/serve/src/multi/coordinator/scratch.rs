@@ -14,7 +14,7 @@ use ringlane_io::clock;
 use ringlane_io::reply_buffer::Stretch;
 use ringlane_message::exec_options::{Mark, Outcome, Slices};
 use ringlane_message::parcel::{Named, Request};
-use ringlane_message::returns::{Done, Whose};
+use ringlane_message::returns::{CommandOwner, Done};
 use ringlane_message::slots::keys::{KeyList, Need};
 use ringlane_script::{READS_MAX, StoreKind};
 use ringlane_session::reply::RespReply;
@@ -129,7 +129,7 @@ impl LaneState {
         scratch: &mut Scratch,
     ) -> Segment {
         let begun = clock::ticks();
-        self.tasks.scripts.set_place(StoreKind::Scratch);
+        self.tasks.scripts.set_store_kind(StoreKind::Scratch);
         // A transaction was checked as a whole.
         let is_script =
             !coordinator.is_transaction && coordinator.commands.requests[0].spec.runs_script();
@@ -188,7 +188,7 @@ impl LaneState {
                 }
             }
         };
-        self.tasks.scripts.set_place(StoreKind::Lane);
+        self.tasks.scripts.set_store_kind(StoreKind::Lane);
         if let (Some(undeclared_keys), Some(on_scratch)) =
             (&mut coordinator.undeclared_keys, self.tasks.scripts.take_scratch())
         {
@@ -332,7 +332,7 @@ impl LaneState {
             return self.offload_from_scratch(index, coordinator, scratch);
         };
         let own = coordinator.commands.requests[scratch.position];
-        let whose = Whose::Coordinator(index);
+        let whose = CommandOwner::Coordinator(index);
         if self.ask_for_script(whose, script) {
             return;
         }
@@ -361,7 +361,7 @@ impl LaneState {
             Surroundings { listens: coordinator.listens, ..self.surroundings(scratch.store.now()) };
         let may_wait = coordinator.may_wait();
         let commands = std::mem::take(&mut coordinator.commands);
-        let whose = Whose::Coordinator(index);
+        let whose = CommandOwner::Coordinator(index);
         let lookups = scratch.lookups.take();
         let order = Ordered { whose, request, position, may_wait, called: false, keys, lookups };
         let mut order = order.with_values(self.lane, commands, surroundings, &mut scratch.store);
@@ -372,7 +372,8 @@ impl LaneState {
     /// Handles the result of a command that a helper thread has run.
     pub fn on_done_for_scratch(&mut self, index: u32, done: Done) {
         let mut coordinator = self.tasks.coordinators.under_way.take(index);
-        let mut scratch = coordinator.scratch.take().expect("the command is waiting for this result");
+        let mut scratch =
+            coordinator.scratch.take().expect("the command is waiting for this result");
         give_back(&mut scratch.store, done.back);
         scratch.store.record_effects(&done.effects);
         self.store.add_notices(done.notices);
@@ -388,7 +389,11 @@ impl LaneState {
             return self.advance_coordinator(index);
         }
         if let Some(answer) = done.called {
-            scratch.script.as_mut().expect("the command is waiting for this result").on_answer(answer, done.ticks);
+            scratch
+                .script
+                .as_mut()
+                .expect("the command is waiting for this result")
+                .on_answer(answer, done.ticks);
             coordinator.scratch = Some(scratch);
             self.tasks.coordinators.under_way.put(index, coordinator);
             return self.advance_coordinator(index);

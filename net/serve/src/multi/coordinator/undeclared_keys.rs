@@ -4,7 +4,7 @@
 //! all slots locked. The script reports which keys it needs (`ringlane_script::Needs`).
 
 use ringlane_base::{LaneId, Owners, Slot};
-use ringlane_command::cold::{TOO_MUCH_COLD_DATA, ValueUse, meets_stub, value_use};
+use ringlane_command::cold::{TOO_MUCH_COLD_DATA, ValueUse, uses_stub, value_use};
 use ringlane_command::{Args, CommandSpec, Merge};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
@@ -23,7 +23,7 @@ use crate::execute::counted::Counted;
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::multi::coordinator::coordinators::{Coordinator, Coordinators, Scratch, KeyFetch};
+use crate::multi::coordinator::coordinators::{Coordinator, Coordinators, KeyFetch, Scratch};
 use crate::multi::coordinator::direct_calls;
 use crate::multi::coordinator::grants::{export_entries, needs_disk};
 use crate::multi::coordinator::groups::{Group, group_of_lane};
@@ -83,8 +83,10 @@ impl LaneState {
         coordinator: &mut Coordinator,
         scratch: &mut Scratch,
     ) -> bool {
-        let call =
-            scratch.paused_script().and_then(|script| script.heavy()).expect("the script is paused in a call");
+        let call = scratch
+            .paused_script()
+            .and_then(|script| script.heavy())
+            .expect("the script is paused in a call");
         let undeclared_keys =
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
         let on_databases = call.spec.is_on_databases();
@@ -105,7 +107,7 @@ impl LaneState {
                     .cloned()
                     .collect();
                 let has_stub = on_scratch.has_stubs
-                    && meets_stub(
+                    && uses_stub(
                         &scratch.store,
                         call.spec,
                         Args::new(&call.words(), &[]),
@@ -159,7 +161,11 @@ impl LaneState {
             let slots: Vec<Slot> =
                 slots.filter(|slot| !undeclared_keys.held.contains(*slot)).collect();
             if !slots.is_empty() {
-                undeclared_keys.key_fetches.push_back(KeyFetch { lane, slots, keys: KeyList::default() });
+                undeclared_keys.key_fetches.push_back(KeyFetch {
+                    lane,
+                    slots,
+                    keys: KeyList::default(),
+                });
             }
         }
     }
@@ -207,8 +213,10 @@ impl LaneState {
         scratch: &mut Scratch,
     ) -> bool {
         let own = coordinator.commands.requests[scratch.position];
-        let call =
-            scratch.paused_script().and_then(|script| script.heavy()).expect("the script is paused in a call");
+        let call = scratch
+            .paused_script()
+            .and_then(|script| script.heavy())
+            .expect("the script is paused in a call");
         let (spec, args) = (call.spec, call.args.clone());
         let options = own.options(self.config.handler_limits);
         let user = options.user.and_then(|user| user_for(spec, user));

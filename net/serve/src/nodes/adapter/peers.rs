@@ -115,7 +115,7 @@ impl LaneState {
             Received::Fetched(reply) => self.exchange.mailer.post_answers(from, reply),
             Received::Publish(message) => self.publish_of_other_node(message),
             Received::ScriptUpdate(update) => {
-                if !self.tasks.scripts.hear(&update) {
+                if !self.tasks.scripts.apply_update(&update) {
                     return Err(Malformed::Meaningless);
                 }
             }

@@ -169,7 +169,9 @@ impl Both {
         let theirs = alone.call(at_one, words);
         self.answered += usize::from(!matches!(theirs, Value::Error(_)));
         let is_same = match (&ours, &theirs) {
-            _ if NONDETERMINISTIC.contains(&spec.name) => discriminant(&ours) == discriminant(&theirs),
+            _ if NONDETERMINISTIC.contains(&spec.name) => {
+                discriminant(&ours) == discriminant(&theirs)
+            }
             (Value::Many(_, ours), Value::Many(_, theirs)) if words[0] == b"EXEC" => ours
                 .iter()
                 .zip(theirs)

@@ -113,7 +113,11 @@ fn an_unconfirmed_read_is_repeated_after_a_failover_and_sees_no_later_write() {
         nodes.change(shard, Step::Promote(member(0, 1)));
         nodes.publish();
         nodes.run_until_idle();
-        assert_eq!((&client.read_replies()[..], &other.read_replies()[..]), ("$1 1 :2", "*1 :1"), "{node} {lane}");
+        assert_eq!(
+            (&client.read_replies()[..], &other.read_replies()[..]),
+            ("$1 1 :2", "*1 :1"),
+            "{node} {lane}"
+        );
     }
 }
 
@@ -151,7 +155,10 @@ fn writes_in_flight_to_a_node_that_has_left_run_once_at_the_new_primary() {
     nodes.cut(0, 1);
     nodes.show(0);
     nodes.run_until_idle();
-    assert_eq!((&client.read_replies()[..], &other.read_replies()[..]), ("$1 1 :2", "+OK +QUEUED *1 :1"));
+    assert_eq!(
+        (&client.read_replies()[..], &other.read_replies()[..]),
+        ("$1 1 :2", "+OK +QUEUED *1 :1")
+    );
 }
 
 #[test]

@@ -174,7 +174,9 @@ fn a_stalled_lane_that_congests_a_link_ends_the_waits_of_all_its_channels() {
         assert_eq!(world.ask(*client, &format!("SET {key} {value}")), "");
     }
     world.pass(3500);
-    assert!(writers.iter().all(|(client, _)| world.read_replies(*client)[0].starts_with("-UNKNOWN")));
+    assert!(
+        writers.iter().all(|(client, _)| world.read_replies(*client)[0].starts_with("-UNKNOWN"))
+    );
     world.stalled.clear();
     world.pass(1000);
     for (client, key) in &writers {

@@ -91,5 +91,8 @@ fn a_read_that_waits_for_a_link_is_checked_against_new_users() {
     nodes.link_lanes(member(0, 0), owner, Carries::Requests);
     nodes.turn_alone(0);
     nodes.run_until_idle();
-    assert_eq!(client.read_replies(), "-NOPERM User app has no permissions to run the 'get' command");
+    assert_eq!(
+        client.read_replies(),
+        "-NOPERM User app has no permissions to run the 'get' command"
+    );
 }

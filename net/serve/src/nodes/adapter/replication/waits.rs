@@ -120,7 +120,7 @@ impl LaneState {
 
 impl LaneCluster {
     /// Ends this lane's part of a WAIT by a client of the lane `from`.
-    pub fn on_enough(&mut self, from: LaneId, gather: u32) {
+    pub fn on_cancel_await(&mut self, from: LaneId, gather: u32) {
         if let Some(nodes) = &mut self.nodes {
             nodes.replica_waits.cut_short(from, gather);
         }
@@ -302,7 +302,7 @@ fn cut_short(state: &mut LaneState, gather: u32, lanes: Vec<LaneId>) {
             nodes.replica_waits.cut_short(lane, gather);
         } else if lane.index() < state.shared.lanes() || nodes.transport.peers().get(lane).is_some()
         {
-            state.exchange.mailer.post(lane, LaneMessage::Enough { gather });
+            state.exchange.mailer.post(lane, LaneMessage::CancelAwait { gather });
         }
     }
 }

@@ -36,7 +36,9 @@ fn a_write_waits_for_the_in_sync_replicas_if_there_are_any() {
     cluster.cut(node, Carries::Shards);
     assert_eq!(cluster.nodes.ask(&mut client, "SET user:{a} 1"), "");
     pass(&mut cluster, 5500);
-    assert!(client.read_replies().starts_with("-UNKNOWN ") && take_calls(&cluster, node).is_empty());
+    assert!(
+        client.read_replies().starts_with("-UNKNOWN ") && take_calls(&cluster, node).is_empty()
+    );
     cluster.heal();
     pass(&mut cluster, 2000);
     assert_eq!(answer(&mut cluster, node, &OriginAnswer::Delivered), ["1"]);

@@ -38,7 +38,7 @@ impl World {
                 awake.turn().expect("the ring works");
             }
         });
-        // These lanes are not checked, because the end of replica lag wakes them by the doorbell, regardless of `Doze`.
+        // These lanes are not checked, because the end of replica lag wakes them by the doorbell, regardless of `SleepFlag`.
         sleepers.retain(|lane| !lane.state.cluster.lag.do_writes_wait());
         // A tick would hide that a guest has left work behind.
         let sleeps_on =
