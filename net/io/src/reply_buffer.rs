@@ -215,13 +215,6 @@ impl ReplyBuffer {
         }
     }
 
-    /// The bytes of a stretch, large values included.
-    #[inline]
-    pub fn length_of(&self, stretch: Stretch) -> usize {
-        let blobs = &self.blobs[stretch.from.blobs..stretch.to.blobs];
-        self.plain(stretch).len() + blobs.iter().map(|(_, blob)| blob.len()).sum::<usize>()
-    }
-
     /// Copies all bytes of a stretch to `out`, including its large values.
     pub fn copy_stretch(&self, stretch: Stretch, out: &mut Vec<u8>) {
         let mut from = stretch.from.bytes;

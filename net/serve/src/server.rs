@@ -240,9 +240,8 @@ pub fn start_unloaded(
     let (plain, tls) = Ports::open(&start)?;
     let cold_files = open_cold_files(&start)?;
     let unix = open_unix_socket(&start)?;
-    let Backend { io_backend, threads, uring_error } =
-        start_threads(&start, settings.live().maxmemory)?;
-    let mut shared = new_shared(&start, hash_seed, &plain, &tls, io_backend);
+    let Backend { io, threads, uring_error } = start_threads(&start, settings.live().maxmemory)?;
+    let mut shared = new_shared(&start, hash_seed, &plain, &tls, io);
     shared.uring_error = uring_error;
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
@@ -504,7 +503,7 @@ fn open_unix_socket(start: &StartSettings) -> Result<Option<Listener>, StartErro
 
 /// The I/O backend, and the lanes' threads that use it.
 struct Backend {
-    io_backend: IoBackend,
+    io: IoBackend,
     threads: Vec<LaneThread>,
     /// Why `io auto` could not use `io_uring`. It is empty otherwise.
     uring_error: String,
@@ -513,11 +512,10 @@ struct Backend {
 /// Starts the lanes' threads, all with the same I/O backend: `io_uring`, unless the setting `io` or the kernel requires
 /// epoll.
 fn start_threads(start: &StartSettings, maxmemory: Option<u64>) -> Result<Backend, StartError> {
-    let start_by = |io_backend| {
-        let threads = thread::start(io_backend, start.lanes, &start.cores);
-        let started =
-            threads.map(|threads| Backend { io_backend, threads, uring_error: String::new() });
-        started.map_err(|failure| match (failure, io_backend) {
+    let start_by = |io| {
+        let threads = thread::start(io, start.lanes, &start.cores);
+        let started = threads.map(|threads| Backend { io, threads, uring_error: String::new() });
+        started.map_err(|failure| match (failure, io) {
             (Failure::Ring(source), IoBackend::Uring(_)) => StartError::Ring(source),
             (Failure::Ring(source), IoBackend::Epoll) => StartError::Lane(source),
             (Failure::Thread(source), _) => StartError::Thread(source),
@@ -555,7 +553,7 @@ fn new_shared(
     hash_seed: HashSeed,
     plain: &Ports,
     tls: &Ports,
-    io_backend: IoBackend,
+    io: IoBackend,
 ) -> Shared {
     let hex = || -> String {
         (0..40).map(|_| char::from_digit(fastrand::u32(..16), 16).expect("below 16")).collect()
@@ -569,7 +567,7 @@ fn new_shared(
         plain.lane_ports(),
     );
     (shared.tls_port, shared.tls_lane_ports) = (tls.main_port(), tls.lane_ports());
-    shared.io_backend = io_backend.name();
+    shared.io_backend = io.name();
     shared.origins = start
         .origins
         .iter()

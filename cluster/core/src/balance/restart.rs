@@ -85,7 +85,8 @@ fn fits(
 ) -> Option<bool> {
     let room: Option<Vec<usize>> = staying.iter().map(|it| room.get(&it.node).copied()).collect();
     let room = room?;
-    let now: Vec<Vec<NodeId>> = table.rows().map(|row| holders(row, table, recovery)).collect();
+    let now: Vec<Vec<NodeId>> =
+        table.rows().map(|(shard, row)| holders(shard, row, table, recovery)).collect();
     let wanted = ring::place(&now, staying, table.copies().count());
     let gained = |node: &NodeId| {
         now.iter().zip(&wanted).filter(|(now, it)| it.contains(node) && !now.contains(node)).count()

@@ -107,7 +107,7 @@ pub unsafe fn push_item(
             Item::Status(text) => push_field(state, c"ok", tape.text(text)),
             Item::Error(text) => push_error_of_command(state, tape.text(text)),
             Item::BigNumber(text) if conversion == LuaConversion::Resp2 => {
-                push_bytes(state, tape.text(text))
+                push_bytes(state, tape.text(text));
             }
             Item::BigNumber(text) => push_field(state, c"big_number", tape.text(text)),
             Item::Verbatim(_, text) if conversion == LuaConversion::Resp2 => {

@@ -196,7 +196,7 @@ impl LaneState {
         let Planned { connection: id, source, .. } = batch.commands[from];
 
         let (batch_ticks, watch_ticks) = (self.config.batch_ticks, self.config.watch_ticks);
-        let (keeps_latency, lenders) = (self.config.live.latency_tracking, lenders(self));
+        let (keeps_latency, lenders) = (self.config.live.latency_tracking, lenders(self, options));
         let Self { clients, cluster, store, .. } = self;
         let Some(connection) = clients.connections.get(id) else { return 0 };
         clients.client_memory.tell(connection);
@@ -215,11 +215,7 @@ impl LaneState {
         let mut client = Client {
             cold: ColdChecks::of(store, &self.storage.fetches, self.lane, id),
             copies: self.storage.caching.hot_copies(),
-            lenders: if router.is_none() && options.access_options.marks_used {
-                lenders
-            } else {
-                0
-            },
+            lenders: if router.is_none() { lenders } else { 0 },
             has_checks: has_checks(store.classes(), connection),
             output_threshold: output_threshold_of(&clients.client_memory, connection),
             router,
@@ -604,13 +600,10 @@ fn output_threshold_of(memory: &ClientMemory, connection: &Connection) -> usize 
 
 /// Computes `Client::lenders`.
 #[inline]
-fn lenders(state: &LaneState) -> usize {
+fn lenders(state: &LaneState, options: &ExecOptions) -> usize {
     let has_lease = state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.may_write());
-    if state.config.live.hot_copies && !state.metrics.counts_hot_keys && has_lease {
-        state.shared.lanes()
-    } else {
-        0
-    }
+    let is_on = state.config.live.hot_copies && !state.metrics.counts_hot_keys;
+    if is_on && has_lease && options.access_options.marks_used { state.shared.lanes() } else { 0 }
 }
 
 /// The table row and the hashed key of a command that is forwarded.

@@ -368,11 +368,7 @@ impl InFlight {
     pub fn receive(&mut self, from: LaneId, message: PeerMessage) -> Option<Received> {
         Some(Received::Message(match message {
             PeerMessage::Late(id) => LaneMessage::Late(self.requests.return_to(id)?),
-            PeerMessage::Offer { id, bytes } => {
-                self.offered.ids.insert(id);
-                let offer = Offer { peer: from, id, bytes: bytes as usize };
-                return Some(Received::Offer(offer, self.requests.return_to(id)));
-            }
+            PeerMessage::Offer { id, bytes } => return Some(self.receive_offer(from, id, bytes)),
             PeerMessage::Fetch { id, is_wanted } => {
                 return self.kept.take(id, is_wanted).map(Received::Fetched);
             }
@@ -439,10 +435,13 @@ impl InFlight {
             PeerMessage::Ping
             | PeerMessage::Pong
             | PeerMessage::ScriptUpdate(_)
-            | PeerMessage::Leaving => {
-                return None;
-            }
+            | PeerMessage::Leaving => return None,
         }))
+    }
+
+    fn receive_offer(&mut self, peer: LaneId, id: RequestId, bytes: u32) -> Received {
+        self.offered.ids.insert(id);
+        Received::Offer(Offer { peer, id, bytes: bytes as usize }, self.requests.return_to(id))
     }
 
     /// Gives up all responses because the peer is lost, and returns what takes their place.

@@ -534,7 +534,7 @@ fn write_reply(replies: &ReplyBuffer, stretch: Stretch, out: &mut Vec<u8>) {
     if replies.blob_bytes() == 0 {
         return write_bytes(replies.plain(stretch), out);
     }
-    (replies.length_of(stretch) as u32).write(out);
+    (replies.len_of(stretch) as u32).write(out);
     replies.copy_stretch(stretch, out);
 }
 

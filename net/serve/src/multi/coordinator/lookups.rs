@@ -134,15 +134,13 @@ impl LaneState {
             }
             lookups.push(None);
             let at = messages.iter().position(|(to, _)| *to == lane).unwrap_or_else(|| {
-                let (access_options, asked, found) =
-                    (request.access_options, Vec::new(), Vec::new());
                 let message = LookUp {
                     coordinator: index,
                     database,
-                    access_options,
+                    access_options: request.access_options,
                     now: coordinator.fixed_time(),
-                    asked,
-                    found,
+                    asked: Vec::new(),
+                    found: Vec::new(),
                     cold_bytes: 0,
                 };
                 messages.push((lane, message));
