@@ -85,7 +85,9 @@ pub fn of_script(text: &[u8]) -> Result<(ScriptFlags, usize), CommandError> {
                 return Err(CommandError::Text(text));
             }
         }
-        flags = ScriptFlags::of(names());
+        let declared = ScriptFlags::of(names());
+        flags.no_writes |= declared.no_writes;
+        flags.allow_oom |= declared.allow_oom;
     }
     Ok((flags, end))
 }
@@ -122,4 +124,15 @@ pub fn of_library(text: &[u8]) -> Result<(&[u8], usize), CommandError> {
         return Err(CommandError::Text(format!("ERR Engine '{}' not found", shown(engine))));
     }
     Ok((name, end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_flag_options_add_up() {
+        let (flags, _) = of_script(b"#!lua flags=no-writes flags=allow-oom\nreturn 1").unwrap();
+        assert!(flags.no_writes && flags.allow_oom);
+    }
 }
