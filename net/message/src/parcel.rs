@@ -452,7 +452,8 @@ impl Parcel {
     /// Empties the parcel for the next batch.
     pub fn clear(&mut self) {
         (self.held_since, self.left_ms, self.required_acks, self.now) = (None, None, None, None);
-        (self.cold_bytes, self.earlier_reply_bytes, self.has_waited) = (0, 0, false);
+        (self.cold_bytes, self.earlier_reply_bytes) = (0, 0);
+        (self.has_waited, self.is_fetched) = (false, false);
         self.clear_requests();
         self.replies.clear();
         self.answers.clear();
@@ -501,3 +502,15 @@ impl Reusable for Box<Parcel> {
 
 /// An owned key name with its database.
 pub type Named = (Database, Box<[u8]>);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reused_parcel_does_not_skip_the_fetch_of_cold_values() {
+        let mut parcel = Parcel { is_fetched: true, ..Parcel::default() };
+        parcel.clear();
+        assert!(!parcel.is_fetched);
+    }
+}
