@@ -148,7 +148,7 @@ const NO_ROOM_FOR_PAUSED: &str = "BUSY This lane is already running as many scri
 
 static PAUSED_LIMIT: OnceLock<usize> = OnceLock::new();
 
-/// Lets each lane pause fewer scripts than `PAUSED_MAX`. Call it once, before the first script runs.
+/// Limits each lane to `scripts` paused scripts, capped at `PAUSED_MAX`. Call it once, before the first script runs.
 pub fn limit_paused(scripts: usize) {
     PAUSED_LIMIT.get_or_init(|| scripts.min(PAUSED_MAX));
 }

@@ -75,7 +75,7 @@ pub trait Listeners {
 pub trait Watcher {
     /// Records a command that has run in `database`.
     fn called(&self, database: Database, args: &[&[u8]]);
-    /// Returns the number of calls that are recorded and not yet passed on.
+    /// Returns the number of recorded calls that have not yet been forwarded to MONITOR clients.
     fn recorded_calls(&self) -> usize;
     /// Discards all but the first `count` recorded calls.
     fn forget(&self, count: usize);

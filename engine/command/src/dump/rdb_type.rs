@@ -52,7 +52,7 @@ pub const ARRAY: u8 = 28;
 /// The type codes of all stream encodings.
 pub const STREAMS: [u8; 5] = [STREAM_5, STREAM_7_0, STREAM_7_2, STREAM_8_6, STREAM_8_8];
 
-/// Whether Ringlane has the type that this code means in this version of the format.
+/// Whether Ringlane supports this type code of this RDB version.
 #[inline]
 pub fn is_supported(code: u8, version: u16) -> bool {
     let last = if version == VERSION_VALKEY { HASH_EXPIRY_EARLY } else { STREAM_8_8 };

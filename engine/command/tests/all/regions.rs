@@ -129,7 +129,7 @@ fn only_real_changes_travel_and_only_from_the_home_region() {
             assert!(is_among(spec, WRITES_WITHOUT_KEYS), "{} evades the home region", spec.name);
             continue;
         }
-        // The server runs these. The commands of a script or a transaction are checked and published one by one.
+        // These write no keys themselves. The commands inside a script or transaction are published one by one.
         if matches!(spec.run, Run::Serve(_))
             || spec.group == Group::Scripting
             || spec.flags.intersects(Flags::JOB | Flags::LONG_POLL)

@@ -97,7 +97,8 @@ fn dot_segments(url: &[u8]) -> usize {
     url.split(|byte| b"?&=".contains(byte)).map(count).sum()
 }
 
-/// Whether a decoded segment is `.` or `..`, apart from blanks and from what a second parser would cut off.
+/// Whether a proxy or the origin could read this decoded segment as `.` or `..`. Leading blanks are ignored, as is
+/// everything from a blank, `;`, `?` or `#` after the dots. `+` counts as a blank.
 fn is_dot_segment(segment: &[u8]) -> bool {
     let mut dots = 0;
     for byte in segment {

@@ -146,7 +146,7 @@ impl<A: UsableSize> CountingAllocator<A> {
         // SAFETY: the caller guarantees that the pointer is a live allocation with this layout.
         let bytes = unsafe { self.0.usable_size(pointer, layout) };
         let _ = THREAD.try_with(|thread| {
-            thread.net_allocated.set(thread.net_allocated.get().wrapping_sub(bytes))
+            thread.net_allocated.set(thread.net_allocated.get().wrapping_sub(bytes));
         });
     }
 }

@@ -170,7 +170,7 @@ impl<'a> ListView<'a> {
 /// A forward or backward iterator over a range of list elements.
 #[derive(Clone, Debug)]
 pub struct ListIter<'a> {
-    /// The unvisited elements of the current run.
+    /// The encoded elements of the current block or chunk that have not been visited yet.
     run: &'a [u8],
     runs: Option<Runs<'a>>,
     left: usize,

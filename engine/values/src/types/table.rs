@@ -568,7 +568,7 @@ impl<T> Segmented<T> {
             let (len, capacity) = (table.len(), capacity_of(table.num_buckets()));
             // SAFETY: the control bytes are inside the table's allocation. An unallocated table has size 0.
             unsafe {
-                slice.relocate(pointer, bytes, len, || self.rebuild(number, capacity, &hash_of))
+                slice.relocate(pointer, bytes, len, || self.rebuild(number, capacity, &hash_of));
             };
             *cursor += 1;
             if slice.units == 0 {

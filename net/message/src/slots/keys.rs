@@ -93,7 +93,7 @@ impl Listed {
 #[derive(Default)]
 pub struct KeyList {
     keys: Vec<Listed>,
-    /// The names of the keys, and the short values that overwrite them.
+    /// The key names, and any short values to be written to those keys.
     bytes: Vec<u8>,
 }
 

@@ -60,7 +60,8 @@ pub enum Reason {
     Command,
     /// That command runs on a helper thread, so the end of a pause does not end `Command`.
     Helper,
-    /// CLIENT PAUSE has taken that command out of the input, and holds it back (`execute/pause.rs`).
+    /// A command has been taken from the input and is held back by CLIENT PAUSE (`execute/pause.rs`). `Command` is set
+    /// too.
     Pause,
     /// Its next command could overtake requests that have not been answered. The last of their replies unparks it.
     Replies,

@@ -217,7 +217,7 @@ impl LaneState {
             copies: self.storage.caching.hot_copies(),
             lenders: if router.is_none() { lenders } else { 0 },
             has_checks: has_checks(store.classes(), connection),
-            output_threshold: output_threshold_of(&clients.client_memory, connection),
+            output_max: output_max_of(&clients.client_memory, connection),
             router,
             store,
             connection,
@@ -381,7 +381,7 @@ struct Client<'a> {
     source: u32,
     input: &'a [u8],
     /// The output length at which the fast path stops, so that the client's memory is accounted for.
-    output_threshold: usize,
+    output_max: usize,
     /// The lane's cluster state, if the layout is `spread`.
     spread: Option<&'a Nodes>,
 }
@@ -442,8 +442,7 @@ impl<'a> Client<'a> {
                         && lane != LaneId::NOBODY =>
                 {
                     here |= u64::from(self.copy_or_forward(lane, spec, *routed, words)) << done;
-                    let has_enough =
-                        here > 0 && self.connection.replies.len() >= self.output_threshold;
+                    let has_enough = here > 0 && self.connection.replies.len() >= self.output_max;
                     if has_enough || (is_long_read && self.connection.note_long_read()) {
                         return behind(here);
                     }
@@ -464,9 +463,7 @@ impl<'a> Client<'a> {
             }
             connection.replies.reply_written(mark);
             here |= 1 << done;
-            if connection.replies.len() >= self.output_threshold
-                || self.key_watchers.is_touched(store)
-            {
+            if connection.replies.len() >= self.output_max || self.key_watchers.is_touched(store) {
                 return behind(here);
             }
         }
@@ -589,9 +586,9 @@ fn sample_slots(
     stats.slot_sampler().sample_run(&shared.slot_costs, ticks, slots);
 }
 
-/// Computes `Client::output_threshold`.
+/// Computes `Client::output_max`.
 #[inline]
-fn output_threshold_of(memory: &ClientMemory, connection: &Connection) -> usize {
+fn output_max_of(memory: &ClientMemory, connection: &Connection) -> usize {
     if !memory.is_bounded() {
         return usize::MAX;
     }

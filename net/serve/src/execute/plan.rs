@@ -45,11 +45,9 @@ impl LaneState {
         let Batch { commands, sources, args, blobs, keys, asked, room } = batch;
         let Source { connection: id, ref bytes, mut from, mut starved } = sources[source as usize];
         let input = bytes.of(ring);
-        let Some(connection) = self.clients.connections.get(id) else { return };
         // Planning executes nothing, so these conditions stay valid for the whole source.
-        if !connection.may_execute() {
-            return;
-        }
+        let connection = self.clients.connections.get(id).filter(|it| it.may_execute());
+        let Some(connection) = connection else { return };
         connection.begin_window(self.store.may_fetch());
         let reads_replicas = self.cluster.is_spread && connection.session.reader.is_active();
         let authenticated = connection.session.authenticated;
@@ -108,10 +106,8 @@ impl LaneState {
             self.store.fetch_first(asked, keys, PrefetchKey::place);
             // Any command of a connection that reads from replicas may have to be retried.
             let is_long = blobs.len() > first_blob;
-            if one_by_one
-                || (is_long && reads_replicas)
-                || self.blocks_later_commands(id, &action, is_long)
-            {
+            let may_retry = is_long && reads_replicas;
+            if one_by_one || may_retry || self.blocks_later_commands(id, &action, is_long) {
                 break;
             }
         }
@@ -267,7 +263,8 @@ impl LaneState {
         routed: Option<RoutedKey>,
     ) -> (Target, Option<RoutedKey>) {
         match (formed, target) {
-            // Keys in other slots are refused, whichever lane owns them.
+            // In the layout `spread`, a pattern may only name keys in the command's own slot, so the target does not
+            // change.
             _ if self.cluster.is_spread => (target, routed),
             (FormedKeys::None, _) | (FormedKeys::OfItsSlot, Target::Here) => (target, routed),
             (FormedKeys::Any, Target::Here) if self.is_alone() => (target, None),

@@ -14,7 +14,7 @@ use ringlane_memory::controller::{self, CLIENTS_PART_ABOVE, Parts, split_budget}
 use ringlane_memory::{Reason, Standing, UNSAMPLED_BYTES_MAX};
 use ringlane_resp::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES};
 use ringlane_settings::LiveSettings;
-use ringlane_store::{Budget, Limits};
+use ringlane_store::{Budget, Limits, thread_allocated};
 
 use crate::lane::state::{
     LaneBudget, LaneClients, LaneCluster, LaneConfig, LaneExchange, LaneState,
@@ -125,8 +125,7 @@ impl LaneState {
         if limit.is_some() {
             line.publish_store(&memory, self.store.reserved_bytes());
             line.publish_buffers(buffers);
-            let (taken, account) =
-                (ringlane_store::thread_allocated(), self.shared.memory.account());
+            let (taken, account) = (thread_allocated(), self.shared.memory.account());
             self.metrics.stats.looks_awaited +=
                 u64::from(self.budget.credit.charge(taken, account, line));
         }

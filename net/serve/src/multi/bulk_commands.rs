@@ -36,7 +36,7 @@ pub(super) enum Stage {
     Survey(Box<SlotSet>),
     /// Its keys are in one slot, and it is being cut into the parts of a transaction.
     Packing(Box<Parcel>),
-    /// That transaction has run, and the replies to its parts are being merged.
+    /// The transaction built in `Packing` has run, and the replies to its parts are being merged.
     Merging(Box<Parcel>),
     /// The reply is complete.
     Answered,

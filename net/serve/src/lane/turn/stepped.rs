@@ -239,7 +239,7 @@ impl Bench {
         }
         match Sent::of(mark) {
             _ if self.is_cluster() && rest.starts_with(EVENT) => {
-                self.apply_event(&rest[EVENT.len()..])
+                self.apply_event(&rest[EVENT.len()..]);
             }
             Sent::Words => self.send(client, &encode(&words(rest))),
             Sent::Typed => self.send(client, &[rest, b"\r\n"].concat()),
@@ -262,7 +262,7 @@ impl Bench {
                 let shard = Shard::of(Slot::of(key));
                 let row = self.nodes.table.row(shard).expect("there is one");
                 let lanes = self.nodes.nodes[0].lanes.len() as u16;
-                // The other node, and the lane after the present one.
+                // Move the shard from its primary to the other node, and to the next lane number.
                 let Some(primary) = row.primary.filter(|_| row.assignments.len() == 1) else {
                     return;
                 };

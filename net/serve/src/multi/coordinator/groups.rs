@@ -18,7 +18,7 @@ pub(super) struct Group {
     pub(super) slots: Vec<Slot>,
     /// The keys of the next commands. The list is moved into the lock request until the lane has answered.
     pub(super) keys: KeyList,
-    /// The changes that the lane's listeners have not been sent yet.
+    /// The effects that have not yet been sent to the lane, which records them in its effect log.
     pub(super) effects: Effects,
     /// The lane has granted the slots or keys.
     pub(super) is_granted: bool,

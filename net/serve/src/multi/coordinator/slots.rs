@@ -320,7 +320,8 @@ fn slots_of(state: &LaneState, waiter: &Waiter) -> Slots {
             add_slots(state, &transaction.commands, &mut slots);
         }
         Waiter::Watch(_, request) => slots.extend(request.keys.iter().map(|key| Slot::of(key))),
-        // A lock request already has its slots, and a queue checks them itself.
+        // A lock request already lists its slots. A queue of requests that waited for cold values checks each request's
+        // slots before running it.
         Waiter::Lock(..) | Waiter::Queue(_) => {}
     }
     slots.sort_unstable();
