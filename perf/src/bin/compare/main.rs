@@ -62,7 +62,7 @@ struct Options {
     /// Only these rows of single commands, 16 deep [default: all scenarios and all rows]
     #[arg(long, value_delimiter = ',', value_name = "NAMES", ignore_case = true, value_parser = row_names())]
     commands: Vec<String>,
-    /// Also measure each server with two lanes or threads on two cores, in the scenarios and rows
+    /// Also measure Ringlane with two lanes on two cores, in the scenarios and rows
     #[arg(long, conflicts_with_all = [
         "replicated", "caching", "persistence", "security", "regions", "capacity", "plotted", "memcached",
     ])]
@@ -214,8 +214,7 @@ impl Contender {
     /// Starts a server, and a second one with epoll if the options ask for that.
     fn start(options: &Options, name: &str, mut setup: Setup) -> Result<Vec<Self>> {
         let (lanes, is_ringlane) = (setup.lanes, setup.kind == Kind::Ringlane);
-        let unit = if is_ringlane { "lanes" } else { "threads" };
-        let name = if lanes == 1 { name.to_owned() } else { format!("{name}, {lanes} {unit}") };
+        let name = if lanes == 1 { name.to_owned() } else { format!("{name}, {lanes} lanes") };
         let mut started = vec![Self { name: name.clone(), server: Server::start(&setup)?, lanes }];
         if is_ringlane && options.epoll {
             setup.extra.extend(["--io", "epoll"].map(str::to_owned));
@@ -289,11 +288,15 @@ impl Results {
         let versions: Vec<String> =
             self.versions.iter().map(|(name, version)| format!("{name} {version}")).collect();
         format!(
-            "{}; {}{} rounds, {} keys{}\n\n{}",
+            "{}; {}{} rounds{}{}\n\n{}",
             versions.join("; "),
             if self.starts > 1 { format!("{} starts of ", self.starts) } else { String::new() },
             self.rounds,
-            self.shape.keys,
+            if self.scenarios.is_empty() {
+                String::new()
+            } else {
+                format!(", {} keys", self.shape.keys)
+            },
             if self.quick { "; a quick run, not to be quoted" } else { "" },
             tables.join("\n")
         )
@@ -414,7 +417,8 @@ fn start(
             continue;
         }
         let setup = Setup::new(kind, binary, &cores.0);
-        if options.two_lanes || (is_this_build && about_lanes) {
+        // Valkey keeps one thread, because its I/O threads go on spinning after a load and would slow the next server.
+        if (options.two_lanes && kind == Kind::Ringlane) || (is_this_build && about_lanes) {
             // On a machine with two cores, the second lane shares its core with the load.
             let cores = allowed.iter().copied().take(2).collect();
             contenders.extend(Contender::start(
