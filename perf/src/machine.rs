@@ -68,9 +68,13 @@ pub struct Saved {
     /// UTC, to the second.
     pub when: String,
     pub machine: Machine,
+    /// The version and commit of Ringlane, which `perf/headline` adds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build: Option<String>,
     /// A table for people, in Markdown, with what must be said beside it.
     pub markdown: String,
-    /// The figures.
+    /// The figures of each round. Published results leave them out.
+    #[serde(default)]
     pub results: serde_json::Value,
 }
 
@@ -84,6 +88,7 @@ impl Saved {
             command: format!("perf/{script} {}", arguments.join(" ")).trim_end().to_owned(),
             when: utc_now(),
             machine: Machine::here(),
+            build: None,
             markdown,
             results: serde_json::to_value(results).context("results as JSON")?,
         })

@@ -7,7 +7,8 @@ use clap::Parser;
 use ringlane_perf::machine::Saved;
 
 /// Writes a page from the results that the other tools saved with --json. Each result appears with its table, machine,
-/// time and command. The text before and after the page's two markers is kept.
+/// time and command. It replaces the text between `<!-- NAME.json -->` and `<!-- end -->` if the page has these
+/// markers for its file. All other results get a title and go between the page's two general markers.
 #[derive(Parser)]
 #[command(name = "perf/report", version, verbatim_doc_comment)]
 struct Options {
@@ -21,9 +22,10 @@ struct Options {
 
 const BEGIN: &str = "<!-- perf/report writes from here -->\n";
 const END: &str = "\n<!-- perf/report writes up to here -->\n";
+const RESULT_END: &str = "<!-- end -->";
 
 /// Titles in the order of the page.
-const TOOLS: [(&str, &str); 20] = [
+const TOOLS: [(&str, &str); 23] = [
     ("compare", "Speed compared with other servers"),
     ("compare-latency", "Latency from idle to saturation"),
     ("scaling", "Many lanes, projected"),
@@ -32,6 +34,9 @@ const TOOLS: [(&str, &str); 20] = [
     ("compare-persistence", "Persistence compared with Valkey"),
     ("compare-security", "TLS and users compared with Valkey"),
     ("compare-capacity", "Compression and cold storage"),
+    ("compare-memcached", "The memcached port"),
+    ("compare-caching", "Caching"),
+    ("compare-regions", "Regions"),
     ("memory", "Memory per item"),
     ("memory-collections", "Memory of small collections"),
     ("plan", "Capacity plans compared with real runs"),
@@ -54,19 +59,20 @@ fn run() -> Result<()> {
     let options = Options::parse();
     let saved = read(&options.saved)?;
     let old = fs::read_to_string(&options.output).unwrap_or_default();
-    fs::write(&options.output, splice(&old, &page(&saved)?))
+    fs::write(&options.output, update(old, &saved)?)
         .with_context(|| options.output.display().to_string())?;
     println!("{}: {} results", options.output.display(), saved.len());
     Ok(())
 }
 
-fn read(paths: &[PathBuf]) -> Result<Vec<Saved>> {
+/// Returns each result with the name of its file.
+fn read(paths: &[PathBuf]) -> Result<Vec<(String, Saved)>> {
     let mut saved = Vec::new();
     for path in paths.iter().map(files).collect::<Result<Vec<_>>>()?.concat() {
         let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let one: Saved = serde_json::from_str(&text)
             .with_context(|| format!("{} was not written by a perf tool", path.display()))?;
-        saved.push(one);
+        saved.push((path.file_name().unwrap_or_default().display().to_string(), one));
     }
     Ok(saved)
 }
@@ -89,9 +95,26 @@ fn files(path: &PathBuf) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Replaces the text between the markers. A page without them is replaced as a whole.
+fn update(mut text: String, saved: &[(String, Saved)]) -> Result<String> {
+    let mut unplaced = Vec::new();
+    for (name, one) in saved {
+        let marker = format!("<!-- {name} -->\n");
+        if let Some((before, rest)) = text.split_once(&marker) {
+            let (_, after) = rest
+                .split_once(RESULT_END)
+                .with_context(|| format!("{name} has no {RESULT_END}"))?;
+            text = [before, &marker, &describe(one), "\n", RESULT_END, after].concat();
+        } else {
+            unplaced.push(one.clone());
+        }
+    }
+    Ok(if unplaced.is_empty() { text } else { splice(&text, &page(&unplaced)?) })
+}
+
+/// Replaces the text between the general markers, which are appended if the page has none.
 fn splice(old: &str, generated: &str) -> String {
-    let before = old.split_once(BEGIN).map_or("# Results\n\n", |(before, _)| before);
+    let old = if old.is_empty() { "# Results\n\n" } else { old };
+    let before = old.split_once(BEGIN).map_or(old, |(before, _)| before);
     let after = old.split_once(END).map_or("", |(_, after)| after);
     [before, BEGIN, generated, END, after].concat()
 }
@@ -108,39 +131,19 @@ fn page(saved: &[Saved]) -> Result<String> {
             continue;
         }
         out.extend(["\n## ", title, "\n"]);
-        for one in of_tool {
-            out.extend([
-                "\n`",
-                &one.command,
-                "`, ",
-                &one.when,
-                "\n\n",
-                &one.machine.line(),
-                "\n\n",
-            ]);
-            out.extend([without_goals(&one.markdown).trim_end(), "\n"]);
-        }
+        out.extend(of_tool.map(describe));
     }
     Ok(out)
 }
 
-/// Removes the columns and verdicts about goals, which only those who work on the server need.
-fn without_goals(markdown: &str) -> String {
-    let (mut out, mut has_goal_column) = (String::new(), false);
-    for line in markdown.lines() {
-        let row = line.strip_suffix('|').and_then(|it| it.rsplit_once('|'));
-        has_goal_column = row.is_some_and(|(_, last)| has_goal_column || last.trim() == "goal");
-        if let Some((other_cells, _)) = row.filter(|_| has_goal_column) {
-            out.extend([other_cells, "|\n"]);
-        } else if !line.starts_with("goal ") {
-            out.extend([line, "\n"]);
-        } else if let Some((_, remarks)) = line.split_once("; ") {
-            let mut letters = remarks.chars();
-            out.extend(letters.next().map(|first| first.to_ascii_uppercase()));
-            out.extend([letters.as_str(), "\n"]);
-        }
-    }
-    out
+fn describe(saved: &Saved) -> String {
+    let Saved { command, when, machine, markdown, .. } = saved;
+    let build = saved.build.as_ref().map(|it| format!("{it}; ")).unwrap_or_default();
+    format!(
+        "\n{}\n\n<sub>`{command}`; {build}{when}; {}</sub>\n",
+        markdown.trim_end(),
+        machine.line()
+    )
 }
 
 #[cfg(test)]
@@ -154,6 +157,7 @@ mod tests {
             command: format!("perf/{tool} --x"),
             when: "2026-01-01 00:00:00 UTC".into(),
             machine: Machine { cpu: "A".into(), cores: 2, memory_gib: 4, kernel: "6.1".into() },
+            build: Some("ringlane 1.0 (abc)".into()),
             markdown: markdown.into(),
             results: serde_json::Value::Null,
         }
@@ -177,21 +181,22 @@ mod tests {
     }
 
     #[test]
-    fn the_page_keeps_the_figures_and_leaves_out_the_goals() {
-        for (markdown, expected) in [
-            ("| a | goal |\n| 1 | 0.5 |\n\n| b | c |\n", "| a |\n| 1 |\n\n| b | c |\n"),
-            ("goal 0.50: missed; single starts gave 0.4\n", "Single starts gave 0.4\n"),
-            ("goal 0.50: reached\n", ""),
-        ] {
-            assert_eq!(without_goals(markdown), expected);
-        }
+    fn a_result_with_its_own_markers_replaces_only_the_text_between_them() {
+        let results = [("a.json".to_owned(), saved("stall", "new"))];
+        let page =
+            update("before\n<!-- a.json -->\nold<!-- end -->after".into(), &results).unwrap();
+        assert!(page.starts_with("before") && page.ends_with("after"), "{page}");
+        assert!(page.contains("new") && page.contains("(abc)") && !page.contains("old"), "{page}");
     }
 
     #[test]
     fn the_published_page_matches_the_saved_results() {
         let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-        let generated = page(&read(&[directory.join("results")]).unwrap()).unwrap();
+        let saved = read(&[directory.join("results")]).unwrap();
         let published = fs::read_to_string(directory.join("RESULTS.md")).unwrap();
-        assert!(splice(&published, &generated) == published, "run `perf/report perf/results`");
+        assert!(
+            update(published.clone(), &saved).unwrap() == published,
+            "run `perf/report perf/results`"
+        );
     }
 }
