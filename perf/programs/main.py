@@ -44,6 +44,11 @@ def measure(load: Load, count: int, servers: Servers) -> tuple[float, float]:
     return seconds, servers.cpu_seconds() - cpu
 
 
+def describe(lanes: str) -> str:
+    count = lanes.removesuffix("e")
+    return ("1 lane" if count == "1" else f"{count} lanes") + ", epoll" * lanes.endswith("e")
+
+
 def print_row(*cells: str) -> None:
     print("|", " | ".join(cells), "|", flush=True)
 
@@ -56,8 +61,9 @@ def main() -> None:
         ours = [stack.enter_context(running(ringlane(options.server, it, nodes))) for it in lanes]
         for servers in baseline, *ours:
             fill(servers.port)
-        print_row("run time, CPU time by lanes", *(it.replace("e", ", epoll") for it in lanes))
-        print_row("---", *["---:"] * len(lanes))
+        columns = [f"{figure}, {describe(it)}" for figure in ("time", "CPU") for it in lanes]
+        print_row("program", *columns)
+        print_row("---", *["---:"] * len(columns))
         for name in options.loads.split(","):
             load = LOADS[name]
             count = load.count // 100 if options.quick else load.count
@@ -67,8 +73,10 @@ def main() -> None:
                 for servers, rounds in zip(ours, ratios, strict=True):
                     seconds, cpu = measure(load, count, servers)
                     rounds.append((seconds / base[0], cpu / base[1]))
-            medians = [map(statistics.median, zip(*rounds, strict=True)) for rounds in ratios]
-            print_row(name, *("{:.2f}, {:.2f}".format(*pair) for pair in medians))
+            medians = [
+                statistics.median(pair[side] for pair in rounds) for side in (0, 1) for rounds in ratios
+            ]
+            print_row(name, *(f"{it:.2f}" for it in medians))
 
 
 if __name__ == "__main__":

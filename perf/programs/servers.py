@@ -57,7 +57,7 @@ def ringlane(binary: Path, lanes: str, nodes: int) -> dict[int, list[str]]:
 def valkey(nodes: int) -> dict[int, list[str]]:
     primary, *replicas = free_ports(nodes)
     command = [str(valkey_program("valkey-server")), "--save", "", "--repl-diskless-sync-delay", "0"]
-    command += ["--appendonly", "yes" if replicas else "no"]
+    command += ["--appendonly", "yes", "--maxmemory", "1gb"] if replicas else []
     return {primary: command} | {
         port: [*command, "--replicaof", "127.0.0.1", str(primary)] for port in replicas
     }

@@ -19,7 +19,7 @@ def run(tool, *arguments):
 
 def test_applications_prints_ratios_for_its_loads():
     table = run("applications", "--lanes", "2")
-    assert {"get-1", "web", "bullmq"} <= set(re.findall(r"^\| (\S+) \| [\d.]+, [\d.]+ \|$", table, re.M))
+    assert {"get-1", "web", "bullmq"} <= set(re.findall(r"^\| (\S+) \| [\d.]+ \| [\d.]+ \|$", table, re.M))
 
 
 def test_latency_plots_both_servers(tmp_path):
