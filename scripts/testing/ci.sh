@@ -90,13 +90,13 @@ stage_libraries() {
 stage_lint() {
     need shellcheck:shellcheck
     from_pypi lint ruff==0.17.7 mypy==2.5.0 && from_npm tests/clients/node || return 1
-    local python=(tests/{hosts,libraries,packages,python,upgrade} clients/python packaging perf/programs) bin=$tools/lint/bin
+    local python=(tests/{hosts,libraries,packages,python,upgrade} clients/python packaging perf/{programs,publish}) bin=$tools/lint/bin
     shellcheck --external-sources --check-sourced --source-path=scripts --severity=warning \
         .ci/run scripts/{chaos,cluster,package,release,run,soak,test,testing/rust{c,doc}} \
-        perf/{applications,http,scaling} packaging/root packaging/debian/p* tests/hosts/programs/agent &&
+        perf/{applications,headline,http,scaling} packaging/root packaging/debian/p* tests/hosts/programs/agent &&
         "$bin/ruff" check "${python[@]}" &&
         "$bin/ruff" format --check "${python[@]}" &&
-        "$bin/mypy" --strict --cache-dir "$target/mypy" packaging &&
+        "$bin/mypy" --strict --cache-dir "$target/mypy" packaging perf/publish &&
         "$bin/mypy" --strict --cache-dir "$target/mypy" --ignore-missing-imports perf/programs &&
         tests/clients/node/node_modules/.bin/oxlint --deny-warnings \
             tests/clients/{node,browser} tests/libraries clients/typescript net/http/console perf/programs tests/python/memcached
