@@ -5,7 +5,7 @@
 //! A write is repeated only if it is known not to have run, unless it blocks or flushes. A repeated read never sees a
 //! later write of its connection.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, Millis};
@@ -67,9 +67,9 @@ pub struct InFlight {
     /// Transactions by the numbers of their coordinators.
     transactions: HashMap<u32, Box<RemoteTransaction>>,
     /// The gathers of WATCH commands.
-    watches: HashSet<u32>,
+    watches: BTreeSet<u32>,
     /// The gathers of WAIT commands.
-    waits: HashSet<u32>,
+    waits: BTreeSet<u32>,
     /// The version of this lane's users.
     users_version: u64,
     /// Requests name their clients, which may hold leases.
@@ -79,9 +79,10 @@ pub struct InFlight {
     farewell: Farewell,
     /// Requests state their depth, so the peer may offer their replies.
     takes_offers: bool,
-    offered: Offered,
+    /// This and `kept` are boxed, because a lane may have thousands of peers, and few of them have offers.
+    offered: Option<Box<Offered>>,
     /// The replies that this lane has offered to the peer.
-    kept: KeptReplies,
+    kept: Option<Box<KeptReplies>>,
 }
 
 /// The requests whose replies the peer has offered. Later writes may be answered before them.
@@ -98,16 +99,10 @@ impl Offered {
     #[cold]
     fn note_answered(&mut self, id: RequestId, request: Option<&Request>) {
         self.ids.remove(&id);
-        if self.ids.is_empty() {
-            *self = Self::default();
-        } else if let Some(write) = request.filter(|it| it.spec.may_replicate()) {
+        if let Some(write) = request.filter(|it| it.spec.may_replicate()) {
             self.writers.insert(write.client);
             self.has_unknown_writers |= write.spec.is_on_databases();
         }
-    }
-
-    fn note_unknown_writer(&mut self) {
-        self.has_unknown_writers = !self.ids.is_empty();
     }
 
     /// Whether a repetition of this read might see a later write of its client.
@@ -150,8 +145,8 @@ impl InFlight {
         self.names_clients = names_clients;
     }
 
-    pub fn kept_replies(&mut self) -> &mut KeptReplies {
-        &mut self.kept
+    pub fn kept_replies(&mut self) -> Option<&mut KeptReplies> {
+        self.kept.as_deref_mut()
     }
 
     pub fn set_takes_offers(&mut self, takes_offers: bool) {
@@ -160,7 +155,9 @@ impl InFlight {
 
     /// Tells the peer once that this node is about to stop, after it has fetched all replies. Returns whether it has seen that.
     pub fn say_leaving(&mut self, out: &mut Vec<u8>) -> bool {
-        if self.farewell == Farewell::Unsent && self.kept.is_empty() {
+        if self.farewell == Farewell::Unsent
+            && self.kept.as_deref().is_none_or(KeptReplies::is_empty)
+        {
             self.farewell = Farewell::Sent;
             frame_message(&PeerMessage::Leaving, out);
         }
@@ -202,7 +199,7 @@ impl InFlight {
             }
             LaneMessage::Answers(mut parcel) => {
                 if parcel.replies.has_blobs() {
-                    self.kept.keep_long(&mut parcel, |id, bytes| {
+                    self.kept.get_or_insert_default().keep_long(&mut parcel, |id, bytes| {
                         frame_message(&PeerMessage::Offer { id, bytes: bytes as u32 }, out);
                     });
                 }
@@ -324,8 +321,9 @@ impl InFlight {
     pub fn receive_answers(&mut self, mut parcel: Box<Parcel>, mailer: &mut Mailer) -> Received {
         parcel.answers.retain_mut(|(address, _)| {
             let id = id_of(*address);
-            if !self.offered.ids.is_empty() {
-                self.offered.note_answered(id, self.requests.get(id).map(|(_, request)| request));
+            if let Some(offered) = &mut self.offered {
+                offered.note_answered(id, self.requests.get(id).map(|(_, request)| request));
+                self.offered.take_if(|it| it.ids.is_empty());
             }
             // The client of a request that is not owed has its reply already, for example after a lost link.
             let Some((return_to, completed)) = self.requests.complete(id) else {
@@ -349,7 +347,7 @@ impl InFlight {
         answers: Vec<Stretch>,
     ) -> Option<Received> {
         let mut transaction = self.transactions.remove(&number)?;
-        self.offered.note_unknown_writer();
+        self.note_unknown_writer();
         transaction.touched = ended == Ended::Touched;
         transaction.is_unknown = ended == Ended::Unknown;
         let is_complete =
@@ -370,7 +368,7 @@ impl InFlight {
             PeerMessage::Late(id) => LaneMessage::Late(self.requests.return_to(id)?),
             PeerMessage::Offer { id, bytes } => return Some(self.receive_offer(from, id, bytes)),
             PeerMessage::Fetch { id, is_wanted } => {
-                return self.kept.take(id, is_wanted).map(Received::Fetched);
+                return self.kept.as_mut()?.take(id, is_wanted).map(Received::Fetched);
             }
             PeerMessage::LeaseEvent(id, event) => {
                 LaneMessage::Lease(Box::new(LeaseNote::Event(self.requests.return_to(id)?, event)))
@@ -411,7 +409,7 @@ impl InFlight {
             }
             PeerMessage::Settle(wanted) => LaneMessage::Settle(Box::new(wanted)),
             PeerMessage::Settled { version } => {
-                self.offered.note_unknown_writer();
+                self.note_unknown_writer();
                 LaneMessage::Settled(version)
             }
             PeerMessage::Publish { kind, channel, payload } => {
@@ -439,15 +437,24 @@ impl InFlight {
         }))
     }
 
+    fn note_unknown_writer(&mut self) {
+        if let Some(offered) = &mut self.offered {
+            offered.has_unknown_writers = true;
+        }
+    }
+
     fn receive_offer(&mut self, peer: LaneId, id: RequestId, bytes: u32) -> Received {
-        self.offered.ids.insert(id);
+        self.offered.get_or_insert_default().ids.insert(id);
         Received::Offer(Offer { peer, id, bytes: bytes as usize }, self.requests.return_to(id))
     }
 
     /// Gives up all responses because the peer is lost, and returns what takes their place.
     pub fn lose(&mut self, now: Millis) -> Vec<Output> {
-        let watches = self.watches.drain().map(|gather| Output::Watched { gather });
-        let waits = self.waits.drain().map(|gather| Output::Awaited { gather, replicas: 0 });
+        let watches =
+            std::mem::take(&mut self.watches).into_iter().map(|gather| Output::Watched { gather });
+        let waits = std::mem::take(&mut self.waits)
+            .into_iter()
+            .map(|gather| Output::Awaited { gather, replicas: 0 });
         let mut outputs: Vec<Output> = watches.chain(waits).collect();
         outputs.extend(self.lose_requests(now));
         for (_, transaction) in self.transactions.drain() {
@@ -456,7 +463,7 @@ impl InFlight {
             outputs.push(repeat_or_fail(Work::RemoteTransaction(transaction), is_repeated));
         }
         self.farewell = Farewell::Unsent;
-        (self.offered, self.kept) = Default::default();
+        (self.offered, self.kept) = (None, None);
         outputs
     }
 
@@ -480,7 +487,8 @@ impl InFlight {
                 have_written.insert(target);
                 blocking::timeout(&parcel).is_some()
             } else {
-                !have_written.contains(&target) && !self.offered.is_overtaken(id, request.client)
+                !have_written.contains(&target)
+                    && !self.offered.as_ref().is_some_and(|it| it.is_overtaken(id, request.client))
             };
             outputs.push(repeat_or_fail(Work::Request(parcel), is_repeated));
         }

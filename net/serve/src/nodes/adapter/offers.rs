@@ -70,8 +70,9 @@ pub fn free_memory(state: &mut LaneState) {
     let is_short = state.budget.credit.is_closed() || state.budget.pacer.must_wait();
     let Some(nodes) = state.cluster.nodes.as_mut().filter(|_| is_short) else { return };
     for (number, peer) in nodes.transport.peers_mut().iter_mut() {
-        let send = |reply| state.exchange.mailer.post_answers(number, reply);
-        peer.in_flight.kept_replies().take_unshared(send);
+        if let Some(kept) = peer.in_flight.kept_replies() {
+            kept.take_unshared(|reply| state.exchange.mailer.post_answers(number, reply));
+        }
     }
 }
 

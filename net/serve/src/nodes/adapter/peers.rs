@@ -45,8 +45,7 @@ impl LaneState {
                 in_flight.set_users_version(version);
                 in_flight.set_names_clients(names_clients);
                 in_flight.set_takes_offers(takes_offers);
-                let kept = in_flight.kept_replies();
-                if kept.has_grown() {
+                if let Some(kept) = in_flight.kept_replies().filter(|it| it.has_grown()) {
                     kept.take_unshared(|reply| self.exchange.mailer.post_answers(peer, reply));
                 }
             }
