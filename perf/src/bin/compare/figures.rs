@@ -156,7 +156,18 @@ impl Figures {
     pub fn finish(&self, name: &str, options: &Options) -> Result<()> {
         let markdown = format!("Medians of {} rounds.\n\n{}", options.rounds, self.markdown());
         println!("{markdown}");
-        options.json.as_ref().map_or(Ok(()), |path| Saved::new(name, markdown, self)?.write(path))
+        let Some(path) = &options.json else { return Ok(()) };
+        Saved::new(name, markdown, &self.paired_rounds())?.write(path)
+    }
+
+    /// Returns the JSON of `--caching` and `--regions`. A round is its baseline or null, and then Ringlane's value.
+    fn paired_rounds(&self) -> serde_json::Value {
+        let paired = |row: &Row| {
+            let rounds =
+                row.ringlane.iter().enumerate().map(|(at, own)| (row.baseline.get(at), own));
+            serde_json::json!({ "title": row.title, "rounds": rounds.collect::<Vec<_>>() })
+        };
+        self.0.iter().map(paired).collect()
     }
 
     pub fn markdown(&self) -> String {
@@ -179,5 +190,17 @@ mod tests {
         figures.add(Figure("alone"), Side::Ringlane, 50.0);
         assert_eq!(figures.0[0].cells(), ["pairs", "10", "6.00", "0.40"]);
         assert_eq!(figures.0[1].cells(), ["alone", "", "50", ""]);
+    }
+
+    #[test]
+    fn saved_rounds_are_pairs() {
+        let mut figures = Figures::default();
+        figures.add_pairs("pairs", vec![[10.0, 4.0]]);
+        figures.add(Figure("alone"), Side::Ringlane, 50.0);
+        let expected = serde_json::json!([
+            { "title": "pairs", "rounds": [[10.0, 4.0]] },
+            { "title": "alone", "rounds": [[null, 50.0]] },
+        ]);
+        assert_eq!(figures.paired_rounds(), expected);
     }
 }
