@@ -194,6 +194,7 @@ mod tests {
         let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
         let saved = read(&[directory.join("results")]).unwrap();
         let published = fs::read_to_string(directory.join("RESULTS.md")).unwrap();
+        assert_eq!(published.matches(RESULT_END).count(), saved.len(), "each table needs a result");
         assert!(
             update(published.clone(), &saved).unwrap() == published,
             "run `perf/report perf/results`"
