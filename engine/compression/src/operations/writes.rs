@@ -10,7 +10,7 @@ use crate::ratio::stored_bytes;
 use crate::{Compression, Host, compressing_class};
 
 impl Compression {
-    /// Whether a write has to go through `write_compressed`.
+    /// Whether a write has to go through `Store::compress_and_store`.
     #[inline(never)]
     pub fn is_compressible(&self, entries: &Entries, key: &Key<'_>, payload: &Payload<'_>) -> bool {
         text_of(payload).is_some_and(|text| {
