@@ -177,8 +177,7 @@ pub(crate) fn run(stream: &mut Edit<'_, Stream>, trim: Trim, references: Referen
     if references == References::Keep {
         return stream.trim(trim);
     }
-    let Some(before) = stream.view().trim_end(trim) else { return 0 };
-    let Some(last) = before.previous() else { return 0 };
+    let Some(last) = stream.view().last_trimmed(trim) else { return 0 };
     let view = stream.view();
     let up_to = |last| view.range(StreamId::MIN, last).map(|entry| entry.id);
     let due: Vec<StreamId> = match trim.to {

@@ -131,6 +131,22 @@ fn how_far_a_group_is_behind() {
 }
 
 #[test]
+fn a_trim_removes_the_entry_with_the_greatest_id() {
+    let greatest = format!("{0}-{0}", u64::MAX);
+    for options in ["0", "~ 0", "0 DELREF"] {
+        script(&format!(
+            r#"
+            XADD s 1 a 1 => "1-0"
+            XADD s {greatest} a 2 => "{greatest}"
+            XTRIM s MAXLEN {options} => :2
+            XLEN s => :0
+            XSETID s 5 => +OK
+            "#
+        ));
+    }
+}
+
+#[test]
 fn references_to_deleted_entries() {
     script(
         r#"

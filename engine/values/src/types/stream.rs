@@ -393,8 +393,8 @@ impl StreamLog {
         }
     }
 
-    /// Returns the id below which a trim would remove all entries, or `None` if it would remove nothing.
-    fn trim_end(&self, trim: Trim) -> Option<StreamId> {
+    /// Returns the id up to which a trim would remove all entries, or `None` if it would remove nothing.
+    fn last_trimmed(&self, trim: Trim) -> Option<StreamId> {
         let (mut length, mut removed, mut end) = (self.length, 0, None);
         for (&base, block) in &self.blocks {
             let count = u64::from(block.count);
@@ -408,11 +408,12 @@ impl StreamLog {
             };
             if whole {
                 (length, removed) = (length - count, removed + count);
-                end = Some(block.last.next().unwrap_or(StreamId::MAX));
+                end = Some(block.last);
                 continue;
             }
             if !trim.whole_blocks {
-                end = partial_end(block.walk(base), trim.to, length).or(end);
+                let kept = partial_end(block.walk(base), trim.to, length);
+                end = kept.and_then(StreamId::previous).or(end);
             }
             break;
         }
@@ -635,9 +636,9 @@ impl<'a> StreamView<'a> {
         self.0.blocks.range(start.min(to)..=to)
     }
 
-    /// Returns the id below which a trim would remove all entries, or `None` if it would remove nothing.
-    pub fn trim_end(self, trim: Trim) -> Option<StreamId> {
-        self.0.trim_end(trim)
+    /// Returns the id up to which a trim would remove all entries, or `None` if it would remove nothing.
+    pub fn last_trimmed(self, trim: Trim) -> Option<StreamId> {
+        self.0.last_trimmed(trim)
     }
 
     /// Iterates over the consumer groups, ordered by name.
@@ -731,9 +732,15 @@ impl Edit<'_, Stream> {
 
     /// Removes the oldest entries as `trim` specifies, and returns their number.
     pub fn trim(&mut self, trim: Trim) -> u64 {
-        let Some(before) = self.view().0.trim_end(trim) else { return 0 };
+        let Some(last) = self.view().0.last_trimmed(trim) else { return 0 };
         let length = self.view().0.length;
-        self.trim_before(before);
+        self.trim_before(last.next().unwrap_or(last));
+        if last == StreamId::MAX {
+            // No id is greater, so this entry is deleted instead, without advancing the greatest deleted id.
+            let (added, deleted) = (self.view().entries_added(), self.view().max_deleted_id());
+            self.delete(last);
+            self.set_state(last, added, deleted);
+        }
         length - self.view().0.length
     }
 
