@@ -378,7 +378,8 @@ fn add(
         None => {}
     }
     let taken = |entry: &&FunctionEntry| {
-        libraries.iter().flat_map(|one| &one.functions).any(|one| one.name == entry.name)
+        let mut others = libraries.iter().flat_map(|one| &one.functions);
+        others.any(|other| other.name.eq_ignore_ascii_case(&entry.name))
     };
     if let Some(entry) = library.functions.iter().find(taken) {
         let name = String::from_utf8_lossy(&entry.name);

@@ -225,6 +225,17 @@ fn functions_are_registered_once() {
 }
 
 #[test]
+fn a_library_cannot_shadow_a_function_by_its_letter_case() {
+    let mut lane = Lane::new();
+    let [_, second] = [("first", "g"), ("second", "G")].map(|(name, function)| {
+        let text =
+            format!("#!lua name={name}\nredis.register_function('{function}', function() end)");
+        lane.run(&[b"FUNCTION", b"LOAD", text.as_bytes()])
+    });
+    assert!(second.contains("Function G already exists"), "{second}");
+}
+
+#[test]
 fn a_script_is_killed_wherever_it_loops() {
     let mut lane = Lane::new();
     let mut limits = limits();
