@@ -268,6 +268,7 @@ def test_a_newer_version_is_set_everywhere(tmp_path: pathlib.Path) -> None:
     checkout.prepare()
     (old,) = re.findall(r'^version = "(.*)"$', (checkout.path / "Cargo.toml").read_text(), re.M)
     carriers = ["Cargo.toml", "net/http/openapi.json", "packaging/helm/*/Chart.yaml", "packaging/kubernetes"]
+    carriers += ["clients/python/pyproject.toml", "clients/typescript/package*.json"]
     lines = checkout.git("grep", "--fixed-strings", old, "--", *carriers)
 
     checkout.release("99.0.0")
