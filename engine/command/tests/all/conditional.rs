@@ -55,6 +55,7 @@ fn set_compares_before_it_writes() {
         SET k y IFDNE zzzzzzzzzzzzzzzz => +OK
         SET k y IFDEQ 123 => -ERR must be exactly 16 hexadecimal characters
         SET k y IFDNE 01234567890123456 => -ERR must be exactly 16 hexadecimal characters
+        SET k z IFDNE 8 GET => -ERR must be exactly 16 hexadecimal characters
         GET k => "y"
         SET k 12 => +OK
         SET k 13 IFEQ 012 => nil

@@ -137,6 +137,13 @@ fn lacks_a_value(words: &[Vec<u8>]) -> bool {
     has_word(&words[..1], &["mset", "msetnx"]) && words.len().is_multiple_of(2)
 }
 
+/// Redis 8.8 answers a SET with GET and a malformed digest twice: with the old value, and then with the error.
+fn is_answered_twice(words: &[Vec<u8>]) -> bool {
+    let is_malformed =
+        |pair: &[Vec<u8>]| has_word(&pair[..1], &["ifdeq", "ifdne"]) && pair[1].len() != 16;
+    has_word(words, &["get"]) && words.windows(2).any(is_malformed)
+}
+
 impl Pair {
     /// Both servers emptied, with settings by the seed.
     pub fn new((ours, lanes): (SocketAddr, usize), peer: &Peer, seed: u64) -> Self {
@@ -351,7 +358,8 @@ impl Pair {
             keep_to_one_score(&mut words);
             let left_out = depends_on_the_clock(&words)
                 || differences_of(self.origin, &words).contains(&Differs::Answer)
-                || lacks_a_value(&words);
+                || lacks_a_value(&words)
+                || is_answered_twice(&words);
             if !left_out {
                 return (spec, words);
             }
