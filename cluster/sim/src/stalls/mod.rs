@@ -66,17 +66,21 @@ fn overload(mut world: World) -> Result<(), String> {
     world.writes_per_ms = world.rng.usize(3..12);
     world.is_frozen[1] = world.rng.bool();
     let round_trip_ms = 2 * world.latency_ms;
-    for _ in 0..MS {
+    let mut history = Vec::new();
+    for ms in 0..MS {
         world.tick();
+        history.push(world.fully_replicated_until());
         let Some(oldest) = world.oldest_unreplicated() else { continue };
+        // The lag is that of the slower replica, whose acknowledgements may still be on their way.
+        let known_age_ms = world.now.since(history[ms.saturating_sub(round_trip_ms as usize)]);
         let (lost_ms, age_ms) = (world.last_write().since(oldest), world.now.since(oldest));
         if lost_ms > LOST_MS_MAX + round_trip_ms {
             return Err(format!("lost: a failover would cost {lost_ms} ms of writes"));
         }
-        // A write reaches the log a few milliseconds late, and a frozen replica counts until it is dropped.
+        // A write reaches the log a few milliseconds late.
         let shown = world.lag_ms();
-        let is_too_high = shown > 2 * (age_ms + round_trip_ms) + LOST_MS_MAX;
-        if shown + 10 < age_ms || (is_too_high && !world.is_frozen[1]) {
+        let is_too_high = shown > 2 * known_age_ms + LOST_MS_MAX;
+        if shown + 10 < age_ms || is_too_high {
             return Err(format!("lag: {shown} ms are shown instead of {age_ms}"));
         }
     }

@@ -56,6 +56,8 @@ pub struct World {
     write_times: Vec<Millis>,
     /// The writes before this one have reached a replica.
     replicated: usize,
+    /// The writes before this one have reached both replicas.
+    fully_replicated: usize,
     /// The last group of each row that may have been acknowledged as `quorum`, as locks and invalidations are.
     confirmed: BTreeMap<Shard, u64>,
 }
@@ -98,6 +100,7 @@ impl World {
             requests: Vec::new(),
             write_times: Vec::new(),
             replicated: 0,
+            fully_replicated: 0,
             confirmed: BTreeMap::new(),
         };
         for row in world.rows() {
@@ -136,6 +139,14 @@ impl World {
             self.replicated += 1;
         }
         self.write_times.get(self.replicated).copied()
+    }
+
+    /// Returns the time before which both replicas have all writes.
+    pub fn fully_replicated_until(&mut self) -> Millis {
+        while REPLICAS.into_iter().all(|node| self.has(node, self.fully_replicated)) {
+            self.fully_replicated += 1;
+        }
+        self.write_times.get(self.fully_replicated).copied().unwrap_or(self.now)
     }
 
     /// How many of the first writes a node has.
