@@ -326,7 +326,10 @@ def test_follow_outlasts_a_node_of_the_target(tmp_path):
             pipe.execute()
 
         with following(url(port_of(client)), url(cluster.ports[0], PASSWORD)) as process:
-            # The commands that are forwarded to a frozen node get UNKNOWN.
+            # Commands for a frozen node get UNKNOWN only if their link is open, and links open on demand.
+            count()
+            with connect(cluster.ports[0]) as target:
+                until(lambda: target.dbsize() == 500)
             cluster.servers[cluster.ports[2]].process.send_signal(signal.SIGSTOP)
             count()
             process.wait_for("gets a new full copy")
