@@ -166,6 +166,22 @@ def test_a_cluster_loads_journals_that_are_larger_than_its_memory(tmp_path, layo
             assert not check(client, keys, SIZE)
 
 
+@pytest.mark.long
+def test_a_lane_that_was_loaded_first_makes_room_for_the_next(tmp_path):
+    with Cluster(tmp_path, layout="spread", **PLAIN, **FORMATS["journal"]) as cluster:
+        cluster.start_all()
+        with connect(cluster.ports[0]) as client:
+            # These hash tags belong to different lanes.
+            keys = [key for tag in ["{a}", "{b}"] for key in fill(client, KEYS // 2, SIZE, tag, paced=False)]
+            assert client.wait(2, 0) == 2
+        cluster.kill_all()
+        cluster.settings |= LARGE
+        cluster.start_all()
+        assert max(map(peak_bytes, cluster.servers.values())) <= MEMORY
+        with connect(cluster.ports[0]) as client:
+            assert not check(client, keys, SIZE)
+
+
 @pytest.fixture
 def faulty(disk, tmp_path):
     """A server with a snapshot and then further keys, which are all cold. Only its cold files are on `disk`."""

@@ -98,6 +98,8 @@ pub struct Lanes<'h> {
     permits: Vec<(flume::Sender<()>, flume::Receiver<()>)>,
     batches_bytes: Arc<AtomicUsize>,
     batches_bytes_max: usize,
+    /// The bytes of the batches since all lanes last checked their memory.
+    unchecked_bytes: Cell<usize>,
     freed: (flume::Sender<()>, flume::Receiver<()>),
     /// The least excess that is tolerated, until the first keys are shed. From then on none is.
     slack_bytes_min: Cell<Option<i128>>,
@@ -114,6 +116,7 @@ impl<'h> Lanes<'h> {
             permits,
             batches_bytes: host.scratch_bytes(),
             batches_bytes_max: (batches_bytes_max as usize).max(BATCHES_BYTES_MIN),
+            unchecked_bytes: Cell::new(0),
             freed: flume::bounded(1),
             slack_bytes_min: Cell::new(Some(0)),
         }
@@ -189,6 +192,23 @@ impl<'h> Lanes<'h> {
     pub fn run(
         &self,
         (lane, bytes): (LaneId, usize),
+        step: impl FnMut(&mut Store) -> Result<TaskStatus, LoadError> + Send + 'static,
+    ) -> Result<(), LoadError> {
+        // A lane's budget shrinks while others grow, so one that gets no keys has to check its memory too.
+        if self.unchecked_bytes.get() >= self.batches_bytes_max {
+            self.unchecked_bytes.set(0);
+            for other in self.all().filter(|it| *it != lane) {
+                self.run_and_check_memory(other, 0, |_| Ok(TaskStatus::Done))?;
+            }
+        }
+        self.unchecked_bytes.set(self.unchecked_bytes.get() + bytes);
+        self.run_and_check_memory(lane, bytes, step)
+    }
+
+    fn run_and_check_memory(
+        &self,
+        lane: LaneId,
+        bytes: usize,
         mut step: impl FnMut(&mut Store) -> Result<TaskStatus, LoadError> + Send + 'static,
     ) -> Result<(), LoadError> {
         let (mut permit, signals) = (self.acquire(lane), Arc::clone(&self.signals));
