@@ -24,7 +24,8 @@ SIZES = {
 PIPELINE_BYTES = 2 * MEGABYTE
 PIPELINE_COMMANDS = 300
 END = b"$3\r\nend\r\n"
-ERROR = re.compile(rb"^-([A-Z]+)", re.MULTILINE)
+# The code ERR says nothing about the cause, so its text is kept.
+ERROR = re.compile(rb"^-(ERR[ -~]*|[A-Z]+)", re.MULTILINE)
 SET_ALL = b"for _, key in ipairs(KEYS) do redis.call('SET', key, ARGV[1]) end"
 # Hexadecimal digits compress by half, and never look like the start of a reply.
 TEXT = memoryview(random.Random(0).randbytes(MEGABYTE).hex().encode())

@@ -44,6 +44,11 @@ impl Input {
         self.bytes.len() - self.start + self.backlog_bytes
     }
 
+    /// Returns the memory of the command that the parser has begun, without later commands or spare capacity.
+    pub fn unfinished_command_bytes(&self) -> usize {
+        self.parser.pending_bytes() + self.seen.saturating_sub(self.start)
+    }
+
     /// Returns the number of bytes that the parser has not scanned yet.
     pub fn unseen(&self) -> usize {
         self.bytes.len().saturating_sub(self.seen) + self.backlog_bytes

@@ -43,7 +43,8 @@ pub fn discard_long_commands(state: &mut LaneState) {
             continue;
         };
         let Some(Connection { input, .. }) = state.clients.connections.get(id) else { continue };
-        if input.arriving >= BLOB_BYTES_MIN && input.parser.discard() {
+        // A short command may lie in a large buffer. Without a MULTI or SELECT, the next commands would run wrongly.
+        if input.unfinished_command_bytes() >= BLOB_BYTES_MIN && input.parser.discard() {
             input.seen = input.start;
             state.clients.count_input(id);
             state.mark_ready(id);

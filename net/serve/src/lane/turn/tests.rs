@@ -381,6 +381,25 @@ fn a_long_command_that_is_arriving_gets_oom_when_the_account_is_exhausted() {
 }
 
 #[test]
+fn a_short_command_in_a_large_buffer_is_not_discarded_when_the_account_is_exhausted() {
+    let mut bench = Bench::new(&[("maxmemory", "1gb")]);
+    let (id, mut client) = bench.connect();
+    client.write_all(b"PING\r\n*1\r\n$5\r\nMU").expect("a socket");
+    bench.read(&mut client, b"+PONG\r\n");
+    // A long pipeline leaves such a buffer behind.
+    let clients = &mut bench.lane.state.clients;
+    clients.connections.get(id).expect("it is open").input.bytes.reserve(32 << 10);
+    clients.count_input(id);
+    assert!(clients.intake.bytes() >= 32 << 10);
+    grant(&bench, Standing::Exhausted, 1 << 30);
+    for _ in 0..100 {
+        bench.turn();
+    }
+    client.write_all(b"LTI\r\nPING\r\nEXEC\r\n").expect("a socket");
+    bench.read(&mut client, b"+OK\r\n+QUEUED\r\n*1\r\n+PONG\r\n");
+}
+
+#[test]
 fn large_input_waits_while_the_account_is_overdrawn() {
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     let (_, mut small) = bench.connect();
