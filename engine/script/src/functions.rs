@@ -377,9 +377,9 @@ fn add(
         }
         None => {}
     }
+    // Redis ignores the case here, but dumps and backups of 0.2.0 may have names that differ only in case.
     let taken = |entry: &&FunctionEntry| {
-        let mut others = libraries.iter().flat_map(|one| &one.functions);
-        others.any(|other| other.name.eq_ignore_ascii_case(&entry.name))
+        libraries.iter().flat_map(|one| &one.functions).any(|one| one.name == entry.name)
     };
     if let Some(entry) = library.functions.iter().find(taken) {
         let name = String::from_utf8_lossy(&entry.name);

@@ -225,14 +225,14 @@ fn functions_are_registered_once() {
 }
 
 #[test]
-fn a_library_cannot_shadow_a_function_by_its_letter_case() {
+fn functions_of_old_backups_load_although_their_names_differ_only_in_case() {
     let mut lane = Lane::new();
-    let [_, second] = [("first", "g"), ("second", "G")].map(|(name, function)| {
+    for (name, function) in [("first", "g"), ("second", "G")] {
         let text =
             format!("#!lua name={name}\nredis.register_function('{function}', function() end)");
-        lane.run(&[b"FUNCTION", b"LOAD", text.as_bytes()])
-    });
-    assert!(second.contains("Function G already exists"), "{second}");
+        let answer = lane.run(&[b"FUNCTION", b"LOAD", b"REPLACE", text.as_bytes()]);
+        assert!(answer.contains(name) && !answer.starts_with('-'), "{answer}");
+    }
 }
 
 #[test]
