@@ -106,10 +106,7 @@ fn rotate(
 ) -> Result<(), CommandError> {
     context.store.edit::<List, _>(key, 0, |list| {
         let is_same = ends.from == ends.to || list.view().len() == 1;
-        list.quietly_if(is_same, |list| {
-            list.pop_with(ends.from, |_| ());
-            list.push(ends.to, element);
-        });
+        list.quietly_if(is_same, |list| list.pop_and_push(ends.from, ends.to, element));
     })?;
     context.notify(NoticeClasses::LIST, push_event(ends.to), key);
     list::notify_popped(context, key, ends.from);

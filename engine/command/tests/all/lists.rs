@@ -310,6 +310,10 @@ fn long_lists_and_long_elements() {
     lane.check("LINDEX big 1", "\"a\"");
     lane.check("RPOP big", &format!("\"{long}\""));
     lane.check(&format!("LPOS big {long}"), ":0");
+    lane.check("RPOP big", "\"a\"");
+    for _ in 0..2 {
+        lane.check("RPOPLPUSH big big", &format!("\"{long}\""));
+    }
 }
 
 #[test]
@@ -333,7 +337,10 @@ fn small_lists_are_one_block_until_a_limit() {
         OBJECT ENCODING l => "listpack"
         RPUSH l e => :5
         OBJECT ENCODING l => "quicklist"
-        LPOP l 3 => ["a" "b" "c"]
+        LPOP l 2 => ["a" "b"]
+        LMOVE l l LEFT RIGHT => "c"
+        OBJECT ENCODING l => "quicklist"
+        RPOP l => "c"
         OBJECT ENCODING l => "listpack"
         LRANGE l 0 -1 => ["d" "e"]
         "#,

@@ -267,6 +267,20 @@ impl Edit<'_, List> {
 
     /// Passes the element at one end to `read`, and then removes it. Returns `None` if the list is empty.
     pub fn pop_with<R>(&mut self, end: End, read: impl FnOnce(Item<'_>) -> R) -> Option<R> {
+        let result = self.pop_without_packing(end, read)?;
+        self.pack_again();
+        Some(result)
+    }
+
+    /// Removes the element at `from`, and adds `element` at `to`. As in Redis, only the final length decides whether the
+    /// list is packed again.
+    pub fn pop_and_push(&mut self, from: End, to: End, element: &[u8]) {
+        self.pop_without_packing(from, |_| ());
+        self.push(to, element);
+        self.pack_again();
+    }
+
+    fn pop_without_packing<R>(&mut self, end: End, read: impl FnOnce(Item<'_>) -> R) -> Option<R> {
         let result = match &mut *self.value {
             List::Packed(block) => {
                 let result = read(ListView::Packed(block).peek(end)?);
@@ -275,11 +289,7 @@ impl Edit<'_, List> {
                 result
             }
             List::Large(large) if large.is_empty() => return None,
-            List::Large(large) => {
-                let result = large.make_mut().pop(end, read);
-                self.pack_again();
-                result
-            }
+            List::Large(large) => large.make_mut().pop(end, read),
         };
         self.record(|| ListChange::Pop { end, count: 1 });
         Some(result)
