@@ -7,6 +7,7 @@ from support.nodes import connect
 
 MB = 1 << 20
 DATA = random.Random(1).randbytes(MB)
+SET = b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n"
 
 
 def log_uniform(largest):
@@ -21,16 +22,18 @@ def clients_of(server, count, password=None):
 
 def write(clients, size_of, total_bytes, tag=""):
     """Sets new keys in pipelines, through each client in turn."""
-    rng, written = random.Random(), 0
+    rng, prefix, written = random.Random(), tag.encode(), 0
     while written < total_bytes:
         for client in clients:
-            sizes = []
-            while sum(sizes) < 100_000 and len(sizes) < 200:
-                sizes.append(size_of(rng))
-            commands = [("SET", f"{tag}{rng.getrandbits(48):x}", memoryview(DATA)[:size]) for size in sizes]
-            client.connection.send_packed_command(client.connection.pack_commands(commands))
-            assert {client.connection.read_response() for _ in sizes} == {b"OK"}
-            written += sum(sizes)
+            commands, end = [], written + 100_000
+            while written < end and len(commands) < 200:
+                key, size = b"%b%x" % (prefix, rng.getrandbits(48)), size_of(rng)
+                commands.append(SET % (len(key), key, size, DATA[:size]))
+                written += size
+            # Through redis-py, millions of commands would take several times as long as in the server.
+            client.connection.send_packed_command([b"".join(commands)])
+            with client.connection._sock.makefile("rb") as replies:
+                assert {replies.readline() for _ in commands} == {b"+OK\r\n"}
 
 
 def use_several_lanes(clients):
