@@ -78,6 +78,18 @@ def test_the_packages_have_the_whole_manual_with_its_index(unpacked: pathlib.Pat
     assert "./usr/share/doc/ringlane/docs/README.md\n" in run("dpkg-deb", "--contents", package)
 
 
+def test_the_packaged_manual_has_no_dead_link(unpacked: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    run("dpkg-deb", "--extract", *PACKAGES.glob("ringlane_*.deb"), tmp_path)
+    for directory in (unpacked, tmp_path):
+        targets = [
+            page.parent / link
+            for page in directory.rglob("*.md")
+            for link in re.findall(r"\]\(([\w./-]+)[#)]", page.read_text())
+        ]
+        assert len(targets) > 100
+        assert [target for target in targets if not target.exists()] == []
+
+
 def test_the_manual_knows_the_settings(unpacked: pathlib.Path) -> None:
     share = unpacked / "share"
     page = run("man", "--local-file", share / "man/man1/ringlane.1") if shutil.which("man") else ""
