@@ -60,15 +60,28 @@ test_programs() {
         sed -nE 's/.*"src_path":"([^"]+)".*"profile":\{[^}]*"test":true.*"executable":"([^"]+)".*/\1 \2/p'
 }
 
-# Packages the last release with its own script, unit and maintainer scripts.
-package_last_release() (
-    local commit=${releases[-1]} sources
-    [ -n "$(released_commits)" ] && [ ! -e "$guests/released.deb" ] || return 0
+# Prints the last release of an earlier version. After a release, this checkout keeps that release's version number.
+previous_release() {
+    local commit version
+    version=$(grep '^version = ' Cargo.toml)
+    for commit in $(released_commits); do
+        [ "$(git show "$commit:Cargo.toml" | grep '^version = ')" = "$version" ] || echo "$commit"
+    done | tail -n 1
+}
+
+# Packages the previous release with its own script, unit and maintainer scripts.
+package_previous_release() (
+    local commit package sources
+    commit=$(previous_release)
+    [ -n "$commit" ] || return 0
+    package=$(released_binary "$commit").deb
+    ln -sfr "$package" "$guests/released.deb"
+    [ ! -e "$package" ] || return 0
     sources=$(mktemp -d) || return 1
     trap 'rm -rf "$sources"' EXIT
     git archive "$commit" | tar --extract -C "$sources" && cd "$sources" &&
         CARGO_TARGET_DIR=target RINGLANE_BINARY=$(released_binary "$commit") scripts/package &&
-        mv target/packages/*.deb "$guests/released.deb"
+        mv target/packages/*.deb "$package"
 )
 
 # The release build in guests: under systemd, on three kernels, in control groups and through power cuts.
@@ -76,7 +89,7 @@ stage_hosts() {
     has_guests || { skip "the guests need root on Debian for x86-64" && return; }
     local -x RINGLANE_BINARY=$target/release/ringlane TEST_SOCKETS_PROGRAM
     TEST_SOCKETS_PROGRAM=$(test_programs build "${workspace[@]}" --bins --tests --profile "$profile" | sed -n 's|.*/net/serve/tests/all/main.rs ||p')
-    package_last_release && scripts/package || return 1
+    package_previous_release && scripts/package || return 1
     local code=0
     # A guest with 16 CPUs starves any other guest.
     with_hosts test_memory.py || code=1
