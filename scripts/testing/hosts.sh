@@ -60,7 +60,7 @@ test_programs() {
         sed -nE 's/.*"src_path":"([^"]+)".*"profile":\{[^}]*"test":true.*"executable":"([^"]+)".*/\1 \2/p'
 }
 
-# Prints the last release of an earlier version. After a release, this checkout keeps that release's version number.
+# Prints the newest released commit whose version differs from this checkout's, so that an upgrade changes the version.
 previous_release() {
     local commit version
     version=$(grep '^version = ' Cargo.toml)
