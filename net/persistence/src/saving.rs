@@ -29,6 +29,9 @@ use crate::start::journal_note::JournalNote;
 const RETRY_MS: u64 = 5000;
 const CANCELLED: &str = "The save was cancelled.";
 
+/// The second pass of a background snapshot adds this to its nice value, and so gets a tenth of a busy core.
+const BACKGROUND_NICENESS: i32 = 10;
+
 /// The reply to SYNC is sent in parts of this size, and the client has this long to take each.
 const PART_BYTES: u64 = 256 << 10;
 /// A slower client is disconnected.
@@ -189,8 +192,14 @@ impl Saving {
         let (directory, old) = (server.paths.directory.clone(), Arc::clone(&server.old_snapshot));
         let (is_download, (done, output)) =
             (matches!(target, Snapshot::Download(..)), flume::bounded(1));
+        // The client of SAVE waits for the reply, and on a busy host a low priority would make it time out.
+        let is_background = !matches!(target, Snapshot::File(Some(_)));
         self.current = Some((target, Pass::Second { copy, output }));
         let started = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
+            if is_background {
+                // On Linux this affects only the calling thread. If it fails, the snapshot is still correct.
+                let _ = rustix::process::nice(BACKGROUND_NICENESS);
+            }
             let write = |file: &File| spool.write(file, &options);
             let output = if is_download {
                 snapshot::nameless_file(&directory).and_then(|file| Ok((write(&file)?, Some(file))))

@@ -4,6 +4,7 @@ import contextlib
 import errno
 import json
 import os
+import pathlib
 import random
 import resource
 import select
@@ -269,6 +270,21 @@ def test_a_save_is_scheduled_behind_a_rewrite(instance, disk):
     until(instance.rdb.exists)
     wait_until_idle(client)
     assert instance.restart(appendonly="no").get("k") == b"1"
+
+
+@pytest.mark.parametrize(("command", "niceness"), [("SAVE", 0), ("BGSAVE", 10)])
+def test_only_a_background_save_runs_at_a_low_priority(instance, disk, command, niceness):
+    instance.start().set("k", 1)
+    pid = instance.server.process.pid
+    with disk.stalled("sync") as wait_for_hit:
+        instance.call.send(command)
+        wait_for_hit()
+        threads = {}
+        for task in pathlib.Path(f"/proc/{pid}/task").iterdir():
+            # Other threads may end meanwhile.
+            with contextlib.suppress(OSError):
+                threads[(task / "comm").read_text().strip()] = os.getpriority(os.PRIO_PROCESS, int(task.name))
+        assert threads["snapshot"] == min(threads["disk"] + niceness, 19)
 
 
 def test_a_shutdown_waits_for_a_slow_save(instance, disk):

@@ -19,8 +19,6 @@ use super::pieces::PieceFile;
 use super::replay::Replay;
 use super::scratch::{Control, Scratch, malformed};
 
-const NICENESS: i32 = 10;
-
 /// The shards that a record concerns.
 #[derive(Clone, Copy)]
 enum Reach {
@@ -164,14 +162,11 @@ impl Spool {
         self.file.append(shard.index(), Some(ahead_ms), effects)
     }
 
-    /// The second pass: writes the frozen shards as an RDB file, and returns the number of keys. It lowers the priority
-    /// of the calling thread for good.
+    /// The second pass: writes the frozen shards as an RDB file, and returns the number of keys.
     pub fn write(self, file: &File, options: &Options) -> io::Result<u64> {
         if self.has_failed {
             return Err(io::Error::other("the snapshot has lost a change"));
         }
-        // On Linux this concerns only the calling thread. A save at the old priority is still correct.
-        let _ = rustix::process::setpriority_process(None, NICENESS);
         let (scratch, pieces) = (&self.scratch, self.file.seal()?);
         let (mut writer, _batch) =
             (options.begin(file, self.frozen)?, scratch.charge(scratch.batch_bytes()));
