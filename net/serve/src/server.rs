@@ -245,7 +245,9 @@ pub fn start_unloaded(
     shared.uring_error = uring_error;
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
-    let paths = choose_paths(&start, directory, &mut shared);
+    let paths = choose_paths(&start, directory);
+    shared.data_directory =
+        Some(std::path::absolute(&paths.directory).unwrap_or_else(|_| paths.directory.clone()));
     let shared = Arc::new(shared);
     if let Some(files) = cold_files {
         start_cold_threads(files, &shared).map_err(StartError::Thread)?;
@@ -309,12 +311,11 @@ pub fn start_unloaded(
     })
 }
 
-/// Returns the paths of the server's files. Those of a cluster node are in `directory`, which `CONFIG GET dir` then shows.
-fn choose_paths(start: &StartSettings, directory: PathBuf, shared: &mut Shared) -> Paths {
+/// Returns the paths of the server's files. Those of a cluster node are in `directory`.
+fn choose_paths(start: &StartSettings, directory: PathBuf) -> Paths {
     if start.cluster.is_none() {
         return Paths::of_standalone(start);
     }
-    shared.node_directory = Some(std::path::absolute(&directory).unwrap_or(directory.clone()));
     Paths::of_node(directory, start)
 }
 

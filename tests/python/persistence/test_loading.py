@@ -11,7 +11,7 @@ import tempfile
 import pytest
 
 from support.cluster import until
-from support.nodes import Cluster, connect
+from support.nodes import PASSWORD, Cluster, connect
 from support.peers import PEERS
 from support.persistence import Instance, check_file, corrupt, peer, refused, wait_until_idle
 from support.redis_files import COUNT, VALUE, encoded, fill, rdb
@@ -406,6 +406,11 @@ def save_node(port):
     with connect(port, decode_responses=True) as client:
         client.save()
         return pathlib.Path(client.config_get("dir")["dir"], client.config_get("dbfilename")["dbfilename"])
+
+
+def test_a_script_in_another_directory_finds_the_snapshot_of_a_server_without_dir():
+    with Server(requirepass=PASSWORD) as server:
+        assert save_node(server.port).samefile(pathlib.Path(server.working_directory.name, "dump.rdb"))
 
 
 @pytest.mark.long

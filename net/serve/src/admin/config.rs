@@ -39,7 +39,7 @@ const SEPARATE_CHANGES: CommandError = CommandError::Fixed(
 fn get(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let mut pairs = state.config.settings.get(args.from(2));
     // Scripts look for the snapshot in `dir`. The setting itself stays as it was given, for CONFIG REWRITE.
-    if let Some(directory) = &state.shared.node_directory
+    if let Some(directory) = &state.shared.data_directory
         && let Some((_, value)) =
             pairs.iter_mut().find(|(name, _)| row_named(name).is_some_and(|row| row.is(Id::Dir)))
     {

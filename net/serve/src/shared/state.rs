@@ -112,8 +112,8 @@ pub struct Shared {
     pub scripts: Arc<ringlane_script::Registry>,
     /// None on a standalone server.
     pub cluster_state: Option<SharedClusterState>,
-    /// The absolute path of the directory with a cluster node's files.
-    pub node_directory: Option<PathBuf>,
+    /// The absolute path of the directory with the snapshot. None in a simulation.
+    pub data_directory: Option<PathBuf>,
     /// The permit to keep slots while waiting for others. One command has it at a time.
     pub permit: Permit,
     /// Numbers the blocks that the lanes send.
@@ -210,7 +210,7 @@ impl Shared {
             lane_ids,
             scripts: Arc::new(ringlane_script::Registry::new(fastrand::u64(..))),
             cluster_state: None,
-            node_directory: None,
+            data_directory: None,
             permit: Permit::default(),
             sequence: Counter::default(),
             gathering: Gathering::default(),
