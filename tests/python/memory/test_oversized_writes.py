@@ -5,6 +5,7 @@ import os
 import pytest
 import redis
 
+from support.cluster import until
 from support.doctor import ringlane
 from support.importing import url
 from support.nodes import PASSWORD, Cluster, connect
@@ -30,6 +31,7 @@ def test_a_standalone_server_refuses_it(lanes):
     with Server(maxmemory="200mb", lanes=lanes) as server, connect(server.port, None) as client:
         fill(client)
         assert_refused(client, ("SET", "large", bytes(150 * MB)), ("SETRANGE", "large", 190 * MB, "x"))
+        until(lambda: f"A value of {150 * MB} bytes was refused" in server.logged())
         assert client.set("large", bytes(60 * MB)) and client.strlen("large") == 60 * MB
 
 
@@ -40,6 +42,7 @@ def test_every_node_of_a_cluster_refuses_it(tmp_path, layout):
         fill(connect(cluster.ports[0]))
         for port in cluster.ports:
             assert_refused(connect(port), ("SET", "large", bytes(60 * MB)))
+        until(lambda: all(f"at most {40 * MB} bytes" in it.logged() for it in cluster.servers.values()))
 
 
 @pytest.mark.long
