@@ -21,7 +21,7 @@ const TRACKS = [
     readings: [
       { field: 'instantaneous_ops_per_sec', of: field('instantaneous_ops_per_sec') },
       { field: 'total_commands_processed', name: 'total', form: count, of: field('total_commands_processed') },
-      { field: 'total_error_replies', name: 'errors', form: count, of: field('total_error_replies') }
+      { field: 'total_error_replies', name: 'errors', singular: 'error', form: count, of: field('total_error_replies') }
     ]
   },
   {
@@ -46,8 +46,8 @@ const TRACKS = [
     lines: [{ series: 'hit_ratio', name: '' }],
     readings: [
       { field: 'hit_ratio', of: last('hit_ratio') },
-      { field: 'keyspace_hits', name: 'hits', form: count, of: field('keyspace_hits') },
-      { field: 'keyspace_misses', name: 'misses', form: count, of: field('keyspace_misses') }
+      { field: 'keyspace_hits', name: 'hits', singular: 'hit', form: count, of: field('keyspace_hits') },
+      { field: 'keyspace_misses', name: 'misses', singular: 'miss', form: count, of: field('keyspace_misses') }
     ]
   },
   {

@@ -20,6 +20,7 @@ const SPANS = [300, 900, 3600]
  * @typedef {object} Reading a number beside the chart
  * @property {string} field as INFO names it, or the history
  * @property {string} [name]
+ * @property {string} [singular] replaces the name while the number is 1
  * @property {(value: number) => string} [form]
  * @property {(now: Info, before: Info | null, past: Past) => number | null} of
  */
@@ -50,8 +51,9 @@ function keyOf ({ lines }, name) {
 /** Creates the elements of a track. @param {Track} track */
 function laneOf (track) {
   const readings = track.readings.map(({ field, form }) => reading(field, form ?? track.form))
-  const [first, ...others] = track.readings.map(({ name }, index) =>
-    element('span', { class: index ? 'side' : 'main' }, readings[index].node, name && element('span', { class: keyOf(track, name) }, name)))
+  const labels = track.readings.map(({ name }) => name ? element('span', { class: keyOf(track, name) }, name) : undefined)
+  const [first, ...others] = labels.map((label, index) =>
+    element('span', { class: index ? 'side' : 'main' }, readings[index].node, label))
   const parts = {
     lines: track.lines.map((_, index) => shape('path', { class: `line line${index}` })),
     area: shape('path', { class: 'area' }),
@@ -65,7 +67,7 @@ function laneOf (track) {
     element('div', { class: 'label' }, element('h2', {}, track.title), first,
       others.length > 0 && element('span', { class: 'sides' }, ...others)),
     element('div', { class: 'plot' }, svg, parts.top, parts.low, parts.here))
-  return { ...parts, track, readings, svg, node }
+  return { ...parts, track, readings, labels, svg, node }
 }
 
 export class Tracks {
@@ -139,8 +141,13 @@ export class Tracks {
     this.past = past
     this.info = info
     if (!this.isChosen) this.fit(past)
-    for (const { track, readings } of this.lanes) {
-      for (const [index, { of }] of track.readings.entries()) readings[index].set(of(info, before, past))
+    for (const { track, readings, labels } of this.lanes) {
+      for (const [index, { of, name = '', singular = name }] of track.readings.entries()) {
+        const value = of(info, before, past)
+        const label = labels[index]
+        readings[index].set(value)
+        if (label) write(label, value === 1 ? singular : name)
+      }
     }
     this.draw()
   }

@@ -103,6 +103,17 @@ test('every number is that of INFO, under load and after it', async () => {
   })
 })
 
+test('a count of one has a label in the singular', async t => {
+  const own = await start({})
+  t.after(() => own.stop())
+  await visit(async page => {
+    for (const [count, label] of [[1, 'miss'], [2, 'misses']]) {
+      await commands(own, [['GET', 'absent']])
+      assert.equal(await page.locator(`data[data-field=keyspace_misses][value="${count}"] + span`).textContent(), label)
+    }
+  }, { at: own })
+})
+
 const HOSTILE = ['<img src=x onerror=alert(1)>', '"><script>alert(2)</script>', '=cmd|\' /C calc\'!A0', '\u202egnp.exe', '{{7*7}}', '..', 'a b\tc\nd']
 
 test('names and values that hold HTML are text everywhere', async () => {
