@@ -245,9 +245,7 @@ pub fn start_unloaded(
     shared.uring_error = uring_error;
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
-    let paths = choose_paths(&start, directory);
-    shared.data_directory =
-        Some(std::path::absolute(&paths.directory).unwrap_or_else(|_| paths.directory.clone()));
+    let paths = choose_paths(&start, directory, &mut shared);
     let shared = Arc::new(shared);
     if let Some(files) = cold_files {
         start_cold_threads(files, &shared).map_err(StartError::Thread)?;
@@ -311,12 +309,17 @@ pub fn start_unloaded(
     })
 }
 
-/// Returns the paths of the server's files. Those of a cluster node are in `directory`.
-fn choose_paths(start: &StartSettings, directory: PathBuf) -> Paths {
-    if start.cluster.is_none() {
-        return Paths::of_standalone(start);
-    }
-    Paths::of_node(directory, start)
+/// Returns the paths of the server's files, and records their directory for `CONFIG GET dir`. Those of a cluster node
+/// are in `directory`.
+fn choose_paths(start: &StartSettings, directory: PathBuf, shared: &mut Shared) -> Paths {
+    let paths = if start.cluster.is_some() {
+        Paths::of_node(directory, start)
+    } else {
+        Paths::of_standalone(start)
+    };
+    shared.data_directory =
+        Some(std::path::absolute(&paths.directory).unwrap_or_else(|_| paths.directory.clone()));
+    paths
 }
 
 /// Applies the memory limit, and passes later changes of the settings on to all threads.
