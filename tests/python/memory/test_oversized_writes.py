@@ -42,7 +42,7 @@ def test_every_node_of_a_cluster_refuses_it(tmp_path, layout):
         fill(connect(cluster.ports[0]))
         for port in cluster.ports:
             assert_refused(connect(port), ("SET", "large", bytes(60 * MB)))
-        until(lambda: all(f"at most {40 * MB} bytes" in it.logged() for it in cluster.servers.values()))
+        until(lambda: all(f"about {40 * MB} bytes" in it.logged() for it in cluster.servers.values()))
 
 
 @pytest.mark.long

@@ -49,8 +49,9 @@ fn warn_once(bytes: usize, limit: u64) {
     static WARNING: Once = Once::new();
     WARNING.call_once(|| {
         tracing::warn!(
-            "A value of {bytes} bytes was refused with OOM, because maxmemory leaves room for a value of at most \
-             {limit} bytes. Raise maxmemory or split the value. Further such refusals are not logged."
+            "A value of {bytes} bytes was refused with OOM, because maxmemory now leaves room for about {limit} \
+             bytes in one value, and possibly less over HTTP. Raise maxmemory or split the value. Further such \
+             refusals are not logged."
         );
     });
 }
