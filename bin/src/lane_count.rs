@@ -20,6 +20,5 @@ pub fn warn_if_too_many(settings: &Settings) {
             );
         }
     };
-    check(&settings.live());
-    settings.on_change(check);
+    settings.follow(check);
 }

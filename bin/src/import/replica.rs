@@ -46,23 +46,15 @@ pub fn start(settings: &Arc<Settings>, lanes: Lanes) -> Result<(), String> {
     let order = Arc::new(Mutex::new(Order { primary: None, stop: Arc::default() }));
     let (wake, woken) = sync_channel(1);
     let shared = Arc::clone(&order);
-    let update = move |primary: &Option<Primary>| {
+    settings.follow(move |live| {
         let mut order = lock(&shared);
-        if order.primary != *primary {
+        if order.primary != live.replica_of {
             order.stop.store(true, Ordering::Relaxed);
-            *order = Order { primary: primary.clone(), stop: Arc::default() };
+            *order = Order { primary: live.replica_of.clone(), stop: Arc::default() };
             // If the channel is full, the thread is about to wake anyway.
             let _ = wake.try_send(());
         }
-    };
-    let listener = update.clone();
-    settings.on_change(move |live| listener(&live.replica_of));
-    // A client may change the setting at this very moment.
-    let mut seen = None;
-    while seen != Some(settings.version()) {
-        seen = Some(settings.version());
-        update(&settings.live().replica_of);
-    }
+    });
     let replica = Replica { settings: Arc::clone(settings), lanes };
     spawn("import", move || replica.run(&order, &woken)).map(drop)
 }

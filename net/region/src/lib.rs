@@ -30,7 +30,7 @@ use crate::dialer::Dialer;
 /// Starts the thread as soon as there is a link. The server must have loaded its data.
 pub fn start(settings: &Arc<Settings>, lanes: Lanes) {
     first_sync::recall(settings, &lanes);
-    let (cpus, has_started) = (sched_getaffinity(None).ok(), Arc::new(AtomicBool::new(false)));
+    let (cpus, has_started) = (sched_getaffinity(None).ok(), AtomicBool::new(false));
     let weak = Arc::downgrade(settings);
     let start_if_linked = move |live: &LiveSettings| {
         if !live.regions.links().is_empty()
@@ -44,8 +44,7 @@ pub fn start(settings: &Arc<Settings>, lanes: Lanes) {
             );
         }
     };
-    settings.on_change(start_if_linked.clone());
-    start_if_linked(&settings.live());
+    settings.follow(start_if_linked);
 }
 
 fn spawn(settings: Arc<Settings>, lanes: Lanes, cpus: Option<CpuSet>) -> io::Result<()> {

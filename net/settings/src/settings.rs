@@ -379,11 +379,14 @@ impl Settings {
     /// Makes changed values visible to readers, releases the lock, and calls the listeners.
     pub(crate) fn publish(&self, values: MutexGuard<'_, Values>) {
         let live = Arc::new(LiveSettings::of(&values));
-        *self.live.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&live);
+        *self.live.write().unwrap_or_else(PoisonError::into_inner) = live;
         // This follows the snapshot, so a reader that sees the new version also finds the new values.
         self.version.fetch_add(1, Ordering::Release);
         drop(values);
-        for listener in lock(&self.listeners).iter() {
+        let listeners = lock(&self.listeners);
+        // A later change may have reached the listeners first, and they must not end with older values.
+        let live = self.live();
+        for listener in listeners.iter() {
             listener(&live);
         }
     }
@@ -493,6 +496,13 @@ impl Settings {
     /// Calls `listener` after every change from now on.
     pub fn on_change(&self, listener: impl Fn(&LiveSettings) + Send + Sync + 'static) {
         lock(&self.listeners).push(Box::new(listener));
+    }
+
+    /// Calls `listener` now and after every change. No change is missed in between.
+    pub fn follow(&self, listener: impl Fn(&LiveSettings) + Send + Sync + 'static) {
+        let mut listeners = lock(&self.listeners);
+        listener(&self.live());
+        listeners.push(Box::new(listener));
     }
 }
 
@@ -669,6 +679,23 @@ mod tests {
         });
         assert_eq!(settings.set(&[("slowlog-max-len", "7")]), Ok(()));
         assert_eq!(notified.load(Ordering::Relaxed), 7);
+    }
+
+    #[test]
+    fn listeners_never_get_values_that_were_replaced_before_their_call() {
+        let settings = &settings();
+        let (sender, seen) = std::sync::mpsc::channel();
+        settings.follow(move |live| sender.send(live.slowlog_max_len).expect("open"));
+        std::thread::scope(|scope| {
+            let _listeners = lock(&settings.listeners);
+            for length in [7, 8] {
+                scope.spawn(move || settings.set(&[("slowlog-max-len", &length.to_string())]));
+                while settings.live().slowlog_max_len != length {
+                    std::thread::yield_now();
+                }
+            }
+        });
+        assert_eq!(seen.try_iter().collect::<Vec<_>>(), [128, 8, 8]);
     }
 
     #[test]
