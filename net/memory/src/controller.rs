@@ -122,18 +122,15 @@ struct Reading {
 ///
 /// # Errors
 /// The thread could not be started.
-pub fn start(
-    node: Arc<impl Node>,
-    maxmemory: impl Fn() -> Option<u64> + Send + 'static,
-) -> std::io::Result<()> {
+pub fn start(node: Arc<impl Node>) -> std::io::Result<()> {
     let account = Arc::clone(node.memory().account());
     let builder = std::thread::Builder::new().name("memory".to_owned());
-    account.set_keeper(builder.spawn(move || keep(&*node, &maxmemory))?.thread().clone());
+    account.set_keeper(builder.spawn(move || keep(&*node))?.thread().clone());
     Ok(())
 }
 
 /// The main loop of the keeper.
-fn keep(node: &dyn Node, maxmemory: &dyn Fn() -> Option<u64>) {
+fn keep(node: &dyn Node) {
     let memory = node.memory();
     let (mut before, mut reading, mut overdraft) = (0, None, Overdraft::default());
     let (mut headroom, mut loaded_at) = (node.is_cluster().then(Headroom::default), None);
@@ -143,7 +140,7 @@ fn keep(node: &dyn Node, maxmemory: &dyn Fn() -> Option<u64>) {
     }
     while !node.has_stopped() {
         let measurement = memory.account().begin_measurement();
-        let setting = maxmemory();
+        let setting = *memory.lock_limit();
         if node.is_loading() {
             loaded_at = Some(Instant::now());
         }
@@ -201,18 +198,16 @@ fn bytes(bytes: u64) -> usize {
 /// the resident bytes without those `lent` to scripts. It may take milliseconds. Only a cluster node has a headroom.
 fn measure(
     memory: &NodeMemory,
-    limit: Option<u64>,
+    setting: Option<u64>,
     lent: usize,
     disk: Disk,
     reading: &mut Option<Reading>,
     headroom: Option<&mut Headroom>,
 ) -> usize {
-    let Some(bytes_max) = limit.map(bytes) else {
+    let Some(limit) = setting.map(bytes) else {
         memory.defragmenting.store(false, Ordering::Relaxed);
-        share(memory, limit);
         return 0;
     };
-    let limit = bytes_max;
     let bytes_max = whole(memory, limit);
     let (resident, free) = find(memory, bytes_max, disk.is_loading, reading);
     let resident = resident.saturating_sub(lent);
@@ -227,7 +222,11 @@ fn measure(
             .after(beside_keys, bytes_max, clock::since_boot().0)
             .saturating_sub(limit / MARGIN_PART / 2);
     }
-    share_rest(memory, limit, needed, disk.is_busy);
+    // If the limit has changed meanwhile, the lanes already have their budgets for the new one.
+    let current = memory.lock_limit();
+    if *current == setting {
+        share_rest(memory, limit, needed, disk.is_busy);
+    }
     resident
 }
 
@@ -297,8 +296,13 @@ fn whole(memory: &NodeMemory, limit: usize) -> usize {
     limit.max(least)
 }
 
-/// Computes every lane's budget.
-pub fn share(memory: &NodeMemory, limit: Option<u64>) {
+/// Sets the limit. A new one is divided among the lanes immediately. Otherwise they keep the keeper's budgets, which are
+/// more exact.
+pub fn set_limit(memory: &NodeMemory, limit: Option<u64>) {
+    let mut current = memory.lock_limit();
+    if std::mem::replace(&mut *current, limit) == limit {
+        return;
+    }
     match limit.map(bytes) {
         Some(limit) => share_rest(memory, limit, resident_bytes().unwrap_or(0), false),
         None => memory.lanes.iter().for_each(|line| line.set_budget(0)),
@@ -313,6 +317,7 @@ pub fn claim(memory: &NodeMemory, lane: LaneId, from: LaneId, bytes: usize) {
     let from = if from.index() < used.len() { from } else { lane };
     used[from.index()] = used[from.index()].saturating_sub(bytes);
     used[lane.index()] += bytes;
+    let _limit = memory.lock_limit();
     let pool = memory.lanes.iter().map(LaneMemory::budget).sum();
     for (line, budget) in memory.lanes.iter().zip(fair_shares(pool, &used)) {
         line.set_budget(budget.max(1));
@@ -579,9 +584,32 @@ mod tests {
         memory.lanes[1].buffers.store(0, Ordering::Relaxed);
         share_rest(&memory, 8000, resident, false);
         assert_eq!(budgets(), [1000, 1000]);
-        assert!(measure(&memory, Some(1 << 60), 0, Disk::default(), &mut None, None) > 0);
-        assert!(budgets().iter().sum::<usize>() > 1 << 59);
-        measure(&memory, None, 0, Disk::default(), &mut None, None);
-        assert_eq!(budgets(), [0, 0]);
+    }
+
+    #[test]
+    fn a_measurement_under_a_former_limit_changes_no_budget() {
+        let limits = [Some(1 << 20), Some(1 << 60), None];
+        for former in limits {
+            for limit in limits.into_iter().filter(|it| *it != former) {
+                let memory = NodeMemory::new(2);
+                set_limit(&memory, former);
+                set_limit(&memory, limit);
+                measure(&memory, former, 0, Disk::default(), &mut None, None);
+                let most = limit.map_or(0, bytes);
+                let expected = most / LANES_PART_MIN..=most;
+                assert!(expected.contains(&memory.budget()), "from {former:?} to {limit:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_keeper_divides_an_unchanged_limit_again() {
+        let (memory, limit) = (NodeMemory::new(1), Some(1 << 60));
+        set_limit(&memory, limit);
+        memory.lanes[0].set_budget(1000);
+        set_limit(&memory, limit);
+        assert_eq!(memory.budget(), 1000);
+        assert!(measure(&memory, limit, 0, Disk::default(), &mut None, None) > 0);
+        assert!(memory.budget() > 1 << 59);
     }
 }

@@ -1,7 +1,7 @@
 //! This is the state that the lanes share with the keeper: what each lane uses, and what it may use.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringlane_base::LaneId;
 use ringlane_store::{MEMORY_FACTORS, Memory};
@@ -13,6 +13,8 @@ use crate::account::Account;
 pub struct NodeMemory {
     pub(crate) lanes: Box<[LaneMemory]>,
     account: Arc<Account>,
+    /// The limit in bytes from which the lanes' budgets were computed.
+    limit: Mutex<Option<u64>>,
     /// Whether gaps between small allocations take so much memory that lanes should move elements
     /// of large collections together (defragmentation).
     pub(crate) defragmenting: AtomicBool,
@@ -32,6 +34,11 @@ impl NodeMemory {
     #[inline]
     pub fn lanes(&self) -> &[LaneMemory] {
         &self.lanes
+    }
+
+    /// A thread holds this lock while it writes the budgets, so that those of a former limit cannot return.
+    pub(crate) fn lock_limit(&self) -> MutexGuard<'_, Option<u64>> {
+        self.limit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The sum of the lanes' budgets.

@@ -259,7 +259,7 @@ pub fn start_unloaded(
     let offloads = OffloadHelpers::start(&shared, start.databases).map_err(StartError::Thread)?;
     let prefaulter = Prefaulter::start(start.lanes).map_err(StartError::Thread)?;
     trainer::start(&shared).map_err(StartError::Thread)?;
-    start_memory_controller(&shared, settings)?;
+    controller::start(Arc::clone(&shared)).map_err(StartError::Thread)?;
     let (begun, begins) = flume::bounded(start.lanes);
     for (lane, thread) in threads.iter().enumerate() {
         let listeners = plain.listeners_of(lane).chain(&unix).cloned().collect();
@@ -324,25 +324,20 @@ fn choose_paths(start: &StartSettings, directory: PathBuf, shared: &mut Shared) 
 
 /// Applies the memory limit, and passes later changes of the settings on to all threads.
 fn follow_settings(shared: &Arc<Shared>, settings: &Settings) {
-    let limit = settings.live().maxmemory;
-    controller::share(&shared.memory, limit);
-    // The lanes have settled their accounts without a limit so far.
-    shared.ledger_version.store(u64::MAX, Ordering::Release);
-    shared.ring_doorbells();
-    controller::warn_if_too_small(&shared.memory, limit);
-    settings.on_change({
-        let shared = Arc::clone(shared);
-        let limit_before = Mutex::new(limit);
-        move |live| {
-            controller::share(&shared.memory, live.maxmemory);
-            let mut before = limit_before.lock().unwrap_or_else(PoisonError::into_inner);
-            if std::mem::replace(&mut *before, live.maxmemory) != live.maxmemory {
-                controller::warn_if_too_small(&shared.memory, live.maxmemory);
-            }
-            shared.memory.account().wake_keeper();
-            shared.disk.wake_thread();
-            shared.ring_doorbells();
+    let shared = Arc::clone(shared);
+    let limit_before = Mutex::new(None);
+    settings.follow(move |live| {
+        let for_mode = |it| if live.import_mode { controller::limit_for_import(it) } else { it };
+        controller::set_limit(&shared.memory, live.maxmemory.map(for_mode));
+        // Every lane has to settle its account under that limit.
+        shared.ledger_version.store(u64::MAX, Ordering::Release);
+        let mut before = limit_before.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *before, live.maxmemory) != live.maxmemory {
+            controller::warn_if_too_small(&shared.memory, live.maxmemory);
         }
+        shared.memory.account().wake_keeper();
+        shared.disk.wake_thread();
+        shared.ring_doorbells();
     });
 }
 
@@ -608,18 +603,4 @@ pub(crate) fn mailboxes(lanes: usize) -> Vec<Vec<Option<Peer>>> {
         .zip(receivers)
         .map(|(senders, inbox)| senders.into_iter().zip(inbox).map(pair).collect())
         .collect()
-}
-
-fn start_memory_controller(
-    shared: &Arc<Shared>,
-    settings: &Arc<Settings>,
-) -> Result<(), StartError> {
-    let settings = Arc::clone(settings);
-    controller::start(Arc::clone(shared), move || {
-        let live = settings.live();
-        live.maxmemory
-            .map(|it| if live.import_mode { controller::limit_for_import(it) } else { it })
-    })
-    .map_err(StartError::Thread)?;
-    Ok(())
 }

@@ -222,7 +222,7 @@ def test_a_full_cache_keeps_no_value_that_a_client_has_replaced_or_invalidated()
         client.mset(dict.fromkeys(keys, "old") | {f"full:{number}": bytes(10_000) for number in range(2000)})
         client.config_set("maxmemory", "1mb")
         for key in keys[:8]:
-            until(lambda key=key: wire.ask(store(key, b"old", b"replace")) != b"STORED\r\n")
+            assert wire.ask(store(key, b"old", b"replace")) == OUT_OF_MEMORY
             assert client.get(key) == b"old"
             assert wire.ask(store(key, b"new") + b"get %s\r\n" % key) == OUT_OF_MEMORY + b"END\r\n"
         for key in keys[8:]:

@@ -317,6 +317,17 @@ def test_admitted_writes_stop_at_the_limit_if_nothing_can_be_evicted(policy):
             assert any(is_error(reply) for each in replies for reply in each), name
 
 
+@pytest.mark.parametrize("lanes", [1, 4])
+def test_a_changed_limit_applies_from_the_next_write(lanes):
+    with Server(lanes=lanes, maxmemory=MAXMEMORY, maxmemory_policy="noeviction") as server:
+        link = Link(server.port)
+        must(link, *(["SET", f"ballast{at}", BALLAST] for at in range(300)))
+        for limit in [MB, MAXMEMORY, MB, 0] * 50:
+            must(link, ["CONFIG", "SET", "maxmemory", limit])
+            replies = link.run([["SET", key, "v"] for key in "abcd"])
+            assert [is_error(it) for it in replies] == [limit == MB] * 4, limit
+
+
 @pytest.mark.parametrize("destination", ["{a}", "{b}"], ids=["one lane", "two lanes"])
 @pytest.mark.parametrize("is_transaction", [False, True])
 def test_commands_that_wait_for_their_keys_do_not_exceed_the_limit_together(destination, is_transaction):

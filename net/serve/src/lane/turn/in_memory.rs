@@ -43,7 +43,7 @@ pub fn plan_lanes(settings: &Arc<Settings>) -> Vec<LanePlan> {
     let (count, name) = (settings.start().lanes, "0".repeat(40));
     let (names, ports) = (vec![name.clone(); count], vec![0; count]);
     let shared = Arc::new(Shared::new(names, name, HashSeed(1), clock::now(), 0, ports));
-    controller::share(&shared.memory, settings.live().maxmemory);
+    controller::set_limit(&shared.memory, settings.live().maxmemory);
     let plan = |(lane, peers)| LanePlan {
         lane: LaneId(lane),
         shared: Arc::clone(&shared),
