@@ -6,11 +6,11 @@ use ringlane_base::{Database, Due};
 use ringlane_benches::{NOW, cpu_time_of, key_bytes, set, store};
 use ringlane_store::{Budget, Expiry, Limits, Policy};
 
-/// The limit: some 400,000 of these keys.
+/// The store's memory limit, which fits about 400,000 of the benchmark's keys.
 const BYTES_MAX: usize = 32 << 20;
-/// Writes between two slices of upkeep.
+/// The number of writes between two slices of maintenance.
 const WRITES: usize = 64;
-/// Entries that a lane's upkeep touches in one slice.
+/// The number of entries that a lane's maintenance processes in one slice.
 const SLICE: Budget = Budget { units: 1000 };
 
 fn full(criterion: &mut Criterion) {
@@ -22,7 +22,7 @@ fn full(criterion: &mut Criterion) {
         let mut number = 0;
         let mut write = |writes: usize| {
             for _ in 0..writes {
-                // Expiries far off and all different, for the policies that ask for them.
+                // The volatile policies evict only keys with an expiry, so give each a different, distant one.
                 let expiry = if policy.is_volatile() {
                     Expiry::At(Due::at(NOW.plus(3_600_000 + (number as u64 * 7919) % 3_600_000)))
                 } else {

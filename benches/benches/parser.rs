@@ -6,7 +6,7 @@ use std::hint::black_box;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use ringlane_resp::{Limits, Parser, Step};
 
-/// Commands in one buffer, as a pipeline brings them.
+/// The number of pipelined commands in one input buffer.
 const PIPELINE: usize = 64;
 
 fn encode(args: &[&[u8]]) -> Vec<u8> {
@@ -19,7 +19,7 @@ fn encode(args: &[&[u8]]) -> Vec<u8> {
     input
 }
 
-/// Whole commands, back to back.
+/// Measures parsing a buffer of complete, pipelined commands.
 fn pipelines(criterion: &mut Criterion) {
     let value = [b'v'; 1024];
     let mut group = criterion.benchmark_group("parser");
@@ -53,7 +53,7 @@ fn pipelines(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// One value that comes in 4 KiB pieces.
+/// Measures parsing one large value that arrives in 4 KiB chunks.
 fn large_value(criterion: &mut Criterion) {
     let value = vec![b'v'; 8 << 20];
     let input = encode(&[b"SET", b"key", &value]);

@@ -7,11 +7,11 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use ringlane_benches::{cpu_time_after, cpu_time_of, filled, key, keys, set, shuffled_keys};
 use ringlane_store::{Asked, Expiry, Store};
 
-/// Keys that are read together.
+/// The number of keys in one batch.
 const BATCH: usize = 128;
 const COUNTS: [usize; 2] = [100_000, 1_000_000];
 
-/// Whether the memory of a batch is fetched before it is used.
+/// Whether a batch's entries are prefetched into the CPU cache (`Staged`) before they are read.
 #[derive(Clone, Copy)]
 enum Access {
     Unstaged,
@@ -38,7 +38,7 @@ fn get_batch(store: &mut Store, batch: &[[u8; 16]], access: Access) -> usize {
     bytes
 }
 
-/// Reads and writes of keys that exist, in an order that no cache foresees.
+/// Measures reads and writes of existing keys, in a random order that the CPU cannot predict.
 fn existing(criterion: &mut Criterion) {
     for count in COUNTS {
         let mut group = criterion.benchmark_group(format!("table/{count}"));
@@ -69,7 +69,7 @@ fn existing(criterion: &mut Criterion) {
     }
 }
 
-/// From nothing to so many keys: every growth of every table is in it.
+/// Measures filling an empty store, including every resize of its hash tables.
 fn insert(criterion: &mut Criterion) {
     for count in COUNTS {
         let mut group = criterion.benchmark_group(format!("table/{count}"));

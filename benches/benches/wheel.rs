@@ -9,7 +9,7 @@ use ringlane_benches::{NOW, cpu_time_after, cpu_time_of, filled, key, set, shuff
 use ringlane_store::{Budget, Expiry, Store};
 
 const COUNT: usize = 100_000;
-/// Entries that a lane's upkeep touches in one slice.
+/// The number of entries that a lane's maintenance processes in one slice.
 const SLICE: Budget = Budget { units: 1000 };
 
 /// A store whose keys expire one after the other over ten seconds.
@@ -26,7 +26,7 @@ fn expiring(order: &[[u8; 16]]) -> Store {
     store
 }
 
-/// New keys with an expiry, and the same without for comparison.
+/// Measures inserting new keys with an expiry and, for comparison, without one.
 fn inserts(criterion: &mut Criterion) {
     let order = shuffled_keys(COUNT);
     let mut group = criterion.benchmark_group("wheel");
@@ -40,7 +40,7 @@ fn inserts(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Every key gets a later expiry, again and again: what a session store does.
+/// Measures repeatedly extending the expiry of every key, as a session store does.
 fn refreshes(criterion: &mut Criterion) {
     let order = shuffled_keys(COUNT);
     let mut store = expiring(&order);
@@ -62,14 +62,14 @@ fn refreshes(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// 100,000 keys have expired by the time that upkeep looks.
+/// Measures removing 100,000 keys that have all expired before maintenance runs.
 fn mass_expiry(criterion: &mut Criterion) {
     let order = shuffled_keys(COUNT);
     let mut group = criterion.benchmark_group("wheel");
     group.throughput(Throughput::Elements(COUNT as u64));
     group.bench_function("mass_expiry", |bencher| {
         let expire = |store: &mut Store| {
-            // Later than the wheel's coarsest tick for these expiries.
+            // Advance the clock past the coarsest timer wheel tick that holds any of these expiries.
             store.begin_turn(Now::both(NOW.plus(60_000)));
             while store.work(SLICE).more {}
             assert_eq!(store.len(Database(0)), 0);

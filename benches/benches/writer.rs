@@ -6,7 +6,7 @@ use std::hint::black_box;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use ringlane_resp::{Version, Writer};
 
-/// Replies in one buffer, as a turn writes them.
+/// The number of replies written to one buffer, as in one turn of a lane.
 const REPLIES: usize = 64;
 
 fn replies(criterion: &mut Criterion) {

@@ -1,5 +1,4 @@
-//! This crate holds the code that the benchmarks share. The criterion benchmarks are in `benches/`, and the programs
-//! that measure a whole process are in `examples/`.
+//! This crate holds the code that the criterion benchmarks in `benches/` share.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -8,10 +7,11 @@ use criterion::Criterion;
 use ringlane_base::{Database, HashSeed, Millis, Now};
 use ringlane_store::{Expiry, Key, NewValue, Options, Store};
 
-/// The time at which every store here begins.
+/// The initial clock time of every benchmark store.
 pub const NOW: Millis = Millis(1_700_000_000_000);
 
-/// How long benchmarks of a whole store run: a few long samples, since each fills one.
+/// Returns the criterion configuration for benchmarks of a whole store. It takes few samples, because a sample may have
+/// to fill a store.
 pub fn few_samples() -> Criterion {
     Criterion::default()
         .sample_size(10)
@@ -31,7 +31,7 @@ pub fn store() -> Store {
     store
 }
 
-/// The key of this number, 16 bytes.
+/// Returns the 16-byte key for `number`, such as `key:000000000042`.
 pub fn key_bytes(number: usize) -> [u8; 16] {
     let mut bytes = *b"key:000000000000";
     let mut rest = number;
@@ -47,27 +47,27 @@ pub fn keys(count: usize) -> Vec<[u8; 16]> {
     (0..count).map(key_bytes).collect()
 }
 
-/// The same in an order of chance, always the same one.
+/// Returns the keys of `keys(count)` in a pseudorandom order that is the same on every run.
 pub fn shuffled_keys(count: usize) -> Vec<[u8; 16]> {
     let mut keys = keys(count);
     fastrand::Rng::with_seed(count as u64).shuffle(&mut keys);
     keys
 }
 
-/// The key as database 0 of the store knows it.
+/// Returns the store's `Key` for these bytes in database 0.
 #[inline]
 pub fn key<'k>(store: &Store, bytes: &'k [u8]) -> Key<'k> {
     store.key(Database(0), bytes)
 }
 
-/// Sets the key; there is memory for it.
+/// Sets the key to a string value. Panics if the store has no memory for it.
 #[inline]
 pub fn set(store: &mut Store, bytes: &[u8], value: &[u8], expiry: Expiry) {
     let key = key(store, bytes);
     store.set(&key, NewValue::Text(value), expiry).expect("the policy makes room");
 }
 
-/// A store with these keys, 32 bytes each, without expiry.
+/// Returns a store in which each of these keys has a 32-byte value and no expiry.
 pub fn filled(keys: &[[u8; 16]]) -> Store {
     let mut store = store();
     for bytes in keys {
@@ -76,14 +76,14 @@ pub fn filled(keys: &[[u8; 16]]) -> Store {
     store
 }
 
-/// CPU time that this thread has used. What else runs on the machine shows in it only by the caches
-/// that it takes, so a benchmark can run beside other work.
+/// Returns the CPU time that this thread has used. Other processes affect it only by competing for the CPU caches, so a
+/// benchmark can run alongside other work.
 pub fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// CPU time of so many runs, for `Bencher::iter_custom`.
+/// Returns the CPU time of `runs` calls of `run`, for `Bencher::iter_custom`.
 pub fn cpu_time_of<R>(runs: u64, mut run: impl FnMut() -> R) -> Duration {
     let started = cpu_time();
     for _ in 0..runs {
@@ -92,8 +92,8 @@ pub fn cpu_time_of<R>(runs: u64, mut run: impl FnMut() -> R) -> Duration {
     cpu_time().saturating_sub(started)
 }
 
-/// The same for long runs that each need something made for them; neither that nor the dropping of
-/// what comes out counts.
+/// Like `cpu_time_of`, but for long runs that each need a fresh input from `make`. The time to create the input, and to
+/// drop the input and the output, is not counted.
 pub fn cpu_time_after<S, R>(
     runs: u64,
     mut make: impl FnMut() -> S,

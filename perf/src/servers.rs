@@ -40,7 +40,7 @@ impl Kind {
     pub const ALL: [Self; 5] =
         [Self::Ringlane, Self::Redis, Self::Valkey, Self::Memcached, Self::Dragonfly];
 
-    /// Its name in tables.
+    /// The name of the server's binary, which also labels it in result tables.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ringlane => "ringlane",
@@ -58,8 +58,9 @@ impl Kind {
         }
     }
 
-    /// Where its binary is: in a directory of `$RINGLANE_PERF_BINARIES`, else the newest of those that the
-    /// `PATH`, packages of Python and `.tools/bin`, where `scripts/test` puts current servers, hold.
+    /// Finds the server's binary. One in a directory of `$RINGLANE_PERF_BINARIES` takes precedence. Otherwise this
+    /// picks the newest version from `.tools/bin` (where `scripts/test` installs current servers), the `PATH` and the
+    /// installed Python packages.
     pub fn find(self) -> Option<PathBuf> {
         let files = |lists: Option<std::ffi::OsString>| -> Vec<PathBuf> {
             let lists = lists.unwrap_or_default();
@@ -75,11 +76,11 @@ impl Kind {
         let mut found = files(Some(tools.into()));
         found.extend(files(std::env::var_os("PATH")));
         found.extend(self.in_package(Command::new("python3")));
-        // The last of equals is taken: the first that was found.
+        // `max_by_key` returns the last maximum, so reversing makes the first one found win a tie.
         found.into_iter().rev().max_by_key(|file| version_of(file))
     }
 
-    /// The binary that `pip install` has brought for this Python, if it has. It is not on the `PATH`.
+    /// Returns the binary that `pip install` has installed for this Python, if any. It is not on the `PATH`.
     fn in_package(self, mut python: Command) -> Option<PathBuf> {
         const LOCATE: &str = "import importlib.metadata as packages, sys; \
             print(next(it.locate() for it in packages.files(sys.argv[1]) if it.name == sys.argv[2]))";
@@ -93,14 +94,14 @@ impl Kind {
     }
 }
 
-/// The numbers of the version that the program tells; none if it tells none.
+/// Returns the components of the version that `program --version` prints, or an empty list if it prints none.
 fn version_of(program: &Path) -> Vec<u32> {
     let output = Command::new(program).arg("--version").stdin(Stdio::null()).output();
     let text = output.map_or_else(|_| Vec::new(), |output| output.stdout);
     version_in(&String::from_utf8_lossy(&text))
 }
 
-/// The first word that is numbers with points between them: `v=8.2.3`, `1.6.40`.
+/// Parses the first word that is a dotted version number, such as `v=8.2.3` or `1.6.40`.
 fn version_in(text: &str) -> Vec<u32> {
     let numbers = |word: &str| -> Option<Vec<u32>> {
         let word = word.trim_start_matches(|letter: char| !letter.is_ascii_digit());
@@ -115,14 +116,14 @@ fn version_in(text: &str) -> Vec<u32> {
 pub struct Setup {
     pub kind: Kind,
     pub binary: PathBuf,
-    /// Lanes of Ringlane, threads of the others.
+    /// The number of lanes for Ringlane, or of threads for the other servers.
     pub lanes: usize,
-    /// Bytes; None = as much as there is.
+    /// The memory limit in bytes. `None` leaves the server's default, except that memcached gets 16 GiB.
     pub maxmemory: Option<u64>,
-    /// Name of a policy; None = the server's default.
+    /// The name of the eviction policy, or `None` for the server's default.
     pub policy: Option<String>,
     pub cores: Vec<usize>,
-    /// Further arguments as they are.
+    /// Additional command-line arguments, which are passed unchanged.
     pub extra: Vec<String>,
 }
 
@@ -208,7 +209,7 @@ impl Server {
         Self::start_on(setup, free_ports(1)?)
     }
 
-    /// The same on a given port.
+    /// Starts a server on the given loopback port and waits until it answers.
     pub fn start_on(setup: &Setup, port: u16) -> Result<Self> {
         if !setup.binary.is_file() {
             bail!("there is no {} at {}", setup.kind.name(), setup.binary.display());
@@ -259,7 +260,7 @@ impl Server {
         self.setup.kind
     }
 
-    /// A connection for commands; fails for memcached.
+    /// Opens a RESP connection to the server. Fails for memcached.
     pub fn client(&self) -> Result<Client> {
         if self.kind() == Kind::Memcached {
             bail!("memcached does not support RESP");
@@ -363,7 +364,7 @@ impl Drop for Server {
             return;
         }
         let pid = rustix::process::Pid::from_child(&self.child);
-        // Every error here means: it has ended already.
+        // An error here means that the process has already exited.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         let deadline = Instant::now() + STOP_PATIENCE;
         while Instant::now() < deadline {
@@ -391,19 +392,20 @@ pub fn free_ports(count: u16) -> Result<u16> {
     bail!("no {count} free loopback ports in a row")
 }
 
-/// Options that several tools share: which servers, where.
+/// The options, shared by several tools, that select the servers to measure and locate the Ringlane binary.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Choice {
     /// The ringlane binary [default: built by the script that starts this tool]
     #[arg(long, value_name = "PATH", env = "RINGLANE_BINARY")]
     pub server: Option<PathBuf>,
-    /// Only these servers; a name may be given twice or as a list
+    /// Measure only these servers; repeat the option or separate the names with commas
     #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES")]
     pub only: Vec<Kind>,
 }
 
 impl Choice {
-    /// The chosen servers that were found, Ringlane first. Says on stderr which are missing.
+    /// Returns the selected servers and their binaries, Ringlane first. A missing server is an error if `--only` names
+    /// it, and is otherwise reported on stderr and skipped.
     pub fn found(&self) -> Result<Vec<(Kind, PathBuf)>> {
         let mut found = Vec::new();
         for kind in Kind::ALL {
@@ -446,7 +448,7 @@ mod tests {
         }
         for (kind, expected) in [(Kind::Valkey, Some(binary)), (Kind::Redis, None)] {
             let mut python = Command::new("python3");
-            // Without the packages of the system.
+            // `-S` hides the system's site packages.
             python.arg("-S").env("PYTHONPATH", site.path());
             assert_eq!(kind.in_package(python), expected);
         }

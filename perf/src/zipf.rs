@@ -10,7 +10,7 @@ use crate::keyspace::mix;
 #[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Popularity {
-    /// Every key alike.
+    /// Every key is equally likely.
     Uniform,
     /// The key of rank k is drawn in proportion to `1 / k^theta`.
     Zipf(f64),
@@ -19,7 +19,7 @@ pub enum Popularity {
 impl std::str::FromStr for Popularity {
     type Err = String;
 
-    /// `uniform` or `zipf:0.99`.
+    /// Parses `uniform` or `zipf:THETA`, such as `zipf:0.99`.
     fn from_str(text: &str) -> Result<Self, String> {
         match text.split_once(':') {
             None if text == "uniform" => Ok(Self::Uniform),
@@ -32,7 +32,7 @@ impl std::str::FromStr for Popularity {
     }
 }
 
-/// A small fast generator (`SplitMix64`); its quality is far above what drawing keys needs.
+/// A small, fast pseudorandom number generator (`SplitMix64`), which is more than good enough for drawing keys.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -48,13 +48,13 @@ impl Random {
         value
     }
 
-    /// Uniform in `0..bound`, without a division.
+    /// Returns a uniformly distributed number in `0..bound`, without a division.
     #[inline]
     pub fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.bits()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// Uniform in `[0, 1)`.
+    /// Returns a uniformly distributed number in `[0, 1)`.
     #[inline]
     pub fn unit(&mut self) -> f64 {
         (self.bits() >> 11) as f64 / (1u64 << 53) as f64
@@ -92,7 +92,7 @@ impl Draw {
     }
 }
 
-/// A step near the golden section of `keys` that shares no factor with it: multiplying by it
+/// Returns a number near `keys` divided by the golden ratio that is coprime to `keys`. Multiplying by it modulo `keys`
 /// permutes `0..keys`.
 fn coprime_step(keys: u64) -> u64 {
     let mut step = ((keys as f64 * 0.618_033_988_749) as u64).max(1);
@@ -106,7 +106,7 @@ fn greatest_common_divisor(a: u64, b: u64) -> u64 {
     if b == 0 { a } else { greatest_common_divisor(b, a % b) }
 }
 
-/// Ranks 1 to n with probability in proportion to `rank^-theta`.
+/// Samples ranks from 1 to `n` with a probability proportional to `rank^-theta`.
 #[derive(Clone, Debug)]
 struct Zipf {
     n: f64,
@@ -153,7 +153,7 @@ fn integral(x: f64, theta: f64) -> f64 {
 
 #[inline]
 fn integral_inverse(value: f64, theta: f64) -> f64 {
-    // Below -1 only by rounding.
+    // Only a rounding error can take the product below -1.
     let t = (value * (1.0 - theta)).max(-1.0);
     (ln1p_over(t) * value).exp()
 }

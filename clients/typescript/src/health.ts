@@ -2,7 +2,7 @@
 
 // How long a command waits for a cache that is known to be down. A later reply still ends the outage.
 export const BRIEF_MS = 100
-// The same for one write in each `timeout`, which may have to connect first.
+// While the cache is down, one write per `timeout` waits this long instead, because it may have to connect first.
 const PROBE_MS = 1000
 // While this many brief attempts have no reply, the cache is evidently still down.
 const UNANSWERED_MAX = 4

@@ -11,13 +11,14 @@ use crate::{
 /// The size of the values that fill the nodes.
 pub const FILLER_BYTES: usize = 8000;
 const FILLER_KEYS: u64 = 1_000_000;
-/// Each of these keys holds its own name, or nothing. Those of a group share a slot.
+/// The number of key groups. The keys of a group share a slot, and each key is absent or holds its own name.
 const GROUPS: u64 = 200;
 const KEYS_PER_COMMAND: u64 = 4;
-/// In `single`, a reader stays with the primary once a read has gone there, so it reconnects after about so many reads.
+/// In `single`, a connection stays with the primary once a read has gone there, so a reader reconnects after this many
+/// reads on average.
 const READS_PER_CONNECTION: u64 = 50;
 
-/// Sends one read or write at any level.
+/// Sends one random read or write at a random consistency level.
 pub fn read_or_write(connection: &mut Connection, random: &mut Random) {
     let level = Level::ALL[random.below(Level::ALL.len() as u64) as usize];
     let words = match random.below(8) {

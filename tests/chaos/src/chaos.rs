@@ -1,5 +1,5 @@
-//! This module is the default job. It puts a cluster under load through faults and planned work, in an order that the seed
-//! determines. It checks nothing that depends on the machine's speed.
+//! This module is the default job. It puts a cluster under load through faults and planned work, in an order that the
+//! seed determines. It checks nothing that depends on the machine's speed.
 
 use std::time::{Duration, Instant};
 
@@ -36,7 +36,7 @@ pub struct Options {
 
 const NODES_MAX: usize = 9;
 const GUESTS: usize = 3;
-/// How long a node or a link is gone.
+/// The minimum and maximum time for which a node or a link stays down.
 const AWAY_MS: (u64, u64) = (300, 8000);
 const CLIENTS: Clients = Clients { patience: PATIENCE, realtime: false };
 

@@ -28,9 +28,9 @@ use crate::{
 };
 
 const RETRY: Duration = Duration::from_millis(10);
-/// Shorter waits are not remembered.
+/// Waits shorter than this are not recorded.
 const WAIT_MIN: Duration = Duration::from_millis(5);
-/// The part of a command that a failure quotes.
+/// The number of characters of a command that a failure record quotes.
 const QUOTED_CHARACTERS_MAX: usize = 40;
 
 /// The words of a command.
@@ -82,7 +82,7 @@ impl Connection {
         self.progress.should_stop.load(Ordering::Relaxed) || signals::stopping()
     }
 
-    /// The next exchange opens a new connection.
+    /// Closes the connection, so that the next exchange opens a new one.
     pub fn close(&mut self) {
         self.client = None;
     }
@@ -109,7 +109,7 @@ impl Connection {
         }
     }
 
-    /// Sends the commands at once, and returns an outcome for each.
+    /// Sends the commands as one pipeline, and returns an outcome for each.
     pub fn exchange(&mut self, level: Level, commands: &[Command]) -> Vec<Outcome> {
         let Some(mut client) = self.client.take().or_else(|| self.open(level)) else {
             return commands.iter().map(|_| Outcome::NotRun).collect();
@@ -132,7 +132,7 @@ impl Connection {
                 Err(error) => {
                     self.fail(level, &command.join(" "), &error);
                     let Some(reply) = error.downcast_ref::<ErrorReply>() else {
-                        // In `single`, this takes the place of UNKNOWN.
+                        // In `single`, a closed connection takes the place of the error reply UNKNOWN.
                         outcomes.resize_with(commands.len(), || Outcome::MayHaveRun);
                         return outcomes;
                     };

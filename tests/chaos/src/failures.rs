@@ -2,7 +2,7 @@
 //!
 //! Planned work permits no error reply and no timeout. It may close only connections to a node that stops, and in
 //! `single` those that used a primary which stops. A failure belongs to the event during which the client saw it;
-//! `rounds.rs` sees to it that no request outlasts the beginning or the end of planned work.
+//! `rounds.rs` ensures that no request spans the beginning or the end of planned work.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use crate::{
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// An error reply, or bytes that are no reply.
+    /// An error reply, or bytes that are not a valid reply.
     Reply(String),
     /// Nothing listens at the node's port.
     Refused,
@@ -43,11 +43,12 @@ impl fmt::Display for Cause {
     }
 }
 
-/// A command that failed. Times are nanoseconds of the run.
+/// A command that failed. Times are nanoseconds since the run began.
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub at: u64,
-    /// When the client sent the last request that this connection answered, or else began to connect.
+    /// When the client sent the last request that was answered on this connection or, if there was none, when it began
+    /// to connect.
     pub alive_at: u64,
     pub node: usize,
     pub kind: Kind,

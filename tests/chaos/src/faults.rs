@@ -1,10 +1,11 @@
-//! This module names the faults, orders those of a round, and defines the record of one that was injected.
+//! This module defines the faults, their order within a round, and the record of an injected fault.
 
 use std::ops::Range;
 
 use ringlane_perf::zipf::Random;
 
-/// A failure may undo the writes of so long before it. That is ten times the promise, because replicas may get no CPU here.
+/// A failure may lose the `async` writes that were acknowledged within this time before it. This is ten times the
+/// promised window, because replicas may be starved of CPU time in a test.
 const AT_RISK_NS: u64 = 1_000_000_000;
 
 /// Something that is done to a cluster, planned work included.
@@ -25,42 +26,43 @@ pub enum Fault {
     ScaleDown,
     /// Kill the Raft leader with kill -9, and start it again
     KillLeader,
-    /// The same for another node
+    /// Kill a node other than the Raft leader with kill -9, and start it again
     KillFollower,
-    /// The same for a node that has primaries
+    /// Kill a node that has primaries with kill -9, and start it again
     KillPrimary,
-    /// The same for a replica of the layout single
+    /// Kill a replica in the layout single with kill -9, and start it again
     KillReplica,
     /// Kill a node other than the Raft leader, and start it with an empty directory
     Wipe,
     /// Kill all nodes at once, and start them from their journals
     KillAll,
-    /// Freeze the other nodes until a primary has outrun them, and kill it while they catch up
+    /// Freeze all nodes but a primary while it takes writes, then kill it while the others catch up
     StallAndKill,
     /// Freeze any node with SIGSTOP, and let it continue
     Pause,
-    /// The same for the Raft leader
+    /// Freeze the Raft leader with SIGSTOP, and let it continue
     PauseLeader,
-    /// The same for another node
+    /// Freeze a node other than the Raft leader with SIGSTOP, and let it continue
     PauseFollower,
-    /// The same for a node that has primaries
+    /// Freeze a node that has primaries with SIGSTOP, and let it continue
     PausePrimary,
-    /// The same for a replica of the layout single
+    /// Freeze a replica in the layout single with SIGSTOP, and let it continue
     PauseReplica,
     /// Let all nodes run only a quarter of the time
     Throttle,
     /// Drop the packets between two nodes
     CutLink,
-    /// The same in one direction
+    /// Drop the packets between two nodes in one direction only
     CutLinkOneWay,
     /// Drop the packets between one node and all others
     CutNode,
-    /// The same in one direction
+    /// Drop the packets between one node and all others in one direction only
     CutNodeOneWay,
 }
 
 impl Fault {
-    /// The faults of a round in a random order. The planned work follows the fill, and restarts this many nodes.
+    /// Returns the faults of a round in a random order. The planned work directly follows the fill, and restarts
+    /// `nodes` nodes.
     pub fn round(
         nodes: usize,
         has_network: bool,
@@ -92,14 +94,14 @@ impl Fault {
         [vec![Self::Restart; nodes], vec![Self::Join, Self::Drain]].concat()
     }
 
-    /// Whether nothing fails, so that clients must see no error.
+    /// Whether this is planned work rather than a failure, so that clients must see no error.
     pub fn is_planned(self) -> bool {
         use Fault::{Drain, Fill, Idle, Join, Restart, ScaleDown};
         matches!(self, Idle | Fill | Restart | Join | Drain | ScaleDown)
     }
 
-    /// Whether all replicas must be in sync before it. A process loses its data when it exits, and only a whole cluster
-    /// can say which node has which role.
+    /// Whether all replicas must be in sync before this fault. A process loses its data when it exits, and only a fully
+    /// replicated cluster reliably reports which node has which role.
     pub fn needs_whole_cluster(self) -> bool {
         use Fault::{CutLink, CutLinkOneWay, CutNode, CutNodeOneWay, Pause, Throttle};
         !matches!(self, Pause | Throttle | CutLink | CutLinkOneWay | CutNode | CutNodeOneWay)
@@ -137,7 +139,7 @@ impl Fault {
 #[derive(Clone, Debug)]
 pub struct Event {
     pub fault: Fault,
-    /// It lasts until the next event begins, so it includes the recovery.
+    /// The event lasts until the next one begins, so it includes the recovery.
     pub during: Range<u64>,
     /// The nodes that it was aimed at. Their own main ports are not expected to serve.
     pub victims: Vec<usize>,
@@ -158,7 +160,7 @@ impl Event {
         Self { fault, during: began_at..u64::MAX, victims, absent, leader, primary, stopping }
     }
 
-    /// Whether this node was running and was left alone.
+    /// Whether this node was running when the event began and is not one of its victims.
     pub fn spares(&self, node: usize) -> bool {
         !self.victims.contains(&node) && !self.absent.contains(&node)
     }
@@ -174,7 +176,7 @@ impl Event {
     }
 }
 
-/// The times in which no `async` write may be lost: those of planned work, except just before a failure.
+/// Returns the periods in which no `async` write may be lost: those of planned work, except just before a failure.
 pub fn calm_times(events: &[Event]) -> Vec<Range<u64>> {
     let runs = events.chunk_by(|one, next| one.fault.is_planned() == next.fault.is_planned());
     let calm = |run: &[Event]| {

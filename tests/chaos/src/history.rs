@@ -10,7 +10,7 @@ use ringlane_cluster_sim::linear::{self, Operation};
 
 use crate::{failures::Failure, locks::LockHistory, outages::Wait, queues::QueueHistory};
 
-/// A key, of the level at which all its writes are made.
+/// A key of the recorded workload. All writes to it use the consistency level `level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     pub level: Level,
@@ -27,7 +27,7 @@ impl fmt::Display for Key {
 /// The client number of the final read of all keys.
 pub const LAST_LOOK: usize = usize::MAX;
 
-/// One read or write that was answered, or may have happened. Times are nanoseconds of the run.
+/// A read or write that was answered, or a write that may have run. Times are nanoseconds since the run began.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen {
     pub client: usize,
@@ -39,10 +39,10 @@ pub struct Seen {
 #[derive(Debug, Default)]
 pub struct History {
     pub seen: Vec<Seen>,
-    /// Those that took long.
+    /// The requests that took at least `WAIT_MIN` to be served, including retries.
     pub waits: Vec<Wait>,
     pub failures: Vec<Failure>,
-    /// Answers that no server may give.
+    /// Descriptions of replies that a correct server never gives.
     pub nonsense: Vec<String>,
     pub locks: LockHistory,
     pub queues: QueueHistory,
@@ -67,13 +67,13 @@ impl History {
         self.writes(level).filter(|seen| seen.operation.answered_at.is_some()).count()
     }
 
-    /// Keys that were written, each once.
+    /// Returns the distinct keys that were written.
     pub fn written(&self) -> BTreeSet<Key> {
         self.seen.iter().filter(|seen| seen.operation.writes).map(|seen| seen.key).collect()
     }
 
-    /// Answered writes of a level that are gone: at the end their key held nothing, or what was
-    /// answered before they began.
+    /// Returns the acknowledged writes at `level` that were lost, given the final value of each key in `left`. A write
+    /// is lost if its key ends up absent, or with the value of a write that was acknowledged before it began.
     pub fn lost(&self, level: Level, left: &BTreeMap<Key, Option<u64>>) -> Vec<Seen> {
         let mut writes: BTreeMap<Key, Vec<Seen>> = BTreeMap::new();
         for seen in self.writes(level) {
@@ -83,7 +83,7 @@ impl History {
         for (key, writes) in writes {
             let Some(&held) = left.get(&key) else { continue };
             let held = writes.iter().find(|write| write.operation.value == held);
-            // Nothing is known of a write that was not answered: it may have happened last.
+            // An unacknowledged write may have taken effect last, so its value proves no loss.
             let until = held.map_or(Some(0), |write| write.operation.answered_at);
             let Some(until) = until else { continue };
             let later = |write: &&Seen| {
@@ -110,8 +110,8 @@ impl History {
     }
 }
 
-/// Whether a client that had several commands on a key under way saw them out of order. `seen` holds those of
-/// each client in the order in which it sent them.
+/// Describes a case in which a client's pipelined commands on one key took effect out of order, if there is one. `seen`
+/// holds each client's operations in the order in which it sent them.
 fn disorder(seen: &[&Seen]) -> Option<String> {
     let writes: BTreeMap<u64, (usize, &Seen)> = seen
         .iter()
@@ -141,7 +141,7 @@ fn disorder(seen: &[&Seen]) -> Option<String> {
     None
 }
 
-/// One operation for people, in milliseconds of the run.
+/// Formats one operation for a report, with times in milliseconds since the run began.
 pub fn line(seen: &Seen) -> String {
     let ms = |at: u64| format!("{:.3}", at as f64 / 1e6);
     let Operation { called_at, answered_at, value, writes } = seen.operation;

@@ -42,24 +42,24 @@ pub struct Options {
 }
 
 const MAXMEMORY: u64 = 100 << 20;
-/// Values are so long that about this many bytes are a tenth of the keys.
+/// Values are sized so that a tenth of a workload's distinct keys take about this many bytes.
 const DATA_BYTES: usize = 60 << 20;
 const VALUE_BYTES_MAX: usize = 16 << 10;
 const ZIPF_KEYS: u64 = 300_000;
-/// Reads that are sent together. Their misses are then written together.
+/// The number of reads in one pipeline. The keys that miss are then written in one pipeline.
 const PIPELINE: usize = 64;
-/// How often the keys are counted in the second half, whose reads alone count.
+/// How many times the keys are counted in the second half of a replay. Only that half counts for the hit ratio.
 const COUNTS: usize = 16;
 const TTL_SECONDS: u64 = 100_000;
 
 struct Workload {
     name: String,
-    /// Keys that are read, and written if they are missing.
+    /// The sequence of keys to read. A key that misses is then written.
     keys: Vec<u32>,
     value: Vec<u8>,
 }
 
-/// Something that caches keys.
+/// A cache on which a workload can be replayed: real nodes through a client, or a store in this process.
 trait Cache {
     /// Returns the keys that are missing.
     fn read(&mut self, keys: &[u32]) -> Result<Vec<u32>>;
@@ -130,7 +130,7 @@ fn workloads(options: &Options) -> Result<Vec<Workload>> {
     Ok(all)
 }
 
-/// Replays a workload on new nodes. Returns what `replay` does, and the peak of resident memory.
+/// Replays a workload on new nodes. Returns the result of `replay`, and the highest resident memory of any node.
 fn on_nodes(
     setup: &Setup,
     nodes: usize,
@@ -162,7 +162,7 @@ fn on_nodes(
     Ok((replay(&mut client, workload)?, cluster.resident_peak()?))
 }
 
-/// Returns the hit ratio of the second half, and how many keys the cache held then.
+/// Returns the hit ratio in the second half of the workload, and the mean number of keys cached during that half.
 fn replay(cache: &mut impl Cache, workload: &Workload) -> Result<(f64, usize)> {
     let batches = workload.keys.len().div_ceil(PIPELINE);
     let (mut reads, mut misses, mut counts) = (0, 0, Vec::new());
@@ -189,7 +189,7 @@ impl Cache for Client {
     fn read(&mut self, keys: &[u32]) -> Result<Vec<u32>> {
         let mut requests = Vec::new();
         for key in keys {
-            // A use like GET, without the bytes of the value.
+            // This counts as an access, like GET, but transfers only one byte of the value.
             push_command(&[b"GETRANGE", &name(*key), b"0", b"0"], &mut requests);
         }
         self.send(&requests)?;
@@ -219,7 +219,7 @@ impl Cache for Client {
     }
 }
 
-/// The store of one lane, limited to so many keys.
+/// Returns the store of one lane, limited to `keys` entries.
 fn one_lane(keys: usize, policy: Policy) -> Store {
     let options = ringlane_store::Options {
         hash_seed: HashSeed(1),

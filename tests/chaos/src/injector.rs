@@ -23,7 +23,7 @@ use crate::{
 
 /// How long a cluster may take after the last fault to become fully replicated.
 pub const WHOLE_MAX: Duration = Duration::from_secs(60);
-/// A throttled node runs for the first of these times, and then stands still for the second.
+/// A throttled node alternately runs for the first duration and is paused for the second.
 const THROTTLE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(75));
 const THROTTLE_PERIODS: u32 = 50;
 /// A stall is longer than writes wait for replicas, and shorter than a lease.
@@ -40,7 +40,7 @@ enum Target {
     Leader,
     /// Not the Raft leader.
     Follower,
-    /// In `spread` that is any node.
+    /// A node with primaries. In `spread`, that is any node.
     Primary,
     /// A node with replicas and no primaries.
     Replica,
@@ -51,12 +51,12 @@ pub struct FaultInjector<'a> {
     pub cluster: &'a mut Cluster,
     pub random: Random,
     pub clock: Clock,
-    /// How long a node or a link is gone, at least and at most.
+    /// The minimum and maximum time for which a node or a link stays down.
     pub away_ms: (u64, u64),
 }
 
 impl<'a> FaultInjector<'a> {
-    /// Starts the cluster, and waits until it is whole.
+    /// Starts the cluster, and waits until it is fully replicated.
     pub fn begin(cluster: &'a mut Cluster, random: Random, away_ms: (u64, u64)) -> Result<Self> {
         for node in 0..cluster.founders() {
             cluster.start(node)?;
@@ -97,7 +97,7 @@ impl<'a> FaultInjector<'a> {
         self.cluster.command(newest, &["status", "--wait"]).map(drop)
     }
 
-    /// What the first node that answers says.
+    /// Returns the cluster status from the first running node that answers.
     pub fn status(&self) -> Result<Status> {
         let mut last = Err(anyhow::anyhow!("no node is running"));
         for node in self.cluster.running() {
@@ -114,14 +114,15 @@ impl<'a> FaultInjector<'a> {
         self.cluster.founders() + 1
     }
 
-    /// Records that this fault begins now.
+    /// Returns the event for a fault that begins now.
     pub fn open(&self, fault: Fault) -> Event {
         let running = self.cluster.running();
         let absent = (0..self.cluster.endpoints().len()).filter(|node| !running.contains(node));
         Event { absent: absent.collect(), ..Event::new(fault, self.clock.now()) }
     }
 
-    /// Injects the event's fault, waits a while, and repairs it. It completes the event as far as it gets.
+    /// Injects the event's fault, waits a while, and repairs it. The event is filled in along the way, so it is partly
+    /// complete after an error.
     pub fn strike(&mut self, event: &mut Event) -> Result<()> {
         match event.fault {
             Fault::Idle => Ok(()),
@@ -172,7 +173,7 @@ impl<'a> FaultInjector<'a> {
         self.note_roles(event)?;
         event.victims.push(node);
         self.stop_victims(event)?;
-        // About one node of a rolling restart stays away, and the others come back at once.
+        // On average, one node of a rolling restart stays down for a while. The others restart at once.
         if self.random.below(self.cluster.founders() as u64) == 0 {
             self.stay_away(&format!("node {node} stays away"))?;
         }
@@ -268,7 +269,7 @@ impl<'a> FaultInjector<'a> {
         self.cluster.start(node)
     }
 
-    /// It names no victims, so that the reported outage is the whole one.
+    /// Kills and restarts all nodes. The event lists no victims, so that the clients of all nodes count for the outage.
     fn kill_all(&mut self) -> Result<()> {
         let running = self.cluster.running();
         // Pausing them first keeps the last nodes from reacting to the end of the first.
@@ -321,10 +322,10 @@ impl<'a> FaultInjector<'a> {
         self.cluster.cut(&[])
     }
 
-    /// Draws a victim, and adds it to the event.
+    /// Picks a random victim that matches `target`, and adds it to the event.
     fn aim(&mut self, event: &mut Event, target: Target) -> Result<usize> {
         let mut nodes = self.cluster.running();
-        // A fault that takes any node may strike a cluster that cannot tell its status yet.
+        // A fault that may hit any node needs no roles, so it can be injected before the cluster can report its status.
         if !matches!(target, Target::Any) {
             let members = self.note_roles(event)?;
             let fits = |(node, member): &(usize, NodeStatus)| match target {
@@ -336,7 +337,7 @@ impl<'a> FaultInjector<'a> {
             };
             nodes = members.into_iter().filter(fits).map(|(node, _)| node).collect();
             ensure!(!nodes.is_empty(), "no node has the role for \"{}\"", event.fault.name());
-            // In `single`, the loss of the primary tests the most.
+            // In `single`, prefer the primary, because losing it is the hardest case.
             if event.primary.is_some_and(|primary| nodes.contains(&primary)) {
                 nodes = Vec::from_iter(event.primary);
             }
@@ -382,7 +383,7 @@ impl<'a> FaultInjector<'a> {
     }
 
     fn stay_away(&mut self, what: &str) -> Result<()> {
-        // As often short as long.
+        // The duration is log-uniform, so that short outages are as likely as long ones.
         let (least, most) = self.away_ms;
         let ms = least as f64 * (most as f64 / least as f64).powf(self.random.unit());
         let away = Duration::from_millis(ms as u64);
@@ -390,7 +391,7 @@ impl<'a> FaultInjector<'a> {
         self.sleep(away)
     }
 
-    /// Notices a node that ends meanwhile.
+    /// Sleeps for `time`, but fails early if a node exits unexpectedly or the run is interrupted.
     pub fn sleep(&mut self, time: Duration) -> Result<()> {
         let until = Instant::now() + time;
         while Instant::now() < until {

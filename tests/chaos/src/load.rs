@@ -19,9 +19,10 @@ use crate::{
     recorder::Recorder,
 };
 
-/// A node answers within 5 s, whatever happens to the others.
+/// The clients' reply timeout. A node answers within 5 s, whatever happens to the others.
 pub const PATIENCE: Duration = Duration::from_secs(6);
-/// A client counts as served after this many successes in a row. Together, those of a node use all its links.
+/// A client counts as served after this many successes in a row. That is enough for a node's clients together to use
+/// all its links.
 const SUCCESSES_MIN: u32 = 10;
 /// Each node gets one client of each kind.
 const KINDS: [Kind; 11] = [
@@ -114,11 +115,11 @@ impl fmt::Display for Kind {
 pub struct Clients {
     /// How long they wait for a reply before they reconnect.
     pub patience: Duration,
-    /// Whether they go before all else on this machine.
+    /// Whether their threads try to get real-time scheduling priority.
     pub realtime: bool,
 }
 
-/// When the run began, for all times that are told.
+/// The start of the run, to which all recorded times are relative.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(Instant, SystemTime);
 
@@ -127,12 +128,12 @@ impl Clock {
         Self(Instant::now(), SystemTime::now())
     }
 
-    /// Nanoseconds, from 1 on.
+    /// Returns the nanoseconds since the run began, plus 1 so that the result is never 0.
     pub fn now(self) -> u64 {
         self.0.elapsed().as_nanos() as u64 + 1
     }
 
-    /// A time of the run, and its time of day for a search in the nodes' logs.
+    /// Formats a time as seconds since the run began and as the UTC time of day, for searching the nodes' logs.
     pub fn describe(self, at: u64) -> String {
         let at = Duration::from_nanos(at);
         let unix = (self.1 + at).duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -142,7 +143,7 @@ impl Clock {
     }
 }
 
-/// Clients that are at work.
+/// The running clients, each on its own thread.
 pub struct Load {
     clients: Vec<(Caller, Arc<Progress>, JoinHandle<History>)>,
 }
@@ -191,7 +192,7 @@ impl Load {
         unserved.map(|(caller, ..)| *caller)
     }
 
-    /// Waits for the last answers.
+    /// Stops the clients, waits for their last replies, and returns their merged history.
     pub fn stop(self) -> Result<History> {
         for (_, progress, _) in &self.clients {
             progress.should_stop.store(true, Ordering::Relaxed);

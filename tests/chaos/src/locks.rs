@@ -1,7 +1,7 @@
 //! This module runs clients that compete for locks, and checks their fencing tokens.
 //!
-//! Locks are quorum writes, and no fault of a run may lose those, so the check holds throughout. It uses only the tokens
-//! that clients received. It does not check mutual exclusion, because a holder may outlive its lock.
+//! Locks are quorum writes, and no fault of a run may lose those, so the check holds throughout. It uses only the
+//! tokens that clients received. It does not check mutual exclusion, because a holder may outlive its lock.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -14,14 +14,14 @@ use crate::{
     history::Level,
 };
 
-/// There are few enough locks for clients to meet, and enough for every node to be the primary of some.
+/// There are few enough locks for clients to contend, and enough for every node to be the primary of some.
 const LOCKS: u64 = 16;
 const EXPIRY_MS_MAX: u64 = 200;
 const WAIT_MS: u64 = 50;
 /// One in this many locks is left to expire.
 const ABANDONED_ONE_IN: u64 = 4;
 
-/// A LOCK that returned a token. Times are nanoseconds of the run.
+/// A LOCK that returned a token. Times are nanoseconds since the run began.
 #[derive(Clone, Copy, Debug)]
 struct Grant {
     lock: u64,
@@ -45,7 +45,7 @@ impl fmt::Display for Grant {
 #[derive(Debug, Default)]
 pub struct LockHistory {
     grants: Vec<Grant>,
-    /// The server is of a release that has no LOCK.
+    /// Whether the server is an older release without the LOCK command.
     is_unsupported: bool,
     last_error: Option<String>,
 }

@@ -2,7 +2,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `chaos.rs`; `availability.rs`, `forward.rs`, `copying.rs`, `hits.rs` | the jobs: the fault run and the measurements |
+//! | `chaos.rs`; `availability.rs`, `forward.rs`, `copying.rs`, `hits.rs` | the fault run; the measurements |
 //! | `variant.rs` | the layout, journal and I/O backend of a run |
 //! | `rounds.rs` | one round: load, faults, recovery, checks |
 //! | `faults.rs`, `injector.rs` | the faults and their injection |
@@ -10,6 +10,7 @@
 //! | `recorder.rs`, `history.rs` | the clients that keep a history, and the consistency checks |
 //! | `cache.rs` | the clients that use the cluster as a cache |
 //! | `locks.rs` | the clients that take locks, and the check of their fencing tokens |
+//! | `queues.rs` | the producers and workers, and the check that each job is delivered once |
 //! | `failures.rs`, `outages.rs` | the errors that a fault may cause, and the time that it costs |
 //! | `nodes.rs`, `status.rs` | the processes and their cluster status |
 //! | `network.rs` | a private network whose links can be cut |
@@ -74,15 +75,15 @@ struct Arguments {
 enum Figure {
     /// Check how long clients of other nodes wait after each kind of failure and planned work, in both layouts
     Availability(availability::Options),
-    /// The same only for nodes that are killed, by default in the layout spread
+    /// Check how long clients of other nodes wait after a node is killed, by default in the layout spread
     Outage(availability::Options),
-    /// The same only for a node that is stopped with SIGTERM and restarted
+    /// Check how long clients of other nodes wait when a node is stopped with SIGTERM and restarted
     Handover(availability::Options),
     /// Measure the CPU time of a forwarded request, over all nodes
     Forward(forward::Options),
     /// Measure a lane's latency during a full sync of its shards
     Copying(copying::Options),
-    /// Compare the hit ratio of full nodes with that of one lane with as many keys
+    /// Compare the hit ratio of a full cluster with that of a single lane that holds as many keys
     Hitratio(hits::Options),
 }
 

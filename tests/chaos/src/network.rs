@@ -25,12 +25,12 @@ pub const HOSTS_MAX: usize = 16;
 /// One machine of the network.
 pub struct Host {
     pub address: IpAddr,
-    /// Keeps the host there while none of its processes runs.
+    /// Keeps the network namespace alive while no process runs in it.
     namespace: OwnedFd,
 }
 
 impl Host {
-    /// Lets a command run on this host.
+    /// Makes the command run in this host's network namespace.
     pub fn adopt(&self, command: &mut Command) -> Result<()> {
         let namespace = self.namespace.try_clone().context("a namespace's descriptor")?;
         // SAFETY: the closure runs between fork and exec and makes one system call, which allocates
@@ -57,8 +57,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Moves this process, which has one thread yet, to a new network with so many other hosts.
-    /// The error says what the machine does not allow; the process is where it was then.
+    /// Moves this process, which must still be single-threaded, to a new network with `count` other hosts. On failure,
+    /// the process stays in its original network, and the error says what the machine does not allow.
     pub fn new(count: usize) -> Result<Self> {
         assert!(count <= HOSTS_MAX, "{count} hosts");
         let before = own_namespace()?;
@@ -86,7 +86,7 @@ impl Network {
         Ok(network)
     }
 
-    /// Drops what these name and nothing else, in place of what was dropped before.
+    /// Drops packets in exactly these directions, replacing all earlier cuts.
     pub fn cut(&self, cuts: &[Cut]) -> Result<()> {
         let rules = cuts.iter().map(|cut| {
             let (from, to) = (self.hosts[cut.from].address, self.hosts[cut.to].address);
@@ -127,7 +127,7 @@ fn new_namespace() -> Result<OwnedFd> {
     thread.join().map_err(|_| anyhow!("a thread panicked"))?
 }
 
-/// Moves this thread to a network that has nothing yet.
+/// Moves this thread to a new, empty network namespace.
 fn leave() -> Result<()> {
     // SAFETY: only the network changes; descriptors and memory are shared as before.
     unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.context("creating a network namespace")

@@ -32,10 +32,10 @@ use crate::{
 pub const PASSWORD: &str = "chaos";
 /// The distance from a node's main port to its node port.
 const NODE_PORT_OFFSET: u16 = 10_000;
-/// Both ports of a node lie below those that the system gives to connections: one of those could take
-/// the port of a node that is down.
+/// The range of main ports. Both ports of a node lie below the ephemeral port range, because an outgoing connection
+/// could otherwise take the port of a node that is down.
 const PORTS: std::ops::Range<u16> = 11_000..21_000;
-/// A planned end may take as long as `shutdown-timeout`, and the draining behind it.
+/// A graceful shutdown may take all of `shutdown-timeout`, plus the draining that follows it.
 const END_MAX: Duration = Duration::from_secs(65);
 const USUAL: [(&str, &str); 3] =
     [("lanes", "1"), ("maxmemory", "256mb"), ("shutdown-timeout", "60")];
@@ -43,7 +43,7 @@ const USUAL: [(&str, &str); 3] =
 const COMMAND_MAX: Duration = Duration::from_secs(65);
 const LOOK: Duration = Duration::from_millis(20);
 const LOG_LINES: usize = 15;
-/// What clients saw of one key may be thousands of lines.
+/// The number of lines of a violation that are printed. The history of one key may have thousands.
 const REPORT_LINES: usize = 20;
 
 /// What all nodes are started with.
@@ -52,11 +52,11 @@ pub struct Setup {
     pub binary: PathBuf,
     /// The number of nodes that bootstrap the cluster. With 0, each node is a standalone server.
     pub founders: usize,
-    /// Places for nodes that come later.
+    /// The number of additional nodes that may be started later.
     pub guests: usize,
-    /// Those of each node; without them a node runs wherever there is room.
+    /// The CPU cores to which each node is pinned. A node without an entry is not pinned.
     pub cores: Vec<Cores>,
-    /// Names and values that replace or add to the usual settings.
+    /// Names and values of settings that override or extend the defaults in `USUAL`.
     pub settings: Vec<(&'static str, String)>,
 }
 
@@ -75,7 +75,7 @@ struct Node {
 }
 
 impl Cluster {
-    /// Places for the nodes; none runs yet. On hosts of their own if there is a network.
+    /// Assigns each node an address and a directory, but starts none. With a `network`, each node gets its own host.
     pub fn new(setup: Setup, network: Option<Network>, random: &mut Random) -> Result<Self> {
         ensure!(setup.binary.is_file(), "there is no ringlane at {}", setup.binary.display());
         let directory = tempfile::Builder::new().prefix("ringlane-chaos-").tempdir()?;
@@ -117,13 +117,14 @@ impl Cluster {
         running
     }
 
-    /// CPU time of all nodes that run.
+    /// Returns the total CPU time of the running nodes.
     pub fn cpu_time(&self) -> Result<Duration> {
         let children = self.nodes.iter().filter_map(|node| node.child.as_ref());
         children.map(|child| CpuMeter::new(child.id())?.read()).sum()
     }
 
-    /// Starts a node in its directory. Does not wait for it. The calling thread must outlive it.
+    /// Starts a node in its directory, without waiting until it is ready. The node is killed when the calling thread
+    /// exits.
     pub fn start(&mut self, number: usize) -> Result<()> {
         let endpoints = self.endpoints();
         let join: Vec<String> =
@@ -157,7 +158,7 @@ impl Cluster {
         // SAFETY: the closure runs between fork and exec and makes one system call, which allocates
         // nothing and takes no lock.
         unsafe {
-            // Even a crash of this program leaves no node behind, be it a paused one.
+            // Even a crash of this program leaves no node behind. SIGKILL also ends a paused one.
             command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?));
         }
         let mut spawn = || command.spawn().with_context(|| format!("starting node {number}"));
@@ -190,7 +191,7 @@ impl Cluster {
         self.signal(number, Signal::CONT)
     }
 
-    /// SIGTERM, and waits for the end. Returns how long it took.
+    /// Sends SIGTERM to a node and waits for it to exit. Returns how long that took.
     pub fn end(&mut self, number: usize) -> Result<Duration> {
         self.end_together(&[number])
     }
@@ -219,7 +220,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The most bytes that any running node has had resident.
+    /// Returns the highest peak resident memory of any running node, in bytes.
     pub fn resident_peak(&self) -> Result<u64> {
         let peak = |child: &Child| -> Result<u64> {
             let status = fs::read_to_string(format!("/proc/{}/status", child.id()))?;
@@ -273,7 +274,7 @@ impl Cluster {
         Owners::fetch(&Target { password, ..Target::new(self.nodes[node].address) }, END_MAX)
     }
 
-    /// `ringlane cluster`, as a person would use it, about the node with this number.
+    /// Runs `ringlane cluster` with these arguments against a node, as an operator would, and returns its output.
     pub fn command(&self, number: usize, words: &[&str]) -> Result<String> {
         let address = self.nodes[number].address;
         let mut child = Command::new(&self.setup.binary)
@@ -293,7 +294,7 @@ impl Cluster {
             }
             thread::sleep(LOOK);
         }
-        // What it says fits into a pipe.
+        // The output fits into the pipe's buffer, so it is safe to read it only after the process has exited.
         let output = child.wait_with_output()?;
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);
@@ -344,7 +345,7 @@ impl Drop for Cluster {
     }
 }
 
-/// A loopback address whose port, and the one for other nodes, are free.
+/// Returns a loopback address whose main port and node port are both free.
 fn free_address(random: &mut Random) -> Result<SocketAddr> {
     const TRIES: u32 = 200;
     let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port));

@@ -11,7 +11,8 @@ use crate::{faults::Event, history::Level};
 /// A request that takes longer counts as failed.
 const SLOW_NS: u64 = 1_000_000_000;
 
-/// From when a client wanted something done to when it was, over however many tries, in nanoseconds of the run.
+/// The time from a client's first attempt at a request until it was served, including retries. Times are nanoseconds
+/// since the run began.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     pub client: usize,
@@ -34,14 +35,16 @@ impl Wait {
 pub struct Outage {
     /// The longest time for which a client was not served, at each level that had to wait.
     longest: BTreeMap<Level, Duration>,
-    /// The mean time during which a client's requests failed or were slow. A full outage of this length costs as much.
+    /// The mean time per client during which requests failed or were slow. It is the length of an equivalent full
+    /// outage.
     pub unavailable: Duration,
-    /// That time as a share of the event, which is also the share of such requests.
+    /// `unavailable` as a fraction of the event's duration, which is also the fraction of failed or slow requests.
     pub share: f64,
 }
 
 impl Outage {
-    /// `waits` has those of each client in order, and `clients` is the number of clients at the spared nodes.
+    /// Computes the outage of an event. `waits` must list each client's waits in chronological order, and `clients` is
+    /// the number of clients at the spared nodes.
     pub fn of(event: &Event, waits: &[Wait], clients: usize) -> Self {
         let Range { start, end } = event.during;
         let overlaps = |wait: &&Wait| wait.began_at < end && wait.ended_at > start;

@@ -22,7 +22,7 @@ const WAIT_SECONDS: &str = "0.05";
 
 static LAST_JOB: AtomicU64 = AtomicU64::new(0);
 
-/// An acknowledged LPUSH. Times are nanoseconds of the run.
+/// An acknowledged LPUSH. Times are nanoseconds since the run began.
 #[derive(Clone, Copy, Debug)]
 struct Push {
     job: u64,
@@ -54,8 +54,8 @@ impl QueueHistory {
         Ok(())
     }
 
-    /// Checks the jobs that have entered and left their queues in a time without failures, and returns their number. A job
-    /// has left once a later one of its queue was delivered.
+    /// Checks that each job that entered and left its queue during the failure-free period `calm` was delivered exactly
+    /// once, and returns the number of such jobs. A job has left once a later job of its queue was delivered.
     pub fn check(&self, calm: &Range<u64>) -> Result<usize, String> {
         let mut deliveries: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         for (job, at) in &self.deliveries {

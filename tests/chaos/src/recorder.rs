@@ -20,18 +20,18 @@ use crate::{
     load::Clock,
 };
 
-/// Strong clients share keys: a few that all want, and many.
+/// Strong clients share their keys: a few heavily contended ones, and many that are rarely used.
 const HOT_KEYS: u64 = 12;
 const WIDE_KEYS: u64 = 8000;
-/// Other clients have keys of their own, and write them one after the other.
+/// Each `async` or `quorum` client has this many keys of its own, which it writes in turn.
 const OWN_KEYS: u32 = 20_000;
-/// Commands of a client that are under way at once, on one key.
+/// The maximum number of commands that a client pipelines on one key.
 const BURST_MAX: u64 = 3;
 const VALUE_BYTES_MAX: u64 = 600;
-/// Keys that are asked for at once at the end.
+/// The number of keys in one pipeline of the final read.
 const LAST_LOOK_KEYS: usize = 64;
 
-/// Values are numbers that no two writes share.
+/// The counter that gives every write a unique value.
 static LAST_VALUE: AtomicU64 = AtomicU64::new(0);
 
 pub struct Recorder {
@@ -47,7 +47,7 @@ impl Recorder {
         Self { level, round, next_own: 0, random }
     }
 
-    /// Sends some commands on one key at once, and again until all are answered.
+    /// Sends a pipeline of commands on one key, and retries it until all of them are answered.
     pub fn burst(&mut self, connection: &mut Connection) {
         let key = self.draw_key(connection.caller.number);
         let count = 1 + self.random.below(BURST_MAX);
@@ -71,7 +71,8 @@ impl Recorder {
         Key { level: self.level, round: self.round, number }
     }
 
-    /// Returns whether all of it was done.
+    /// Sends one pipeline, with a write for each `true` in `kinds` and a read for each `false`, and records the
+    /// outcomes. Returns whether every command was answered.
     fn attempt(&mut self, connection: &mut Connection, key: Key, kinds: &[bool]) -> bool {
         let next_value =
             |writes: &bool| writes.then(|| LAST_VALUE.fetch_add(1, Ordering::Relaxed) + 1);

@@ -1,9 +1,9 @@
 //! This module runs rounds and collects their results. A round loads the cluster, injects one fault after another,
-//! waits for recovery, and checks that no replica is missing, no acknowledged write is lost, and planned work has caused
-//! no error and cost no job.
+//! waits for recovery, and checks that no replica is missing, no acknowledged write is lost, and planned work has
+//! caused no error and cost no job.
 //!
-//! Planned work begins and ends with a whole cluster that serves every client. It is therefore not blamed for the fault
-//! before it, and the fault after it hides nothing.
+//! Planned work begins and ends with a fully replicated cluster that serves every client. It is therefore not blamed
+//! for the fault before it, and the fault after it hides nothing.
 
 use std::{
     collections::BTreeMap,
@@ -27,10 +27,10 @@ use crate::{
     recorder,
 };
 
-/// Between two unplanned faults.
+/// The pause between two unplanned faults.
 const CALM: Duration = Duration::from_millis(500);
 const LOOK: Duration = Duration::from_millis(20);
-/// Lost writes that are shown.
+/// The maximum number of lost writes that a report lists for each level.
 const LOST_SHOWN: usize = 10;
 
 /// Whether an unplanned fault waits until clients have recovered from the one before it.
@@ -45,11 +45,11 @@ pub enum Spacing {
 pub struct Findings {
     rounds: u32,
     pub outages: Vec<(Event, Outage)>,
-    /// The failures that planned work must not have caused.
+    /// Descriptions of the client failures that planned work caused but must not cause.
     pub violations: Vec<String>,
     answered: BTreeMap<Level, usize>,
     lost: BTreeMap<Level, usize>,
-    /// How often what went wrong, by the fault, the level, and the kind of failure.
+    /// The number of failures for each fault, consistency level and kind of failure.
     errors: BTreeMap<(Fault, Level, String), u64>,
     whole_after: Duration,
     tokens: usize,
@@ -58,7 +58,8 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Runs a round. The error says what is broken. Violations alone are no error, so that a job can go on.
+    /// Runs a round, and returns an error if a check fails. Client failures during planned work are only added to
+    /// `violations`, so that the job can continue.
     pub fn round(
         &mut self,
         injector: &mut FaultInjector<'_>,
@@ -147,7 +148,8 @@ impl Findings {
         for level in Level::ALL {
             let mut lost = history.lost(level, &held);
             *self.lost.entry(level).or_default() += lost.len();
-            // No two nodes have lost their data at once.
+            // No two nodes have lost their data at once, so only `async` writes may be lost, and only outside the calm
+            // periods.
             lost.retain(|write| {
                 let is_calm = |at| calm.iter().any(|it| it.contains(&at));
                 level != Level::Async || write.operation.answered_at.is_some_and(is_calm)
@@ -242,7 +244,8 @@ fn prepare(
     Ok(())
 }
 
-/// Waits until the cluster is whole, and then until it serves every client. Returns how long the first took.
+/// Waits until the cluster is fully replicated, and then until it serves every client. Returns how long it took to
+/// become fully replicated.
 fn recover(injector: &mut FaultInjector<'_>, load: &Load, needs_stable: bool) -> Result<Duration> {
     let whole_after = injector.wait_until_whole()?;
     load.forget_successes();

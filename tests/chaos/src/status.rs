@@ -8,7 +8,7 @@ use serde::Deserialize;
 pub struct Status {
     /// The Raft leader.
     pub leader: Option<String>,
-    /// The Raft leader has nothing left to change, and misses no voter.
+    /// Whether the Raft leader has no changes left to make, and no voter is missing.
     is_settled: bool,
     pub nodes: Vec<NodeStatus>,
     shards: ShardsStatus,
@@ -23,7 +23,7 @@ pub struct NodeStatus {
     /// The address of its main port.
     pub address: String,
     pub standing: String,
-    /// None if the reporting node does not know.
+    /// Whether the node is alive, or `None` if the reporting node does not know.
     pub lives: Option<bool>,
     /// Its numbers of primary shards, in-sync replicas, and replicas that are arriving or leaving.
     pub leads: usize,
@@ -46,7 +46,8 @@ impl Status {
         serde_json::from_str(json).context("the status of a cluster")
     }
 
-    /// Whether exactly these nodes are up, every shard has a primary and all its replicas, and nothing is about to change.
+    /// Whether these nodes are serving, every serving node is alive, every shard has a primary and all its replicas,
+    /// and nothing is about to change.
     pub fn is_whole(&self, endpoints: &[String]) -> bool {
         let ShardsStatus { total, led, whole, moving } = self.shards;
         let serving = || self.nodes.iter().filter(|node| node.standing == "serves");

@@ -38,9 +38,9 @@ pub struct Choices {
 }
 
 impl Choices {
-    /// Lets the seed decide what was left open. A flag does not change what it decides for the rest.
+    /// Derives from the seed every choice that no flag has fixed. Fixing one choice does not change the others.
     pub fn complete(self, seed: u64) -> Variant {
-        // The faults are drawn from the seed itself.
+        // Invert the seed to get a different sequence from the one that chooses the faults.
         let mut random = Random::new(!seed);
         let [is_single, has_journal, is_epoll] = [(); 3].map(|()| random.below(2) == 0);
         Variant {
