@@ -85,7 +85,6 @@ struct Figure {
     fault: &'static str,
     /// The longest outages, in ascending order.
     waits_us: Vec<f64>,
-    goal_p99_ms: Option<f64>,
     unavailable_seconds: Vec<f64>,
     unavailable_shares: Vec<f64>,
     /// How many such events fit into 99.99%, or none if they cost nothing.
@@ -100,20 +99,17 @@ impl Figure {
         waits_us.sort_by(f64::total_cmp);
         let unavailable_seconds = each(|outage| outage.unavailable.as_secs_f64());
         let seconds = mean(&unavailable_seconds);
-        let goals =
-            [(Fault::KillFollower, 3500.0), (Fault::KillLeader, 5000.0), (Fault::Restart, 50.0)];
         Self {
             layout: name(&layout),
             fault: fault.name(),
             waits_us,
-            goal_p99_ms: goals.iter().find(|(of, _)| *of == fault).map(|(_, ms)| *ms),
             unavailable_seconds,
             unavailable_shares: each(|outage| outage.share),
             events_per_year: (seconds > 0.0).then(|| (BUDGET_SECONDS / seconds) as u64),
         }
     }
 
-    fn row(&self) -> [String; 7] {
+    fn row(&self) -> [String; 6] {
         let waits = &self.waits_us;
         let at = |percent: usize| human_us(waits[(waits.len() * percent).div_ceil(100) - 1]);
         [
@@ -121,7 +117,6 @@ impl Figure {
             at(50),
             at(99),
             at(100),
-            self.goal_p99_ms.map_or_else(String::new, |ms| human_us(ms * 1000.0)),
             format!("{:.3} s", mean(&self.unavailable_seconds)),
             self.events_per_year.map_or("any number".to_owned(), |count| count.to_string()),
         ]
@@ -158,7 +153,6 @@ pub fn run(setup: &Setup, scope: Scope, options: &Options) -> Result<()> {
         "p50",
         "p99",
         "max",
-        "p99 wanted",
         "unavailable per event",
         "events a year within 99.99%",
     ]);

@@ -38,14 +38,11 @@ pub struct Options {
 const ROUNDS_MAX: usize = 1000;
 const NODES: usize = 3;
 const QUIET: Duration = Duration::from_secs(5);
-/// The latency that a full sync may add to the 99.9th percentile.
-const GOAL_US: f64 = 1000.0;
 
 #[derive(Serialize)]
 struct Figure {
     quiet_p99_9_us: f64,
     copying_p99_9_us: f64,
-    goal_us: f64,
     realtime: bool,
 }
 
@@ -53,7 +50,7 @@ pub fn run(setup: Setup, options: &Options) -> Result<()> {
     ensure!((1..=ROUNDS_MAX).contains(&options.rounds), "--rounds: 1 to {ROUNDS_MAX}");
     let cores = allowed_cores()?;
     let (first, last) = (*cores.first().context("no core")?, *cores.last().context("no core")?);
-    // The lane that is asked has a core to itself: what is started here, to look at the cluster, runs beside.
+    // The measured lane has its own core. The other nodes and the threads of this tool share the last one.
     pin(&[last])?;
     let cores = vec![Cores(vec![first]), Cores(vec![last]), Cores(vec![last])];
     let setup = Setup { founders: NODES, cores, ..setup };
@@ -82,17 +79,15 @@ pub fn run(setup: Setup, options: &Options) -> Result<()> {
     }
     let (quiet, copying) = (quiet.percentile_us(99.9), copying.percentile_us(99.9));
     let markdown = format!(
-        "{} rounds, {} keys; the probe ran {} real-time priority\n\n{}\np99.9: {} more, at most {} wanted",
+        "{} rounds, {} keys; the probe ran {} real-time priority\n\n{}\np99.9: {} more",
         options.rounds,
         options.keys,
         if realtime { "with" } else { "without" },
         table.markdown(),
-        human_us((copying - quiet).max(0.0)),
-        human_us(GOAL_US)
+        human_us((copying - quiet).max(0.0))
     );
     println!("{markdown}");
-    let figure =
-        Figure { quiet_p99_9_us: quiet, copying_p99_9_us: copying, goal_us: GOAL_US, realtime };
+    let figure = Figure { quiet_p99_9_us: quiet, copying_p99_9_us: copying, realtime };
     match &options.json {
         Some(path) => Saved::new("chaos-copying", markdown, &figure)?.write(path),
         None => Ok(()),
@@ -119,7 +114,7 @@ fn measure(
     Ok((quiet, copying))
 }
 
-/// A key that the first node owns, always the same one if it can be.
+/// Returns a key that the first node owns. It is the same key in each call, unless its shard has moved.
 fn own_key(cluster: &Cluster) -> Result<String> {
     const TRIES: u32 = 10_000;
     let owners = cluster.owners()?;

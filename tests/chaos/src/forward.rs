@@ -39,8 +39,6 @@ const NODES: usize = 3;
 const KEYS: u64 = 100_000;
 const CONNECTIONS: usize = 48;
 const DEPTH: usize = 16;
-/// A forwarded request may cost so much of a direct one.
-const GOAL: f64 = 2.2;
 
 /// CPU nanoseconds of all nodes for one request, round by round.
 #[derive(Serialize)]
@@ -49,7 +47,6 @@ struct Figure {
     direct_ns: Vec<f64>,
     forwarded_ns: Vec<f64>,
     ratio: f64,
-    goal: f64,
 }
 
 pub fn run(setup: Setup, options: &Options) -> Result<()> {
@@ -64,7 +61,7 @@ pub fn run(setup: Setup, options: &Options) -> Result<()> {
     forwarded.endpoints.rotate_left(1);
     load::run_at(&plan(&cluster, Work::Preload)?, direct.clone(), None, Some("loading"))?
         .check()?;
-    let mut table = Table::new(["CPU of all nodes", "direct", "forwarded", "ratio", "wanted"]);
+    let mut table = Table::new(["CPU of all nodes", "direct", "forwarded", "ratio"]);
     let mut figures = Vec::new();
     for (requests, read_share) in [("GET", 1.0), ("SET", 0.0)] {
         let limit = Limit::Operations(options.operations);
@@ -81,14 +78,8 @@ pub fn run(setup: Setup, options: &Options) -> Result<()> {
         let ratios: Vec<f64> = pairs.map(|(direct, forwarded)| forwarded / direct).collect();
         let ratio = median(&ratios).context("no rounds")?;
         let ns = |values: &[f64]| format!("{:.0} ns", median(values).unwrap_or(0.0));
-        table.row([
-            requests.to_owned(),
-            ns(&direct_ns),
-            ns(&forwarded_ns),
-            format!("{ratio:.2}"),
-            GOAL.to_string(),
-        ]);
-        figures.push(Figure { requests, direct_ns, forwarded_ns, ratio, goal: GOAL });
+        table.row([requests.to_owned(), ns(&direct_ns), ns(&forwarded_ns), format!("{ratio:.2}")]);
+        figures.push(Figure { requests, direct_ns, forwarded_ns, ratio });
     }
     ensure!(cluster.owners()?.endpoints == direct.endpoints, "shards have moved meanwhile");
     let markdown = format!(
