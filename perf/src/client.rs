@@ -2,7 +2,6 @@
 //! gives RESP2 and RESP3 replies the same shape, and names the command in its errors.
 
 use std::{
-    fmt,
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
     time::Duration,
@@ -55,7 +54,8 @@ impl Reply {
 }
 
 /// The full text of an error reply. The connection remains usable.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct ErrorReply(pub String);
 
 impl ErrorReply {
@@ -64,14 +64,6 @@ impl ErrorReply {
         self.0.split(' ').next().unwrap_or_default()
     }
 }
-
-impl fmt::Display for ErrorReply {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ErrorReply {}
 
 /// The number of bytes of a command that an error message quotes.
 const QUOTED_BYTES_MAX: usize = 80;

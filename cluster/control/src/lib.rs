@@ -108,70 +108,44 @@ pub trait OriginsSource: fmt::Debug + Send + Sync {
 }
 
 /// Why a node cannot start. Each message is one line that says what to change.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    #[error("{0}")]
     Disk(DiskError),
     /// The node port would be open to other machines without a password.
+    #[error(
+        "a cluster on several machines needs a password: set requirepass or cluster-password, or \
+         set bind to a loopback address instead of listening on {0}"
+    )]
     NoPassword(SocketAddr),
+    #[error(
+        "cannot listen on the node port {0}: {1}. Stop the program that uses it, or set \
+         node-port, which must be the same distance above port on all nodes"
+    )]
     Listen(SocketAddr, io::Error),
-    /// Not a `host[:port]`.
+    #[error("join: {0} is not a valid host or host:port")]
     Join(String),
-    /// The node port of a host in `--join` would be out of range.
+    #[error(
+        "join: the node port of {0} would be out of range, because it is assumed to be the same \
+         distance from its port as on this node: check the port and node-port"
+    )]
     JoinPort(String),
-    /// `--join` names no hosts or too many.
+    #[error(
+        "join is empty: list the nodes of the cluster, or omit the setting to run a standalone server"
+    )]
+    JoinEmpty,
+    #[error(
+        "join: {0} hosts are listed, but the maximum is {JOIN_MAX}: list only some of the nodes"
+    )]
     JoinCount(usize),
-    /// No name in `--join` resolves, so this node cannot determine its own address.
+    #[error(
+        "this node cannot determine its own address, because no name in join resolves to a \
+         reachable address: check the names, or set announce-host"
+    )]
     NoHost,
+    #[error("cannot start the cluster's control plane: {0}")]
     System(io::Error),
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Disk(error) => write!(f, "{error}"),
-            Self::NoPassword(address) => write!(
-                f,
-                "a cluster on several machines needs a password: set requirepass or \
-                 cluster-password, or set bind to a loopback address instead of listening on \
-                 {address}"
-            ),
-            Self::Listen(address, error) => {
-                write!(
-                    f,
-                    "cannot listen on the node port {address}: {error}. Stop the program that \
-                     uses it, or set node-port, which must be the same distance above port on all \
-                     nodes"
-                )
-            }
-            Self::Join(text) => write!(f, "join: {text} is not a valid host or host:port"),
-            Self::JoinPort(text) => write!(
-                f,
-                "join: the node port of {text} would be out of range, because it is assumed to be \
-                 the same distance from its port as on this node: check the port and node-port"
-            ),
-            Self::JoinCount(0) => f.write_str(
-                "join is empty: list the nodes of the cluster, or omit the setting to run a \
-                 standalone server",
-            ),
-            Self::JoinCount(count) => {
-                write!(
-                    f,
-                    "join: {count} hosts are listed, but the maximum is {JOIN_MAX}: list only \
-                     some of the nodes"
-                )
-            }
-            Self::NoHost => f.write_str(
-                "this node cannot determine its own address, because no name in join resolves to \
-                 a reachable address: check the names, or set announce-host",
-            ),
-            Self::System(error) => {
-                write!(f, "cannot start the cluster's control plane: {error}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 impl From<DiskError> for StartError {
     fn from(error: DiskError) -> Self {

@@ -57,65 +57,33 @@ impl fmt::Display for Origin {
 }
 
 /// Why the settings cannot be loaded; one line that says what to change.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     /// The file cannot be understood.
-    Malformed {
-        path: String,
-        line: usize,
-        reason: String,
-    },
+    #[error("{path}, line {line}: {reason}")]
+    Malformed { path: String, line: usize, reason: String },
     /// A file that another one includes cannot be read.
-    Include {
-        path: String,
-        origin: Origin,
-        reason: String,
-    },
+    #[error("cannot include {path} ({origin}): {reason}")]
+    Include { path: String, origin: Origin, reason: String },
     /// A class, an origin, a user or a password is wrong. The reason quotes no secret.
-    Definition {
-        origin: Origin,
-        reason: String,
-    },
+    #[error("{origin}: {reason}")]
+    Definition { origin: Origin, reason: String },
     /// The certificates or the ACL file cannot be loaded. The text names the file and the cause.
+    #[error("{0}")]
     Unusable(String),
-    Unknown {
-        name: String,
-        origin: Origin,
-    },
-    Invalid {
-        name: &'static str,
-        value: String,
-        origin: Origin,
-        reason: String,
-    },
+    #[error("unknown setting '{name}' ({origin}); {}", suggestion(.name))]
+    Unknown { name: String, origin: Origin },
+    #[error("bad value '{value}' for {name} ({origin}): {reason}")]
+    Invalid { name: &'static str, value: String, origin: Origin, reason: String },
 }
 
-impl fmt::Display for SourceError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed { path, line, reason } => {
-                write!(formatter, "{path}, line {line}: {reason}")
-            }
-            Self::Include { path, origin, reason } => {
-                write!(formatter, "cannot include {path} ({origin}): {reason}")
-            }
-            Self::Definition { origin, reason } => write!(formatter, "{origin}: {reason}"),
-            Self::Unusable(reason) => formatter.write_str(reason),
-            Self::Unknown { name, origin } => {
-                write!(formatter, "unknown setting '{name}' ({origin})")?;
-                match nearest(name) {
-                    Some(row) => write!(formatter, "; did you mean '{}'?", row.name),
-                    None => write!(formatter, "; `ringlane --help` lists them"),
-                }
-            }
-            Self::Invalid { name, value, origin, reason } => {
-                write!(formatter, "bad value '{value}' for {name} ({origin}): {reason}")
-            }
-        }
+/// Says what to do about an unknown setting.
+fn suggestion(name: &str) -> String {
+    match nearest(name) {
+        Some(row) => format!("did you mean '{}'?", row.name),
+        None => "`ringlane --help` lists them".to_owned(),
     }
 }
-
-impl std::error::Error for SourceError {}
 
 impl Sources {
     /// Overrides `values` by what was said.

@@ -117,7 +117,10 @@ impl Joining {
 /// The node ports of the hosts in `--join`. Each is as far above its main port as this node's.
 pub fn names(options: &Options) -> Result<Vec<String>, StartError> {
     let count = options.join.len();
-    if !(1..=JOIN_MAX).contains(&count) {
+    if count == 0 {
+        return Err(StartError::JoinEmpty);
+    }
+    if count > JOIN_MAX {
         return Err(StartError::JoinCount(count));
     }
     let port = options.address.main_port();
