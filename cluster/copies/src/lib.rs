@@ -578,7 +578,7 @@ impl Replicas {
                 outputs.changed = true;
             }
             Output::Send { to, message } => {
-                self.links.send(to, (shard, message), store.now().steady, outputs);
+                self.links.send(to, shard, message, store.now().steady, outputs);
             }
             Output::Apply { payload, shadow, may_lack } => {
                 let fits = if shadow {

@@ -183,7 +183,8 @@ impl Links {
     pub fn send(
         &mut self,
         to: Member,
-        (shard, message): (Shard, Message<Group>),
+        shard: Shard,
+        message: Message<Group>,
         steady: Millis,
         outputs: &mut Outputs,
     ) {

@@ -118,7 +118,7 @@ impl Planner {
         self.recovery.follow(table, grants);
         let recovery = &self.recovery;
         let mut hosts = hosts(table, grants);
-        self.restart = Restart::follow(self.restart, &hosts, (table, recovery), grants, obstacles);
+        self.restart = Restart::follow(self.restart, &hosts, table, recovery, grants, obstacles);
         if self.uncopied_node().is_none() {
             hosts = without_scaled_down(hosts, table, grants);
         }

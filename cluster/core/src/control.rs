@@ -657,7 +657,7 @@ impl Control {
         out: &mut Vec<ControlOutput>,
     ) {
         let Some(leadership) = &mut self.leadership else { return };
-        let (answers, next) = leadership.confirmed(round, last, (&self.table, self.read));
+        let (answers, next) = leadership.confirmed(round, last, &self.table, self.read);
         let length = self.table.failure_timeout();
         for (to, answer) in answers {
             if to == self.me {
@@ -696,7 +696,7 @@ impl Control {
         leadership.await_configuration(is_incomplete, &self.table);
         leadership.bootstrap_as(self.first_layout, &self.table, self.read, now);
         out.extend(leadership.layout_step(&self.table, now).map(ControlOutput::Propose));
-        if !leadership.is_due((&self.table, self.read), now) {
+        if !leadership.is_due(&self.table, self.read, now) {
             return;
         }
         out.extend(leadership.plan(&self.table, now).into_iter().map(ControlOutput::Propose));

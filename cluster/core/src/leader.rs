@@ -91,7 +91,7 @@ impl Leader {
     pub fn new(table: &Topology) -> Self {
         let mut leader =
             Self { planner: Planner::for_shards(table.layout().shards()), ..Self::default() };
-        leader.follow((table, LogIndex::default()));
+        leader.follow(table, LogIndex::default());
         leader
     }
 
@@ -166,18 +166,19 @@ impl Leader {
         self.grants.asked(node, question)
     }
 
-    /// See `Grants::confirmed`. `table` comes with the index of its last applied entry.
+    /// See `Grants::confirmed`. `read` is the index of the last entry that was applied to `table`.
     pub fn confirmed(
         &mut self,
         round: Round,
         last: Option<LogIndex>,
-        table: (&Topology, LogIndex),
+        table: &Topology,
+        read: LogIndex,
     ) -> (Vec<(NodeId, Answer)>, Option<Round>) {
         self.inherited = self.inherited.or(last);
-        self.follow(table);
+        self.follow(table, read);
         // Only a node that was removed has its primaries replaced while it has a lease.
-        for (node, _) in table.0.nodes().filter(|(_, it)| it.standing == Standing::Removed) {
-            self.grants.require(node, table.1);
+        for (node, _) in table.nodes().filter(|(_, it)| it.standing == Standing::Removed) {
+            self.grants.require(node, read);
         }
         let before = self.grants.leases();
         let confirmed = self.grants.confirmed(round, last);
@@ -187,14 +188,14 @@ impl Leader {
         confirmed
     }
 
-    fn follow(&mut self, (table, read): (&Topology, LogIndex)) {
+    fn follow(&mut self, table: &Topology, read: LogIndex) {
         let is_behind = self.inherited.is_none_or(|inherited| read < inherited);
         self.grants.follow(table.failure_timeout(), table.longest_lease(), is_behind);
     }
 
     /// Lets time pass, and tells whether it is time to plan.
-    pub fn is_due(&mut self, table: (&Topology, LogIndex), now: Millis) -> bool {
-        self.follow(table);
+    pub fn is_due(&mut self, table: &Topology, read: LogIndex, now: Millis) -> bool {
+        self.follow(table, read);
         self.grants.tick(now);
         let is_due = has_passed(self.planned_at, PLAN_MS, now);
         if is_due {

@@ -57,7 +57,8 @@ impl Client {
     /// for a read.
     pub fn call(
         &mut self,
-        (number, book): (usize, &mut Book),
+        number: usize,
+        book: &mut Book,
         register: Register,
         write: Option<u64>,
         level: Level,

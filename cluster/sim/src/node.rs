@@ -142,7 +142,7 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new((at, identity): (usize, Identity), clock: Clock, names: Names, plan: &Plan) -> Self {
+    pub fn new(at: usize, identity: Identity, clock: Clock, names: Names, plan: &Plan) -> Self {
         let facts = NodeFacts {
             start: identity.start,
             lanes: 1,

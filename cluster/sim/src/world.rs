@@ -118,7 +118,7 @@ impl World {
         let mut nodes: Vec<Node> = (0..plan.nodes)
             .map(|at| {
                 let identity = Identity::at_start(None, rng.u64(..IDS));
-                Node::new((at, identity), Clock::new(&mut rng), names.clone(), &plan)
+                Node::new(at, identity, Clock::new(&mut rng), names.clone(), &plan)
             })
             .collect();
         let first = plan.nodes - plan.spare;
@@ -481,7 +481,7 @@ impl World {
         let mut call = |write: bool| {
             let level = if level == Level::Quorum && !write { Level::Strong } else { level };
             let write = write.then_some(takes_ms);
-            client.call((number, &mut self.book), register, write, level, self.at);
+            client.call(number, &mut self.book, register, write, level, self.at);
         };
         match what {
             0 => call(true),
@@ -495,8 +495,7 @@ impl World {
 
     /// Calls a last read.
     pub(crate) fn call_at(&mut self, number: usize, register: Register, level: Level) {
-        let book = (number, &mut self.book);
-        self.clients[number].call(book, register, None, level, self.at);
+        self.clients[number].call(number, &mut self.book, register, None, level, self.at);
     }
 
     /// Forwards a client's held requests to the primaries in its node's table.
@@ -542,7 +541,7 @@ impl World {
             !self.lost.contains(&before.identity.node) || !holds(Rule::EmptyDirectoryIsNew);
         let identity = Identity::at_start(has_disk.then_some(before.identity), drawn);
         let clock = before.clock.clone();
-        self.nodes[at] = Node::new((at, identity), clock, self.names.clone(), &self.plan);
+        self.nodes[at] = Node::new(at, identity, clock, self.names.clone(), &self.plan);
         self.trace_event(|| format!("node {at} starts as {identity:?}"));
     }
 }

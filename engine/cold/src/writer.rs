@@ -71,7 +71,8 @@ impl Writer {
     /// Appends a record, and returns where its value is, without a codec. None: the buffers or the file have no room.
     pub fn append(
         &mut self,
-        (record, value): (Record<'_>, &[u8]),
+        record: Record<'_>,
+        value: &[u8],
         source: Source,
         extents: &mut Extents,
         options: &ColdOptions,

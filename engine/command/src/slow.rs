@@ -22,7 +22,7 @@ pub struct SlowCommand {
 }
 
 impl SlowCommand {
-    pub fn new(spec: &'static CommandSpec, args: &[&[u8]], (ended, ticks): (Millis, u64)) -> Self {
+    pub fn new(spec: &'static CommandSpec, args: &[&[u8]], ended: Millis, ticks: u64) -> Self {
         Self { spec, ended, ticks, args: shortened(spec, args) }
     }
 
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(kept[31], b"... (9 more arguments)");
         assert_eq!(shortened(get, &many[..32]).len(), 32);
         let long =
-            SlowCommand::new(get, &many[..FIRST_ARGS], (Millis(1), 1)).with_total_args(many.len());
+            SlowCommand::new(get, &many[..FIRST_ARGS], Millis(1), 1).with_total_args(many.len());
         assert_eq!(long.args, kept);
         assert_eq!(shown(&[b"AUTH", b"pw"])[1..], [REDACTED]);
         assert_eq!(shown(&[b"auth", b"default", b"pw"])[1..], [REDACTED, REDACTED]);

@@ -485,7 +485,8 @@ impl LaneScripts {
         &mut self,
         mut paused: Box<PausedScript>,
         answer: Option<(Result<Tape, CommandError>, u64)>,
-        (store, limits): (&mut Store, HandlerLimits),
+        store: &mut Store,
+        limits: HandlerLimits,
         lane_stores: Option<&mut dyn LaneStores>,
         reply: &mut dyn Reply,
     ) -> Result<(), CommandError> {
@@ -540,11 +541,7 @@ impl LaneScripts {
     }
 
     /// Aborts a script that has not written and rolls back its statistics, so that it can be restarted.
-    pub fn abandon(
-        &mut self,
-        paused: Box<PausedScript>,
-        (store, limits): (&mut Store, HandlerLimits),
-    ) {
+    pub fn abandon(&mut self, paused: Box<PausedScript>, store: &mut Store, limits: HandlerLimits) {
         if let Some(watcher) = &self.watcher {
             watcher.forget(paused.state.watched_calls_at_start);
         }
@@ -563,7 +560,7 @@ impl LaneScripts {
             paused.kill();
             let anew = Err(CommandError::Fixed("ERR the script is being restarted"));
             let answer = paused.heavy().map(|_| (anew, 0));
-            let ended = self.resume(paused, answer, (store, limits), None, &mut Tape::default());
+            let ended = self.resume(paused, answer, store, limits, None, &mut Tape::default());
             debug_assert!(ended.is_err(), "it was killed");
             next = self.paused.take();
         }

@@ -249,7 +249,7 @@ impl Run<'_> {
     #[cold]
     fn note_slow(&mut self, spec: &'static CommandSpec, slices: &[&[u8]], ticks: u64) {
         let ended = self.store.now().wall;
-        self.state.slow.push_back(SlowCommand::new(spec, slices, (ended, ticks)));
+        self.state.slow.push_back(SlowCommand::new(spec, slices, ended, ticks));
         if self.state.slow.len() > self.metrics_options.slow_max {
             self.state.slow.pop_front();
         }
@@ -554,7 +554,8 @@ pub fn call_offloaded(
     store: &mut Store,
     spec: &CommandSpec,
     args: Args<'_>,
-    (database, limits): (Database, HandlerLimits),
+    database: Database,
+    limits: HandlerLimits,
     lookups: Option<&mut Lookups>,
 ) -> Result<Tape, CommandError> {
     let Runs::Store(handler) = spec.run else {

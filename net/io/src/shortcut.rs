@@ -87,7 +87,8 @@ impl Shortcut {
         &self,
         input: &mut Vec<u8>,
         is_socket_readable: bool,
-        (task, courier): (&Waker, &Arc<Courier>),
+        task: &Waker,
+        courier: &Arc<Courier>,
     ) -> Found {
         let mut slot = lock(&self.0);
         // Otherwise a reply could enter the slot now, and its successor reach the socket before that is read.
@@ -118,7 +119,8 @@ impl Shortcut {
     /// taken. The lane must then wake the couriers in `to_wake` before it sleeps.
     pub fn reply(
         &self,
-        (lane, connection): (LaneId, ConnectionId),
+        lane: LaneId,
+        connection: ConnectionId,
         output: Option<&[u8]>,
         to_wake: &mut Vec<Arc<Courier>>,
     ) -> bool {
@@ -274,18 +276,18 @@ mod tests {
     const ID: ConnectionId = ConnectionId { index: 1, generation: 2 };
 
     fn reply(shortcut: &Shortcut, output: &[u8]) -> bool {
-        shortcut.reply((LaneId(0), ID), Some(output), &mut Vec::new())
+        shortcut.reply(LaneId(0), ID, Some(output), &mut Vec::new())
     }
 
     fn take(shortcut: &Shortcut, is_socket_readable: bool) -> (Found, Vec<u8>) {
         let mut input = Vec::new();
-        (shortcut.take(&mut input, is_socket_readable, (Waker::noop(), &Arc::default())), input)
+        (shortcut.take(&mut input, is_socket_readable, Waker::noop(), &Arc::default()), input)
     }
 
     /// A shortcut that has learnt its connection from output that went through the socket.
     fn known(lane: LaneId) -> Shortcut {
         let shortcut = Shortcut::default();
-        assert!(!shortcut.reply((lane, ID), Some(b"unasked"), &mut Vec::new()));
+        assert!(!shortcut.reply(lane, ID, Some(b"unasked"), &mut Vec::new()));
         shortcut
     }
 
@@ -333,7 +335,7 @@ mod tests {
         let shortcuts: Vec<Shortcut> = lanes.map(known).collect();
         for shortcut in &shortcuts {
             assert!(shortcut.ask(&courier, b"request", &mut Vec::new()));
-            shortcut.take(&mut Vec::new(), false, (Waker::noop(), &courier));
+            shortcut.take(&mut Vec::new(), false, Waker::noop(), &courier);
         }
         let posted = messages(&courier);
         let sizes: Vec<_> = posted.iter().map(|(lane, all)| (lane.index(), all.len())).collect();
@@ -341,7 +343,7 @@ mod tests {
         for request in posted.into_iter().flat_map(|(_, requests)| requests) {
             let (shortcut, lane) = (request.shortcut.clone().unwrap(), request.lane);
             request.deliver(&shortcut, |_| {});
-            assert!(shortcut.reply((lane, ID), Some(b"reply"), &mut to_wake));
+            assert!(shortcut.reply(lane, ID, Some(b"reply"), &mut to_wake));
         }
         assert_eq!(to_wake.len(), 1);
     }

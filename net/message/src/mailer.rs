@@ -472,7 +472,8 @@ impl Mailer {
     pub fn deliver(
         &mut self,
         peers: &mut [Option<Peer>],
-        (counter, turn_time): (&Counter, Millis),
+        counter: &Counter,
+        turn_time: Millis,
         mut sent_to: impl FnMut(LaneId),
     ) {
         let drawn = self.announce(peers, counter, turn_time);

@@ -89,8 +89,8 @@ mod tests {
     fn push(log: &mut SlowLog, args: &[&[u8]], limit: usize) {
         let peer = "127.0.0.1:5".parse().expect("an address");
         let get = table::resolve(&[b"get", b"key"]).expect("a command");
-        let ran = (Millis(7_999), 12 * clock::ticks_per_us());
-        log.push(SlowCommand::new(get, args, ran), &peer, b"me", limit);
+        let ticks = 12 * clock::ticks_per_us();
+        log.push(SlowCommand::new(get, args, Millis(7_999), ticks), &peer, b"me", limit);
     }
 
     #[test]

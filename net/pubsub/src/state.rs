@@ -146,7 +146,8 @@ impl PubSub {
     /// Subscribes a connection to all names, or to none if that would exceed its limit.
     pub fn subscribe(
         &mut self,
-        (id, version): (ConnectionId, Version),
+        id: ConnectionId,
+        version: Version,
         subscriptions: &mut Option<Box<Subscriptions>>,
         kind: Kind,
         names: &[&[u8]],
@@ -400,8 +401,10 @@ mod tests {
         index: u32,
         mailer: &mut Mailer,
     ) -> (Option<Box<Subscriptions>>, Option<Confirmation>) {
-        let (client, mut subscriptions) = ((id(index), Version::Resp3), None);
-        let update = pubsub.subscribe(client, &mut subscriptions, Kind::Channel, &[b"b"]).unwrap();
+        let mut subscriptions = None;
+        let update = pubsub
+            .subscribe(id(index), Version::Resp3, &mut subscriptions, Kind::Channel, &[b"b"])
+            .unwrap();
         (subscriptions, pubsub.register(id(index), update, mailer, |_| PLACE))
     }
 

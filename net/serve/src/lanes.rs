@@ -231,7 +231,7 @@ impl Lanes {
         reports: &'a [LaneReport],
     ) -> Facts<'a> {
         let is_cluster = cluster::is_found(live.advertise, PortKind::Main);
-        Facts::new((&self.0, settings, live), clock::now(), is_cluster, (reports, reports))
+        Facts::new(&self.0, settings, live, clock::now(), is_cluster, reports, reports)
     }
 
     /// The alerts as they were last published.

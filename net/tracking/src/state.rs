@@ -142,7 +142,8 @@ impl Trackings {
         &mut self,
         id: ConnectionId,
         client: &mut Option<Box<Tracking>>,
-        (options, redirect): (Options, Option<Redirect>),
+        options: Options,
+        redirect: Option<Redirect>,
         counts: &TrackingCounts,
     ) -> Vec<Bytes> {
         let is_new = client.is_none();

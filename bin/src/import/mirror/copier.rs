@@ -225,7 +225,7 @@ impl Copier {
         let page = Page { cursor, count: self.batch, pattern: None };
         let (next, keys) = match purpose {
             Purpose::Prune(node) => {
-                return self.with_copying(|copying| link.prune(database, (node, page), copying));
+                return self.with_copying(|copying| link.prune(database, node, page, copying));
             }
             Purpose::Copy => link.scan_source(database, page)?,
             Purpose::Renew => {

@@ -112,7 +112,8 @@ impl Link {
     pub fn prune(
         &mut self,
         database: i64,
-        (node, page): (usize, Page<'_>),
+        node: usize,
+        page: Page<'_>,
         copying: &Copying<'_>,
     ) -> Result<u64, Failure> {
         let is_at_source = self.select(database)?;

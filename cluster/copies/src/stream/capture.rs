@@ -99,7 +99,8 @@ impl Capture {
     /// Passes on the records of the lane's replicas, which cover the stream up to this number.
     pub fn flush(
         &mut self,
-        (term, stream): (Term, Number),
+        term: Term,
+        stream: Number,
         replicas: &mut Replicas,
         store: &mut Store,
     ) {
@@ -125,7 +126,7 @@ impl Capture {
         replicas: &mut Replicas,
         store: &mut Store,
     ) {
-        self.flush((term, Number::default()), replicas, store);
+        self.flush(term, Number::default(), replicas, store);
         let Some(table) = &self.table else { return };
         let mut shards = ShardSet::default();
         shards.extend(
@@ -282,7 +283,8 @@ impl Stream {
             hub.end_group(context);
         }
         self.capture.flush(
-            (self.outgoing.term, self.sequencer.done()),
+            self.outgoing.term,
+            self.sequencer.done(),
             context.replicas,
             context.store,
         );
@@ -347,7 +349,7 @@ impl Stream {
         let Some(replicas) = replicas.filter(|_| !self.is_on()) else {
             return self.copy_in_stream(store);
         };
-        self.capture.flush((self.outgoing.term, Number::default()), replicas, store);
+        self.capture.flush(self.outgoing.term, Number::default(), replicas, store);
         if let Some(slice) = self.read_disk_slice(store) {
             self.capture.pass_slice(slice, self.outgoing.term, replicas, store);
         }

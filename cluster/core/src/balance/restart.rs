@@ -29,7 +29,8 @@ impl Restart {
     pub fn follow(
         before: Option<Self>,
         hosts: &[Host],
-        (table, recovery): (&Topology, &Recovery),
+        table: &Topology,
+        recovery: &Recovery,
         grants: &Grants,
         obstacles: &Obstacles,
     ) -> Option<Self> {

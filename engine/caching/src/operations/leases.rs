@@ -365,7 +365,8 @@ pub fn fill(
     store: &mut impl Host,
     key: &Key<'_>,
     token: Stamp,
-    (value, expiry): (NewValue<'_>, Expiry),
+    value: NewValue<'_>,
+    expiry: Expiry,
     annotations: Annotations<'_>,
 ) -> Result<bool, OutOfMemory> {
     let is_invalidated = |tag: &&[u8]| store.caching().is_invalidated_since(store, key, tag, token);

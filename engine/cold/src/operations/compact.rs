@@ -213,7 +213,7 @@ fn rewrite_value(store: &mut impl Host, current: &mut Compaction, found: Found, 
     }
     let bytes = held.as_deref().unwrap_or(bytes);
     if let Some(new) =
-        cold.writer.append((record, bytes), Source::Compaction, &mut cold.extents, &cold.options)
+        cold.writer.append(record, bytes, Source::Compaction, &mut cold.extents, &cold.options)
     {
         let new = ColdValue { codec: old.codec, ..new };
         cold.fetches.relocate(old.offset, new, bytes);

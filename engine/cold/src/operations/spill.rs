@@ -79,12 +79,9 @@ pub fn spill_found(store: &mut impl Host, found: Found) -> Spill {
     if cold.refuses_appends() {
         return store.cold_mut().refuse_spill();
     }
-    let Some(value) = cold.writer.append(
-        (record, &stored.all()),
-        Source::Spill,
-        &mut cold.extents,
-        &cold.options,
-    ) else {
+    let Some(value) =
+        cold.writer.append(record, &stored.all(), Source::Spill, &mut cold.extents, &cold.options)
+    else {
         return store.cold_mut().refuse_spill();
     };
     cold.units += units_to_move(stored.bytes());

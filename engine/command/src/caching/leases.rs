@@ -247,7 +247,7 @@ pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
         context.store.end_lease(&key, token, LeaseEnd::GivenUp);
     }
     let is_stored =
-        context.store.fill(&key, token, (new_value(context.args, 3), expiry), annotations)?;
+        context.store.fill(&key, token, new_value(context.args, 3), expiry, annotations)?;
     if is_stored {
         context.notify(NoticeClasses::STRING, "set", &key);
     }

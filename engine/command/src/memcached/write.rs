@@ -180,7 +180,7 @@ fn fill(
         return put(context, key, expiry, options);
     }
     let value = new_value(context.args, 2);
-    if !context.store.fill(key, token, (value, expiry), stamped(Some(options.flags)))? {
+    if !context.store.fill(key, token, value, expiry, stamped(Some(options.flags)))? {
         return Ok(Err(Refusal::Missing));
     }
     context.notify(NoticeClasses::STRING, "set", key);

@@ -223,10 +223,11 @@ impl Store {
         &mut self,
         key: &Key<'_>,
         token: Stamp,
-        value: (NewValue<'_>, Expiry),
+        value: NewValue<'_>,
+        expiry: Expiry,
         annotations: Annotations<'_>,
     ) -> Result<bool, OutOfMemory> {
-        caching::fill(self, key, token, value, annotations)
+        caching::fill(self, key, token, value, expiry, annotations)
     }
 
     pub fn end_lease(&mut self, key: &Key<'_>, token: Stamp, how: LeaseEnd) -> bool {

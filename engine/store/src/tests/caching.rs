@@ -105,7 +105,7 @@ impl World {
                 let (name, token, value) =
                     self.computing.swap_remove(self.random.usize(..self.computing.len()));
                 self.primary
-                    .fill(&self.key(name), token, (NewValue::Integer(value), Expiry::Never), TAGGED)
+                    .fill(&self.key(name), token, NewValue::Integer(value), Expiry::Never, TAGGED)
                     .unwrap();
             }
             5 => {
@@ -200,7 +200,8 @@ impl World {
                         .fill(
                             &key,
                             token,
-                            (NewValue::Integer(self.origin), Expiry::Never),
+                            NewValue::Integer(self.origin),
+                            Expiry::Never,
                             Annotations::default(),
                         )
                         .unwrap();

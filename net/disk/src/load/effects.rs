@@ -140,7 +140,7 @@ impl<'l> Sorter<'l> {
             } else if !common.is_empty() {
                 self.send(lane)?;
                 let (mut walk, place) = (ShardWalk::new(change, common), source.place.clone());
-                self.lanes.run((lane, 0), move |store| {
+                self.lanes.run(lane, 0, move |store| {
                     store
                         .change_shards(&mut walk, UNITS_PER_CALL)
                         .map(TaskStatus::busy_if)
@@ -166,7 +166,7 @@ impl<'l> Sorter<'l> {
         if batch.runs.is_empty() {
             Ok(())
         } else {
-            self.lanes.run((lane, batch.bytes()), move |store| batch.apply_some(store))
+            self.lanes.run(lane, batch.bytes(), move |store| batch.apply_some(store))
         }
     }
 

@@ -147,7 +147,7 @@ impl Loader<'_> {
             restored: 0,
             restorer: Restorer::default(),
         };
-        self.lanes.run((lane, batch.encoded.len()), move |store| {
+        self.lanes.run(lane, batch.encoded.len(), move |store| {
             store.expect_keys(expected_keys);
             batch.restore_some(store).map(TaskStatus::busy_if)
         })

@@ -191,7 +191,8 @@ impl<'h> Lanes<'h> {
     /// Has a lane call `step`, which holds a batch of this size, until it is done. The error may be that of any earlier task.
     pub fn run(
         &self,
-        (lane, bytes): (LaneId, usize),
+        lane: LaneId,
+        bytes: usize,
         step: impl FnMut(&mut Store) -> Result<TaskStatus, LoadError> + Send + 'static,
     ) -> Result<(), LoadError> {
         // A lane's budget shrinks while others grow, so one that gets no keys has to check its memory too.

@@ -19,7 +19,8 @@ use super::scratch::{OVERHEAD_BYTES, Scratch, bytes_of_store, malformed, new_sto
 const PART_KEY: Name<'static> = Name { database: Database(0), bytes: b"part" };
 
 pub struct LongValue<'a> {
-    pub key: (Name<'a>, &'a KeyState),
+    pub key: Name<'a>,
+    pub state: &'a KeyState,
     pub history: History<'a>,
     pub scratch: &'a Scratch,
     /// The snapshot's instant.
@@ -47,7 +48,7 @@ impl LongValue<'_> {
             _ => Err(malformed()),
         })?;
         file.set_len(length)?;
-        encoder.encode_text(self.key, &mut file, emit)
+        encoder.encode_text(self.key, self.state, &mut file, emit)
     }
 
     fn save_collection(
@@ -72,12 +73,12 @@ impl LongValue<'_> {
             let mut store = replay_part(part, type_name)?;
             let _charge = self.scratch.charge(bytes_of_store(&store));
             if let Some(view) = view_of_part(&mut store) {
-                encoder.add_part(self.key.0, &mut long, view)?;
+                encoder.add_part(self.key, &mut long, view)?;
             }
         }
         let rest = parts.get(STREAM_REST, self.scratch).filter(|_| type_name == TypeName::Stream);
         let mut rest = rest.map(|it| replay_part(it, type_name)).transpose()?;
-        encoder.encode_parts(self.key, long, rest.as_mut().and_then(view_of_part), emit)
+        encoder.encode_parts(self.key, self.state, long, rest.as_mut().and_then(view_of_part), emit)
     }
 
     /// Passes on each change of a collection with its length.

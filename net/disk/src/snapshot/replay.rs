@@ -115,8 +115,8 @@ impl<'a> Replay<'a> {
         self.clock = self.clock.max(store.clock());
         self.encoder.encode_regions(&store, self.emit)?;
         store.visit_live(now, |database, bytes, value, state| {
-            let (key, history) = ((Name { database, bytes }, state), History::of(value, pieces)?);
-            LongValue { key, history, scratch, now }.save(&mut self.encoder, self.emit)
+            let (key, history) = (Name { database, bytes }, History::of(value, pieces)?);
+            LongValue { key, state, history, scratch, now }.save(&mut self.encoder, self.emit)
         })
     }
 }

@@ -63,7 +63,8 @@ struct Outgoing<'a> {
 impl LaneConnection {
     /// Connects on behalf of a client that the guard has authenticated.
     pub async fn open(
-        (lanes, lane): (&Lanes, LaneId),
+        lanes: &Lanes,
+        lane: LaneId,
         courier: Arc<Courier>,
         sender: Sender,
         memory: &Arc<Memory>,
@@ -191,8 +192,8 @@ impl LaneConnection {
                 request.unwritten = written.map_or(&[][..], |bytes| &request.unwritten[bytes..]);
             }
             let is_readable = self.stream.poll_read_ready(context).is_ready();
-            let waiter = (context.waker(), &self.courier);
-            match self.speaks_for.shortcut().take(&mut self.input, is_readable, waiter) {
+            let shortcut = self.speaks_for.shortcut();
+            match shortcut.take(&mut self.input, is_readable, context.waker(), &self.courier) {
                 Found::Replies => {
                     hold.grow_to(self.input.capacity())?;
                     return Poll::Ready(Ok(true));

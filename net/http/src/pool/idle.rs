@@ -97,7 +97,8 @@ impl Idle {
     /// thread is about to need its own, and gives one up only if `is_urgent`.
     pub fn take_over(
         &self,
-        (kind, sender): (Kind, &Sender),
+        kind: Kind,
+        sender: &Sender,
         live: &LiveSettings,
         is_urgent: bool,
     ) -> Option<LaneConnection> {

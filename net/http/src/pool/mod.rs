@@ -195,7 +195,7 @@ impl Pool {
     /// No connection can be opened.
     pub async fn open(&self) -> Result<LaneConnection, Problem> {
         let (sender, courier) = (Sender::current(&self.live.get())?, Arc::clone(&self.courier));
-        LaneConnection::open((&self.lanes, self.lane), courier, sender, &self.memory).await
+        LaneConnection::open(&self.lanes, self.lane, courier, sender, &self.memory).await
     }
 
     async fn take(&self, kind: Kind, live: &LiveSettings) -> Result<LaneConnection, Problem> {
@@ -215,7 +215,7 @@ impl Pool {
         live: &LiveSettings,
     ) -> Result<LaneConnection, Problem> {
         let take_over = |is_urgent| {
-            self.idle.take_over((kind, sender), live, is_urgent)?.move_here(&self.courier)
+            self.idle.take_over(kind, sender, live, is_urgent)?.move_here(&self.courier)
         };
         match take_over(false) {
             Some(connection) => Ok(connection),

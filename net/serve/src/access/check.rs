@@ -34,7 +34,7 @@ const AUXILIARY: [&str; 10] = [
 pub fn permits(session: &Session, spec: &CommandSpec, words: &[&[u8]], classes: &Classes) -> bool {
     session.is_unrestricted
         || (session.is_logged_in()
-            && by_rules(session, (spec, words), session.database, classes).is_ok())
+            && by_rules(session, spec, words, session.database, classes).is_ok())
 }
 
 /// Checks a command that is about to run or to be queued, and logs its denial.
@@ -58,7 +58,7 @@ pub fn command(
     let database =
         transaction.filter(|_| spec.is_queued()).map_or(session.database, |it| it.database);
     let context = if transaction.is_some() { LogContext::Multi } else { LogContext::TopLevel };
-    by_rules(session, (spec, words), database, state.store.classes())
+    by_rules(session, spec, words, database, state.store.classes())
         .map_err(|denial| deny(state, id, denial, context))
 }
 
@@ -66,7 +66,8 @@ pub fn command(
 pub fn queued(
     state: &mut LaneState,
     id: ConnectionId,
-    command: (&CommandSpec, &[&[u8]]),
+    spec: &CommandSpec,
+    words: &[&[u8]],
     database: Database,
 ) -> Result<(), CommandError> {
     let Some(connection) = state.clients.connections.get(id) else { return Ok(()) };
@@ -75,7 +76,7 @@ pub fn queued(
         return Err(not_logged_in(session));
     }
     let Some(user) = session.restricted_user().cloned() else { return Ok(()) };
-    by_rules(session, command, database, state.store.classes()).map_err(|denial| {
+    by_rules(session, spec, words, database, state.store.classes()).map_err(|denial| {
         let error = CommandError::Text(denial.error_in_transaction(&user));
         login::log_denial(state, id, denial, LogContext::Multi, user.name());
         error
@@ -100,7 +101,7 @@ pub fn held(state: &mut LaneState, parcel: &mut Parcel) -> Result<(), CommandErr
         parcel.requests[position].set_user(user_for(request.spec, user.id()));
         let mut words = Slices::new();
         parcel.slices(&request, &mut words);
-        by_rules(session, (request.spec, &words), request.database, state.store.classes())
+        by_rules(session, request.spec, &words, request.database, state.store.classes())
             .map_err(|denial| deny(state, id, denial, LogContext::TopLevel))?;
     }
     Ok(())
@@ -137,7 +138,8 @@ pub fn not_logged_in(session: &Session) -> CommandError {
 #[inline]
 pub(super) fn by_rules(
     session: &Session,
-    (spec, words): (&CommandSpec, &[&[u8]]),
+    spec: &CommandSpec,
+    words: &[&[u8]],
     database: Database,
     classes: &Classes,
 ) -> Result<(), Denial> {

@@ -97,7 +97,7 @@ fn review_blocked(state: &mut LaneState, id: ConnectionId) {
         return;
     };
     let Err(denial) =
-        check::by_rules(session, (spec, &words), session.database, state.store.classes())
+        check::by_rules(session, spec, &words, session.database, state.store.classes())
     else {
         return;
     };

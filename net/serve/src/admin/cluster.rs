@@ -97,7 +97,7 @@ fn view(state: &mut LaneState, id: ConnectionId) -> View {
     } else {
         Naming::Primaries
     };
-    View::new(&shared, (advertise, naming), &zone, lane, session(state, id))
+    View::new(&shared, advertise, naming, &zone, lane, session(state, id))
 }
 
 /// The view for a command that reports the map of slots. The last map stays valid for as long as commands wait for a

@@ -33,7 +33,8 @@ impl View {
     /// On the main port every lane presents itself as lane 0, so that a client that reconnects finds the same node.
     pub fn new(
         shared: &Shared,
-        (advertise, naming): (Advertise, Naming),
+        advertise: Advertise,
+        naming: Naming,
         zone: &Zone,
         lane: LaneId,
         session: &Session,
@@ -268,7 +269,8 @@ mod tests {
         let local = "[::ffff:10.0.0.5]:1".parse().expect("an address");
         View::new(
             &shared(),
-            (advertise, Naming::Primaries),
+            advertise,
+            Naming::Primaries,
             &Zone::default(),
             LaneId(1),
             &Session::new(1, port_kind, local, local, 0),
@@ -295,7 +297,8 @@ mod tests {
         let local = "[::1]:1".parse().expect("an address");
         let view = View::new(
             &shared,
-            (Advertise::Lanes, Naming::Primaries),
+            Advertise::Lanes,
+            Naming::Primaries,
             &Zone::default(),
             LaneId(0),
             &Session::new(1, PortKind::Main, local, local, 0),

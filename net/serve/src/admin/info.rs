@@ -85,8 +85,9 @@ fn text_of(
 ) -> String {
     let told = report::scope(lanes, port_kind, state.lane);
     let is_cluster = cluster::is_found(advertise, port_kind);
-    let server = (&*state.shared, &*state.config.settings, &*state.config.live);
-    let facts = Facts::new(server, state.store.now(), is_cluster, (lanes, told));
+    let (settings, live) = (&state.config.settings, &state.config.live);
+    let facts =
+        Facts::new(&state.shared, settings, live, state.store.now(), is_cluster, lanes, told);
     let mut text = String::new();
     let alone = state.shared.cluster_state.is_none();
     for (at, section) in sections(args.get(1..).unwrap_or_default()) {

@@ -255,7 +255,8 @@ impl Jobs {
         &mut self,
         from: LaneId,
         parcel: Box<Parcel>,
-        (job, announcement): (Job, Option<Announcement>),
+        job: Job,
+        announcement: Option<Announcement>,
         user: Option<Arc<User>>,
         owners: Arc<Owners>,
     ) {
@@ -358,7 +359,7 @@ mod tests {
         let request = Request::new(to, spec, None, ExecOptions::default());
         let parcel = Parcel::of_one(request, Args::new(&words, &[]));
         let (mut jobs, owners) = (Jobs::default(), Arc::new(Owners::in_runs(1)));
-        jobs.add(LaneId(0), parcel, (Job::Pattern(b"k*".to_vec()), None), None, owners);
+        jobs.add(LaneId(0), parcel, Job::Pattern(b"k*".to_vec()), None, None, owners);
         let (mut job, list) = (jobs.take().unwrap(), RefusedWrites::default());
 
         let (key, mut locked) = (store.key(Database(0), b"key"), SlotSet::default());
@@ -374,8 +375,8 @@ mod tests {
     fn a_job_goes_on_while_another_waits_and_yields_in_the_next_round() {
         let (mut jobs, owners) = (Jobs::default(), Arc::new(Owners::in_runs(1)));
         for _ in 0..2 {
-            let job = (Job::Tags(Vec::new()), None);
-            jobs.add(LaneId(0), Box::default(), job, None, Arc::clone(&owners));
+            let job = Job::Tags(Vec::new());
+            jobs.add(LaneId(0), Box::default(), job, None, None, Arc::clone(&owners));
         }
         assert_eq!(jobs.begin_round(), 2);
         let job = jobs.take().unwrap();

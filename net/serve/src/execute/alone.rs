@@ -52,7 +52,8 @@ pub(super) fn run_alone(
             state.observe_request(
                 from,
                 request,
-                (clock::ticks().wrapping_sub(begun), args.from(0)),
+                clock::ticks().wrapping_sub(begun),
+                args.from(0),
                 None,
             );
         }
@@ -85,14 +86,15 @@ fn begin_job(state: &mut LaneState, from: LaneId, request: &Request, args: Args<
         }
         let job = Job::parse(args, classes)?;
         let announcement = announcement(&job, user.as_deref(), request.database, &state.store)?;
-        Ok(((job, announcement), user))
+        Ok((job, announcement, user))
     });
     match checked {
-        Ok((job, user)) => {
+        Ok((job, announcement, user)) => {
             state.storage.caching.jobs().add(
                 from,
                 parcel,
                 job,
+                announcement,
                 user,
                 Arc::clone(&state.cluster.owners),
             );

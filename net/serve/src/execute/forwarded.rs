@@ -173,7 +173,7 @@ fn count_run(
             state.metrics.stats.count(last.spec, count - 1, 0, state.config.live.latency_tracking);
         }
         let visit = Visit::of(from, last, Args::new(words, &[]), state.config.handler_limits);
-        state.count_run(&visit, Outcome::Fine, (&ReplyBuffer::default(), Mark::default()), ticks);
+        state.count_run(&visit, Outcome::Fine, &ReplyBuffer::default(), Mark::default(), ticks);
     }
 }
 

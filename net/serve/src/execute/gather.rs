@@ -73,7 +73,7 @@ impl LaneState {
                 let parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
                 let (regions, status) = (&self.config.live.regions, &self.shared.region_status);
                 let mut reply = RespReply::new(&mut out, gather.version);
-                region_reply::write((&replies, &parts), regions, status, &mut reply);
+                region_reply::write(&replies, &parts, regions, status, &mut reply);
             }
             Kind::Replies { merge: Merger::Patterns, replies, stretches, .. } => {
                 let mut reply = RespReply::new(&mut out, gather.version);

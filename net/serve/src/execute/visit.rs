@@ -102,7 +102,7 @@ impl LaneState {
         let user = carried_user(self, visit.from, visit.options.user);
         let ran = run(&mut self.store, &mut Host { scripts: &mut self.tasks.scripts, user }, out);
         let begun = std::mem::replace(ticks, clock::ticks());
-        self.end_visit(visit, ran, (out, from), ticks.wrapping_sub(begun));
+        self.end_visit(visit, ran, out, from, ticks.wrapping_sub(begun));
         ran
     }
 
@@ -112,7 +112,8 @@ impl LaneState {
         &mut self,
         visit: &Visit<'_>,
         ran: Outcome,
-        reply: (&ReplyBuffer, Mark),
+        out: &ReplyBuffer,
+        from: Mark,
         ticks: u64,
     ) {
         if ran == Outcome::Offload {
@@ -121,7 +122,7 @@ impl LaneState {
         if let (Some(_), Counted::Whole(request)) = (visit.options.user, visit.counted) {
             report_denials(self, visit.from, request.return_to.connection());
         }
-        self.count_run(visit, ran, reply, ticks);
+        self.count_run(visit, ran, out, from, ticks);
         self.leave(visit);
     }
 
@@ -131,13 +132,14 @@ impl LaneState {
         &mut self,
         visit: &Visit<'_>,
         ran: Outcome,
-        (out, from): (&ReplyBuffer, Mark),
+        out: &ReplyBuffer,
+        from: Mark,
         ticks: u64,
     ) {
         match visit.counted {
             Counted::Whole(request) => {
-                let ran = (ticks, visit.args.from(0));
-                self.observe_request(visit.from, request, ran, Some((out, from)));
+                let args = visit.args.from(0);
+                self.observe_request(visit.from, request, ticks, args, Some((out, from)));
             }
             Counted::Error => {}
             Counted::Part => {

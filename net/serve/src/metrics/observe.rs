@@ -50,13 +50,14 @@ impl LaneState {
         self.log_slow(Some(id), slow);
     }
 
-    /// As `observe`, for a command of very many arguments, of which these are the first.
+    /// Works like `observe`, for a command with very many `arguments`, of which only the `first` are given.
     pub fn observe_bulk(
         &mut self,
         id: ConnectionId,
         spec: &'static CommandSpec,
         ticks: u64,
-        (first, arguments): (&[&[u8]], usize),
+        first: &[&[u8]],
+        arguments: usize,
     ) {
         if count(&mut self.metrics.stats, &self.config, spec, ticks) {
             let slow = self.slow(spec, ticks, first).into_iter();
@@ -65,14 +66,15 @@ impl LaneState {
         }
     }
 
-    /// Notes a request of the lane `from` that has run for so many ticks. `answer`: the buffer at
-    /// whose end the reply stands, from the mark on, if there is one yet.
+    /// Records a request from lane `from` that has run for `ticks`. If it has a reply yet, `answer` gives the buffer
+    /// and the position at which that reply begins.
     #[inline]
     pub fn observe_request(
         &mut self,
         from: LaneId,
         request: &Request,
-        (ticks, args): (u64, &[&[u8]]),
+        ticks: u64,
+        args: &[&[u8]],
         answer: Option<(&ReplyBuffer, Mark)>,
     ) {
         self.metrics.stats.slot_sampler.count(&self.shared.slot_costs, request.spec, ticks, args);
@@ -123,7 +125,7 @@ impl LaneState {
             })
             .collect();
         if note_slow(&mut self.metrics.stats, &self.store, &self.config, spec, ticks) {
-            slow.push(SlowCommand::new(spec, args, (self.store.now().wall, ticks)));
+            slow.push(SlowCommand::new(spec, args, self.store.now().wall, ticks));
         }
         slow
     }

@@ -341,10 +341,13 @@ pub struct Facts<'a> {
 
 impl<'a> Facts<'a> {
     pub fn new(
-        (shared, settings, live): (&'a Shared, &'a Settings, &'a LiveSettings),
+        shared: &'a Shared,
+        settings: &'a Settings,
+        live: &'a LiveSettings,
         now: Now,
         is_cluster: bool,
-        (lanes, told): (&'a [LaneReport], &'a [LaneReport]),
+        lanes: &'a [LaneReport],
+        told: &'a [LaneReport],
     ) -> Self {
         let cluster = shared.cluster_state.as_ref().and_then(|cluster_state| {
             let has_majority = clock::since_boot() < cluster_state.writes_until();

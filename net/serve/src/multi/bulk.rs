@@ -399,8 +399,8 @@ impl LaneState {
         self.end_permit(&mut bulk.slot_acquire);
         let first = 0..FIRST_ARGS.min(bulk.command.args.len());
         let first: Vec<&[u8]> = first.map(|at| bulk.command.arg(at)).collect();
-        let arguments = (&first[..], bulk.command.args.len());
-        self.observe_bulk(bulk.connection, bulk.spec, bulk.ticks, arguments);
+        let arguments = bulk.command.args.len();
+        self.observe_bulk(bulk.connection, bulk.spec, bulk.ticks, &first, arguments);
         if let Some(connection) = self.clients.connections.get(bulk.connection) {
             connection.replies.give_place(bulk.sequence, &mut bulk.reply);
             connection.note_answered();

@@ -510,7 +510,7 @@ fn write_pairs(state: &mut LaneState, coordinator: &mut Coordinator) {
         Args::new(&words, &commands.blobs),
         state.config.handler_limits,
     );
-    state.count_run(&visit, Outcome::Fine, (replies, from), clock::ticks().wrapping_sub(begun));
+    state.count_run(&visit, Outcome::Fine, replies, from, clock::ticks().wrapping_sub(begun));
 }
 
 /// Writes the error of a single command whose user has lost the right to it while it waited for its slots.

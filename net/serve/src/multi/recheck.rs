@@ -47,7 +47,7 @@ pub fn recheck(
         if checked > RECHECKED_ARGS_MAX {
             return Err(TOO_LONG);
         }
-        let Err(error) = check::queued(state, id, (request.spec, &words), request.database) else {
+        let Err(error) = check::queued(state, id, request.spec, &words, request.database) else {
             has_keys |= request.spec.keys_of(Args::new(&words, &[])).next().is_some();
             continue;
         };

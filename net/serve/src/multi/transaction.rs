@@ -629,7 +629,7 @@ impl LaneState {
                     let verdict = if matches!(command, ServeCommand::Exec) {
                         Err(CommandError::Bytes(slices[1].to_vec()))
                     } else {
-                        check::queued(self, id, (request.spec, &slices), request.database)
+                        check::queued(self, id, request.spec, &slices, request.database)
                     };
                     if let Err(error) = verdict {
                         self.refuse(id, &error);

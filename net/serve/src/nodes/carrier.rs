@@ -415,7 +415,7 @@ mod tests {
 
         fn open(&mut self) -> ConnectionId {
             let socket = UnixStream::pair().expect("two sockets").0.into();
-            let id = self.links.insert((LaneId(2), Carries::Channels), socket, Millis(0));
+            let id = self.links.insert(LaneId(2), Carries::Channels, socket, Millis(0));
             self.carrier.on_opened(member(1), self.links.get(id).expect("just made"));
             id
         }

@@ -122,7 +122,7 @@ mod tests {
     impl Loop {
         fn new() -> Self {
             let (mut links, (socket, _)) = (Links::default(), UnixStream::pair().unwrap());
-            let id = links.insert((LaneId(1), Carries::Shards), socket.into(), Millis(0));
+            let id = links.insert(LaneId(1), Carries::Shards, socket.into(), Millis(0));
             Self {
                 compression: LinkCompression { is_on: true, ..LinkCompression::default() },
                 links,

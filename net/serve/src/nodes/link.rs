@@ -659,7 +659,8 @@ pub struct Links {
 impl Links {
     pub fn insert(
         &mut self,
-        (peer, carries): (LaneId, Carries),
+        peer: LaneId,
+        carries: Carries,
         mut socket: Socket,
         now: Millis,
     ) -> ConnectionId {
@@ -896,7 +897,7 @@ mod tests {
 
     fn link(links: &mut Links) -> ConnectionId {
         let (near, _) = UnixStream::pair().expect("two sockets");
-        links.insert((LaneId(2), Carries::Requests), near.into(), Millis(0))
+        links.insert(LaneId(2), Carries::Requests, near.into(), Millis(0))
     }
 
     #[test]
@@ -955,7 +956,7 @@ mod tests {
         let mut links = Links::default();
         let (near, _) = UnixStream::pair().expect("two sockets");
         let socket = Socket::of_node(near.into(), Some(Box::new(Doubling::default())));
-        let id = links.insert((LaneId(2), Carries::Shards), socket, Millis(0));
+        let id = links.insert(LaneId(2), Carries::Shards, socket, Millis(0));
         let link = links.get(id).expect("just made");
         let frame: Vec<u8> = (0..2 * CIPHER_BYTES_MAX).map(|at| (at % 251) as u8).collect();
         write_frame(link.output(), |out| out.extend_from_slice(&frame));
@@ -987,7 +988,7 @@ mod tests {
         let mut links = Links::default();
         let (near, _) = UnixStream::pair().expect("two sockets");
         let socket = Socket::of_node(near.into(), Some(Box::new(Doubling::default())));
-        let id = links.insert((LaneId(2), Carries::Shards), socket, Millis(0));
+        let id = links.insert(LaneId(2), Carries::Shards, socket, Millis(0));
         links.trim(SHARE_BYTES);
         let (mut plain, mut records) = (Vec::new(), Vec::new());
         for length in [8 * SHARE_BYTES, SHARE_BYTES / 4] {

@@ -171,7 +171,8 @@ impl Replication {
     pub fn flush(
         &mut self,
         stream: &mut Stream,
-        (transport, table): (&mut Transport, &Table),
+        transport: &mut Transport,
+        table: &Table,
         cluster_state: &SharedClusterState,
         mut wake: impl FnMut(LaneId),
     ) -> bool {
@@ -265,10 +266,10 @@ mod tests {
         replication.read_table(topology, Parts { stream, store, pacer }, Millis(0));
         replication.turn(Parts { stream, store, pacer }, Millis(0));
         assert!(
-            replication.flush(stream, (&mut transport, &cluster.table), &cluster_state, drop),
+            replication.flush(stream, &mut transport, &cluster.table, &cluster_state, drop),
             "the owners have changed"
         );
-        assert!(!replication.flush(stream, (&mut transport, &cluster.table), &cluster_state, drop));
+        assert!(!replication.flush(stream, &mut transport, &cluster.table, &cluster_state, drop));
         assert!(replication.takes_writes(near) && !replication.takes_writes(far));
         replication.start(member(2), LOG_BYTES, None, Parts { stream, store, pacer });
         assert!(!replication.takes_writes(near) && store.role(near) == Role::Absent);

@@ -317,7 +317,7 @@ impl Transport {
             self.close_channel(peer, mailer);
         }
         let socket = Socket::of_node(link.socket, link.cipher);
-        Some((self.links.insert((peer, link.carries), socket, now), replaced))
+        Some((self.links.insert(peer, link.carries, socket, now), replaced))
     }
 
     /// Starts to use a link.

@@ -27,7 +27,8 @@ impl UsageReporter {
         &mut self,
         topology: &Topology,
         peers: &Peers,
-        (store, replicas): (&Store, Option<&Replicas>),
+        store: &Store,
+        replicas: Option<&Replicas>,
         maxmemory: Option<u64>,
         now: Millis,
     ) -> Option<LaneUsage> {

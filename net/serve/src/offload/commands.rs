@@ -216,13 +216,8 @@ impl LaneState {
         let ExecOptions { version, limits, .. } = visit.options;
         let (begun, start) = (script.begun_unpaused(), replies.mark());
         self.enter(&visit);
-        let ran = script.resume(
-            &mut self.tasks.scripts,
-            (&mut self.store, limits),
-            None,
-            version,
-            replies,
-        );
+        let ran =
+            script.resume(&mut self.tasks.scripts, &mut self.store, limits, None, version, replies);
         let ran = ran.unwrap_or_else(|script| {
             *paused = Some(script);
             Outcome::Offload
@@ -232,7 +227,7 @@ impl LaneState {
             commands.slices(request, &mut slices);
         }
         let visit = Visit { args: Args::new(&slices, &commands.blobs), ..visit };
-        self.end_visit(&visit, ran, (replies, start), clock::ticks().wrapping_sub(begun));
+        self.end_visit(&visit, ran, replies, start, clock::ticks().wrapping_sub(begun));
         ran
     }
 
@@ -443,7 +438,7 @@ impl LaneState {
         offload.commands.slices(&request, &mut slices);
         let args = Args::new(&slices, &offload.commands.blobs);
         let visit = Visit::of(offload.from, &request, args, self.config.handler_limits);
-        self.count_run(&visit, done.ran, (&done.reply, done.reply.whole().from), done.ticks);
+        self.count_run(&visit, done.ran, &done.reply, done.reply.whole().from, done.ticks);
         if let Some(mark) = request.mark {
             self.remember_reads(offload.from, mark, request.database, request.spec, args);
         }

@@ -256,8 +256,9 @@ fn run_command(
     let How { may_wait, called, mut lookups } = how;
     let looks_up = |lookups| Answered { ran: Outcome::Fine, called: None, lookups };
     let ran = if called {
-        let within = (options.database, options.limits);
-        let answer = call_offloaded(scratch, request.spec, args, within, lookups.as_deref_mut());
+        let (database, limits) = (options.database, options.limits);
+        let answer =
+            call_offloaded(scratch, request.spec, args, database, limits, lookups.as_deref_mut());
         if matches!(answer, Err(CommandError::LooksUp)) {
             return looks_up(lookups);
         }

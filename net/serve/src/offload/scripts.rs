@@ -61,7 +61,8 @@ impl ScriptOffload {
     pub fn resume(
         self,
         scripts: &mut LaneScripts,
-        (store, limits): (&mut Store, HandlerLimits),
+        store: &mut Store,
+        limits: HandlerLimits,
         lane_stores: Option<&mut dyn LaneStores>,
         version: Version,
         out: &mut ReplyBuffer,
@@ -70,7 +71,7 @@ impl ScriptOffload {
         let resumed = clock::ticks();
         let before = out.mark();
         let mut reply = RespReply::new(out, version);
-        match scripts.resume(paused, answer, (store, limits), lane_stores, &mut reply) {
+        match scripts.resume(paused, answer, store, limits, lane_stores, &mut reply) {
             Ok(()) => Ok(Outcome::Fine),
             Err(error) => {
                 out.truncate(before);

@@ -54,8 +54,9 @@ pub fn subscribe(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args
     if kind == Kind::Shard && connection.replies.is_in_group() {
         return Err(CommandError::Fixed(SSUBSCRIBE_IN_TRANSACTION));
     }
-    let client = (id, connection.session.version);
-    let update = state.watchers.pubsub.subscribe(client, &mut connection.listening, kind, names)?;
+    let version = connection.session.version;
+    let update =
+        state.watchers.pubsub.subscribe(id, version, &mut connection.listening, kind, names)?;
     state.register(id, update);
     Ok(Step::Done)
 }

@@ -24,7 +24,8 @@ pub fn write_part(status: &LaneStatus, speaks_4: bool, reply: &mut RespReply<'_>
 }
 
 pub fn write(
-    (replies, parts): (&ReplyBuffer, &[Stretch]),
+    replies: &ReplyBuffer,
+    parts: &[Stretch],
     regions: &Regions,
     shared: &SharedRegionStatus,
     reply: &mut RespReply<'_>,

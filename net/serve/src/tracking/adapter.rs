@@ -48,7 +48,8 @@ impl LaneState {
         let added = self.watchers.tracking.start(
             id,
             &mut connection.tracking,
-            (options, redirect),
+            options,
+            redirect,
             &self.shared.tracking,
         );
         if self.cluster.is_spread && connection.session.port_kind == PortKind::Main {

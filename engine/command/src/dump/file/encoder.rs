@@ -151,7 +151,8 @@ impl Encoder {
     /// Emits a key whose string value is read from `text` in parts.
     pub fn encode_text(
         &mut self,
-        (key, state): (Name<'_>, &KeyState),
+        key: Name<'_>,
+        state: &KeyState,
         text: &mut (impl Read + Seek),
         emit: &mut dyn FnMut(Batch) -> io::Result<()>,
     ) -> io::Result<()> {
@@ -185,7 +186,8 @@ impl Encoder {
     /// Emits a collection after all its parts have been added. For a stream, `rest` holds everything but the entries.
     pub fn encode_parts(
         &mut self,
-        (key, state): (Name<'_>, &KeyState),
+        key: Name<'_>,
+        state: &KeyState,
         mut long: LongCollection<impl Read + Seek>,
         rest: Option<CollectionView<'_>>,
         emit: &mut dyn FnMut(Batch) -> io::Result<()>,
@@ -228,10 +230,10 @@ impl Encoder {
     ) -> io::Result<()> {
         let view = match value {
             Value::Text(text) => {
-                return self.encode_text((key, state), &mut io::Cursor::new(text), emit);
+                return self.encode_text(key, state, &mut io::Cursor::new(text), emit);
             }
             Value::Blob(blob) => {
-                return self.encode_text((key, state), &mut io::Cursor::new(blob), emit);
+                return self.encode_text(key, state, &mut io::Cursor::new(blob), emit);
             }
             Value::Integer(_) => unreachable!("an integer is short"),
             Value::Collection(view) => view,

@@ -113,7 +113,7 @@ impl Lane {
         let mut shown = ReadableReply::default();
         let limits = self.limits();
         let answer = answer.map(|answer| (answer, 0));
-        match self.scripts.resume(paused, answer, (&mut self.store, limits), None, &mut shown) {
+        match self.scripts.resume(paused, answer, &mut self.store, limits, None, &mut shown) {
             Ok(()) => shown.text(),
             Err(error) => format!("-{error}"),
         }

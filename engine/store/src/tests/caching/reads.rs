@@ -118,8 +118,8 @@ impl World {
         let is_valid = if version % 3 == 0 {
             self.store.end_lease(&self.row, token, LeaseEnd::Absent(1000))
         } else {
-            let value = (NewValue::Integer(version), Expiry::Never);
-            self.store.fill(&self.row, token, value, Annotations::default()).unwrap()
+            let value = NewValue::Integer(version);
+            self.store.fill(&self.row, token, value, Expiry::Never, Annotations::default()).unwrap()
         };
         for reader in self.readers.extract_if(.., |it| !is_valid && it.since < token) {
             require(version >= reader.version, "a read is stale")?;

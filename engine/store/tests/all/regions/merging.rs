@@ -48,7 +48,7 @@ fn an_invalidation_ignores_clocks_voids_a_lease_and_acts_once() {
     delete(&mut b, CACHED);
     pull(&mut c, &mut b);
     assert_eq!(
-        c.fill(&key(CACHED), token, (NewValue::Integer(1), Expiry::Never), Annotations::default()),
+        c.fill(&key(CACHED), token, NewValue::Integer(1), Expiry::Never, Annotations::default()),
         Ok(false)
     );
     delete(&mut a, CACHED);

@@ -176,7 +176,7 @@ fn refreshing_a_stale_value_invalidates_nothing() {
     let ends: [fn(&mut Store, Stamp); 3] = [
         |store, token| {
             assert_eq!(
-                store.fill(&key(CACHED), token, (NewValue::Integer(2), Expiry::Never), TAGGED),
+                store.fill(&key(CACHED), token, NewValue::Integer(2), Expiry::Never, TAGGED),
                 Ok(true)
             );
         },

@@ -83,7 +83,7 @@ fn a_lane_with_a_full_queue_gets_no_task_of_any_kind() {
         let (_open_on_return, gate) = flume::bounded::<()>(0);
         for _ in 0..TASKS_MAX {
             let gate = gate.clone();
-            lanes.run((LaneId(0), 0), move |_| {
+            lanes.run(LaneId(0), 0, move |_| {
                 gate.recv().unwrap_err();
                 // Meanwhile, the loader tries to queue the tasks that finish the load.
                 std::thread::sleep(Duration::from_millis(20));

@@ -108,7 +108,7 @@ fn keep_value(
     let value =
         if value.len() >= BLOB_BYTES_MIN { NewValue::Blob(value) } else { NewValue::Text(value) };
     let annotations = Annotations { tags, ..Annotations::default() };
-    match state.store.fill(&key, job.stamp, (value, expiry), annotations) {
+    match state.store.fill(&key, job.stamp, value, expiry, annotations) {
         Ok(false) => Kept::Void,
         Ok(true) if state.store.exists(&key) => {
             state.store.notify(NoticeClasses::STRING, "set", &key);

@@ -326,8 +326,8 @@ impl Lane {
     pub(super) fn send_blocks(&mut self) {
         let Self { peers, inbound: Inbound { senders, recipients, .. }, state, .. } = self;
         if !state.exchange.mailer.local_recipients().is_empty() {
-            let order = (&state.shared.sequence, state.store.now().steady);
-            state.exchange.mailer.deliver(peers, order, |to| recipients.push(to));
+            let (counter, now) = (&state.shared.sequence, state.store.now().steady);
+            state.exchange.mailer.deliver(peers, counter, now, |to| recipients.push(to));
         }
         if state.exchange.mailer.take_relayed() {
             state.shared.relays.end(&mut state.exchange.relayed);

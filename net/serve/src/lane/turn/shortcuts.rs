@@ -52,7 +52,7 @@ pub(super) fn reply(
     // A client that receives pushes may have unread ones in its socket.
     let is_plain = send.sent == 0 && !send.buffer.has_blobs() && !connection.is_bound();
     let output = is_plain.then_some(&send.buffer.bytes[..]);
-    shortcut.reply((lane, connection.id), output, couriers).then_some(send.buffer.bytes.len())
+    shortcut.reply(lane, connection.id, output, couriers).then_some(send.buffer.bytes.len())
 }
 
 /// Whether bytes that arrived at the socket now would go straight into the connection's input.

@@ -271,7 +271,7 @@ impl LaneState {
         let counted = coordinator.counted(&request);
         let visit = Visit { from: client_lane, spec, args, options, counted };
         let ticks = clock::ticks().wrapping_sub(begun);
-        self.count_run(&visit, ran, (&coordinator.replies, from), ticks);
+        self.count_run(&visit, ran, &coordinator.replies, from, ticks);
         coordinator.script_reads.extend(self.reads_of_script(&request));
         coordinator.stretches.push(Stretch { from, to: coordinator.replies.mark() });
         OnScratch::Outcome(ran)
@@ -290,7 +290,7 @@ impl LaneState {
         let Request { version, access_options, .. } =
             coordinator.commands.requests[scratch.position];
         let Coordinator { undeclared_keys, groups, replies, now, .. } = coordinator;
-        let within = (scratch.store.as_mut(), self.config.handler_limits);
+        let (store, limits) = (scratch.store.as_mut(), self.config.handler_limits);
         let ran = match undeclared_keys.as_deref_mut().filter(|_| direct_calls::are_possible(self))
         {
             Some(keys) => {
@@ -299,11 +299,11 @@ impl LaneState {
                     self,
                     Caller { groups, keys, now: *now, access_options },
                     |scripts, stores| {
-                        script.resume(scripts, within, Some(stores), version, replies)
+                        script.resume(scripts, store, limits, Some(stores), version, replies)
                     },
                 )
             }
-            None => script.resume(&mut self.tasks.scripts, within, None, version, replies),
+            None => script.resume(&mut self.tasks.scripts, store, limits, None, version, replies),
         };
         ran.map_err(|script| scratch.script = Some(script)).ok()
     }
@@ -407,7 +407,7 @@ impl LaneState {
         let counted = coordinator.counted(&request);
         let visit =
             Visit { counted, ..Visit::of(self.lane, &request, args, self.config.handler_limits) };
-        self.count_run(&visit, done.ran, (&done.reply, done.reply.whole().from), done.ticks);
+        self.count_run(&visit, done.ran, &done.reply, done.reply.whole().from, done.ticks);
         drop(slices);
         let from = coordinator.replies.mark();
         coordinator.replies.append(&done.reply, done.reply.whole());

@@ -288,8 +288,7 @@ impl LaneState {
         let mut first = Slices::new();
         first.push(request.name);
         first.extend((0..arguments.min(FIRST_ARGS - 1)).map(|at| commands.argument(request, at)));
-        let arguments = (&first[..], arguments + 1);
-        self.observe_bulk(coordinator.connection, request.spec, ticks, arguments);
+        self.observe_bulk(coordinator.connection, request.spec, ticks, &first, arguments + 1);
     }
 }
 

@@ -50,8 +50,7 @@ impl LaneState {
         let mut coordinator = Coordinator::new(connection, sequence, commands);
         coordinator.allow_undeclared_keys();
         if script.paused.heavy().is_some_and(|call| call.needs == Needs::Permit) {
-            let within = (&mut self.store, self.config.handler_limits);
-            self.tasks.scripts.abandon(script.paused, within);
+            self.tasks.scripts.abandon(script.paused, &mut self.store, self.config.handler_limits);
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed").origin =
                 Some(offload);
             self.on_release(Release { slots, ..Release::default() });

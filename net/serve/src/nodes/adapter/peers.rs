@@ -236,8 +236,8 @@ impl LaneState {
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(topology) = nodes.table.topology() else { return };
         let (peers, maxmemory) = (nodes.transport.peers(), self.config.live.maxmemory);
-        let data = (&self.store, nodes.replication.replicas());
-        if let Some(usage) = nodes.usage.report(topology, peers, data, maxmemory, now) {
+        let (store, replicas) = (&self.store, nodes.replication.replicas());
+        if let Some(usage) = nodes.usage.report(topology, peers, store, replicas, maxmemory, now) {
             cluster_state.note_usage(self.lane, usage);
         }
     }

@@ -104,7 +104,8 @@ impl LaneState {
             (&mut self.cluster.nodes, &self.shared.cluster_state)
             && nodes.replication.flush(
                 &mut self.cluster.stream,
-                (&mut nodes.transport, &nodes.table),
+                &mut nodes.transport,
+                &nodes.table,
                 cluster_state,
                 |lane| {
                     let line = &self.shared.lines[lane.index()];

@@ -107,7 +107,7 @@ pub struct Allowed {
 
 impl Listeners {
     /// Both servers are told to send every kind of notice.
-    pub fn new((ours, lanes): (SocketAddr, usize), peer: &Peer) -> Self {
+    pub fn new(ours: SocketAddr, lanes: usize, peer: &Peer) -> Self {
         let (theirs, origin) = (peer.address, origin_of(peer));
         let (mut notices, mut trackers) = (Both::new(ours, theirs, 2), Both::new(ours, theirs, 3));
         for side in [&mut notices.ours, &mut notices.theirs] {

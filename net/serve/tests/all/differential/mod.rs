@@ -81,7 +81,7 @@ fn compare(peers: impl Iterator<Item = Peer>, runs: &[(usize, &str)], values: &s
                 ],
             );
             for seed in seeds.clone() {
-                let mut pair = Pair::new((server.address, lanes), &peer, seed);
+                let mut pair = Pair::new(server.address, lanes, &peer, seed);
                 let found = pair.run(steps, most).into_iter();
                 let told =
                     |it| format!("{lanes} lanes, aside-elements {elements_max}, seed {seed}, {it}");

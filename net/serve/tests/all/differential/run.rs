@@ -146,7 +146,7 @@ fn is_answered_twice(words: &[Vec<u8>]) -> bool {
 
 impl Pair {
     /// Both servers emptied, with settings by the seed.
-    pub fn new((ours, lanes): (SocketAddr, usize), peer: &Peer, seed: u64) -> Self {
+    pub fn new(ours: SocketAddr, lanes: usize, peer: &Peer, seed: u64) -> Self {
         let (theirs, origin) = (peer.address, origin_of(peer));
         let mut words = Words::with_seed(seed);
         let mut asking = peer.client();
@@ -195,7 +195,7 @@ impl Pair {
             }
         }
         if seed.is_multiple_of(2) {
-            pair.listeners = Some(Listeners::new((ours, lanes), peer));
+            pair.listeners = Some(Listeners::new(ours, lanes, peer));
         }
         pair
     }
