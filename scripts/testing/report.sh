@@ -61,7 +61,7 @@ skips_in_log() {
     sed -nE -e 's/^SKIPPED \[([0-9]+)\] ([^ ]+\.py(:[0-9]+)?: )?/\1 /p' -e 's/^ *ok [0-9]+ - .* # SKIP ?/1 /p' "$1"
 }
 
-# The same for the Rust tests that recorded a skip. A test with several reasons counts once.
+# Prints a count and a reason for the skips that Rust tests recorded. A test with several reasons counts once.
 skips_of_rust() {
     sort -u "$1" | awk -F '\t' '
         { reasons[$1] = $1 in seen ? reasons[$1] "; " $2 : $2; seen[$1] }

@@ -59,7 +59,7 @@ export class Cache<S extends Typing = 'computed'> {
     return values.get(key) as Stored<T, S>
   }
 
-  /** Does the same for many keys. `compute` gets the missing ones, and leaves out those without a value. */
+  /** Works like `getOrCompute` for many keys. `compute` gets the missing ones, and leaves out those without a value. */
   async getOrComputeMany<T> (
     keys: readonly string[], compute: Compute<T>, options: NoInfer<Options<[key: string], T>> = {}
   ): Promise<Map<string, Stored<T, S>>> {

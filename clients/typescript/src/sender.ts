@@ -46,7 +46,7 @@ export class Sender {
     return Buffer.concat([this.#adapter.prefix, Buffer.from(name)])
   }
 
-  /** The same for a glob pattern, in which the prefix must match only itself. */
+  /** A glob pattern as the server sees it. The prefix is escaped, so that it matches only itself. */
   pattern (pattern: string): Buffer {
     const literal = this.#adapter.prefix.toString('latin1').replace(/[*?[\]\\]/g, '\\$&')
     return Buffer.concat([Buffer.from(literal, 'latin1'), Buffer.from(pattern)])

@@ -13,7 +13,7 @@ export const plain = value => value instanceof Uint8Array ? toLenientText(value)
 export const pairs = flat => flat.flatMap((name, index) => index % 2 ? [] : [/** @type {[any, any]} */ ([name, flat[index + 1]])])
 
 /**
- * The same as an object, with text for strings.
+ * A list of names and values as an object, with text for strings.
  * @param {any} flat
  * @returns {Record<string, any>}
  */

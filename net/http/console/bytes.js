@@ -53,7 +53,7 @@ export function readable (value, lengthMax = 200, inLines = false) {
 }
 
 /**
- * The same for a name, which is shown as `""` if it is empty.
+ * Works like `readable`, but shows an empty name as `""`.
  * @param {Uint8Array} name
  * @param {number} lengthMax
  */

@@ -4,7 +4,7 @@ import time
 
 # How long a command waits for a cache that is known to be down. A later reply still ends the outage.
 BRIEF_SECONDS = 0.1
-# The same for one write in each `timeout`, which may have to connect first.
+# While the cache is down, one write per `timeout` waits this long instead, because it may have to connect first.
 PROBE_SECONDS = 1.0
 # While this many brief attempts have no reply, the cache is evidently still down.
 UNANSWERED_MAX = 4
