@@ -87,7 +87,8 @@ pub enum Question {
 }
 
 impl Question {
-    /// Whether connections must stay on their lanes until all have answered.
+    /// Whether connections must stay on their lanes until all lanes have answered, so that none is missed or seen
+    /// twice.
     pub fn searches_connections(&self) -> bool {
         matches!(self, Self::Clients(..) | Self::KillClients(..) | Self::FindClient(1..))
     }

@@ -1,6 +1,7 @@
-//! A block is what one lane sends to another lane of its node in a turn. Simple requests and their answers are records in
-//! one flat buffer, so that a hop touches few cache lines. All other messages travel beside the records, and the receiver
-//! gets everything in the order in which it was added. Blocks never leave the process, so the format has no version.
+//! A block is what one lane sends to another lane of its node in a turn. Simple requests and their answers are records
+//! in one flat buffer, so that passing them to another core touches few cache lines. All other messages travel beside
+//! the records, and the receiver gets everything in the order in which it was added. Blocks never leave the process, so
+//! the format has no version.
 //!
 //! ```text
 //! header    | tag 1 | flags 1 | database 1 | 0 1 | command 2 | messages before it 2 | connection or gather 8 |
@@ -90,7 +91,7 @@ struct Header {
 }
 
 impl Header {
-    /// Returns a header for a recipient, together with the reply's sequence number or the part's index.
+    /// Returns a header for a recipient, together with the value for `RequestRecord::number`.
     #[inline(always)]
     fn new(tag: u8, to: ReturnTo, client: u16) -> (Self, u32) {
         let (flags, low, high, number) = match to {
@@ -163,7 +164,7 @@ impl Header {
 
 /// The record of a simple request.
 struct RequestRecord<'a> {
-    /// The sequence number of the reply, or the request's index among the parts of a command.
+    /// The reply's position among its connection's replies, or the request's index among the parts of a command.
     number: u32,
     key: RoutedKey,
     words: &'a [u8],

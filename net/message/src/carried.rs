@@ -11,7 +11,7 @@ use ringlane_hooks::threshold::Threshold;
 /// A carrier stops reading a link while this many received bytes wait to be processed by other lanes.
 pub const UNPROCESSED_BYTES_MAX: Threshold = Threshold::new(1 << 20, 2000).with_salt(32);
 
-/// While this many bytes wait for a shared link, further ones stay in their channels.
+/// While this many bytes wait to be sent on a shared link, the lanes keep further bytes in their channels.
 pub const UNSENT_BYTES_MAX: Threshold = Threshold::new(1 << 20, 1500).with_salt(32);
 
 /// The fixed overhead that each message adds to the byte counts, so that the limits also bound the number of messages.
@@ -53,7 +53,7 @@ pub enum Content {
     /// their node.
     Wait,
     Room,
-    /// The carrier may read its link again.
+    /// The lanes have caught up with the received bytes, so the carrier may read its link again.
     Resume,
 }
 
@@ -66,8 +66,8 @@ pub struct Carried {
     pub flow: Option<Arc<Flow>>,
 }
 
-/// The bytes that are on their way between a shared link and the lanes of this node. The counters only pace the lanes, and
-/// a message follows each change that a sleeping lane waits for.
+/// The bytes that are on their way between a shared link and the lanes of this node. The counters serve only for flow
+/// control and wake no lane. A lane that waits for one to fall gets a message (`Room` or `Resume`).
 #[derive(Default)]
 pub struct Flow {
     unprocessed_bytes: AtomicUsize,

@@ -44,9 +44,9 @@ pub struct ExecOptions {
     /// The client's user, even if `user` is not set. It is needed to recheck the rights of a command that has waited.
     pub sender: Option<UserId>,
     pub limits: HandlerLimits,
-    /// `Later` outside transactions, and otherwise `Never`.
+    /// Whether the command may block if it finds no data. It starts as `Later`, or as `Never` in a transaction.
     pub waiting: Waiting,
-    /// See `Context::client`.
+    /// The client that owns any leases that the command takes; see `Context::client`.
     pub client: ClientId,
     /// The client has connected to the role port of a replica, so its scripts may not write.
     pub is_read_only: bool,

@@ -1,6 +1,6 @@
 //! This module implements flow control for pushes between lanes. A push counts as in transit until the receiving lane
-//! acknowledges that it has reached all its connections. When a lane falls behind, publishers wait for their replies,
-//! so that no queue between lanes grows.
+//! acknowledges that it has written the push to all connections that get it. When a lane falls behind, new publications
+//! and their replies are delayed, so that no queue between lanes grows.
 
 use std::collections::VecDeque;
 
@@ -22,7 +22,7 @@ pub struct Publication {
     pub return_to: ReturnTo,
 }
 
-/// One lane's account of the pushes that it has sent and received.
+/// One lane's byte counts of the pushes that it has sent and received.
 pub struct Flow {
     lane: LaneId,
     /// The bytes in transit, by receiving lane.

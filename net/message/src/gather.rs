@@ -27,7 +27,7 @@ pub enum Kind<L> {
         whole: Option<Box<Spread>>,
         repeatable: Option<Repeatable>,
     },
-    /// The reply to one GET that was sent on behalf of several.
+    /// The reply to one forwarded GET of a hot key, which answers several GETs of that key.
     Shared(SharedRead),
     /// Answers of lanes to a question; the command that asked finishes the reply.
     Answers {
@@ -38,8 +38,8 @@ pub enum Kind<L> {
     },
     /// Slices of a SCAN, which goes from lane to lane.
     Scan(Box<Scan>),
-    /// A finished reply that waits until other lanes or nodes confirm the command's changes. This is also used for
-    /// their answers to WAIT, which are combined elsewhere.
+    /// A finished reply that waits until other lanes or nodes confirm the command's changes. WAIT also uses this
+    /// variant to count the lanes that have answered, but combines their answers elsewhere.
     Told(ReplyBuffer),
     /// A command that waits for confirmations from other lanes or nodes, and then runs on all primaries to produce the
     /// reply.
@@ -48,7 +48,8 @@ pub enum Kind<L> {
     Watched(WatchId),
 }
 
-/// A read of several keys, which runs again under claims if its parts may have seen half of a script.
+/// A saved multi-key read. If a script with the permit may have run between its parts, the read runs again with its
+/// keys claimed, so that it sees all of the script's writes or none.
 pub struct Repeatable {
     pub command: Box<Parcel>,
     pub has_met_permit: bool,
@@ -103,7 +104,7 @@ pub enum Recipient {
     Step { coordinator: u32 },
     /// A paused script that has called a command about the server.
     Script(CommandOwner),
-    /// A round of the store's invalidation broadcast, which needs the greatest of the integer replies.
+    /// The store, which has sent `REGION INVALIDATE` to the lanes and needs the greatest of their integer replies.
     Round(RoundId),
     /// The command has restarted or timed out, so its remaining parts are discarded.
     Nobody,
@@ -132,7 +133,7 @@ impl<L> Gather<L> {
     pub fn add_reply(&mut self, part: u32, reply: &ReplyBuffer, stretch: Stretch) {
         match &mut self.kind {
             Kind::Replies { replies, stretches, .. } => {
-                // Each part is answered once, and its position is known.
+                // Ignore a reply to an unknown part, or to one that has already been answered.
                 let Some(place @ None) = stretches.get_mut(part as usize) else { return };
                 let from = replies.mark();
                 replies.append(reply, stretch);
@@ -171,5 +172,5 @@ impl<L> Gather<L> {
     }
 }
 
-/// The answers that a lane is waiting for. An index is reused once its answer is complete.
+/// The replies that a lane is assembling. An index is reused once its reply is complete.
 pub type Gathers<L> = UnderWay<Gather<L>>;

@@ -31,7 +31,7 @@ pub struct Migrant {
 /// A transaction whose keys all belong to one lane, or one lane's share of a larger transaction. It is sent to that
 /// lane, and returned with the replies.
 pub struct RemoteTransaction {
-    /// The number of the command or transaction at the lane that sent it.
+    /// The index of the command or transaction in the sending lane's table of coordinators.
     pub coordinator: u32,
     /// The commands of the transaction. The receiver answers the data commands in order.
     pub commands: Box<Parcel>,
@@ -90,8 +90,8 @@ pub struct Returned {
     pub is_late: bool,
 }
 
-/// In the table of this version, these shards have a new primary or a new epoch. Requests that were sent for them and
-/// still wait must be returned.
+/// Announces that these shards have a new primary or epoch in this version of the shard table. The receiver must return
+/// the sender's waiting requests for them unexecuted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settle {
     pub version: u64,
@@ -106,8 +106,8 @@ pub struct Await {
     pub replicas: u32,
     /// The timeout, or `None` to wait indefinitely.
     pub timeout_ms: Option<u64>,
-    /// `Some` for WAITAOF, with whether the primary's own journal must be synced. The answer is then twice the number
-    /// of replicas, plus 1 if that journal is synced.
+    /// `None` for WAIT. For WAITAOF, it says whether the primary's own journal must be synced. The answer to WAITAOF is
+    /// twice the number of replicas, plus 1 if that journal is synced.
     pub journals: Option<bool>,
     /// The sum of the shards' epochs in the sender's table. If the receiver's epochs differ, the answer is 0. This
     /// requires node protocol 4.
@@ -162,7 +162,7 @@ pub enum LaneMessage {
     },
     /// A client of the sender waits until replicas have its writes to the receiver's shards.
     Await(Box<Await>),
-    /// Fetches or declines a reply that a lane of another node has offered.
+    /// Fetches or declines a long reply that a lane of another node holds back until the client has room for it.
     FetchReply {
         parcel: u32,
         position: u8,
@@ -172,7 +172,7 @@ pub enum LaneMessage {
     CancelAwait {
         gather: u32,
     },
-    /// The number of replicas that have the writes so far.
+    /// Answers an `Await` with the number of replicas that have the writes so far. It also answers `AwaitDocument`.
     Awaited {
         gather: u32,
         replicas: u32,
@@ -207,13 +207,15 @@ pub enum LaneMessage {
     },
     /// Grants the permit, which allows locking slots out of order, to this command of the receiver.
     Permit(Holder),
-    /// The script with the permit has to wait for a further slot, so the commands that wait for its slots must give way.
+    /// The script with the permit waits for a further slot. To avoid a deadlock, the commands that wait for the
+    /// script's slots must release their other slots.
     MakeWay,
-    /// A script may have taken slots out of order between two parts of the receiver's gather. None stands for any gather.
+    /// A script with the permit may have run between two parts of the receiver's multi-key read, which may therefore
+    /// have to be repeated. The value is the index of the read's `Gather`, or `None` for all such reads.
     MetPermit(Option<u32>),
     /// Notes about Pub/Sub, MONITOR and tracking.
     Notes(Vec<Note>),
-    /// Passes between a lane and the carrier of its channel to a lane of another node.
+    /// Data or a control message of a lane channel, between the lane that uses the channel and its carrier.
     Carried(Box<Carried>),
 }
 

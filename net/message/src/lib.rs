@@ -14,9 +14,10 @@
 //! | `gather`, `merge`, `scan`, `under_way` | replies that are assembled from the answers of several lanes |
 //! | `returns` | the results that other threads send back to a lane |
 //!
-//! A message owns its contents and never refers to another lane's memory. Messages from one lane to another arrive in the
-//! order in which they were posted. A lane announces that it will sleep before it checks its mailboxes for the last time,
-//! and a sender checks for that after it has pushed; `net/message/loom` explores every interleaving of the two.
+//! A message owns its contents and never refers to another lane's memory. Messages from one lane to another arrive in
+//! the order in which they were posted. No wake-up is lost: a lane sets its `SleepFlag` before its last check of its
+//! mailboxes, and a sender reads that flag after it has pushed. `net/message/loom` explores every interleaving of the
+//! two.
 
 pub mod ask;
 pub mod backlog;

@@ -12,8 +12,9 @@
 //! full or empty. While there is room, they therefore touch each other's cache line once per batch.
 //! This is the technique of `MCRingBuffer` (Lee, Bu and Chandranmenon, IPDPS 2010).
 //!
-//! A sender may publish a watermark, which announces messages before it pushes them. A thread that learns of any later
-//! event, by whatever route, finds the watermark here and can wait until the announced messages have been taken.
+//! A sender may publish a watermark: the `tail` that it will reach once it has pushed its pending messages. A receiver
+//! that has seen any later action of the sender, even through a third party, also sees the watermark, and can wait
+//! until it has taken those messages.
 
 #[cfg(loom)]
 use loom::{
@@ -158,7 +159,7 @@ impl<T> Sender<T> {
 
     /// Announces that this many messages will be pushed, however long the mailbox stays full.
     pub fn watermark(&mut self, messages: usize) {
-        // Release: a lane that learns of any later event, by whatever route, finds the watermark.
+        // Release: a lane that sees any later action of this thread, even indirectly, also sees the watermark.
         self.shared.watermark.store(self.tail.wrapping_add(messages as u32), Ordering::Release);
     }
 }

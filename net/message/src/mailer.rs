@@ -1,8 +1,8 @@
 //! The mailer collects this lane's messages to other lanes. A lane of this node gets one block in a turn. The messages for
 //! a lane of another node wait here until the end of the turn, when its link takes them.
 //!
-//! Where commands are ordered (`sequence`), a lane also sends a block to itself. The answers to its own requests need no
-//! order, and wait for `take_own` instead.
+//! If commands run in the order of their sequence numbers (see `sequence`), a lane also sends its requests for its own
+//! keys to itself in a block. Their answers need no order, so they skip the mailbox and are collected with `take_own`.
 
 use std::collections::VecDeque;
 
@@ -78,7 +78,7 @@ impl Pending {
             + usize::from(!self.open.is_empty() || self.parcel.is_some())
     }
 
-    /// Whether something has been added since the last sequence number.
+    /// Whether any queued output has no sequence number yet.
     #[inline]
     fn lacks_number(&self) -> bool {
         !self.open.is_empty()
@@ -118,8 +118,8 @@ pub struct Mailer {
     own: Pending,
     /// Whether this lane's requests to itself get sequence numbers.
     is_ordered: bool,
-    /// Whether the lane has run all blocks up to a horizon that it loaded after its input arrived, and has not partly
-    /// run a later block.
+    /// Whether the lane has run all blocks that were numbered before its clients' input arrived, and has not partly run
+    /// a later block.
     is_current: bool,
     /// The sequence number of the last block that the lane sent to itself, until that block has run.
     own_number: Option<SequenceNumber>,
@@ -130,7 +130,7 @@ pub struct Mailer {
     recipients: [Vec<LaneId>; 2],
     buffers: Pool<ReplyBuffer>,
     parcels: Pool<Box<Parcel>>,
-    /// Whether this turn has forwarded relayed pushes.
+    /// Whether this turn has forwarded pushes on behalf of another lane (see `relays`).
     has_relayed: bool,
     parcels_sent: u64,
     requests_sent: u64,
@@ -187,8 +187,8 @@ impl Mailer {
         self.is_current = is_current;
     }
 
-    /// Returns a limit on a connection's outstanding replies. Below it, a command on this lane's keys runs immediately.
-    /// Otherwise the command is queued in the lane's own block.
+    /// A command on this lane's keys may run at once only if its connection has fewer outstanding replies than this
+    /// limit. Otherwise it could overtake earlier commands, and is queued in the block that the lane sends to itself.
     #[inline(always)]
     pub fn owed_limit(&self) -> usize {
         if !self.is_ordered || (self.is_current && !rule::holds(Rule::LocalCommandIsOwedNothing)) {
@@ -198,7 +198,7 @@ impl Mailer {
         }
     }
 
-    /// Whether something that this lane does now could overtake its own block, or the blocks of others.
+    /// Whether a command that ran now could overtake a block that has yet to run here, from this lane or another.
     #[inline]
     pub fn is_behind(&self) -> bool {
         self.is_ordered
@@ -209,7 +209,8 @@ impl Mailer {
         self.numbers_drawn
     }
 
-    /// Returns a counter that stays unchanged while the open blocks receive only answers and the commands of `forward`.
+    /// Returns a counter that changes when a sequence number is drawn, or when anything other than an answer or a
+    /// command of `forward` is queued. GETs of a hot key may share one request only while it is unchanged.
     #[inline]
     pub fn plain_run(&self) -> u64 {
         self.numbers_drawn + self.others_added
@@ -409,12 +410,12 @@ impl Mailer {
         if let Some(LaneMessage::Notes(notes)) = last { Some(notes) } else { None }
     }
 
-    /// Records that this turn forwards relayed pushes.
+    /// Records that this turn forwards pushes on behalf of another lane (see `relays`).
     pub fn note_relayed(&mut self) {
         self.has_relayed = true;
     }
 
-    /// Returns whether this turn has forwarded relayed pushes, and resets the flag.
+    /// Returns whether `note_relayed` was called in this turn, and resets the flag.
     #[inline]
     pub fn take_relayed(&mut self) -> bool {
         std::mem::take(&mut self.has_relayed)

@@ -64,15 +64,16 @@ pub enum Note {
     Registered {
         ticket: u32,
     },
-    /// A message on its way to the channel's sequencer.
+    /// A published message on its way to the channel's sequencer, the lane that orders its messages for all
+    /// subscribers.
     Publish {
         message: Message,
         return_to: ReturnTo,
     },
-    /// A script's message on its way to the channel's sequencer: no reply waits for the number
-    /// of receivers.
+    /// Like `Publish`, for a script's message. No reply waits for the number of receivers.
     Announce(Message),
-    /// The receiver must notify clients of other lanes of the changes in the preceding messages; see `relays`.
+    /// The preceding messages make the receiver send pushes to clients of other lanes. It ends this `Relay` once it has
+    /// forwarded them; see `relays`.
     Relay(Relay),
     Published {
         return_to: ReturnTo,
@@ -80,7 +81,7 @@ pub enum Note {
     },
     /// A message on its way to a lane that has subscribers.
     Deliver(Message),
-    /// Acknowledges that messages with this total cost have been written to all their connections.
+    /// Acknowledges that pushes of this total size (see `Message::cost`) have been written to all their connections.
     Delivered {
         cost: usize,
     },
@@ -88,7 +89,8 @@ pub enum Note {
     Show(Bytes),
     /// Key prefixes that the sending lane's clients have started or stopped tracking.
     Prefixes(Vec<(Bytes, bool)>),
-    /// The sender has read these keys for a client that tracks them; the receiver owns them.
+    /// The sender has read these keys of the receiver for a tracking client. The receiver must remember that client, to
+    /// notify it when they change.
     Remember {
         client_lane: LaneId,
         mark: Mark,
@@ -106,14 +108,15 @@ pub enum Note {
         of: ConnectionId,
         keys: Option<Vec<Bytes>>,
     },
-    /// These keys of the receiver were read at replicas.
+    /// These keys of the receiver were read at replicas, so it must count them as recently used.
     Used(Vec<(Database, Vec<u8>)>),
     /// Reports commands that the ACL denied to a script of this connection.
     Denied(ConnectionId, Box<Rights>),
     /// The sender asks for a copy of a hot key.
     Borrow(OwnedKey),
     Lent(Arc<HotCopy>),
-    /// Gives the receiver a turn, because a read waits for a replica or can stop waiting.
+    /// Only makes the receiver run a turn, because a read has begun to wait for a fresher replica or may now stop
+    /// waiting.
     Wake,
     /// Messages that were published on another node may not have arrived.
     MessagesLost,
@@ -164,8 +167,8 @@ pub fn cost_of_redirected(keys: &[Bytes]) -> usize {
     cost_of_keys(keys.iter())
 }
 
-/// The number of a change to whole databases, which all lanes apply while all slots are locked. Every lane sees these
-/// changes in the same order, so the number is the same everywhere. No client can read while only some lanes have
-/// applied the change.
+/// The serial number of a change to whole databases, such as FLUSHALL, which all lanes apply while all slots are
+/// locked. Every lane sees these changes in the same order, so the number is the same everywhere. No client can read
+/// while only some lanes have applied the change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sweep(pub u64);

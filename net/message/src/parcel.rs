@@ -1,5 +1,5 @@
-//! A parcel is a batch of commands for another lane, or for later, and carries their replies back. It owns its contents
-//! and never refers to another lane's memory.
+//! A parcel is a batch of commands that are sent to another lane or stored to run later. It also carries their replies
+//! back. It owns its contents and never refers to another lane's memory.
 
 use std::ops::Range;
 
@@ -35,7 +35,8 @@ pub enum ReturnTo {
     Place { connection: ConnectionId, sequence: u32 },
     /// One part of an answer that is merged from several.
     Part { gather: u32, part: u32 },
-    /// One part of a slice of a bulk command, which may hold the slots that it writes to.
+    /// One part of a slice of a command with very many keys. `holds` means that the command has already locked the
+    /// slots that it writes to.
     Slice { bulk: u32, part: u32, holds: bool },
 }
 
@@ -89,7 +90,7 @@ pub struct Request {
     restrictions: u8,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
-    /// The `client_tag` of the request's connection. It is sent to other nodes only while a class has a lease.
+    /// The `client_tag` of the request's connection. It is sent to other nodes only while some class uses leases.
     pub client: u16,
     /// The number of replies that the client must receive before this one. Another node uses it to hold back a long
     /// reply.
@@ -227,7 +228,8 @@ impl Request {
     pub fn redirect_to_primary(&mut self) -> bool {
         let was_at_replica = self.at_replica.take().is_some();
         if was_at_replica {
-            // Without an epoch, it is routed again at once.
+            // Epoch 0 counts as outdated, so the request is rerouted at once instead of waiting for a newer shard
+            // table.
             self.epoch = Epoch(0);
         }
         was_at_replica
@@ -283,8 +285,8 @@ pub struct Parcel {
     pub blobs: Vec<Bytes>,
     pub replies: ReplyBuffer,
     pub answers: Vec<(ReturnTo, Stretch)>,
-    /// The time since boot at which the requests first had to wait for an owner. It is `None` if they were routed only
-    /// once.
+    /// The time since boot at which the requests began to wait for their shard to have a primary. It is `None` if they
+    /// were routed only once.
     pub held_since: Option<Millis>,
     /// The acknowledgements that its replies must wait for, if any.
     pub required_acks: Option<RequiredAcks>,
@@ -296,10 +298,11 @@ pub struct Parcel {
     pub has_waited: bool,
     /// The total size of the cold values that the transaction's writes have read.
     pub cold_bytes: usize,
-    /// For a share of a transaction, the size of this lane's replies to the earlier shares.
+    /// If a transaction is split across lanes, an estimate of this lane's part of the replies so far. It counts against
+    /// the limit on the cold values that the transaction may read.
     pub earlier_reply_bytes: usize,
-    /// The time at which the requests run: the transaction's time for a share, or the command's time for a part that
-    /// waits for a slot.
+    /// The time that the requests must use instead of the lane's clock. One lane's part of a transaction uses the
+    /// transaction's time, and a part of a command that waits for a slot uses the command's time.
     pub now: Option<Now>,
 }
 

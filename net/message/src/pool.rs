@@ -1,5 +1,5 @@
-//! A `Pool` keeps a lane's empty buffers for reuse. It keeps nothing for particular lanes, so its size does not depend on
-//! their number, and it shrinks when its buffers are not used.
+//! A `Pool` keeps a lane's empty buffers for reuse. All destination lanes share it, so its size does not depend on
+//! their number. It shrinks when its buffers are not used.
 
 use ringlane_io::reply_buffer::ReplyBuffer;
 
@@ -33,7 +33,7 @@ impl Reusable for ReplyBuffer {
 pub struct Pool<T> {
     items: Vec<T>,
     bytes: usize,
-    /// This many of the first items have not been taken since the last `trim`.
+    /// The number of items at the bottom of the stack that have not been taken since the last `trim`.
     unused: usize,
 }
 

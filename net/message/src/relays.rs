@@ -1,10 +1,11 @@
-//! A relay is a push that travels through another lane: a change by a command over several lanes, a message that a
-//! script publishes, or a redirected invalidation. A client's request can wait until the relays that are currently in
-//! flight have been forwarded, without waiting for later ones.
+//! In this module, a relay is a push that travels through an intermediate lane: a notification of a change by a command
+//! over several lanes, a message that a script publishes, or a redirected invalidation. A client's request can wait
+//! until the relays that are currently in flight have been forwarded, without waiting for later ones.
 //!
-//! Relays in flight are tracked in two counters. A new relay increments the counter of the current era, and an era ends
-//! once the other counter is zero. After three eras have ended, each counter has been observed at zero, so every
-//! earlier relay has been forwarded. Sleepable read-copy-update in Linux uses the same technique.
+//! Time is divided into eras, which use two counters of relays in flight alternately. A new relay increments the
+//! counter of the current era, and an era ends once the other counter is zero. After three eras have ended, each
+//! counter has been observed at zero, so every earlier relay has been forwarded. Sleepable read-copy-update in Linux
+//! uses the same technique.
 //!
 //! A waiting lane fences before it reads the era, and a lane that ends an era fences between reading the era and the
 //! counter. One of them therefore sees the other's action: either the wait begins in the new era, or the counter
@@ -92,7 +93,7 @@ impl Relays {
             if self.under_way[next % 2].load(Ordering::Acquire) > 0 {
                 return false;
             }
-            // If it fails, another lane has ended this era.
+            // If the exchange fails, another lane has already ended this era.
             let _ = self.era.compare_exchange(era, next, Ordering::AcqRel, Ordering::Relaxed);
         }
     }

@@ -36,7 +36,7 @@ pub struct Done {
     pub pattern_reads: ringlane_store::PatternTable,
     /// The checked-out keys, with their current values.
     pub back: Vec<(Named, Option<Exported>)>,
-    /// The changes made, if a listener of the lane wants them.
+    /// The changes made, if the lane needs a record of them, for example to replicate them.
     pub effects: Effects,
     pub notices: Vec<Notice>,
     /// The command's duration in clock ticks.

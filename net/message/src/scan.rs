@@ -39,7 +39,7 @@ pub struct Scan {
     /// Whether the scan has finished the current lane's range, and must move to the next lane.
     pub changes_lane: bool,
     form: Form,
-    /// For a stale read, the lanes that hold the replicas. They replace the owners.
+    /// For a stale read, the lanes that hold the replicas. They are scanned instead of the lanes that own the slots.
     replicas: Option<Arc<Owners>>,
 }
 
@@ -81,7 +81,7 @@ pub fn is_long(args: Args<'_>) -> bool {
 }
 
 impl Scan {
-    /// Creates a SCAN that is limited to `lane` unless `aim` is called.
+    /// Creates a SCAN of only the keys of `lane`. Calling `aim` extends it to all lanes.
     pub fn new(
         spec: &'static CommandSpec,
         options: ExecOptions,

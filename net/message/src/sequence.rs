@@ -5,7 +5,8 @@
 //! sender:  publish the watermarks of all recipients ─▶ draw a sequence number ─▶ push the blocks
 //! reader:  load the counter, which is its horizon ─▶ load the watermarks ─▶ take blocks, and run them by number
 //! ```
-//! A reader that has seen a number therefore also sees the watermarks that announce its blocks.
+//! A watermark announces how many blocks a sender will push to a mailbox. A reader that has seen a number also sees the
+//! watermarks of that number's blocks, so it can tell whether any of them is still missing.
 
 #[cfg(loom)]
 use loom::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::mailbox::Receiver;
 
-/// The position of the blocks that one lane has sent in one turn. The first is 1.
+/// The position, in the node-wide order, of the blocks that one lane has sent in one turn. The first is 1.
 pub type SequenceNumber = u64;
 
 /// The last number that a lane of the node has drawn. It has a pair of cache lines to itself.
@@ -40,8 +41,9 @@ impl Counter {
 pub struct Frontier(SequenceNumber);
 
 impl Frontier {
-    /// Passes up to `room` blocks to `keep`, which returns their numbers. `horizon` must have been loaded before the
-    /// call. The result is below it if an announced block is missing.
+    /// Takes up to `room` blocks and passes them to `keep`, which returns their numbers. Returns the new frontier.
+    /// `horizon` is the counter's value, loaded before the call. The frontier stays below it if an announced block is
+    /// missing.
     #[inline]
     pub fn advance<T>(
         &mut self,
@@ -52,7 +54,7 @@ impl Frontier {
     ) -> SequenceNumber {
         let watermark = receiver.watermark();
         for block in std::iter::from_fn(|| receiver.pop()).take(room) {
-            // The next block may have the same number.
+            // The next block may have the same number, so only the lower numbers are known to be complete.
             self.0 = self.0.max(keep(block) - 1);
         }
         if receiver.has_taken(watermark) {

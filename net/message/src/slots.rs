@@ -1,6 +1,6 @@
 //! This module defines the messages that lock slots and claim keys. A command that needs exclusive access to keys of
-//! other lanes requests them and their values, and later returns both. `locks` decides which command gets a slot, and
-//! `slot_acquire` decides what a command asks for.
+//! other lanes requests them and their values, and later returns both. In `net/locks`, `locks.rs` decides which command
+//! gets a slot, and `slot_acquire.rs` decides what a command asks for.
 
 pub mod keys;
 
@@ -98,7 +98,8 @@ pub enum Holder {
     BulkCommand(u32),
 }
 
-/// A checked-out key and its current value on their way back. None means that the key was deleted.
+/// A checked-out key and its current value, as they are returned to the owning lane. `None` means that the key was
+/// deleted.
 pub type Returned = (Named, Option<Exported>);
 
 /// A request by a multi-lane command for exclusive access to slots or keys of one lane.
@@ -115,7 +116,7 @@ pub struct LockRequest {
     pub claims: bool,
     /// If set, the grant reports whether a key of this WATCH was touched before the slots were locked.
     pub watch: Option<WatchId>,
-    /// The number of a blocked command that is retrying. The grant reports whether an older command must go first.
+    /// The id of a blocked command that is retrying. The grant reports whether an older blocked command must try first.
     pub waiter: Option<Number>,
     /// Whether the command has the permit, and so keeps its slots until it finishes.
     pub has_permit: bool,
@@ -153,7 +154,7 @@ pub struct Grant {
     pub touched: bool,
     /// An older blocked command must try before this one.
     pub behind: bool,
-    /// The level of detail in which the granting lane's listeners need changes recorded.
+    /// How much detail the command must record about its changes for the granting lane, for example to replicate them.
     pub listens: Detail,
     /// The command's stamps must be greater than this one.
     pub clock: Stamp,
@@ -193,15 +194,15 @@ pub struct Release {
     pub slots: Vec<Slot>,
     /// The keys of the commands. Those that were checked out have their new states.
     pub keys: KeyList,
-    /// Frees the `keys` of a command with `LockRequest::claims`.
+    /// Whether to release the claims on `keys`, which the command took with `LockRequest::claims`.
     pub ends_claims: bool,
     /// If set, the key-value pairs in `keys` are written with these access options.
     pub writes_pairs: Option<AccessOptions>,
-    /// The changes that led to the new states, for listeners of the lane.
+    /// The changes that led to the new states, in the detail that `Grant::listens` asked for.
     pub effects: Effects,
     /// The client that sent the command, if it uses tracking.
     pub writer: Option<(LaneId, ConnectionId)>,
-    /// Set for a blocked command that has made an attempt.
+    /// The outcome, if this is a blocking command that has just tried to run.
     pub attempted: Option<Attempted>,
     /// In the layout `single`, the position in the replication stream for all changes to the released slots or keys.
     pub ticket: Option<StreamTicket>,
@@ -215,7 +216,8 @@ pub struct Asked {
     pub field: Option<Bytes>,
 }
 
-/// A command's request for the values of keys on one lane. It is returned with the results of one slice of work.
+/// A command's request for the values of keys on one lane. That lane looks up as many as fit in one slice, and returns
+/// the request with their values.
 pub struct LookUp {
     /// The index of the command's coordinator on the requesting lane.
     pub coordinator: u32,

@@ -30,21 +30,24 @@ pub const UNCONFIRMED: CommandError = CommandError::Fixed(
     "UNKNOWN The command has run, but the replicas did not acknowledge it in time.",
 );
 
-/// Orders the leases of all lanes by their age. Two lanes can issue the same token, but not for the same slot.
+/// Identifies a lease, and orders the leases of all lanes by age. Two lanes can issue the same token, but not for the
+/// same slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseId {
     pub token: u64,
     pub slot: u16,
 }
 
-/// A notification about a lease, which the key's lane sends to the client's lane before the reply to a plain GET.
+/// A notification about a lease, which the key's lane sends to the client's lane before the reply to a GET. A "plain
+/// GET" is an ordinary GET, as opposed to `LEASE.GET`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseEvent {
     /// The GET's connection holds the lease.
     Held { lease: LeaseId, left_ms: u64 },
-    /// The GET waits for the lease, which may be that of its own connection.
+    /// The GET waits for the lease's holder to store the value. `is_own` means that its own connection is the holder.
     Awaited { lease: LeaseId, number: Number, is_own: bool },
-    /// The read waits for a lease, and it is a `LEASE.GET` or the lease has a token.
+    /// The read waits for a lease, but `Awaited` does not apply: the read is a `LEASE.GET`, or the lease was taken
+    /// explicitly with a token rather than by a plain GET.
     Queued,
 }
 
@@ -59,7 +62,7 @@ pub enum LeaseOrder {
     Disown { client: u16, token: u64 },
 }
 
-/// A message about the leases of plain GET.
+/// A message about the leases that an ordinary GET takes or waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseNote {
     Event(ReturnTo, LeaseEvent),
@@ -107,7 +110,7 @@ pub struct WatchRequest {
     pub keys: Vec<Box<[u8]>>,
 }
 
-/// Identifies requests that wait for cold values and have to run in order.
+/// Identifies a queue of requests that wait for cold values and have to run in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueId {
     pub from: LaneId,
@@ -126,8 +129,8 @@ impl QueueId {
         Self::of_client(lane, client_tag(connection))
     }
 
-    /// Returns the queue for a request from another node. Such parts of commands do not identify their client, so they
-    /// are ordered per slot.
+    /// Returns the queue for a request from another node. Such a request may not identify its client, so there is one
+    /// queue for each slot.
     #[inline]
     pub fn of_peer(from: LaneId, slot: Slot) -> Self {
         Self { from, number: slot.number() }

@@ -22,7 +22,7 @@ choices! {
     LeaseOrder { 0 StopWaiting(number) 1 Release { client } 2 Disown { client, token } }
 }
 
-/// The marker for an `Await` with epochs. It replaces the optional last byte, which is otherwise 0 or 1.
+/// The marker for an `Await` with epochs. It takes the position of the optional `journals` byte, which is 0 or 1.
 const WITH_EPOCHS: u8 = 2;
 
 impl Wire<'_> for Await {

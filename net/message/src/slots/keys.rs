@@ -1,5 +1,5 @@
-//! A `KeyList` holds the keys that a coordinated command has on one lane. It goes there with the lock request, returns
-//! with the grant and goes there again with the release, so each key is hashed and copied once.
+//! A `KeyList` holds the keys that a coordinated command has on one lane. The same list travels with the lock request,
+//! the grant and the release, so each key is hashed and copied once.
 
 use std::ops::Range;
 
@@ -110,7 +110,7 @@ impl KeyList {
         self.keys.last_mut().expect("it has just been pushed")
     }
 
-    /// Adds a key with the value that overwrites it. If the value is a `blob`, that is shared.
+    /// Adds a key with the value that overwrites it. If `blob` is given, it is shared instead of copying `value`.
     pub fn push_pair(&mut self, key: &Key<'_>, value: &[u8], blob: Option<&Bytes>) {
         let carried = match blob {
             Some(blob) => Carried::Blob(blob.clone()),
@@ -126,8 +126,8 @@ impl KeyList {
         start..self.bytes.len() as u32
     }
 
-    /// Sorts the keys by slot, and merges the repetitions of a key whose entry is needed. Pairs for one key keep their
-    /// order.
+    /// Sorts the keys by slot, and merges the repetitions of a key whose entry is needed. Several values for one key
+    /// (`push_pair`) keep their order.
     pub fn sort(&mut self) {
         let Self { keys, bytes } = self;
         if keys.len() < 2 {

@@ -122,7 +122,7 @@ pub struct Connection {
     /// While replies are outstanding, a bit for each slot, modulo 64, that their commands may use. Reads of these slots
     /// bypass hot copies.
     pub busy_slots: u64,
-    /// The reads that later writes wait for.
+    /// Outstanding reads that may run again later, so that this connection's later writes must wait for them.
     pub late_reads: LateReads,
     pub leases: HeldLeases,
     /// Set while a blocking command is in progress: the sequence number of its reply, and the lane on which it waits.
@@ -150,9 +150,11 @@ pub struct Connection {
     /// The client has published to other nodes. If it moved to another lane, its next messages could overtake those in
     /// flight.
     pub has_published: bool,
-    /// The connection has already tried to move to another lane before a command that binds it to its lane.
+    /// The connection has already tried to leave a crowded lane before a command that pins it there, such as SUBSCRIBE.
+    /// It tries only once.
     pub was_dispersed: bool,
-    /// The client has sent a script since the last check that found no outstanding replies.
+    /// The reply to a script may be outstanding. A command that may publish then waits, so that it cannot overtake the
+    /// script's messages.
     pub may_be_owed_script: bool,
     /// Set once the client is relayed to the primary.
     pub upstream: Option<Box<Upstream>>,
@@ -314,7 +316,8 @@ impl Connection {
             return true;
         }
         if let Some(translator) = &self.session.translator {
-            // A client may write a long pipeline before it reads.
+            // A client may write a long pipeline before it reads any reply, so allow more input while its socket is
+            // full.
             let waits_for_client =
                 self.pending_send.send_state == SendState::Waiting && !self.is_memory_constrained;
             let bytes_max =
@@ -326,7 +329,8 @@ impl Connection {
         if self.is_memory_constrained && self.waits_for_client_read() {
             return !self.input.is_empty();
         }
-        // Most clients write a whole pipeline before they read, and a blocked client may disconnect.
+        // Keep reading until the backlog is full: most clients write a whole pipeline before they read any reply, and
+        // only a read detects that a blocked client has disconnected.
         let waits_for_client =
             self.output_len() >= OUTPUT_PAUSE_BYTES.get() || self.blocked.is_some();
         if waits_for_client
@@ -339,8 +343,8 @@ impl Connection {
         waits >= INPUT_PAUSE_BYTES.get()
     }
 
-    /// Whether the connection is not read for lack of memory. A client that writes before it reads would wait like this
-    /// for ever.
+    /// Whether reading from the connection is paused for lack of memory. A client that writes all its requests before
+    /// it reads any reply would then wait forever.
     pub fn lacks_memory(&self) -> bool {
         self.is_memory_constrained && self.input_is_full()
     }
@@ -359,7 +363,8 @@ impl Connection {
     /// Whether the client has sent bytes that have not been read from the socket.
     pub fn has_unread_input(&self) -> bool {
         if self.is_on_channel() {
-            // A relay channel keeps delivering bytes to the input buffer until its credit is used up.
+            // A relay channel keeps delivering bytes to the input buffer until its flow-control credit is used up, so
+            // the unread bytes are there rather than in a socket.
             return self.input.len() >= RECEIVE_BUFFER_BYTES;
         }
         let unread = |socket| rustix::io::ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0);
@@ -392,8 +397,8 @@ impl Connection {
             || (self.is_memory_constrained && self.pending_send.send_state == SendState::Waiting)
     }
 
-    /// `output_len` without the longest large value: a client that reads can be sent any value,
-    /// whatever the limit on pending output.
+    /// Returns `output_len` without the longest large value. The limit on pending output uses this, so that a single
+    /// value of any size can be sent.
     pub fn output_len_without_largest_value(&self) -> usize {
         let longest = self.buffers().map(ReplyBuffer::longest_blob).max().unwrap_or(0);
         self.output_len().saturating_sub(longest)
@@ -431,9 +436,9 @@ impl Connection {
     }
 
     /// Returns the amount of pending output at which commands pause. The limit grows by each byte received since the
-    /// last completed send, so short replies never pause a client that is not reading, and long ones take no more
-    /// memory than the buffered commands would. With a full backlog all commands run, until
-    /// `client-output-buffer-limit` closes the connection.
+    /// last completed send. Replies that are no longer than their commands therefore never pause a client that is not
+    /// reading, and longer ones take no more memory than the buffered commands would. Once the input backlog is full,
+    /// there is no limit, and commands run until `client-output-buffer-limit` closes the connection.
     #[inline]
     pub fn output_pause_bytes(&self) -> usize {
         if self.is_memory_constrained {
@@ -483,7 +488,8 @@ impl Connection {
     #[inline]
     pub fn has_full_window(&self) -> bool {
         let places = self.replies.places_in_transit();
-        // Another region bounds its own requests, and needs all of them to be open at once.
+        // A client that has sent `REGION PULL` is exempt. It is another region, which limits its own requests and needs
+        // all of them to be outstanding at once.
         let is_owed_much = || {
             places.saturating_mul(self.reply_bytes) >= OWED_BYTES_MAX && !self.session.has_pulled
         };
@@ -493,8 +499,8 @@ impl Connection {
             || self.long_reads.last_place().is_some_and(|place| self.replies.is_owed(place))
     }
 
-    /// Records that the last command was a long read (see `LongReads`). Returns whether the next command must wait for
-    /// its reply.
+    /// Records that the last command was a read whose reply may be long (see `LongReads`). Returns whether the next
+    /// command must wait for its reply.
     pub fn note_long_read(&mut self) -> bool {
         let place = self.replies.next_place().wrapping_sub(1);
         if self.replies.is_owed(place) {

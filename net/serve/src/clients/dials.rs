@@ -1,5 +1,5 @@
-//! This module tracks the connections to the primary that a lane has requested from the control plane. They are
-//! interchangeable until a session is sent, so each is given to the client that has waited longest.
+//! This module tracks the connections to the primary that a lane has requested from the control plane. They are used to
+//! relay clients. A new connection is not yet tied to any client, so it is given to the one that has waited longest.
 
 use std::collections::VecDeque;
 

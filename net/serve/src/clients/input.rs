@@ -32,9 +32,9 @@ pub struct Input {
     pub short_receives: u8,
     /// The number of upcoming receives that are limited to one buffer each, because a long value may follow.
     pub single_receives: u8,
-    /// Bytes of memory that unexecuted input took when last counted; see `intake`.
+    /// Bytes of memory that unexecuted input took when last counted; see `memory/intake.rs`.
     pub arriving: usize,
-    /// The number of this client's arrivals that wait at the push barrier (see `push_barrier`).
+    /// The number of received chunks of this client's input that wait at the push barrier (see `push_barrier`).
     pub arrivals_waiting: u32,
 }
 
@@ -125,8 +125,8 @@ impl Input {
     /// Takes back the buffer that a batch has parsed up to `from`. `starved` means that the parser needs more bytes.
     pub fn take_back(&mut self, mut bytes: Vec<u8>, from: usize, starved: bool) {
         let mut from = from;
-        // Executed bytes are removed once they are half of the buffer, so that each byte is moved
-        // once on average: under a pipeline that never ends the buffer is never empty.
+        // Under an endless pipeline the buffer is never empty, so executed bytes are removed once they fill half of it.
+        // Each byte is then moved once on average.
         if from * 2 >= bytes.len() {
             bytes.drain(..from);
             from = 0;

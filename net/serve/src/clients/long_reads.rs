@@ -1,6 +1,7 @@
 //! This file paces a connection's reads of hashes, ranges and whole collections. A tiny request can produce a reply of
 //! any length, and once it has been sent to another lane or a helper thread, the reply arrives whether or not the
-//! client reads. Such reads are therefore sent in rounds, which grow while the replies are short.
+//! client reads. Such reads are therefore sent in rounds: the connection's next command waits for the last reply of a
+//! round. The rounds grow while the replies are short.
 
 use ringlane_command::{Access, CommandSpec, Flags, Group, Run};
 
@@ -15,12 +16,13 @@ pub struct LongReads {
     left: u8,
     /// The longest reply since the round began.
     reply_bytes: u32,
-    /// The reply sequence number of the read that completed the round.
+    /// If the round is complete, the position of its last read among the connection's replies.
     last_place: Option<u32>,
 }
 
 impl LongReads {
-    /// Whether a command's reply may be long without sharing its memory with the store. The fields of a hash are copied.
+    /// Whether a command is a read whose reply may be long and is copied rather than shared with the store. Even fast
+    /// hash reads count, because hash fields are copied.
     #[inline]
     pub fn includes(spec: &CommandSpec) -> bool {
         let others = Flags::BLOCKING | Flags::AWAITS_FILL | Flags::LONG_POLL;

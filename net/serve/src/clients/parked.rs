@@ -7,7 +7,7 @@
 //! | What waits | For what | Where |
 //! |---|---|---|
 //! | all requests of a lane | eviction, an overdrawn account, or replicas whose backlog is full | `engine/store/src/pace/pacer.rs`, `net/memory/src/throttle.rs` |
-//! | | another lane that is behind with the stream | `Lane::is_stream_congested` |
+//! | | another lane to catch up with the replication stream | `Lane::is_stream_congested` |
 //! | the input of a connection | the client to read, or fewer outstanding replies | `Connection::has_reply_backpressure` |
 //! | | earlier pushes | `lane/turn/push_barrier.rs` |
 //! | a request that has begun | a locked slot | `net/locks` |
@@ -15,9 +15,9 @@
 //! | | a primary for its shard, in the layout `spread` | `nodes/held.rs` |
 //! | | a link to another node | `nodes/connectivity.rs` |
 //! | | the other node to read that link, which it does not while its journal, compression or replicas are behind | `lane/turn/links.rs` |
-//! | | the other node to learn the users that this one has | `nodes/users.rs` |
+//! | | the other node to learn this node's ACL users | `nodes/users.rs` |
 //! | | the answer of another node, or the loss of that node | `nodes/in_flight.rs` |
-//! | | a change of a key, a lease or a load | `wait/blocked.rs` |
+//! | | a change of a key, a lease or a load from an origin | `wait/blocked.rs` |
 //! | its reply | the journal, or the replicas in the layout `single` | `held_output.rs` |
 //! | | the replicas in the layout `spread` | `nodes/required_acks.rs` |
 //! | | the origin of a write-through | `caching/write_waits.rs` |
@@ -34,7 +34,8 @@ use crate::shared::starting::Missing;
 /// Why a connection is parked. Several reasons can hold at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    // Something outside the connection ends these, so it is in one of the queues of `Parked`.
+    // An event outside the connection ends each of the following reasons, so the connection waits in a queue of
+    // `Parked`.
     /// Its next command is a write, and the disk thread is behind. `disk/adapter.rs` unparks it. Writes are refused
     /// once the backlog has been full for `BACKLOG_WAIT_MS_MAX`.
     Journal,
@@ -49,16 +50,17 @@ pub enum Reason {
     /// Its next command is a read whose replica is not fresh enough. `nodes/adapter/replication.rs` unparks it, at the
     /// latest at `FreshnessWait::deadline`.
     FreshReplica,
-    /// It is not read, because commands that are still arriving have used up their memory. `memory/intake.rs` then gives
-    /// each connection a turn of at most `TURN_MS_MAX`.
+    /// It is not read, because commands that are still arriving have used up their share of `maxmemory`.
+    /// `memory/intake.rs` then reads one connection at a time, for at most `TURN_MS_MAX` each.
     Intake,
-    /// It is not read until the lane has memory credit again. `lane/turn/sources.rs` unparks it. There is no deadline.
+    /// It is not read until the lane can reserve memory from the node's account again. `lane/turn/sources.rs` unparks
+    /// it. There is no deadline.
     MemoryCredit,
 
-    // The connection's own commands end these, so they need neither a queue nor a deadline.
+    // The connection's own commands end the following reasons, so they need neither a queue nor a deadline.
     /// A command is under way that later ones must not overtake, such as BLPOP or one over several lanes.
     Command,
-    /// That command runs on a helper thread, so the end of a pause does not end `Command`.
+    /// The command that has set `Command` runs on a helper thread, so `Command` stays set when a CLIENT PAUSE ends.
     Helper,
     /// A command has been taken from the input and is held back by CLIENT PAUSE (`execute/pause.rs`). `Command` is set
     /// too.
@@ -145,7 +147,7 @@ impl Reasons {
         if holds { self.add(reason) } else { self.remove(reason) }
     }
 
-    /// Ends `Command`, unless a pause holds further commands, which come before those in the input.
+    /// Clears `Command`, unless CLIENT PAUSE still holds back commands, which must run before those in the input.
     #[inline]
     pub fn end_command(&mut self) {
         self.set(Reason::Command, self.has(Reason::Pause));
@@ -162,7 +164,8 @@ const fn bit(reason: Reason) -> u16 {
     1 << reason as u16
 }
 
-/// A reason that has a queue, with the condition and the time of this one wait. The others are the same for a whole queue.
+/// An entry in a queue of `Parked`. Only `Primary` and `FreshReplica` have a condition and a deadline for each
+/// connection. For the other reasons, these apply to the whole queue.
 #[derive(Clone, Copy)]
 pub enum Wait {
     Journal,
@@ -190,13 +193,13 @@ impl Wait {
 
 #[derive(Clone, Copy, Debug)]
 pub struct PrimaryWait {
-    /// The deadline follows from this at each review, because the limit can change meanwhile.
+    /// The start of the wait. The deadline is computed from it at each check, because the time limit can change.
     pub since: Millis,
     /// CLIENT PAUSE has taken the command out of the input, and it is among the commands that are held back.
     pub was_paused: bool,
     /// There has been no reachable primary at some time during the wait.
     pub has_stalled: bool,
-    /// The command waits for this instead of a primary, and is not relayed.
+    /// Set if the command waits for data that this starting node lacks, and not for a primary. It is then not relayed.
     pub missing: Option<Missing>,
 }
 
@@ -253,7 +256,8 @@ impl Parked {
         unparked
     }
 
-    /// Empties a queue for a review that needs the whole lane. Its connections stay parked.
+    /// Takes out a queue, so that the caller can check its waits while borrowing the whole lane. Its connections stay
+    /// parked.
     pub fn take(&mut self, reason: Reason) -> VecDeque<(ConnectionId, Wait)> {
         std::mem::take(&mut self.0[reason as usize])
     }

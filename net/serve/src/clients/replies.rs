@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use ringlane_session::DataUse;
 
-/// The place of a reply that could not be written at once.
+/// An entry in the queue of replies that could not be written to the output at once. Such an entry is called a place.
 #[derive(Clone, Copy, Debug)]
 enum LateReply {
     /// The reply is outstanding from another lane.
@@ -38,7 +38,8 @@ pub struct Replies {
     awaiting_leases: BTreeSet<u32>,
     /// Finished replies that are queued behind an outstanding one.
     held: ReplyBuffer,
-    /// The places behind a group of replies, while that group is written.
+    /// While the elements of an array reply are written one by one, the places that follow that array; see
+    /// `begin_group`.
     behind_group: Option<VecDeque<LateReply>>,
     /// Messages that arrive between UNSUBSCRIBE and its confirmation. They are sent before the confirmation.
     pub parting: Option<Box<ReplyBuffer>>,
@@ -254,7 +255,8 @@ impl Replies {
         self.fill_place(sequence, reply, stretch);
     }
 
-    /// Takes the beginning of a long reply before its place is filled, unless an earlier reply is still owed.
+    /// Moves the first part of a long reply to the output before the rest is ready. Does nothing while an earlier reply
+    /// is outstanding.
     pub fn write_partial_reply(&mut self, sequence: u32, reply: &mut ReplyBuffer) {
         if sequence == self.first_place {
             if matches!(self.places.front(), Some(LateReply::Waiting)) {
@@ -281,7 +283,7 @@ impl Replies {
         self.behind_group = Some(self.places.split_off(index + 1));
     }
 
-    /// Whether the replies of a group are being written.
+    /// Whether `begin_group` has been called without its `end_group`.
     pub fn is_in_group(&self) -> bool {
         self.behind_group.is_some()
     }
@@ -305,7 +307,7 @@ impl Replies {
         }
     }
 
-    /// Makes the output wait for replicas, up to the reply to the next command.
+    /// Makes all output up to and including the next command's reply wait for the replicas' acknowledgements.
     pub fn require_acks(&mut self, by_majority: bool) {
         *self.required_acks.get_or_insert(true) &= by_majority;
     }
@@ -315,7 +317,8 @@ impl Replies {
         self.data_use = self.data_use.max(data_use);
     }
 
-    /// Returns whether the commands whose output has just been taken may have read or written data.
+    /// Returns whether the commands whose output is about to be sent may have read or written data. The record is reset
+    /// unless replies are still outstanding.
     #[inline]
     pub fn take_data_use(&mut self) -> DataUse {
         if self.places.is_empty() { std::mem::take(&mut self.data_use) } else { self.data_use }
@@ -325,7 +328,7 @@ impl Replies {
         self.required_acks.is_some()
     }
 
-    /// If the output that has just been taken has to wait for replicas, returns whether a majority is enough.
+    /// If the output that is about to be sent has to wait for replicas, returns whether a majority is enough.
     #[inline]
     pub fn take_required_acks(&mut self) -> Option<bool> {
         if self.places.is_empty() { self.required_acks.take() } else { self.required_acks }
@@ -383,7 +386,7 @@ pub enum SendState {
     Unconfirmed,
     /// The bytes wait for their turn to be encrypted.
     Queued,
-    /// There is no socket: a thread gets the reply.
+    /// There is no socket. The client is a thread of this process, which gets the reply through `Connection::caller`.
     Given,
 }
 
@@ -405,7 +408,7 @@ impl PendingSend {
         self.buffer.len() - self.sent
     }
 
-    /// Takes over all written output. Returns false if there is none or a send is in progress.
+    /// Moves all output of `replies` into this send. Returns false if there is none or a send is in progress.
     pub fn load(&mut self, replies: &mut Replies) -> bool {
         if self.send_state != SendState::Completed || replies.output.is_empty() {
             return false;

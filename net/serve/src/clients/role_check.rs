@@ -42,7 +42,7 @@ pub enum Verdict {
 /// One lane's role check.
 pub struct RoleCheck {
     role: Role,
-    /// The node's title when the connections to the role port were last checked.
+    /// The role that the node reported at its role port when that port's connections were last checked.
     title: Title,
     /// Since when the node has had no lease, or the cluster no primary.
     down_since: Option<Millis>,
@@ -105,7 +105,8 @@ impl RoleCheck {
         self.down_since.take_if(|since| now.since(*since) >= limit_ms).is_some()
     }
 
-    /// Decides on a command, and notes in the session if it uses this node as the primary.
+    /// Returns the verdict on a command. If the command relies on this node being the primary, the session records
+    /// that.
     pub fn judge(&self, connection: &mut Connection, call: &Call<'_>) -> Verdict {
         let session = &connection.session;
         if session.awaited_users() > self.users_version {
@@ -114,12 +115,14 @@ impl RoleCheck {
         if !session.authenticated || (session.uses_primary && self.admits_all()) {
             return Verdict::Run;
         }
-        // `dispatch` refuses the command, after it has checked the client's rights.
+        // A replica's role port refuses this command. Let it pass, so that `dispatch` checks the client's rights first
+        // and then refuses it.
         if role_port::refusal(session, call.spec).is_some() {
             return Verdict::Run;
         }
         let is_local = match Scope::of(call.spec) {
-            // The number of databases depends on the layout.
+            // Selecting a database other than 0 has to wait until the layout is known, because the number of databases
+            // depends on it.
             Scope::Node => {
                 !(call.spec.flags.contains(Flags::SELECTS_DATABASE)
                     && matches!(self.role, Role::Unknown | Role::Changing { .. })
@@ -130,7 +133,8 @@ impl RoleCheck {
                     || session.speaks_for.is_some()
                     || session.port_role.is_some()
             }
-            // Cluster clients set up tracking on each connection, even if they use it only to ask for the slots.
+            // At a lane port, CLIENT runs locally instead of being redirected. Cluster clients set up tracking on every
+            // connection, even on one that only asks for the slot map.
             Scope::Primary => {
                 matches!(call.spec.run, Run::Serve(ServeCommand::Client))
                     && session.port_kind == PortKind::Lane
@@ -141,8 +145,8 @@ impl RoleCheck {
             return Verdict::Run;
         }
         let verdict = match self.verdict_for_primary(connection) {
-            // If MULTI failed, the following commands could run one by one. They fail instead, which aborts the
-            // transaction.
+            // Accept MULTI, because otherwise the following commands could run outside a transaction. They are refused
+            // instead, which aborts the transaction.
             Verdict::Redirect | Verdict::Refuse
                 if matches!(call.spec.run, Run::Serve(ServeCommand::Multi)) =>
             {
@@ -259,7 +263,8 @@ pub fn is_outage_error(reply: &[u8]) -> bool {
     OUTAGE_ERRORS.iter().any(|error| reply.starts_with(error))
 }
 
-/// Cluster clients find the primary themselves, and a thread's command has no socket to relay.
+/// Whether the connection gets MOVED instead of being relayed. Cluster clients find the primary themselves, and a
+/// client that is a thread of this process has no socket to relay.
 fn is_redirected(connection: &Connection) -> bool {
     connection.session.port_kind == PortKind::Lane || connection.caller.is_some()
 }

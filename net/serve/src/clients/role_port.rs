@@ -1,7 +1,7 @@
 //! This module holds the rules for connections to the role port: which commands a replica refuses, and when a
 //! connection is closed because its node's role has changed. `admin/role_port.rs` reports the role.
 //!
-//! A connection that a role port relays never writes.
+//! A client that is relayed from a replica's role port to the primary remains read-only there.
 
 use ringlane_cluster_copies::fresh::{Reader, Reads};
 use ringlane_command::{CommandError, CommandSpec, Run, ServeCommand};
@@ -19,16 +19,16 @@ const NO_PAUSE: CommandError = CommandError::Fixed(
     "ERR This connection is relayed, so it would pause the primary. Send CLIENT PAUSE on a new connection.",
 );
 
-/// Applies `follow` to a new connection, and returns whether it may stay. A stopping node admits none after its
-/// handover, because the clients of the former primary reconnect at once, and would get READONLY instead of looking for
-/// the new one.
+/// Sets the role of a new connection with `follow`, and returns whether it may stay open. A stopping node that is no
+/// longer the primary rejects new connections to its role port. Its former clients reconnect at once, and would
+/// otherwise get READONLY instead of looking for the new primary.
 pub fn admit(session: &mut Session, title: Title, is_stopping: bool) -> bool {
     let is_here = session.port_role.is_some() && !session.is_relayed;
     follow(session, title) && !(is_here && is_stopping && title != Title::Primary)
 }
 
-/// Gives a session the role of its node. Returns false if that role has changed, so that the connection has to close.
-/// A node that is detached may get its role back, so its connections stay for the time being.
+/// Gives a session the role of its node. Returns false if that role has changed, so that the connection has to close. A
+/// node that knows no primary (`Title::Detached`) may get its role back, so its connections stay open for now.
 pub fn follow(session: &mut Session, title: Title) -> bool {
     use PortRole::{Detached, Primary, Replica, Undecided};
     // A relayed connection has the role of the node that relays it.
@@ -52,7 +52,8 @@ pub fn choose_reads(session: &mut Session) {
     }
     let lag_ms_max = session.reader.lag_ms_max();
     if session.commands == 0 {
-        // There is nothing that the first read has to see, so it need not wait for the primary.
+        // The client has run no command yet, so its first read has no earlier write to see and need not wait for the
+        // primary.
         session.reader = Reader::new(Reads::Replica, lag_ms_max);
     } else {
         session.reader.choose(Reads::Replica, lag_ms_max);

@@ -1,6 +1,6 @@
-//! An upstream is the connection to the primary over which one client is relayed: a channel or, before protocol 4, a
-//! socket. It sends the client's input without parsing it. What it receives becomes the client's output. Neither side is
-//! read while the other is behind.
+//! An upstream is the connection to the primary over which one client is relayed: a relay channel or, before node
+//! protocol 4, a socket. It sends the client's input without parsing it. What it receives becomes the client's output.
+//! Reading from either side pauses while the other side is slow to take the bytes.
 
 use std::net::Shutdown;
 use std::os::fd::AsRawFd;
@@ -102,8 +102,8 @@ impl Upstream {
         }
     }
 
-    /// Sends the loaded input, unless a send is in progress. Returns true for a non-blocking send (`SendState::Tried`),
-    /// which has no completion if it succeeds.
+    /// Sends the input that `load` has buffered, unless a send is in progress. Returns true for a non-blocking send
+    /// (`SendState::Tried`), which has no completion if it succeeds.
     pub fn send(&mut self, ring: &mut Ring) -> bool {
         if self.send_state != SendState::Completed {
             return false;
@@ -158,7 +158,8 @@ impl Upstream {
         if result >= 0 || matches!(-result, libc::EINTR | libc::EAGAIN) {
             self.advance(usize::try_from(result).unwrap_or(0));
         } else {
-            // Replies that have already arrived are still received.
+            // The send has failed. Drop the unsent input, but keep receiving the replies that the primary has already
+            // sent.
             self.end_forwarding();
             self.advance_to_end();
         }
