@@ -93,7 +93,7 @@ impl Field {
         ((self.offset + u64::from(self.width.bits) - 1) >> 3) as usize
     }
 
-    /// Returns the number of bits that follow the field in its window of `WINDOW_BYTES`.
+    /// Returns the number of bits after the field within the `WINDOW_BYTES` bytes that start at its first byte.
     fn trailing_bits(self) -> u32 {
         WINDOW_BYTES as u32 * 8 - (self.offset & 7) as u32 - self.width.bits
     }
@@ -110,7 +110,8 @@ pub fn bitfield(context: &mut Context<'_>) -> Result<(), CommandError> {
     let value = context.store.get_to_change(&key);
     let length = length_of(value)?;
     context.limits.claim_stored(bytes_to_patch(value, last, 1))?;
-    // A new key is written in several steps, which together are one fill.
+    // With `regions invalidate`, changing a key removes it in other regions, but creating it does not. A new key is
+    // written in several steps here, so the later steps must not be reported as changes.
     let is_fill = value.is_none() && context.store.sharing(key.bytes) == RegionMode::Invalidate;
     let mut changed = last >= length;
     if changed {
@@ -241,7 +242,8 @@ fn run(
     let old = width.read(before >> field.trailing_bits());
     let (wanted, overflow) = match action {
         Action::Get => return Ok(Some(old as i64)),
-        // The range check of the import's source server overflows for such a value, and treats it as too high.
+        // When importing, match the source server: its range check overflows for a very negative value, which it then
+        // saturates to the maximum.
         Action::Set(value, Overflow::Saturate)
             if rules == Rules::Importer
                 && width.signed

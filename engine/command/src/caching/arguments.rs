@@ -106,7 +106,8 @@ pub fn take_tags<'a>(
     check_tags(tags).map(|()| tags)
 }
 
-/// Checks that a key can get these annotations. `keeps_tags` is true if its present tags stay.
+/// Checks that the tags in `new` do not give the key more than `TAGS_MAX`. `keeps_tags` is true if its present tags
+/// stay.
 pub fn check_annotations(
     store: &mut Store,
     key: &Key<'_>,
@@ -123,7 +124,7 @@ pub fn check_annotations(
     Ok(())
 }
 
-/// Checks that these flags would reach every replica and region that gets the key's value.
+/// Checks that these memcached flags would reach every replica and region that gets the key's value.
 #[inline]
 pub fn check_flags(store: &Store, key: &Key<'_>, flags: u32) -> Result<(), CommandError> {
     if flags == 0 {

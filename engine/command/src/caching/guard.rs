@@ -18,7 +18,7 @@ const OUTBOX_IS_READ_ONLY: CommandError =
 /// # Errors
 /// Fails if the command would bypass a key's origin, write outside the key's home region, or store a non-integer in a
 /// class of counters. Also fails if a key has no URL at the origin, or its class has no memory left. A command that has
-/// been admitted (`Store::set_admitted`) is never refused.
+/// already been accepted as a whole (`Store::set_admitted`) is never refused.
 #[inline(always)]
 pub fn check_write(
     store: &Store,
@@ -29,7 +29,8 @@ pub fn check_write(
     check_write_across_lanes(store, ClassSet(0), spec, args, database)
 }
 
-/// Checks a command that also writes on other lanes, which have no memory left for the classes `full_elsewhere`.
+/// Like `check_write`, for a command that also writes on other lanes. `full_elsewhere` holds the classes that have no
+/// memory left on those lanes.
 ///
 /// # Errors
 /// As for `check_write`.
@@ -145,10 +146,10 @@ fn check_key(
     Ok(())
 }
 
-/// Checks a write whose condition has been met.
+/// Checks that a conditional write, such as SET NX, may go ahead after the cached state has met its condition.
 ///
 /// # Errors
-/// The key is not cached, and may have a value at the origin that the write would reach.
+/// Fails if the key is not cached but may have a value at its origin, which the write would overwrite.
 #[inline]
 pub(crate) fn check_condition(store: &mut Store, key: &Key<'_>) -> Result<(), CommandError> {
     let terms = LeaseTerms { holder: Holder::Origin, lease_ms: 0, stale_ms: 0, only_looks: true };

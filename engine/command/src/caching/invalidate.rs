@@ -1,4 +1,5 @@
-//! Implements `INVALIDATE KEYS`, and parses the commands that every lane runs as a job (`Flags::JOB`).
+//! Implements `INVALIDATE KEYS`, and parses jobs, which are commands that every lane runs on its own keys
+//! (`Flags::JOB`).
 
 use ringlane_base::wire::read_whole;
 use ringlane_store::Classes;
@@ -15,13 +16,13 @@ const KEYS_MAX: usize = 1024;
 /// A parsed command that every lane runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Job {
-    /// Invalidate these tags, once every key has been tagged with its class.
+    /// Invalidate these tags. The job first waits until every key has the tag that stands for its class.
     Tags(Vec<Vec<u8>>),
     Pattern(Vec<u8>),
     /// Apply invalidations that travel between regions.
     Round(Box<Round>),
     Refused(RefusedJob),
-    /// Report the key patterns.
+    /// Collect the statistics of key patterns for the `PATTERNS` command.
     Census,
     /// Wait until this version of the classes applies to all keys, and then reply with `count`, or with OK if it is
     /// None.
@@ -32,7 +33,7 @@ pub enum Job {
 }
 
 impl Job {
-    /// Checks a client's command before it goes to the lanes.
+    /// Validates a client's job before it is sent to the lanes, and refuses the internal `REGION INVALIDATE`.
     pub fn check_from_client(args: Args<'_>, classes: &Classes) -> Result<(), CommandError> {
         if args.get(1).is_some_and(|it| is(it, "invalidate")) {
             return Err(CommandError::Fixed("ERR REGION INVALIDATE is internal: use INVALIDATE"));
@@ -66,7 +67,8 @@ impl Job {
     }
 }
 
-/// Refuses a job. This handler is reached only where jobs cannot run, such as in a transaction.
+/// The handler in the command table for jobs. Lanes run a `Job` without calling it, so it is reached only where jobs
+/// cannot run, such as in a transaction, and always fails.
 pub fn refuse_job(_: &mut Context<'_>) -> Result<(), CommandError> {
     Err(CommandError::Fixed("ERR Command not allowed inside a transaction"))
 }

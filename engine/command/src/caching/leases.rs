@@ -1,4 +1,4 @@
-//! Implements the `LEASE` commands, and plain reads in classes that have a lease or an origin.
+//! Implements the `LEASE` commands, and ordinary reads such as GET in classes that have a lease or an origin.
 
 use ringlane_base::{Database, Millis};
 use ringlane_store::{
@@ -16,7 +16,8 @@ use crate::{CommandError, Context, Wait, Waiting};
 /// The duration of the lease for a load from an origin. It exceeds the longest wait in the origin's queue plus the
 /// longest call.
 const LOAD_MS_MAX: u64 = 65_000;
-/// The most loads that a read waits for: the running one, and one more if that one's lease is voided.
+/// A read waits for at most this many loads from the origin: the running one, and one more if that one's lease is
+/// voided.
 const AWAITED_LOADS_MAX: u64 = 2;
 
 pub fn origin_error(reason: &str) -> CommandError {
@@ -46,8 +47,8 @@ fn wait(
     }
 }
 
-/// Applies the lease or origin of the key's class to a plain read. Returns true if the reply has been written.
-/// `takes_lease` is false for MGET.
+/// Applies the lease or origin of the key's class to an ordinary read such as GET. Returns true if the reply has been
+/// written. `takes_lease` is false for reads that must not take the lease of a missing key, such as MGET.
 #[inline(always)]
 pub fn answer_by_class(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, CommandError> {
     if context.store.classes().uses(ClassUses::FILLS) {
@@ -84,7 +85,8 @@ fn fill_miss(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, Comma
     if lease_ms == 0 || !takes_lease {
         return Ok(false);
     }
-    // The lease is taken only on the command's second attempt, after which the lane reports it to the connection.
+    // The first attempt takes no lease. If one is needed, it returns `Offload` and the command runs again, because only
+    // after that second attempt does the lane tell the connection that it holds a lease.
     let is_early = context.waiting == Waiting::Later;
     let (holder, only_looks) = (Holder::PlainClient(context.client), only_looks || is_early);
     match context.store.lease(&key, LeaseTerms { holder, lease_ms, stale_ms, only_looks }) {
@@ -102,7 +104,8 @@ fn fill_miss(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, Comma
     Ok(miss(context, &key))
 }
 
-/// Handles a plain read in a class with an origin. Returns true if the reply has been written.
+/// Handles an ordinary read in a class with an origin, and blocks it while a missing value is loaded. Returns true if
+/// the reply has been written.
 fn load(context: &mut Context<'_>, key: &Key<'_>, terms: LeaseTerms) -> Result<bool, CommandError> {
     let now = context.store.now().steady;
     let end = match context.store.lease(key, terms) {
@@ -116,8 +119,8 @@ fn load(context: &mut Context<'_>, key: &Key<'_>, terms: LeaseTerms) -> Result<b
     Err(origin_error("the value was not loaded in time, or too many reads are waiting"))
 }
 
-/// Replies to a read whose value could not be cached. An undelivered write of the key is served from the outbox, which
-/// needs no memory. Otherwise the read fails.
+/// Replies to a read whose value could not be loaded into the cache. If the outbox has a value for the key that the
+/// origin has not yet received, it is returned, which needs no memory. Otherwise the read fails.
 fn answer_failure(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -136,7 +139,8 @@ fn miss(context: &mut Context<'_>, key: &Key<'_>) -> bool {
     true
 }
 
-/// Refuses a read that would load its key, because a null would claim that the origin has no value.
+/// On a node without a Raft majority, fails a read that would have to load its key from the origin. A null reply would
+/// wrongly claim that the origin has no value.
 fn refuse_load(context: &mut Context<'_>, key: &Key<'_>) -> Result<(), CommandError> {
     let class = context.store.classes().find(key.bytes);
     let loads = key.database == Database(0) && class.is_some_and(|it| it.1.origin.is_some());
@@ -202,7 +206,7 @@ fn get_or_lease(
         Lookup::Miss(token) => ("miss", Some(token)),
         Lookup::Absent => ("absent", None),
         Lookup::Failed(reason) => {
-            // An undelivered write can be served from the outbox, even if there is no memory to cache it.
+            // A value that still waits for the origin can be served from the outbox, even without memory to cache it.
             context.store.count_miss(&key);
             let value = context.store.undelivered(&key).and_then(|write| write.value);
             let value = value.ok_or_else(|| origin_error(&reason))?;
@@ -222,7 +226,8 @@ fn get_or_lease(
     context.reply.array(3);
     context.reply.bulk(state.as_bytes());
     if names_lease && state == "busy" {
-        // The identifier is not the token, so that no client mistakes the lease for its own.
+        // With AGAIN, a `busy` reply identifies the current lease in place of the value. The token's bits are inverted,
+        // so that no client mistakes the lease for its own.
         write_stamp(context.reply, context.store.lease_token(&key).map(|it| Stamp(!it.0)));
     } else {
         write_value(context.reply, context.store.get(&key))?;

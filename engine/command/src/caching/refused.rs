@@ -1,4 +1,4 @@
-//! Parses the commands on the writes that origins have refused.
+//! Parses `CLASS REFUSED`, `CLASS RETRY` and `CLASS DISCARD`, which manage the writes that origins have refused.
 
 use super::invalidate::check_key_count;
 use crate::parse::{self, is};
@@ -7,7 +7,7 @@ use crate::{Args, CommandError};
 const COUNT_DEFAULT: u16 = 100;
 const COUNT_MAX: u16 = 1000;
 
-/// An operation that every lane applies to its refused writes.
+/// An operation that every lane applies to those of its writes that an origin has refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RefusedJob {
     /// List the oldest refused writes, up to this count.
@@ -52,7 +52,7 @@ fn selection(args: Args<'_>) -> Result<Selection, CommandError> {
     match args.from(2) {
         [word] if is(word, "all") => Ok(Selection::All),
         [word, keys @ ..] if is(word, "keys") && !keys.is_empty() => {
-            // Without the command's name, the keys start at index 2, as in `INVALIDATE KEYS`.
+            // `check_key_count` expects the keys at index 2, as in `INVALIDATE KEYS`, so the first argument is dropped.
             check_key_count(Args::new(args.from(1), &[]))?;
             Ok(Selection::Keys(keys.iter().map(|key| key.to_vec()).collect()))
         }

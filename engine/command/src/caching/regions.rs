@@ -45,7 +45,8 @@ pub fn check_regions(
     if value.is_some_and(|it| parse_integer(it).is_none()) { Err(NOT_A_COUNTER) } else { Ok(()) }
 }
 
-/// Checks that a lock or a rate limit, which any region may write, does not replace a value whose home is elsewhere.
+/// Checks that a lock or a rate limit, which any region may write, does not replace a value that only another region
+/// may write (the class option `home`).
 pub fn check_unclassed(store: &Store, key: &Key<'_>) -> Result<(), CommandError> {
     if let Some((_, class)) = store.classes().find(key.bytes)
         && let Some(home) = store.foreign_home(class)
@@ -56,7 +57,7 @@ pub fn check_unclassed(store: &Store, key: &Key<'_>) -> Result<(), CommandError>
     Ok(())
 }
 
-/// Checks that the value of `from` may be renamed, moved or copied to `to`.
+/// Refuses to rename, move or copy a non-integer from `from` to `to` if the class of `to` has `regions sum`.
 pub fn check_carried(store: &mut Store, from: &Key<'_>, to: &Key<'_>) -> Result<(), CommandError> {
     if store.is_counter(to.bytes) && store.peek(from).is_some_and(|it| it.integer().is_none()) {
         return Err(NOT_A_COUNTER);

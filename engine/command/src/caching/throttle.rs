@@ -70,7 +70,7 @@ pub fn throttle(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut debt_ns = (full_at_ns.max(0) as u64).saturating_sub(now_ns);
     let mut used = debt_ns.div_ceil(interval_ns);
     let is_limited = used + quantity > limit;
-    // The debt of a limited request exceeds `spare * interval_ns`, so this cannot overflow.
+    // A request is limited only if `debt_ns` exceeds `spare * interval_ns`, so this arithmetic cannot overflow.
     let retry_ns = limit
         .checked_sub(quantity)
         .filter(|_| is_limited)
@@ -79,7 +79,7 @@ pub fn throttle(context: &mut Context<'_>) -> Result<(), CommandError> {
         debt_ns = debt_ns.saturating_add(quantity.saturating_mul(interval_ns));
         used += quantity;
         let full_at_ns = i64::try_from(now_ns.saturating_add(debt_ns)).map_err(|_| OUT_OF_RANGE)?;
-        // The expiry follows the steady clock, so that no client stays limited when the wall clock is set back.
+        // The expiry uses the monotonic clock, so that no client stays limited when the wall clock is set back.
         let expiry = Expiry::At(Due::after(debt_ns.div_ceil(NS_PER_MS), now));
         context.store.set_with(&key, NewValue::Integer(full_at_ns), expiry, Intent::RateLimit)?;
         context.notify(NoticeClasses::STRING, "set", &key);

@@ -15,9 +15,10 @@ const LATITUDES: Range = Range { min: -85.051_128_78, max: 85.051_128_78 };
 const STANDARD_LATITUDES: Range = Range { min: -90.0, max: 90.0 };
 /// The earth's radius in metres.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
-/// Half of the equator's length in the projection, in metres: a radius that reaches everywhere.
+/// Half of the equator's length in the Mercator projection, in metres. A search of this radius covers the whole map.
 const MERCATOR_MAX: f64 = 20_037_726.37;
-/// The latitudes at which cells become too narrow. A search uses cells one step coarser beyond each of them.
+/// Cells get narrower towards the poles. For each of these latitudes that its centre lies beyond, a search uses cells
+/// of twice the size.
 const NARROW_LATITUDES: [f64; 2] = [66.0, 80.0];
 const RADIANS_PER_DEGREE: f64 = PI / 180.0;
 /// The base-32 alphabet of geohash strings.
@@ -88,7 +89,7 @@ impl Point {
         LONGITUDES.contains(self.longitude) && LATITUDES.contains(self.latitude)
     }
 
-    /// Decodes a score as the centre of its smallest cell.
+    /// Decodes a score, which is a 52-bit geohash, as the centre of the cell that it identifies.
     pub fn of_score(score: f64) -> Self {
         Cell::of_bits(score as u64, STEP_MAX).middle()
     }
@@ -153,7 +154,7 @@ impl Point {
     }
 }
 
-/// One of `4^step` cells of the map.
+/// A cell of the grid that divides the map into `2^step` columns and `2^step` rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cell {
     longitude: u32,
@@ -315,7 +316,7 @@ impl Area<'_> {
         )
     }
 
-    /// Estimates the precision at which nine cells cover the area, from the radius of its bounding circle.
+    /// Estimates the bits per coordinate at which 3 by 3 cells cover the area, from the radius of its bounding circle.
     fn step(self) -> u8 {
         let mut radius = match *self.shape {
             Shape::Circle { radius } => radius,

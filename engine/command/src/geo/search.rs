@@ -14,7 +14,7 @@ use crate::{Args, CommandError, Context, Reply, Rules};
 /// The most bytes of the command's name that an error message quotes. Every name fits.
 const NAME_BYTES_MAX: usize = 32;
 
-/// The cost of computing a member's distance, in units of returning one element.
+/// The cost of computing a member's distance, as a multiple of the cost of returning one element.
 const VISITS: usize = 2;
 /// The number of polygon vertices that cost as much to check as one member costs to return.
 const CORNERS_PER_VISIT: usize = 8;
@@ -98,7 +98,7 @@ struct Request {
     count: Option<usize>,
     /// The argument index of the destination key.
     store_at: Option<usize>,
-    /// The destination's scores are distances.
+    /// `STOREDIST`: the stored scores are distances instead of geohashes.
     store_distances: bool,
 }
 
@@ -226,7 +226,7 @@ impl Request {
         Some(())
     }
 
-    /// Parses COUNT, and returns the number of its values. Any other option is a syntax error.
+    /// Parses COUNT, and returns the number of arguments that it takes. Any other option is a syntax error.
     fn set_count(&mut self, args: Args<'_>, at: usize) -> Result<usize, CommandError> {
         match args.from(at) {
             [option, count, ..] if is(option, "count") => {
@@ -241,7 +241,7 @@ impl Request {
         }
     }
 
-    /// Parses an option of GEORADIUS, and returns the number of its values.
+    /// Parses an option of GEORADIUS, and returns the number of arguments that it takes.
     fn set_store_option(
         &mut self,
         args: Args<'_>,
@@ -258,7 +258,7 @@ impl Request {
         self.set_count(args, at)
     }
 
-    /// Parses an option of GEOSEARCH, and returns the number of its values.
+    /// Parses an option of GEOSEARCH, and returns the number of arguments that it takes.
     fn set_search_option(
         &mut self,
         args: Args<'_>,
@@ -345,7 +345,7 @@ impl Request {
         }
     }
 
-    /// Estimates the cost of the search, in units of returning one element.
+    /// Estimates the cost of the search, as a multiple of the cost of returning one element.
     fn visits(&self, set: SortedView<'_>) -> usize {
         let Some(area) = self.area() else { return 0 };
         let rank = |score| set.rank_of(Edge::Score { score, behind: false });
@@ -443,8 +443,10 @@ fn search(context: &mut Context<'_>, form: Form, may_store: bool) -> Result<(), 
     store_members(context, &to, members.iter().map(|(member, score)| (&member[..], *score)), event)
 }
 
-/// `GEOSEARCH key FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit | BYBOX width
-/// height unit`, or `GEOSEARCH key BYPOLYGON num-vertices longitude latitude …`, `[ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`
+/// `GEOSEARCH key area [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`
+///
+/// The area is either `BYPOLYGON num-vertices longitude latitude …`, or a centre (`FROMMEMBER member` or
+/// `FROMLONLAT longitude latitude`) with a shape (`BYRADIUS radius unit` or `BYBOX width height unit`).
 pub fn geosearch(context: &mut Context<'_>) -> Result<(), CommandError> {
     search(context, Form::Search, false)
 }

@@ -14,7 +14,8 @@ use crate::{Args, CommandError, Context, Rules};
 /// The latest expiry of a field, which is 46 bits of milliseconds as in Redis. Valkey has no limit.
 const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 
-/// Parses `FIELDS numfields field …` directly after the key. Valkey accepts any argument in place of FIELDS.
+/// Parses `FIELDS numfields field …` directly after the key. In an import, any word may stand in place of FIELDS,
+/// because Valkey accepts that.
 fn fields(args: Args<'_>, rules: Rules) -> Result<&[&[u8]], CommandError> {
     const NOT_POSITIVE: CommandError =
         CommandError::Fixed("ERR Number of fields must be a positive integer");
@@ -395,7 +396,7 @@ pub fn hgetex(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Which fields `HSETEX` may set.
+/// The condition that `HSETEX` places on the existence of its fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Presence {
     Any,

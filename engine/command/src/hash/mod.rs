@@ -128,7 +128,7 @@ pub fn hgetall(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Checks the cost of returning these fields' values against the handler's limits.
+/// Returns `CommandError::Offload` if replying with these fields' values is too much work for one turn.
 pub(crate) fn claim_values(
     limits: HandlerLimits,
     view: Option<HashView<'_>>,
@@ -139,7 +139,7 @@ pub(crate) fn claim_values(
     limits.claim_each(0, hash.bytes(), values.map(|value| value.len()))
 }
 
-/// Checks the cost of scanning the whole hash against the handler's limits.
+/// Returns `CommandError::Offload` if reading the whole hash is too much work for one turn.
 fn claim_all(limits: HandlerLimits, view: Option<HashView<'_>>) -> Result<(), CommandError> {
     view.map_or(Ok(()), |hash| limits.claim_of(hash.len(), hash.len(), hash.bytes()))
 }
@@ -200,7 +200,8 @@ pub fn hexists(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `HLEN key`
 pub fn hlen(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    // Only the primary removes expired fields, and a replica may have no primary for a long time.
+    // Only the primary removes expired fields, and a replica may have no primary for a long time. Replicas and scratch
+    // stores therefore count the live fields instead of using the stored length.
     let is_replica =
         !context.store.is_primary_of(Shard::of(key.slot)) || context.store.is_scratch();
     let now = context.store.expiry_now();
@@ -316,7 +317,8 @@ pub fn hrandfield(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Checks the cost of returning these fields, and optionally their values, against the handler's limits.
+/// Returns `CommandError::Offload` if replying with these fields, and optionally their values, is too much work for one
+/// turn.
 fn claim_shown(
     limits: HandlerLimits,
     view: Option<HashView<'_>>,
@@ -352,7 +354,7 @@ fn choose<'a>(
     count: usize,
     rng: &mut fastrand::Rng,
 ) -> Vec<(Item<'a>, Item<'a>)> {
-    // With expired fields, fewer than `count` may be live, and this loop would never end.
+    // This loop is not used if any field can expire: with fewer than `count` live fields, it would never end.
     if hash.next_expiry().is_none() && is_small_sample(count, hash.len()) {
         let mut chosen = Vec::with_capacity(count);
         let mut seen = std::collections::HashSet::with_capacity(count);
@@ -398,7 +400,7 @@ pub fn hscan(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Ok(());
     };
     let request = ScanRequest::parse_fields(cursor, context.args.from(3))?;
-    // A scan hashes every field that it visits, even if the field is not returned.
+    // A scan hashes every field that it visits, so even those that are not returned count towards its cost.
     context.limits.claim_of(request.count.min(hash.len()), hash.len(), hash.bytes())?;
     let mut found = Vec::new();
     let next = hash.scan(request.cursor, request.count, &mut |field, value| {

@@ -10,7 +10,7 @@ use crate::hyperloglog::registers::{Corrupted, Registers, Sketch};
 use crate::strings::{already_shares, with_bytes};
 use crate::{CommandError, Context};
 
-/// The cost of merging one sketch, in units of returning one element.
+/// The cost of merging one sketch (`HyperLogLog` value), as a multiple of the cost of returning one element.
 const VISITS_PER_SKETCH: usize = 64;
 
 const NOT_A_SKETCH: CommandError =
@@ -44,8 +44,8 @@ fn put(store: &mut Store, key: &Key<'_>, sketch: &Sketch) -> Result<(), OutOfMem
     store.set(key, NewValue::Text(sketch.bytes()), Expiry::Keep)
 }
 
-/// Whether the cached estimate may be updated locally. GET exposes it, so it must stay equal in all regions that have a
-/// copy.
+/// Whether this region may by itself change the estimate that is cached in the value's header. It may not if the key is
+/// copied between regions, because GET must return the same bytes in all of them.
 fn has_own_estimate(store: &Store, key: &Key<'_>) -> bool {
     store.sharing(key.bytes) != RegionMode::Copy
 }

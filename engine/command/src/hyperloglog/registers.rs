@@ -122,7 +122,7 @@ fn dense_position(index: usize) -> (usize, u32) {
 
 fn dense_get(registers: &[u8], index: usize) -> u8 {
     let (at, shift) = dense_position(index);
-    // The last register ends with the last byte.
+    // A register may span two bytes, but the last register has no second byte.
     let next = registers.get(at + 1).copied().unwrap_or(0);
     (u16::from_le_bytes([registers[at], next]) >> shift) as u8 & 0x3f
 }
@@ -348,7 +348,7 @@ impl Default for Registers {
 impl Registers {
     /// Estimates the number of distinct elements.
     pub fn estimate(&self) -> u64 {
-        /// 1 / (2 ln 2), the limit of the correction for many registers.
+        /// 1 / (2 ln 2), which is the limit of the bias correction factor as the number of registers grows.
         const ALPHA: f64 = 0.5 / std::f64::consts::LN_2;
         let mut histogram = [0_u32; 64];
         for &value in self.0.iter() {

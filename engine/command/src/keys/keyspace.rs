@@ -11,13 +11,13 @@ use crate::{Args, CommandError, Context, Merge, Reply};
 pub const SCAN_KEYS_MAX: usize = 2048;
 /// The default of COUNT.
 const SCAN_KEYS_DEFAULT: usize = 10;
-/// The number of keys that KEYS scans between its caller's checks of the time limit.
+/// The number of keys that KEYS scans in one step. The caller checks its time limit between steps.
 pub const KEYS_STEP: usize = 1024;
 
 /// Tells whether a restricted user may learn the name of a key.
 pub type Visible<'a> = &'a dyn Fn(&[u8]) -> bool;
 
-/// The handler of a command that lists keys, for a restricted user.
+/// A variant of a key-listing command's handler that shows only the keys that a restricted user may see.
 pub type FilteredHandler = fn(&mut Context<'_>, Visible<'_>) -> Result<(), CommandError>;
 
 /// Returns the `FilteredHandler` of KEYS, SCAN or RANDOMKEY, and None for all other commands.
@@ -63,8 +63,8 @@ pub fn flushall(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Flushes the store unless it is passive. A passive store, such as that of a loading cluster node, is not the primary
-/// of any key.
+/// Flushes the store unless it is passive, which means that it is not the primary of any key (for example on a cluster
+/// node that is still loading).
 fn flush(store: &mut Store, database: Option<Database>) {
     if !store.is_passive() {
         store.flush(database);
@@ -108,7 +108,8 @@ pub fn swapdb(context: &mut Context<'_>) -> Result<(), CommandError> {
         if [a, b].contains(&Database(0)) {
             context.store.return_outboxes(if a == Database(0) { b } else { a });
         }
-        // This finds the outboxes that an older version has left in another database.
+        // Start a background walk over all keys, which finds outboxes that an older version of Ringlane has left in a
+        // database other than 0.
         context.store.begin_marking(None);
     }
     context.reply.simple("OK");

@@ -13,7 +13,7 @@ use crate::caching::regions::check_carried;
 use crate::parse::{self, is};
 use crate::{Args, CommandError, Context};
 
-/// Deletes a key, also at its origin. Returns whether the cache had it.
+/// Deletes a key, and queues the deletion for its origin if its class writes to one. Returns whether the key existed.
 #[inline]
 pub(crate) fn delete(context: &mut Context<'_>, key: &Key<'_>) -> bool {
     let removed = context.store.remove(key, Removal::Deleted);

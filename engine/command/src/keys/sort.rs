@@ -1,9 +1,10 @@
 //! Implements SORT and `SORT_RO`, which order the elements of a list, set or sorted set by value or by other keys.
 //!
-//! The patterns of BY and GET name keys that routing cannot see. If the caller looks keys up (`Lookups`), they may
-//! be any keys, and the command continues as it receives their values. Otherwise the command reads its own store. A
-//! store with every slot has all those keys, the store of one of several lanes has those with the sorted key's hash
-//! tag, and a scratch store with only the declared keys has none.
+//! The patterns of BY and GET name keys that are unknown when the command is routed. If the caller provides `Lookups`,
+//! they may be any keys: the command asks the caller for their values, and continues once it has them. Otherwise the
+//! command reads its own store, which limits the patterns. A store with every slot allows all patterns, the store of
+//! one of several lanes allows those with the sorted key's hash tag, and a scratch store, which has only the declared
+//! keys, allows none.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -242,7 +243,8 @@ fn resolve_lookups(
         let field = lookups.name(index, &mut name);
         let key = context.store.key(context.database, &name);
         if context.store.has_values_to_fetch() && context.store.fetch_len(&key).is_some() {
-            // The lane looks the keys up, and can wait for the disk meanwhile.
+            // The value is cold, or long and compressed. `Offload` reruns the command with lookups by the lane, which
+            // can wait until the value is readable.
             return Err(CommandError::Offload);
         }
         if context.store.has_had_dictionaries() {
@@ -278,8 +280,8 @@ fn begin(
     lookups.ask(Stage::Chosen, chosen, options.answers())
 }
 
-/// Checks the cost of the sort against the handler's limits. Sorting an element costs twice as much as returning it,
-/// and lookups in this store are added.
+/// Returns `CommandError::Offload` if the sort is too much work for one turn. Sorting an element counts twice as much
+/// as returning it, and each lookup in this store counts once.
 fn claim(
     context: &mut Context<'_>,
     key: &Key<'_>,

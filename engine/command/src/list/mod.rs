@@ -15,7 +15,7 @@ use crate::{CommandError, Context, Reply, Rules};
 /// The most bytes that a list element needs besides its data, for the lengths that allow iterating in both directions.
 const ELEMENT_OVERHEAD: usize = 10;
 
-/// The number of comparisons that cost as much as returning one element.
+/// Comparing this many list elements costs as much as returning one.
 pub(crate) const COMPARISONS_PER_ELEMENT: usize = 8;
 
 /// Estimates the most bytes by which a list grows when these elements are added.
@@ -178,7 +178,7 @@ pub(crate) fn pop_one(
     Ok(())
 }
 
-/// Checks the cost of popping `count` elements against the handler's limits.
+/// Returns `CommandError::Offload` if popping `count` elements is too much work for one turn.
 pub(crate) fn claim_pop(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -287,7 +287,7 @@ pub fn lset(context: &mut Context<'_>) -> Result<(), CommandError> {
     let length = peek(context.store, &key)?.ok_or(CommandError::NoSuchKey)?.len();
     let index = match (parse::integer(&context.args[2])?, context.rules()) {
         (index, Rules::Client) => index,
-        // Since Redis 7.2, only the lowest 32 bits count.
+        // When importing, match the source server: since Redis 7.2, only the lowest 32 bits of the index count.
         (index, Rules::Importer) => (index as i32).into(),
     };
     let index = resolve_index(index, length).filter(|&index| index < length);

@@ -86,7 +86,7 @@ fn move_element(
             return Err(CommandError::WrongDestination);
         }
         context.store.edit::<List, _>(&to, grows, |list| list.push(ends.to, &element))?;
-        // The push may have evicted the source list. Then only the moved element survives.
+        // The push may have evicted the source list to make room, in which case there is nothing left to pop.
         if peek(context.store, &from)?.is_some() {
             context.store.edit::<List, _>(&from, 0, |list| list.pop_with(ends.from, |_| ()))?;
         }

@@ -135,7 +135,8 @@ pub fn lrem(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let runs = match list::peek(context.store, &key)? {
         Some(list) => {
-            // Each run is removed separately, which shifts the elements after it, so every element counts at full cost.
+            // Each run of matches is removed separately, which shifts the elements after it. The estimate therefore
+            // counts every element as if it were returned, and not just compared.
             context.limits.claim_of(list.len(), list.len(), list.bytes())?;
             matches(list, element, count < 0, most)
         }

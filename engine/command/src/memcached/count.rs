@@ -76,7 +76,7 @@ fn next_state(
     Ok((if decrements { old.saturating_sub(delta) } else { old.wrapping_add(delta) }, Expiry::Keep))
 }
 
-/// As in memcached, only the first word of the value has to be a number.
+/// Parses a value as a counter. As in memcached, only its first word has to be a number.
 fn counter_of(value: Value<'_>) -> Option<u64> {
     match value {
         Value::Integer(integer) => u64::try_from(integer).ok(),

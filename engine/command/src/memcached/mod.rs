@@ -1,14 +1,15 @@
 //! Implements the four commands into which `net/memcached` translates memcached's requests.
 //!
-//! Their options are one argument, and what they report is one status line. Both are letters that may each be followed by a
-//! decimal number, such as `F5T60c`. `options.rs` and `report.rs` list the letters.
+//! Each command takes all its options in one argument, and returns the item's metadata in one status line, the report.
+//! Both consist of letters that may each be followed by a decimal number, such as `F5T60c`. `options.rs` and
+//! `report.rs` list the letters.
 //!
 //! | reply | meaning |
 //! |---|---|
 //! | null | The key is missing or holds another type. |
-//! | a status | This is a report. |
-//! | a status and a string, in an array | These are a report and the value. |
-//! | a string | This is a value with the flags 0, about which there is nothing to report. |
+//! | a status | The report, without a value. |
+//! | a status and a string, in an array | The report and the value. |
+//! | a string | The value alone, if its flags are 0 and there is nothing else to report. |
 
 mod count;
 mod options;
@@ -36,7 +37,7 @@ fn cas_of(item: &Item<'_>) -> u64 {
     item.stamp.map_or_else(|| digest().max(1), |stamp| stamp.0)
 }
 
-/// The annotations of a write that gives its key a stamp.
+/// Returns the annotations with which a write gives its key a stamp (the CAS value) and, optionally, memcached flags.
 #[inline]
 fn stamped(flags: Option<u32>) -> Annotations<'static> {
     Annotations { is_versioned: true, flags, ..Annotations::default() }

@@ -42,7 +42,7 @@ pub enum Mode {
     Append,
     Prepend,
     Delete,
-    /// Nothing is stored, because the value turned out to be malformed.
+    /// Nothing is stored. The translator uses this if it has begun the command and then finds the data block malformed.
     Cancel,
 }
 
@@ -53,18 +53,20 @@ bitflags! {
         const REPORTS_TTL = 1 << 1;
         const REPORTS_SIZE = 1 << 2;
         const REPORTS_USE = 1 << 3;
-        /// The reader understands stale values and leases.
+        /// Report whether the value is stale and whether this reader has won its lease (memcached's `X`, `W` and `Z`).
         const REPORTS_LEASE = 1 << 4;
         const OMITS_VALUE = 1 << 5;
         const LEAVES_NO_TRACE = 1 << 6;
         /// The read is part of a multi-key request, so it neither takes nor awaits the lease of a class.
         const AMONG_MANY = 1 << 7;
-        /// A deletion, or a write with an outdated CAS value, leaves a stale value.
+        /// A deletion, or a write with an outdated CAS value, marks the item as stale instead of removing it or
+        /// failing.
         const INVALIDATES = 1 << 8;
-        /// A deletion leaves an empty value.
+        /// A deletion replaces the value with an empty one instead of removing the item.
         const EMPTIES = 1 << 9;
         const DECREMENTS = 1 << 10;
-        /// This flag and the next mean that `t` or `R`, respectively, precedes `T`, and so refers to the old expiry.
+        /// The letter `t` (report the TTL) precedes `T` (set the TTL), so it refers to the old expiry.
+        /// `REFRESHES_BY_OLD_TTL` says this of `R` (the threshold for a refresh).
         const REPORTS_OLD_TTL = 1 << 11;
         const REFRESHES_BY_OLD_TTL = 1 << 12;
     }
@@ -76,13 +78,14 @@ pub struct Options {
     switches: Switches,
     pub flags: u32,
     pub ttl: Option<Time>,
-    /// A missing key is created or leased until this time.
+    /// `N`: on a miss, the key is created, or its lease is taken, with this expiry.
     pub if_missing: Option<Time>,
-    /// The expiry of a new item, from whichever of `N` and `T` appears last.
+    /// The expiry of a new item, from whichever of the letters `N` (`if_missing`) and `T` (`ttl`) appears last.
     pub first_ttl: Time,
-    /// The TTL that `t` reports for a new item if `N` or `T` follows it, because memcached applies flags in order.
+    /// The TTL to report for a new item if `t` (report the TTL) precedes an `N` or `T` that sets it. memcached applies
+    /// its flags in order, so it reports the TTL as of that point.
     pub early_ttl: Option<Time>,
-    /// A value that expires before this time is leased.
+    /// `R`: if the value expires before this time, one reader gets the lease to refresh it early.
     pub refresh: Option<Time>,
     pub cas: Option<u64>,
     pub delta: Option<u64>,
@@ -92,7 +95,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Parses argument `index`, which is optional and the last.
+    /// Parses the options in argument `index`, which may be absent and must otherwise be the last argument.
     #[inline]
     pub fn parse(args: Args<'_>, index: usize) -> Result<Self, CommandError> {
         let mut options = Self::default();

@@ -57,7 +57,8 @@ fn read_in_detail(
     };
     let new = options.ttl.map_or(old, |ttl| ttl.due(now));
     let expiry_for = |uses_old| if options.has(uses_old) { old } else { new };
-    // A new expiry may change the stamp, so it comes before the reply, unless it removes the value.
+    // Setting the expiry may change the stamp (the CAS value), so it is done before the reply is written. An expiry in
+    // the past removes the value, so it is set afterwards.
     let removes = options.ttl.is_some() && new.is_some_and(|at| at.is_due(now));
     if options.ttl.is_some() && !removes {
         change_expiry(context, key, new);
@@ -120,7 +121,8 @@ fn send_item(
     write_value(reply, Some(item.value))
 }
 
-/// A reader that asks for the lease of a missing key sees an empty item, whose CAS value is the token.
+/// Replies to a read of a missing key. A reader that asks for the lease (`N`) gets an empty item whose CAS value is the
+/// lease's token, and any other reader gets null.
 fn answer_miss(
     context: &mut Context<'_>,
     key: &Key<'_>,
@@ -135,7 +137,7 @@ fn answer_miss(
         Some(Lookup::Busy(end) | Lookup::Own(end)) => {
             (Field::LeaseBusy, Some(Due::after(end.since(now.steady), now)))
         }
-        // A write that waits for its origin may have been brought back into the cache.
+        // Asking for the lease may have restored the key from the outbox, which has the writes that the origin lacks.
         Some(Lookup::Hit | Lookup::Stale(_)) => {
             return send_item(context.reply, context.store.peek_item(key), options, &mut report);
         }
@@ -147,7 +149,8 @@ fn answer_miss(
     send_item(context.reply, Some(item), options, &mut report)
 }
 
-/// Decides whether this reader refreshes a value. Without leases every reader does, because otherwise none might.
+/// Returns `LeaseWon` if this reader should refresh the value, and `LeaseBusy` if another reader or the origin will. If
+/// this store cannot grant leases, every reader wins, because otherwise none might refresh it.
 fn lease_refresh(context: &mut Context<'_>, key: &Key<'_>, end: Option<Due>) -> Field {
     let has_origin =
         context.store.classes().find(key.bytes).is_some_and(|it| it.1.origin.is_some());
@@ -158,7 +161,8 @@ fn lease_refresh(context: &mut Context<'_>, key: &Key<'_>, end: Option<Due>) -> 
     }
 }
 
-/// Takes the key's lease unless another reader has it. Returns None if this store does not keep the key's leases.
+/// Takes the key's lease unless another reader has it. Returns None if this store cannot grant it: on a replica, in a
+/// scratch store, or on a node without a Raft majority.
 pub(super) fn lease(context: &mut Context<'_>, key: &Key<'_>, end: Option<Due>) -> Option<Lookup> {
     let store = &mut *context.store;
     let lease_ms = end.map_or(LEASE_MS_MAX, |at| at.left_ms(store.now()).clamp(1, LEASE_MS_MAX));

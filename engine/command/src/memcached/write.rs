@@ -69,7 +69,8 @@ pub fn store(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Removes the value that a refused write would have replaced or invalidated, because its client may not read the error.
+/// Removes the old value after a write that should have replaced or invalidated it has run out of memory. The client
+/// may never read the error, and would then keep getting the outdated value.
 #[cold]
 fn drop_outdated(context: &mut Context<'_>, key: &Key<'_>, options: &Options) {
     let is_outdated = matches!((options.mode, options.cas), (Mode::Set, None) | (Mode::Delete, _));
@@ -128,7 +129,7 @@ fn put(context: &mut Context<'_>, key: &Key<'_>, expiry: Expiry, options: &Optio
     put_with(context, key, value, expiry, Some(stamped(Some(options.flags)))).map(Ok)
 }
 
-/// Neither `add` nor `replace` overwrites a key of another type.
+/// Implements memcached's `add` and `replace`. Neither overwrites a key that holds another type than a string.
 fn put_by_presence(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcome {
     let is_hidden = context.store.is_leased_to(key, context.client);
     let is_allowed = match context.store.peek_shape(key).filter(|_| !is_hidden) {
@@ -157,7 +158,8 @@ fn swap(context: &mut Context<'_>, key: &Key<'_>, cas: u64, options: &Options) -
     let outcome = put(context, key, Expiry::Keep, options)?;
     context.store.mark_stale(key);
     if was_leased {
-        // The write has voided the lease, but its holder is still computing.
+        // The write has voided the lease, but its holder is still computing the value. Take the lease again, so that no
+        // other reader starts to compute it too.
         let end = context.store.expiry(key).flatten();
         lease(context, key, end);
     }
@@ -232,7 +234,8 @@ fn remove(context: &mut Context<'_>, key: &Key<'_>, options: &Options) -> Outcom
         let expiry = options.ttl.unwrap_or_default().expiry(now);
         put_with(context, key, NewValue::Text(b""), expiry, Some(stamped(Some(options.flags))))?;
     } else if options.has(Switches::INVALIDATES) {
-        // Writing the value again raises the stamp, voids the lease and tells other regions, but no origin.
+        // Rewriting the unchanged value gives it a new stamp, voids its lease and notifies other regions. Nothing is
+        // sent to an origin.
         let (old, intent) =
             (OwnedValue::from(item.value), Intent::Annotated(stamped(Some(item.flags))));
         let value = match old.as_value() {

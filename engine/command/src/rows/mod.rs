@@ -1,4 +1,5 @@
-//! Assembles the command table from its families and numbers the rows, at compile time.
+//! Assembles the command table at compile time, and numbers its rows. A row describes one command, and a family is a
+//! group of related commands, such as those on hashes.
 //!
 //! The rows of a family of data commands are in that family's directory, beside their handlers. The rows
 //! of the commands about connections and the server are in this directory. `syntax.rs` describes how a

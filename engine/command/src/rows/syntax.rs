@@ -49,7 +49,7 @@ macro_rules! commands {
     )*) => {
         pub const $table: &[$crate::spec::CommandSpec] = &[$($crate::spec::CommandSpec {
             name: $name,
-            // Assigned in `rows/mod.rs`.
+            // `rows/mod.rs` assigns the real id.
             id: 0,
             arity: $crate::spec::Arity::$arity($count),
             access: $crate::spec::Access::$access,

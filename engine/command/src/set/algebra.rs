@@ -99,8 +99,8 @@ fn glance_all<'s>(
     keys.iter().map(|key| Ok(store.peek_collection::<Set>(key)?)).collect()
 }
 
-/// Checks the cost of the operation against the handler's limits. A member may be looked up, copied and inserted into a
-/// table.
+/// Returns `CommandError::Offload` if the operation is too much work for one turn. Each member counts twice, because it
+/// may be looked up, copied and inserted into a table.
 fn claim(
     limits: HandlerLimits,
     operation: Operation,

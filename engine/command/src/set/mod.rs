@@ -113,7 +113,7 @@ pub fn smove(context: &mut Context<'_>) -> Result<(), CommandError> {
     // The insertion comes first, so that an out-of-memory error leaves both sets unchanged.
     let growth = growth(&[member]);
     let added = context.store.edit::<Set, _>(&to, growth, |set| set.insert(member))?;
-    // The insertion may have evicted the source set. Then only the moved member survives.
+    // The insertion may have evicted the source set to make room, in which case this removes nothing.
     context.store.edit::<Set, _>(&from, 0, |set| set.remove(member))?;
     context.notify(NoticeClasses::SET, "srem", &from);
     notify_if_deleted(context, &from);
@@ -143,7 +143,7 @@ pub fn spop(context: &mut Context<'_>) -> Result<(), CommandError> {
         limits.claim_of(length, length, bytes)?;
         return pop_all(context, &key, length);
     }
-    // Removing members one by one costs more than reading them.
+    // Each member counts twice, because removing it costs more than only returning it.
     limits.claim(count.saturating_mul(2))?;
     let chosen = choose(set, count, &mut rng);
     limits.claim_each(0, bytes, chosen.iter().map(Item::len))?;
@@ -321,7 +321,7 @@ pub fn sscan(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Ok(());
     };
     let request = ScanRequest::parse_elements(cursor, context.args.from(3))?;
-    // A scan hashes every member that it visits, even if the member is not returned.
+    // A scan hashes every member that it visits, so even those that are not returned count towards its cost.
     context.limits.claim_of(request.count.min(set.len()), set.len(), set.bytes())?;
     let mut found = Vec::new();
     let next = set.scan(request.cursor, request.count, &mut |member| {

@@ -27,7 +27,7 @@ enum Aggregate {
     Sum,
     Least,
     Greatest,
-    /// The weights of the sets that have the member are added up; its scores do not matter.
+    /// The result is the sum of the weights of the sets that contain the member. Its scores are ignored.
     Count,
 }
 
@@ -207,7 +207,7 @@ impl Request {
         Ok(request)
     }
 
-    /// Checks the cost of scanning the sets and building the result against the handler's limits.
+    /// Returns `CommandError::Offload` if reading the sets and building the result is too much work for one turn.
     fn claim(&self, limits: HandlerLimits) -> Result<(), CommandError> {
         let for_each_input = |input: &Input| {
             let times = self.inputs.len();

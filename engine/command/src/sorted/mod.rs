@@ -24,7 +24,7 @@ use crate::{Args, CommandError, Context, HandlerLimits, Reply};
 /// An approximate upper bound on the bytes that a member needs for its score and its table entry.
 const MEMBER_OVERHEAD: usize = 32;
 
-/// The cost of inserting or removing a member, in units of returning one element.
+/// The cost of inserting or removing a member, as a multiple of the cost of returning one element.
 pub(crate) const VISITS_PER_MEMBER: usize = 4;
 
 /// An owned copy of a member, with its score.
@@ -260,7 +260,8 @@ fn write_score(reply: &mut dyn Reply, score: Option<f64>) {
     }
 }
 
-/// Checks the cost of `visits` element visits, and of these members' bytes, against the handler's limits.
+/// Returns `CommandError::Offload` if processing `visits` elements, or the bytes of these members, is too much work for
+/// one turn.
 pub(crate) fn claim_members<'a>(
     limits: HandlerLimits,
     visits: usize,
@@ -490,7 +491,7 @@ pub fn zscan(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Ok(());
     };
     let request = ScanRequest::parse_scored(cursor, context.args.from(3))?;
-    // A scan hashes every member that it visits, even if the member is not returned.
+    // A scan hashes every member that it visits, so even those that are not returned count towards its cost.
     context.limits.claim_of(request.count.min(set.len()), set.len(), set.bytes())?;
     let mut found: Vec<(Item<'_>, f64)> = Vec::new();
     let next = set.scan(request.cursor, request.count, |member, score| {

@@ -1,6 +1,6 @@
 //! Parses scores and the bounds of sorted set ranges. It does not access the store.
 //!
-//! A client's numbers must be decimal. Redis accepts hexadecimal ones too, and so does an importer.
+//! A client's numbers must be decimal. Commands imported from Redis may also use hexadecimal, which Redis accepts.
 
 use ringlane_store::types::{Edge, SortedView};
 

@@ -12,7 +12,7 @@ use crate::{Args, CommandError, Context, Reply};
 /// The most pending entries that XAUTOCLAIM scans, as a multiple of COUNT.
 const ATTEMPTS_PER_ENTRY: u64 = 10;
 
-/// The cost of claiming and returning an entry, in units of returning one element.
+/// The cost of claiming and returning an entry, as a multiple of the cost of returning one element.
 const VISITS_PER_CLAIM: usize = 4;
 /// The number of pending entries that cost as much to scan as one element costs to return.
 const PENDING_SCANS_PER_VISIT: usize = 4;
@@ -61,7 +61,8 @@ impl Options {
         Ok(options)
     }
 
-    /// An invalid or future time counts as now, because the client may have computed it with a different clock.
+    /// Returns the delivery time to record. A negative or future time counts as now, because the client may have
+    /// computed it with a different clock.
     fn time(self, now: Millis) -> Millis {
         match self.delivered_at.map(u64::try_from) {
             Some(Ok(at)) if at <= now.0 => Millis(at),

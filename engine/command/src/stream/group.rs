@@ -282,7 +282,8 @@ impl<'a> Filter<'a> {
         })
     }
 
-    /// Returns the worst-case cost, in units of returning one element. With IDLE, all pending entries may be scanned.
+    /// Returns the worst-case cost, as a multiple of the cost of returning one element. With IDLE, all pending entries
+    /// may be scanned.
     fn visits(&self, group: &Group) -> usize {
         let all = match self.consumer {
             None => group.pending_len(),

@@ -59,7 +59,8 @@ pub fn stream(context: &mut Context<'_>) -> Result<(), CommandError> {
     let reply = &mut *context.reply;
     reply.map(if full.is_some() { 9 } else { 10 });
     number(reply, "length", stream.len() as u64);
-    // These fields describe Redis's radix tree. Here they are derived from the number of blocks.
+    // These fields describe Redis's radix tree. Here they are derived from the number of the stream's blocks of
+    // entries.
     number(reply, "radix-tree-keys", stream.blocks() as u64);
     number(reply, "radix-tree-nodes", stream.blocks() as u64 + 1);
     named_id(reply, "last-generated-id", stream.last_id());

@@ -28,7 +28,7 @@ const BAD_END: CommandError = CommandError::Fixed("ERR invalid end ID for the in
 const ENTRY_OVERHEAD: usize = 32;
 const FIELD_OVERHEAD: usize = 5;
 
-/// The cost of returning a stream entry, in units of returning one element of another collection.
+/// The cost of returning a stream entry, as a multiple of the cost of returning one element of another collection.
 pub(crate) const VISITS_PER_ENTRY: usize = 2;
 
 /// Parses a `u64`. As in Redis, leading whitespace, a plus sign and leading zeros are allowed.
@@ -172,7 +172,8 @@ pub fn xadd(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Err(CommandError::Fixed(text));
     }
     let key = context.new_key(1)?;
-    // An import's source server replaces `*` with the entry's id, unless it has dropped the entry as a duplicate.
+    // A source server replicates XADD with the entry's real id in place of `*`. If an imported XADD with IDMP or
+    // IDMPAUTO still has `*`, the source has dropped it as a duplicate.
     let is_duplicate = options.is_idempotent && wanted == NewId::Next;
     if is_duplicate || (options.no_stream && context.store.peek(&key).is_none()) {
         context.reply.null();
@@ -249,8 +250,8 @@ fn range(context: &mut Context<'_>, backward: bool) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// Checks the cost of returning up to `count` of these entries against the handler's limits. It stops counting once the
-/// limit is exceeded.
+/// Returns `CommandError::Offload` if replying with up to `count` of these entries is too much work for one turn. It
+/// stops counting them once the limit is exceeded.
 pub(crate) fn claim_entries<'a>(
     limits: HandlerLimits,
     stream: StreamView<'_>,
@@ -265,7 +266,7 @@ pub(crate) fn claim_entries<'a>(
     claim_bytes_of(limits, stream, entries.take(count))
 }
 
-/// Checks the total size of these entries against the handler's limits.
+/// Returns `CommandError::Offload` if these entries have too many bytes to process in one turn.
 pub(crate) fn claim_bytes_of<'a>(
     limits: HandlerLimits,
     stream: StreamView<'_>,
@@ -316,7 +317,7 @@ pub fn xdel(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `XSETID key last-id [ENTRIESADDED count] [MAXDELETEDID id]`
 pub fn xsetid(context: &mut Context<'_>) -> Result<(), CommandError> {
     let last = id(&context.args[2])?;
-    // Redis 7.0 lets the last id fall below a deleted one.
+    // Redis 7.0 lets the last id fall below the maximum deleted id, so imported commands skip that check.
     let is_strict = context.rules() == Rules::Client;
     let (mut added, mut deleted) = (None, None);
     let mut rest = context.args.from(3).iter();

@@ -113,7 +113,7 @@ fn idle_time(text: &[u8]) -> Result<u64, CommandError> {
         .map_err(|_| CommandError::Fixed("ERR min-idle-time must be a positive integer"))
 }
 
-/// Converts the timeout of BLOCK, in milliseconds, to a deadline on the steady clock.
+/// Converts the timeout of BLOCK, in milliseconds, to a deadline on the monotonic clock.
 fn timeout(text: &[u8], now: Now) -> Result<Block, CommandError> {
     const NO_INTEGER: CommandError =
         CommandError::Fixed("ERR timeout is not an integer or out of range");
@@ -322,9 +322,9 @@ fn is_new(
     Ok(stream.is_some_and(|stream| group_of(stream, group).consumer(consumer).is_none()))
 }
 
-/// Updates the consumer's seen time in the streams that had nothing to deliver. A command that is about to block only
-/// creates a missing consumer. It reruns whenever the stream changes, so any other write would wake the other blocked
-/// clients.
+/// Updates the consumer's seen time in the streams that had nothing to deliver. If the command is about to block
+/// (`waits`), it only creates a missing consumer: every write to a stream reruns the commands that are blocked on it,
+/// so they would keep waking each other.
 fn see_consumer(
     context: &mut Context<'_>,
     options: &Options<'_>,
@@ -346,7 +346,7 @@ fn see_consumer(
     Ok(())
 }
 
-/// Checks the cost of this group read against the handler's limits.
+/// Returns `CommandError::Offload` if this read of XREADGROUP is too much work for one turn.
 fn claim_reading(
     limits: HandlerLimits,
     stream: StreamView<'_>,
@@ -381,8 +381,8 @@ fn claim_reading(
     Ok(())
 }
 
-/// Returns when the longest-pending entry that still exists can be claimed. Delivery times use the wall clock, and the
-/// remaining wait is converted to the steady clock.
+/// Returns when the longest-pending entry that still exists can be claimed. Delivery times use the wall clock, but the
+/// result is a time on the monotonic clock.
 fn claimable_at(stream: StreamView<'_>, group: &Group, idle: u64, now: Now) -> Option<Millis> {
     let mut pending = group.pending_by_age();
     let (_, oldest) = pending.find(|(id, _)| stream.get(*id).is_some())?;

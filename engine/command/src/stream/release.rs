@@ -1,7 +1,9 @@
-//! Applies the XNACK of Redis 8.8 for an importer. In Redis, a released entry is pending without a consumer. Here it
-//! belongs to the consumer with the empty name and was delivered at time 0, so that anyone can claim it at once.
+//! Applies XNACK commands that are imported from Redis 8.8. XNACK releases pending entries, which in Redis then have no
+//! consumer. Here they belong to the consumer with the empty name and have the delivery time 0, so that anyone can
+//! claim them at once.
 //!
-//! Clients do not have XNACK, so it travels as `XCLAIM key group "" XNACK` with its remaining arguments.
+//! Ringlane has no XNACK command, so the import rewrites it as `XCLAIM key group "" XNACK` with its remaining
+//! arguments.
 
 use ringlane_base::Millis;
 use ringlane_store::types::{Delivery, Stream};
@@ -15,7 +17,7 @@ pub const NOBODY: &[u8] = b"";
 /// The marker that replaces the minimum idle time in an XCLAIM that encodes an XNACK.
 const MARK: &[u8] = b"XNACK";
 
-/// The command that an importer sends for `XNACK key group …`.
+/// Returns the XCLAIM that an import runs in place of `XNACK key group …`.
 pub fn command<'a>(key: &'a [u8], group: &'a [u8], rest: &[&'a [u8]]) -> Vec<&'a [u8]> {
     [&[&b"XCLAIM"[..], key, group, NOBODY, MARK], rest].concat()
 }

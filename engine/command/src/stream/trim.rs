@@ -8,8 +8,8 @@ use crate::parse::{self, is};
 use crate::stream::{id, ids};
 use crate::{Args, CommandError, Context, HandlerLimits, Rules};
 
-/// The default LIMIT of an approximate trim, in blocks. It is capped at `TRIM_ENTRIES_MAX` entries, and is
-/// `TRIM_ENTRIES` if blocks have no entry limit.
+/// The default LIMIT of an approximate trim is this many of the stream's blocks of entries, but at most
+/// `TRIM_ENTRIES_MAX` entries. It is `TRIM_ENTRIES` if the number of entries in a block is not limited.
 const TRIM_BLOCKS: u64 = 100;
 const TRIM_ENTRIES: u64 = 10_000;
 const TRIM_ENTRIES_MAX: u64 = 1_000_000;
@@ -37,7 +37,7 @@ impl References {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     pub no_stream: bool,
-    /// Whether an importer's XADD has IDMP or IDMPAUTO. The source server has already checked for a duplicate.
+    /// Whether an imported XADD has the option IDMP or IDMPAUTO. The source server has already checked for a duplicate.
     pub is_idempotent: bool,
     pub references: References,
     to: Option<TrimTo>,
@@ -87,7 +87,8 @@ impl Options {
             }
             options.end += 1;
         }
-        // A primary replaces `~` with the exact threshold that it has reached, but leaves LIMIT in the command.
+        // When a source server replicates a trim, it replaces `~` with the exact threshold that it has reached, but
+        // leaves LIMIT in the command. An import ignores that LIMIT, which would be an error without `~`.
         if rules == Rules::Importer && !options.is_approximate {
             options.limit = None;
         }
@@ -140,10 +141,11 @@ impl Options {
     }
 }
 
-/// The number of entries that cost as much to drop in whole blocks as one element costs to return.
+/// Dropping this many stream entries as part of whole blocks costs as much as returning one element.
 const ENTRIES_PER_VISIT: usize = 8;
 
-/// Checks the cost of the trim against the handler's limits. It stops counting once the limit is exceeded.
+/// Returns `CommandError::Offload` if the trim is too much work for one turn. It stops counting entries once the limit
+/// is exceeded.
 pub(crate) fn claim(
     limits: HandlerLimits,
     stream: StreamView<'_>,
@@ -181,7 +183,7 @@ pub(crate) fn run(stream: &mut Edit<'_, Stream>, trim: Trim, references: Referen
     let view = stream.view();
     let up_to = |last| view.range(StreamId::MIN, last).map(|entry| entry.id);
     let due: Vec<StreamId> = match trim.to {
-        // Later entries are removed in place of those that are still referenced.
+        // Entries that a group still references are skipped, and later ones are removed instead to reach MAXLEN.
         TrimTo::Length(length) if references == References::Acknowledged && !trim.whole_blocks => {
             let read = view.groups().map(|(_, group)| group.last).min().unwrap_or(StreamId::MAX);
             let surplus = view.len() - length as usize;
@@ -213,7 +215,7 @@ fn is_referenced(stream: StreamView<'_>, id: StreamId) -> bool {
 
 fn delete(stream: &mut Edit<'_, Stream>, id: StreamId, references: References) -> Outcome {
     let view = stream.view();
-    // The references to an entry may outlive it.
+    // A deleted entry may still be pending in groups, so DELREF goes on to remove those references.
     if view.get(id).is_none() && references != References::Delete {
         return Outcome::Missing;
     }

@@ -43,7 +43,7 @@ pub(crate) fn allows(
     };
     let of_digest = matches!(condition, Condition::DigestEquals(_) | Condition::DigestDiffers(_));
     let Some(value) = store.get(key).filter(|_| !is_hidden) else { return Ok(!wanted) };
-    // Comparing strings of different lengths reads none of their bytes.
+    // Strings of different lengths are unequal without reading their bytes, so that comparison counts as free.
     let length = value.text_len().unwrap_or(0);
     let compared_bytes = if of_digest || length == expected.len() { length } else { 0 };
     limits.claim_bytes(compared_bytes)?;
@@ -88,7 +88,8 @@ pub fn delex(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let key = context.key(1);
     if let Some(version @ Condition::Version(_)) = condition {
-        // Version 0 matches a key that is not cached, which must stay at its origin.
+        // Version 0 matches a key that is not cached. The `exists` check keeps such a key from being deleted at its
+        // origin.
         let deleted =
             allows(context, &key, version)? && context.store.exists(&key) && delete(context, &key);
         context.reply.integer(deleted.into());

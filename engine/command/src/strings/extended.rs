@@ -12,7 +12,8 @@ use num_bigint::{BigInt, BigUint, Sign};
 /// The longest string that is parsed as a number, as in Redis (`MAX_LONG_DOUBLE_CHARS`).
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 const MANTISSA_BITS: i64 = 64;
-/// The exponent of the mantissa's lowest bit, for the largest finite and for subnormal numbers.
+/// The exponent of the mantissa's lowest bit: `EXPONENT_MAX` in the largest finite number, and `EXPONENT_MIN` in
+/// subnormal numbers.
 const EXPONENT_MAX: i64 = 16_383 - (MANTISSA_BITS - 1);
 const EXPONENT_MIN: i64 = -16_382 - (MANTISSA_BITS - 1);
 /// Beyond these powers of ten, every number overflows, or underflows to zero.
@@ -118,7 +119,8 @@ impl Extended {
         }
     }
 
-    /// The value in units of `2^exponent`, which must divide it.
+    /// Returns the value divided by `2^exponent`. `exponent` must not exceed the number's own, so that the result is
+    /// exact.
     fn scaled(self, exponent: i64) -> BigInt {
         let Magnitude::Finite { mantissa, exponent: own } = self.magnitude else {
             unreachable!("infinities were refused");

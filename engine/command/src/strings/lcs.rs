@@ -12,7 +12,7 @@ use crate::{Args, CommandError, Context};
 /// The maximum length of each string. Two strings of this length take 4 million steps (rows times words per row), about
 /// 12 ms of CPU time, and 32 MiB for the rows. Redis limits only the memory that is needed.
 const BYTES_MAX: usize = 1 << 14;
-/// The number of steps that cost as much as returning one element.
+/// This many steps of the algorithm, each of which computes 64 cells, cost as much as returning one element.
 const STEPS_PER_ELEMENT: usize = 64;
 
 const TOO_LONG: CommandError = CommandError::Fixed("ERR String too long for LCS");
@@ -142,7 +142,7 @@ impl Matrix {
                 rows.extend(row.iter().map(|word| !word));
             }
         }
-        // Bits beyond the last column may have been cleared by a carry.
+        // The length is the number of clear bits in the last row, not counting the padding beyond the last column.
         let beyond = words * WORD_BITS - b.len();
         let grown: u32 = row.iter().map(|word| word.count_zeros()).sum();
         let stray = row.last().map_or(0, |last| match beyond {

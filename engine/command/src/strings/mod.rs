@@ -115,7 +115,8 @@ pub(crate) fn put_with(
     Ok(())
 }
 
-/// An expiry in the past removes the key instead, and no notification is sent for the value that was never stored.
+/// Handles a write whose expiry is in the past, which removes the key. No `set` notification is sent, because the value
+/// is never stored.
 #[cold]
 fn put_past(
     context: &mut Context<'_>,
@@ -220,8 +221,8 @@ pub fn getrange(context: &mut Context<'_>) -> Result<(), CommandError> {
     };
     let range = resolve_range(start, end, length_of(Some(value))?);
     match value {
-        // A short range is copied. A shared slice would keep the whole decoded value in memory, while only the slice is
-        // accounted for.
+        // A cold or compressed value was decoded just for this command. A short range of it is copied, because a shared
+        // slice would keep the whole value in memory while only the slice is accounted for.
         Value::Blob(blob) if is_decoded && range.len() < blob.len() / 4 => reply.bulk(&blob[range]),
         Value::Blob(blob) => reply.blob(&blob.slice(range)),
         Value::Text(_) | Value::Integer(_) | Value::Collection(_) => {
@@ -283,7 +284,7 @@ pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// Returns the key flags of SET for these arguments.
 pub fn set_key_flags(args: Args<'_>) -> &'static str {
-    // The importer's rules are more lenient, so they cover every call that can succeed.
+    // Parse by the lenient rules for imported commands, which also accept everything that a client may send.
     match SetOptions::parse(args.from(3), Rules::Importer) {
         Ok(SetOptions { get: true, .. }) => "RW access update",
         Ok(SetOptions { condition, .. }) if condition.compares() => "RW update",
