@@ -52,7 +52,8 @@ choices! { TypeName { 0 String 1 List 2 Set 3 SortedSet 4 Hash 5 Stream } }
 pub struct CollectionView<'a> {
     pub type_name: TypeName,
     pub body: BodyView<'a>,
-    /// The `Arc` that owns a large body, so that the body can be shared without a copy.
+    /// The `Arc` that owns a large collection, if available. It lets `to_owned` share the collection instead of copying
+    /// it.
     pub large: Option<&'a Arc<Collection>>,
 }
 
@@ -83,7 +84,8 @@ impl PartialEq for CollectionView<'_> {
 
 impl Eq for CollectionView<'_> {}
 
-/// An owned collection that can be sent to another thread. A large structure stays shared with its source lane.
+/// An owned collection that can be sent to another thread. A large collection is not copied, but shared with the lane
+/// that stores it.
 #[derive(Clone, Debug)]
 pub struct OwnedCollection {
     pub type_name: TypeName,

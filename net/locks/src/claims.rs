@@ -1,6 +1,6 @@
-//! This module records the claimed keys of this lane. Coordinated commands on different keys may share a slot, which
-//! counts as locked for everything else until the last of them has finished. Keys are identified by their hashes alone.
-//! A collision, or the same name in another database, only causes an unnecessary wait.
+//! This module records the claimed keys of this lane. Multi-lane commands that claim different keys may share a slot,
+//! which counts as locked for everything else until the last of them has finished. Keys are identified by their hashes
+//! alone. A collision, or the same name in another database, only causes an unnecessary wait.
 //!
 //! A command that names all its keys, up to 255, *claims* them. Other commands lock whole slots. The keys of a claimed
 //! or locked slot neither expire nor are evicted.
@@ -12,8 +12,8 @@ use ringlane_hooks::threshold::Threshold;
 use ringlane_message::slots::keys::Listed;
 use smallvec::SmallVec;
 
-/// The maximum number of commands that may claim keys of a slot before it must become free again. Without this limit,
-/// saves, full syncs and invalidations, which wait for a free slot, could starve.
+/// The maximum number of commands that may claim keys of a slot in a row. Further ones wait until the slot is free.
+/// Without this limit, saves, full syncs and invalidations, which wait for a free slot, could starve.
 pub const CLAIMANTS_MAX: Threshold = Threshold::new(4, 2).with_salt(29);
 
 struct Claimed {

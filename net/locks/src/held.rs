@@ -1,4 +1,5 @@
-//! This file holds the part of a lane's locks that a running script can see.
+//! This module records which slots of a lane are locked or set aside for a waiter. It is separate from `Locks`, so that
+//! a running script can read it while the lane is borrowed.
 
 use std::cell::Cell;
 
@@ -40,7 +41,7 @@ impl HeldSlots {
         self.locked.contains(slot)
     }
 
-    /// Whether a slot is neither held nor occupied.
+    /// Whether a slot is neither locked nor set aside for a waiter.
     #[inline]
     pub fn is_free(&self, slot: Slot) -> bool {
         !self.contains(slot) && !self.occupied.contains(slot)
@@ -56,7 +57,8 @@ impl HeldSlots {
         Slot::new((word * 64) as u16 + bits.get().trailing_zeros() as u16)
     }
 
-    /// Records that a script may have used a slot out of queue order.
+    /// Records that a script may have used undeclared keys, and so used a slot out of the order in which commands
+    /// queue.
     #[inline]
     pub fn note_late_take(&self) {
         self.late_takes.set(self.late_takes.get() + 1);

@@ -4,12 +4,12 @@
 //! | file | contents |
 //! |---|---|
 //! | `locks.rs`, `held.rs`, `claims.rs` | the held slots and claimed keys of one lane, and what waits for them; start here |
-//! | `slot_acquire.rs`, `groups.rs` | how one command asks several lanes |
-//! | `permit.rs` | the one exception to the order |
+//! | `slot_acquire.rs`, `groups.rs` | how one command requests its locks from several lanes |
+//! | `permit.rs` | the permit, whose holder may request more slots while it holds some |
 //!
-//! A command asks all its lanes under one sequence number, and joins the queues of all its slots at once. The queues
-//! therefore agree on the order, and there is no deadlock. Only the script with the permit may ask again while it holds
-//! slots.
+//! A command sends its lock requests to all its lanes under one sequence number, and joins the queues of all its slots
+//! at once. Any two commands are therefore in the same order in every queue, and there is no deadlock. Only the script
+//! with the permit may request more slots while it holds some.
 
 mod claims;
 mod groups;

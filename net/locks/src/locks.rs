@@ -1,9 +1,9 @@
 //! This module records which slots of this lane are locked by multi-lane or offloaded commands, and which requests wait
 //! for them. Other slots are still served.
 //!
-//! A waiter joins the queues of all its slots when it arrives. It *occupies* each free slot whose queue it heads, and
-//! resumes once it occupies them all. Every slot thus sees its commands in the order of their arrival, however long any
-//! of them waits.
+//! A waiter joins the queues of all its slots when it arrives. Once it is first in a free slot's queue, it *occupies*
+//! that slot, which sets the slot aside for it. It resumes when it occupies all its slots. Every slot thus sees its
+//! commands in the order of their arrival, however long any of them waits.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -22,7 +22,8 @@ use smallvec::SmallVec;
 use crate::claims::{Claims, spread};
 use crate::held::HeldSlots;
 
-/// The number of releases after which `Ask::Look` is answered even if its slots are not all free.
+/// An `Ask::Look` request waits until all its slots are free at once. After this many other commands have released
+/// their locks, it is answered anyway, so that it cannot starve.
 const LOOK_RELEASES_MAX: Threshold = Threshold::new(256, 3).with_salt(28);
 
 /// The distinct slots of one waiter.
@@ -36,16 +37,17 @@ pub enum Waiter {
     RemoteTransaction(LaneId, Box<RemoteTransaction>),
     /// A WATCH request. It waits because the slot's holder has not applied its changes yet.
     Watch(LaneId, Box<WatchRequest>),
-    /// Requests that have waited for cold values. The first of them needs this slot.
+    /// A queue of requests that have waited for cold values. Its first request now has to wait for a slot.
     Queue(QueueId),
-    /// A lock request. Its slots or keys are granted when it resumes, unless it is an `Ask::Look`.
+    /// A lock request. Its slots or keys are granted when it resumes, except for an `Ask::Look`, which locks nothing.
     Lock(LaneId, Box<LockRequest>),
 }
 
 /// A waiter that is ready to run.
 pub struct Resumed {
     pub waiter: Waiter,
-    /// Whether a script may have used slots out of queue order during the wait.
+    /// Whether a script may have used undeclared keys during the wait. A read that is split among lanes may then have
+    /// seen only some of the script's writes, and may have to be repeated.
     pub has_met_permit: bool,
 }
 
@@ -55,12 +57,12 @@ type Arrival = u64;
 struct Waiting {
     waiter: Waiter,
     slots: Slots,
-    /// The number of `slots` that the waiter does not occupy yet.
+    /// The number of `slots` that are not yet set aside for this waiter. It resumes when this reaches 0.
     missing: usize,
     late_takes: u64,
 }
 
-/// What a waiter does at a reserved slot.
+/// How a waiter treats a slot that is reserved for blocked commands (see `Reservation`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AtReservation {
     /// The waiter stays queued. It needs no other slot, so it delays no other command.
@@ -71,7 +73,7 @@ enum AtReservation {
     Ends,
 }
 
-/// The reservation of a slot, which lets blocked commands retry their keys before other requests run.
+/// Holds back a slot's other requests, so that commands blocked on one of its keys, such as BLPOP, can retry first.
 #[derive(Default)]
 struct Reservation {
     keys: u32,
@@ -106,16 +108,18 @@ pub struct Locks {
     /// The held slots in which only individual keys are claimed.
     claims: Claims,
     reserved: SlotMap<Reservation>,
-    /// The sum of the numbers of held slots, occupied slots and reserved keys.
+    /// The number of locked slots, plus slots that are set aside for a waiter, plus keys with a reservation. If it is
+    /// 0, no request has to wait.
     closed_count: usize,
-    /// Slots that are held with the permit.
+    /// The slots that the holder of the permit has locked.
     kept: Box<SlotSet>,
     kept_slots: usize,
     waiting: BTreeMap<Arrival, Waiting>,
-    /// The waiters of each slot that do not occupy it yet. Empty queues are removed.
+    /// The waiters of each slot, excluding the one for which it is already set aside. Empty queues are removed.
     queues: SlotMap<VecDeque<(Arrival, AtReservation)>>,
     arrivals: Arrival,
-    /// The waiting `Ask::Look` requests. `releases_waited` counts the releases for which the first has waited.
+    /// The `Ask::Look` requests, which wait for their slots to be free without locking them. `releases_waited` counts
+    /// the commands that have released their locks while the first request has waited.
     looking: VecDeque<(LaneId, Box<LockRequest>)>,
     releases_waited: usize,
     /// The next waiter of each slot that has become free.
@@ -124,9 +128,10 @@ pub struct Locks {
     is_resuming: bool,
 }
 
-/// The state of the slots.
+/// Queries about the state of the slots.
 impl Locks {
-    /// Whether any slot is held, occupied or reserved. If none is, locking costs a request only this branch.
+    /// Whether any slot is locked, set aside for a waiter, or reserved for blocked commands. If none is, a request
+    /// needs no further lock checks.
     #[inline]
     pub fn any(&self) -> bool {
         self.closed_count > 0
@@ -150,7 +155,7 @@ impl Locks {
         self.reserved.get(&slot).is_some_and(|it| !it.has_ended)
     }
 
-    /// Whether a waiter occupies the slot or is queued for it.
+    /// Whether the slot is set aside for a waiter, or a waiter is queued for it.
     #[inline]
     pub fn is_awaited(&self, slot: Slot) -> bool {
         self.held.occupied.contains(slot) || self.queues.contains_key(&slot)
@@ -161,9 +166,8 @@ impl Locks {
         !self.holds(slot) && !self.is_awaited(slot)
     }
 
-    /// Whether a client other than the slot's holder may look up one of its keys, which removes the key if it has
-    /// expired. In a held slot, that removal could precede the holder's write locally, but follow it in the replication
-    /// stream.
+    /// Whether a lookup by a client that does not hold the slot may remove an expired key. It may not while the slot is
+    /// locked: the removal could happen before the holder's write here, but after it in the replication stream.
     #[inline]
     pub fn lets_expire(&self, slot: Slot) -> bool {
         !self.holds(slot) || !rule::holds(Rule::ExpiryWaitsForRelease)
@@ -182,13 +186,14 @@ impl Locks {
         Rc::clone(&self.held)
     }
 
-    /// Returns a counter that increases whenever a script may have used a slot out of queue order.
+    /// Returns a counter that increases whenever a script may have used undeclared keys, and so used a slot out of the
+    /// order in which commands queue.
     #[inline]
     pub fn late_takes(&self) -> u64 {
         self.held.late_takes()
     }
 
-    /// Whether releasing a slot could start a script. With many waiters, returns true without searching them.
+    /// Whether any waiter may run a script when it resumes. With many waiters, returns true without searching them.
     #[inline]
     pub fn may_resume_script(&self) -> bool {
         const SEARCHED_MAX: usize = 32;
@@ -221,7 +226,7 @@ impl Locks {
         self.closed_count += 1;
     }
 
-    /// Locks all these slots if none is held or awaited. Returns whether it succeeded.
+    /// Locks all these slots if none is locked or has a waiter. Returns whether it succeeded.
     pub fn try_acquire(&mut self, slots: &[Slot]) -> bool {
         let are_vacant = slots.iter().all(|slot| self.is_vacant(*slot));
         if are_vacant {
@@ -232,13 +237,13 @@ impl Locks {
         are_vacant
     }
 
-    /// The number of slots that are held with the permit.
+    /// The number of slots that the holder of the permit has locked.
     #[inline]
     pub fn kept_slots(&self) -> usize {
         self.kept_slots
     }
 
-    /// Marks these slots as held with the permit.
+    /// Marks these locked slots as belonging to the holder of the permit.
     pub fn keep(&mut self, slots: &[Slot]) {
         for slot in slots {
             debug_assert!(self.holds(*slot), "what is kept is held");
@@ -247,8 +252,9 @@ impl Locks {
         }
     }
 
-    /// Returns the request if it can be answered now, and queues it otherwise. With `may_share`, it may claim keys beside
-    /// other commands. `is_woken_at` tells whether a reservation of a slot is for this command.
+    /// Handles a lock request. Returns it if it is granted at once, and queues it otherwise. With `may_share`, it may
+    /// claim keys in a slot in which other commands have claims. `is_woken_at` tells whether this is a blocked command
+    /// for which a slot is reserved, so that it may skip that slot's queue.
     pub fn acquire(
         &mut self,
         from: LaneId,
@@ -338,14 +344,14 @@ impl Locks {
         self.hand_over(slot);
     }
 
-    /// Notes that a command has freed its slots.
+    /// Notes that a command has released its slots. This counts towards the limit on how long an `Ask::Look` waits.
     #[inline]
     pub fn note_given_back(&mut self) {
         self.releases_waited += usize::from(!self.looking.is_empty());
     }
 
-    /// Reserves a slot for the blocked commands of one key. Single-slot requests wait until `unreserve` is called, or
-    /// until any other kind of command has to wait for the slot.
+    /// Reserves a slot, so that the commands blocked on one of its keys can retry first. Single-slot requests wait
+    /// until `unreserve` is called, or until any other kind of command has to wait for the slot.
     pub fn reserve(&mut self, slot: Slot) {
         let mut queue = self.queues.get(&slot).into_iter().flatten();
         let is_wanted =
@@ -356,7 +362,7 @@ impl Locks {
         self.closed_count += 1;
     }
 
-    /// Lets the requests for a reserved slot resume early. `unreserve` must still be called.
+    /// Stops a reservation from holding back the slot's waiters. `unreserve` must still be called.
     pub fn end_reservation(&mut self, slot: Slot) {
         if let Some(reservation) = self.reserved.get_mut(&slot) {
             reservation.has_ended = true;
@@ -377,7 +383,7 @@ impl Locks {
     }
 }
 
-/// The queues.
+/// Queueing and resuming waiters.
 impl Locks {
     /// Queues a request because `is_closed` is true for one of its slots.
     pub fn park(&mut self, slots: Slots, waiter: Waiter) {
@@ -431,7 +437,7 @@ impl Locks {
         }
     }
 
-    /// Returns the waiter that may occupy the slot now, if any.
+    /// Returns the waiter that is next in line for the slot, if the slot is available to it now.
     #[inline]
     fn next_at(&self, slot: Slot) -> Option<Arrival> {
         let queue = self.queues.get(&slot).filter(|_| self.held.is_free(slot))?;
@@ -449,7 +455,8 @@ impl Locks {
         }
     }
 
-    /// Returns false if the waiter is not in the queue, which means that it occupies the slot.
+    /// Removes a waiter from a slot's queue. Returns false if it was not queued, which means that the slot is already
+    /// set aside for it.
     fn leave_queue(&mut self, slot: Slot, arrival: Arrival) -> bool {
         let Some(queue) = self.queues.get_mut(&slot) else { return false };
         let Ok(at) = queue.binary_search_by_key(&arrival, |it| it.0) else { return false };
@@ -460,8 +467,9 @@ impl Locks {
         true
     }
 
-    /// Makes each waiter for a slot of the permit's holder give up its other slots. An ordinary request stays queued
-    /// for that one slot. Lock requests are removed and returned, and the caller must notify their senders.
+    /// Prevents a deadlock when the holder of the permit needs more slots. Every other waiter for a slot that the
+    /// holder has locked gives up its other slots. An ordinary request stays queued for that one slot. Lock requests
+    /// are removed and returned, and the caller must tell their senders to retry.
     pub fn make_way(&mut self) -> Vec<(LaneId, Box<LockRequest>)> {
         let kept = self.queues.iter().filter(|(slot, _)| self.kept.contains(**slot));
         let met: BTreeMap<Arrival, Slot> =
@@ -489,7 +497,8 @@ impl Locks {
         refused
     }
 
-    /// Notes that the lane begins to run the waiters of freed slots. Returns false if a caller is doing so already.
+    /// Notes that the lane begins to run the waiters of freed slots. Returns false if it is already doing so further up
+    /// the call stack.
     #[inline]
     pub fn begin_resuming(&mut self) -> bool {
         !std::mem::replace(&mut self.is_resuming, true)
@@ -506,7 +515,7 @@ impl Locks {
         !self.freed.is_empty()
     }
 
-    /// Returns the oldest waiter that can resume. It must run before the next call.
+    /// Returns the oldest waiter that can resume. The caller must run it before calling this again.
     pub fn next_freed(&mut self) -> Option<Resumed> {
         while let Some((arrival, slot)) = self.freed.pop_first() {
             if self.next_at(slot) != Some(arrival) {

@@ -34,8 +34,8 @@ impl Permit {
         taken.is_ok()
     }
 
-    /// Takes the permit and returns true, or queues the command. A later `give_back` returns a queued command when it
-    /// gets the permit.
+    /// Takes the permit and returns true, or queues the command. When its turn comes, `give_back` hands it the permit
+    /// and returns it.
     pub fn take_or_wait(&self, holding: Holding) -> bool {
         let mut waiting = self.waiting();
         loop {

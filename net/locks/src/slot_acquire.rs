@@ -2,8 +2,9 @@
 //! returns the next step. Every request is sent to all of the command's lanes at once.
 //!
 //! A command with very many slots would stall most others while it queued behind a slow one, so it first waits, without
-//! locking, until the slots are free. A command that has to yield to the script with the permit retries. After
-//! `ROUNDS_MAX` attempts it waits for the permit itself, so it cannot starve.
+//! locking, until the slots are free. If the script with the permit needs more slots, a command that waits for that
+//! script releases its locks and retries. After `ROUNDS_MAX` such attempts, the command requests the permit for itself,
+//! so it cannot starve.
 
 use ringlane_hooks::threshold::Threshold;
 use ringlane_message::slots::{Answer, Ask};
@@ -43,7 +44,8 @@ impl SlotAcquire {
         Self { lanes, next, answers: 0, gives_way: false, rounds: 0, has_permit: false }
     }
 
-    /// Starts the acquisition for a command that must never yield a slot, and so needs the permit first.
+    /// Starts the acquisition for a command that must never be made to release its slots and retry, and so needs the
+    /// permit first.
     pub fn with_permit(lanes: usize) -> Self {
         Self { next: Next::Permit, ..Self::new(lanes, 0) }
     }

@@ -7,17 +7,18 @@ use std::sync::OnceLock;
 /// The memory usage of one store, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Memory {
-    /// Pages of the slab that are backed by memory: entries and small tables, free space included.
+    /// The resident pages of the slab, the allocator for entries and small tables. Their free space is included.
     pub slab_resident: usize,
-    /// The part of `slab_resident` that was prefaulted and is not needed yet.
+    /// The part of `slab_resident` that was faulted in ahead of time and is not in use yet.
     pub slab_ahead: usize,
     /// The part of `slab_resident` that live entries and tables occupy.
     pub slab_live: usize,
     /// The part of `slab_live` that hash tables occupy.
     pub tables: usize,
-    /// Values and entries with allocations of their own, by usable size, and the records of tags.
+    /// Values and entries that are allocated outside the slab's pages, at their allocated size, and the records of
+    /// tags.
     pub blobs: usize,
-    /// Fingerprints of evicted keys.
+    /// The fingerprints by which the eviction policy remembers recently evicted keys.
     pub ghosts: usize,
     /// Items of the timer wheels.
     pub wheel: usize,
@@ -37,7 +38,7 @@ type SizeClass = fn(usize) -> usize;
 /// The size classes of the process's allocator, once `set_size_class` has registered them.
 static SIZE_CLASSES: OnceLock<SizeClasses> = OnceLock::new();
 
-/// The classes of sizes up to this limit are cached in a table with one entry per `TABLE_STEP` bytes.
+/// For requests up to this size, the allocator's size class is cached in a table with one entry per `TABLE_STEP` bytes.
 const TABLE_BYTES_MAX: usize = 4096;
 const TABLE_STEP: usize = 8;
 
@@ -114,7 +115,7 @@ pub fn thread_bytes() -> isize {
 }
 
 /// Returns the wrapping total of usable bytes that this thread has allocated, provided that the global allocator is a
-/// `CountingAllocator`. Its increase bounds this thread's contribution to the growth of the process.
+/// `CountingAllocator`. Between two calls, this thread has grown the heap by at most the difference.
 #[inline]
 pub fn thread_allocated() -> usize {
     THREAD.with(|thread| thread.total_allocated.get())

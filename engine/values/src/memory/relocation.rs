@@ -1,14 +1,15 @@
-//! This module moves single allocations of the global allocator out of pages that are mostly free. It knows the
-//! standard containers, but not collections or keys, which `maintenance/defrag.rs` walks through.
+//! This module defragments memory by moving single allocations of the global allocator out of *sparse* pages, which are
+//! mostly free. It handles only the standard containers. `engine/entries/src/maintenance/defrag.rs` walks the keys and
+//! their collections.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 
-/// The cost of moving an allocation, in addition to the one unit for checking it.
+/// The work units charged for moving an allocation, in addition to the one unit for checking it.
 const MOVED_UNITS: u32 = 2;
-/// Rebuilding a container costs one further unit for this many entries.
+/// Rebuilding a container costs one further work unit per this many entries.
 const ENTRIES_PER_UNIT: usize = 8;
-/// Copying costs one further unit for this many bytes.
+/// Copying costs one further work unit per this many bytes.
 const BYTES_PER_UNIT: usize = 16 << 10;
 /// A B-tree can only be moved by rebuilding it all at once, so larger ones are not moved.
 const TREE_ENTRIES_MAX: usize = 256;
@@ -31,8 +32,8 @@ pub fn set_defrag(hooks: DefragHooks) {
     let _ = HOOKS.set(hooks);
 }
 
-/// The remaining budget and the statistics of one slice of defragmentation. Every move keeps the container's capacity,
-/// so the memory account does not change.
+/// One slice of defragmentation: its remaining budget of work `units`, and the numbers of allocations checked (`seen`)
+/// and `moved`. Every move keeps the container's capacity, so the counted memory usage does not change.
 pub struct Defragging {
     pub units: u32,
     pub seen: u64,
@@ -41,7 +42,7 @@ pub struct Defragging {
 
 impl Defragging {
     /// Calls `reallocate` to replace an allocation if it is in a sparse page. `entries` is the number of entries that
-    /// `reallocate` moves individually.
+    /// `reallocate` moves individually, which adds to the work units charged.
     ///
     /// # Safety
     /// Unless `bytes` is 0, `pointer` must point into a live allocation of the global allocator, and `bytes` must be
@@ -98,7 +99,7 @@ impl Defragging {
         unsafe { self.relocate(bytes.as_ptr(), bytes.len(), 0, || *bytes = Box::from(&**bytes)) };
     }
 
-    /// Moves a box out of a sparse page. `empty` is a placeholder that is dropped with the old allocation.
+    /// Moves a box out of a sparse page. `empty` takes the value's place in the old box, and is dropped with it.
     pub fn boxed<T>(&mut self, boxed: &mut Box<T>, empty: T) {
         let (pointer, bytes) = (std::ptr::from_ref::<T>(boxed).cast(), size_of::<T>());
         let reallocate = || {

@@ -25,8 +25,9 @@ pub fn controls_offset<T>(table_bytes: usize) -> usize {
     (buckets * size_of::<T>()).next_multiple_of(GROUP_BYTES)
 }
 
-/// Returns the addresses to prefetch for a lookup of `hash`: both ends of its control group and of its most likely
-/// buckets, since either range may span two cache lines. They are only hints, and dangle if the table is unallocated.
+/// Returns the addresses to prefetch for a lookup of `hash`: the first and last byte of the control bytes that it
+/// probes first, and of the buckets most likely to hold the element. Both ends are needed, since either range may span
+/// two cache lines. They are only hints, and dangle if the table is unallocated.
 #[inline]
 pub fn lines_of<T>(controls: *const u8, buckets: usize, hash: u64) -> [*const u8; 4] {
     let first = hash as usize & (buckets - 1);

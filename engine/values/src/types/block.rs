@@ -1,5 +1,5 @@
 //! This module defines the header of the packed blocks of hashes and sets, which holds the kind of block and the number
-//! of elements. An empty block has no bytes and is of the first kind.
+//! of elements. An empty block has no bytes, and reads as kind 0.
 //!
 //! head: | kind 2 bits | count 14 bits |, the high byte first
 
@@ -18,7 +18,8 @@ fn head(block: &[u8]) -> u16 {
     block.first_chunk().map_or(0, |head| u16::from_be_bytes(*head))
 }
 
-/// Returns the block's kind, whose meaning depends on the collection type.
+/// Returns the block's kind, which tells its format: for a hash, with or without expiries, and for a set, integers or
+/// arbitrary members.
 #[inline]
 pub fn kind(block: &[u8]) -> u8 {
     (head(block) >> COUNT_BITS) as u8

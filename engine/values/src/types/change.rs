@@ -55,7 +55,7 @@ pub struct Changes {
     brief: bool,
 }
 
-/// The flag for other regions is not part of the encoding, so equality ignores it.
+/// `affects_regions` is not part of the encoding, so equality ignores it.
 impl PartialEq for Changes {
     fn eq(&self, other: &Self) -> bool {
         (&self.bytes, self.has_any, self.brief) == (&other.bytes, other.has_any, other.brief)
@@ -106,7 +106,7 @@ impl Changes {
 type ChangeOf<'a, T> = <<T as CollectionType>::Structure as Structure>::Change<'a>;
 
 impl<T: CollectionType> Edit<'_, T> {
-    /// Records a change that has just been made. The change is built only if there is a listener.
+    /// Records a change that has just been made. `change` is called only if this edit has a log of changes.
     #[inline]
     pub fn record<'a>(&mut self, change: impl FnOnce() -> ChangeOf<'a, T>) {
         if let Some(changes) = &mut self.changes {
@@ -114,8 +114,8 @@ impl<T: CollectionType> Edit<'_, T> {
         }
     }
 
-    /// Runs `change`. If `is_quiet`, its changes alone do not cause the edit to be sent to other regions. This is the
-    /// equivalent of `Store::quietly_if` for a part of an edit.
+    /// Runs `change`. If `is_quiet`, the changes that it makes are recorded, but do not by themselves cause the key to
+    /// be sent to other regions. `Store::quietly_if` does this for whole writes.
     #[inline]
     pub fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R {
         let stays_quiet = is_quiet && self.changes.as_deref().is_some_and(Changes::are_quiet);
@@ -126,7 +126,8 @@ impl<T: CollectionType> Edit<'_, T> {
         result
     }
 
-    /// Replays all recorded changes that are applicable, and returns whether all were.
+    /// Replays recorded changes, skipping any that do not apply, such as the removal of a missing member. Returns true
+    /// if none was skipped.
     ///
     /// # Errors
     /// Fails at the first bytes that do not decode as a change of this type.

@@ -1,6 +1,8 @@
 //! This module implements a large list as a deque of packed chunks. The chunks form groups that know their element
-//! counts, so that an index is found by a short walk and no step moves more than one chunk or group. The module manages
-//! chunks and their slack, and knows nothing about settings or recorded changes.
+//! counts, so that an index is found by a short walk and no step moves more than one chunk or group. A chunk holds a
+//! *run*, which is a sequence of encoded elements, with spare capacity (*slack*) at both ends. Each element is followed
+//! by its length (*back length*), so that a run can be read backwards. The module knows nothing about settings or
+//! recorded changes.
 //!
 //! groups: | group | group | .. |, each: | count | chunk | chunk | .. |
 //! chunk:  | slack | element, back length | element, back length | .. | slack |
@@ -38,14 +40,14 @@ pub(super) fn put_element(item: Item<'_>, place: &mut [u8]) {
     pack::put_back(element.len(), back);
 }
 
-/// Returns the first element of a run and its encoded size, including the trailing length.
+/// Decodes the first of the encoded elements in `run`. Returns it with its size, including the trailing length.
 #[inline]
 pub(super) fn first(run: &[u8]) -> (Item<'_>, usize) {
     let (item, length) = pack::read(run);
     (item, length + pack::back_len(length))
 }
 
-/// Returns the last element of a run and its encoded size, including the trailing length.
+/// Decodes the last of the encoded elements in `run`. Returns it with its size, including the trailing length.
 #[inline]
 pub(super) fn last(run: &[u8]) -> (Item<'_>, usize) {
     let (length, back) = pack::read_back(run);
@@ -53,7 +55,8 @@ pub(super) fn last(run: &[u8]) -> (Item<'_>, usize) {
     (item, back + length)
 }
 
-/// Returns the byte offset of element `index` in a run of `count` elements, or the run's length if `index == count`.
+/// Returns the byte offset of element `index` among the `count` encoded elements in `run`, or the length of `run` if
+/// `index == count`.
 pub(super) fn offset_of(run: &[u8], count: usize, index: usize) -> usize {
     debug_assert!(index <= count);
     if index <= count / 2 {
@@ -72,7 +75,7 @@ pub(super) fn offset_of(run: &[u8], count: usize, index: usize) -> usize {
     offset
 }
 
-/// A buffer with a run of encoded elements, and spare capacity at both ends.
+/// A buffer with consecutive encoded elements, and spare capacity at both ends.
 #[derive(Clone, Debug)]
 struct Chunk {
     buffer: Box<[u8]>,
@@ -142,8 +145,8 @@ impl Chunk {
         if needed > capacity / 2 {
             return false;
         }
-        // At least half of the buffer is slack; three quarters of that go to this end, so that
-        // pushes that alternate between the ends do not move the run each time.
+        // At least half of the buffer is unused. This end gets three quarters of that space, and the other end keeps
+        // the rest, so that pushes that alternate between the ends do not move the elements each time.
         let slack = capacity - used;
         let at_this_end = (slack / 4 * 3).max(bytes);
         self.place(capacity, if end == End::Front { at_this_end } else { slack - at_this_end });
@@ -255,14 +258,14 @@ struct ElementAt {
 pub struct ListDeque {
     groups: VecDeque<Group>,
     count: usize,
-    /// The heap bytes of all chunks and groups by size class, excluding the buffer of `groups` itself.
+    /// The heap bytes of all chunks and groups, as the allocator counts them, excluding the buffer of `groups` itself.
     heap: usize,
 }
 
 impl Clone for ListDeque {
     fn clone(&self) -> Self {
         let mut copy = Self { groups: self.groups.clone(), count: self.count, heap: 0 };
-        // Cloned buffers may have different capacities.
+        // Cloned buffers may have different capacities, so the heap usage is counted again.
         copy.heap = copy.counted_heap();
         copy
     }
@@ -293,7 +296,7 @@ impl ListDeque {
         self.count == 0
     }
 
-    /// Returns the heap usage by size class, excluding this struct.
+    /// Returns the heap usage, as the allocator counts it, excluding this struct.
     pub fn bytes(&self) -> usize {
         self.heap + heap_bytes(self.groups.capacity() * size_of::<Group>())
     }
@@ -371,7 +374,8 @@ impl ListDeque {
             if self.chunk_mut(group, chunk, |chunk| chunk.push(end, item, limit)) {
                 return;
             }
-            // The full chunk gets no more pushes, so it is shrunk, unless it is also at the list's other end.
+            // Later pushes at this end go to a new chunk, so the full one gives up its spare capacity. If it is the
+            // only chunk, it keeps that capacity for pushes at the other end.
             let other = if end == End::Front { End::Back } else { End::Front };
             if self.at_end(other) != (group, chunk) {
                 self.chunk_mut(group, chunk, Chunk::shrink_buffer);
@@ -485,7 +489,8 @@ impl ListDeque {
         if at > 0 {
             let rest = self.chunk_mut(group, chunk, |chunk| chunk.split_off(at));
             self.insert_chunk(group, chunk + 1, rest);
-            // The group may have split, so the position is looked up again. It is now the first of a chunk.
+            // The element at `index` now starts a chunk. Retry to look up its position again, because the group may
+            // have split too.
             return self.insert(index, item, limit);
         }
         if chunk > 0 && self.groups[group].chunks[chunk - 1].fits(bytes, limit) {
@@ -518,8 +523,8 @@ impl ListDeque {
         self.groups.insert(group + 1, new);
     }
 
-    /// Removes `count` elements starting at `index`. The range must be in bounds. Whole groups are moved into
-    /// `garbage`, because freeing all their chunks here could take long.
+    /// Removes `count` elements starting at `index`. The range must be in bounds. Whole groups are moved into `garbage`
+    /// for the caller to free later, because freeing all their chunks here could take long.
     pub(super) fn remove(
         &mut self,
         index: usize,
@@ -622,8 +627,8 @@ impl ListDeque {
         cursor.0 as usize >= self.groups.len()
     }
 
-    /// Frees chunks from the back until `units` is used up, and returns whether the list is empty. A chunk is a single
-    /// allocation, so it costs one unit regardless of its element count.
+    /// Frees chunks from the back until the work budget `units` is used up, and returns whether the list is empty. A
+    /// chunk is a single allocation, so it costs one unit regardless of its element count.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         while self.count > 0 && *units > 0 {
             let (group, chunk) = self.at_end(End::Back);
@@ -633,8 +638,8 @@ impl ListDeque {
         self.count == 0
     }
 
-    /// Iterates over the chunks' runs, starting with the chunk that holds `index`. Yields nothing if `index` is out of
-    /// bounds.
+    /// Iterates over the encoded elements one chunk at a time, starting with the chunk that holds `index`. Yields
+    /// nothing if `index` is out of bounds.
     pub(super) fn runs(&self, index: usize, direction: End) -> Runs<'_> {
         if index >= self.count {
             return Runs { list: self, group: usize::MAX, chunk: 0, direction };

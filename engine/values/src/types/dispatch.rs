@@ -1,11 +1,11 @@
-//! This module dispatches queries on a collection by the type in its entry's header.
+//! This module answers queries about a stored collection, given its body and the type from its key's entry.
 
 use ringlane_base::{Now, Soonest};
 
 use super::{BodyView, CollectionType, Hash, List, Set, SortedSet, Stream};
 use crate::TypeName;
 
-/// Returns the earliest field expiry of a hash on each clock.
+/// Returns the earliest field expiry of a hash, separately for the wall clock and the steady (monotonic) clock.
 pub fn next_field_expiry(body: BodyView<'_>) -> Soonest {
     Hash::view(body, Now::default()).next_expiry()
 }

@@ -1,6 +1,6 @@
-//! This module indexes elements by their expiry. It keeps (time, hash) pairs in order in small chunks, those of the
-//! wall clock before those of the steady clock. No operation moves more than one chunk or the short directory of
-//! chunks. If two elements have the same time and hash, the pair is stored twice.
+//! This module indexes hash fields by their expiry. It keeps sorted (expiry, field hash) pairs in small chunks.
+//! Expiries on the wall clock sort before those on the steady (monotonic) clock. No operation moves more than one chunk
+//! or the short list of chunks. If two fields have the same expiry and hash, the pair is stored twice.
 
 use std::collections::VecDeque;
 
@@ -32,7 +32,7 @@ fn chunk_bytes(chunk: &Vec<Pair>) -> usize {
     heap_bytes(chunk.capacity() * size_of::<Pair>())
 }
 
-/// Returns the smallest possible pair for a clock.
+/// Returns a lower bound for all pairs whose expiry is measured on `clock`.
 fn start(clock: Clock) -> Pair {
     (Due::earliest(clock).to_word(), 0)
 }
@@ -63,7 +63,7 @@ impl DueIndex {
         *cursor as usize >= self.chunks.len()
     }
 
-    /// Returns the earliest expiry on each clock.
+    /// Returns the earliest expiry, separately for the wall clock and the steady clock.
     #[inline]
     pub fn soonest(&self) -> Soonest {
         if self.len == 0 {
@@ -103,8 +103,8 @@ impl DueIndex {
         let pair = (at.to_word(), hash);
         let mut number = self.chunk_of(pair);
         if number == self.chunks.len() {
-            // Expiries mostly arrive in ascending order, so a full last chunk is followed by a new one instead of
-            // split.
+            // Expiries mostly arrive in ascending order, so a full last chunk is not split. A new chunk is appended
+            // instead.
             match self.chunks.back() {
                 Some(last) if last.len() < CHUNK_PAIRS => number -= 1,
                 Some(_) => self.push_chunk(number, Vec::with_capacity(CHUNK_PAIRS)),
@@ -183,7 +183,7 @@ impl DueIndex {
         Vec::new()
     }
 
-    /// Frees chunks at one unit each until `units` is used up. Returns whether the index is empty.
+    /// Frees chunks until the work budget `units` is used up, at one unit each. Returns whether the index is empty.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         while *units > 0 && !self.chunks.is_empty() {
             *units -= 1;

@@ -1,6 +1,6 @@
 //! This module implements hashes, which are a packed block while small and a table when large. It decides when to
-//! convert, hides expired fields and records changes. A field whose expiry is not after the reader's time is absent
-//! from all reads but `len`, and stays stored until `expire_due` removes it.
+//! convert, hides expired fields and records changes. A field that has expired at the reader's time is hidden from all
+//! reads except `len`, but stays stored until `expire_due` removes it.
 
 use ringlane_base::{Due, Now, Soonest};
 
@@ -158,7 +158,7 @@ impl<'a> HashView<'a> {
         is_live(expiry, self.now).then_some(expiry)
     }
 
-    /// Returns the earliest field expiry on each clock, which may be in the past.
+    /// Returns the earliest field expiry, separately for the wall clock and the steady clock. It may be in the past.
     pub fn next_expiry(self) -> Soonest {
         match self.repr {
             Repr::Packed(block) if hash_block::is_timed(block) => {
@@ -295,7 +295,7 @@ impl Edit<'_, Hash> {
     pub fn remove(&mut self, field: &[u8]) -> bool {
         let Some(before) = self.take(field) else { return false };
         let was_live = is_live(before.expiry, self.now);
-        // Each region expires fields by itself.
+        // The removal of an expired field need not be sent to other regions, because each expires the field by itself.
         self.quietly_if(!was_live, |hash| hash.record(|| HashChange::Remove { field }));
         was_live
     }

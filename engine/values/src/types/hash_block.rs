@@ -1,5 +1,5 @@
-//! This module defines the packed block of a small hash. Fields are in insertion order, and carry expiries once the
-//! first one has been set. `hash` decides when a hash outgrows the block.
+//! This module defines the packed block of a small hash. Fields are in insertion order. Once any field gets an expiry,
+//! the block becomes *timed*, and stores a time with every field. `hash.rs` decides when a hash outgrows the block.
 //!
 //! ```text
 //! plain block: | head 2 | field | value | field | value | ..
@@ -12,7 +12,7 @@ use ringlane_base::Due;
 use super::block::{HEAD_BYTES, count, kind, replace, set_head};
 use super::pack::{Item, read, skip, write};
 
-/// The header's kind for a block with expiries. Plain and empty blocks have kind 0.
+/// The kind in the header of a block that stores expiries. Other blocks, including empty ones, have kind 0.
 const TIMED: u8 = 1;
 
 /// A decoded field, with its position in the block.
@@ -127,7 +127,7 @@ impl BlockField<'_> {
     }
 }
 
-/// Replaces the value and expiry of the field at `place`. Only a timed block can store an expiry.
+/// Replaces the value and expiry of the field at `place`. `expiry` must be `None` unless the block `is_timed`.
 pub fn put_at(block: &mut Vec<u8>, place: &FieldSpan, value: &[u8], expiry: Option<Due>) {
     let timed = is_timed(block);
     debug_assert!(timed || expiry.is_none());
@@ -149,7 +149,7 @@ pub fn push(block: &mut Vec<u8>, field: &[u8], value: &[u8]) {
     }
 }
 
-/// Changes the expiry of the field at `place`. The block must be timed.
+/// Changes the expiry of the field at `place`. The block must already store expiries (see `with_times`).
 pub fn set_expiry(block: &mut Vec<u8>, place: &FieldSpan, expiry: Option<Due>) {
     debug_assert!(is_timed(block));
     let from = place.value_at + skip(&block[place.value_at..]);

@@ -1,5 +1,6 @@
 //! This module implements a large hash as a table of records, with an ordered index of the fields that have an expiry.
-//! Fields without an expiry pay nothing for that index.
+//! Fields without an expiry take no space in that index. A record starts with a varint that holds the field's length
+//! and two flags: whether it has an expiry (`timed`), and whether its value is an `integer`.
 //!
 //! ```text
 //! record: | field length << 2 | timed | integer |, in groups of 7 bits, the lowest first
@@ -224,7 +225,7 @@ impl HashTable {
         self.table.lines_of(hash)
     }
 
-    /// Returns the record that most likely has this hash, for prefetching.
+    /// Returns the record that most likely has this hash, without comparing its field, so that it can be prefetched.
     #[inline]
     pub fn hint(&self, hash: u64) -> Option<&Thin> {
         self.table.hint(hash).map(|record| &record.0)
@@ -293,8 +294,8 @@ impl HashTable {
         Some(PreviousField { expiry })
     }
 
-    /// Removes up to `max` expired fields, the earliest of each clock first. Calls `removed` for each, and returns
-    /// their number.
+    /// Removes up to `max` expired fields in order of expiry, those on the wall clock before those on the steady clock.
+    /// Calls `removed` for each, and returns their number.
     pub fn remove_due(&mut self, now: Now, max: usize, mut removed: impl FnMut(&[u8])) -> usize {
         let mut left = max;
         while left > 0 {
@@ -315,7 +316,7 @@ impl HashTable {
         max - left
     }
 
-    /// Returns the earliest field expiry on each clock.
+    /// Returns the earliest field expiry, separately for the wall clock and the steady clock.
     #[inline]
     pub fn next_expiry(&self) -> Soonest {
         self.due.soonest()
@@ -343,7 +344,7 @@ impl HashTable {
                 return Some(parts);
             }
         }
-        // Nearly all fields have expired, and active expiry has not removed them yet.
+        // Every draw hit an expired field that has not been removed yet, so take the first live field instead.
         self.records().map(Record::parts).find(is_live)
     }
 

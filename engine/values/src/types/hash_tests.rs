@@ -138,7 +138,7 @@ fn no_block_passes_16_kib() {
         assert_eq!((pair.encoding(), pair.view().len()), (encoding, 1), "{len}");
         let value = pair.view().get(b"f").expect("it is there").to_vec();
         assert_eq!(value, vec![b'v'; len]);
-        // An expiry needs bytes too.
+        // An expiry adds bytes, so a block that was exactly at the limit now becomes a table too.
         pair.edit(|hash| hash.expire(b"f", Some(Due::at(Millis(5000)))));
         assert_eq!(pair.encoding(), "hashtable");
         assert_eq!(contents(pair.view()), contents(pair.copy.as_view(pair.now)));

@@ -1,11 +1,11 @@
 //! This module defines the packed block of a set of integers. They are sorted, and all have the width of the widest.
-//! `set` decides when a set outgrows the block.
+//! `set.rs` decides when a set outgrows the block.
 //!
 //! block: | head 2 | integers of 1, 2, 4 or 8 bytes each, little-endian, ascending |
 
 use super::block::{HEAD_BYTES, count, elements, set_head};
 
-/// The header's kind for a block of integers. An empty block has this kind too.
+/// The kind in the header of a block of integers. An empty block has this kind too.
 pub const KIND: u8 = 0;
 
 /// Returns the number of bytes needed to store the integer: 1, 2, 4 or 8.

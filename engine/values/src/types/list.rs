@@ -1,5 +1,6 @@
 //! This module implements lists, which are one packed block while small and a `ListDeque` when large. It defines the
-//! block's layout and the list operations; `deque` manages the chunks.
+//! block's layout and the list operations; `deque.rs` manages the chunks of a large list. Each element is followed by
+//! its length (*back length*), so that the block can be read backwards.
 //!
 //! block: | count 2 | element, back length | element, back length | .. |  (empty: no bytes at all)
 
@@ -272,8 +273,8 @@ impl Edit<'_, List> {
         Some(result)
     }
 
-    /// Removes the element at `from`, and adds `element` at `to`. As in Redis, only the final length decides whether the
-    /// list is packed again.
+    /// Removes the element at `from`, and adds `element` at `to`. As in Redis, a large list may convert back to a
+    /// packed block only after both steps, not in between.
     pub fn pop_and_push(&mut self, from: End, to: End, element: &[u8]) {
         self.pop_without_packing(from, |_| ());
         self.push(to, element);

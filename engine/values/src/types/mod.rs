@@ -1,6 +1,6 @@
 //! This module implements hashes, sets, lists, sorted sets and streams as pure data. A small collection (other than a
-//! stream) is one packed block of bytes, and a large one is a structure. The module knows nothing about stores, keys or
-//! clocks: the time and the random generator are arguments.
+//! stream) is one packed block of bytes, and a large one is a *structure*, such as a hash table or a tree. The module
+//! knows nothing about stores, keys or clocks: the time and the random generator are arguments.
 
 mod block;
 mod change;
@@ -61,7 +61,7 @@ pub fn heap_bytes(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { size_class(bytes) }
 }
 
-/// A collection type: its owned representation, and the view that reads it in place.
+/// A type of collection, such as a hash. `Self` is the owned value, and `View` reads a stored value in place.
 pub trait CollectionType: Sized {
     /// The representation of a large collection of this type.
     type Structure: Structure;
@@ -78,7 +78,8 @@ pub trait CollectionType: Sized {
     fn view(body: BodyView<'_>, now: Now) -> Self::View<'_>;
     /// Returns whether the value is empty, so that its key should be deleted.
     fn is_empty(&self) -> bool;
-    /// Replays a recorded change. Returns false, and changes nothing, if it is not applicable.
+    /// Replays a recorded change. Returns false, and changes nothing, if it does not apply to this value, such as the
+    /// removal of a missing member.
     fn repeat(
         edit: &mut Edit<'_, Self>,
         change: &<Self::Structure as Structure>::Change<'_>,
@@ -184,8 +185,8 @@ impl Collection {
         }
     }
 
-    /// Frees elements at one unit each until `units` is used up. Returns true once the collection is empty, so that
-    /// dropping it takes constant time.
+    /// Frees elements until the work budget `units` is used up, at one unit each. Returns true once the collection is
+    /// empty, so that dropping it takes constant time.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         match self {
             Self::Hash(hash) => hash.free_some(units),
@@ -250,7 +251,7 @@ pub enum End {
 }
 
 /// The limits at which a packed collection becomes a large one, named as in Redis. In addition, no block exceeds
-/// `PACKED_BYTES_MAX`. A large collection never becomes packed again, unless its type documents that.
+/// `PACKED_BYTES_MAX`. Only a list converts back to a packed block when it shrinks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PackLimits {
     /// The maximum number of fields.
@@ -264,7 +265,8 @@ pub struct PackLimits {
     pub zset_max_listpack_entries: usize,
     /// The maximum length of a member in bytes.
     pub zset_max_listpack_value: usize,
-    /// A positive value limits the elements per chunk. The values -1 to -5 limit a chunk to 4, 8, 16, 32 or 64 KiB.
+    /// A positive value limits the elements in each chunk of a list. The values -1 to -5 limit a chunk to 4, 8, 16, 32
+    /// or 64 KiB.
     pub list_max_listpack_size: i32,
     /// The maximum size of a stream's block in bytes, or 0 for no configured limit.
     pub stream_node_max_bytes: usize,
@@ -294,6 +296,6 @@ pub struct Edit<'s, T> {
     pub value: &'s mut T,
     pub limits: &'s PackLimits,
     pub now: Now,
-    /// The log of changes, or `None` if no listener needs them.
+    /// The log that receives the changes, or `None` if they need not be recorded.
     pub changes: Option<&'s mut Changes>,
 }

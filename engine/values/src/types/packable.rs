@@ -10,7 +10,8 @@ use ringlane_base::Now;
 
 use super::{Body, BodyView, Collection, CollectionType, Edit, Structure};
 
-/// A structure whose type also has a packed representation. The trait defines how both are read and changed.
+/// Implemented by the large representation of each collection type that also has a packed one. The trait defines how
+/// both representations are read and changed.
 pub trait Packs: Structure {
     /// The read-only view. See `CollectionType::View`.
     type View<'a>: Copy
@@ -104,7 +105,7 @@ impl<S: Packs> Edit<'_, Packable<S>> {
     }
 }
 
-/// A `Collection` that is known to hold a structure of this type.
+/// A copy-on-write handle to a `Collection` that is known to hold an `S`.
 #[derive(Clone, Debug)]
 pub struct Shared<S> {
     collection: Arc<Collection>,

@@ -15,7 +15,8 @@ use super::{
 };
 use crate::{CollectionView, TypeName};
 
-/// Nothing has expired at this time. Expired elements are therefore sent too, and stay until the primary removes them.
+/// The time at which a rebuild reads the collection. Nothing has expired at time 0, so expired hash fields are sent
+/// too, and the replica keeps them until the primary removes them.
 const BEGINNING: Now = Now { wall: Millis(0), steady: Millis(0) };
 
 /// The maximum number of elements that one step of a table scan asks for.
@@ -38,9 +39,9 @@ impl Progress {
     }
 }
 
-/// Writes changes until `out` has at least `bytes_max` bytes, and returns whether those were the last. A hash, set or
-/// sorted set may change between two parts if the receiver also gets those changes; an element may then arrive twice. A
-/// list or stream that changes needs a `PartialSend`.
+/// Writes the next part of the changes that rebuild the collection, until `out` has at least `bytes_max` bytes. Returns
+/// whether the rebuild is complete. A hash, set or sorted set may change between two parts if the receiver also gets
+/// those changes; an element may then arrive twice. A list or stream that changes needs a `PartialSend`.
 pub fn part(
     view: CollectionView<'_>,
     from: &mut Progress,

@@ -1,5 +1,6 @@
-//! This module searches and changes runs of scored members, which packed sorted sets and the leaves of large ones hold.
-//! It defines the order of members. The holder of a run defines the bytes around it.
+//! This module searches and changes *runs*, which are sorted sequences of encoded (score, member) entries. A packed
+//! sorted set holds one run, and so does each leaf of a large one. The module defines the order of members, and leaves
+//! any header to the caller.
 //!
 //! run: | score, member | score, member | .. |, ascending by score, then by the member's bytes
 
@@ -17,7 +18,8 @@ pub enum Edge<'a> {
 }
 
 impl Edge<'_> {
-    /// Returns whether an entry sorts before the edge. `member` is called only if the score does not decide.
+    /// Returns whether this boundary comes after the entry with this score and member. `member` is called only if the
+    /// score does not decide.
     #[inline]
     pub(super) fn is_behind<'m>(&self, score: f64, member: impl FnOnce() -> Item<'m>) -> bool {
         let by_member = |bytes, behind| is_before(member, bytes, behind);
@@ -63,7 +65,7 @@ pub(super) fn offset_of(run: &[u8], index: usize) -> usize {
     (0..index).fold(0, |offset, _| offset + skip(&run[offset..]))
 }
 
-/// Returns the index and byte offset of the first entry after an edge.
+/// Returns the index and byte offset of the first entry after the boundary `edge`.
 pub(super) fn position(run: &[u8], edge: Edge<'_>) -> (usize, usize) {
     let (mut index, mut offset) = (0, 0);
     while offset < run.len() {
@@ -82,7 +84,7 @@ pub(super) fn position(run: &[u8], edge: Edge<'_>) -> (usize, usize) {
 #[inline]
 pub(super) fn find(run: &[u8], member: Item<'_>) -> Option<(usize, f64)> {
     match member {
-        // A short string's header byte is its length, which rules out most other members.
+        // A short string's header byte is its length, so comparing that byte first rejects most other members.
         Item::Text(text) if member.packed_len() == 1 + text.len() => {
             let head = text.len() as u8;
             match text.last_chunk::<TAIL>() {
@@ -101,7 +103,7 @@ pub(super) fn find(run: &[u8], member: Item<'_>) -> Option<(usize, f64)> {
     }
 }
 
-/// The length of the suffix that is compared in one step, before the rest of a member.
+/// The number of bytes at the end of a member that `find` compares first, as one word.
 const TAIL: usize = 8;
 
 #[inline]
@@ -152,10 +154,10 @@ pub(super) fn replace(
     let old_end = old + skip(&bytes[old..]);
     let length = entry_len(score, member);
     let behind = old_end.max(new);
-    // These are the source and destination of the bytes after both positions.
+    // The bytes after both the old and the new entry move from `tail` to `tail_to`.
     let tail = behind..end;
     let tail_to = behind + length + old - old_end;
-    // These are the source and destination of the bytes between the positions, and the new entry's offset.
+    // The bytes between the two entries move from `between` to `between_to`. The new entry is written at `at`.
     let (between, between_to, at) = if new <= old {
         (new..old, new + length, new)
     } else {
@@ -187,7 +189,7 @@ pub(super) struct Backward<'a> {
     run: &'a [u8],
     /// The number of entries that have not been yielded yet.
     left: usize,
-    /// The ascending offsets of the last `known` remaining entries.
+    /// The first `known` elements are the offsets of the entries to yield next, in ascending order.
     offsets: [u32; WINDOW],
     known: usize,
 }

@@ -19,7 +19,7 @@ use super::{
 use crate::compare::same_bytes;
 use crate::memory::relocation::Defragging;
 
-/// The header's kind for a block of arbitrary members. The other kind is `intset::KIND`.
+/// The kind in the header of a block of arbitrary members. The other kind is `intset::KIND`.
 const MEMBERS: u8 = 1;
 
 /// The structure of a large set.
@@ -42,7 +42,7 @@ impl SetTable {
         self.table.lines_of(hash)
     }
 
-    /// Returns the member that most likely has this hash, for prefetching.
+    /// Returns the member that most likely has this hash, without comparing it, so that it can be prefetched.
     #[inline]
     pub fn hint(&self, hash: u64) -> Option<&Thin> {
         self.table.hint(hash)

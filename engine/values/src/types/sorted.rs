@@ -19,8 +19,8 @@ use super::{
 };
 use crate::memory::relocation::Defragging;
 
-/// A table entry that maps half of a member's hash to its leaf. Members of one leaf with the same half have equal
-/// entries, which are interchangeable.
+/// A table entry that maps 32 bits of a member's hash to the tree leaf that holds the member. Members of one leaf that
+/// share those bits have equal entries, which are interchangeable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeafRef {
     hash: u32,
@@ -61,7 +61,7 @@ impl SortedTree {
         Self::of_run(&[], 0)
     }
 
-    /// Builds a large set from a run of `count` entries.
+    /// Builds a large set from the `count` encoded entries of a packed one.
     fn of_run(run: &[u8], count: usize) -> Self {
         let mut large = Self { table: Segmented::with_capacity(count + 1), tree: Tree::new() };
         let mut offset = 0;
@@ -82,7 +82,7 @@ impl SortedTree {
         self.len() == 0
     }
 
-    /// Returns the heap usage by size class, excluding this struct.
+    /// Returns the heap usage, as the allocator counts it, excluding this struct.
     pub fn bytes(&self) -> usize {
         self.table.bytes() + self.tree.bytes()
     }
@@ -139,8 +139,9 @@ impl SortedTree {
             return;
         }
         let table = &mut self.table;
-        // Until `relocate`, the member's table entry points to a leaf that no longer holds it or no longer exists. That
-        // is harmless, because equal entries are interchangeable.
+        // Until `relocate` below, the member's table entry still names its old leaf, which may even be freed. If
+        // `moved` updates that entry in place of another member's equal one, `relocate` updates the other, with the
+        // same result.
         self.tree.remove(place, old, member, |member, from, to| moved(table, member, from, to));
         let leaf =
             self.tree.insert(score, member, |member, from, to| moved(table, member, from, to));
@@ -163,7 +164,8 @@ impl SortedTree {
             && self.tree.defrag_some(&mut cursor.1, slice)
     }
 
-    /// Frees leaves and table entries at one unit each until `units` is used up. Returns whether all have been freed.
+    /// Frees leaves and table entries until the work budget `units` is used up, at one unit each. Returns whether all
+    /// have been freed.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         self.tree.free_some(units) && *units > 0 && self.table.free_some(units, |_| ())
     }
@@ -261,7 +263,7 @@ impl<'a> SortedView<'a> {
         Some((if reverse { self.len() - 1 - rank } else { rank }, score))
     }
 
-    /// Returns the number of members before an edge, which is the rank of the first member after it.
+    /// Returns the number of members before the boundary `edge`, which is the rank of the first member after it.
     pub fn rank_of(self, edge: Edge<'_>) -> usize {
         match self {
             Self::Packed(block) => run::position(packed_run(block), edge).0,
@@ -269,7 +271,7 @@ impl<'a> SortedView<'a> {
         }
     }
 
-    /// Returns the number of members between two edges.
+    /// Returns the number of members between the boundaries `from` and `to`.
     pub fn count_between(self, from: Edge<'_>, to: Edge<'_>) -> usize {
         self.rank_of(to).saturating_sub(self.rank_of(from))
     }
@@ -306,8 +308,8 @@ impl<'a> SortedView<'a> {
         SortedIter::Down(Down { run: Backward::new(run, index + 1), next, left })
     }
 
-    /// Returns the run that contains `rank`, the index in that run and, for a large set, its leaf. `rank` must be in
-    /// bounds.
+    /// Returns the encoded entries of the block or leaf that contains `rank`, the index of `rank` among them and, for a
+    /// large set, the leaf. `rank` must be in bounds.
     fn start(self, rank: usize) -> (&'a [u8], usize, Option<(&'a Tree, LeafId)>) {
         match self {
             Self::Packed(block) => (packed_run(block), rank, None),
@@ -387,7 +389,7 @@ impl ExactSizeIterator for SortedIter<'_> {}
 /// The state of an ascending `SortedIter`.
 #[derive(Clone, Debug)]
 pub struct Up<'a> {
-    /// The unvisited entries of the current run.
+    /// The encoded entries of the current block or leaf that have not been visited yet.
     run: &'a [u8],
     /// The tree and the current leaf, or `None` for a packed set.
     next: Option<(&'a Tree, LeafId)>,

@@ -1,14 +1,16 @@
 //! This module implements streams. A stream is a log of entries with increasing ids, each a list of fields and values,
 //! together with its consumer groups (`stream_groups`). Entries are stored in packed blocks, indexed by their first id.
-//! A stream is always a structure, and an empty stream remains until its key is deleted.
+//! Unlike the other types, a stream is never stored as a single packed block, and it remains when empty, until its key
+//! is deleted. A block starts with the number and names of its first entry's fields, which later entries omit if they
+//! have the same ones.
 //!
 //! ```text
 //! block: | fields 1 | name .. | entry | entry | ..      (all as elements of `pack`)
 //! entry: | own 1 | milliseconds | sequence | value ..      own = 0: uses the block's field names
 //!                                          | name value .. own > 0: the number of its own fields
 //! ```
-//! Milliseconds are relative to the block's first id. So is the sequence of an entry in the same millisecond as that
-//! id.
+//! An entry's milliseconds are stored relative to the block's first id. Its sequence number is relative too if both ids
+//! have the same millisecond, and absolute otherwise.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -26,8 +28,8 @@ use super::{
 };
 use crate::memory::relocation::Defragging;
 
-/// The most entries and bytes in a block if the settings give no limit, except for a single long entry. They bound the
-/// cost of a scan within a block.
+/// The upper limits of a block's entries and bytes, even if the settings give higher limits or none. They bound the
+/// cost of a scan within a block. A block with a single long entry may exceed the byte limit.
 const BLOCK_ENTRIES_MAX: usize = 4096;
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 
@@ -88,8 +90,8 @@ struct Block {
     count: u32,
     /// The number of deleted entries. As in Redis, they still count towards the block's limit.
     removed: u32,
-    /// The size of all entries, including deleted ones, in a Redis listpack. Blocks end at the same entries as in
-    /// Redis, so that approximate trimming gives the same result.
+    /// The size that the block, including deleted entries, would have as a Redis listpack. It is used to end blocks at
+    /// the same entries as Redis does, so that approximate trimming gives the same result.
     listpack_bytes: u32,
     /// The greatest id ever added to the block.
     last: StreamId,
@@ -258,7 +260,8 @@ impl StreamLog {
         self.length == 0
     }
 
-    /// Runs one slice of `Collection::defrag_some`. Groups are processed only in the first call, within its budget.
+    /// Runs one slice of `Collection::defrag_some`. Only the first call defragments consumer groups, and it skips those
+    /// that exceed its budget.
     pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         let from = StreamId { ms: cursor.0, seq: cursor.1 };
         if from == StreamId::MIN {
@@ -281,8 +284,8 @@ impl StreamLog {
         true
     }
 
-    /// Frees blocks, then pending entries and groups, at one unit each until `units` is used up. Returns whether all
-    /// have been freed.
+    /// Frees blocks, then pending entries and groups, until the work budget `units` is used up, at one unit each.
+    /// Returns whether all have been freed.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
         while *units > 0 {
             let Some((_, block)) = self.blocks.pop_last() else { break };
@@ -341,7 +344,7 @@ impl StreamLog {
         self.is_created = true;
     }
 
-    /// Returns the block that would contain `id`, with its base id.
+    /// Returns the block that would contain `id`, with the id under which it is indexed.
     fn block_of(&self, id: StreamId) -> Option<(StreamId, &Block)> {
         self.blocks.range(..=id).next_back().map(|(base, block)| (*base, block))
     }
@@ -736,7 +739,8 @@ impl Edit<'_, Stream> {
         let length = self.view().0.length;
         self.trim_before(last.next().unwrap_or(last));
         if last == StreamId::MAX {
-            // No id is greater, so this entry is deleted instead, without advancing the greatest deleted id.
+            // `trim_before` cannot remove the entry with the greatest possible id, so delete it instead. Then restore
+            // the greatest deleted id, which a trim must not change.
             let (added, deleted) = (self.view().entries_added(), self.view().max_deleted_id());
             self.delete(last);
             self.set_state(last, added, deleted);

@@ -32,7 +32,7 @@ choices! {
             delivered_at: Millis,
             deliveries: u64
         }
-        /// The entry is no longer pending.
+        /// Removes an entry from the group's pending entries, as XACK does.
         9 Settled { group: &'a [u8], id: StreamId }
     }
 }
@@ -48,7 +48,7 @@ impl Wire<'_> for StreamId {
     }
 }
 
-/// Larger counters are rejected, because they could overflow when incremented.
+/// A replayed change with a larger counter is rejected, because the counter could overflow when incremented.
 const COUNT_MAX: u64 = i64::MAX as u64;
 
 impl Edit<'_, Stream> {

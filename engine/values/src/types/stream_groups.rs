@@ -20,7 +20,8 @@ const PENDING_BYTES: usize =
 pub struct Group {
     /// The last delivered id.
     pub last: StreamId,
-    /// The number of entries ever added up to `last`, or `None` if that is unknown.
+    /// The group's `entries-read` counter: the number of entries ever added with ids up to `last`, or `None` if
+    /// unknown.
     pub read: Option<u64>,
     pending: BTreeMap<StreamId, Pending>,
     /// An index of `pending` by delivery time.
@@ -78,7 +79,7 @@ impl Group {
         self.bytes
     }
 
-    /// Moves the group's containers out of sparse pages, within the slice's budget.
+    /// Defragments the group's maps and sets, within the slice's budget.
     pub(super) fn defrag(&mut self, slice: &mut Defragging) {
         slice.map(&mut self.pending);
         slice.set(&mut self.by_age);
@@ -143,7 +144,8 @@ impl Group {
         self.consumers.get(name)
     }
 
-    /// Frees pending entries at one unit each until `units` is used up. Returns whether all have been freed.
+    /// Frees pending entries until the work budget `units` is used up, at one unit each. Returns whether all have been
+    /// freed.
     pub(super) fn free_some(&mut self, units: &mut u32) -> bool {
         while *units > 0 {
             let Some((&id, _)) = self.pending.last_key_value() else { break };
@@ -325,9 +327,9 @@ impl Edit<'_, Stream> {
         self.record(|| StreamChange::Consumer { group, consumer, seen, active });
     }
 
-    /// Records that a consumer of an existing group has asked for entries, and returns whether it is new. Updating only
-    /// a known consumer's time sends nothing to other regions, because every poll would otherwise replace the stream
-    /// there.
+    /// Records that a consumer of an existing group has asked for entries, and returns whether it is new. For an
+    /// existing consumer, only its seen time changes. That alone is not sent to other regions, because every poll would
+    /// otherwise overwrite their copies of the stream.
     pub fn see_consumer(&mut self, group: &[u8], consumer: &[u8]) -> bool {
         let known = self.view().group(group).and_then(|group| group.consumer(consumer));
         let (is_new, active, now) =

@@ -29,7 +29,8 @@ const MERGE_ELEMENTS_MAX: usize = SEGMENT_BUCKETS_MAX / 8 * 7 / 4;
 const DEPTH_MAX: u32 = 24;
 
 /// The index has at most this many entries per segment, but may always have `INDEX_MIN`. A uniform hash needs fewer
-/// than three. Deliberate collisions lead to larger segments instead of a huge index.
+/// than three per segment. At the limit, segments grow instead of splitting, so deliberate collisions cannot create a
+/// huge index.
 const INDEX_PER_SEGMENT_MAX: usize = 16;
 const INDEX_MIN: usize = 64;
 
@@ -83,8 +84,8 @@ struct Segment<T> {
 }
 
 impl<T> Segment<T> {
-    /// Returns the bucket of the element that matches `eq`. That is nearly always the first with a matching tag, which
-    /// is compared inline because hashbrown would call `eq` through a pointer.
+    /// Returns the bucket of the element that matches `eq`. That is nearly always the first bucket whose control byte
+    /// matches the hash, so that one is checked inline. hashbrown's own search would call `eq` through a pointer.
     #[inline(always)]
     fn bucket_of(&self, hash: u64, mut eq: impl FnMut(&T) -> bool) -> Option<usize> {
         let likely = self.table.find_bucket_index(inner(hash), |_| true)?;
@@ -128,8 +129,9 @@ impl<T> Segment<T> {
     }
 }
 
-/// The hash within a segment. hashbrown takes the bucket from the lowest bits and a tag from the
-/// highest seven: both must differ within a segment, whose elements share their top bits.
+/// Returns the hash that a segment's own table uses. hashbrown takes the bucket from the lowest bits and the control
+/// byte from the highest seven. The elements of a segment share their top bits, so the hash is rotated to put bits that
+/// differ in both places.
 #[inline]
 fn inner(hash: u64) -> u64 {
     hash.rotate_left(64 - DEPTH_MAX - 9)
@@ -262,8 +264,8 @@ impl<T> Segmented<T> {
         table_layout::lines_of::<T>(table.allocator().controls(), table.num_buckets(), inner(hash))
     }
 
-    /// Returns the first element whose tag matches `hash`, without comparing it. If the wanted element exists, this is
-    /// usually it.
+    /// Returns the first element whose control byte (seven bits of its hash) matches `hash`, without comparing it. If
+    /// the wanted element exists, this is usually it.
     #[inline]
     pub fn hint(&self, hash: u64) -> Option<&T> {
         self.segments.at(self.number(hash)).table.find(inner(hash), |_| true)
@@ -331,7 +333,8 @@ impl<T> Segmented<T> {
         if buckets < BUCKETS_MIN {
             self.rebuild(number, capacity_of(BUCKETS_MIN), hash_of);
         } else if len < full - full / 8 {
-            // Tombstones have used up the capacity, so rehashing at the same size is enough.
+            // hashbrown's markers for deleted elements have used up the capacity, so rehashing at the same size is
+            // enough.
             self.rebuild(number, full, hash_of);
         } else if buckets < SEGMENT_BUCKETS_MAX || !self.may_split(number) {
             self.rebuild(number, full + 1, hash_of);
@@ -446,7 +449,7 @@ impl<T> Segmented<T> {
         let was_deepest = segment.depth == self.depth;
         segment.depth -= 1;
         self.point_at(low);
-        // The last segment takes the free number.
+        // Move the last segment into the gap at `high`, so that segment numbers stay contiguous.
         let last = self.segments.pop().expect("there are two at least");
         if high < self.segments.len() {
             *self.segments.at_mut(high) = last;
@@ -460,7 +463,7 @@ impl<T> Segmented<T> {
         }
     }
 
-    /// Halves the index once no segment needs its last bit.
+    /// Halves the index, once every segment's hash prefix is shorter than the index's depth.
     fn halve_index(&mut self) {
         self.index = self.index.iter().copied().step_by(2).collect();
         self.depth -= 1;
@@ -521,7 +524,8 @@ impl<T> Segmented<T> {
             found.clear();
             found.extend(all.filter(|&(place, _)| place >= cursor));
             if found.len() > left {
-                // Elements with the same position are visited together, because a cursor cannot separate them.
+                // Elements whose hashes share the top `CURSOR_BITS` bits are visited together, because a cursor cannot
+                // separate them.
                 let last = found.select_nth_unstable_by_key(left - 1, |&(place, _)| place).1.0;
                 for &(_, element) in found.iter().filter(|&&(place, _)| place <= last) {
                     visit(element);
@@ -578,8 +582,8 @@ impl<T> Segmented<T> {
         *cursor as usize >= self.segments.len()
     }
 
-    /// Frees elements at one unit each until `units` is used up, and calls `freed` for each. Returns whether the table
-    /// is empty. After the first call, the table may only be freed further, measured or dropped.
+    /// Frees elements until the work budget `units` is used up, at one unit each, and calls `freed` for each. Returns
+    /// whether the table is empty. After the first call, the table may only be freed further, measured or dropped.
     pub fn free_some(&mut self, units: &mut u32, mut freed: impl FnMut(&T)) -> bool {
         self.index = Vec::new();
         while let Some(mut segment) = self.segments.pop() {

@@ -1,6 +1,6 @@
 //! These tests compare the table with plain sets, using both uniform and deliberately colliding hashes.
 
-// The table asks for the hash of an element by reference.
+// The hash functions take `&u64`, because the table passes elements to them by reference.
 #![allow(clippy::trivially_copy_pass_by_ref)]
 
 use std::collections::{BTreeSet, HashSet};

@@ -1,12 +1,13 @@
 //! This module defines an owned byte string that takes eight bytes. Up to seven bytes are stored inline, and longer
-//! strings are in one allocation that starts with their length. The tables of large collections consist of these. All
-//! unsafe code of the collections is here.
+//! strings are in one allocation that starts with their length. Large hashes and sets store their elements in this
+//! form. All unsafe code of the collections is here.
 //!
 //! ```text
 //! inline: | length << 1 | 1 | bytes 7 |     on the heap: the address of | length 1, 3 or 5 | bytes |
 //! ```
 //! The length in an allocation is one byte if it is below 253, and otherwise 253 followed by two bytes or 254 followed
-//! by four. Addresses are even, so the lowest bit of the first byte distinguishes the two cases.
+//! by four. Addresses are even, so the lowest bit of the handle's first byte, the *tag bit*, is 0 for a heap string and
+//! 1 for an inline one.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
@@ -25,7 +26,7 @@ const SHORT_LEN_END: usize = 253;
 const LEN_2: u8 = 253;
 const LEN_4: u8 = 254;
 
-/// The tag bit requires that a pointer's lowest byte is stored first.
+/// `is_inline` reads a pointer's lowest bit from its first byte, which requires a little-endian target.
 const _: () = assert!(cfg!(target_endian = "little"));
 const _: () = assert!(size_of::<Thin>() == 8 && size_of::<usize>() == 8);
 
@@ -55,7 +56,8 @@ fn head_len(len: usize) -> usize {
     }
 }
 
-/// Returns the allocation layout for a string of `len` bytes. The alignment of 2 keeps the pointer's tag bit clear.
+/// Returns the allocation layout for a string of `len` bytes. The alignment of 2 keeps the pointer's lowest bit clear,
+/// since that bit marks inline strings.
 #[inline]
 fn layout(len: usize) -> Layout {
     Layout::from_size_align(head_len(len) + len, 2).expect("at most 4 GiB and 4 bytes")
@@ -131,7 +133,7 @@ impl Thin {
         }
     }
 
-    /// Reallocates a heap string if it is in a sparse page.
+    /// Reallocates a heap string if its memory page is mostly free, to reduce fragmentation.
     pub fn defrag(&mut self, slice: &mut Defragging) {
         let (pointer, bytes) = (self.as_slice().as_ptr(), self.heap_bytes());
         // SAFETY: unless `heap_bytes` is 0, the string is in an allocation of that size.

@@ -1,6 +1,6 @@
-//! This module orders a large sorted set in a B+tree. Its leaves are packed runs, and its branches count the members
-//! below them, so that one descent finds a position by rank, score or member. A caller that looks members up by name
-//! stores the id of each member's leaf, and is notified when a member moves to another leaf.
+//! This module orders a large sorted set in a B+tree. Each leaf holds a *run* of encoded entries (see `run.rs`). The
+//! branches count the members below them, so that one descent finds a position by rank, score or member. A caller that
+//! looks members up by name stores the id of each member's leaf, and is notified when a member moves to another leaf.
 //!
 //! branch: | count, first score, first leaf, branch below | .. |
 //! leaf:   | run | count | leaf before | leaf behind |, in an arena, so that its id is stable
@@ -45,7 +45,7 @@ struct Leaf {
     run: Vec<u8>,
     count: u32,
     before: LeafId,
-    /// The next leaf in order or, in an unused slot, the next slot of the free list.
+    /// The next leaf in order or, if this leaf is unused, the next one in the free list.
     behind: LeafId,
 }
 
@@ -83,7 +83,8 @@ impl Leaf {
 struct Leaves {
     steps: Vec<Vec<Leaf>>,
     free: LeafId,
-    /// The heap bytes of runs, arena chunks and branches by size class, excluding the buffer of `steps` itself.
+    /// The heap bytes of the leaves' entries, the arena chunks and the branches, as the allocator counts them,
+    /// excluding the buffer of `steps` itself.
     heap: usize,
 }
 
@@ -97,7 +98,7 @@ impl Leaves {
         &mut self.steps[id.0 as usize / ARENA_STEP][id.0 as usize % ARENA_STEP]
     }
 
-    /// Changes a leaf's run and updates the memory count.
+    /// Changes a leaf's entries and updates the memory count.
     fn change<R>(&mut self, id: LeafId, f: impl FnOnce(&mut Leaf) -> R) -> R {
         let leaf = self.get_mut(id);
         let old = leaf.heap();
@@ -144,7 +145,7 @@ impl Leaves {
         LeafId(((steps - 1) * ARENA_STEP + step.len() - 1) as u32)
     }
 
-    /// Unlinks a leaf, frees its run, and adds its slot to the free list.
+    /// Unlinks a leaf, frees its entries, and adds its place in the arena to the free list.
     fn remove(&mut self, id: LeafId) {
         let free = self.free;
         let leaf = self.get_mut(id);
@@ -237,15 +238,15 @@ impl Branch {
         branches.map(|branch| branch.boxed_heap() + branch.below_heap()).sum()
     }
 
-    /// Returns the number of children that start before an edge. The last of them contains the edge.
+    /// Returns the number of children that start before the boundary `edge`. The boundary falls in the last of them.
     fn children_before(&self, edge: Edge<'_>, leaves: &Leaves) -> usize {
         self.children.partition_point(|child| {
             edge.is_behind(child.score, || leaves.get(child.first).first().1)
         })
     }
 
-    /// Inserts an entry into this subtree. Returns its leaf, or `None` if the caller must retry, and the new right
-    /// sibling if this branch was split.
+    /// Inserts an entry into this subtree. The first result is the entry's leaf, or `None` if a leaf was only split to
+    /// make room and the caller must retry. The second is the new right sibling if this branch was split.
     fn insert<F: FnMut(Item<'_>, LeafId, LeafId)>(
         &mut self,
         leaves: &mut Leaves,
@@ -368,7 +369,8 @@ impl Branch {
         true
     }
 
-    /// Frees descendant branches at one unit each. Returns whether all have been freed.
+    /// Frees descendant branches until the work budget `units` is used up, at one unit each. Returns whether all have
+    /// been freed.
     fn free_some(&mut self, leaves: &mut Leaves, units: &mut u32) -> bool {
         while let Some(branch) = self.children.last_mut().and_then(|child| child.below.as_mut()) {
             if !branch.free_some(leaves, units) || *units == 0 {
@@ -393,8 +395,8 @@ fn each_member(run: &[u8], mut visit: impl FnMut(Item<'_>)) {
     }
 }
 
-/// Inserts an entry into a leaf, or splits the leaf to make room. Returns the entry's leaf, or `None` if the caller
-/// must retry, and the new right sibling if there is one.
+/// Inserts an entry into a leaf, or splits the leaf to make room. The first result is the entry's leaf, or `None` if
+/// the leaf was only split and the caller must retry. The second is the new right sibling, if any.
 fn insert_in_leaf<F: FnMut(Item<'_>, LeafId, LeafId)>(
     leaves: &mut Leaves,
     id: LeafId,
@@ -463,7 +465,7 @@ impl Clone for Tree {
     fn clone(&self) -> Self {
         let (root, leaves) = (self.root.clone(), self.leaves.clone());
         let mut copy = Self { root, leaves, count: self.count };
-        // Cloned buffers may have different capacities.
+        // Cloned buffers may have different capacities, so the heap usage is counted again.
         copy.leaves.heap = copy.counted_heap();
         copy
     }
@@ -489,12 +491,12 @@ impl Tree {
             + runs.sum::<usize>()
     }
 
-    /// Returns the heap usage by size class, excluding this struct.
+    /// Returns the heap usage, as the allocator counts it, excluding this struct.
     pub(super) fn bytes(&self) -> usize {
         self.leaves.heap + heap_bytes(self.leaves.steps.capacity() * size_of::<Vec<Leaf>>())
     }
 
-    /// Prefetches the pointer to a leaf's run.
+    /// Prefetches a leaf's header, which holds the pointer to its entries.
     pub(super) fn prefetch_leaf(&self, id: LeafId) {
         prefetch(std::ptr::from_ref(self.leaves.get(id)).cast());
     }
@@ -578,7 +580,8 @@ impl Tree {
         let (_, offset) = run::position(run, edge);
         let item = Item::of(member);
         let (old, new) = (run::skip(&run[place.offset..]), run::entry_len(score, item));
-        // Branches cache the leaf's first score, and an entry that would be last may belong in the next leaf.
+        // Give up if the leaf's first entry would change, because branches cache its score, or if the entry would
+        // become the last, because it may then belong in the next leaf.
         if place.offset == 0 || offset == 0 || offset == run.len() {
             return false;
         }
@@ -592,7 +595,7 @@ impl Tree {
         true
     }
 
-    /// Returns the number of members before an edge.
+    /// Returns the number of members before the boundary `edge`.
     pub(super) fn rank(&self, edge: Edge<'_>) -> usize {
         let (mut branch, mut rank) = (&self.root, 0);
         loop {
@@ -672,8 +675,8 @@ impl Tree {
         }
     }
 
-    /// Frees leaves and branches at one unit each until `units` is used up, and returns whether all have been freed.
-    /// After the first call, the tree must not be used for anything else.
+    /// Frees leaves and branches until the work budget `units` is used up, at one unit each. Returns whether all have
+    /// been freed. After the first call, the tree must not be used for anything else.
     pub(super) fn free_some(&mut self, units: &mut u32) -> bool {
         while let Some(step) = self.leaves.steps.last_mut() {
             let Some(leaf) = step.pop() else {

@@ -1,5 +1,5 @@
-//! These tests name each waiter by the lane that has sent it. The lane simulation tests the locks of several lanes
-//! together.
+//! These tests use the id of the sending lane as the name of each waiter. The lane simulation tests the locks of
+//! several lanes together.
 
 use ringlane_base::{Database, KeyHash};
 use ringlane_message::slots::Holder;

@@ -1,11 +1,14 @@
-//! This module copies a collection in parts while it changes. The receiver applies the concurrent changes to its
-//! partial copy where they are applicable, and the next part corrects any resulting errors.
+//! This module sends a collection to a replica in parts, while clients keep changing it. The receiver applies those
+//! changes to its partial copy as far as it can, and the next part corrects any resulting errors.
 //!
 //! - A hash, set or sorted set needs no correction.
-//! - A list keeps a correct prefix. The next part removes everything after that prefix, and continues from there.
-//! - A stream gets the greatest possible last id between two parts, so that it rejects entries that arrive too early.
+//! - For a list, the sender tracks how long a prefix of the receiver's copy is still correct. The next part removes
+//!   everything after that prefix, and continues from there.
+//! - For a stream, the copy's last id is set to the maximum between two parts. The copy then rejects newly added
+//!   entries, which would otherwise arrive before older ones. A later part sends them.
 //!
-//! Each part is extended by the bytes appended since the previous one, so the copy always gains on the writers.
+//! Each part is enlarged by the number of bytes that clients have appended since the previous one, so the copy always
+//! catches up with them.
 
 use ringlane_base::wire::{Reader, Wire};
 
@@ -13,17 +16,18 @@ use super::{BEGINNING, Progress, part};
 use crate::types::{Changes, CollectionType, End, List, ListChange, StreamChange, StreamId};
 use crate::{CollectionView, TypeName};
 
-/// How many times larger the parts become when a change has undone progress, so that the copy eventually ends.
+/// The factor by which the parts grow whenever a change forces data to be sent again, so that the copy eventually ends.
 const PART_GROWTH: usize = 2;
 
 pub struct PartialSend {
     progress: Progress,
     part_bytes: usize,
-    /// The bytes appended since the last part. The following flags cover the same period.
+    /// The bytes that clients have appended since the last part. The three flags below are also reset with each part.
     appended_bytes: usize,
     is_edited: bool,
     is_set_back: bool,
-    /// The last id of a stream has been set, so the receiver accepts new entries.
+    /// Whether a change has set the stream's last id. That replaces the `StreamId::MAX` which made the receiver reject
+    /// new entries.
     accepts_entries: bool,
     /// The length of the source list. `received` is the length of the receiver's copy.
     length: u64,
@@ -49,7 +53,7 @@ impl PartialSend {
         self.progress.is_beginning()
     }
 
-    /// Whether edits may have removed everything that the receiver had.
+    /// Whether the collection has been edited since the last part, which may have emptied the receiver's partial copy.
     pub fn is_edited(&self) -> bool {
         self.is_edited
     }
@@ -58,7 +62,8 @@ impl PartialSend {
         (self.progress, self.is_set_back) = (Progress::default(), true);
     }
 
-    /// Notes that a string has been patched with this many bytes. A patch needs no correction.
+    /// Notes that `bytes` bytes were written into the string that is being sent, and enlarges the next part by as many.
+    /// The receiver applies the write too, so nothing has to be sent again.
     pub fn observe_patch(&mut self, bytes: usize) {
         self.appended_bytes += bytes;
     }
@@ -130,7 +135,8 @@ impl PartialSend {
             StreamChange::Pending { .. } => return has_all_entries,
             StreamChange::State { .. } => self.accepts_entries = true,
             StreamChange::GroupRemove { .. } if has_all_entries => {
-                // The progress is a group index, and the removal has shifted the later groups down by one.
+                // `progress.at` is an index into the groups, and the removal may have shifted them down by one. Step
+                // back so that no group is skipped.
                 self.progress.at = self.progress.at.saturating_sub(1);
                 (self.progress.id, self.is_set_back) = (StreamId::MIN, true);
             }
