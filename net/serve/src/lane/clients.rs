@@ -27,7 +27,8 @@ pub const IDLE_CHECKS_PER_TICK: usize = 256;
 pub const BUFFERS_KEPT_MS: u64 = 1000;
 /// The longest time that a draining connection may wait for its last replies to be sent.
 const DRAINING_MS_MAX: u64 = 10_000;
-/// The longest time that a client may go without reading while the server in turn has stopped reading from it.
+/// How long a client may leave its replies unread while the server has also stopped reading from it. After that, the
+/// two may be deadlocked.
 pub const STALL_MS_MAX: u64 = 10_000;
 
 const PROTECTED: &str = "-DENIED Ringlane is running in protected mode because no password is set. \
@@ -36,8 +37,8 @@ const PROTECTED: &str = "-DENIED Ringlane is running in protected mode because n
 const FULL_FOR_MEMCACHED: &str = "ERROR Too many open connections\r\n";
 const FULL: &str = "-ERR max number of clients reached\r\n";
 
-/// Whether a connection's outstanding replies are long polls, which may take minutes. The polling region retries if
-/// they are lost.
+/// Whether a connection waits for replies to long polls, with which another region pulls changes. They may take
+/// minutes, and that region retries if they are lost.
 fn is_long_polling(connection: &Connection) -> bool {
     let last =
         connection.session.last_command.and_then(|id| table::find(command_name(id).as_bytes()));
@@ -45,7 +46,8 @@ fn is_long_polling(connection: &Connection) -> bool {
         && last.is_some_and(|spec| spec.flags.contains(Flags::LONG_POLL))
 }
 
-/// Returns the earliest steady time at which `check_idle` may have to close a connection that stays silent.
+/// Returns the earliest time on the steady (monotonic) clock at which `check_idle` may have to close a connection that
+/// stays silent. 0 means at any tick, and `u64::MAX` never.
 pub fn idle_deadline_ms(connection: &Connection, timeout_seconds: Option<u32>) -> u64 {
     if connection.has_nothing_pending() && !connection.parked.has_other_than(Reason::Primary) {
         let is_exempt = connection.is_restricted() || connection.session.is_own_import;
@@ -110,7 +112,7 @@ impl LaneState {
         let now = self.store.now().steady.0;
         let Some(connection) = self.clients.connections.get(id) else { return false };
         let classes = &self.config.live.output_limits;
-        // MONITOR output is pushed too.
+        // MONITOR lines are pushes too, so the limits for subscribers apply.
         let listens = connection.listening.is_some() || connection.monitor;
         let limits = if listens { classes.pubsub } else { classes.normal };
         if connection.phase == Phase::Closing {
@@ -194,7 +196,8 @@ impl LaneState {
     }
 
     /// Whether a client keeps writing without reading, although there is no memory for more of its input or replies.
-    /// This is counted and logged. Any client that has stalled for `STALL_MS_MAX` loses its `early_bytes`.
+    /// This is counted and logged. Once any client has stalled for `STALL_MS_MAX`, its `early_bytes` (large replies
+    /// from other lanes) are no longer exempt from the output limit.
     fn is_deadlocked(&mut self, id: ConnectionId, now_ms: u64) -> bool {
         let Some(connection) = self.clients.connections.get(id) else { return false };
         if connection.stalled_ms(now_ms) <= STALL_MS_MAX {

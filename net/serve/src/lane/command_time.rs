@@ -1,5 +1,5 @@
-//! This module keeps the time that a lane's commands see in step with their order. A block runs at the time at which
-//! its sequence number was drawn, so keys with one deadline expire together on all lanes.
+//! This module keeps the time that a lane's commands see. The commands of a block see the time at which the block got
+//! its sequence number, not the time at which they run, so keys with one deadline expire together on all lanes.
 
 use ringlane_base::{Millis, Now};
 
@@ -14,7 +14,7 @@ impl CommandTime {
         self.0 = self.0.max(to);
     }
 
-    /// Follows the clock if it has stepped back.
+    /// Lowers the command time to `to` if it is later, which happens when the clock has stepped back.
     #[inline]
     pub fn limit(&mut self, to: Millis) {
         self.0 = self.0.min(to);

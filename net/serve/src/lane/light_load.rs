@@ -12,11 +12,12 @@ use crate::shared::gathering::{CALM_PERCENT, Gathering};
 /// The CPU usage at which a thread is saturated. It then counts as busy until its usage falls below `CALM_PERCENT`.
 const SATURATED_PERCENT: u64 = 90;
 
-/// A busy thread also waits for the lanes that it wakes, so it is saturated earlier.
+/// The lower saturation threshold of a thread that is already busy. Such a thread wakes other lanes and waits for them,
+/// which does not show in its CPU usage.
 const BUSY_SATURATED_PERCENT: u64 = 80;
 
-/// Any thread is saturated if turns that left requests waiting have taken this percentage of the time, because it may
-/// share its core.
+/// A thread also counts as saturated if it spends this percentage of the time in turns that leave requests waiting. Its
+/// CPU usage alone may stay low if it shares its core.
 const BACKLOG_PERCENT: u64 = 50;
 
 /// The shortest sampling interval. Ticks that other threads trigger come early, and would give unreliable samples.
@@ -40,11 +41,12 @@ pub struct LightLoad {
     mode: Mode,
     is_on: bool,
     is_busy: bool,
-    /// The sleeping lanes to which this one owes a turn or a wake-up.
+    /// The sleeping lanes that this lane must still wake, or run as a guest.
     owed: VecDeque<LaneId>,
     /// The time since the machine has booted, and the thread's CPU time, at the last sample.
     sampled_us: (u64, u64),
-    /// Whether the last sample was high, and how many lanes were in use after it.
+    /// Whether the last sample reached a saturation threshold. The next field is the number of lanes that took
+    /// connections after that sample.
     was_high: bool,
     lanes_in_use: usize,
     backlog_us: u64,
@@ -108,7 +110,8 @@ impl LightLoad {
         self.backlog_us += turn_us;
     }
 
-    /// Records a load sample. From the second consecutive high sample on, each one doubles the number of lanes in use.
+    /// Records a load sample. From the second consecutive sample at a saturation threshold on, each one doubles the
+    /// number of lanes that take connections.
     pub fn sample(&mut self, now_us: u64, cpu_us: u64, gathering: &Gathering, lanes: usize) {
         let passed_us = now_us.saturating_sub(self.sampled_us.0);
         if passed_us < SAMPLE_US_MIN {
@@ -128,7 +131,7 @@ impl LightLoad {
         self.lanes_in_use = gathering.lanes();
     }
 
-    /// Returns the time since the last review if the next is due.
+    /// If it is time to check again whether fewer lanes would be enough, returns the microseconds since the last check.
     pub fn take_review(&mut self) -> Option<u64> {
         let now_us = self.sampled_us.0;
         (now_us - self.reviewed_us >= REVIEW_US)

@@ -1,4 +1,4 @@
-//! Dispatches the notes from other lanes to pub/sub, MONITOR and client-side caching.
+//! Dispatches notes, which are small messages from other lanes, mainly to Pub/Sub, MONITOR and client-side caching.
 
 use ringlane_base::LaneId;
 use ringlane_message::flow::Publication;

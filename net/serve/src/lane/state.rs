@@ -1,8 +1,8 @@
 //! `LaneState` combines the parts of a lane's state that the other modules own. It makes no system calls for
 //! connections: `dirty`, `closing` and its other lists record what the turn has to ask of the kernel.
 //!
-//! Only the thread that has a lane touches its entries. `Store` is not `Sync`, its functions are never `async`, and no
-//! borrow of a lane lives across an `.await`.
+//! Only the thread that currently runs a lane, its owner or a guest, touches its entries. `Store` is not `Sync`, its
+//! functions are never `async`, and no borrow of a lane lives across an `.await`.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -130,7 +130,7 @@ pub(crate) struct LaneConfig {
     pub handler_limits: HandlerLimits,
     /// Limits of requests of an authenticated client.
     pub limits: Limits,
-    /// Commands of at least this many ticks go into the slow log.
+    /// Commands that take at least this many clock ticks go into the slow log.
     pub slow_ticks: u64,
     /// The duration, in clock ticks, from which a command is considered for the slow log or LATENCY events. It is 0
     /// while HOTKEYS is counting, so that every command is inspected.
@@ -160,7 +160,7 @@ pub(crate) struct LaneClients {
     pub unpaused: crate::execute::held::Unpaused,
     /// A cache of the first bytes of recent commands, which speeds up their parsing and lookup.
     pub openings: Openings,
-    /// Commands that are still arriving.
+    /// Counts and limits the memory of commands that are still arriving.
     pub intake: Intake,
     /// Memory of the connections' buffers.
     pub client_memory: ClientMemory,
@@ -175,16 +175,17 @@ pub(crate) struct LaneExchange {
     pub cut_parcels: Vec<(LaneId, Box<Parcel>, usize)>,
     /// Queries that this lane has sent to all lanes and still has to answer itself, in slices.
     pub own_questions: VecDeque<(u32, Box<ringlane_message::ask::Question>)>,
-    /// The gather numbers of the SCANs whose next slice runs on this lane.
+    /// The SCANs whose next slice runs on this lane, by their numbers in `gathers`.
     pub own_scans: VecDeque<u32>,
     /// A reusable prefetch buffer for this lane's keys of a multi-key command.
     pub own_lookahead: crate::execute::lookahead::Lookahead,
-    /// Relays that this lane has passed on since it last sent its blocks.
+    /// The pushes that this lane has forwarded for other lanes since it last sent its blocks. They count as in flight
+    /// until then (`net/message/src/relays.rs`).
     pub relayed: Taken,
-    /// The lane has stopped within a sequence number, and perhaps between two parts of a command.
+    /// The lane has run only part of the blocks of one sequence number, so a command may be half done.
     pub is_half_run: bool,
     pub command_time: CommandTime,
-    /// Finds the state of a borrowed lane, if a script may use its store now.
+    /// Returns the state of another, sleeping lane that this thread has borrowed, if a script may use its store now.
     pub open_lent_lane: fn(&mut dyn Any) -> Option<&mut LaneState>,
 }
 
@@ -249,7 +250,7 @@ pub(crate) struct LaneBudget {
     /// The bytes that the store would get if all lanes were equally full.
     pub store_share: Option<usize>,
     pub pacer: ringlane_store::Pacer,
-    /// The version of the node's ledger that the pacer knows.
+    /// The version of the node's ledger (the record of all lanes' memory) that `pacer` has last seen.
     pub ledger_version: u64,
     pub credit: Credit,
     pub transit: Transit,
@@ -263,7 +264,7 @@ pub(crate) struct LaneBudget {
 /// The lane's counters and samplers.
 pub(crate) struct LaneMetrics {
     pub stats: LaneStats,
-    /// The counts of HOTKEYS, and whether counting is active.
+    /// The counts of HOTKEYS. They grow only while `counts_hot_keys` is set.
     pub hot_keys: Option<Box<HotKeys>>,
     pub counts_hot_keys: bool,
     /// Limits the cost of sampling keys.
@@ -486,8 +487,8 @@ impl LaneState {
         result
     }
 
-    /// Whether work destined for `lane` may run here at once, for a connection without outstanding replies. Otherwise
-    /// it is posted as a message.
+    /// Whether work for `lane` may run at once instead of being posted as a message. That requires `lane` to be this
+    /// lane, with no earlier blocks left to run. It applies only to a connection without outstanding replies.
     #[inline]
     pub fn may_begin_at(&self, lane: LaneId) -> bool {
         lane == self.lane && self.exchange.mailer.owed_limit() > 0
@@ -495,7 +496,8 @@ impl LaneState {
 
     /// Applies any changes to the settings and the layout, and the memory budget that the controller allows.
     pub fn refresh_settings(&mut self) {
-        // This is read first, so that the ACL users loaded below are at least as new as the permission to authenticate.
+        // Read this before the settings. If it allows logins, the ACL users loaded below are then at least as new as
+        // that permission.
         self.clients.logins.set_may_authenticate(self.shared.may_authenticate());
         let version = self.config.settings.version();
         let is_spread = self.cluster.nodes.as_ref().is_some_and(|nodes| !nodes.is_single());
@@ -665,7 +667,8 @@ impl LaneState {
         self.stop_tracking(id);
     }
 
-    /// Writes a reply into the place that its connection has reserved.
+    /// Writes a reply into the position `sequence`, which the connection reserved in its output to keep the replies in
+    /// request order.
     pub fn fill_place(
         &mut self,
         id: ConnectionId,
@@ -759,7 +762,7 @@ impl LaneClients {
 }
 
 impl LaneConfig {
-    /// Ticks that one slice of a transaction or script should take.
+    /// `SLICE_US` in clock ticks.
     pub fn slice_ticks(&self) -> u64 {
         SLICE_US * self.ticks_per_us
     }

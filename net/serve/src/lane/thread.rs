@@ -33,9 +33,9 @@ use crate::shared::state::Shared;
 /// The scheduler shares of requests and of background work when they compete for the core.
 const REQUEST_SHARES: usize = 1000;
 const UPKEEP_SHARES: usize = 250;
-/// The preemption interval of glommio, which is effectively infinite. A lane yields by itself, and glommio 0.9 parks
-/// forever despite runnable tasks if a preemption is due before it has run any. That happens when the process or its
-/// core is paused for longer than this interval (`docs/decisions/lane-sleep.md`).
+/// The preemption interval of glommio, set so long that it never passes, because a lane yields by itself. glommio 0.9
+/// parks forever despite runnable tasks if a preemption is due before it has run any task. That would happen if the
+/// process or its core were paused for longer than the interval (`docs/decisions/lane-sleep.md`).
 const PREEMPTION: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// The sizes of the executor's own rings, which carry only control traffic.
 const EXECUTOR_RING_DEPTH: usize = 16;
@@ -182,7 +182,7 @@ impl ThreadSetup {
     }
 
     /// Creates the ring, waits for the `Plan`, and creates the lane. Returns `None` if startup fails or is abandoned.
-    // Its large temporaries must not stay in the frame of the lane's main loop.
+    // Not inlined, so that its large temporaries do not stay in the stack frame of the lane's main loop.
     #[inline(never)]
     fn begin(self) -> Option<Lane> {
         // `core_affinity` panics on a CPU that its mask cannot hold.

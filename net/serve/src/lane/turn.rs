@@ -1,5 +1,6 @@
-//! This module runs one turn of a lane: it enters the ring, takes completions and messages, executes commands, posts
-//! parcels to other lanes and sends replies. It is the only place where a lane waits.
+//! This module runs one turn of a lane: it enters the ring (the system call that submits I/O and may wait), takes
+//! completions and messages, executes commands, posts parcels to other lanes and sends replies. It is the only place
+//! where a lane waits.
 
 mod activities;
 mod blocks;
@@ -88,15 +89,14 @@ use sources::Arrival;
 use spare_memory::SpareMemory;
 use tls::TlsWork;
 
-/// See `Lane::budget_us`.
+/// The default of `Lane::budget_us`: the time after which a turn begins no further batch.
 const TURN_BUDGET_US: u64 = 100;
 /// The time after which no further slice of background work begins until requests have had a turn. It applies to the
 /// work of ticks and to the work between turns.
 const SLICES_BUDGET_US: u64 = 200;
 /// The maximum number of sockets that a turn closes. Each takes a few µs.
 const CLOSED_PER_TURN: usize = 64;
-/// Output of a connection beyond this is sent at once, though the rest of its pipeline is about to
-/// be executed.
+/// A connection's output is held back while the rest of its pipeline is about to run, but only up to this size.
 const CORK_BYTES_MAX: Threshold = Threshold::new(16 << 10, 40);
 /// The maximum number of subscribers that one turn sends to. Each send takes about 5 µs.
 const LISTENERS_PER_TURN_MAX: usize = 64;
@@ -129,7 +129,7 @@ pub struct Lane {
     catch_up: catch_up::CatchUp,
     completions: Vec<Completion>,
     arrivals: VecDeque<Arrival>,
-    /// Input that waits for memory credit, in the order of its arrival.
+    /// Input that waits until the lane may allocate memory again, in the order of its arrival.
     deferred: VecDeque<Arrival>,
     /// Input that waits until its connection has received all earlier pushes.
     push_barrier: PushBarrier,
@@ -142,14 +142,14 @@ pub struct Lane {
     rest: Rest,
     spare_memory: SpareMemory,
     dials: Dials,
-    /// The couriers of the threads that have got replies through shortcuts, and must be woken.
+    /// Handles for waking the HTTP threads that got replies through memory in this turn (`shortcuts.rs`).
     couriers: Vec<Arc<Courier>>,
     link_sends: LinkSends,
     /// Connections whose output waits for other lanes' replies, until the next tick at most.
     withheld: Vec<ConnectionId>,
     /// Connections of `withheld` that have been there for a tick.
     withheld_long: Vec<ConnectionId>,
-    /// Reused for the output that the journal releases.
+    /// A reusable list for held output whose changes have reached the journal.
     released: Vec<HeldSend>,
     /// The store has upkeep to do.
     store_is_due: bool,
@@ -158,7 +158,7 @@ pub struct Lane {
     /// The next activity to run in `EACH_TICK` and in `BETWEEN_TURNS`.
     next_tick_activity: usize,
     next_upkeep: usize,
-    /// Listeners that begin to accept with the next tick, after the start or because descriptors ran out.
+    /// Listeners that begin to accept at the next tick, because the lane has just started or file descriptors ran out.
     paused_listeners: Vec<u32>,
     draining: bool,
     /// The index of the connection at which the idle scan resumes.
@@ -339,8 +339,8 @@ impl Lane {
         Ok(self.state.shared.running() != Running::Stopped)
     }
 
-    /// Decides whether this turn may sleep: no work is due, and no lane has posted anything since
-    /// the others were told that they must wake this one.
+    /// Decides whether this turn may sleep. If no work is due, it marks the lane as sleeping so that senders will wake
+    /// it, and then checks once more that nothing has arrived.
     fn prepare_to_sleep(&mut self) -> bool {
         if self.due_tick_activities != 0 || self.is_turn_due() || self.is_upkeep_due() {
             return false;
@@ -364,7 +364,8 @@ impl Lane {
         true
     }
 
-    /// Like `prepare_to_sleep`, for the lane's own thread, which may also have to set an alarm.
+    /// Like `prepare_to_sleep`, but only for the lane's own thread. It also sets the ring's alarm if work for other
+    /// regions must wake the lane.
     fn prepare_to_wait(&mut self) -> bool {
         let waits = self.prepare_to_sleep();
         if waits
@@ -403,7 +404,8 @@ impl Lane {
             return self.read_links(false);
         }
         self.note_input();
-        // Messages that have arrived would keep a batch from running at once, or hold it at the push barrier.
+        // Read messages first if commands depend on them: a command runs at once only after all earlier blocks, and the
+        // push barrier holds input until earlier pushes are written.
         let has_push_clients = self.state.watchers.has_push_clients();
         let messages_first = has_push_clients || self.state.exchange.mailer.is_ordered();
         loop {
@@ -506,8 +508,8 @@ impl Lane {
         }
     }
 
-    /// The kernel prefers the lane that has listened first. Connections gather on the first lane, so the others begin a
-    /// tick later.
+    /// Starts accepting on a listener. The kernel gives new connections to the lane that began first, and they should
+    /// gather on the first lane, so the other lanes begin on the main port a tick later.
     fn begin_accepting(&mut self, listener_index: u32) {
         let is_shared =
             self.listeners.listeners[listener_index as usize].port_kind == PortKind::Main;
@@ -542,7 +544,7 @@ impl Lane {
         self.place_connection(socket, session);
     }
 
-    /// Serves a connection from now on.
+    /// Adds a new connection to this lane, and starts reading from it.
     fn adopt(&mut self, socket: Socket, session: Session) {
         self.adopt_migrant(Migrant { socket, session, input: Default::default(), is_new: true });
     }
@@ -593,7 +595,7 @@ impl Lane {
             (length, Some(buffer)) if length > 0 => {
                 let length = length as usize;
                 let mut is_misdirected = false;
-                // Encoded input is counted when it is decoded.
+                // TLS and memcached input is counted later, in `decode`.
                 if !connection.is_encoded() {
                     is_misdirected = connection.session.bytes_in == 0
                         && ringlane_tls::is_client_hello(self.ring.received(buffer, length));
@@ -805,8 +807,7 @@ impl Lane {
         }
     }
 
-    /// Sends output that has been withheld for a whole tick, though replies behind it are still
-    /// owed.
+    /// Sends output that has waited a whole tick for later replies from other lanes, although those are still missing.
     fn send_withheld(&mut self) {
         for id in std::mem::take(&mut self.withheld_long) {
             let Some(connection) = self.state.clients.connections.get(id) else { continue };
@@ -884,7 +885,8 @@ impl Lane {
             return;
         }
         if connection.input_is_full() || connection.parked.has(Reason::Intake) {
-            // The receive may have ended for another reason. The next batch must still resume it.
+            // The receive may have ended without this flag being set. Set it, so that receiving resumes after the next
+            // batch.
             connection.parked.add(Reason::InputFull);
             return;
         }
@@ -896,7 +898,7 @@ impl Lane {
         self.state.clients.receive(id, &mut self.ring);
     }
 
-    /// Ends receiving and sending, then drops the connection when the kernel has let go of both.
+    /// Cancels a connection's receive and send, and drops the connection once the kernel has completed both.
     fn finish_closing(&mut self, id: ConnectionId) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         if let Some(upstream) = &mut connection.upstream {

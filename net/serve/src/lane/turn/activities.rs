@@ -1,7 +1,7 @@
 //! This table lists all of a lane's work. Each row is an activity, with the bound of one slice, a test whether a slice
 //! is due, and the function that runs it. The event loop follows the table, and a lane sleeps when no row is due.
 //! Deferred work therefore needs a row, or the lane would sleep while it is pending. The work itself is done in other
-//! files. A lane without traffic has few ticks, so work that waits for a time must also be known to `rest.rs`.
+//! files. A lane without traffic has few ticks, so `rest.rs` must also know of any work with a deadline.
 //!
 //! | Section | When the next slice comes |
 //! |---|---|
@@ -148,7 +148,7 @@ activities! {
         "gate" within 1 "check per waiting connection", due Lane::is_role_review_due, slice Lane::follow_role, guest skip;
         "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state.tasks, &lane.state.storage, &lane.state.store),
             slice |lane| if lane.state.store.encodes_values() { cold::resume(&mut lane.state) };
-        // Requests get the rest of the turn's time, and at least one batch.
+        // This runs before "requests", which then gets the rest of the turn's time, and at least one batch.
         "regions" within STEP_US "microseconds",
             due |lane| regions::is_due(&lane.state), slice |lane| regions::turn(&mut lane.state);
         // Commands of connections, and messages from other lanes.
@@ -157,20 +157,23 @@ activities! {
         "locks" within 1 "check",
             due |lane| lane.state.tasks.locks.has_freed(),
             slice |lane| if lane.state.tasks.locks.has_freed() { lane.state.resume_lock_waiters() };
-        // Lending may remove expired keys, and "copies" must number those changes before the grants leave.
+        // A grant answers a coordinator's lock request. Reading its values may remove expired keys, so this runs before
+        // "copies", which must number those changes for replication before the grants leave.
         "grants" within (GRANTED_KEYS_MAX.usual()) "keys", due |lane| lane.state.tasks.coordinators.has_grants(),
             slice |lane| if lane.state.tasks.coordinators.has_grants() { send_grants(&mut lane.state) };
         "caching" within CACHING_SLICE_US "microseconds for each kind of work",
             due |lane| caching::is_due(&lane.state),
             slice |lane| caching::turn(&mut lane.state);
-        // After the commands of this turn, so that a GET which stops waiting sees a SET that was queued behind it.
+        // This runs after the turn's commands, so that a GET which stops waiting for a lease sees a SET that was queued
+        // behind it.
         "leases" within LEASES_SLICE_US "microseconds",
             due |lane| leases::is_due(&lane.state.watchers, &lane.state.store),
             slice |lane| if leases::is_due(&lane.state.watchers, &lane.state.store) { leases::work(&mut lane.state) };
         // This runs before the turn's changes are sent as notifications and to replicas.
         "eviction" within EVICTION_UNITS "entries",
             due |lane| lane.state.budget.pacer.is_due(&lane.state.store), slice |lane| lane.state.evict_at_pace();
-        // This may evict keys too. The jobs of the rows below make it due again.
+        // A failed fetch evicts its key, so this too runs before changes are sent. Disk jobs that later rows create
+        // make this row due again in the next turn.
         "cold_jobs" within COLD_JOBS_MAX "jobs", due |lane| cold::has_jobs(&lane.state.store, &lane.state.shared, lane.state.lane),
             slice |lane| if lane.state.store.has_cold_file() { cold::submit_jobs(&mut lane.state) };
         "permit" within 1 "command",
@@ -214,7 +217,8 @@ activities! {
             slice |lane| if lane.state.light_load.owes() { lane.visit_sleepers() }, guest skip;
     }
     each tick {
-        // This must be the first row, because the doorbell triggers it through the bit `READ_INBOX`.
+        // This must be the first row: when another thread signals a message, the lane sets `READ_INBOX`, the bit of row
+        // 0.
         "inbox" within MESSAGES_PER_SLICE "messages", slice Lane::read_inbox;
         "settings" within 1 "check", slice |lane| { lane.state.refresh_settings(); false };
         "user_changes" within CONNECTIONS_PER_SLICE "connections",

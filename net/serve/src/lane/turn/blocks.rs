@@ -23,7 +23,7 @@ use crate::execute::repeated_reads;
 /// No further block is prefetched once the earlier ones hold this many requests, which already exceed a batch's time
 /// budget.
 const REQUESTS_AHEAD_MAX: Threshold = Threshold::new(2048, 8);
-/// The most blocks of one lane that have left its mailbox and have not been read to their end.
+/// The maximum number of blocks from one sender that have been taken from its mailbox but not fully read.
 const OPEN_BLOCKS_MAX: Threshold = Threshold::new(MAILBOX_BLOCKS_MAX, 2);
 
 struct Arrived {
@@ -52,7 +52,8 @@ pub(super) struct Inbound {
     running: (SequenceNumber, LaneId),
     /// The node's latest sequence number at the time when this turn received its input.
     input_horizon: SequenceNumber,
-    /// `Locks::late_takes` when the lane last stopped reading.
+    /// The value of `Locks::late_takes` when the lane last stopped reading blocks. If it has changed since, a script
+    /// may have used a slot between two parts of a command.
     late_takes: u64,
 }
 
@@ -73,13 +74,13 @@ impl Inbound {
         }
     }
 
-    /// How many unfinished blocks a lane has sent.
+    /// The number of blocks from `lane` that have been taken but not fully read.
     pub(super) fn count_of(&self, lane: usize) -> usize {
         usize::from(self.counts[lane])
     }
 
-    /// Whether a block may run now. A stalled lane also runs the next sequence number, whose blocks may be too many to
-    /// take at once.
+    /// Whether a block may run now, which requires that all blocks up to its number have been taken. While an announced
+    /// block is missing, the next number may run too, because its blocks may be too many to take at once.
     #[inline]
     fn may_run(&self, arrived: &Arrived) -> bool {
         arrived.block.number <= self.complete + u64::from(self.is_stalled)
@@ -112,7 +113,8 @@ impl Lane {
         !self.inbound.arrived.is_empty() || self.has_messages()
     }
 
-    /// Gives the store the present time. Its timers stay behind while blocks of an earlier time may still have to run.
+    /// Sets the store's clock to the present. Timers such as expiry do not advance while blocks that were numbered
+    /// earlier may still have to run.
     #[inline]
     pub(super) fn set_time(&mut self) {
         let (now, Self { state, inbound, .. }) = (clock::now(), self);
@@ -173,7 +175,7 @@ impl Lane {
         }
         self.note_progress();
         if was_half_run && self.state.tasks.locks.any() {
-            // Blocked commands may have been waiting for the interrupted sequence number to finish.
+            // Blocked commands may have been waiting for the half-run blocks of the last call to finish.
             self.state.resume_lock_waiters();
         }
     }
@@ -184,7 +186,7 @@ impl Lane {
         self.state.store.replace_now(now);
     }
 
-    /// The lane of this node whose parcel has been begun and not finished.
+    /// Returns the sender of a parcel that was interrupted when its time ran out, if that is a lane of this node.
     #[inline]
     fn cut_parcel(&self) -> Option<LaneId> {
         self.state
@@ -322,7 +324,8 @@ impl Lane {
         }
     }
 
-    /// Posts this turn's blocks. The sleeping lanes that have got one, or may be waiting for space, get a turn.
+    /// Posts this turn's blocks. Then wakes, or schedules a guest turn for, each sleeping lane that has got a block or
+    /// may be waiting for space in its mailbox to this lane.
     pub(super) fn send_blocks(&mut self) {
         let Self { peers, inbound: Inbound { senders, recipients, .. }, state, .. } = self;
         if !state.exchange.mailer.local_recipients().is_empty() {

@@ -1,5 +1,6 @@
-//! This module gives a lane's replicas turns of their own. A turn whose time has gone into compression reads only one frame
-//! of each link, so without these turns a busy lane would accept writes faster than it replicates those of other nodes.
+//! This module reserves whole turns for applying replication frames when a lane's replicas fall behind. A turn that has
+//! spent its time on compression reads only one frame of each link, so a busy lane would otherwise accept writes faster
+//! than it replicates those of other nodes.
 
 /// Requests wait for at most this many turns in a row.
 const TURNS_MAX: u8 = 4;

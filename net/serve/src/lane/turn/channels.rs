@@ -1,5 +1,5 @@
-//! This file passes the messages of channels between the lane, its carrier and its mailboxes. `nodes/carrier.rs` and
-//! `nodes/transport/channels.rs` decide what each means.
+//! This file passes the messages of lane channels between a lane and the carrier of its shared link. `nodes/carrier.rs`
+//! and `nodes/transport/channels.rs` decide what each message means.
 
 use ringlane_cluster_core::interface::{Carries, Report};
 use ringlane_cluster_core::wire::Malformed;
@@ -27,7 +27,7 @@ impl Lane {
         }
     }
 
-    /// Passes on the frames of a shared link.
+    /// Reads the frames of a shared link, and forwards each to the lane of its channel.
     pub(super) fn read_shared_link(&mut self, id: ConnectionId) -> Result<(), Malformed> {
         let Some(nodes) = &mut self.state.cluster.nodes else { return Ok(()) };
         let result = nodes.transport_mut().read_shared_link(id, &mut self.state.exchange.mailer);
@@ -55,7 +55,7 @@ impl Lane {
         }
     }
 
-    /// Returns the channel if it has something to read now.
+    /// Handles a message for one of this lane's channels. Returns the channel if it now has input to read.
     fn on_channel_message(&mut self, carried: Carried) -> Option<ConnectionId> {
         let displaced = self.state.cluster.nodes.as_mut()?.transport_mut().displaced_by(&carried);
         displaced.into_iter().flatten().for_each(|id| self.lose_link(id));

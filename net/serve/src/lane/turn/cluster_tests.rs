@@ -181,7 +181,7 @@ impl Nodes {
                 }
                 all_rest &= would_sleep(lane);
             }
-            // Bytes may be on their way between two rings.
+            // Require several idle rounds in a row, because bytes may still be in the sockets between lanes.
             rests = if all_rest { rests + 1 } else { 0 };
             if rests < RESTS {
                 continue;

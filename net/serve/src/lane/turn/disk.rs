@@ -13,7 +13,8 @@ use crate::clients::replies::SendState;
 use crate::disk::adapter;
 
 impl Lane {
-    /// Sends the output that a connection has just loaded, unless the journal or the replicas have to confirm it first.
+    /// Starts the connection's pending send. If the journal or the replicas must have its writes first, holds it until
+    /// they do.
     #[inline]
     pub(super) fn launch_when_safe(&mut self, id: ConnectionId) {
         let state = &mut self.state;
@@ -21,7 +22,7 @@ impl Lane {
         let required_acks = connection.replies.take_required_acks();
         let mut data_use = connection.replies.take_data_use();
         if state.storage.disk.holds_replies() && connection.is_bound() {
-            // Notifications show changes too.
+            // Pushes reveal changes too, so the output of a client that receives them waits like the reply to a read.
             data_use = data_use.max(DataUse::Reads);
         }
         if data_use != DataUse::None
@@ -40,7 +41,8 @@ impl Lane {
         self.launch_when_confirmed(id, required_acks);
     }
 
-    /// Holds back this turn's replies to other nodes, and releases those of earlier turns.
+    /// Holds back this turn's replies to other nodes until the journal has their changes, and releases the earlier ones
+    /// whose changes it now has.
     pub(super) fn hold_link_output(&mut self) {
         let state = &mut self.state;
         let Some(nodes) = &mut state.cluster.nodes else { return };
@@ -51,8 +53,8 @@ impl Lane {
             nodes.all_links_mut().hold_replies(position, safe);
     }
 
-    /// Sends the output that has become safe. If the journal has failed, the remaining connections are closed, which
-    /// tells their clients that the outcome is unknown.
+    /// Sends the held output whose changes have reached the journal. If the journal has failed, the remaining
+    /// connections are closed, which tells their clients that the outcome is unknown.
     pub(super) fn end_disk_turn(&mut self) {
         let safe = self.state.storage.disk.safe_position(DataUse::Writes, &self.state.shared.disk);
         let mut released = std::mem::take(&mut self.released);
@@ -62,7 +64,8 @@ impl Lane {
             if let Some(connection) =
                 self.state.clients.connections.get(id).filter(|it| it.phase != Phase::Closing)
             {
-                // A successful send wakes nobody, and later replies wait for it.
+                // A successful send has no completion that would wake the lane, so it must not sleep while more replies
+                // wait behind this one.
                 self.tried.is_awaited |= !connection.replies.output.is_empty();
                 self.launch_when_confirmed(id, required_acks);
             }
@@ -75,7 +78,7 @@ impl Lane {
         }
         self.released = released;
         if self.state.storage.disk.waits().has_held_calls {
-            // A journal that has failed must not keep writes from their origins.
+            // Writes to origins wait for the journal too. If it has failed, they are sent without waiting.
             let safe = safe.filter(|_| !self.state.storage.disk.is_broken());
             let position = adapter::position(&self.state);
             self.state.storage.disk.waits().has_held_calls =

@@ -21,13 +21,14 @@ use crate::disk::adapter as disk;
 use crate::lane::state::LaneState;
 use crate::shared::state::Shared;
 
-/// A lane whose last guest turn took longer is woken, so that such work runs in parallel.
+/// If a guest turn takes longer than this, the lane's own thread is woken next time, so that such work runs in
+/// parallel.
 const CHEAP_TURN_US_MAX: u64 = 100;
 
 /// No guest turn begins once the lane's own turn has taken this long.
 pub(super) const VISITS_US_MAX: u64 = 300;
 
-/// For this long after it has left the kernel, a lane reads its answers without entering it again.
+/// For this long after entering its ring, a lane may read replies from other lanes without another system call.
 const WITHOUT_KERNEL_US_MAX: u64 = 100;
 
 /// A lane's ring. It is missing while the lane is lent, because only the owner's thread may use it.
@@ -200,7 +201,8 @@ impl Lane {
 
 /// The guest's side.
 impl Lane {
-    /// Whether a turn would neither start a script nor need one of the activities that a guest leaves out.
+    /// Whether a guest may run this lane's turn, which must neither start a script nor need an activity that guests
+    /// skip.
     fn admits_guest(&self) -> bool {
         let LaneState { tasks, budget, cluster, storage, shared, lane, .. } = &self.state;
         let is_steady = cluster.nodes.as_ref().zip(shared.cluster_state.as_ref()).is_none_or(
@@ -238,7 +240,8 @@ impl Lane {
         self.admits_guest() && self.prepare_to_sleep()
     }
 
-    /// Reads blocks, unless the activities before this one have changed the node's role.
+    /// The guest's version of `serve`. It only reads blocks, and not even those if earlier activities of this turn have
+    /// changed the node's role.
     pub(super) fn serve_as_guest(&mut self) {
         if self.state.cluster.nodes.is_none() || self.admits_guest() {
             self.note_input();
@@ -246,7 +249,8 @@ impl Lane {
         }
     }
 
-    /// The state of a lent lane, if a script may use its store without overtaking any block.
+    /// Returns the state of a sleeping lane if a script on another lane may use its store directly. The lane must have
+    /// run all its blocks, so that the script overtakes none.
     pub(super) fn open_for_script(lane: &mut dyn Any) -> Option<&mut LaneState> {
         let lane = lane.downcast_mut::<Self>()?;
         (lane.admits_guest() && lane.has_run_all_blocks()).then_some(&mut lane.state)

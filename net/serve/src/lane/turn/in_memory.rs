@@ -1,6 +1,6 @@
 //! This module lets a benchmark drive the lanes of a standalone server from clients in memory. The caller does what
-//! threads and the kernel do in a server: it chooses when a lane takes a turn, and moves bytes and wake-ups between turns.
-//! No other thread runs, so nothing is offloaded, saved or measured against `maxmemory`.
+//! threads and the kernel do in a server: it chooses when a lane takes a turn, and moves bytes and wake-ups between
+//! turns. No other thread runs, so nothing is offloaded, saved or measured against `maxmemory`.
 //!
 //! ```text
 //! enter_kernel ─▶ receive, until the lane has input or is woken, if it waits ─▶ turn ─▶ enter_kernel ...
@@ -97,15 +97,15 @@ impl InMemoryLane {
         self.lane.state.lane
     }
 
-    /// Lets the lane decide whether it may sleep, and passes on the sends and wake-ups of its last turn. If this returns
-    /// true, the lane would wait in the kernel, and other lanes wake it until its next turn.
+    /// Lets the lane decide whether it may sleep, and passes on the sends and wake-ups of its last turn. If this
+    /// returns true, the lane would wait in the kernel, and other lanes wake it until its next turn.
     pub fn enter_kernel(&mut self, outside: &mut dyn Outside) -> bool {
         let waits = self.lane.prepare_to_wait();
         self.lane.ring.submit_in_memory(outside);
         waits
     }
 
-    /// Receives from the clients. Returns whether the lane has input, an ended send or a tick, which end its wait.
+    /// Receives from the clients. Returns whether anything would wake the lane: input, a completed send or a tick.
     pub fn receive(&mut self, outside: &mut dyn Outside) -> bool {
         self.lane.ring.complete_in_memory(outside)
     }

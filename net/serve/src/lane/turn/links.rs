@@ -25,7 +25,7 @@ const REPLICATION_BYTES_MIN: usize = 2 << 10;
 /// The state of the sends and the alarm that the links have in the ring.
 #[derive(Default)]
 pub(super) struct LinkSends {
-    /// The links whose sends have no completion if they succeed.
+    /// The links with a non-blocking send in progress, for which the kernel reports no completion if it succeeds.
     pub tried: Vec<ConnectionId>,
     /// The alarm for delayed messages to replicas and regions is set.
     pub has_alarm: bool,
@@ -84,7 +84,8 @@ impl Lane {
         self.advance_link(id, next);
     }
 
-    /// Completes the tried sends for which the kernel has reported nothing. The ring must be settled.
+    /// Completes the non-blocking sends for which the kernel has reported nothing, which means that they succeeded.
+    /// `Ring::is_settled` must be true.
     pub(super) fn complete_tried_links(&mut self) {
         while let Some(id) = self.link_sends.tried.pop() {
             let next = self.link(id).and_then(Link::on_settled);
@@ -236,7 +237,8 @@ impl Lane {
         if self.state.storage.disk.is_active() {
             self.hold_link_output();
         }
-        // While clients keep sending, the next turn is likely to add to the output. The lane does not sleep meanwhile.
+        // While clients keep sending, a link may delay its send, because the next turn is likely to add to it. The lane
+        // does not sleep meanwhile.
         let reads = self.state.metrics.stats.reads;
         let has_read = std::mem::replace(&mut self.link_sends.client_reads, reads) != reads;
         let has_requests = has_read || self.has_requests();
@@ -244,7 +246,8 @@ impl Lane {
             self.state.cluster.nodes.as_mut().filter(|it| it.all_links().has_channels())
         {
             nodes.transport_mut().drive_channels(has_requests, &mut self.state.exchange.mailer);
-            // This turn's blocks have left already, and the carriers should not wait for the next.
+            // This turn's blocks have already left. Send again, so that the carriers get the channels' output without
+            // waiting a turn.
             self.send_blocks();
         }
         let Some(nodes) = &mut self.state.cluster.nodes else { return };

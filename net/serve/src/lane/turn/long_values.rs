@@ -1,6 +1,6 @@
 //! This module reads the rest of a long value from its socket straight into the value's own memory, which saves a copy
-//! and a batch for each receive buffer. The kernel must not read that socket meanwhile, so a connection that has lately
-//! sent such a value gets one buffer at a time.
+//! and a batch for each receive buffer. The ring must not receive from that socket meanwhile, so a connection that has
+//! recently sent such a value uses single receives of one buffer each instead of a multishot receive.
 
 use std::os::fd::RawFd;
 

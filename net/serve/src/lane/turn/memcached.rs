@@ -1,5 +1,5 @@
-//! This module runs the translators of memcached's clients. `tls.rs` calls it after it has decrypted input and before it
-//! encrypts output, so the rest of the lane sees an ordinary RESP connection.
+//! This module runs the translators of memcached's clients. `tls.rs` calls it after it has decrypted input and before
+//! it encrypts output, so the rest of the lane sees an ordinary RESP connection.
 
 use ringlane_io::ring::ConnectionId;
 use ringlane_memcached::{Keyspace, Options, Translator};
@@ -76,7 +76,8 @@ impl Lane {
         session.library_name = LIBRARY_NAME.to_vec();
     }
 
-    /// Translates a part of the input that a translator has held back, if it can go on and the turn has bytes left.
+    /// Translates more of the input that a translator has buffered, if the translator can continue and `turn_bytes` is
+    /// not used up.
     #[inline(never)]
     pub(super) fn resume_translation(&mut self, id: ConnectionId, turn_bytes: &mut usize) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };

@@ -1,4 +1,5 @@
-//! This module places the connections of the main port on lanes, and moves them to balance the lanes in use.
+//! This module places the connections of the main port on lanes, and moves them to balance the lanes in use. These are
+//! the lanes that take connections: the first few at light load, and otherwise all.
 //!
 //! A connection that is about to move is not read, and runs no further command. While connections are gathered on few
 //! lanes, it waits for its replies and moves together with its buffered input, because under a sudden load it would
@@ -56,7 +57,7 @@ fn measure_load(state: &mut LaneState) {
         shared.lanes(),
     );
     if clients.intake.is_tight() || clients.client_memory.is_frugal() {
-        // Each lane has its own share of memory for buffers.
+        // Memory for buffers is short. Each lane has its own share of it, so use all lanes.
         shared.gathering.widen(shared.lanes());
     }
     if lane.index() == 0
@@ -139,7 +140,7 @@ impl Lane {
                 connection.leaving_for = Some(LaneId(to as u16));
                 clients.leaving.push(id);
             }
-            // Moves that an earlier tick has chosen are not in the counts yet either.
+            // Count every pending move, including those of earlier ticks, because `counts` does not reflect them yet.
             if let Some(to) = connection.leaving_for {
                 if let Some(room) = room.get_mut(to.index()) {
                     *room = room.saturating_sub(1);

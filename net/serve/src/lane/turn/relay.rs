@@ -38,7 +38,7 @@ const FULL: &str = "-ERR max number of clients reached\r\n";
 /// The relayed connections that need attention.
 #[derive(Default)]
 pub(super) struct Relays {
-    /// The connections whose upstreams may have to send or to receive.
+    /// The clients whose connections to the primary (upstreams) may have to send or to receive.
     pub(super) due: Vec<ConnectionId>,
     /// The connections that are waiting for their last replies, each with the time when it began to wait.
     retiring: Vec<(ConnectionId, Millis)>,
@@ -47,8 +47,8 @@ pub(super) struct Relays {
 }
 
 impl Lane {
-    /// Relays a waiting connection from now on, over this socket or else over a new channel. Its input begins with a whole
-    /// command.
+    /// Starts relaying a connection that has waited for the primary, over `socket` or else over a new relay channel.
+    /// Its input begins with a whole command.
     pub(super) fn begin_relay(
         &mut self,
         id: ConnectionId,
@@ -94,8 +94,8 @@ impl Lane {
         }
     }
 
-    /// Returns how many new connections to the primary are needed for `clients` waiting clients. An existing trunk is
-    /// probed first.
+    /// Returns how many new connections to the primary are needed for `clients` waiting clients. If a trunk exists,
+    /// none is, and the primary is pinged over that trunk instead.
     pub(super) fn connections_needed(&mut self, clients: usize, now: Millis) -> usize {
         self.ring.channels_mut().forget_ended_probe();
         if clients == 0 || !self.uses_trunk() {
@@ -115,7 +115,8 @@ impl Lane {
         // The peer may already have disconnected.
         let Ok((peer, local)) = listeners::take_over(&socket) else { return };
         if let Some(lane) = relayed_session::trunk_lane(encoded) {
-            // Channels cannot move, so the trunks of a node's lanes must go to different lanes.
+            // A trunk's clients cannot move to another lane later, so spread the trunks of the other node over the
+            // lanes now.
             let to = LaneId(lane.0 % self.state.shared.lanes() as u16);
             if to == self.state.lane {
                 self.keep_alive(&socket);
@@ -161,7 +162,7 @@ impl Lane {
         is_encrypted: bool,
     ) -> Result<Session, Option<String>> {
         self.state.metrics.stats.connections_received += 1;
-        // The other node has applied protected mode.
+        // The relaying node has already applied protected mode, so pass a loopback address to skip that check.
         let session = self.state.open_session(PortKind::Main, Address::LOCAL, local, socket, None);
         let mut session = session.ok_or(None)?;
         session.peer = peer;
@@ -276,7 +277,7 @@ impl Lane {
         self.state.clients.count_input(id);
     }
 
-    /// Handles the completion of a receive on the upstream of this client.
+    /// Handles the completion of a receive on this client's upstream, which is its connection to the primary.
     pub(super) fn upstream_received(&mut self, id: ConnectionId, completion: Completion) {
         let state = &mut self.state;
         let (mut is_full, mut is_broken) = (true, false);
@@ -314,7 +315,7 @@ impl Lane {
         }
     }
 
-    /// Handles the completion of a send on the upstream of this client.
+    /// Handles the completion of a send on this client's upstream, which is its connection to the primary.
     pub(super) fn upstream_sent(&mut self, id: ConnectionId, result: i32) {
         if self.tried.unsettled {
             self.tried.connections.retain(|other| *other != id.upstream());
@@ -325,7 +326,7 @@ impl Lane {
         }
     }
 
-    /// Completes a tried send on the upstream of this client.
+    /// Completes a non-blocking send to the primary for this client, after the kernel has taken all its bytes.
     pub(super) fn upstream_sent_whole(&mut self, id: ConnectionId) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         let Some(upstream) = &mut connection.upstream else { return };

@@ -1,5 +1,5 @@
-//! This file lets a lane without traffic rest. It then ticks twice a second instead of twenty times, and also whenever
-//! something waits for a time, so timeouts and expiry keep their precision (`docs/decisions/lane-sleep.md`).
+//! This file lets a lane without traffic rest. It then ticks twice a second instead of twenty times, and also at each
+//! deadline, so timeouts and expiry keep their precision (`docs/decisions/lane-sleep.md`).
 //!
 //! ```text
 //! ticks by the ring's timer ── a second without traffic ──▶ rests: each wait ends with the next deadline
@@ -38,7 +38,8 @@ pub(super) struct Rest {
     survey: Survey,
 }
 
-/// Finds the earliest deadline of all connections in steps. Its times are by the steady clock.
+/// An incremental scan for the earliest time at which an idle connection may have to be closed. Its times are by the
+/// steady clock.
 #[derive(Default)]
 struct Survey {
     /// The index of the next connection, and the earliest deadline of those before it.
@@ -104,7 +105,7 @@ impl Lane {
         let now = clock::since_boot();
         let tick_at = self.rest.next_tick(self.calm_until(now));
         let wait_ms = if wait { tick_at.since(now).min(REST_TICK_MS) } else { 0 };
-        // The planned sleep must not make the lane appear stuck.
+        // Report the lane as alive for the length of its planned sleep, so that it does not appear stuck.
         self.note_alive(now.plus(wait_ms.saturating_sub(TICK_MS)));
         self.ring.enter_within(wait_ms as u16)?;
         let now = clock::since_boot();
@@ -124,7 +125,7 @@ impl Lane {
     }
 
     /// Returns a number that changes with any traffic other than probes and reports. While the node has no lease, it
-    /// changes with every turn.
+    /// changes with every turn, so the lane does not rest.
     fn activity(&self) -> u64 {
         let state = &self.state;
         let of_cluster = state.cluster.nodes.as_ref().map_or(0, |nodes| {

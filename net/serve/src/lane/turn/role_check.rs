@@ -1,5 +1,5 @@
-//! This file keeps the role check in step with the node's role. It ends the waits for a primary, and closes the connections
-//! that a change of the primary has made invalid.
+//! This file updates the role check, which decides whether a command may run here or must wait for a primary, when the
+//! node's role changes. It ends those waits, and closes the connections that a change of the primary has made invalid.
 
 use std::collections::HashSet;
 
@@ -43,14 +43,16 @@ impl Lane {
         }
     }
 
-    /// Runs with each tick, and applies the time limits.
+    /// Runs with each tick. It applies the time limits of outages, of waits for a primary, and of relays that are
+    /// ending.
     pub(super) fn apply_role_deadlines(&mut self) {
         let Some(nodes) = &self.state.cluster.nodes else { return };
         let now = clock::since_boot();
         if self.state.cluster.role_check.take_outage(nodes.wait_ms_max(), now) {
             let keeps_readers = self.state.config.live.allows_reads_when_down;
             self.end_connections(|it| {
-                // Such a client's reads can still be answered, and it has no state that another primary would lack.
+                // A client stays connected if reads are allowed during the outage and it has no state that another
+                // primary would lack.
                 let is_reader = keeps_readers
                     && !it.is_bound()
                     && it.blocked.is_none()
@@ -93,7 +95,8 @@ impl Lane {
         self.review_waits();
     }
 
-    /// Closes the connections to the role port if the node has changed its role there.
+    /// Updates the role that the node shows at its role port, and closes the connections there that relied on the old
+    /// one.
     fn update_title(&mut self) {
         let title =
             Title::of(self.state.cluster.nodes.as_deref(), self.state.cluster.role_check.role());
@@ -122,7 +125,8 @@ impl Lane {
         }
     }
 
-    /// Ends the waits that can end, and asks for the relays that the others need.
+    /// Reviews the connections that wait for a primary. It resumes or relays those that it can, and requests
+    /// connections to the primary for the others.
     fn review_waits(&mut self) {
         let now = clock::since_boot();
         self.renew_trunk(now);
@@ -160,8 +164,8 @@ impl Lane {
                 None => state.cluster.role_check.verdict_for_primary(connection) == Verdict::Wait,
             };
             wait.has_stalled |= target.is_none() || self.dials.has_just_failed(now);
-            // A half-closed client cannot be told from a disconnected one, so it is dropped only if the wait has
-            // stalled.
+            // A half-closed client looks like a disconnected one, so it is dropped only after a long wait in which the
+            // primary was unknown or unreachable.
             let has_left =
                 connection.input.ended && wait.has_stalled && waited_ms >= ABANDONED_MS_MIN;
             if has_left || (wait.was_paused && target.is_some()) {

@@ -1,5 +1,5 @@
-//! This module passes a connection's output to the kernel. A send is first tried at the next entry into the ring, and
-//! waits for space in the socket if bytes are left.
+//! This module passes a connection's output to the kernel. A send is first *tried*: it does not wait, and has no
+//! completion if it succeeds. Any bytes that are left go in a send that waits for space in the socket.
 
 use ringlane_io::ring::ConnectionId;
 
@@ -7,7 +7,7 @@ use super::{Lane, shortcuts};
 use crate::clients::connection::{Connection, Phase, SEND_BYTES_MAX, SEND_PIECES_MAX};
 use crate::clients::replies::SendState;
 
-/// Sends that the kernel tries at the next entry into the ring.
+/// The non-blocking sends that the kernel attempts at the next entry into the ring.
 #[derive(Default)]
 pub(super) struct Tried {
     pub(super) connections: Vec<ConnectionId>,

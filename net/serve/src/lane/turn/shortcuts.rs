@@ -1,5 +1,5 @@
-//! This file is a lane's end of the shortcuts (`net/io/src/shortcut.rs`). Bytes that pass through a shortcut are
-//! treated as if they had been received from the connection's socket or sent to it.
+//! This file is a lane's end of the shortcuts, which carry an HTTP thread's requests and replies through memory instead
+//! of its socket (`net/io/src/shortcut.rs`). Their bytes are treated as if they had passed through that socket.
 
 use std::sync::Arc;
 
@@ -40,7 +40,8 @@ impl Lane {
     }
 }
 
-/// Passes a proxy's pending send through its shortcut, if that can take it. Returns the number of bytes.
+/// Passes the pending send of an HTTP thread's connection through its shortcut. Returns the number of bytes, or `None`
+/// if they must go through the socket.
 #[inline]
 pub(super) fn reply(
     connection: &Connection,
@@ -49,7 +50,7 @@ pub(super) fn reply(
 ) -> Option<usize> {
     let shortcut = connection.session.speaks_for.as_ref()?.shortcut();
     let send = &connection.pending_send;
-    // A client that receives pushes may have unread ones in its socket.
+    // A client that receives pushes may have unread ones in its socket, which a reply must not overtake.
     let is_plain = send.sent == 0 && !send.buffer.has_blobs() && !connection.is_bound();
     let output = is_plain.then_some(&send.buffer.bytes[..]);
     shortcut.reply(lane, connection.id, output, couriers).then_some(send.buffer.bytes.len())

@@ -138,7 +138,7 @@ fn the_replica_of_a_server_holds_only_states_that_clients_could_have_read() {
     check_part(0, true);
 }
 
-/// In these seeds, SORT with a pattern follows a write that waits at a reserved slot.
+/// In these seeds, SORT with a pattern follows a write that waits for a slot which is reserved for a blocked command.
 #[test]
 fn seeds_that_once_failed_match_the_model() {
     for seed in [4414, 4820] {
@@ -167,7 +167,8 @@ fn assert_found(rule: Rule, text: &str) {
     assert!(run(seed, None).is_ok(), "seed {seed} also fails with the rule");
 }
 
-/// Fails unless some seed of this variant gives a history without a valid order once the rule is left out.
+/// Leaves out the rule, and fails unless some seed gives replies that no order of the requests explains. `variant` adds
+/// the flag bits to each seed.
 fn assert_order_breaks(rule: Rule, variant: impl Fn(u64) -> u64) {
     let breaks = |seed| run(seed, Some(rule)).is_err_and(|fault| fault.contains(history::NO_ORDER));
     assert!((0..SEARCHED_SEEDS / PARTS).map(variant).any(breaks), "no seed misses {rule:?}");
@@ -210,7 +211,7 @@ fn long_commands_within_one_slot_are_atomic_only_as_transactions() {
     assert_order_breaks(Rule::OneSlotRunsWhole, one_slot);
 }
 
-/// Every other seed favours reads.
+/// Turns a seed into one with cold values. Every other one also favours reads.
 fn cold_seed(seed: u64) -> u64 {
     seed | COLD_SEED | (seed % 2 * workload::FIRST_READING_SEED)
 }

@@ -22,12 +22,13 @@ pub(super) struct Arrival {
     pub(super) turn: u64,
     /// The connection has received all pushes that were under way when these bytes arrived.
     pub(super) has_passed_barrier: bool,
-    /// The bytes have waited for memory credit for so long that they must be copied out of the ring's buffer.
+    /// The bytes have waited for memory until the next measurement. They must now be copied out of the ring's buffer,
+    /// which the links need.
     pub(super) is_overdue: bool,
 }
 
 impl Lane {
-    /// Reacts to a new measurement of the process's memory, and resumes deferred input if the lane has credit again.
+    /// Reacts to a new measurement of the process's memory, and resumes deferred input if the lane may allocate again.
     #[inline]
     pub(super) fn follow_account(&mut self) {
         let LaneState { budget: LaneBudget { credit, .. }, shared, lane, .. } = &mut self.state;
@@ -46,7 +47,8 @@ impl Lane {
             discard_long_commands(&mut self.state);
         }
         let is_closed = self.state.budget.credit.is_closed();
-        // Links need the ring's buffers too, and they bring the evictions for which a replica waits.
+        // Without memory, a standalone server leaves the input in the ring's buffers. A cluster node must free them for
+        // its links, which deliver the evictions that make room on a replica.
         if is_closed && self.state.cluster.nodes.is_none() {
             return;
         }
@@ -65,7 +67,7 @@ impl Lane {
         }
     }
 
-    /// Moves the input of clients out of the ring's buffers while requests wait, because the links need those buffers.
+    /// While requests are throttled, copies client input out of the ring's buffers, because the links need them.
     pub(super) fn free_receive_buffers(&mut self) {
         if self.state.cluster.nodes.is_some() && self.state.budget.pacer.must_wait() {
             self.tls.begin_batch();
@@ -159,8 +161,8 @@ impl Lane {
             if lacks_credit {
                 self.state.clients.parked.park_once(connection, Wait::MemoryCredit);
                 if !arrival.is_overdue {
-                    // If the client begins to receive pushes meanwhile, this input must not be queued behind later
-                    // input.
+                    // Exempt this input from the push barrier. If the client began to receive pushes meanwhile, the
+                    // barrier could queue it behind later input.
                     self.deferred.push_back(Arrival { has_passed_barrier: true, ..arrival });
                     continue;
                 }
@@ -223,7 +225,8 @@ impl Lane {
             connection.lists.remove(Lists::READY);
             self.state.clients.client_memory.tell(connection);
             if connection.input.is_empty() || !connection.may_execute() {
-                // The lease holder's SET may be stuck in this input, so the input counts as a further command.
+                // The client may be waiting for its own lease, while the SET that would end it is stuck in this input.
+                // Count the input as a further command, which ends such waits.
                 if connection.is_held_up_by_leases()
                     && connection.leases.note_command(None, connection.replies.next_place())
                 {
@@ -244,7 +247,8 @@ impl Lane {
     }
 }
 
-/// Whether this many new bytes are all of a connection's input. They take little memory, unless their replies are long.
+/// Whether the new bytes fill less than a receive buffer and are the connection's only pending input. Such commands
+/// take little memory, unless their replies are long.
 fn is_short(connection: &Connection, length: usize) -> bool {
     length < RECEIVE_BUFFER_BYTES
         && !connection.parked.has(Reason::MemoryCredit)

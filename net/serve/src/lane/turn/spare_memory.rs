@@ -2,8 +2,8 @@
 //! store, its scripts' garbage, the unused part of its stack and its cache of the allocator. A busy lane only
 //! fits its receive buffers to `maxmemory`.
 //!
-//! In a cluster, heartbeats would fill the receive buffers and that cache again at once. A lane there is therefore *idle*
-//! after a period with little traffic and no requests, and then keeps few of those buffers and no cache.
+//! In a cluster, heartbeats would fill the receive buffers and that cache again at once. A lane there is therefore
+//! *idle* after a period with little traffic and no requests, and then keeps few of those buffers and no cache.
 
 use std::mem::MaybeUninit;
 
@@ -12,7 +12,7 @@ use ringlane_metrics::process::allocator;
 
 use super::Lane;
 
-/// A lane has little traffic if it takes fewer turns than this in a period.
+/// A lane has little traffic if it takes fewer than `QUIET_TURNS_MAX` turns in a period of this length.
 const PERIOD_MS: u64 = 2000;
 const QUIET_TURNS_MAX: u64 = 512;
 
@@ -62,7 +62,7 @@ impl SpareMemory {
 }
 
 impl Lane {
-    /// Does one step, and returns whether another may follow.
+    /// Resizes the receive buffers, and runs the next of `STEPS` if one is due. Returns whether another may follow.
     pub(super) fn return_spare_memory(&mut self) -> bool {
         let (state, was_idle) = (&self.state, self.spare_memory.is_idle);
         let counts = &state.metrics.stats;

@@ -54,7 +54,7 @@ const LONG_BYTES: usize = 1000;
 const PASSWORD: &str = "secret";
 /// The prefix of a line that describes a cluster event instead of client input.
 pub(super) const EVENT: &[u8] = b"@@";
-/// Bits 6 and 7 of a setup with a second node.
+/// The value of bits 6 and 7 of the setup byte that selects a cluster of two nodes.
 pub(super) const TWO_NODES: u8 = 2;
 /// The maximum number of bytes of a reply that are printed.
 const SHOWN_MAX: usize = 300;

@@ -1,5 +1,5 @@
-//! This file connects the stream of the layout `single` to the lane's turn. It reads the stream's messages, reports when
-//! the lane is idle, and holds back output until the replicas have confirmed it.
+//! This file connects the stream of the layout `single` to the lane's turn. It reads the stream's messages, reports
+//! when the lane is idle, and holds back output until the replicas have confirmed it.
 
 use ringlane_io::ring::ConnectionId;
 
@@ -77,7 +77,8 @@ impl Lane {
             && !self.has_unread_blocks()
     }
 
-    /// Sends the output that a connection has just loaded, unless the replicas have to confirm it first.
+    /// Starts the connection's pending send. If the replicas must acknowledge the writes first, holds it until they
+    /// have.
     #[inline]
     pub(super) fn launch_when_confirmed(&mut self, id: ConnectionId, required_acks: Option<bool>) {
         if let Some(by_majority) = required_acks
@@ -90,8 +91,8 @@ impl Lane {
         self.launch(id, SendState::Tried);
     }
 
-    /// Sends the output that the replicas have confirmed. If they have not, the connection is closed, which tells its
-    /// client that the outcome is unknown.
+    /// Sends the held output whose writes the replicas have acknowledged. If that wait has failed, the connection is
+    /// closed, which tells its client that the outcome is unknown.
     #[inline]
     pub(super) fn launch_confirmed(&mut self) {
         while let Some((confirmation, is_kept)) = self.state.cluster.stream.take_confirmed()

@@ -140,7 +140,8 @@ impl Bench {
             if seen.len() >= expected.len() {
                 break;
             }
-            // A throttle ends by the clock, and a fast machine would use up the turns before that.
+            // Requests are throttled for a time. Without this sleep, a fast machine would use up its turns before
+            // the pause ends.
             if self.lane.state.budget.pacer.must_wait() {
                 std::thread::sleep(std::time::Duration::from_millis(1));
             }
@@ -258,7 +259,7 @@ fn a_receive_that_ends_while_the_input_is_full_is_started_again() {
     while is_read(&mut bench) {
         bench.only_reap();
     }
-    // The commands have no replies, whose sending would also start the receive.
+    // Replies are turned off, because sending one would also restart the receive and hide the fault.
     let pipeline = format!("CLIENT REPLY OFF\r\n{}", "PING\r\n".repeat(PINGS));
     bench.lane.state.clients.connections.get(id).unwrap().input.push(pipeline.as_bytes());
     bench.lane.close_connections();
@@ -854,8 +855,8 @@ fn a_cut_parcel_is_finished_before_further_messages_from_its_lane() {
     bench.read(&mut client, b"+PONG\r\n");
 }
 
-/// Has a client ask for a key of this lane and for one of the other, so that this lane withholds
-/// the first answer. Returns the parcel for the other lane.
+/// Has a client ask for a key of this lane and for one of the other, so that this lane holds back the first reply to
+/// send both together. Returns the parcel for the other lane.
 fn withhold(bench: &mut Bench, client: &mut UnixStream) -> Box<Parcel> {
     client.write_all(b"STRLEN bar\r\nSTRLEN foo\r\n").expect("a socket");
     let parcel = bench.parcel_for_other();

@@ -1,9 +1,9 @@
 //! This file admits TLS clients, decrypts their input and encrypts their output, within the time of a turn. The same
 //! code serves clients that another node relays over TLS, and memcached's clients (`memcached.rs`).
 //!
-//! Input is decrypted when its batch is planned. Until then it stays in the ring's buffers, where the push barrier and
-//! the memory credit hold it back like plain input. No complete record stays inside the cipher, because no completion
-//! would report it.
+//! Input is decrypted when its batch is planned. Until then it stays in the ring's buffers, where it waits at the push
+//! barrier or for memory like plain input. Every complete TLS record is decrypted at once, because no later completion
+//! would remind the lane of it.
 //!
 //! No lane performs a handshake. TLS lies above the ring's backends, so it is the same for `io_uring` and epoll.
 
@@ -97,8 +97,9 @@ impl Lane {
         }
     }
 
-    /// Decrypts and translates into the input of a connection that is not part of the current batch. Returns the bytes that
-    /// count against the turn.
+    /// Decrypts received bytes, translates them if the client speaks memcached, and appends them to the connection's
+    /// input. The connection must not be in the current batch. Returns the number of bytes to charge to the turn's
+    /// budget.
     #[inline(never)]
     pub(super) fn decode(&mut self, id: ConnectionId, arrival: Option<&Arrival>) -> usize {
         let Some(connection) = self.state.clients.connections.get(id) else { return 0 };
@@ -132,7 +133,7 @@ impl Lane {
         }
         self.tls.decrypted_bytes += bytes;
         if input.is_empty() {
-            // The cipher or the translator keeps what has arrived.
+            // Nothing is complete yet. The cipher or the translator buffers the bytes, so count their memory.
             self.state.clients.client_memory.count(connection);
         } else {
             connection.input.push(input);
@@ -182,7 +183,7 @@ impl Lane {
         }
     }
 
-    /// Submits the records that a short send has left, or else encrypts and submits the next part of the output.
+    /// Submits the TLS records that a partial send has left, or else encrypts and submits the next part of the output.
     fn send_records(&mut self, id: ConnectionId, send_state: SendState) {
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         let (socket, mut waits) = (connection.socket(), awaits_send(connection));
@@ -219,7 +220,8 @@ impl Lane {
         let records = tls.unsent();
         if send_state == SendState::Tried {
             self.tried.connections.push(id);
-            // Awaiting the send releases a large value promptly, and lets a SYNC download continue with its next part.
+            // Staying awake for the send's outcome frees a large value promptly, and lets a SYNC download continue with
+            // its next part.
             self.tried.is_awaited |=
                 waits || pending.waiting() > SEND_ENCRYPTED_BYTES_MAX || pending.buffer.has_blobs();
             // SAFETY: the records do not change until the send has completed, and a connection is dropped only then.

@@ -1,5 +1,5 @@
-//! This is a deterministic simulation of tags, classes, locks and an origin on three nodes. A seed decides the commands,
-//! the turns of the lanes, when each node learns of a new table, and the failovers, moves and broken links.
+//! This is a deterministic simulation of tags, classes, locks and an origin on three nodes. A seed decides the
+//! commands, the turns of the lanes, when each node learns of a new table, and the failovers, moves and broken links.
 //!
 //! `RINGLANE_SEED=7` replays one seed and prints its history, and `RINGLANE_SEEDS=1000` runs more of them.
 

@@ -40,7 +40,7 @@ fn begin() -> (Nodes, Disks, String) {
     (nodes, disks, key)
 }
 
-/// The key's lane, its neighbour, and a lane of the other node.
+/// Where the client connects, as (node, lane): each lane of the key's node, and a lane of the other node.
 const CLIENT_LANES: [(usize, LaneId); 3] = [(0, LaneId(0)), (0, LaneId(1)), (1, LaneId(0))];
 
 #[test]

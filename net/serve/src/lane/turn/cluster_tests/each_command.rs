@@ -22,7 +22,7 @@ use super::{Client, Nodes};
 const ROUNDS: u64 = 6;
 /// The timeout for a reply.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Rounds between two ticks.
+/// While a reply is awaited, each lane ticks once in this many turns.
 const TICK_EVERY: usize = 8;
 
 /// Commands whose replies are random or specific to the server. Only the types of their replies are compared.
@@ -223,7 +223,7 @@ impl Both {
 fn rows() -> impl Iterator<Item = (&'static CommandSpec, Vec<grammar::Node>)> {
     table::all_with_subcommands()
         .filter(|spec| matches!(spec.run, Run::Store(_)) && spec.name != LEFT_OUT)
-        // Their replies depend on the clock or the name of a server.
+        // Skip the commands whose replies depend on the clock or on the server's name.
         .filter(|spec| !spec.flags.contains(Flags::NEEDS_UPGRADE) && spec.name != "invalidate")
         .map(|spec| (spec, grammar::parse_common(spec.arguments)))
 }

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// Sends a command to three nodes, only one of which knows the new primary of a shard. Returns its reply and that of a
-/// following DBSIZE.
+/// Runs a command in a cluster of three nodes, of which only node `hears` knows the new primary of a shard at first.
+/// Returns its reply and that of a following DBSIZE.
 fn ask_while_a_shard_moves(command: &str, hears: usize) -> (String, String) {
     let mut nodes = Nodes::new(3);
     let (mut client, key) = (nodes.client(0), nodes.key_at(1));

@@ -1,5 +1,5 @@
 //! These tests check that one client's commands keep their order while their shard moves between nodes, however the
-//! lanes interleave, and that its reads are repeated.
+//! lanes interleave, and that reads which are lost in a failover are sent again.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ fn a_client_keeps_its_order_while_a_shard_moves() {
                 4 if nodes.apply_asked() => nodes.tell_some(&mut random),
                 // All lanes stall.
                 7 if random.u8(..4) == 0 => clock::pass(STILL),
-                // Turns the interruption of parcels on or off.
+                // A time budget of 0 interrupts each parcel after every request, and the maximum never does.
                 6 => {
                     let ticks = if random.bool() { 0 } else { u64::MAX };
                     nodes.lanes().for_each(|lane| lane.state.config.batch_ticks = ticks);
@@ -61,7 +61,7 @@ fn a_client_keeps_its_order_while_a_shard_moves() {
         }
         nodes.publish();
         while nodes.table.row(shard).is_some_and(|row| row.preferred.is_some()) {
-            // A handover that took too long is put off.
+            // A handover that took too long is postponed, so let time pass until it is tried again.
             clock::pass(STILL);
             nodes.decide();
         }

@@ -1,5 +1,5 @@
-//! This simulation ends the connection of a blocked worker while a job is on its way, in both layouts. A seed decides the
-//! lanes of the clients and of the queue, and the order of the turns. The job must be delivered or still queued.
+//! This simulation ends the connection of a blocked worker while a job is on its way, in both layouts. A seed decides
+//! the lanes of the clients and of the queue, and the order of the turns. The job must be delivered or still queued.
 
 use std::net::Shutdown;
 
@@ -12,7 +12,7 @@ const SEEDS: u64 = 60;
 
 #[derive(Clone, Copy, Debug)]
 enum End {
-    /// A stopping replica does this to its relays.
+    /// The client shuts down its sending side, as a stopping replica does on the connections that it relays.
     HalfClose,
     Handover,
     Shutdown,
@@ -31,7 +31,7 @@ fn turn_some(nodes: &mut Nodes, rng: &mut Rng) {
     }
 }
 
-/// Returns how often the job was delivered or is queued.
+/// Runs one seed, and returns the number of copies of the job that were delivered or are still queued. It should be 1.
 fn count_job(nodes: &mut Nodes, end: End, seed: u64) -> usize {
     let (mut rng, queue) = (Rng::with_seed(seed), format!("{end:?}{seed}"));
     let mut worker = nodes.client(0);

@@ -53,7 +53,8 @@ fn cluster_clients_may_send_a_change_to_every_lane() {
     let other = format!("FUNCTION LOAD {}", library("mine", "f", 2));
     assert_eq!(nodes.ask(&mut lane_clients[0], &load), "$4 mine");
     assert!(nodes.ask(&mut lane_clients[1], &other).contains("already exists"));
-    // A client that sends it only once gets the error that the library exists.
+    // A client of the main port need not repeat FUNCTION LOAD on each lane, so even an identical library is an error
+    // there.
     let mut client = nodes.client(0);
     assert!(nodes.ask(&mut client, &load).contains("already exists"));
 }

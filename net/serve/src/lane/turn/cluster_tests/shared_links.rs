@@ -80,7 +80,8 @@ fn a_stalled_lane_holds_up_a_large_value_at_each_limit_and_gets_all_of_it() {
     let unread: usize = world.links(carrier).iter().map(Link::unread_bytes).sum();
     let unsent: usize = world.links(sender).iter().map(Link::waiting).sum();
     let in_channel = world.links(sender).waiting_bytes() - unsent;
-    // Each limit may be passed by one chunk or one receive, and the rest is in the socket or with the stalled lane.
+    // Each buffer may exceed its limit by one chunk or one receive. The remaining bytes are in the socket or with the
+    // stalled lane.
     let around = |limit: usize| limit - (64 << 10)..limit + (512 << 10);
     assert!(around(UNREAD_BYTES_MAX).contains(&unread), "{unread}");
     assert!(around(UNSENT_BYTES_MAX.usual()).contains(&unsent), "{unsent}");

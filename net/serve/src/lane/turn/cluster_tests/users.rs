@@ -49,7 +49,7 @@ fn a_node_with_older_users_holds_a_script_for_a_limited_time() {
     set_users(&mut nodes, 1, 2, "-incr");
     nodes.run_until_idle();
     let replies = (early, client.read_replies());
-    // On a stalled machine, the wait ends first.
+    // On a slow machine, the script's wait for the new users may time out first, so the check is skipped.
     if begun.elapsed() < Duration::from_millis(400) {
         assert_eq!(replies, (String::new(), format!("{DENIED} $1 1")));
     }

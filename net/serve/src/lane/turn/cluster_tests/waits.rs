@@ -1,4 +1,5 @@
-//! These tests check what WAIT counts after a shard has changed its primary, also if the client's lane has missed that.
+//! These tests check what WAIT counts after a shard has changed its primary, even if the client's lane missed the
+//! change.
 
 use ringlane_cluster_core::settings::SettingsChange;
 

@@ -13,8 +13,8 @@ const REPLICA_DIFFERS: &str = "the replica differs";
 /// With fewer seeds, the share of histories that are too hard to check depends on chance.
 const SEEDS_MIN: usize = 84;
 
-/// The scenarios share a third of the seeds of one part, since these seeds take longer. Some have a replica, cold
-/// values or shared reads.
+/// These seeds are slow, so all scenarios together run only a third as many as one of the `PARTS`, but at least
+/// `SEEDS_MIN`. Some have a replica, cold values, or GETs that share one request.
 #[test]
 fn contending_commands_match_the_model() {
     let (mut rounds, mut undecided) = (0, 0);

@@ -167,7 +167,7 @@ impl Client {
     }
 }
 
-/// The model has one kind of null.
+/// Replaces null arrays with plain nulls, because the model has only one kind of null.
 fn without_null_arrays(reply: Value) -> Value {
     match reply {
         Value::NullArray => Value::Null,

@@ -1,5 +1,6 @@
 //! This module defines the seeds in which commands over several lanes contend for a few slots. Nearly every request has
-//! keys on two or three lanes, and each slot has several keys, so that commands both share slots and wait for each other.
+//! keys on two or three lanes, and each slot has several keys, so that commands both share slots and wait for each
+//! other.
 
 use fastrand::Rng;
 

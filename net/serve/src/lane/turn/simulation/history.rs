@@ -38,11 +38,14 @@ pub struct Event {
 pub enum Guarantee {
     /// Every request is atomic, except bulk commands, which are one step for each key.
     OneServer,
-    /// As `OneServer`, but a reply that its client has missed may have been OOM, and later requests may still have run.
+    /// As `OneServer`, but a request whose reply was never read may have failed with OOM, even if later requests of its
+    /// connection ran.
     ShortOfMemory,
-    /// As `ByKey`, but an MGET or EXISTS is one step if it was answered before its connection sent anything else.
+    /// For rounds in which a script uses undeclared keys. As `ByKey`, but an MGET or EXISTS is one step if it was
+    /// answered before its connection sent anything else.
     BesideUndeclaredKeys,
-    /// A pipeline keeps its order for each key. MGET, DEL, EXISTS and WATCH over several slots are one step for each key.
+    /// A pipeline keeps its order for each key. MGET, DEL, EXISTS and WATCH over several slots are one step for each
+    /// key.
     ByKey,
 }
 
@@ -220,7 +223,8 @@ fn precedes(events: &[Event], early: &Step, late: &Step, guarantee: Guarantee) -
                     && first.reply.is_some()))
 }
 
-/// Whether two requests have a common key, and a message of the first has arrived before one of the second.
+/// Whether two requests have a common key, and a subscriber received a message published by `early` before one
+/// published by `late`.
 fn is_heard_before(early: &Request, late: &Request, messages: &[Word]) -> bool {
     let heard_at = |request: &Request| {
         request.published().find_map(|payload| messages.iter().position(|it| it == payload))

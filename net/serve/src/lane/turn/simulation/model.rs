@@ -100,7 +100,7 @@ pub struct Model {
     data: BTreeMap<Word, Stored>,
     /// The keys that each connection watches.
     watched: BTreeSet<(usize, Word)>,
-    /// The connections whose next transaction does not run.
+    /// The connections whose next transaction is aborted, because a key that they watch has changed.
     touched: BTreeSet<usize>,
 }
 
@@ -131,7 +131,7 @@ impl Model {
         }
     }
 
-    /// Forgets the watched keys, for which no transaction will come.
+    /// Forgets all WATCH state at the end of a round, since no transaction will use it.
     pub fn end_round(&mut self) {
         self.watched.clear();
         self.touched.clear();

@@ -1,4 +1,5 @@
-//! These tests run the seeds of `Workload::favour_order`, and leave out each rule of the order in turn.
+//! These tests run the seeds of `Workload::favour_order`. They also leave out, one at a time, each rule that keeps
+//! commands in one order across lanes.
 
 use ringlane_hooks::rule::Rule;
 

@@ -22,7 +22,7 @@ pub fn attach(nodes: &mut Nodes) {
     nodes.publish();
 }
 
-/// Lets the replica apply what has reached it. Returns whether it had anything to answer.
+/// Lets the replica apply what has reached it. Returns whether any of its lanes still had work after a turn.
 pub fn catch_up(node: &mut Node) -> bool {
     let mut has_moved = false;
     loop {

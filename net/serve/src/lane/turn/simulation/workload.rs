@@ -111,7 +111,8 @@ impl Workload {
         }
     }
 
-    /// Makes half of the requests GETs in some seeds, so that they share requests.
+    /// In seeds with `FIRST_READING_SEED`, makes half of the requests GETs, so that several GETs of a key often share
+    /// one request to its lane.
     pub fn favour_reads(mut self, seed: u64) -> Self {
         if seed & FIRST_READING_SEED != 0 {
             self.kinds.extend([Kind::StringKey; 8]);
@@ -131,7 +132,8 @@ impl Workload {
         self
     }
 
-    /// Gives some seeds only the requests that show one kind of wrong order.
+    /// In seeds with `ORDER_SEED`, uses one of five small sets of requests, each chosen to expose one kind of ordering
+    /// bug.
     pub fn favour_order(mut self, seed: u64) -> Self {
         use Kind::{
             Blocking, Get, ListKey, ManyKeys, Publish, Push, Script, SetMany, StringKey,
@@ -185,7 +187,7 @@ impl Workload {
             if !self.kinds.contains(&Kind::Get) || self.random.bool() {
                 return contention.pipeline();
             }
-            // Repeated reads share requests.
+            // Repeated GETs of one key test that they can share one request to the key's lane.
             let (key, _) = two_of(&mut self.random, &self.strings);
             let get = Request::Single(Call::Command(words(&format!("GET {key}"))));
             return vec![get; REQUESTS_MAX];
@@ -269,7 +271,8 @@ impl Workload {
         })
     }
 
-    /// A new value. Some are long, and would be commands if they were parsed.
+    /// Returns a new value. Some are long and contain PING lines, which would run if the value were wrongly parsed as
+    /// commands.
     fn value(&mut self) -> String {
         self.values += 1;
         let repeats = if self.random.u8(..5) == 0 { self.random.usize(1..12) } else { 0 };

@@ -1,4 +1,5 @@
-//! This module holds the lanes, the helper and the clients of one seed, and schedules their moves.
+//! This module holds the lanes, the helper and the clients of one seed, and schedules their moves. A move is one step
+//! of one of them, such as a lane's turn or a client's write.
 
 mod expiry;
 mod guests;
@@ -189,7 +190,8 @@ impl World {
                 self.complete_events(&mut events);
             }
             let messages = self.check_messages(&events)?;
-            // Waits for cold values, evictions and the search for a pattern have no sequence number.
+            // Fetches of cold values, evictions and INVALIDATE MATCH are not ordered by sequence numbers, so with them
+            // only the order for each key is guaranteed.
             let is_ordered = self.disks.is_empty()
                 && !matches!(self.scenario, Some(Scenario::Eviction | Scenario::Invalidation));
             let guarantee = match self.scenario {
@@ -200,7 +202,8 @@ impl World {
             let mut after = history::check(&model, &events, guarantee, &messages)?;
             if self.replica_round.is_some_and(|round| round <= summary.rounds) {
                 self.add_replica_states(&mut events)?;
-                // The stream has an order of its own.
+                // The replica follows the stream, whose order may differ from that of the blocks, so check only the
+                // order for each key.
                 after = history::check(&model, &events, Guarantee::ByKey, &[])?;
             }
             history::describe(&events).hash(&mut trace);
@@ -330,8 +333,8 @@ impl World {
         Ok(events)
     }
 
-    /// Closes the connections whose clients have left unnoticed. That may happen only behind a blocked
-    /// command with a full backlog.
+    /// Closes the connections whose disconnection the server has not noticed. That is a fault, unless it has stopped
+    /// reading because a blocked command has too much input behind it.
     fn close_unread_connections(&mut self) -> Result<(), String> {
         for lane in &mut self.cluster.nodes[0].lanes {
             let is_here = |id| self.clients.iter().chain(&self.subscribers).any(|it| it.id == id);
@@ -407,7 +410,7 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether a client has read or written.
+    /// Makes one move. Returns whether a client has read or written.
     fn make(&mut self, next: Move) -> Result<bool, String> {
         match next {
             Move::Turn(lane) => {
@@ -458,7 +461,7 @@ impl World {
         self.disks.get_mut(lane).is_some_and(|disk| disk.step(store))
     }
 
-    /// Runs the next order for the helpers. False if there is none.
+    /// Runs the next job that is queued for the helper threads. Returns false if there is none.
     fn help(&mut self) -> bool {
         let order = self.orders.try_recv();
         order.map(|order| self.worker.carry_out(&self.cluster.nodes[0].shared, *order)).is_ok()

@@ -224,7 +224,7 @@ impl Neighbour {
         };
         let begun: Vec<RowChange> = self.nodes.table.rows().filter_map(its).collect();
         assert!(self.nodes.table.apply(&Entry::Rows(begun)).is_empty());
-        // The peer may have claimed any table version.
+        // The peer's frames may have named any table version, so publish the highest one.
         self.nodes.version = u64::MAX - 1;
         self.nodes.publish();
         self.run_until_idle();

@@ -48,17 +48,17 @@ pub struct Cluster {
     proposers: Vec<SteppedProposer>,
     /// The version of the table that each node has.
     shown: [u64; NODES],
-    /// The kinds of link that a node cannot have.
+    /// The broken links, as pairs of a node and a kind of link. They stay broken until `heal`.
     broken: Vec<(usize, Carries)>,
     /// The node whose lease has ended.
     dead: Option<usize>,
-    /// The last effect group that each replica has reported after a fence.
+    /// The last effect group that each replica has reported since its shard's primary was deposed.
     last_groups: BTreeMap<(Shard, Epoch, Member), GroupId>,
 }
 
 impl Cluster {
-    /// Keys that begin with `row:` are written behind to an origin, and those with `user:` are written through. No shard
-    /// has a replica yet.
+    /// Keys that begin with `row:` are written behind to an origin, and those with `user:` are written through. No
+    /// shard has a replica yet.
     pub fn new(lanes: u16) -> Self {
         Self::speaking(PROTOCOL_NEWEST, lanes)
     }
@@ -118,7 +118,8 @@ impl Cluster {
         self.nodes.lanes().for_each(Lane::tick);
     }
 
-    /// Does what the lanes have asked for, and promotes the most complete replica of each fenced shard.
+    /// Carries out the lanes' requests to the control plane, and promotes the most complete replica of each shard that
+    /// has no primary.
     pub fn decide(&mut self) {
         for node in 0..NODES {
             self.proposers[node].step(&self.nodes.nodes[node].shared);
@@ -188,7 +189,7 @@ impl Cluster {
         }
     }
 
-    /// Ends a node's lease, and fences the replicated shards of which it is the primary.
+    /// Ends a node's lease, and deposes it as the primary of the replicated shards.
     pub fn depose(&mut self, node: usize) {
         self.dead = Some(node);
         self.nodes.nodes[node].cluster_state().allow_writes(Millis(0));

@@ -1,4 +1,5 @@
-//! This file simulates a database behind the cache. It takes calls in any order, and some only after they have timed out.
+//! This file simulates a database behind the cache. It takes calls in any order, and some only after they have timed
+//! out.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ impl Origin {
         self.rows.get(key).map(|row| &row.value)
     }
 
-    /// The values of a key that are older than the one that has been delivered. None stands for no value.
+    /// The values of a key that the origin's current value has superseded. `None` stands for the key's initial absence.
     pub fn replaced(&self, key: &[u8]) -> Vec<Option<&[u8]>> {
         let Some(row) = self.rows.get(key) else { return Vec::new() };
         let older = self.taken.iter().filter(|it| it.key == key && it.version < row.version);

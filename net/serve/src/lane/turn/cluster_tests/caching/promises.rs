@@ -1,5 +1,5 @@
-//! This file draws the clients' commands, and checks their replies against what `docs/caching.md` promises. Each written
-//! value is a new number.
+//! This file generates the clients' random commands, and checks their replies against what `docs/caching.md` promises.
+//! Each written value is a new number.
 
 use std::collections::{BTreeMap, BTreeSet};
 

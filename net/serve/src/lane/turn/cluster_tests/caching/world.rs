@@ -139,7 +139,7 @@ impl World {
         self.work(40)
     }
 
-    /// Fails a node over. It keeps serving for a while after it has been cut off from its replicas.
+    /// Cuts a node off from its replicas, lets it serve for a while, and then fails it over.
     fn fail_over(&mut self, node: usize) -> Checked {
         self.cut(node, Carries::Shards);
         self.work(80)?;

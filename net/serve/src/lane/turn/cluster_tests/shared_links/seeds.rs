@@ -1,5 +1,5 @@
-//! These tests interleave the lanes of three nodes by a seed, with tiny limits, while clients write, wait, subscribe and
-//! cache. `RINGLANE_SEED` replays one seed, and `RINGLANE_SEEDS` sets their number.
+//! These tests interleave the lanes of three nodes by a seed, with tiny limits, while clients write, wait, subscribe
+//! and cache. `RINGLANE_SEED` replays one seed, and `RINGLANE_SEEDS` sets their number.
 
 use ringlane_cluster_core::capacity::links::are_shared;
 use ringlane_cluster_core::interface::Carries;
@@ -7,7 +7,7 @@ use ringlane_cluster_core::interface::Carries;
 use super::world::World;
 use crate::lane::turn::harness::member;
 
-/// In seed 12, the lane of the publisher has too many connections.
+/// Enough seeds to include seed 12, in which the publisher's lane has too many connections.
 const SEEDS: u64 = 13;
 const ROUNDS: usize = 120;
 const STEPS_PER_ROUND: usize = 25;
@@ -39,7 +39,7 @@ impl Writer {
         self.sent.push(key);
     }
 
-    /// Checks that each write has one reply, and has run in order and at most once. Returns how many are unknown.
+    /// Checks that each write has one reply, and has run in order and at most once. Returns how many got UNKNOWN.
     fn check(&self, world: &mut World) -> usize {
         let replies = world.read_replies(self.client);
         assert_eq!(replies.len(), self.sent.len(), "{replies:?}");
@@ -146,7 +146,8 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
 
         let received: Vec<usize> =
             world.read_replies(subscriber).iter().filter_map(|it| it.parse().ok()).collect();
-        // A node drops messages of other nodes while its lanes are behind, and the limit for that may be tiny too.
+        // A node drops Pub/Sub messages from other nodes while its lanes are behind, and the seed may make that limit
+        // tiny.
         let lanes_there = world.nodes.nodes[2].lanes.iter();
         let dropped: u64 = lanes_there.map(|lane| lane.state.metrics.stats.notices_dropped).sum();
         assert!(received.is_sorted_by(|a, b| a < b), "{received:?}");

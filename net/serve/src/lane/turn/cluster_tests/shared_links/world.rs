@@ -193,7 +193,7 @@ impl World {
             for member in self.members.clone() {
                 is_busy |= self.turn(member);
             }
-            // Bytes may be on their way between two rings.
+            // Require several idle rounds in a row, because bytes may still be in the sockets between lanes.
             rests = if is_busy { 0 } else { rests + 1 };
             if rests == 3 {
                 return;

@@ -1,4 +1,5 @@
-//! This module runs rate limiters while the clock advances between all slices.
+//! This module checks expiry while the clock advances between all slices of a command. It uses counters with a short
+//! TTL, as a rate limiter does.
 
 use ringlane_io::clock;
 use ringlane_resp::Value;
@@ -62,7 +63,8 @@ impl World {
         Ok(())
     }
 
-    /// Reads keys with one deadline while the clock moves between all steps. None may outlive another.
+    /// Reads keys with the same expiry time while the clock advances between all steps. Fails if one is found after
+    /// another has expired.
     pub fn read_around_deadline(mut self) -> Result<(), String> {
         const KEYS: [&str; 4] = ["a", "b", "c", "d"];
         let mut client = self.connect();

@@ -38,9 +38,11 @@ impl World {
                 awake.turn().expect("the ring works");
             }
         });
-        // These lanes are not checked, because the end of replica lag wakes them by the doorbell, regardless of `SleepFlag`.
+        // Skip lanes whose writes wait for lagging replicas. When the lag ends, they are woken through their eventfd,
+        // regardless of `SleepFlag`.
         sleepers.retain(|lane| !lane.state.cluster.lag.do_writes_wait());
-        // A tick would hide that a guest has left work behind.
+        // Check that no guest has left work behind in a lane that stays asleep. Do it now, because a tick would finish
+        // that work and hide the fault.
         let sleeps_on =
             |lane: &&mut Lane| lane.state.shared.lines[lane.state.lane.index()].doze.take_sleeper();
         for lane in sleepers.into_iter().filter(sleeps_on) {

@@ -20,7 +20,7 @@ const TURNS: usize = 8;
 const FIRST: usize = 0;
 
 impl World {
-    /// A lane writes a key and grants it in the same turn.
+    /// In the same turn, a lane runs a SET of a key and grants an MSET's claim on that key.
     pub fn write_before_grant(mut self) -> Result<(), String> {
         replica::attach(&mut self.cluster);
         self.run_until_idle()?;
@@ -42,12 +42,13 @@ impl World {
         self.compare_replica()
     }
 
-    /// A full sync waits for a slot that two commands share. Both have their numbers when the first releases it.
+    /// A full sync waits for a slot in which two MSETs claim different keys. Both already have their positions in the
+    /// stream when the first releases its claim.
     pub fn copy_between_releases(mut self) -> Result<(), String> {
         self.run_until_idle()?;
         self.send("MSET {b}s0 old {a}s0 old {a}s1 old")?;
         self.run_until_idle()?;
-        // This pin stands in for earlier commands, and ends with the last release.
+        // This pin stands in for earlier commands, and ends when the slot's last claim is released.
         self.state(self.last()).store.pin(Slot::of(b"a"));
         replica::attach(&mut self.cluster);
         self.turn_all();
@@ -58,7 +59,8 @@ impl World {
         self.compare_replica()
     }
 
-    /// A key expires while the release of an MSET is on its way to it, and another client stops watching that key.
+    /// A key expires while the message that writes an MSET's value and releases its claim is in flight. Another client
+    /// stops watching that key meanwhile.
     pub fn unwatch_before_release(mut self) -> Result<(), String> {
         replica::attach(&mut self.cluster);
         self.run_until_idle()?;
@@ -93,7 +95,8 @@ impl World {
         self.check_history()
     }
 
-    /// A lane evicts after one of two commands has left a slot.
+    /// A transaction and an MSET claim different keys of one slot. The lane evicts after the MSET has released its
+    /// claim.
     pub fn evict_between_releases(self) -> Result<(), String> {
         self.beside_waiting_transaction(|world| {
             world.pass_through_slot()?;
@@ -102,12 +105,13 @@ impl World {
         })
     }
 
-    /// A key is invalidated before one of two commands leaves its slot.
+    /// A key is invalidated while a transaction claims it. MSETs meanwhile claim and release another key of its slot.
     pub fn invalidate_before_releases(self) -> Result<(), String> {
         self.beside_waiting_transaction(|world| {
             world.send("INVALIDATE MATCH {b}s1")?;
             world.turn_all();
-            // The job waits for one release before it looks for keys, and for another before it removes this one.
+            // The invalidation waits for one release of a claim before it looks for keys, and for another before it
+            // removes this one.
             world.pass_through_slot()?;
             world.pass_through_slot()
         })
@@ -137,7 +141,7 @@ impl World {
         self.check_history()
     }
 
-    /// A pipeline wakes a move between two lanes, and looks for the element in both lists.
+    /// A pipeline unblocks a BLMOVE between two lanes, and then looks for the element in both lists.
     pub fn read_around_move(mut self) -> Result<(), String> {
         self.send("BLMOVE {a}l {b}l LEFT RIGHT 0")?;
         self.run_until_idle()?;
@@ -148,7 +152,8 @@ impl World {
         self.check_history()
     }
 
-    /// A transaction of the lane that orders messages runs between the release of another and that one's message.
+    /// Two transactions write one key and publish. The second runs on the lane that orders the channel's messages,
+    /// after the first has released the key but before the first's message is published.
     pub fn publish_behind_release(mut self) -> Result<(), String> {
         self.add_subscribers();
         self.send("GET {b}s0")?;

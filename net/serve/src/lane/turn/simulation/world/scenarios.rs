@@ -112,7 +112,8 @@ impl World {
     pub(super) fn complete_events(&mut self, events: &mut Vec<Event>) {
         events.retain(|event| match (&event.reply, name_and_key(&event.request)) {
             (Some((_, Value::Error(text))), _) => !text.starts_with(b"OOM "),
-            // The search for a pattern misses a key that is still to be created by a release.
+            // INVALIDATE MATCH may miss a key that a command over several lanes creates only when it releases its
+            // claim.
             (Some((_, Value::Integer(0))), Some(("INVALIDATE", _))) => false,
             _ => true,
         });
@@ -120,7 +121,7 @@ impl World {
             let tracker = &mut self.subscribers[0];
             let invalidations = std::mem::take(&mut tracker.invalidations);
             let reads = cached_reads(&tracker.take_events(), &invalidations);
-            // The last event stays the snapshot.
+            // Insert at the front, because the final read of all keys must stay the last event.
             events.splice(..0, reads);
         }
     }
@@ -131,7 +132,8 @@ fn name_and_key(request: &Request) -> Option<(&str, &Word)> {
     Some((&words[0], words.get(1)?))
 }
 
-/// For each value that a client has cached, a read at the time of the last ECHO that was answered before its invalidation.
+/// Returns a synthetic GET for each value that the client has cached. It is placed at the last ECHO that was answered
+/// before the value's invalidation, when the value must still have been current.
 fn cached_reads(events: &[Event], invalidations: &[(usize, Option<Vec<Word>>)]) -> Vec<Event> {
     let mut cache = BTreeMap::new();
     let mut reads = BTreeMap::new();
