@@ -1,5 +1,6 @@
 //! Decides whether a command needs cold values, before its handler runs. The caller fetches them. Long compressed
-//! values count as cold here, because they are also made readable in advance, under the same tickets.
+//! values count as cold here, because they too must be made readable (decompressed) before the handler runs, and the
+//! same kind of ticket keeps them readable.
 
 use ringlane_base::Database;
 use ringlane_store::{Key, Store};
@@ -18,8 +19,8 @@ pub enum ValueUse {
     Bytes,
 }
 
-/// Returns how a command uses its values. The row's flags decide, unless an option such as the GET of SET makes the key
-/// flags `RW`.
+/// Returns how a command uses its values, according to the flags of its row. A `NO_VALUE` command still reads the value
+/// if an option changes its key flags to `RW`, as the GET option of SET does.
 #[inline]
 pub fn value_use(spec: &CommandSpec, args: Args<'_>) -> ValueUse {
     if spec.flags.contains(Flags::VALUE_SIZE) {
@@ -55,7 +56,7 @@ pub struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Visits the keys whose bytes the command reads, including those that import mode hides.
+    /// Visits the keys whose values the command reads. This includes expired keys that `import-mode` hides but keeps.
     #[inline]
     pub fn visit(&self, store: &mut Store, mut visit: impl FnMut(&mut Store, &Key<'_>)) {
         let Self { spec, args, routed, database, limits } = *self;
@@ -63,7 +64,7 @@ impl Reading<'_> {
             return;
         }
         store.with_hidden_keys(|store| match routed {
-            // The destination of MOVE is only tested for existence.
+            // One visit also suffices for MOVE, which only tests whether the key exists in the destination database.
             Some(RoutedKey { slot, hash, .. }) if spec.keys == Keys::First => {
                 visit(store, &Key { bytes: &args[1], slot, hash, database });
             }
@@ -102,7 +103,8 @@ impl Reading<'_> {
     }
 }
 
-/// Whether a command on a scratch store would use a value that has stayed on disk (`Store::export_stub`).
+/// Whether a command on a scratch store would use a stub: a placeholder for a value that has stayed on disk
+/// (`Store::export_stub`).
 pub fn uses_stub(store: &Store, spec: &CommandSpec, args: Args<'_>, database: Database) -> bool {
     let mut meets = false;
     if value_use(spec, args) != ValueUse::Nothing {

@@ -482,8 +482,8 @@ const NO_MIGRATION: &str = "a cluster moves its shards automatically";
 const NO_REPLICATION: &str = "no Redis replica can follow Ringlane; use `--join` to form a replicated cluster, or `ringlane \
      import` to copy another server's keys";
 
-/// Why a command is not supported, by its name or that of its container. Each reason also ends the error for an
-/// unknown command, so it is a clause without a capital letter or a full stop.
+/// Why a command is not supported, by its name or that of its parent command. Each reason is also appended to the
+/// "unknown command" error, so it is a clause without a capital letter or a full stop.
 const ABSENT: &[(&str, &str)] = &[
     ("ar*", "arrays are not supported"),
     ("cluster|migration", NO_MIGRATION),
@@ -781,7 +781,7 @@ const DIFFERENT: &[(&str, &str)] = &[
     ("zscan", ORDER),
 ];
 
-/// A longer note appears on the page once, and later commands refer to the first.
+/// A note longer than this is printed only once. Later commands with that note refer to the first one that has it.
 const NOTE_BYTES_REPEATED_MAX: usize = 120;
 
 const HEAD: &str = "\
@@ -855,7 +855,7 @@ fn is_supported(name: &str) -> bool {
     }
 }
 
-/// Returns a list's note on the command, or on its container.
+/// Returns the note that `list` has for the command. A subcommand without one gets that of its parent command.
 fn note_on(list: &[(&'static str, &'static str)], name: &str) -> Option<&'static str> {
     let of = |wanted: &str| list.iter().find(|(name, _)| *name == wanted).map(|(_, text)| *text);
     of(name).or_else(|| name.split_once('|').and_then(|(container, _)| of(container)))

@@ -6,7 +6,7 @@ use ringlane_store::Store;
 use crate::cold::{ValueUse, value_use};
 use crate::{Args, CommandSpec, HandlerLimits, Keys, Merge};
 
-/// The number of the store's work units that cost as much as one element in `HandlerLimits::claim`.
+/// The number of `Store::decompression_units` that count as one element towards the offload threshold.
 pub(crate) const UNITS_PER_ELEMENT: usize = 2;
 
 /// Whether decompressing the command's values would exceed the offload threshold. This is never true of a single-key

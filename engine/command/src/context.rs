@@ -144,7 +144,7 @@ impl HandlerLimits {
     }
 
     /// Checks that the command may visit this number of elements without being offloaded. A handler must call this
-    /// before it writes any reply or makes any change.
+    /// before it writes any reply or makes any change, because an offloaded command starts again on a helper thread.
     ///
     /// # Errors
     /// Returns `CommandError::Offload` if the work exceeds the offload threshold.
@@ -219,7 +219,7 @@ impl HandlerLimits {
 }
 
 impl Default for HandlerLimits {
-    /// Allows values of 512 MiB, 16 databases and sparse sketches of 3000 bytes, and never offloads a command.
+    /// Allows values of 512 MiB, 16 databases and a sparse `HyperLogLog` of 3000 bytes, and never offloads a command.
     fn default() -> Self {
         let hll_sparse_bytes_max = crate::hyperloglog::registers::SPARSE_BYTES_MAX;
         Self {
@@ -237,7 +237,8 @@ impl Default for HandlerLimits {
 pub enum Waiting {
     /// The command may return `CommandError::Blocked`.
     Allowed,
-    /// A command with `Flags::AWAITS_FILL` may return `CommandError::Offload`, and then runs again with `Allowed`.
+    /// This is the first attempt, which may not block. If a command with `Flags::AWAITS_FILL` has to wait or take a
+    /// lease, it returns `CommandError::Offload`, and the caller runs it again with `Allowed`.
     Later,
     /// The command was blocked and has timed out.
     Over,

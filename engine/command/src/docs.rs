@@ -58,7 +58,7 @@ const DOUBLES: [&str; 10] = [
 ];
 const TIMES: [&str; 2] = ["unix-seconds", "unix-milliseconds"];
 
-/// The cost of writing one command's documentation, in the elements of `HandlerLimits::claim`.
+/// The number of elements that one command's documentation counts as towards the offload threshold.
 const VISITS_PER_ROW: usize = 24;
 
 /// `COMMAND DOCS [command …]`; unknown names are left out.

@@ -9,7 +9,7 @@ use crate::parse::is;
 use crate::spec::{Access, Arity, Categories, CommandSpec, Flags, Keys, SERVER_ARGUMENTS_MAX};
 use crate::{Args, CommandError, Context, Reply, table};
 
-/// The cost of writing one row, in the elements of `HandlerLimits::claim`.
+/// The number of elements that the description of one command or subcommand counts as towards the offload threshold.
 const VISITS_PER_ROW: usize = 2;
 
 /// `COMMAND`
@@ -34,7 +34,7 @@ pub fn info(context: &mut Context<'_>) -> Result<(), CommandError> {
     write_infos(names.iter().map(|name| table::find_current(name)), context)
 }
 
-/// Limits the number of command names, because each name can produce a much larger reply.
+/// Refuses a call with too many command names, because each short name adds a long description to the reply.
 pub(crate) fn check_names(args: Args<'_>, command: &'static str) -> Result<(), CommandError> {
     if args.len() <= SERVER_ARGUMENTS_MAX {
         return Ok(());
@@ -42,7 +42,7 @@ pub(crate) fn check_names(args: Args<'_>, command: &'static str) -> Result<(), C
     Err(CommandError::TooManyArguments(command))
 }
 
-/// Returns the number of rows in a command's description, including those of its subcommands.
+/// Returns the number of rows that a command has in the command table: its own, and one for each subcommand.
 pub(crate) fn rows_of(spec: &CommandSpec) -> usize {
     1 + spec.subcommands.len()
 }
@@ -123,7 +123,7 @@ pub fn category_names(spec: &CommandSpec) -> Vec<&'static str> {
     let scripted = spec.flags.contains(Flags::NO_MANDATORY_KEYS);
     [
         (spec.categories.contains(Categories::KEYSPACE), "@keyspace"),
-        // An internal command counts as a read only for routing.
+        // An admin command such as REGION PULL has `Access::Read` only so that it is routed like a read.
         (spec.access == Access::Read && !scripted && !admin, "@read"),
         (spec.access == Access::Write && !scripted, "@write"),
         (spec.categories.contains(Categories::SET), "@set"),
@@ -340,11 +340,11 @@ fn write_keys(
     Ok(())
 }
 
-/// `CLIENT HELP`, `CONFIG HELP`, …: derived from the container's rows.
+/// Implements `CLIENT HELP`, `CONFIG HELP` and so on. The text is generated from the rows of the subcommands.
 pub fn help(context: &mut Context<'_>) -> Result<(), CommandError> {
     static LINES: LazyLock<Vec<Vec<String>>> =
         LazyLock::new(|| table::all().iter().map(help_lines).collect());
-    // A command that is disabled here may still come from another node, under its own name.
+    // Another node may forward a command under its original name, even if `rename-command` has disabled it here.
     let name = &context.args[0];
     let container = table::lookup(name).or_else(|| table::find(name));
     let container = container.expect("this row was found by its name");

@@ -53,8 +53,9 @@ mod options;
 pub mod parse;
 mod several;
 
-/// The Redis version that Ringlane reports, from which clients decide which commands to send. From version 8 on,
-/// rueidis and valkey-go detect a cluster with a command that a standalone server refuses.
+/// The Redis version that Ringlane reports, from which clients decide which commands to send. If it is 8 or later,
+/// rueidis and valkey-go probe for a cluster with a command that a standalone Ringlane server refuses, so they treat it
+/// as standalone.
 pub const REDIS_VERSION: &str = "8.2.0";
 
 pub use context::{Args, Context, HandlerLimits, RoutedKey, Waiting};

@@ -11,12 +11,12 @@ use ringlane_store::{CollectionType, Key, Store, TypeName, Value};
 use crate::strings::with_bytes;
 use crate::{CommandError, HandlerLimits};
 
-/// The maximum number of keys that a command's patterns may form in one stage.
+/// The maximum number of keys that the BY pattern of a SORT may expand to, and likewise its GET patterns together.
 pub const FORMED_KEYS_MAX: usize = 1 << 22;
 const TOO_MANY: CommandError =
     CommandError::Fixed("ERR BY or GET would form more than 4194304 keys");
 
-/// Which keys the patterns of a command may form.
+/// Which keys the BY and GET patterns of SORT may expand to ("form") when `*` is replaced with an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FormedKeys {
     None,
@@ -144,7 +144,7 @@ impl Lookups {
         (std::mem::take(&mut self.elements), std::mem::take(&mut self.found))
     }
 
-    /// Whether the command has read anything.
+    /// Whether the command has already read its elements and started a stage of lookups.
     pub fn has_begun(&self) -> bool {
         self.stage != Stage::Fresh
     }

@@ -83,7 +83,8 @@ fn run_by_key(
         handler(&mut Context {
             store: &mut *context.store,
             args: Args::new(&one, &[]),
-            // The routed key is the first key, so only the first call uses it. Its index is 1 there too.
+            // `routed` has the slot and hash of the first key, so only the first call gets it. That key is also
+            // argument 1 of `one`.
             routed: context.routed.take(),
             database: context.database,
             // The work for one key is small and must not be repeated, so it is never offloaded.
@@ -198,7 +199,7 @@ impl Merging {
         }
     }
 
-    /// Makes the next part, which is an error, the whole reply.
+    /// Like `add`, for an error that must replace the whole reply, even with `Merge::Ordered`.
     pub fn refuse(&mut self) -> Use {
         self.has = Content::Refusal;
         Use::Replace

@@ -130,7 +130,7 @@ impl<'a> SetOptions<'a> {
                 rest.clone().next().and_then(|value| Condition::of_value(option, value))
             {
                 rest.next();
-                // Redis lets a comparison be repeated, and Valkey does not.
+                // Redis lets a comparison be repeated, and Valkey does not. Only an importer gets Redis's rule.
                 if rules == Rules::Importer && options.condition.compares() {
                     options.condition = Condition::Always;
                 }
@@ -150,7 +150,8 @@ impl<'a> SetOptions<'a> {
         Ok(options)
     }
 
-    /// The metadata that the options ask for, if any. The expiry must have been checked.
+    /// Returns the metadata that TAGS, SLIDING, VERSIONED and IFVERSION ask for, if any. The caller must have validated
+    /// the expiry.
     #[inline]
     pub fn annotations(&self) -> Result<Option<Annotations<'a>>, CommandError> {
         let is_versioned = self.is_versioned || matches!(self.condition, Condition::Version(_));

@@ -1,5 +1,5 @@
-//! Translates commands from an AOF or a replication stream that Ringlane does not implement. Other commands reach their
-//! handlers unchanged, under `Rules::Importer`.
+//! When Ringlane imports another server's AOF or replication stream, this module translates the commands that Ringlane
+//! does not implement. Other commands reach their handlers unchanged, under `Rules::Importer`.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ use ringlane_base::Slot;
 use crate::parse::{self, is};
 use crate::stream::release;
 
-/// What an importer does for a command of its source.
+/// What to do with one command of the AOF or replication stream that is being imported.
 #[derive(Debug)]
 pub enum Step<'a> {
     Send(Cow<'a, [&'a [u8]]>),
@@ -54,7 +54,7 @@ pub fn translate<'a>(words: &'a [&'a [u8]]) -> Step<'a> {
     translated.unwrap_or(Step::Send(words.into()))
 }
 
-/// The bounds are the first and the last slot of each range.
+/// Parses `bounds`, which are pairs of a first and a last slot. Returns `None` if they are malformed.
 fn remove_slots<'a>(bounds: &[&[u8]]) -> Option<Step<'a>> {
     let range =
         |pair: &[&[u8]]| Some(parse::integer(pair[0]).ok()?..=parse::integer(pair.get(1)?).ok()?);

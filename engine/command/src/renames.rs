@@ -14,7 +14,7 @@ use crate::{compatibility, table};
 
 static INSTALLED: OnceLock<Renames> = OnceLock::new();
 
-/// Why a rename is refused. The renames before it are unchanged.
+/// Why a rename is refused. Earlier renames stay in effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenameError {
     /// No command has this name, here or in Redis and Valkey.
@@ -87,7 +87,7 @@ pub fn are_installed() -> bool {
     installed().is_some()
 }
 
-/// Returns a command's name in the table. For a subcommand, returns the name of its container.
+/// Returns a command's name in the table. For a subcommand, returns that of its parent: `config` for `config|get`.
 pub fn own_name(spec: &CommandSpec) -> &'static str {
     spec.name.split_once('|').map_or(spec.name, |(container, _)| container)
 }
@@ -99,8 +99,8 @@ pub fn current_name(own: &'static str) -> Option<&'static str> {
     found.map_or(Some(own), |(_, current)| current.as_deref())
 }
 
-/// Returns the name that the server must use to send the command `own` itself. For a disabled command this is `own`, so
-/// that the resulting error names it.
+/// Returns the name under which the server's own requests must call the command that the table calls `own`. For a
+/// disabled command this is `own`, so that the resulting error names it.
 pub fn name_to_send(own: &'static str) -> &'static [u8] {
     current_name(own).unwrap_or(own).as_bytes()
 }

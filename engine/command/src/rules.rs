@@ -1,8 +1,9 @@
 //! Defines how strictly arguments are validated, and parses numbers accordingly.
 //!
-//! Where Redis's versions and Valkey accept different arguments, a client gets the rules of one of them (`forks`). An
-//! importer replays commands that its source has already run, so `Rules::Importer` accepts whatever any supported
-//! source accepts. `engine/command/src/propagated.rs` translates the commands that Ringlane lacks.
+//! Where Redis's versions and Valkey accept different arguments, clients get the rules of the server that the module
+//! `forks` names. An importer is a connection that replays another server's AOF or replication stream. That server has
+//! already run the commands, so `Rules::Importer` accepts whatever any supported server accepts.
+//! `engine/command/src/propagated.rs` translates the commands that Ringlane lacks.
 
 use ringlane_base::number;
 
@@ -38,7 +39,8 @@ fn c_double(text: &[u8]) -> Option<f64> {
 
 /// Parses the part of a hexadecimal float after `0x`, such as `1.8p-3`.
 fn hexadecimal(text: &str) -> Option<f64> {
-    /// Beyond this exponent, any mantissa overflows or underflows. Half of it is a valid exponent of a double.
+    /// Beyond this exponent, any mantissa overflows or underflows. The exponent is applied in two halves, each of which
+    /// is within the range of an `f64`.
     const EXPONENT_MAX: i64 = 2000;
     let (digits, exponent) = text.split_once('p').unwrap_or((text, "0"));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -52,7 +54,7 @@ fn hexadecimal(text: &str) -> Option<f64> {
         if mantissa >> 60 == 0 {
             mantissa = mantissa << 4 | digit;
         } else {
-            // The digits that do not fit still decide a tie in rounding.
+            // A non-zero digit that does not fit sets the lowest bit, so that rounding does not see a false tie.
             mantissa |= u64::from(digit != 0);
             exponent = exponent.saturating_add(4);
         }

@@ -12,7 +12,7 @@ pub const FIRST_ARGS: usize = ARGS_MAX - 1;
 /// The length to which each argument is truncated, as in Redis.
 const ARG_BYTES_MAX: usize = 128;
 
-/// A slow command. The caller adds the client.
+/// A SLOWLOG entry, except for the details of the client, which the caller adds.
 pub struct SlowCommand {
     pub spec: &'static CommandSpec,
     pub ended: Millis,

@@ -179,61 +179,69 @@ bitflags! {
         const WHILE_SUBSCRIBED = 1 << 21;
         /// Exempt from `CLIENT PAUSE`, because it may end the pause or stop the server.
         const PASSES_PAUSE = 1 << 22;
-        /// Preserves the `CLIENT CACHING` setting for the next command.
+        /// Does not use up a preceding `CLIENT CACHING`, which then applies to the next command.
         const KEEPS_CACHING = 1 << 23;
         /// Selects the database in argument 1 for the connection.
         const SELECTS_DATABASE = 1 << 24;
         /// Selects the protocol version in argument 1, if present, for the connection.
         const SELECTS_PROTOCOL = 1 << 25;
-        /// A non-blocking, single-key command on the store. This flag is derived from the rest of the row.
+        /// A non-blocking, single-key command on the store, which may take the fast path. This flag is derived from the
+        /// rest of the row.
         const PLAIN = 1 << 26;
         /// A cluster node refuses the command until the cluster speaks the node protocol that it needs.
         const NEEDS_UPGRADE = 1 << 27;
-        /// A read that no replica answers, because it concerns how the key is used, which only the primary knows.
+        /// A read that only the primary may answer, because it concerns the key's usage or leases, or replication
+        /// between regions.
         const PRIMARY_ONLY = 1 << 30;
         /// A read that may wait for a lease or an origin, while later commands of its connection go on.
         const AWAITS_FILL = 1 << 31;
-        /// A copy of a hot key may answer it.
+        /// A read that may be answered from a hot copy on another lane than the key's.
         const USES_HOT_COPIES = 1 << 32;
         /// A write that is passed on to the origin of its key's class.
         const REACHES_ORIGIN = 1 << 33;
-        /// A write that is allowed in a class with an origin, and is not passed on.
+        /// A write that is allowed in a class with an origin, but changes only the cache and is not sent to the origin.
         const CACHE_ONLY = 1 << 34;
-        /// Its key belongs to no class.
+        /// Class policies do not apply to the command's key, even if it has a class's prefix. Locks are an example.
         const UNCLASSED = 1 << 35;
         /// Outside transactions, its consistency level is at least `quorum`.
         const QUORUM = 1 << 36;
-        /// A form of INVALIDATE, which also runs in shards that have no second replica.
+        /// An invalidation (INVALIDATE, REGION INVALIDATE), or CLASS RETRY or DISCARD. Unlike other `quorum` writes, it
+        /// is not refused when too few replicas are in sync.
+        /// sync.
         const INVALIDATES = 1 << 37;
-        /// Every lane runs it as a `caching::Job`, in slices and without locks.
+        /// Every lane runs the command as a `caching::Job`, in slices and without locks. `INVALIDATE TAGS` is an
+        /// example.
         const JOB = 1 << 38;
         /// A flag of Redis that `COMMAND` reports, and that has no other effect.
         const NO_ASYNC_LOADING = 1 << 39;
         /// A write that is allowed in a class with `regions sum`, because it ensures that the key ends up as an integer
         /// or absent.
         const KEEPS_INTEGERS = 1 << 44;
-        /// It sets each key to the next argument.
+        /// Sets each key to the argument after it, as MSET does. A class with `regions sum` checks that this is an
+        /// integer.
         const SETS_NEXT = 1 << 45;
-        /// It sets its key to the last argument.
+        /// Sets its key to the last argument, as SETEX does. A class with `regions sum` checks that this is an integer.
         const SETS_LAST = 1 << 46;
-        /// The key's primary replies once it has changes for another region. Later commands of the connection do not
-        /// wait for it.
+        /// A long poll by another region (REGION PULL), to which the key's primary replies once it has changes to send.
+        /// Later commands of the connection do not wait for it.
         const LONG_POLL = 1 << 40;
-        /// A job in which each lane only reports its links to other regions. The reply is the sum of these reports.
+        /// A `JOB` in which each lane only reports on its links to other regions. The reply adds up these reports.
         const REPORTS_LINKS = 1 << 48;
-        /// A job on the writes that origins have refused. It needs protocol 4.
+        /// A `JOB` that handles the writes which origins have refused. It needs node protocol 4.
         const ON_REFUSED_WRITES = 1 << 47;
         /// It never reads the values of its keys, so cold values are not fetched for it. See `cold::value_use`.
         const NO_VALUE = 1 << 49;
         /// Reads only the size of a value, which is known without fetching a cold value.
         const VALUE_SIZE = 1 << 50;
-        /// It imports data, and waits for a lagging cold file instead of evicting keys.
+        /// Imports data (RESTORE). If values cannot be spilled to the cold file fast enough, the command waits instead
+        /// of evicting keys.
         const IMPORTS = 1 << 51;
-        /// With `NEEDS_UPGRADE`, it needs node protocol 5.
+        /// The node protocol that `NEEDS_UPGRADE` requires for this command is 5.
         const PROTOCOL_5 = 1 << 52;
-        /// A job in which each lane reports its key patterns.
+        /// A `JOB` in which each lane reports the patterns of its key names (PATTERNS).
         const REPORTS_PATTERNS = 1 << 53;
-        /// With `DENYOOM`, the handler also runs in a full store, and refuses the write itself.
+        /// Modifies `DENYOOM`: outside transactions, the handler runs even if the store is full, and refuses the write
+        /// itself.
         const CHECKS_MEMORY = 1 << 54;
     }
 }
@@ -370,11 +378,11 @@ pub enum Needs {
     ReadAllKeys,
     /// The right to write all keys of all databases.
     WriteAllKeys,
-    /// The tags from argument 2 on, or else `WriteAllKeys`.
+    /// The right to invalidate each tag from argument 2 on. The right to write all keys also suffices.
     Tags,
-    /// The right to write the whole prefix of the class in argument 2, in all databases.
+    /// The right to write every key with the prefix of the class that argument 2 names, in all databases.
     WriteClass,
-    /// The right to write the key that it reads, because it makes the key's writers wait.
+    /// The right to write the key, although the command is a read: it takes or renews a lease, for which others wait.
     WriteKey,
     /// The rights for the command that begins at argument 2.
     InnerCommand,
@@ -408,7 +416,8 @@ pub struct CommandSpec {
     /// The syntax of the arguments as it appears in the documentation. It is empty if there are none.
     pub arguments: &'static str,
     pub categories: Categories,
-    /// The argument index of the first field or member, if any, in a call without optional arguments.
+    /// The argument index of the first field or member, if any, in a call without optional arguments. It is used to
+    /// prefetch that element.
     pub member: Option<NonZeroU8>,
     /// The flags of Redis's key specifications, such as `RW access update`. There is one string for all keys, one per
     /// key, or none if the command has no keys.
@@ -421,15 +430,15 @@ pub struct CommandSpec {
     pub second_database: Option<fn(Args<'_>, u8) -> Option<Database>>,
     /// Computes the key flags from the arguments, for a command whose `key_flags` include `variable_flags`.
     pub key_flags_by: Option<fn(Args<'_>) -> &'static str>,
-    /// For a command that takes key patterns, returns which keys they may form.
+    /// For a command with BY and GET patterns (SORT), returns which keys the patterns may expand to.
     pub formed_keys: Option<FormedKeysOf>,
     pub secrets: Secrets,
     pub needs: Option<Needs>,
     pub run: Run,
 }
 
-/// A function that returns which keys a command's patterns may form. It takes the number of arguments, including the
-/// name, and an accessor for them.
+/// A function that returns which keys a command's BY and GET patterns may expand to. It takes the number of arguments,
+/// including the name, and an accessor for them.
 pub type FormedKeysOf = for<'a> fn(usize, &dyn Fn(usize) -> &'a [u8]) -> FormedKeys;
 
 impl CommandSpec {
@@ -485,9 +494,9 @@ impl CommandSpec {
         (many || long()) && self.may_offload_for_arguments()
     }
 
-    /// Whether the command may be offloaded because of its arguments alone, before its handler runs. A helper thread
-    /// has only the command's own keys, has no interpreter, and cannot block. Generic commands are excluded because
-    /// they take few arguments, and SORT may read other keys.
+    /// Whether the command may be offloaded because of its arguments alone, before its handler runs. Commands that
+    /// block or run scripts may not, because a helper thread cannot block and has no interpreter. Neither may those of
+    /// `Group::Generic`: they take few arguments, and SORT may read keys that a helper thread does not have.
     pub(crate) fn may_offload_for_arguments(&self) -> bool {
         matches!(self.run, Run::Store(_))
             && self.keys != Keys::None
@@ -507,13 +516,14 @@ impl CommandSpec {
         matches!((self.group, self.keys, self.run), (Group::Scripting, Keys::None, Run::Store(_)))
     }
 
-    /// Whether the command may change its keys. That includes a read command that caches a result in the key.
+    /// Whether the command may change its keys. That includes a read that caches its result in the key, as PFCOUNT
+    /// does.
     pub fn may_change_keys(&self) -> bool {
         self.access == Access::Write || self.key_flags.iter().any(|flags| !flags.starts_with("RO"))
     }
 
-    /// Whether a write may change key number `index` of its keys. Only source keys stay unchanged. A write whose keys
-    /// are all flagged as read-only, as Redis flags those of XREADGROUP, changes them nevertheless.
+    /// Whether the command is a write that may change its key number `index`. Keys flagged `RO` are sources, which stay
+    /// unchanged, unless all keys are flagged so: Redis flags the keys of XREADGROUP as `RO` although it changes them.
     pub fn writes_key(&self, index: usize) -> bool {
         let is_read_only = |flags: &&str| flags.starts_with("RO");
         self.access == Access::Write
@@ -521,7 +531,7 @@ impl CommandSpec {
                 || !is_read_only(&self.key_flags[index.min(self.key_flags.len() - 1)]))
     }
 
-    /// The name without its container: `get` of `config|get`.
+    /// The name without that of the parent command: `get` for `config|get`.
     pub fn short_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, short)| short)
     }
@@ -737,8 +747,8 @@ fn streams<'a>(count: usize, argument: &impl Fn(usize) -> &'a [u8]) -> (usize, u
     (0, 0, 1)
 }
 
-/// Returns the positions of the first key and of the destination, if any. Like the handlers, this skips keys and
-/// patterns, because any of them may be `store`.
+/// Returns the positions of the first key and of the destination, if any. Like the handlers, this skips the arguments
+/// of STORE, BY and GET when it looks for keywords, because a key or a pattern may itself be named `store`.
 #[cold]
 fn and_store<'a>(
     from: usize,

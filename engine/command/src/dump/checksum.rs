@@ -7,7 +7,7 @@ pub static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 /// Updates a message's checksum after a run of zeros has been overwritten with `bytes`. `following` is the number of
 /// bytes after the run. This works because the CRC is linear: it has no initial or final constant.
 pub fn with_filled(checksum: u64, bytes: &[u8], mut following: u64) -> u64 {
-    // A following byte multiplies the difference by x^8.
+    // Each following byte multiplies the change of the checksum by x^8. The loop applies this by repeated squaring.
     let (mut difference, mut factor) = (CRC.checksum(bytes).reverse_bits(), 1 << 8);
     while following > 0 {
         if following & 1 == 1 {

@@ -40,7 +40,8 @@ const TEXT_BYTES_MIN: usize = 64;
 const GAIN_BYTES_MIN: usize = 8;
 
 pub struct Compressor {
-    /// The low bits of the last position of each hash. It is never cleared, because every candidate is compared.
+    /// For each hash of four bytes, the low 16 bits of the position where it last occurred. It need not be cleared
+    /// between strings, because every candidate match is checked against the text.
     table: Vec<u16>,
     packed: Vec<u8>,
 }

@@ -2,7 +2,7 @@
 //! servers. `write` encodes values, and `read` decodes every encoding that Redis has written since version 2.0.
 //! Both work only on bytes. `file` reads and writes whole RDB files.
 //!
-//! payload: | type 1 | value … | format version 2 | CRC-64 8 |, little-endian.
+//! A payload is a type code (1 byte), the value, the RDB version (2 bytes) and a CRC-64 (8 bytes), in little-endian.
 
 mod checksum;
 pub mod file;
@@ -37,7 +37,7 @@ const VERSION_WITH_FIELD_EXPIRY: u16 = 12;
 const VERSION_MAX: u16 = 14;
 /// The RDB version of Valkey 9.
 const VERSION_VALKEY: u16 = 80;
-/// The number of payload bytes that cost as much to restore as one element costs to return.
+/// The number of bytes of a collection's payload that count as one element towards the offload threshold.
 const BYTES_PER_ELEMENT: usize = 8;
 /// The cost of checksumming a byte, relative to copying it.
 const CHECKSUM_COST_PER_BYTE: usize = 4;
@@ -189,7 +189,8 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     if options.annotations.is_some_and(|it| it.sliding_ms.is_some()) && expiry.is_none() {
         return Err(CommandError::Fixed("ERR syntax error: SLIDING needs a TTL"));
     }
-    // The estimate assumes short elements, because offloading a command unnecessarily costs little.
+    // Decide from the payload's size whether to offload. This assumes short elements, and so may overestimate the work,
+    // but offloading a command unnecessarily costs little.
     let payload = &context.args[3];
     match payload.first() {
         Some(&rdb_type::TEXT) | None => {
@@ -225,7 +226,8 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
         put(context.store, &key, &restored, room)?;
     }
     if expiry.is_some() {
-        // Shortening the expiry that the class has just given the value must not turn a fill into a change.
+        // With `regions invalidate`, creating a key sends nothing to other regions, but shortening an expiry removes
+        // the key there. Replacing the default expiry that the class has just set must not count as such a change.
         let is_quiet = context.store.sharing(key.bytes) == RegionMode::Invalidate;
         context.store.quietly_if(is_quiet, |store| store.set_expiry(&key, expiry));
     }
@@ -270,7 +272,8 @@ fn replace(
         store.make_room_to_replace(key, room)?;
     }
     let mut context = store.context();
-    // Restoring an absent key is a fill, which deletes nothing in other regions.
+    // Deleting even an absent key is normally sent to other regions. Suppress that, because restoring an absent key
+    // only fills this region's cache.
     let is_absent = store.peek_shape(key).is_none();
     context.is_admitted |= store.quietly_if(is_absent, |store| store.remove(key, Removal::Deleted));
     store.with_context(context, |store| put(store, key, restored, room))

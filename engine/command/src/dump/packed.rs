@@ -1,5 +1,6 @@
-//! Handles Redis's compact encodings: listpacks, and the ziplists and intsets of older versions. The size, the
-//! element count and the back lengths that a block declares are validated, not trusted.
+//! Handles Redis's compact encodings: listpacks, and the ziplists and intsets of older versions. The size, the element
+//! count and the back lengths that an encoded value declares are validated, not trusted. A back length follows each
+//! listpack entry and repeats its size. In the layouts below, the numbers after a field are its size in bytes.
 //!
 //! listpack: | bytes 4 | elements 2 | entry … | 0xFF |, an entry: | encoding | data | length back 1 to 5 |
 //! ziplist:  | bytes 4 | tail 4 | elements 2 | entry … | 0xFF |, an entry: | previous 1 or 5 | encoding | data |
@@ -38,7 +39,8 @@ pub fn visit_listpack(block: &[u8], visit: &mut dyn FnMut(&[u8]) -> Option<()>) 
         visit(listpack_entry(&mut bytes)?.bytes(&mut itoa::Buffer::new()))?;
         found += 1;
         let length = before - bytes.0.len();
-        // For a back length at a size boundary, Redis uses one byte more than necessary. Valkey 9.1 and later do not.
+        // For entry lengths such as 16,383, Redis writes a back length that is one byte longer than necessary. Valkey
+        // 9.1 and later do not, so both forms are accepted.
         let shorter = back_bytes(length - 1) < back_bytes(length) && bytes.0.first() == Some(&0x7F);
         bytes.take(back_bytes(length) - usize::from(shorter))?;
     }

@@ -1,5 +1,6 @@
-//! Encodes and decodes streams in Redis's serialisation format. It writes the encoding of Redis 7.0, and reads
-//! those of 5.0 to 8.8. The counts, the order of ids and the owners of pending entries are validated, not trusted.
+//! Encodes and decodes streams in Redis's serialisation format. It writes the encoding of Redis 7.0, and reads those of
+//! 5.0 to 8.8. The counts, the order of ids and the owners of pending entries are validated, not trusted. In the
+//! layouts below, 8 and 16 after a field are its size in bytes, and `..` marks repetition.
 //!
 //! ```text
 //! value:    | nodes: id 16, listpack | length | last | first | deleted | added | groups
@@ -17,8 +18,8 @@
 //! producer:          | name | records: idempotency id, entry id .. |        entry ids as two lengths
 //! ```
 //!
-//! These records are skipped, because XADD does not support IDMP. Since 8.8, a group ends with the ids of the
-//! entries that XNACK released. They go to the consumer that `stream::release` describes.
+//! These records are skipped, because XADD does not support IDMP. Since 8.8, a group ends with the ids of the entries
+//! that XNACK released. They become pending for the consumer with the empty name (see `stream::release`).
 
 use std::collections::BTreeMap;
 
@@ -183,8 +184,8 @@ pub fn write_end(stream: StreamView<'_>, extent: Extent, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes a placeholder trailer in the encoding of Redis 7.0, which is valid after any nodes. It ends each part of a
-/// split stream but the last.
+/// Writes a placeholder for what `write_end` writes, in the encoding of Redis 7.0, with values that are valid after any
+/// nodes. When a stream is read in parts, it makes each part before the last a complete stream.
 pub fn write_open_end(out: &mut Vec<u8>) {
     length(COUNT_MAX, out);
     for end in [StreamId::MAX, StreamId::MIN, StreamId::MIN] {
@@ -442,7 +443,8 @@ fn read_group(form: u8, bytes: &mut Bytes<'_>) -> Option<RestoredGroup> {
     is_valid.then_some(RestoredGroup { name, last, read, consumers, released })
 }
 
-/// Reads a list of ids, and removes their entries from those of the group, so that no other list can have them.
+/// Reads a list of ids, and moves their entries out of the group's pending entries, so that each has only one owner.
+/// Returns `None` if an id is not in `of_group`.
 fn take_pending(
     bytes: &mut Bytes<'_>,
     of_group: &mut BTreeMap<StreamId, (Millis, u64)>,
@@ -483,7 +485,8 @@ fn millis(time: i64) -> Option<Millis> {
 }
 
 impl RestoredStream {
-    /// Adds this part to the earlier parts of its stream. Returns false, and changes nothing, if its ids are not above theirs.
+    /// Appends this part of a split stream to `stream`, which holds the earlier parts. Returns false, and changes
+    /// nothing, unless its ids are greater than those in `stream`.
     pub fn append_to(&self, stream: &mut Edit<'_, Stream>) -> bool {
         let greatest = stream.view().last().map_or(StreamId::MIN, |entry| entry.id);
         let first = self.nodes.iter().find_map(|node| node.entries.first());

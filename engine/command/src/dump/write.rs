@@ -15,7 +15,7 @@ use crate::CommandError;
 
 /// The first byte of a compressed string.
 const COMPRESSED: u8 = 0xC3;
-/// Redis refuses a file or payload with a later expiry of a field. Only data from Valkey can have one.
+/// The latest expiry of a hash field that Redis accepts in a file or payload. Only data from Valkey can exceed it.
 const REDIS_FIELD_EXPIRY_MS_MAX: u64 = (1 << 48) - 1;
 /// A long string is read in parts of this size.
 const PART_BYTES: u64 = 32 << 10;
@@ -134,8 +134,8 @@ impl Encoding {
         length(head.count, out);
     }
 
-    /// Writes the elements of a collection whose head has this `first_expiry`, and returns their number. After each of them,
-    /// `drain` may take the bytes out of `out`.
+    /// Writes the elements of a collection, and returns their number. `first_expiry` must be that of its `Head`.
+    /// `drain` is called after each element, and may remove the bytes from `out` to keep it small.
     pub fn elements(
         &mut self,
         view: CollectionView<'_>,
@@ -246,7 +246,7 @@ impl Encoding {
     }
 }
 
-/// Reads a source from its start, in parts that are the same each time.
+/// Reads a source from its start in parts of `PART_BYTES`, so that every pass splits it at the same offsets.
 pub fn visit_parts(
     source: &mut (impl Read + Seek),
     mut visit: impl FnMut(&[u8]),

@@ -1,7 +1,7 @@
 //! Audits that no handler reaches a key that the ACL check has not seen (as in CVE-2023-41053).
 //!
-//! Every word of a random command is made the name of a key in one store. A second store has only the keys that the
-//! check asks for. Both must give the same result, and only keys that were checked for writing may change.
+//! One store gets a key for every argument of a random command. A second store gets only the keys for which the ACL
+//! check demands a right. Both must give the same result, and only keys that were checked for writing may change.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +15,14 @@ use crate::support::contents::contents;
 use crate::support::peer::seeds;
 use crate::support::{Lane, show};
 
-/// As in Valkey, a user that may only read can cache a count, and consume a stream as the member of a group.
+/// The commands that change a key but need only the right to read it, as in Valkey. PFCOUNT caches its count in the
+/// value, and XREADGROUP updates the consumer group.
 const CHANGE_AS_READERS: [&str; 2] = ["pfcount", "xreadgroup"];
 
 #[test]
 fn handlers_reach_only_checked_keys() {
     let mut lanes = [(); 2].map(|()| Lane::default());
-    // The calls of a script are checked one by one, and commands on whole databases filter their keys.
+    // Skip scripts, whose calls are checked one by one, and commands such as KEYS, which filter their results instead.
     let rows = table::all_with_subcommands()
         .filter(|spec| matches!(spec.run, Run::Store(_)) && spec.group != Group::Scripting)
         .filter(|spec| !spec.is_on_databases() && !spec.name.starts_with("command"));
@@ -59,7 +60,7 @@ fn odd_command(spec: &CommandSpec, nodes: &[Node], words: &mut Words) -> Vec<Vec
         {
             *word = option.to_vec();
         }
-        // No pattern can name a key with a space.
+        // An ACL key pattern cannot contain a space, so keep only visible characters.
         word.retain(u8::is_ascii_graphic);
     }
     command
@@ -82,7 +83,7 @@ fn weakest_user(spec: &CommandSpec, args: &[&[u8]]) -> User {
 
 fn audit([full, checked]: &mut [Lane; 2], args: &[&[u8]]) {
     let Ok(spec) = table::resolve(args) else { return };
-    // Patterns and `REGION PULL` need the right to read all keys.
+    // SORT with patterns and `REGION PULL` need the right to read all keys, so no key is unchecked.
     if spec.formed_keys(args.len(), |index| args[index]) != FormedKeys::None
         || spec.needs == Some(ringlane_command::spec::Needs::ReadAllKeys)
     {

@@ -271,7 +271,7 @@ fn answers_are_those_of_redis() {
                     5..10 => set_command(&mut random),
                     10 => nonsense(&mut random),
                     _ if random.u8(..40) > 0 => continue,
-                    // Deleting keys brings back the packed encodings.
+                    // Delete keys now and then, so that they start again in the packed encodings.
                     _ => vec![
                         "DEL".into(),
                         pick(&mut random, &HASHES).into(),

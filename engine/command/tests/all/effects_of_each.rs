@@ -294,7 +294,8 @@ fn every_writing_command_has_effects_that_make_the_same() {
     assert!(surplus.is_empty(), "{surplus:?} have lines in LINES but no row that writes");
 }
 
-/// This command is not in `LINES`, because other regions and a full store remove the value instead of keeping it stale.
+/// `MC.STORE … KI` marks a value as stale. It is not in `LINES`, because the tests of regions and of a full store also
+/// use that list, and there the value is removed instead.
 #[test]
 fn a_stale_mark_reaches_the_replica() {
     let mut followed = Replica::with(3);
@@ -306,7 +307,7 @@ fn a_stale_mark_reaches_the_replica() {
 
 #[test]
 fn every_writing_command_reaches_another_region() {
-    /// These leave other regions as they are. SWAPDB is refused.
+    /// The commands that change nothing in other regions. SWAPDB is among them because it is refused.
     const LOCAL: [&str; 6] = ["CL.THROTTLE", "LOCK", "LOCK.RENEW", "UNLOCK", "LEASE.END", "SWAPDB"];
     let class = Class::parse(&["all", "", "regions", "copy"]).unwrap();
     let classes = Classes::default().with(class).unwrap();
@@ -337,7 +338,7 @@ fn every_writing_command_reaches_another_region() {
     }
 }
 
-/// The store has room for no further byte, or for at most one further key, so that a command may meet the limit halfway.
+/// The limits allow no further byte, or at most one further key, so that a command may hit them halfway through.
 #[test]
 fn a_command_that_is_refused_for_lack_of_memory_has_changed_nothing() {
     let mut refused = BTreeSet::new();
@@ -374,7 +375,7 @@ fn a_command_that_is_refused_for_lack_of_memory_has_changed_nothing() {
     }
 }
 
-/// Merges what a store of another region lacks, as a link does.
+/// Copies the changes that `receiver` lacks from `sender`, as a link between their regions would.
 fn pull(receiver: &mut Store, sender: &mut Store) {
     for shard in sender.take_changed_shards().iter() {
         ringlane_store::regions::compare(receiver, sender, shard);

@@ -1,8 +1,8 @@
-//! Checks for every row of the command table that only real changes are sent to other regions, and that only the home
-//! region makes them.
+//! Checks for every command that only real changes are sent to other regions, and that only a class's `home` region can
+//! change its keys.
 //!
-//! Each case runs in every kind of shared class, inside and outside the home region, and both on the key's lane and in
-//! a scratch store. The keys that a link would send are compared with those that have changed.
+//! Each case runs in every `regions` mode that shares keys, inside and outside the home region, and both on the key's
+//! lane and in a scratch store. The keys that a link would send are compared with those that have changed.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ const ASSIGNMENTS: &str = "set setex psetex getset mset msetex setrange increx c
     bitop sort sdiffstore sinterstore sunionstore zdiffstore zinterstore zunionstore zrangestore \
     georadius georadiusbymember geosearchstore mc.store mc.touch";
 
-/// These name no key, and are allowed in every region. SWAPDB is refused in all of them.
+/// The writes that name no key. They are allowed in every region, except SWAPDB, which is refused in all.
 const WRITES_WITHOUT_KEYS: &str = "flushall flushdb swapdb class|discard class|retry \
     invalidate|class invalidate|match invalidate|tags region|invalidate \
     function|delete function|flush function|load function|restore";
@@ -57,7 +57,7 @@ const MORE: &[(&str, &str)] = &[
     (GIVEN, "XAUTOCLAIM x g bob 9000 -"),
 ];
 
-/// These cases must send nothing.
+/// The cases that must send nothing to other regions.
 const IDLE: &[(&str, &str)] = &[
     ("PFADD p a", "PFCOUNT p"),
     ("PFADD p a;PFADD q b", "PFCOUNT p q"),
@@ -129,7 +129,8 @@ fn only_real_changes_travel_and_only_from_the_home_region() {
             assert!(is_among(spec, WRITES_WITHOUT_KEYS), "{} evades the home region", spec.name);
             continue;
         }
-        // These write no keys themselves. The commands inside a script or transaction are published one by one.
+        // These commands write no keys themselves. Those inside a script or transaction are sent to regions
+        // individually.
         if matches!(spec.run, Run::Serve(_))
             || spec.group == Group::Scripting
             || spec.flags.intersects(Flags::JOB | Flags::LONG_POLL)
@@ -157,7 +158,7 @@ fn only_real_changes_travel_and_only_from_the_home_region() {
 
 struct Case {
     spec: &'static CommandSpec,
-    /// The commands that run first. None creates each key with the command's type.
+    /// The setup commands. With `None`, each key is instead created with the type that the command expects.
     before: Option<&'static str>,
     command: Vec<Vec<u8>>,
     is_idle: bool,
@@ -213,7 +214,7 @@ struct Outcome {
     is_sent: bool,
 }
 
-/// A lane whose keys all belong to one shared class.
+/// A lane whose keys all belong to one class that is shared between regions.
 struct Region {
     lane: Lane,
     scratch: Option<Lane>,
@@ -227,7 +228,8 @@ impl Region {
     fn new(mode: &str, is_home: bool, has_scratch: bool) -> Self {
         let mut options = vec!["all", "", "regions", mode, "home", "eu"];
         if has_scratch {
-            // The lanes without a default expiry overwrite strings in place, so both kinds of class are covered.
+            // Only classes without a default TTL overwrite strings in place, so half of the runs get one to cover both
+            // paths.
             options.extend(["ttl", "1h"]);
         }
         let (class, mut lane) = (Class::parse(&options).unwrap(), Lane::default());
@@ -289,13 +291,15 @@ impl Region {
         let has_new_value = old.map(|it| &it.value) != new.map(|it| &it.value);
         let may_write = self.is_home || spec.flags.contains(Flags::INVALIDATES);
         if !may_write || !outcome.is_written {
-            // All regions share the expiry of a counter, and a sketch that is not copied may cache its estimate.
+            // Two exceptions: a read that renews a counter's sliding expiry is sent to other regions, and PFCOUNT may
+            // cache its estimate in the value unless the mode is `copy`.
             let slides = may_write && self.mode == RegionMode::Sum && !has_new_value && old != new;
             let caches = spec.name == "pfcount" && self.mode != RegionMode::Copy;
             return (is_sent != slides || (has_new_value && !caches))
                 .then_some("is no plain read of");
         }
-        // A lock, a rate limit or the end of a lease only evicts the value that it replaces.
+        // If a lock or a rate limit replaces a shared value, or LEASE.END removes one, that counts as a local eviction
+        // and need not be sent.
         let evicts = spec.name == "lease.end" || (outcome.new.is_some() && new.is_none());
         let is_fill = self.mode == RegionMode::Invalidate && old.is_none() && new.is_some();
         let is_change = match self.mode {
@@ -311,7 +315,7 @@ impl Region {
         }
     }
 
-    /// Creates the keys of a case, whatever the class allows. Returns the complete command and its keys.
+    /// Creates the keys of a case, bypassing the class's restrictions. Returns the complete command and its keys.
     fn prepare(&mut self, case: &Case) -> (Vec<Vec<u8>>, Vec<Name>) {
         let (lane, mut command, mut names) = (&mut self.lane, case.command.clone(), Vec::new());
         case.spec.visit_keys(

@@ -386,7 +386,8 @@ fn long_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
     }
 }
 
-/// Generates a command on small values. The varying number of keys makes segments split, merge and shrink.
+/// Generates a command on small values. The varying number of keys makes the hash tables' segments split, merge and
+/// shrink.
 fn small_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
     let mut text = || "v".repeat(random.usize(100..400));
     let value = text();
@@ -453,8 +454,8 @@ fn slots_are_copied_while_their_segments_split_and_merge() {
     }
 }
 
-/// Removing the elements that the replica already has also removes its key, although the rest of the value has yet to
-/// arrive.
+/// A long value is synced in parts. If the primary removes the elements synced so far, the replica's key becomes empty
+/// and is removed, although the rest of the value has yet to arrive. The stores must still end up equal.
 #[test]
 fn a_value_changes_between_two_of_its_parts() {
     let long = "v".repeat(30_000);

@@ -17,7 +17,7 @@ fn the_replies_are_those_of_a_token_bucket() {
         let (mut lane, mut random) = (Lane::default(), fastrand::Rng::with_seed(seed));
         let (limit, count, seconds) =
             (random.i64(1..10), [1, 4, 50][random.usize(..3)], random.i64(1..20));
-        // The bucket is measured in milliseconds of refilling.
+        // The model counts in milliseconds: one token is the time that the bucket takes to regain it.
         let token = seconds * 1000 / count;
         let mut bucket = limit * token;
         let rounded_up = |ms: i64| (ms + 999) / 1000;

@@ -1,5 +1,5 @@
-//! Builds collections of the common encodings straight from their bytes, without a copy of each element. RESTORE cannot
-//! do so, because it must not change anything for a payload that turns out to be malformed.
+//! Decodes collections of the common encodings straight into the store while a file is loaded, without a temporary copy
+//! of each element. RESTORE cannot do so, because it must not change anything if the payload turns out to be malformed.
 
 use ringlane_store::types::{End, Hash, List, Put, Set, SortedSet, Stream};
 use ringlane_store::{Key, Misfit, Store};
@@ -7,7 +7,8 @@ use ringlane_store::{Key, Misfit, Store};
 use crate::dump::read::{self, Bytes, Restored};
 use crate::dump::{packed, put, rdb_type};
 
-/// The buffers for a decoded string, and for the first string of a pair.
+/// Two reusable buffers. The first holds the string being decoded, and the second holds a field or member while its
+/// value or score is decoded.
 pub type Buffers = [Vec<u8>; 2];
 
 /// Creates a collection at a key that does not exist. An error may leave a partial collection.

@@ -1,4 +1,5 @@
-//! Encodes the keys of stores in batches, which a writer on any thread puts into a file.
+//! Encodes the keys of stores into batches of RDB data. A `Writer`, which may be on another thread, appends them to a
+//! file.
 
 use std::io::{self, Read, Seek, Write};
 
@@ -16,7 +17,7 @@ use crate::dump::stream::{self, Extent};
 use crate::dump::write::{Encoding, Head, string, visit_parts};
 use crate::dump::{is_fully_expired, rdb_type};
 
-/// The effects for other regions are divided into AUX fields of about this size.
+/// The state for replication between regions is split into AUX fields of about this size.
 const REGIONS_FIELD_BYTES: usize = 32 << 10;
 
 /// A value that takes more memory than this number of batches is emitted in parts.
@@ -31,7 +32,8 @@ pub struct LongCollection<F> {
 }
 
 impl<F> LongCollection<F> {
-    /// `elements` is an empty file. No field of a hash may expire before `first_expiry`, or at all if that is None.
+    /// `elements` is an empty file that buffers the encoded elements. For a hash, `first_expiry` must not be later than
+    /// the expiry of any field, and may be `None` only if no field expires.
     pub fn new(type_name: TypeName, first_expiry: Option<Millis>, elements: F) -> Self {
         let head = Head { type_name, count: 0, first_expiry };
         Self { head, extent: Extent::default(), elements }
@@ -60,7 +62,7 @@ impl Encoder {
         Self { batch_bytes, ..self }
     }
 
-    /// Passes the live keys of a store without cold values to `emit`.
+    /// Encodes the live keys of a store, and passes the batches to `emit`. The store must have no cold values.
     pub fn encode(
         &mut self,
         store: &Store,
@@ -69,7 +71,8 @@ impl Encoder {
         self.encode_with(store, &PlainStrings::default(), emit)
     }
 
-    /// Like `encode`, but also emits `strings`, which belong to the store's databases.
+    /// Like `encode`, but also emits `strings`: further string keys of the same databases, which are held outside the
+    /// store.
     pub fn encode_with(
         &mut self,
         store: &Store,
@@ -84,7 +87,8 @@ impl Encoder {
         })
     }
 
-    /// Emits the next keys of a store that may have cold values. Call `encode_regions` first.
+    /// Like `encode`, for a store that may have cold values. It continues `walk` until it has to wait for the disk, so
+    /// call it until the walk has ended. Call `encode_regions` first.
     pub fn encode_fetched(
         &mut self,
         store: &mut Store,
@@ -110,7 +114,7 @@ impl Encoder {
             }
             let batch = &mut batches[database.index()];
             if bytes == 0 {
-                // Nearly always one database has all keys.
+                // Reserve a whole batch for the database of the first key, because it nearly always has all keys.
                 batch.bytes.reserve(self.batch_bytes + self.batch_bytes / 4);
             }
             let before = batch.bytes.len();
@@ -161,7 +165,7 @@ impl Encoder {
         outlet.finish(out)
     }
 
-    /// Adds the elements of the next part to the collection of this key.
+    /// Encodes the elements of `part`, and appends them to the buffer file of `long`. `key` is only for error messages.
     pub fn add_part(
         &mut self,
         key: Name<'_>,

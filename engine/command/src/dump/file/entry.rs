@@ -22,7 +22,8 @@ pub struct Entry<'a> {
     pub metadata: &'a [u8],
     /// The version of the file.
     pub version: u16,
-    /// The type code, and the value that follows it in a payload. Only the value's length has been checked.
+    /// `kind` is the RDB type code, and `body` the encoded value that follows it. The reader has only found the end of
+    /// `body`, so its contents may be invalid.
     pub kind: u8,
     pub body: &'a [u8],
 }
@@ -94,8 +95,8 @@ impl<'a> Wire<'a> for Entry<'a> {
 
 /// Restores entries, and keeps its buffers between them.
 ///
-/// After the last entry, `Store::begin_marking(None)` resumes the deliveries of the restored outboxes, and gives each key
-/// the class that it has now.
+/// After the last entry, call `Store::begin_marking(None)`. It resumes the delivery of the writes in the restored
+/// outboxes, and assigns each key to its class under the current definitions.
 #[derive(Default)]
 pub struct Restorer {
     buffers: Buffers,
@@ -127,7 +128,8 @@ impl Restorer {
         })
     }
 
-    /// Adds a further part of a collection (`Reader::is_within_entry`), unless the key has been left out.
+    /// Appends the next part of a split collection (see `Reader::is_within_entry`). Does nothing if the key is not in
+    /// the store because the load has dropped it.
     pub fn extend(
         &mut self,
         store: &mut Store,

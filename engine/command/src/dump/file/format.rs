@@ -33,7 +33,8 @@ pub mod aux {
     /// The version of Ringlane that wrote the file. FREQ then holds eviction bits.
     pub const RINGLANE_VERSION: &[u8] = b"ringlane-ver";
     pub const VALKEY_VERSION: &[u8] = b"valkey-ver";
-    /// `valkey` or `redis`. It preserves the flavour of a file that has no expiring hash fields.
+    /// `valkey` or `redis`: whose encoding of expiring hash fields the writer uses. A file without such fields would
+    /// not show that otherwise.
     pub const FLAVOUR: &[u8] = b"ringlane-flavour";
     /// The result of `Classes::encode`. It precedes all keys.
     pub const CLASSES: &[u8] = b"ringlane-classes";
@@ -41,7 +42,7 @@ pub mod aux {
     pub const CLOCK: &[u8] = b"ringlane-clock";
     /// The `MetadataFields` of the next key.
     pub const METADATA: &[u8] = b"rl-meta";
-    /// Replaces `METADATA` for a key with flags, whose attributes version 0.2.0 cannot read.
+    /// Used instead of `METADATA` for a key with memcached flags, because Ringlane 0.2.0 cannot decode such metadata.
     pub const METADATA_WITH_FLAGS: &[u8] = b"rl-meta2";
     /// Effects that restore version vectors, tombstones, summaries and counters. Those of a shard precede its keys.
     pub const REGIONS: &[u8] = b"rl-regions";
@@ -60,7 +61,7 @@ pub fn read_metadata(encoded: &[u8]) -> Result<MetadataFields<'_>, Malformed> {
     read_whole(encoded)
 }
 
-/// Checks the value of `aux::REGIONS`, which must not change any key.
+/// Checks that an `aux::REGIONS` field holds only valid effects on the state of regions, and none that changes a key.
 pub fn check_region_effects(encoded: &[u8]) -> Result<(), Malformed> {
     let mut from = Reader::new(encoded);
     while !from.is_empty() {
@@ -79,7 +80,7 @@ pub fn check_region_effects(encoded: &[u8]) -> Result<(), Malformed> {
 /// The offset added to the eviction bits to get FREQ, so that an unused key has 5, like a new key in Redis.
 pub const FREQ_OFFSET: u8 = 1;
 
-/// Converts the logarithmic counter of Redis, which reaches about 10 after 100 uses and 18 after 1,000.
+/// Estimates eviction bits from Redis's logarithmic LFU counter, which is about 10 after 100 uses and 18 after 1,000.
 pub fn bits_of_frequency(frequency: u8) -> u8 {
     KeyState::eviction_bits_of([5, 6, 10, 18].partition_point(|least| frequency >= *least) as u8)
 }

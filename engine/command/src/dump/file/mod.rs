@@ -1,4 +1,4 @@
-//! Reads and writes RDB files.
+//! Reads and writes RDB files. In the layout below, a number after a field is its size in bytes.
 //!
 //! ```text
 //! file:  | "REDIS" and 4 digits, or "VALKEY" and 3 | item … | 0xFF | CRC-64 8, since version 5 |

@@ -13,7 +13,7 @@ pub struct Batch {
     pub(super) database: Database,
     pub(super) keys: u64,
     pub(super) expiring: u64,
-    /// The version that the file needs for these keys.
+    /// The lowest RDB version that can hold these keys.
     pub(super) version: u16,
     pub(super) bytes: Vec<u8>,
     is_continued: bool,
@@ -38,7 +38,8 @@ pub(super) struct Outlet<'a> {
 }
 
 impl<'a> Outlet<'a> {
-    /// Takes a batch that ends before the key's value, and returns its bytes as the buffer for the value.
+    /// `first` holds the key's encoding up to its value. Returns the outlet, and those bytes as the buffer to which the
+    /// caller appends the value.
     pub fn new(mut first: Batch, bytes_max: usize, emit: &'a mut Emit<'a>) -> (Self, Vec<u8>) {
         let out = std::mem::take(&mut first.bytes);
         (Self { next: first, bytes_max, emit, result: Ok(()) }, out)

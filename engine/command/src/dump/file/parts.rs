@@ -1,4 +1,5 @@
-//! Cuts a long collection of a file into parts, each of which is a valid value of the same type with some of its elements.
+//! Splits a long collection into parts while an RDB file is read. Each part is a valid value of the same type that
+//! holds some of the elements.
 
 use std::io::Read;
 
@@ -14,16 +15,16 @@ pub struct Parts {
     shape: Shape,
     /// The time to which the expiries of a hash's fields are relative.
     first_expiry: Option<[u8; TIME_BYTES]>,
-    /// The number of elements that have not been skipped.
+    /// The number of elements that remain to be read from the file.
     left: u64,
-    /// The position of the current part's elements in the window's item, and their count.
+    /// The offset of the current part's first element in `Window::item`, and the number of elements in the part.
     start: usize,
     count: u64,
 }
 
 impl Parts {
-    /// Skips a value and returns None. If it is a collection with elements left when the window's item reaches `bytes`,
-    /// stops there and returns the state for reading it in parts.
+    /// Advances `from` past a value and returns `None`. If the value is a collection that still has elements left once
+    /// the current item is `bytes` long, stops there instead and returns the state for reading it in parts.
     #[inline]
     pub fn skip_if_short(
         from: &mut Window<impl Read>,
@@ -47,13 +48,14 @@ impl Parts {
         self.left == 0
     }
 
-    /// Skips the elements of the next part, whose size is about `bytes`.
+    /// Advances `from` past the elements of the next part, about `bytes` bytes. `write` then copies them out.
     pub fn advance(&mut self, from: &mut Window<impl Read>, bytes: usize) -> Result<(), Cause> {
         (self.start, self.count) = (from.position(), 0);
         self.skip(from, bytes)
     }
 
-    /// Replaces the contents of `body` with the part that has just been skipped, and returns its type.
+    /// Replaces the contents of `body` with the part that `skip_if_short` or `advance` has just passed over, and
+    /// returns its type code.
     pub fn write(&self, from: &Window<impl Read>, body: &mut Vec<u8>) -> u8 {
         body.clear();
         body.extend(self.first_expiry.into_iter().flatten());

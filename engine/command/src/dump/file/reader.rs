@@ -24,7 +24,7 @@ pub enum Item<'a> {
     Library(&'a [u8]),
     /// The classes of a standalone server. They precede all keys.
     Classes(Classes),
-    /// The clock of every store must be raised to this stamp.
+    /// The greatest stamp issued before the file was written. Every store must raise its stamp clock to this value.
     Clock(Stamp),
     /// Valid encoded effects that restore version vectors, tombstones and counters.
     Regions(&'a [u8]),
@@ -33,8 +33,8 @@ pub enum Item<'a> {
         name: &'a [u8],
         value: &'a [u8],
     },
-    /// Data of a type that Ringlane lacks has been skipped: that of a module, or an array. It was the value of this
-    /// key, if there is one. Otherwise it was a module's own state, and no key is missing.
+    /// The reader has skipped data that Ringlane does not support: that of a module, or an array of Redis 8.8. `key` is
+    /// the key that had this value. It is `None` for a module's own state, in which case no key is lost.
     Unsupported {
         name: String,
         database: u32,
@@ -42,7 +42,7 @@ pub enum Item<'a> {
     },
 }
 
-/// An item whose bytes are in the reader.
+/// The kind of item that `locate` has found. Its bytes are in the reader's buffers, from which `Item` borrows them.
 enum Located {
     Entry { kind: u8, key: Range<usize> },
     Part { kind: u8 },
@@ -70,7 +70,7 @@ pub struct Reader<R> {
     version: u16,
     flavour: Flavour,
     is_from_ringlane: bool,
-    /// The source ends where the file does.
+    /// Whether nothing follows the RDB data in the source, so that the source's last bytes are the checksum.
     is_whole_file: bool,
     has_ended: bool,
     offset: u64,
@@ -122,7 +122,7 @@ impl<R: Read> Reader<R> {
         self.part_bytes = part_bytes;
     }
 
-    /// Whether the next item is an entry that continues the last one, for `Restorer::extend`.
+    /// Whether the next item is a further part of the last entry's collection, which must go to `Restorer::extend`.
     #[inline]
     pub fn is_within_entry(&self) -> bool {
         self.parts.is_some()
@@ -143,7 +143,7 @@ impl<R: Read> Reader<R> {
         self.announced_keys
     }
 
-    /// The number of bytes up to the end of the last item, or of the checksum.
+    /// Returns the file offset just after the last item that was read, or after the checksum once the file has ended.
     pub fn consumed(&self) -> u64 {
         self.window.consumed()
     }
@@ -353,7 +353,8 @@ impl<R: Read> Reader<R> {
         Ok(Some(Located::Aux))
     }
 
-    /// Reads a name, an engine, an optional description and code, and joins them to the source of a library.
+    /// Reads a function library as the release candidates of Redis 7.0 wrote it: a name, an engine, an optional
+    /// description and code. Converts it to the current form, in which the code starts with a `#!engine name=…` line.
     fn read_early_library(&mut self) -> Result<Located, Cause> {
         let mut engine = Vec::new();
         read_string(&mut self.window, &mut self.name)?;
@@ -395,7 +396,7 @@ fn read_string(window: &mut Window<impl Read>, into: &mut Vec<u8>) -> Result<(),
     Ok(())
 }
 
-/// The id of a module's type has nine characters of six bits, and a version of ten bits.
+/// Extracts the name from the id of a module's type, which packs nine six-bit characters and a ten-bit version.
 fn module_name(id: u64) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (0..9).map(|place| char::from(ALPHABET[(id >> (58 - 6 * place)) as usize & 63])).collect()

@@ -107,7 +107,8 @@ fn stream_ids(from: &mut Window<impl Read>) -> Result<(), Cause> {
     from.each(|from| from.skip(STREAM_ID_BYTES))
 }
 
-/// Skips the tagged fields that a module has saved. The window does not keep them, nor anything before them.
+/// Skips the tagged fields that a module has saved. To save memory, they are released from the window as they are read,
+/// together with the earlier bytes of the item.
 pub fn module_fields(from: &mut Window<impl Read>) -> Result<(), Cause> {
     loop {
         from.begin_item();
@@ -122,7 +123,8 @@ pub fn module_fields(from: &mut Window<impl Read>) -> Result<(), Cause> {
     }
 }
 
-/// Skips an array of Redis 8.8. The window does not keep it, nor anything before it.
+/// Skips an array of Redis 8.8. To save memory, it is released from the window as it is read, together with the earlier
+/// bytes of the item. In the layout below, 8 is a size in bytes, and the other numbers are tags.
 ///
 /// ```text
 /// array:   | count | 0, or 1 and the index of the next insertion | element .. |

@@ -1,4 +1,5 @@
-//! Tests the parts of the format that current servers without modules do not write. The tests of snapshots cover the rest.
+//! Tests the parts of the RDB format that only old servers or modules write, and invalid files. The tests of snapshots
+//! cover the rest.
 
 use std::io::{self, Read};
 
@@ -9,7 +10,7 @@ use crate::dump::read::{self, Restored};
 
 const END: &[u8] = b"\xff\0\0\0\0\0\0\0\0";
 
-/// A reader that returns one byte at a time, and fails where a socket would block.
+/// A reader that returns one byte at a time. After the last, it fails with `WouldBlock`, like an idle socket.
 struct Trickle<'a>(&'a [u8]);
 
 impl Read for Trickle<'_> {

@@ -1,5 +1,5 @@
-//! Buffers the current item of a source, and checksums the consumed bytes. Memory is allocated only for bytes that have
-//! arrived, whatever length a file claims.
+//! Buffers the item of an RDB file that is being read, and checksums the consumed bytes. Memory is allocated only for
+//! bytes that have arrived, whatever length a file claims.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -25,7 +25,7 @@ pub struct Window<R> {
     start: usize,
     next: usize,
     end: usize,
-    /// The number and the checksum of the bytes before `buffer`.
+    /// The number of bytes that have already been dropped from `buffer`, and their running checksum.
     dropped: u64,
     digest: Digest<'static, u64, Table<16>>,
 }
@@ -84,7 +84,8 @@ impl<R: Read> Window<R> {
         (self.buffer[self.next..self.end].to_vec(), self.source)
     }
 
-    /// Reads until `count` bytes are ready, and not again after that, because the source may be a socket.
+    /// Reads until `count` unconsumed bytes are buffered, and then stops, because a further read could block on a
+    /// socket.
     #[cold]
     fn fill(&mut self, count: usize) -> Result<(), Cause> {
         if self.start > 0 {

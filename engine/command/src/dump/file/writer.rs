@@ -1,5 +1,5 @@
-//! Writes an RDB file. Its version and the sizes of its databases are known only at the end, so zeros hold their
-//! places until then.
+//! Writes an RDB file. Its version and the sizes of its databases are known only at the end, so zeros are written first
+//! and overwritten then.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -107,7 +107,7 @@ impl<T: Target> Writer<T> {
         self.append(&batch.bytes)
     }
 
-    /// Completes the file, and returns the number of its keys. `clock` is the greatest clock of the stores.
+    /// Completes the file, and returns the number of its keys. `clock` is the greatest stamp that any store has issued.
     pub fn finish(mut self, clock: Stamp) -> io::Result<u64> {
         let mut out = Vec::new();
         if clock != Stamp::default() {

@@ -160,8 +160,8 @@ impl Lane {
         }
     }
 
-    /// Calls a handler as the network does: the first key is routed, values of 16 KiB or more come
-    /// in allocations of their own.
+    /// Calls a handler as a server does: with the slot and hash of the first key computed in advance, and with
+    /// arguments of 16 KiB or more in allocations of their own.
     fn handle(
         &mut self,
         spec: &CommandSpec,
@@ -254,8 +254,9 @@ pub fn run_on(lane: &mut Lane, lines: &str) {
 /// The commands whose replies are unordered.
 const UNORDERED: [&str; 5] = ["SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"];
 
-/// Checks lines of `command => reply` on a new lane and on each installed server. A server stops at the first write
-/// that it lacks or is known to handle differently. Unordered replies must be listed in byte order.
+/// Checks lines of `command => reply` on a new lane and on each installed Redis or Valkey server. A server's check
+/// stops at the first write that it lacks or is known to handle differently. Unordered replies must be listed in byte
+/// order.
 pub fn compared(lines: &str) {
     let mut lane = values::switched_lane();
     for (args, line, expected) in commands(lines) {

@@ -81,7 +81,7 @@ impl Server {
     }
 }
 
-/// The row of the command, or of its container if the subcommand is unknown.
+/// Returns the row of the command or subcommand, or that of the parent command if the subcommand is unknown.
 fn row_of(args: &[&[u8]]) -> Option<&'static CommandSpec> {
     let row = table::lookup(args.first()?)?;
     Some(args.get(1).and_then(|name| row.subcommand(name)).unwrap_or(row))
@@ -107,7 +107,7 @@ fn without_value(answer: &str, field: &str) -> String {
     words.join(" ")
 }
 
-/// Returns the system time, which the server also uses, on both clocks.
+/// Returns the system time as both the wall clock and the steady clock, so that the lane agrees with the real server.
 pub fn wall_clock() -> Now {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     Now::both(Millis(since.as_millis() as u64))

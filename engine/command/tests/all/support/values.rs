@@ -60,13 +60,14 @@ fn lane_with(values: &str) -> Lane {
 }
 
 impl Switch {
-    /// Fetches only what the command's row asks for, runs the command, and writes all strings to the disk again.
+    /// Fetches only the cold values that the command's row says it reads, runs the command, and spills all strings
+    /// again.
     pub fn run(&mut self, lane: &mut Lane, args: &[&[u8]]) -> Vec<u8> {
         self.commands_on_compressed += usize::from(lane.store.compression_stats().keys > 0);
         let Some(spec) = table::resolve(args).ok().filter(|_| lane.store.has_cold_file()) else {
             return lane.run(args);
         };
-        // A server looks up the keys that the patterns of SORT form, but this lane has to have them in memory.
+        // A server fetches the keys of SORT's BY and GET patterns on demand. This lane cannot, so it promotes all keys.
         let names = if spec.name.starts_with("sort") {
             Value::parse(&lane.run(&[b"KEYS", b"*"])).strings()
         } else {
