@@ -207,7 +207,6 @@ bitflags! {
         const QUORUM = 1 << 36;
         /// An invalidation (INVALIDATE, REGION INVALIDATE), or CLASS RETRY or DISCARD. Unlike other `quorum` writes, it
         /// is not refused when too few replicas are in sync.
-        /// sync.
         const INVALIDATES = 1 << 37;
         /// Every lane runs the command as a `caching::Job`, in slices and without locks. `INVALIDATE TAGS` is an
         /// example.
