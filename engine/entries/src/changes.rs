@@ -1,4 +1,4 @@
-//! This module adds, changes and removes one entry, and keeps all accounts in step with it.
+//! This module adds, changes and removes one entry, and keeps the counts of keys and bytes in step with it.
 
 use ringlane_base::{Due, Slot};
 use ringlane_values::TypeName;
@@ -37,7 +37,7 @@ pub enum Written {
     /// The value was not stored, because its expiry was in the past.
     Nowhere,
     At(Found),
-    /// The key was inserted, so its position has to be looked up again.
+    /// The value was stored in a newly inserted entry, whose position the caller has to look up.
     Elsewhere,
 }
 
@@ -61,8 +61,8 @@ impl Entries {
     /// Overwrites an entry in its current cell.
     ///
     /// # Errors
-    /// The entry needs another cell. Returns its draft, and whether an existing timer fires early enough for the new
-    /// expiry.
+    /// The entry cannot be overwritten in place. Returns the contents for a new entry, and whether an existing timer
+    /// fires early enough for the new expiry.
     #[inline(always)]
     pub fn overwrite<'d>(
         &mut self,
@@ -98,7 +98,7 @@ impl Entries {
         Ok(())
     }
 
-    /// The draft of an entry for a key that does not exist.
+    /// Prepares the contents of the entry for a new key, without allocating or inserting it.
     #[inline(always)]
     pub fn draft_new<'d>(
         &mut self,
@@ -130,7 +130,7 @@ impl Entries {
         self.eviction.initial_bits(hash, &mut self.stats)
     }
 
-    /// Puts a new entry into the table and into all accounts.
+    /// Inserts a new entry into its table, and adds it to the counts of keys and bytes.
     ///
     /// # Errors
     /// Its segment is full, and needs `grow_segment`. Nothing changed.
@@ -171,7 +171,7 @@ impl Entries {
         let number = Slot::new(slot as u16 + self.first_slot).expect("within this lane's range");
         let wheels = &mut self.wheels;
         table.grow(segment_id, rehash, &mut |handle, hash| {
-            // The entry's timers can no longer find it by the old hash.
+            // The entry has been rehashed with SipHash. Timers find entries by hash, so it needs new ones.
             wheels.schedule_each(soonest(Entry::of(&self.slab, handle)), Item::new(number, hash));
         });
         self.wide_bytes += table.wide_bytes();
@@ -214,7 +214,7 @@ impl Entries {
         entry::set_header(&self.slab, handle_at(&mut self.slots, found), header);
     }
 
-    /// Takes an entry out of the table and all accounts. The table's layout stays the same.
+    /// Removes an entry from its table and from all counts, without freeing it or shrinking the table.
     #[inline]
     pub fn detach(&mut self, found: Found) -> Handle {
         self.uncount(found);
@@ -225,7 +225,7 @@ impl Entries {
         occupied.remove().0
     }
 
-    /// Detaches an entry, and records its removal in the statistics, the notices and the effects.
+    /// Detaches an entry, and records its removal in the statistics, keyspace notifications and effect log.
     #[inline]
     pub fn take(&mut self, found: Found, cause: Removal) -> Handle {
         let handle = self.detach(found);
@@ -280,7 +280,8 @@ impl Entries {
         self.slots[found.slot()].segment_mut(found.segment_id()).widen_summary(more);
     }
 
-    /// Recomputes the exact summary of a segment from all its entries. The segment must not be empty.
+    /// Recomputes a segment's `Summary` (its databases and largest entry size) from all its entries. The segment must
+    /// not be empty.
     pub fn narrow_summary(&mut self, slot: usize, segment_id: SegmentId) {
         let segment = self.slots[slot].segment_mut(segment_id);
         let summaries = segment.table.iter().map(|it| Summary::of(Entry::of(&self.slab, it)));
@@ -340,7 +341,7 @@ impl Entries {
         self.wide_bytes -= before;
     }
 
-    /// Updates the accounts of an entry whose value has changed in place, and whose weight was `before`.
+    /// Updates the byte counts after an entry's value has changed in place. `before` is its previous `weight_of`.
     pub(crate) fn reweigh(&mut self, found: Found, before: usize) {
         let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
         let (bits, weight) = (queue_bits(entry), weight_of(entry));

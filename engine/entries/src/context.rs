@@ -11,10 +11,11 @@ use crate::{Detail, Entries, NoticeClasses};
 #[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub struct WriteContext {
     pub access_options: AccessOptions,
-    /// The command has been admitted as a whole, so neither the limit nor a class may refuse one of its writes.
+    /// The whole command has already been accepted, so neither the memory limit nor a class may refuse any of its
+    /// writes.
     pub is_admitted: bool,
-    /// The command belongs to a script or transaction that must run to completion. Unlike `is_admitted`, this also
-    /// postpones eviction.
+    /// The command belongs to a script or transaction that must run to completion. Its writes may therefore exceed the
+    /// memory limit. Unlike `is_admitted`, this also postpones eviction.
     pub passes_limit: bool,
     /// The command's shard has a replica without free memory, so it is refused as if this store were full.
     pub is_replica_full: bool,
@@ -22,7 +23,7 @@ pub struct WriteContext {
     pub is_repeating: bool,
     /// The command's changes are not published to other regions.
     pub is_quiet: bool,
-    /// The command replays a change that was decided and recorded elsewhere. Only `replaying` sets this.
+    /// The command replays a change that was decided and recorded elsewhere. Only `Store::replaying` sets this.
     pub is_replaying: bool,
 }
 
@@ -59,8 +60,8 @@ impl Entries {
         std::mem::replace(&mut self.context, context)
     }
 
-    /// Sets which metadata commands update from now on. Hits and misses are always counted, and `touch` is always a
-    /// use.
+    /// Sets which metadata commands update from now on. Regardless of this, hits and misses are counted, and
+    /// `Store::touch` marks its key as used.
     #[inline]
     pub fn set_access_options(&mut self, access_options: AccessOptions) {
         self.context.access_options = access_options;
@@ -77,8 +78,8 @@ impl Entries {
         self.context.passes_limit
     }
 
-    /// Sets whether the current command has been admitted as a whole, so that neither the limit nor a class may refuse
-    /// one of its writes. Unlike `set_passes_limit`, this does not postpone eviction.
+    /// Sets whether the whole command has already been accepted, so that neither the memory limit nor a class may
+    /// refuse any of its writes. Unlike `set_passes_limit`, this does not postpone eviction.
     #[inline]
     pub fn set_admitted(&mut self, is_admitted: bool) {
         self.context.is_admitted = is_admitted;
@@ -97,13 +98,14 @@ impl Entries {
         self.context.is_replica_full = is_full;
     }
 
-    /// Whether the current command comes from an importer.
+    /// Whether the current command comes from a client that imports keys from another server.
     #[inline]
     pub fn serves_importer(&self) -> bool {
         self.context.access_options.is_importing
     }
 
-    /// Returns the time against which the current command checks expiries. Nothing has expired for an importer.
+    /// Returns the time against which the current command checks expiries. For a client that imports from another
+    /// server it is zero, so nothing has expired.
     #[inline]
     pub fn expiry_now(&self) -> Now {
         if self.context.access_options.is_importing { Now::default() } else { self.now }

@@ -15,7 +15,7 @@ const BUCKETS_AHEAD: u32 = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
     position: Position,
-    /// The generation of the segment at the last step.
+    /// The segment's `generation` at the last step. If that has changed, the segment has been rehashed.
     generation: u16,
     /// The entries before this bucket have been prefetched.
     prefetched: u32,
@@ -72,7 +72,8 @@ impl Walk {
         })
     }
 
-    /// Notes that a segment of this slot has been visited, and which one follows it in the store.
+    /// Moves on after a segment of `slot` has been visited. The slot is finished unless the `next` segment is in it
+    /// too.
     pub fn advance(&mut self, slot: usize, next: Option<(usize, Cursor)>) {
         self.begun = next.filter(|next| next.0 == slot);
         if self.begun.is_none() {

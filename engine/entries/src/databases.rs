@@ -176,7 +176,7 @@ impl Databases {
     pub fn add_entry(&mut self, physical: u8, expiry: Option<Due>) {
         self.counts[usize::from(physical)].keys += 1;
         self.entries += 1;
-        // An entry of a flushed database is counted again when it is rebuilt, for example by a spill.
+        // An entry of a flushed database may be removed and added again, for example by a spill, and is still dead.
         self.dead += usize::from(self.logical[usize::from(physical)].is_none());
         self.add_expiry(physical, expiry);
     }
@@ -246,13 +246,13 @@ impl Databases {
         })
     }
 
-    /// Empties a logical database by giving it a new physical number, which makes its entries dead. `can_flush` must be
-    /// true.
+    /// Empties a logical database by giving it a new physical number, so that its old entries become unreachable.
+    /// `can_flush` must be true.
     pub fn flush(&mut self, database: Database) {
         if self.counts(database).keys == 0 {
             return;
         }
-        // Prefer a number that maps to the same bit in the segment summaries.
+        // Prefer a number that has the same bit in `Summary::databases` as the old number.
         let bit = self.physical(database) % DATABASE_BITS;
         let fresh = self
             .spares()

@@ -22,7 +22,7 @@ use crate::table::slot_table::SlotTable;
 use crate::tags::Tags;
 use crate::{Limits, Options, Reads, Sharing, Stats, WriteContext, WritePolicy};
 
-/// The entries of one store, with their tables, accounts, timers and effects.
+/// The entries of one store, with their tables, counts, timers and effect log.
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Entries {
     pub(crate) slots: Vec<SlotTable>,
@@ -167,7 +167,7 @@ impl Entries {
         self.sharing = sharing;
     }
 
-    /// Begins to count the cold entries of each slot, of which there must be none yet.
+    /// Starts counting the cold entries of each slot. No entry may be cold yet.
     #[inline]
     pub fn count_cold_entries(&mut self) {
         self.cold_counts = vec![0; self.slots.len()];
@@ -380,7 +380,7 @@ impl Entries {
         self.is_scratch
     }
 
-    /// Sets whether this is the only store that has slots. By default that is true if it has room for all slots.
+    /// Sets whether this store owns all slots. By default it does if it has tables for all of them.
     pub fn set_every_slot(&mut self, every_slot: bool) {
         self.every_slot = every_slot;
     }
@@ -390,8 +390,8 @@ impl Entries {
         self.every_slot && !self.is_scratch
     }
 
-    /// While this is on, no key or hash field expires and nothing is evicted. Afterwards, `work` removes those that
-    /// have expired.
+    /// While this is on, no key or hash field expires and nothing is evicted. Afterwards, `Store::work` removes those
+    /// that have expired.
     pub fn set_import_mode(&mut self, is_on: bool) {
         if std::mem::replace(&mut self.import_mode, is_on) != is_on {
             self.upkeep.stuck = false;

@@ -16,15 +16,15 @@ use crate::{Entries, Entry, Found, Key, WrongType};
 #[derive(Clone, Copy)]
 pub struct Before {
     pub found: Option<Found>,
-    /// The bytes charged for the collection, if it is large.
+    /// The bytes counted for the collection in the store's memory usage, or None if it is packed into its entry.
     pub charged: Option<usize>,
     /// The earliest expiry of its fields.
     pub fields: Soonest,
 }
 
 impl Entries {
-    /// The collection, or None if the key does not exist or has expired. This counts no use, hit or miss and removes
-    /// nothing, so several collections can be read at once.
+    /// The collection, or None if the key does not exist or has expired. It does not mark the key as used, count a hit
+    /// or miss, or remove anything, so several collections can be borrowed at once.
     ///
     /// # Errors
     /// The key holds another type.
@@ -89,7 +89,7 @@ impl Entries {
         fielded
     }
 
-    /// Restores the charge of an entry whose value has been taken out.
+    /// Restores the byte count that `take_out` cleared in an entry, so that replacing the entry subtracts those bytes.
     #[inline]
     pub fn recharge(&mut self, found: Found, charged: usize) {
         entry::recharge(&self.slab, handle_at(&mut self.slots, found), charged);
@@ -101,14 +101,14 @@ impl Entries {
         self.spare_block = block;
     }
 
-    /// Queues the elements that an edit has removed from a collection, so that `work` frees them in slices.
+    /// Queues the elements that an edit has removed from a collection, so that `Store::work` frees them in slices.
     pub fn free_in_slices(&mut self, garbage: Option<Collection>) {
         if let Some(garbage) = garbage {
             self.upkeep.defer_free_large(Arc::new(garbage));
         }
     }
 
-    /// Lets `change` replace a string outside the slab and its charge. Returns the new length.
+    /// Lets `change` replace a string outside the slab, and the bytes of memory counted for it. Returns the new length.
     pub fn change_blob(
         &mut self,
         found: Found,
@@ -125,8 +125,8 @@ impl Entries {
         len
     }
 
-    /// Drops an entry's reference to a checked-out string, but keeps its memory charge. An encoded string is left
-    /// unchanged, because it was checked out as a copy.
+    /// Drops an entry's reference to a checked-out string, but still counts its memory. A compressed or cold string is
+    /// left unchanged, because it was checked out as a copy.
     pub fn release_blob(&mut self, found: Found) {
         let handle = handle_at(&mut self.slots, found);
         if let Some((_, charged)) = entry::take_outside(&self.slab, handle) {

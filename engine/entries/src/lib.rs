@@ -1,4 +1,5 @@
-//! This crate is the core of a store: its entries, and all that must stay in step with them. It depends on no feature.
+//! This crate is the core of a store: its entries, and all that must stay in step with them. It depends on none of the
+//! store's features.
 //!
 //! | Module | Contents |
 //! |---|---|
@@ -13,8 +14,8 @@
 //! | `context`, `options`, `stats`, `value` | the types that callers pass in and get back |
 //! | `tickets`, `read_ahead` | waiting for values that cannot be read at once |
 //!
-//! An entry may refer to a dictionary or to the cold file, so only the store inserts, exchanges and frees entries. A feature
-//! asks its `Host` for that.
+//! An entry may refer to a compression dictionary or to the cold file, so only the store inserts, exchanges and frees
+//! entries. A feature asks its `Host` for that.
 
 mod changes;
 pub mod classes;

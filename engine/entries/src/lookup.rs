@@ -70,8 +70,8 @@ impl Entries {
         self.search(key)
     }
 
-    /// The slow path of `find_entry`. It checks all buckets whose control bytes match, in the plain or the hardened
-    /// directory.
+    /// The slow path of `find_entry`. It checks all buckets whose control bytes match, also in the segments that were
+    /// rehashed with `SipHash` after hash flooding.
     #[cold]
     fn search(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
         let (physical, slot, segment_id, hash) = self.locate_key(key);
@@ -116,7 +116,8 @@ impl Entries {
             || (self.is_gone(entry) && !(self.import_mode && entry.is_due(self.now)))
     }
 
-    /// Whether a replica has a hash under this key that its primary would have removed with its last field.
+    /// Whether this is a replica and the key is a hash whose fields have all expired. A primary would remove such a
+    /// key.
     #[inline]
     pub fn has_emptied_hash(&self, key: &Key<'_>) -> bool {
         !self.shards.is_own(self.slot_index(key.slot))

@@ -14,9 +14,8 @@ pub const TAG_BYTES_MAX: usize = 256;
 /// The tag of a class is this prefix and the name of the class.
 pub const CLASS_TAG_PREFIX: &str = "class:";
 
-/// Keys of classes with `regions invalidate` prefix their tags with this byte, which no tag contains. They thus have
-/// their own tag records, and other regions can invalidate them without touching the local keys that have the same
-/// tags.
+/// The tags of keys in classes with `regions invalidate` are stored with this prefix, which no tag contains. Other
+/// regions can thus invalidate those keys without touching the local keys that have the same tags.
 pub const UNVERSIONED_PREFIX: &[u8] = b" ";
 
 /// Returns a stored tag as clients see it, without `UNVERSIONED_PREFIX`.
@@ -31,7 +30,8 @@ pub fn is_valid_tag(name: &[u8]) -> bool {
     (1..=TAG_BYTES_MAX).contains(&name.len()) && !name.iter().any(|byte| b" ,".contains(byte))
 }
 
-/// A reading of a store's hybrid clock. It serves as a version, a time of the last write, and a token.
+/// A reading of a store's hybrid logical clock: wall-clock time plus a counter. It serves as a version, a time of the
+/// last write, and the token of a lease or lock.
 ///
 /// ```text
 /// | 0 | wall clock in milliseconds 42 | counter 13 | epoch of the shard, modulo 16: 4 | region 4 |
@@ -83,11 +83,12 @@ pub struct Incarnation(pub u32);
 
 /// This bit in the marks byte indicates that an incarnation follows, both in an entry and in encoded attributes.
 pub(crate) const HAS_INCARNATION: u8 = 1 << 5;
-/// This bit in the marks byte indicates that flags follow. Version 0.2.0 refuses attributes that have it.
+/// This bit in the marks byte indicates that memcached flags follow. Version 0.2.0 refuses attributes that have it.
 pub(crate) const HAS_FLAGS: u8 = 1 << 6;
 
 bitflags! {
-    /// The two lowest bits, `HAS_INCARNATION` and `HAS_FLAGS` belong to the layout of an entry, and the highest is free.
+    /// The flag bits of a key. They share a byte with four bits that say which optional fields follow: the two lowest,
+    /// `HAS_INCARNATION` and `HAS_FLAGS`. The highest bit is free.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Marks: u8 {
         /// The key is never evicted.
@@ -108,7 +109,7 @@ pub struct Attributes {
     pub created: Option<Millis>,
     /// A read extends the expiry to at least this many milliseconds.
     pub sliding_ms: Option<u32>,
-    /// The incarnation that wrote the value, if that is copied between regions.
+    /// The incarnation that wrote the value. Only values that are copied between regions have one.
     pub incarnation: Option<Incarnation>,
     /// The memcached client flags, which record how the client encoded the value. A value of 0 is not stored.
     pub flags: u32,
@@ -193,13 +194,13 @@ pub struct Annotations<'a> {
     pub tags: &'a [&'a [u8]],
     pub sliding_ms: Option<u32>,
     pub is_versioned: bool,
-    /// The key's new flags. With None, the key keeps its flags only if the write keeps its expiry.
+    /// The key's new memcached flags. With None, the key keeps its flags only if the write keeps its expiry.
     pub flags: Option<u32>,
 }
 
 impl Annotations<'_> {
-    /// Adapts the annotations to a write that replaces the value. The old flags describe the old value, so they are
-    /// never kept.
+    /// Adapts the annotations to a write that replaces the value. The old memcached flags describe the old value, so
+    /// they are never kept.
     #[must_use]
     #[inline]
     pub fn for_new_value(self) -> Self {

@@ -31,7 +31,7 @@ pub struct Limits {
 /// The `maxmemory-policy`, which decides which entry is evicted when the store is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Policy {
-    /// S3-FIFO in hash-table order with an adapting probation share.
+    /// S3-FIFO in hash-table order. The size of its probation queue, where new keys start, adapts to the workload.
     #[default]
     Adaptive,
     AllkeysLru,
@@ -117,13 +117,13 @@ pub struct Work {
 pub struct Sharing {
     /// The bytes by which a write may exceed the store's limit if this store has nothing to evict but others do.
     pub overdraft: usize,
-    /// The free bytes that the store may keep resident.
+    /// The free bytes that the store may keep resident. It is `usize::MAX` unless the node is nearly full.
     pub free_bytes_max: usize,
     /// The bytes that the node has left.
     pub room: usize,
-    /// Half of the node's headroom is used up.
+    /// The node is over its memory target, and has used at least half of the margin that is allowed above it.
     pub is_short: bool,
-    /// A node that holds keys of the store has no room until values have been spilled.
+    /// This node, or one with replicas of its keys, has no room until values have been spilled to disk.
     pub waits_for_disk: bool,
 }
 

@@ -1,4 +1,5 @@
-//! This module holds the state that determines the metadata of writes: the classes, the hybrid clock and the region.
+//! This module holds the state that determines the metadata of writes: the classes, the clock that issues stamps, and
+//! the region.
 
 use std::sync::Arc;
 
@@ -76,7 +77,7 @@ impl Entries {
         (self.over_share, self.policy.full_classes) = (over_share, full);
     }
 
-    /// Sets whether every write gets a stamp. Otherwise only keys that have one renew it.
+    /// Sets whether every write gives its key a new stamp. Otherwise only keys that have or need a stamp get a new one.
     pub fn set_keeps_updated(&mut self, keeps: bool) {
         self.policy.keeps_updated = keeps;
     }
@@ -89,13 +90,13 @@ impl Entries {
         self.policy.refuses_flags = !accepts;
     }
 
-    /// Whether a key may get flags, which a cluster allows from protocol 5 on.
+    /// Whether a key may get memcached flags, which a cluster allows from node protocol 5 on.
     #[inline]
     pub fn accepts_flags(&self) -> bool {
         !self.policy.refuses_flags
     }
 
-    /// Whether any key of this store has had flags.
+    /// Whether any key of this store has had memcached flags.
     #[inline]
     pub fn has_had_flags(&self) -> bool {
         self.has_had_flags
@@ -152,7 +153,7 @@ impl Entries {
             || found.is_some_and(|it| self.entry(it).header().has_trailer())
     }
 
-    /// Returns the `regions` option of the key's class, even if this region has no name.
+    /// Returns the `regions` option of the key's class. Unlike `sharing`, it ignores whether a region name is set.
     #[inline]
     pub fn region_mode(&self, key: &[u8]) -> RegionMode {
         self.classes().find(key).map_or(RegionMode::Local, |(_, class)| class.regions)
@@ -164,7 +165,7 @@ impl Entries {
         if has_class { self.region_mode(entry.key()) } else { RegionMode::Local }
     }
 
-    /// Returns how writes of this key are shared with other regions. They stay local while the region has no name.
+    /// Returns how writes of this key are shared with other regions. They stay local until a region name is set.
     #[inline]
     pub fn sharing(&self, key: &[u8]) -> RegionMode {
         if self.has_regions() { self.region_mode(key) } else { RegionMode::Local }
@@ -182,7 +183,7 @@ impl Entries {
         class.home.as_deref().filter(|home| self.region().is_some_and(|own| own != *home))
     }
 
-    /// Whether the key holds a value of a shared class, and not a lock or a rate limit.
+    /// Whether the key holds a value of a class that is shared with other regions, and not a lock or a rate limit.
     pub fn holds_shared_value(&self, key: &Key<'_>) -> bool {
         self.find_entry(key).is_some_and(|(_, it)| self.region_mode_of(it) != RegionMode::Local)
     }
@@ -215,7 +216,8 @@ impl Entries {
         old
     }
 
-    /// Adopts the policy of another store, which must have the same classes. The hybrid clock never decreases.
+    /// Adopts the policy of another store, which must have the same classes. The clock that issues stamps never moves
+    /// back.
     #[inline]
     pub fn adopt_policy(&mut self, policy: WritePolicy) {
         self.policy = WritePolicy { clock: policy.clock.max(self.clock()), ..policy };

@@ -18,7 +18,7 @@ const FETCH_MEMORY_PART: usize = 2;
 /// A fetch counts as abandoned if its reader, which may have disappeared, has not requested it for this long.
 const ABANDONED_MS: u64 = 1000;
 
-/// The store operations that a reader needs. A fetch may evict its key if the disk has failed.
+/// The store operations with which a reader fetches cold values. A fetch may evict its key if the disk has failed.
 pub trait Fetcher: Deref<Target = Entries> {
     fn open_ticket(&mut self, purpose: FetchFor) -> FetchTicket;
     fn fetch_found(&mut self, ticket: &FetchTicket, found: Found) -> bool;
@@ -57,7 +57,7 @@ impl ReadAhead {
         self.reads.iter().position(|read| Name::from(read.key.as_key()) == name)
     }
 
-    /// The position of a fetch that has been abandoned.
+    /// The position of a fetch that the reader has not asked for within `ABANDONED_MS`.
     #[inline]
     pub fn abandoned(&self, now: Millis) -> Option<usize> {
         self.reads.iter().position(|read| now.since(read.asked_at) > ABANDONED_MS)
@@ -77,7 +77,8 @@ impl ReadAhead {
         self.reads.push_back(Read { key, ticket, asked_at, is_needed: false });
     }
 
-    /// Fetches a value without which the reader cannot continue. One such fetch may exceed the limits.
+    /// Fetches a value without which the reader cannot continue. One such fetch at a time may start even if `has_room`
+    /// is false.
     pub fn require(&mut self, store: &mut impl Fetcher, key: &Key<'_>) {
         if let Some(at) = self.position((*key).into()) {
             let read = &mut self.reads[at];
@@ -104,7 +105,7 @@ impl ReadAhead {
         }
     }
 
-    /// Releases the fetches before that of this key, or all of them if there is none.
+    /// Releases the fetches that precede this key's, or all fetches if the key has none.
     pub fn skip_to(&mut self, store: &mut impl Fetcher, name: Name<'_>) {
         for _ in 0..self.position(name).unwrap_or(self.reads.len()) {
             self.release(store, 0);

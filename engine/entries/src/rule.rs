@@ -15,7 +15,7 @@ ringlane_base::planted_rules! {
         ReplicateInvalidation,
         /// A full sync leaves out invalidated keys.
         SyncSkipsInvalidated,
-        /// An invalidation runs again when a checked-out value has come back.
+        /// A tag is invalidated again when values that were checked out during its invalidation return to the store.
         InvalidateAgain,
         /// A primary's leases end when it is demoted.
         DemotionVoidsLeases,
@@ -23,21 +23,22 @@ ringlane_base::planted_rules! {
         WriteVoidsLease,
         /// A deletion voids its key's lease even if the key does not exist.
         AbsentDeletionVoidsLease,
-        /// A fill is refused if one of its tags was invalidated after its lease began.
+        /// The value that a lease's holder stores is refused if one of its tags was invalidated after its lease began.
         RecentTagsRefuseFill,
-        /// A key has only one load at a time, even if that load has been voided.
+        /// A key has only one load from its origin at a time, even if that load has been voided.
         OneLoadAtATime,
         /// A lease ends when its holder disconnects.
         DepartureEndsLease,
         /// A stale value is hidden only from the holder of its lease.
         OnlyHolderMissesStale,
-        /// The end of a key's cached absence (`absent-ttl`) is reported.
+        /// Client-side caches are told when a key is no longer cached as "not found" (`absent-ttl`).
         ReportEndedAbsence,
         /// Locks and outboxes are not evicted.
         NeverEvictKept,
         /// A miss checks the outbox before it asks the origin.
         OutboxBeforeOrigin,
-        /// A delivery clears only the write that it has delivered.
+        /// A delivery to an origin removes only the delivered write from the outbox, and not a newer one of the same
+        /// key.
         ClearSameStamp,
         /// A hot copy is revoked when its key is written.
         RevokeAtWrite,

@@ -4,10 +4,11 @@
 //! cursor: | slot 14 | field 16 | bucket 11 | hardened 1 | generation 10 | end 10 | replicas 1 |     low bits first
 //! ```
 //! The slot is in the low 14 bits, so that a request on the main port can be routed to its lane. A cursor that is
-//! returned to a client has `end` 0 and stays below 2^53, so a client may read it as a double. Between lanes, `end` is
-//! the shard before which the store stops, because other lanes own the slots from there on, and `replicas` includes
-//! the shards of which the store is a replica. If a segment's generation differs from the cursor's, its entries have
-//! moved, and that segment alone is scanned again from its start.
+//! returned to a client has `end` 0 and stays below 2^53, so a client may read it as a double. Only cursors that pass
+//! between lanes use the last two fields. `end` is the shard before which the store stops, because other lanes own the
+//! slots from there on. `replicas` makes the scan include the shards of which the store is a replica. If a segment's
+//! generation differs from the cursor's, its entries have moved, and that segment alone is scanned again from its
+//! start.
 
 use ringlane_base::{Database, SHARD_COUNT, SLOT_COUNT, SLOTS_PER_SHARD, Shard, Slot};
 use ringlane_values::TypeName;
@@ -33,7 +34,8 @@ const EMPTY_SLOTS_STEP: usize = 16;
 /// The number of buckets that a call may visit per requested key, before it returns with fewer keys.
 const BUCKETS_PER_KEY: usize = 16;
 
-/// A database with less than this fraction of the entries may be absent from many segments.
+/// If a database has less than `1 / RARE_PART` of the entries, a scan refreshes each segment's `Summary`, so that it
+/// can skip the many segments without keys of that database.
 const RARE_PART: usize = 64;
 
 /// The minimum budget of a call, in buckets.
@@ -171,7 +173,7 @@ impl Entries {
             let mut bucket = position.bucket as usize * step;
             let buckets = buckets_to_visit(segment, physical);
             while bucket < buckets {
-                // A cursor can only stop between steps.
+                // The cursor stores the bucket in units of `step`, so the scan can only stop at a multiple of that.
                 if bucket > 0 && bucket.is_multiple_of(step) && (shown >= count || left == 0) {
                     let (slot, field) = (self.slot_at(slot), segment.start());
                     let hardened = position.hardened;

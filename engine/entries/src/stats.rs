@@ -20,7 +20,7 @@ pub struct Stats {
     pub evicted: u64,
     /// Keys removed because they or their tags were invalidated.
     pub invalidated: u64,
-    /// Entries that volatile policies have compared.
+    /// Entries that the `volatile-*` policies have sampled as candidates for eviction.
     pub sampled: u64,
     /// Insertions of keys that had recently been evicted.
     pub ghost_hits: u64,

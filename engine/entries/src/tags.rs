@@ -2,8 +2,8 @@
 //! Invalidating a tag marks its records as dead and forgets its name, so the time does not depend on the number of keys.
 //! A record is freed some time after its last entry.
 //!
-//! An invalidation that travels between regions gives a record a *cutoff* instead. Only its copied values with lower versions
-//! are then invalid.
+//! An invalidation that travels between regions gives a record a *cutoff* stamp instead. That invalidates only the
+//! values that are copied between regions and have a version below the cutoff.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::table::trailer::{Extras, RecordId};
 
 /// Records are allocated in chunks of this many, so that their memory can be returned.
 const CHUNK_RECORDS: usize = u128::BITS as usize;
-/// In a record's state, this bit says that it is dead. The other bits hold a `ClassIndex` or one of the next three values.
+/// In a record's byte in `Tags::states`, this bit says that its tag has been invalidated. The other bits hold a
+/// `ClassIndex` or one of the next three values.
 const DEAD: u8 = 0x80;
 const DELETED_CLASS: u8 = CLASSES_MAX as u8;
 const ORDINARY: u8 = DELETED_CLASS + 1;
@@ -60,7 +61,7 @@ struct Record {
     is_tracked: bool,
     /// The record is in `Tags::unused`.
     is_listed: bool,
-    /// One of the keys was exempt from eviction, as counters are.
+    /// One of the keys was exempt from eviction, as counters (`regions sum`) are.
     has_kept: bool,
 }
 
@@ -107,14 +108,15 @@ pub struct Tags {
     heap_bytes: usize,
     /// The compression totals, indexed by record and grown on demand. Only the records of classes have any.
     compressed: Vec<CompressedSizes>,
-    /// The cutoffs, indexed by record and grown on demand. Zero means no cutoff.
+    /// For each record, the version below which its `regions copy` values are invalid, or 0. It grows on demand.
     cutoffs: Vec<Stamp>,
-    /// An upper bound of the entries in each shard that have fallen below a cutoff since its last sweep began.
+    /// For each shard, an upper bound of the entries that `cutoffs` have invalidated since the start of its last
+    /// *sweep*, the background walk that removes invalidated entries.
     outdated: Vec<Usage>,
     /// The shards in which entries of a class have fallen below a cutoff. The class's usage is overstated until they
     /// are swept.
     outdated_classes: ShardSet,
-    /// The shards whose dead entries may be exempt from eviction.
+    /// The shards whose invalidated entries may be exempt from eviction.
     dead_kept: ShardSet,
     has_had_unversioned: bool,
 }
@@ -164,7 +166,8 @@ impl Tags {
             .map_or(&[], |tag| &tag.records)
     }
 
-    /// Returns the live record of this tag and shard, and creates it if necessary. It stays until the next `free_unused`.
+    /// Returns the live record of this tag and shard, and creates it if necessary. Even without entries, it exists
+    /// until the next `free_unused`.
     pub fn resolve(&mut self, name: &[u8], shard: Shard, classes: &Classes) -> RecordId {
         let records = self.records_of(name);
         let position = match records.binary_search_by_key(&shard, |it| it.0) {
@@ -217,7 +220,8 @@ impl Tags {
         self.resolve(name, shard, classes)
     }
 
-    /// Whether this tag record was resolved with the opposite value of `is_unversioned`.
+    /// Whether this record's name lacks `UNVERSIONED_PREFIX` although `is_unversioned` is set, or the reverse. It is
+    /// false for the record of a class.
     #[inline]
     pub fn is_of_other_kind(&self, id: RecordId, is_unversioned: bool) -> bool {
         self.states[id.0 as usize] == if is_unversioned { ORDINARY } else { UNVERSIONED }
@@ -362,13 +366,15 @@ impl Tags {
         })
     }
 
-    /// Invalidates a tag in one shard. If it had a record there, returns whether that was tracked.
+    /// Invalidates a tag in one shard. If it had a record there, returns whether a client-side cache has read one of
+    /// its keys.
     #[inline]
     pub fn invalidate_in(&mut self, name: &[u8], shard: Shard) -> Option<bool> {
         self.detach_one(name, shard).map(|id| self.kill(id))
     }
 
-    /// Invalidates a tag in the chosen shards. Returns each shard that had a record, and whether that was tracked.
+    /// Invalidates a tag in the chosen shards. Returns each shard that had a record, and whether a client-side cache
+    /// has read one of its keys.
     pub fn invalidate(
         &mut self,
         name: &[u8],
@@ -382,7 +388,8 @@ impl Tags {
         chosen.into_iter().map(|(shard, id)| (shard, self.kill(id))).collect()
     }
 
-    /// Raises the cutoff of a tag in the chosen shards. Returns each shard in which it rose, and whether that was tracked.
+    /// Invalidates the tag's `regions copy` values with versions less than `below` in the chosen shards. Returns each
+    /// shard in which this cutoff rose, and whether a client-side cache has read one of the tag's keys there.
     pub fn cut_off(
         &mut self,
         name: &[u8],
@@ -409,7 +416,7 @@ impl Tags {
         self.cutoffs.resize(self.states.len(), Stamp(0));
         *self.cutoffs.get_mut(id.0 as usize).filter(|it| **it < below)? = below;
         self.outdated.resize(SHARD_COUNT, Usage::default());
-        // A replica never sweeps, so its sums need a bound.
+        // Only a sweep resets these sums, and a replica never sweeps, so cap them to prevent overflow.
         let Usage { keys, bytes } = &mut self.outdated[shard.index()];
         (*keys, *bytes) = ((*keys + usage.keys).min(1 << 40), (*bytes + usage.bytes).min(1 << 40));
         if self.is_of_class(id) && usage.keys > 0 {
@@ -418,7 +425,7 @@ impl Tags {
         Some(is_tracked)
     }
 
-    /// Whether an entry is a copied value below the cutoff of one of its tags.
+    /// Whether an entry is copied between regions and has a version below the cutoff of one of its tags.
     #[inline]
     pub fn is_outdated(&self, entry: Entry<'_>) -> bool {
         !self.cutoffs.is_empty()
@@ -434,13 +441,14 @@ impl Tags {
         self.has_dead() || !self.outdated.is_empty()
     }
 
-    /// The shards that should be swept however few of their entries are invalid.
+    /// The shards whose invalidated entries should be removed soon, however few they are, because they inflate the size
+    /// of a class or may be counters (`regions sum`).
     #[inline]
     pub fn urgent(&self, has_counters: bool) -> impl Iterator<Item = Shard> {
         self.outdated_classes.iter().chain(self.dead_kept.iter().take_while(move |_| has_counters))
     }
 
-    /// Notes that a sweep of these shards begins.
+    /// Resets the estimates of outdated entries in these shards, because a sweep is about to remove those entries.
     pub fn note_sweep(&mut self, shards: &[Shard]) {
         for shard in shards {
             self.outdated_classes.remove(*shard);
@@ -576,7 +584,7 @@ impl Tags {
 /// The result of invalidating a tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Invalidated {
-    /// The number of shards that had the tag. All cached absences together count as one.
+    /// The number of shards that had the tag, plus one if any key that is cached as "not found" may have it.
     pub shards: usize,
     /// A client that uses client-side caching has read one of the keys.
     pub was_tracked: bool,

@@ -1,5 +1,6 @@
-//! This module defines tickets. A value that is cold, or long and compressed, cannot be read at once. A reader adds such
-//! values to a ticket and waits for that. They are then readable until the ticket is released.
+//! This module defines tickets. A value that is cold, or long and compressed, cannot be read at once. A reader adds
+//! such values to a ticket, and waits until they have been fetched or decompressed. They then stay readable until the
+//! ticket is released.
 
 use bytes::Bytes;
 
@@ -40,7 +41,7 @@ pub struct FetchId(pub u64);
 
 /// The operations on a store's open tickets that decompression needs.
 pub trait Tickets {
-    /// Makes a ticket wait for something other than a fetch, until `end_wait`.
+    /// Keeps a ticket from becoming ready until `end_wait`, for example while one of its values is decompressed.
     fn begin_wait(&mut self, ticket: TicketId);
 
     fn end_wait(&mut self, id: TicketId);

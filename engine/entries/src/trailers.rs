@@ -143,7 +143,7 @@ impl Entries {
         self.tags.class_usage(class).bytes
     }
 
-    /// The compressed values among the keys that `class_stats` counts.
+    /// The totals of a class's compressed values, in the shards of which the store is the primary.
     pub fn class_compression(&self, class: ClassIndex) -> CompressedSizes {
         self.tags.compressed(self.classes().all()[class].tag(), |shard| {
             self.first_shard().is_none() || self.is_primary_of(shard)
@@ -228,7 +228,8 @@ impl Entries {
         self.tags.invalidate(tag, |shard| self.shards.owns(shard, self.first_slot))
     }
 
-    /// Like `kill_own_records`, but invalidates only the copied values whose versions are less than `below`.
+    /// Like `kill_own_records`, but invalidates only the values with `regions copy` whose versions are less than
+    /// `below`.
     #[inline]
     pub fn cut_off_own_records(&mut self, tag: &[u8], below: Stamp) -> Vec<(Shard, bool)> {
         self.tags.cut_off(tag, below, |shard| self.shards.owns(shard, self.first_slot))
@@ -237,7 +238,7 @@ impl Entries {
 
 fn add_record(trailer: &mut Trailer, record: RecordId) {
     if !trailer.records.contains(&record) {
-        // A key that is renamed again and again collects the tags that its classes derive from each name.
+        // Cap the list, because a key that is renamed repeatedly collects the tags that classes derive from each name.
         trailer.records.truncate(ENTRY_TAGS_MAX - 1);
         trailer.records.push(record);
     }

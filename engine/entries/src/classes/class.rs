@@ -106,7 +106,7 @@ pub struct Class {
     pub is_sliding: bool,
     pub stale_ms: u64,
     pub lease_ms: u64,
-    /// How long a GET waits for a lease of its own connection. None means until the lease ends.
+    /// How long a GET waits if its own connection holds the key's lease. None means until the lease ends.
     pub holder_wait_ms: Option<u64>,
     templates: Vec<String>,
     pub has_versions: bool,
@@ -266,7 +266,7 @@ impl Class {
         self.tag.as_bytes()
     }
 
-    /// Whether a plain GET takes a lease or loads from an origin.
+    /// Whether an ordinary GET that misses takes a lease or loads the value from an origin.
     #[inline]
     pub fn fills_misses(&self) -> bool {
         self.lease_ms > 0 || self.origin.is_some()
@@ -282,7 +282,7 @@ impl Class {
         self.fills_misses() || self.is_sliding || self.consistency != Consistency::Async
     }
 
-    /// Whether a write adds nothing to a key but the tag of the class and, perhaps, the mark `KEPT`.
+    /// Whether a write adds nothing to a key but the tag of the class and, perhaps, the no-eviction mark `KEPT`.
     #[inline]
     pub fn only_marks(&self) -> bool {
         self.ttl_ms == 0
@@ -292,7 +292,8 @@ impl Class {
             && !self.fills_misses()
     }
 
-    /// The tags that the option `tags` gives a key of this class. A template is skipped if the key lacks one of its parts.
+    /// The tags that the option `tags` gives a key of this class. A template is skipped if it names a part, such as
+    /// `{2}`, that the key lacks.
     pub fn tags_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = Vec<u8>> + 'a {
         self.templates.iter().filter_map(move |template| {
             let mut tag = expand_template(template, &key[self.prefix.len()..], |part, tag| {

@@ -50,7 +50,7 @@ bitflags! {
         const REGIONS = 1 << 6;
         const SUMS = 1 << 7;
         const HOME = 1 << 8;
-        /// `LEASES` and `LOADS` are the two kinds of `FILLS`.
+        /// A class has leases (`LEASES`) or loads from an origin (`LOADS`). Either one also sets `FILLS`.
         const LEASES = 1 << 9;
         const LOADS = 1 << 10;
     }
@@ -240,7 +240,8 @@ fn add_class(classes: &mut Vec<Class>, class: Class) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds the subtree of these sorted prefixes and returns its root. A tree has fewer than two nodes for each class.
+/// Adds the subtree of these sorted prefixes and returns its root. The index fits into a `u8`, because a tree has fewer
+/// than two nodes for each class.
 fn add_node(prefixes: &[(ClassIndex, &[u8])], nodes: &mut Vec<Node>) -> u8 {
     let (first, last) = (prefixes[0], prefixes[prefixes.len() - 1]);
     let depth = first.1.iter().zip(last.1).take_while(|(a, b)| a == b).count();
@@ -253,7 +254,7 @@ fn add_node(prefixes: &[(ClassIndex, &[u8])], nodes: &mut Vec<Node>) -> u8 {
     number as u8
 }
 
-/// Whether a key is a hash of undelivered or refused writes.
+/// Whether a key names an outbox: a hash of writes that an origin has not yet received or has refused.
 #[inline]
 pub fn is_outbox(database: Database, key: &[u8]) -> bool {
     database == Database(0) && key.starts_with(OUTBOX_PREFIX)

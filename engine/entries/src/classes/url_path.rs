@@ -83,7 +83,7 @@ fn is_blank(byte: u8) -> bool {
     byte <= b' '
 }
 
-/// Whether nothing is left of a replacement once slashes are merged and `;` parameters are removed.
+/// Whether the text that replaces a placeholder has only slashes, blanks and `;` parameters, which servers may drop.
 fn names_nothing(part: &[u8]) -> bool {
     part.split(|byte| is_slash(*byte))
         .all(|segment| segment.iter().take_while(|byte| **byte != b';').all(|byte| is_blank(*byte)))
@@ -117,7 +117,8 @@ fn is_dot_segment(segment: &[u8]) -> bool {
     matches!(dots, 1 | 2)
 }
 
-/// Decodes until nothing changes. No step removes a dot segment, so the result has those of all earlier steps.
+/// Decodes until nothing changes. Decoding never removes a dot segment, so checking the result covers every
+/// intermediate form.
 fn decode_fully(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     for byte in text {

@@ -18,7 +18,7 @@ const GROUP_FORMAT_VERSION_BYTES: usize = 1;
 /// The bytes of a group before its first effect.
 pub const GROUP_HEAD_BYTES: usize = GROUP_FORMAT_VERSION_BYTES + 8;
 
-/// The number of large buffers kept for reuse. A command changes one shard, so few groups are built at the same time.
+/// The number of large buffers kept for reuse. A command changes only one shard, so few are needed at once.
 const SPARE_MAX: usize = 4;
 /// More buffers are kept if they are small, because each command of a turn may change another shard.
 const SMALL_SPARE_MAX: usize = 256;
@@ -42,7 +42,7 @@ pub fn begin_group_in(group: &mut Vec<u8>, now: Millis) {
 pub struct Groups {
     /// The groups of the current command or transaction, one for each shard.
     whole: Vec<(Shard, Vec<u8>)>,
-    /// For each shard, the index in `whole` that its latest group had.
+    /// For each shard, the index of its group in `whole`. It may be outdated, so `add` checks the group's shard.
     indexes: Vec<u16>,
     /// The groups of pinned slots, whose commands have not finished yet.
     open: Vec<(Slot, Vec<u8>)>,
@@ -80,14 +80,16 @@ impl Groups {
         if self.whole.get(at).is_none_or(|group| group.0 != shard) {
             at = self.whole.len();
             self.indexes[shard.index()] = at as u16;
-            // Moving the buffer after writing its header would stall on that write's cache miss.
+            // Push the buffer before writing its header. The other order would stall the push on the write's cache
+            // miss.
             self.whole.push((shard, self.spare.pop().unwrap_or_default()));
             begin_group_in(&mut self.whole[at].1, now);
         }
         self.whole[at].1.extend_from_slice(written);
     }
 
-    /// Adds an effect on a slot to its open group, if it belongs in one. Returns whether it did.
+    /// Appends an effect to the slot's group in `open`, if the slot is pinned or has such a group. Returns whether it
+    /// did.
     fn add_open(&mut self, slot: Slot, has_pinned_slot: bool, written: &[u8], now: Millis) -> bool {
         let at = self.open.iter().position(|group| group.0 == slot);
         if at.is_none() && !has_pinned_slot {
@@ -102,7 +104,7 @@ impl Groups {
         true
     }
 
-    /// Drops the open groups, whose effects a flush has superseded.
+    /// Drops the unfinished groups of pinned slots, because a flush has superseded their effects.
     fn drop_open(&mut self, now: Millis) {
         for (slot, _) in std::mem::take(&mut self.open) {
             let mut steps = Vec::new();
@@ -113,7 +115,7 @@ impl Groups {
         }
     }
 
-    /// Completes the open groups of the slots that `of` selects, and passes them to `take`.
+    /// Completes the unfinished groups of the slots that `of` selects, and passes them to `take`.
     fn emit_open(
         &mut self,
         of: impl Fn(Slot) -> bool,
@@ -140,8 +142,8 @@ impl Groups {
     }
 }
 
-/// A reader over the effects of a group, which converts their times to the local steady clock. That clock showed
-/// `made_at` when the group was created.
+/// Returns a reader of a group's effects that converts their times to this node's monotonic clock. `made_at` is the
+/// group's creation time on that clock.
 pub fn open_group(group: &[u8], made_at: Millis) -> Result<Reader<'_>, Malformed> {
     let mut reader = Reader::new(group);
     let version = u8::read(&mut reader)?;
@@ -161,7 +163,7 @@ impl Entries {
         }
     }
 
-    /// Whether there are unread effects or open groups for `take_groups`.
+    /// Whether there are unread effects or unfinished groups for `take_groups`.
     #[inline]
     pub fn has_groups(&self) -> bool {
         self.has_unread_effects(Listener::Replicas) || !self.groups.open.is_empty()
@@ -169,7 +171,7 @@ impl Entries {
 
     /// Hands out the effects that the replicas have not read, in order, as one group for each shard that a command,
     /// transaction or script changed. Effects after the last `end_group` form groups too. Effects on a pinned slot are
-    /// held back until its user has finished, and then form one group.
+    /// held back until the command that pinned it has finished, and then form one group.
     ///
     /// `take` may keep a group's buffer instead of copying it.
     pub fn take_groups(&mut self, take: &mut dyn FnMut(Shard, &mut Vec<u8>)) {
@@ -188,8 +190,8 @@ impl Entries {
                 Effect::End {} => groups.emit_whole(take),
                 Effect::EndOf { slot } => {
                     if !groups.withheld.is_empty() {
-                        // The withheld steps that are released with this slot also cover earlier effects on other
-                        // slots, so those are sent first.
+                        // Finishing this slot may release withheld updates of version vectors. They also vouch for
+                        // earlier writes to other slots, so send those writes first.
                         groups.emit_whole(take);
                     }
                     groups.emit_open(|open| u32::from(open.number()) == slot, now, take);
@@ -225,7 +227,7 @@ impl Entries {
                     }
                 }
                 Effect::Invalidate { shard, .. } | Effect::Cutoff { shard, .. } => {
-                    // The changes of a slot that has been released must come first.
+                    // Changes held back for a slot that is no longer pinned must precede the invalidation.
                     let is_released =
                         |slot| Shard::of(slot) == shard && !self.is_pinned(self.slot_index(slot));
                     if groups.open.iter().any(|open| is_released(open.0)) {
@@ -240,7 +242,7 @@ impl Entries {
                 | Effect::Usage { .. } => {
                     unreachable!("only scratch stores and full syncs produce these")
                 }
-                // There is only one database here, so a swap changes nothing.
+                // A store that is replicated shard by shard has only database 0, so a swap changes nothing.
                 Effect::Swap { .. } => {}
             }
         }

@@ -1,5 +1,5 @@
-//! This module holds a store's effect log and tracks its listeners. The log belongs to the store's lane, which passes
-//! it on to them. Each listener reads at its own pace, and the log is cleared when all of them have read it.
+//! This module holds a store's effect log and tracks its listeners. The store's lane delivers the effects to them. Each
+//! listener reads at its own pace, and the log is cleared when all of them have read it.
 
 mod recording;
 
@@ -15,7 +15,7 @@ use crate::{Effect, Effects, Name, Removal, Value};
 /// A reader of the effect log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listener {
-    /// The parts of this lane that wait for keys to change.
+    /// The parts of this lane that react to changed keys, such as WATCH and blocking commands.
     Waiters,
     /// The replicas, which apply the changes elsewhere.
     Replicas,
@@ -152,7 +152,8 @@ impl Log {
         }
     }
 
-    /// Records an effect of a scratch store that the owner of the key needs at any level of detail.
+    /// Records an effect in full, even at `Detail::Keys`. A scratch store uses this for effects that the key's own lane
+    /// must act on.
     pub fn record_for_owner(&mut self, effect: &Effect<'_>) {
         if self.is_read() {
             self.effects.push(effect);
@@ -169,7 +170,7 @@ impl Log {
 
     #[cold]
     fn deduplicate(&mut self) {
-        // A listener that has read a part of the log would lose its position.
+        // Deduplicating moves effects, so skip it if a listener is partway through the log and would lose its position.
         if self.listeners.iter().all(|state| state.read == 0 || state.detail == Detail::Nothing) {
             self.effects.deduplicate();
         }
@@ -183,7 +184,7 @@ impl Log {
             return self.record_touched(key);
         }
         if !self.observers.is_empty() {
-            // A full sync only needs to know that the old value is gone.
+            // The observers are full syncs, which only need to know that the old value is gone.
             self.observe(&Effect::Remove { key, cause: Removal::Deleted });
         }
         self.effects.push_entry(key, entry, value, &mut self.spare);

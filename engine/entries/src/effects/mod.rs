@@ -1,7 +1,7 @@
 //! This module defines effects, the ordered records of every change to a store. An effect is absolute and
 //! deterministic. Replication, client-side caching, WATCH and blocking commands all depend on them. An effect is
-//! encoded once, when it happens, in the format in which it is sent (`wire`). An expiry names its clock, so that a
-//! replica stays correct when the wall clock is set.
+//! encoded once, when it happens, in the format in which it is sent (`wire`). An expiry says whether it uses the wall
+//! clock or the monotonic clock, so that a replica stays correct when the wall clock is changed.
 
 pub mod groups;
 pub mod log;
@@ -78,12 +78,12 @@ choices! {
         /// A command tried to delete this key, which did not exist. `Absent` and `Queue` are only sent from a scratch
         /// store to the key's lane.
         19 Absent { key: Name<'a> }
-        /// This encoded `Undelivered` belongs in the key's outbox.
+        /// This write for an origin, an encoded `Undelivered`, must be added to the key's outbox.
         20 Queue { key: Name<'a>, write: &'a [u8] }
         /// The key of the next effect has these four eviction bits. Only a full sync has this effect.
         21 Usage { bits: u8 }
-        /// Stores this record for other regions in the key's shard, unless the shard has a newer one. A tombstone has
-        /// no content.
+        /// The key's shard stores this cross-region record, such as a tombstone, unless it has a newer one. For a
+        /// tombstone, `content` is empty.
         22 Record { key: Name<'a>, subject: Subject, dot: Dot, content: &'a [u8] }
         /// The shard's version vectors, incarnation or reset have changed. This must not overtake an earlier effect on
         /// the shard.
@@ -91,11 +91,12 @@ choices! {
         /// This change must be published to other regions. The effect is only sent from a scratch store to the key's
         /// lane.
         24 Published { key: Name<'a>, change: Change }
-        /// The primary has spilled the key's value. It sends a whole value before any `Patch`, `Rename` or `Copy` of it.
+        /// The primary has spilled the key's value to disk. It sends the whole value again before any `Patch`, `Rename`
+        /// or `Copy` of the key, so that a replica need not read a cold value.
         25 Spill { key: Name<'a> }
-        /// The copied values of this shard that have the tag and a lower version are invalid.
+        /// This shard's values with `regions copy` are invalid if they have the tag and a version less than `below`.
         31 Cutoff { shard: Shard, tag: &'a [u8], below: Stamp }
-        /// Stores this encoded page of a summary for other regions in the shard.
+        /// The shard stores this encoded page of a summary, which tells other regions of flushed or deleted keys.
         32 Summary { shard: Shard, page: &'a [u8] }
     }
 }
@@ -203,7 +204,7 @@ impl<'a> Effect<'a> {
         Ok(())
     }
 
-    /// The key whose string a replica has to read in order to apply the effect.
+    /// The key whose current value a replica has to read in order to apply the effect.
     #[inline]
     pub fn source(&self) -> Option<Name<'a>> {
         let (Self::Patch { key: from, .. } | Self::Rename { from, .. } | Self::Copy { from, .. }) =

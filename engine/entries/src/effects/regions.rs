@@ -6,7 +6,7 @@ use ringlane_base::wire::choices;
 use crate::metadata::{Dot, Incarnation, Metadata, Stamp};
 use crate::{Effect, Name};
 
-/// The kind of object that a record for other regions describes.
+/// What a cross-region record (`Effect::Record`), such as a tombstone, is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Subject {
     /// A key of a class with `regions copy`.
@@ -15,7 +15,7 @@ pub enum Subject {
     Invalidation,
     /// An invalidated tag, class or pattern.
     Target,
-    /// A marker for the latest `Target` of an incarnation. It is never discarded.
+    /// Holds the dot of an incarnation's latest `Target` invalidation. Unlike other tombstones, it is never discarded.
     Marker,
     /// A key of a class with `regions sum`.
     Counter,
@@ -52,7 +52,8 @@ pub enum Step {
     Forgotten(Dot),
     /// The primary writes in this incarnation, which its successor may continue after a handover.
     Incarnation(Option<Incarnation>),
-    /// A reset has begun. Its id is a stamp of the primary.
+    /// A reset has begun, which evicts the shared keys that are no newer than `horizon`. `id` is a stamp of the
+    /// primary.
     Reset {
         id: Stamp,
         horizon: Stamp,
@@ -60,7 +61,7 @@ pub enum Step {
     ResetEnded {
         id: Stamp,
     },
-    /// The counters up to this stamp were flushed, in one database or in all.
+    /// The counters (`regions sum`) up to this stamp were flushed, in one database or in all.
     Flushed {
         database: Option<Database>,
         stamp: Stamp,

@@ -1,6 +1,7 @@
 //! Effects on a locked slot reach replicas and the journal only when the slot is released, and other effects overtake
-//! them meanwhile. Updates of a shard's version vectors must not, because a new primary would then claim writes that it
-//! lacks. This module holds back those updates (`Step`) until the slot's effects have been sent.
+//! them meanwhile. Updates of a shard's version vectors, which list the writes that it has, must not overtake them: a
+//! promoted replica would claim writes that it lacks. This module holds back those updates (`Step`) until the slot's
+//! effects have been sent.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::effects::regions::Step;
 type SlotBits = u16;
 const _: () = assert!(SLOTS_PER_SHARD == SlotBits::BITS as usize);
 
-/// The steps of each shard in their order, with the slots that each waits for.
+/// The withheld updates of each shard in order, each with the slots whose effects must be sent before it.
 #[derive(Default)]
 pub struct Withheld(BTreeMap<Shard, Vec<(SlotBits, Step)>>);
 
@@ -32,7 +33,7 @@ impl Withheld {
             held.filter(|slot| Shard::of(*slot) == shard).fold(0, |bits, slot| bits | bit(slot));
         if slots != 0 {
             let steps = self.0.entry(shard).or_default();
-            // This bounds the list however long a slot is held.
+            // Drop the steps that this one supersedes, so that the list stays short however long a slot is locked.
             steps.retain(|(awaited, earlier)| *awaited != slots || !supersedes(step, *earlier));
             steps.push((slots, step));
         }

@@ -17,7 +17,7 @@ const BUCKETS_MIN: usize = 8;
 /// misses on average, and up to 6% on some.
 const GHOSTS_PER_ENTRY: usize = 2;
 
-/// Up to this many entries each add capacity for one more ghost, which costs a lane at most 32 KiB.
+/// Small caches get one extra ghost per entry, up to this many extra ghosts. They cost a lane at most 32 KiB.
 const EXTRA_GHOSTS_MAX: usize = 16 << 10;
 
 /// The table grows when it is too small by more than `1 / GROWTH_PART` of its size, or by more than a block.
@@ -57,8 +57,8 @@ impl Ghosts {
         *self = Self::new();
     }
 
-    /// Resizes the table to match the number of cached entries. Beyond its first block the table changes by at most one
-    /// bucket for each eviction, so that evictions free more memory than the table takes.
+    /// Resizes the table to match the number of cached entries. Once it is larger than one block, it changes by at most
+    /// one bucket per eviction, so that its growth takes less memory than the evictions free.
     pub fn fit(&mut self, entries: usize) {
         let wanted = buckets_for(entries);
         let step = (self.buckets / GROWTH_PART).min(BLOCK_BUCKETS);
@@ -81,7 +81,7 @@ impl Ghosts {
         buckets_for(entries) * 5 / 4 + BLOCK_BUCKETS < self.buckets
     }
 
-    /// Frees the last block if it is spare.
+    /// Frees the last block if the table is at least a block larger than needed.
     pub fn shrink(&mut self, entries: usize) {
         if self.has_spare(entries) {
             self.resize_last_block(self.last_block_start());
@@ -95,8 +95,8 @@ impl Ghosts {
     /// Gives the table `size` buckets by changing, adding or removing one block.
     fn resize_last_block(&mut self, size: usize) {
         let start = size.min(self.buckets) / BLOCK_BUCKETS * BLOCK_BUCKETS;
-        // By linear hashing a new bucket takes over a part of an old one. A copy will do, because the ghosts that do
-        // not belong in it age out.
+        // In linear hashing, a new bucket takes over some of the ghosts of an old one. Copying all of them is enough,
+        // because the misplaced ones are pushed out over time.
         let block: Box<[Bucket]> = (start..size)
             .map(|number| {
                 self.address(number)

@@ -23,8 +23,9 @@ const DRAWS_MAX: usize = 16;
 pub struct Hand {
     slot: usize,
     position: Position,
-    /// The step between runs of 64 slots. It is near the golden section, so that a partial lap covers the keyspace
-    /// evenly and leaves no sparse region behind.
+    /// The number of `occupied` words (64 slots each) by which the hand advances after finishing one. It is about 0.618
+    /// of all words (the golden ratio), so that a partial lap covers the keyspace evenly and leaves no sparse region
+    /// behind.
     stride: usize,
     /// The number of bitmap words passed in the current lap.
     words: usize,
@@ -143,8 +144,9 @@ impl Hand {
         self.position = Position::default();
     }
 
-    /// Moves to a random entry in a few slots, with roughly uniform probability. Taking the entry after a random
-    /// position would favour new entries, because old ones accumulate in full slots and right after other entries.
+    /// Moves to a random entry in `slots`, which should be few, with roughly uniform probability. Taking the entry
+    /// after a random position would favour new entries, because old ones accumulate in full slots and right after
+    /// other entries.
     pub fn jump_to_entry(&mut self, slots: &[SlotTable], rng: &mut fastrand::Rng) {
         let entries: usize = slots.iter().map(SlotTable::len).sum();
         let (drawn, mut passed) = (rng.usize(..entries.max(1)), 0);

@@ -36,10 +36,11 @@ const COLD_EXPIRING: u8 = 64;
 /// The mask of the three-bit counter that the LFU and FIFO policies use.
 pub const LEVEL: u8 = 7;
 
-/// The initial lfu counter if no hand lowers it, or if the key has been used elsewhere. Otherwise the counter starts at
-/// 0, so that an entry that is unused until the hand's next pass is evicted first.
+/// The initial LFU counter under `volatile-lfu`, where the hand that lowers it might never run, and on a replica, whose
+/// keys are used on the primary. Otherwise it starts at 0, so that an entry that is unused until the hand's next pass
+/// is evicted first.
 const LFU_USED: u8 = 2;
-/// How many passes a fifo entry survives.
+/// The number of passes of the hand that an entry survives under the FIFO policies.
 const FIFO_INITIAL: u8 = 4;
 
 /// The initial, minimum and maximum share of the probation queue, in units of 1/65536.
@@ -47,8 +48,8 @@ const SHARE_INITIAL: u32 = 65536 / 5;
 const SHARE_MIN: u32 = 65536 / 10;
 const SHARE_MAX: u32 = 65536 / 2;
 
-/// A ghost hit adjusts the probation share by the equivalent of four entries, but by at most a tenth of the cache. Both
-/// constants are scaled by 65536.
+/// When a recently evicted key is inserted again, the probation share changes by the equivalent of four entries, but by
+/// at most a tenth of the cache. Both constants are scaled by 65536.
 const SHARE_STEP: usize = 4 * 65536;
 const SHARE_STEP_MAX: usize = 6554;
 
@@ -161,8 +162,8 @@ impl Hands {
     }
 }
 
-/// The eviction rules and their state. They refer to no entry: the store applies them to its entries, and the simulated
-/// caches (`curve`) to theirs.
+/// The eviction rules and their state. They refer to no entry, so both the store and the simulated caches that estimate
+/// the miss-ratio curve (`engine/store/src/curve`) can use them.
 pub struct Eviction {
     pub policy: Policy,
     queues: Queues,
@@ -249,7 +250,8 @@ impl Eviction {
             Origin::Probation => (self.share + step).min(SHARE_MAX),
             Origin::Main => self.share.saturating_sub(step).max(SHARE_MIN),
         };
-        // A ghost hit shows that the key is reused, and counts for more if the key was in the main queue.
+        // The key has returned soon after its eviction, so it skips probation. It gets a higher use count if it was
+        // evicted from the main queue.
         match origin {
             Origin::Probation => MAIN | 1,
             Origin::Main => MAIN | 2,
@@ -269,7 +271,7 @@ impl Eviction {
     }
 
     /// Returns the initial eviction bits of a replica's entry. It starts in the main queue with a nonzero counter,
-    /// because otherwise a promoted shard would be evicted entirely before the store's other keys.
+    /// because otherwise, once the replica became primary, all its keys would be evicted before the store's other keys.
     pub fn replica_bits(&self) -> u8 {
         MAIN | match self.policy {
             Policy::AllkeysLfu | Policy::VolatileLfu => LFU_USED,
@@ -335,7 +337,7 @@ impl Eviction {
         self.queues = Queues::default();
     }
 
-    /// Whether probation holds more than its share.
+    /// Whether the probation queue exceeds its target share of both queues, or the main queue is empty.
     pub fn probation_is_over(&self) -> bool {
         let Queues { probation, main, .. } = &self.queues;
         let (probation, main) = if self.by_entries {

@@ -16,7 +16,7 @@ pub const VICTIM_CHECKS_MAX: usize = 512;
 const SAMPLES: usize = 16;
 /// If fewer than one key in this many has an expiry, volatile policies find their victims through the timer wheels.
 const VOLATILE_SHARE: usize = 8;
-/// The number of protected entries that one search for a victim skips before it gives up.
+/// The number of entries that one search for a victim may skip because of `is_spared` before it gives up.
 pub const SPARED_MAX: usize = 4096;
 
 /// Eviction skips at most this many keys in search of one whose class is over its share, and then evicts other keys
@@ -36,7 +36,8 @@ impl Entries {
         entry.is_kept() || (self.limits.policy.is_volatile() && !entry.header().has_expiry())
     }
 
-    /// Whether eviction must skip this live entry, because it is exempt or because other classes are over their shares.
+    /// Whether eviction must skip this live entry, because it is never evicted, or because keys of other classes that
+    /// exceed their `share` go first.
     #[inline]
     pub fn is_spared(&mut self, found: Found) -> bool {
         if self.entry(found).is_kept() && holds(Rule::NeverEvictKept) {
@@ -74,7 +75,7 @@ impl Entries {
         let before = queue_bits(entry);
         let handle = handle_at(&mut self.slots, found);
         entry::set_header(&self.slab, handle, header.with_clock(clock));
-        // Kept and cold entries are in neither queue.
+        // Update the totals if the entry changes queues. Cold entries and those exempt from eviction are in neither.
         if before == header.clock() && (before ^ clock) & MAIN != 0 {
             self.weight_changed(found.slot(), (before, weight), (clock, weight));
         }
@@ -134,8 +135,8 @@ impl Entries {
         }
     }
 
-    /// Decrements the counter of each entry under the hand until it finds one at zero. After `VICTIM_CHECKS_MAX` entries,
-    /// returns the one with the lowest counter.
+    /// Decrements the counter of each entry under the hand until it finds one at zero. After `VICTIM_CHECKS_MAX`
+    /// entries, returns the one with the lowest counter. `counter` is the mask of the counter's bits.
     pub fn aged_victim(&mut self, counter: u8, volatile: bool) -> Option<Found> {
         let mut least: Option<(u8, Found)> = None;
         for _ in 0..VICTIM_CHECKS_MAX {
@@ -195,7 +196,8 @@ impl Entries {
     }
 
     /// Samples a few entries from the timer wheels, and returns the best victim, which the caller evicts. For
-    /// `volatile-ttl` the sample holds the entries that expire next, and otherwise random ones.
+    /// `volatile-ttl` the sample holds the entries that expire next, and otherwise random ones. Shards for which
+    /// `spares` is true are chosen last. With `may_stay`, the victim keeps its timer.
     pub fn sampled_victim(
         &mut self,
         policy: Policy,
@@ -203,12 +205,12 @@ impl Entries {
         may_stay: bool,
     ) -> Option<Found> {
         let first = policy == Policy::VolatileTtl;
-        // One sample is enough for `volatile-random`, unless its shard matters.
+        // One sample is enough for `volatile-random`, except in a cluster, where some shards may have to be spared.
         let is_any = policy == Policy::VolatileRandom && self.first_shard().is_none();
         let samples = if is_any { 1 } else { SAMPLES };
         let mut best: Option<(u64, Found, (Due, Item))> = None;
         let mut kept = 0;
-        // Stale items are dropped from the wheel on the way, so the loop ends.
+        // Items whose entries are gone are not put back into the wheel, so the loop ends.
         while best.is_none() && self.wheels.items() > 0 && kept < SAMPLES {
             let mut items = [Item::none(); SAMPLES];
             let clock = self.wheels.choose(first, self.now, &mut self.rng);
@@ -248,7 +250,7 @@ impl Entries {
                         continue;
                     }
                 };
-                // All but the best are scheduled again. The best is evicted and leaves no stale item behind.
+                // Sampling removed the timers from the wheel. Put back all but that of the best victim so far.
                 self.wheels.schedule(at, item);
             }
         }
@@ -260,7 +262,8 @@ impl Entries {
         Some(found)
     }
 
-    /// Records a ghost for an entry that is about to be evicted. A cold entry is only counted in the statistics.
+    /// Adds an entry that is about to be evicted to the table of recently evicted keys (`Ghosts`), under the adaptive
+    /// policy. A cold entry is only counted in the statistics.
     #[inline]
     pub fn remember_victim(&mut self, found: Found) {
         let header = self.entry(found).header();

@@ -40,8 +40,8 @@ impl Entries {
         self.wheels.schedule_each(soonest, item);
     }
 
-    /// Schedules a timer for the earliest field expiry of a hash, unless the timer for `before` already fires early
-    /// enough.
+    /// Schedules a timer for the earliest field expiry of a hash, unless the timer for its previous earliest expiry,
+    /// `before`, already fires early enough.
     pub fn schedule_fields(&mut self, key: &Key<'_>, found: Found, before: Soonest) {
         for at in next_field_expiry(self.entry(found)).each() {
             if !before.on(at.clock()).is_some_and(|before| before.precedes(at)) {

@@ -34,7 +34,7 @@ const CHUNK_ITEMS: usize = 340;
 /// The maximum number of free chunks kept for reuse.
 const SPARE_CHUNKS_MAX: usize = 16;
 
-/// Top bits of a hash that an item keeps: hashbrown's tag.
+/// The number of top hash bits that an item keeps. Hashbrown needs them to match a bucket's control byte.
 const TAG_BITS: u32 = 7;
 
 /// A reference to an entry: its slot, and enough hash bits to find it there.
@@ -227,7 +227,7 @@ impl Wheel {
         !self.due.is_empty() || !self.cascading.is_empty()
     }
 
-    /// Whether lists wait to be freed.
+    /// Whether items that `clear` has discarded still wait for `free_trash`.
     pub fn has_trash(&self) -> bool {
         !self.trash.is_empty()
     }
@@ -271,7 +271,8 @@ impl Wheel {
         let mut chosen = rng.usize(..list.len());
         let mut count = 0;
         while count < items.len() && list[chosen].len > 0 {
-            // A list covers a long time span, and the items of one chunk have similar ages, so sample across chunks.
+            // A list covers a long time span, and a chunk's items were added at about the same time. Sample across
+            // chunks to see the whole span.
             if soonest {
                 chosen = rng.usize(..list.len());
             }

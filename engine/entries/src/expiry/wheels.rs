@@ -96,7 +96,7 @@ impl Wheels {
         if wall { Clock::Wall } else { Clock::Steady }
     }
 
-    /// Whether lists wait to be freed.
+    /// Whether items that `clear` has discarded still wait for `free_trash`.
     pub fn has_trash(&self) -> bool {
         self.wall.has_trash() || self.steady.has_trash()
     }

@@ -19,7 +19,8 @@ const MIN_MOVED_DIVISOR: u64 = 32;
 const PAUSE_MS_MIN: u64 = 200;
 const PAUSE_FACTOR: u64 = 3;
 
-/// Evicting this many bytes outside the slab pays for one unit of defragmentation, if that is enabled.
+/// Eviction does one work unit of defragmentation, if that is enabled, per this many bytes that it frees outside the
+/// slab.
 pub const DEFRAG_BYTES_UNIT: usize = 64;
 
 impl Entries {
@@ -72,7 +73,8 @@ impl Entries {
     /// of the store.
     fn defrag_next(&mut self, slice: &mut Defragging) -> bool {
         let (slot, mut cursor) = self.defrag.place;
-        // A segment with huge collections may be rebuilt more often than it can be walked.
+        // Do not restart a rehashed segment. With huge collections, it may be rehashed so often that the walk never
+        // ends.
         self.skip_restart(slot, &mut cursor);
         let Some(found) = self.peek_entry(slot, &mut cursor) else {
             let next = self.next_place((slot, cursor));

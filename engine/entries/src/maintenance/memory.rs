@@ -9,8 +9,8 @@ use crate::memory::classes::PAGE_BYTES;
 use crate::table::slot_table::SlotTable;
 use crate::{Entries, Limits};
 
-/// A write may exceed the limit by this fraction until upkeep has evicted enough, so that no single write pays for a
-/// whole large value.
+/// Writes may exceed the memory limit by `1 / DEBT_SHARE` of it until upkeep catches up, so that no single write has to
+/// do all the eviction that a large value needs.
 pub const DEBT_SHARE: usize = 32;
 
 /// The number of free pages that stay resident for future writes.
@@ -31,7 +31,8 @@ impl Entries {
     #[inline(always)]
     pub fn overhead_bytes(&self) -> usize {
         (self.slots.len() + self.upkeep.spare.capacity()) * size_of::<SlotTable>()
-            // A store with its own limit will use nearly all its slots, so its released slots still count.
+            // Subtract the released pages of the slot array only under a shared limit. A store with its own limit will
+            // come to use nearly all its slots.
             - self.sharing.map_or(0, |_| self.upkeep.tidy.released_bytes())
             + self.wide_bytes
             + self.tags.bytes()
@@ -71,20 +72,21 @@ impl Entries {
         self.groups.return_memory();
     }
 
-    /// Gives the empty slots and all free pages back to the system.
+    /// Returns the memory of empty slot tables and of all free slab pages to the system.
     pub fn release_unused(&mut self) {
         self.upkeep.tidy.release_slots(&mut self.slots, SlotTable::is_empty);
         self.slab.release(0, usize::MAX);
     }
 
-    /// Sets the limit that this store shares with others; `Limits::bytes_max` is its share. A write that fits the whole
-    /// limit is accepted once nothing else is left to evict here. With None, or under `noeviction`, only the share
-    /// counts. Call it after `set_limits`.
+    /// Sets the limit that this store shares with others; `Limits::bytes_max` is its share. A write that exceeds the
+    /// share but fits the shared limit is accepted once nothing else is left to evict here. With None, or under
+    /// `noeviction`, only the share counts. Call it after `Store::set_limits`.
     pub fn set_whole_limit(&mut self, bytes: Option<usize>) {
         self.whole_max = bytes.filter(|_| self.limits.policy != crate::Policy::NoEviction);
     }
 
-    /// The arena, if the helper thread should pre-fault more pages and has not been asked yet.
+    /// Returns the slab's arena if it is short of pre-faulted pages, once per shortage, so that the caller can ask a
+    /// helper thread for more. Returns None if the shared memory limit is nearly reached.
     #[inline]
     pub fn take_short_arena(&mut self) -> Option<Arc<Arena>> {
         self.slab.take_short().filter(|_| !self.is_crowded())

@@ -39,7 +39,8 @@ pub struct Upkeep {
     /// The page being emptied, and the cell at which to resume.
     pub(super) leaving: Option<(LeavingPage, usize)>,
     pub(super) tidy: Tidy,
-    /// Whether the last attempt to restore the reserve for writes found nothing to evict.
+    /// Whether background eviction, which keeps some memory free for writes, found nothing to evict at its last
+    /// attempt.
     pub(crate) stuck: bool,
     /// The position of the scan that rebuilds the timer wheels, if one is running.
     pub(crate) wheel_rebuild: Option<(usize, Cursor)>,
@@ -60,7 +61,7 @@ impl Upkeep {
 
     /// Queues a large collection to be freed in slices. A small or shared one is dropped immediately.
     pub fn defer_free_large(&mut self, large: Arc<Collection>) {
-        // A shared collection is left to its other holder, whose next change would otherwise have to copy it.
+        // Queuing a shared collection would keep it shared, so its other holder would have to copy it to change it.
         let bytes = large.bytes();
         if bytes > LARGE_BYTES_MIN && Arc::strong_count(&large) == 1 {
             self.large.push(large);

@@ -1,6 +1,6 @@
 //! This module gives back the memory that a store has no use for, in a round each second. A store that has not grown
-//! since its last round returns all of it. One that grows while its node is full returns only the free cells of classes
-//! with few pages, which otherwise cost each lane megabytes.
+//! since its last round returns all of it. One that grows while its node is full returns only the free cells of size
+//! classes with few pages, which otherwise cost each lane megabytes.
 //!
 //! ```text
 //! round: unused slots ─▶ tables off sparse pages ─▶ entries into holes, class by class ─▶ free pages
@@ -19,8 +19,8 @@ use crate::table::slot_table::{Position, SlotTable};
 
 pub const ROUND_INTERVAL_MS: u64 = 1000;
 
-/// A growing store is packed if the free cells that do not add up to whole pages exceed `1 / SCATTERED_PART` of its
-/// slab.
+/// A growing store moves its entries together if the free cells that do not add up to whole pages exceed
+/// `1 / SCATTERED_PART` of its slab.
 const SCATTERED_PART: usize = 64;
 /// In a growing store, only size classes with at least this many free bytes are packed.
 const GROWING_FREE_BYTES_MIN: usize = 16 << 10;
@@ -51,7 +51,7 @@ enum Stage {
 pub struct Tidy {
     due_at: Option<Millis>,
     stage: Option<Stage>,
-    /// The store had not grown when this round began.
+    /// The store has not grown between the previous round and this one, so this round returns all free memory.
     is_thorough: bool,
     released_bytes: usize,
 }
@@ -177,7 +177,7 @@ fn release_page(slab: &Slab) -> (Option<Stage>, usize) {
     if slab.release(0, 1) > 0 {
         return (Some(Stage::Pages), RELEASE_UNITS);
     }
-    // Reset the flag, because the round's own moves must not count as growth.
+    // Reset the slab's `has_grown` flag, because this round's own moves must not count as growth.
     slab.take_has_grown();
     (None, slab.release_ahead() * RELEASE_UNITS)
 }

@@ -22,8 +22,8 @@ const CELLS_BATCH: usize = 32;
 const SCATTERED_SHARE_FULL: usize = 20;
 const SCATTERED_SHARE_IDLE: usize = 8;
 const SCATTERED_BYTES_MIN: usize = 1 << 20;
-/// A full store with cold values is compacted sooner, because spilling the same amount at once would overrun the write
-/// buffers.
+/// Replaces `SCATTERED_SHARE_FULL` in a store with cold values, which is thus compacted sooner. Freeing that much
+/// memory at once by spilling would overrun the cold file's write buffers.
 const SCATTERED_SHARE_COLD: usize = 128;
 /// Freeing this many bytes outside the slab counts as one work unit.
 pub const OUTSIDE_BYTES_UNIT: usize = 64 << 10;
@@ -57,7 +57,7 @@ impl Entries {
         if used < budget && self.has_pages_ahead_to_return() {
             used += self.slab.release_ahead() * RELEASE_UNITS;
         }
-        // Detached entries are in no table, so their handles could not be updated.
+        // Moving an entry updates its handle in its table, so wait until the entries that are in no table are freed.
         if used < budget && !self.upkeep.has_deferred_free() {
             let is_crowded = self.is_crowded();
             let Self { slots, first_slot, slab, hashing, upkeep, .. } = self;
@@ -141,7 +141,7 @@ impl Entries {
         &mut self.upkeep.sweep
     }
 
-    /// Whether the ghost table is oversized, because many entries have been deleted.
+    /// Whether the table of recently evicted keys is oversized, because many entries have been deleted.
     fn has_spare_ghosts(&self) -> bool {
         self.eviction.ghosts.has_spare(self.eviction.queues().resident_entries())
     }
@@ -230,7 +230,7 @@ impl Entries {
 
     /// Moves entries out of the emptiest page. Returns the work units used, or 0 if no page is worth emptying.
     pub fn compact(&mut self, budget: usize) -> usize {
-        // Detached entries are in no table, so their handles could not be updated.
+        // Moving an entry updates its handle in its table, so wait until the entries that are in no table are freed.
         if self.upkeep.has_deferred_free() {
             return 0;
         }

@@ -1,10 +1,10 @@
 //! This module owns the address range of one lane's slab. The range is reserved at once, and its pages are made
 //! accessible in order. The arena knows nothing about cells.
 //!
-//! Many virtual machines receive memory only when they first touch it, and backing a page can then take a hundred times
-//! as long as filling it. Another thread may therefore pre-fault the next few pages before the lane needs them
-//! (`back_next`). A lane that outruns that thread backs its pages itself. Where the system limits mappings, nothing is
-//! backed ahead (`scarce.rs`).
+//! Many virtual machines receive memory only when they first touch it, and *backing* a page (making it resident) can
+//! then take a hundred times as long as filling it. Another thread may therefore pre-fault the next few pages before
+//! the lane needs them (`back_next`). A lane that outruns that thread backs its pages itself. Where the system limits
+//! mappings, nothing is pre-faulted (`scarce.rs`).
 
 use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicU32, Ordering};

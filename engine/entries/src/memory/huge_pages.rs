@@ -34,7 +34,8 @@ pub(super) fn allow_during(populate: impl FnOnce()) {
     if !ARE_DISABLED.load(Ordering::Relaxed) {
         return populate();
     }
-    // SAFETY: the hint changes no contents. The call reports the gaps as an error, but marks every mapping.
+    // SAFETY: the hint changes no contents. The call fails because the range has unmapped gaps, but still marks every
+    // mapping.
     unsafe { libc::madvise(std::ptr::null_mut(), ADDRESSES_END, libc::MADV_NOHUGEPAGE) };
     prctl(libc::PR_SET_THP_DISABLE, 0, 0);
     populate();

@@ -9,7 +9,8 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use crate::memory::classes::PAGE_BYTES;
 
-/// The limit allows at most this many units, so that they stay well below the kernel's default of 65,530 mappings.
+/// Units are sized so that at most this many fit into the limit. Each may be a mapping, and they must stay well below
+/// the kernel's default of 65,530 mappings.
 const UNITS_MAX: usize = 16 << 10;
 
 /// The longest range that an arena gets without a reservation, so that there are enough ranges for all stores.
@@ -111,7 +112,7 @@ impl Units {
             // SAFETY: the unit is the arena's, and nothing refers into it.
             return unsafe { libc::munmap(start.cast(), self.unit_bytes) == 0 };
         }
-        // Unlike `mprotect`, a new mapping also ends the kernel's commitment to the memory.
+        // Unlike `mprotect`, mapping over the unit also removes it from the kernel's count of committed memory.
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE | libc::MAP_FIXED;
         // SAFETY: the unit is part of the arena's reservation, and nothing refers into it.
         unsafe {
@@ -120,7 +121,8 @@ impl Units {
     }
 }
 
-/// Returns the upper end of the unreserved ranges, which is half the address of a thread-local variable.
+/// Returns the upper end of the unreserved ranges, which is half the address of a thread-local variable, and thus far
+/// below the kernel's other mappings.
 fn ranges_end() -> usize {
     static END: OnceLock<usize> = OnceLock::new();
     thread_local!(static MARK: u8 = const { 0 });

@@ -7,7 +7,8 @@
 //! free cell: | number of the next free cell: u16 | … |
 //! ```
 //!
-//! A class with few pages backs its last one only as far as it is used, in steps of the system's page size.
+//! In a size class with few pages, the last page is resident (*backed*) only as far as it is used, in steps of the
+//! system's page size.
 //!
 //! A `Handle` owns its cell: it cannot be copied, `free` consumes it, and every view of the cell borrows it. A freed
 //! cell therefore cannot be read.
@@ -43,11 +44,11 @@ const ARENA_BYTES_MAX: usize = (LARGE as usize) * UNIT;
 /// Debug builds fill freed cells with this byte, to expose any use after free.
 const FREED_BYTE: u8 = 0xDD;
 
-/// The unit in which the backed part of a page is recorded. The system's page size is a multiple of it.
+/// The unit in which the resident part of a page is measured. The system's page size is a multiple of it.
 const STEP_BYTES: usize = 4096;
 
-/// A size class with this many pages faults in whole pages at once, at a quarter of the cost, and has pages
-/// pre-faulted.
+/// A size class with at least this many pages faults in each new page as a whole, which costs a quarter as much as
+/// separate faults. It also asks the helper thread to pre-fault pages.
 const BUSY_PAGES_MIN: usize = 16;
 
 /// The number of pages that one call of `emptiest` checks.
@@ -157,7 +158,7 @@ struct Metadata {
     large_bytes: usize,
     live_bytes: usize,
     table_bytes: usize,
-    /// The backed bytes of all pages that have been taken from the arena.
+    /// The resident bytes of all pages that have been taken from the arena.
     backed_bytes: usize,
     /// Whether any size class has needed more memory since the last `take_has_grown`.
     has_grown: bool,
@@ -344,7 +345,7 @@ impl Slab {
         self.metadata.borrow().backed_bytes + self.pages_ahead() * PAGE_BYTES
     }
 
-    /// Returns whether a class has needed more memory since the last call.
+    /// Returns whether a size class has needed more memory since the last call.
     pub fn take_has_grown(&self) -> bool {
         std::mem::take(&mut self.metadata.borrow_mut().has_grown)
     }
@@ -354,7 +355,8 @@ impl Slab {
         self.arena.get().map_or(0, |arena| arena.ahead())
     }
 
-    /// The arena, if the helper thread should pre-fault its next pages and has not been asked yet.
+    /// Returns the arena if it is short of pre-faulted pages, once per shortage, so that the caller can ask a helper
+    /// thread for more.
     #[inline]
     pub fn take_short(&self) -> Option<Arc<Arena>> {
         if !self.short.replace(false) {
@@ -414,7 +416,7 @@ impl Slab {
         self.metadata.borrow().scattered_bytes
     }
 
-    /// The bytes of the pages that would be free if the entries of each class were moved together.
+    /// The bytes of the pages that would be free if the entries of each size class were moved together.
     pub fn gatherable_bytes(&self) -> usize {
         let metadata = self.metadata.borrow();
         let pages = |class: Class| metadata.classes[class.index()].free_cells / class.cells();
@@ -665,7 +667,7 @@ impl Metadata {
         Some(number)
     }
 
-    /// Extends the resident part of a partial page whose resident cells are all in use.
+    /// Makes more of a page resident, when its resident cells are all in use but the page is not full.
     #[cold]
     fn back_cell(&mut self, slab: &Slab, number: u32) {
         let Page { class, used, .. } = self.pages[number as usize];
@@ -673,7 +675,7 @@ impl Metadata {
             slab.arena.get().expect("the arena exists if a page does").back(number);
             PAGE_BYTES
         } else {
-            // Writing to the cell faults this much in.
+            // No system call is needed, because writing to the new cell makes the page resident up to here.
             ((usize::from(used) + 1) * class.bytes()).next_multiple_of(system_page_bytes())
         };
         self.set_backed(number, bytes);

@@ -117,7 +117,7 @@ impl Entries {
         self.eviction.add_entry(now.0, now.1);
     }
 
-    /// Prefetches the account that a write to the shard changes.
+    /// Prefetches the shard's counts of keys and bytes, which a write to the shard changes.
     #[inline]
     pub fn prefetch_account(&self, shard: Shard) {
         if let Some(Some(account)) = self.shards.accounts.get(self.shard_index(shard)) {
@@ -135,7 +135,7 @@ impl Entries {
         })
     }
 
-    /// The queues of the store's own keys and of its replicas together.
+    /// The totals of the eviction queues, including the keys of which the store is only a replica.
     pub fn queues_of_all_roles(&self) -> Queues {
         let mut all = self.eviction.queues();
         for (account, role) in self.shards.accounts.iter().zip(&self.shards.roles) {

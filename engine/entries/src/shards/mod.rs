@@ -4,7 +4,7 @@
 //!
 //! In a cluster, a store is the primary of a shard, holds a replica of it, or does not have it. A replica changes only
 //! by replaying its primary's effects. Its keys neither expire nor are evicted locally, and counts, SCAN and FLUSHALL
-//! skip them, except in a stale read.
+//! skip them, except in a stale read, which a node without a node lease answers from its replicas.
 
 mod accounts;
 mod roles;
@@ -47,13 +47,14 @@ pub struct ShardAccount {
     queues: Queues,
 }
 
-/// The roles and accounts of all shards. It is empty outside a cluster.
+/// The role and the counts of keys and bytes for each shard. It is empty outside a cluster.
 #[derive(Default)]
 pub struct Shards {
     roles: Vec<Role>,
-    /// A shard gets its account with its first key, because a lane holds only a few of the shards.
+    /// A shard's counts are allocated with its first key, because a lane holds only a few of the shards.
     accounts: Vec<Option<Box<ShardAccount>>>,
-    /// The store is replicated as a whole, and all its keys are counted as its own.
+    /// The store is replicated as a whole rather than by shard, as in the layout `single`. All its keys count as its
+    /// own, even on a replica.
     is_whole: bool,
     /// The whole store is a replica, so it neither expires nor evicts keys.
     is_passive: bool,

@@ -9,7 +9,7 @@ use crate::{Entries, Role};
 
 impl Entries {
     /// Gives each shard a role from now on, initially `Own`. The store must be empty and cover whole shards. Only
-    /// database 0 may be used, except between `begin_whole` and `end_whole`.
+    /// database 0 may be used, except while the store is replicated as a whole (`set_whole`).
     pub fn keep_shards(&mut self) {
         assert!(self.is_empty(), "the store must be empty");
         let slots = [usize::from(self.first_slot), self.slots.len()];
@@ -18,7 +18,8 @@ impl Entries {
         self.shards.accounts = vec![None; self.shards.roles.len()];
     }
 
-    /// Whether the store is a replica as a whole. Its keys then change only through the primary's effects.
+    /// Whether the whole store is a replica, as in the layout `single`. Its keys then change only through the primary's
+    /// effects.
     #[inline]
     pub fn is_passive(&self) -> bool {
         self.shards.is_passive
@@ -50,7 +51,7 @@ impl Entries {
         database.0 < if has_all { self.databases() } else { 1 }
     }
 
-    /// The first shard, if the store has shards.
+    /// The shard of the store's first slot, or None outside a cluster.
     #[inline]
     pub fn first_shard(&self) -> Option<Shard> {
         (!self.shards.roles.is_empty()).then(|| Shard::of(self.slot_at(0)))
@@ -127,7 +128,7 @@ impl Entries {
         owns != (before == Role::Own)
     }
 
-    /// Sets whether the store is replicated as a whole. Such a store starts passive.
+    /// Sets whether the store is replicated as a whole, as in the layout `single`. Such a store starts as a replica.
     pub fn set_whole(&mut self, is_whole: bool) {
         (self.shards.is_whole, self.shards.is_passive) = (is_whole, is_whole);
     }

@@ -1,5 +1,6 @@
-//! This module keeps a compressed value outside the slab. One allocation would be rounded up by as much as a quarter, and
-//! the slab's largest cells by more, so the value is cut into chunks of one size, of which only the last is rounded up.
+//! This module keeps a compressed value outside the slab. The allocator would round a single allocation up by as much
+//! as a quarter, and the slab's largest cells would waste even more. The value is therefore cut into equal chunks, of
+//! which only the last is rounded up.
 
 use std::borrow::Cow;
 use std::ops::Range;

@@ -11,7 +11,8 @@ use crate::table::segment::{
 /// Two sibling segments are merged if they have at most this many entries in total.
 const MERGE_ENTRIES_MAX: usize = SEGMENT_ENTRIES_MAX / 4;
 
-/// Several segments that together hold one slot's entries, or its hardened ones.
+/// Several segments that together hold one slot's entries. After hash flooding, a slot has a second, *hardened*
+/// directory for the entries that were rehashed with `SipHash`.
 pub struct Directory {
     /// The global depth. The index has `1 << depth` elements.
     depth: u32,
@@ -191,7 +192,7 @@ impl Directory {
         self.segments
     }
 
-    /// Whether the directory has only one segment, which is not closed.
+    /// Whether the directory has only one segment, whose entries have not moved to the hardened directory.
     pub fn is_single(&self) -> bool {
         self.segments.len() == 1 && !self.segments[0].is_closed()
     }

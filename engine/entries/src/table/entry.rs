@@ -11,7 +11,8 @@
 //!
 //! An integer takes 1, 2, 4 or 8 bytes, and never more than its text would. A small collection is a packed block that
 //! is stored inline like a string. A large collection is a structure outside the slab. `stored.rs` describes the inline
-//! bytes of compressed and cold strings. A *chunked* string is the only value outside that also has inline bytes.
+//! bytes of compressed and cold strings. A *chunked* string (`chunks.rs`) is the only value outside the slab that also
+//! has inline bytes, which hold its codec.
 
 use std::borrow::Cow;
 use std::marker::PhantomData;
@@ -135,8 +136,8 @@ impl Header {
         self.encoding() == Encoding::Cold
     }
 
-    /// Whether the value is accounted for beyond its cell, because it is outside the slab, encoded or marked as
-    /// spilled.
+    /// Whether replacing the value needs bookkeeping beyond its cell, because it is outside the slab, compressed, cold
+    /// or marked as spilled.
     #[inline]
     fn has_reference(self) -> bool {
         self.0 & (ENCODING_MASK | SPILLED) >= (Encoding::Outside as u64) << ENCODING_SHIFT
@@ -164,7 +165,8 @@ impl Header {
         Self(if in_wheel { self.0 | IN_WHEEL } else { self.0 & !IN_WHEEL })
     }
 
-    /// Whether the value may be cold on replicas. The flag stays set until the value is replaced.
+    /// Whether the primary has spilled the value, so that it may be cold on replicas. The flag stays set until the
+    /// value is replaced.
     #[inline]
     pub fn is_spilled(self) -> bool {
         self.0 & SPILLED != 0
@@ -857,7 +859,7 @@ pub fn set_dot(slab: &Slab, handle: &mut Handle, dot: Dot) {
 }
 
 /// Overwrites an entry in its cell. Returns the draft as the error if the size class or the tags would change, or if
-/// either value is outside the slab, encoded or marked as spilled.
+/// the old or new value is outside the slab, compressed, cold or marked as spilled.
 #[inline]
 pub fn overwrite<'d>(slab: &Slab, handle: &mut Handle, draft: Draft<'d>) -> Result<(), Draft<'d>> {
     let entry = Entry::of(slab, handle);

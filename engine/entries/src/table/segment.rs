@@ -50,8 +50,8 @@ const _: () = assert!(REFIND_LOW_BITS == 27);
 pub struct TableMemory {
     /// None for `Segment::unused`, which never allocates.
     slab: Option<Rc<Slab>>,
-    /// The address of the control bytes in the latest allocation, which belongs to the one table that owns this
-    /// allocator.
+    /// The address of the control bytes in the latest allocation, for prefetching. Each table has its own clone of the
+    /// allocator, so these are that table's control bytes.
     controls: Cell<*const u8>,
 }
 
@@ -96,7 +96,7 @@ unsafe impl Allocator for TableMemory {
     }
 }
 
-/// The bit of `Segment::state` for a closed segment.
+/// The bit of `Segment::state` that `Segment::is_closed` tests.
 const CLOSED: u8 = !WEIGHT_RANK_MAX;
 
 pub type Table = HashTable<Handle, TableMemory>;
@@ -127,7 +127,8 @@ impl Segment {
         self.start.into()
     }
 
-    /// Whether its entries live in the hardened directory, because too many of them shared a hash.
+    /// Whether the segment was flooded with colliding keys. It then stays empty, and its entries are in the slot's
+    /// hardened directory, which uses `SipHash`.
     #[inline]
     pub fn is_closed(&self) -> bool {
         self.state & CLOSED != 0
@@ -269,7 +270,7 @@ impl Segment {
         if self.table.num_buckets() < BUCKETS_MIN {
             Growth::Rebuild { capacity: 3 }
         } else if self.table.len() < full - full / 8 {
-            // Tombstones have used up the capacity, so rebuild at the same size.
+            // Hashbrown's markers for deleted entries have used up the capacity, so rebuild at the same size.
             Growth::Rebuild { capacity: full }
         } else if self.table.num_buckets() < SEGMENT_BUCKETS_MAX
             || u32::from(self.depth) == FIELD_BITS

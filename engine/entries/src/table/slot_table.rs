@@ -7,7 +7,8 @@
 //! wide:  plain directory ─ index by the field's leading bits ─> segments (some closed)
 //!        hardened directory, by SipHash: the entries of the closed ones
 //! ```
-//! A walker visits the plain segments in field order, then the hardened ones.
+//! A segment that is flooded with colliding keys is *closed*: its entries move to the *hardened* directory. A scan
+//! visits the plain segments in the order of their hash field, and then the hardened ones.
 
 use std::rc::Rc;
 
@@ -123,7 +124,8 @@ impl SlotTable {
         matches!(self.0, Shape::Unused)
     }
 
-    /// Makes empty slots unused and gives their memory back. They must fill whole system pages of a vector.
+    /// Resets empty slots to `Shape::Unused` and returns their memory to the system. The slice must cover whole system
+    /// pages of a `Vec`.
     pub fn release(slots: &mut [Self]) {
         if slots.is_empty() {
             return;
@@ -206,7 +208,8 @@ impl SlotTable {
         (SegmentId::Hardened(wide.hardened().find(hash)), hash)
     }
 
-    /// Returns the segment for this hash, ignoring the hardened directory. A closed segment is empty.
+    /// Returns the segment for this hash, ignoring the hardened directory. If the segment `is_closed`, it is empty, and
+    /// the caller has to search the hardened directory.
     #[inline(always)]
     pub fn plain(&self, hash: u64) -> (SegmentId, &Segment) {
         let wide = match self.first() {
@@ -277,7 +280,7 @@ impl SlotTable {
             (SegmentId::Plain(number), Shape::Wide(_)) => self.grow_plain(number, rehash, hardened),
             (SegmentId::Hardened(number), Shape::Wide(wide)) => {
                 let directory = wide.hardened.as_mut().expect("made when a segment closed");
-                // An attacker cannot skew SipHash with a secret key, so the result is ignored.
+                // Ignore any report of an uneven split: SipHash has a secret key, so an attacker cannot cause one.
                 directory.grow(number, |handle| rehash.hardened(handle));
             }
             (SegmentId::Plain(_) | SegmentId::Hardened(_), Shape::Unused | Shape::Small(_)) => {

@@ -1,4 +1,5 @@
-//! This module defines what a segment knows of its entries, so that a walk can skip it without reading them.
+//! This module defines a segment's summary: the databases that its entries belong to, and their largest size
+//! (*weight*). A walk can thus skip the segment without reading its entries.
 //!
 //! A summary is an upper bound. Writes widen it, removals leave it alone, and a walk through the whole segment narrows it.
 
@@ -8,7 +9,7 @@ use crate::eviction::weight_of;
 /// Physical databases whose numbers differ by a multiple of this share a bit.
 pub const DATABASE_BITS: u8 = 16;
 
-/// Weight ranks cover 2^4 to 2^36 bytes, in four steps for each power of two.
+/// A weight rank is an entry's size on a logarithmic scale: 2^4 to 2^36 bytes, in four steps for each power of two.
 const WEIGHT_LOG_MIN: u32 = 4;
 pub const WEIGHT_RANK_MAX: u8 = 127;
 

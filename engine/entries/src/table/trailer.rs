@@ -33,7 +33,7 @@ const _: () = assert!(
         <= u16::MAX as usize
 );
 
-/// The number of a tag record. It is valid in one store only.
+/// The index of a record in `Tags`, which stands for one tag in one shard. It is valid in one store only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordId(pub u32);
 
@@ -106,7 +106,7 @@ impl Trailer {
     }
 }
 
-/// The encoded extras of an entry.
+/// The encoded part of a trailer after the stamp: the entry's attributes and tag records.
 #[derive(Clone, Copy)]
 pub struct Extras<'a>(pub &'a [u8]);
 

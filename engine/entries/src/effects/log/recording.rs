@@ -104,8 +104,8 @@ impl Entries {
         }
     }
 
-    /// Records the value of an entry, and returns its header. Returns None if the value is compressed or cold and
-    /// `decoded` is None.
+    /// Records the value of an entry in the effect log, and returns its header. A compressed or cold value must be
+    /// passed in plain form as `decoded`, or else nothing is recorded and the result is None.
     #[inline(always)]
     pub fn record_value(
         &mut self,

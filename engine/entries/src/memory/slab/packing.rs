@@ -1,6 +1,6 @@
-//! This module squeezes the free cells out of a class's pages. Entries move from the end of the emptiest page into
-//! holes, and that page's unused end goes back to the system. Tables can only be moved by their owners, so for them
-//! the module only chooses the pages to be emptied.
+//! This module compacts the pages of a size class. Entries move from the end of the emptiest page into free cells
+//! (*holes*), and that page's unused end goes back to the system. Hash tables can only be moved by the segments that
+//! own them, so for them the module only chooses the pages to be emptied.
 
 use super::{
     CellPlace, Handle, LeavingPage, Metadata, NONE_CELL, NONE_PAGE, PageState, Slab, UNIT,
@@ -14,7 +14,7 @@ const CANDIDATES_MAX: usize = 64;
 /// The number of pages that one call of `choose_leaving_tables` checks in each size class.
 const TABLE_PAGES_MAX: usize = 1024;
 
-/// Tables are moved if their class has this many free bytes.
+/// Tables are moved if their size class has at least this many free bytes.
 const TABLE_FREE_BYTES_MIN: usize = 16 << 10;
 
 /// An entry that has been copied to another cell, and whose handle has yet to be updated.
@@ -55,7 +55,7 @@ impl Slab {
     }
 
     /// Moves up to `moves.len()` entries off the end of an almost empty page of the class, and gives that page's unused
-    /// end back. Returns the number of moves. Without any, the class has no holes left.
+    /// end back. Returns the number of moves. 0 means that no entry of the class can be moved into a free cell.
     ///
     /// # Safety
     /// The caller applies each move before the entry's handle is used. `moves` is empty for a class of tables.
@@ -159,7 +159,7 @@ impl Metadata {
             *other = self.pages[*other as usize].next;
         }
         let class = self.pages[number as usize].class;
-        // A page that becomes full keeps its link to the next.
+        // If this fills page `other`, it leaves the list but keeps its `next` link, so the search can continue from it.
         let offset = self.cell_of(slab, *other, class);
         self.pages[number as usize].used -= 1;
         self.live_bytes -= class.bytes();
