@@ -1,5 +1,5 @@
-//! This file lends memory to scripts that need more than the default limit, because aborting one that has written loses
-//! data. All interpreters of a server share one allowance.
+//! This file lends memory to scripts that need more than the default limit, because aborting a script that has written
+//! would leave its changes half done. All interpreters of a server borrow from one pool, the allowance.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ pub struct Allowance {
 
 impl Allowance {
     /// Sets the allowance to half of `bytes`, the memory that the machine would have left without any loan. The other
-    /// half is for copies and replies.
+    /// half is left for what scripts need outside Lua, such as copies of values and replies.
     pub fn set_unused_memory(&self, bytes: usize) {
         self.bytes.store(bytes / 2, Ordering::Relaxed);
     }
@@ -51,7 +51,7 @@ impl Loan {
         self.ceiling
     }
 
-    /// Lets the loan grow for the script that is running.
+    /// Sets the ceiling up to which the running script may borrow. It is higher if the script has written.
     #[inline]
     pub fn open(&mut self, has_written: bool) {
         self.ceiling = self.allowance.bytes.load(Ordering::Relaxed)

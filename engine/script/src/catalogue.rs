@@ -143,7 +143,8 @@ mod tests {
                 vec![("a", library("a", &["f"])), ("*", None), ("b", library("b", &["f"]))],
                 vec!["b"],
             ),
-            // If several libraries define the same function, the latest library wins.
+            // If libraries define the same function, the latest wins. So `c` excludes `b`, and `a` then has no
+            // conflict.
             (
                 vec![
                     ("a", library("a", &["f"])),

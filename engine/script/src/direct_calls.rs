@@ -1,4 +1,5 @@
-//! Runs the calls of a script on the stores that own their keys, which saves fetching them to its scratch store.
+//! Runs a command that a script with undeclared keys calls directly on the stores of the lanes that own its keys. Such
+//! a direct call saves fetching the keys to the script's scratch store.
 
 use ringlane_base::Slot;
 use ringlane_command::spec::Handler;
@@ -9,7 +10,7 @@ use crate::run::{Handling, Run};
 use crate::tape::{Item, Tape};
 use crate::undeclared_keys::{Needs, OnScratch};
 
-/// The stores of the lanes, during one slice of a script that has the permit.
+/// Access to the stores of the node's lanes, which a script that holds the permit gets for one time slice.
 pub trait LaneStores {
     /// Locks a slot for the script. Returns false if the slot or its store is not available now.
     fn hold(&mut self, slot: Slot) -> bool;
@@ -18,7 +19,7 @@ pub trait LaneStores {
     fn store_of(&mut self, slot: Slot) -> &mut Store;
 }
 
-/// Where a call runs.
+/// The store or stores on which a command that a script calls runs directly.
 #[derive(Clone, Copy)]
 pub enum DirectCall {
     /// The call runs on the store of this slot, which has all its keys.
@@ -28,7 +29,8 @@ pub enum DirectCall {
 }
 
 impl Run<'_> {
-    /// Locks the slots of a call. Returns None if it has to run on the scratch store.
+    /// Decides whether a command can run directly on the lanes' stores, and locks its slots for that. Returns `None` if
+    /// it has to run on the scratch store.
     pub(crate) fn plan_direct_call(
         &mut self,
         spec: &CommandSpec,
@@ -79,7 +81,8 @@ impl Run<'_> {
             if outcome != Err(CommandError::Offload) {
                 return outcome;
             }
-            // Helper threads take their values from the scratch store.
+            // The command needs a helper thread, which takes its values from the scratch store, so fetch the keys
+            // there. Undo the hits and misses of this attempt, because the command runs again.
             store.set_reads(reads);
             return self.wait_for(Needs::Keys(self.keys_of(spec, args)), spec, args);
         }

@@ -182,8 +182,8 @@ impl LaneScripts {
         Ok(())
     }
 
-    /// Restores a library from an RDB file, with a stamp older than any change. Returns false if `text` is not a
-    /// library.
+    /// Restores a library from an RDB file. It gets the oldest timestamp, so any other change of that library wins.
+    /// Returns false if `text` is not a library.
     pub fn restore_library(&mut self, text: &[u8]) -> bool {
         self.receive_library(Stamp { time_us: 1, server: 0 }, text)
     }
@@ -377,7 +377,8 @@ fn add(
         }
         None => {}
     }
-    // Redis ignores the case here, but dumps and backups of 0.2.0 may have names that differ only in case.
+    // Unlike in Redis, this comparison is case-sensitive. Dumps and backups of Ringlane 0.2.0 may have function names
+    // that differ only in case, and must still load.
     let taken = |entry: &&FunctionEntry| {
         libraries.iter().flat_map(|one| &one.functions).any(|one| one.name == entry.name)
     };

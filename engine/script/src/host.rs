@@ -76,7 +76,7 @@ pub(crate) struct Interpreter {
     by_sha1: HashMap<[u8; 40], Rc<Compiled>, RandomState>,
     /// The scripts by a fast hash of their source, so that EVAL need not compute the SHA-1.
     by_text: HashMap<u64, Rc<Compiled>, RandomState>,
-    /// The value of `Registry::removals` at the last check.
+    /// The value of `Registry::removals` when `release_removed_scripts` last ran.
     removals: u64,
     pub(crate) functions: crate::functions::LaneFunctions,
     isolation: Isolation,
@@ -97,8 +97,8 @@ impl PausedScript {
         self.state.heavy.as_ref()
     }
 
-    /// Takes the undeclared slots that the script has accessed on its lane since the last call. `None` means all slots,
-    /// and is returned only once.
+    /// Takes the undeclared slots that the script has accessed on its lane since the last call, for the caller to lock
+    /// during the pause. `None` means all slots of the lane, and is returned only once.
     pub fn take_touched(&mut self) -> Option<Vec<Slot>> {
         self.state.scope.touched.take_new()
     }
@@ -109,7 +109,7 @@ impl PausedScript {
         self.state.permission = Permission::Given;
     }
 
-    /// Checks a key that the pending command has formed from a pattern.
+    /// Checks that the script may access a key that its pending command has formed from a pattern, as SORT BY does.
     ///
     /// # Errors
     /// The script may not access the key.
@@ -164,11 +164,11 @@ pub struct LaneScripts {
     pub(crate) clocks: Clocks,
     limits: ScriptLimits,
     place: StoreKind,
-    /// See `set_user`.
+    /// The restricted user as whom new scripts run, or `None` for an unrestricted user.
     pub(crate) user: Option<Arc<User>>,
-    /// See `set_on_replica`.
+    /// Whether new scripts are refused writes, as on a Redis replica.
     is_on_replica: bool,
-    /// See `take_denied`.
+    /// The user and the denied calls of the script that has just ended, if it had any, until `take_denied` is called.
     denied: Option<Box<Rights>>,
     pub(crate) interpreter: Box<Interpreter>,
     #[allow(clippy::vec_box, reason = "each box moves into a paused script")]
@@ -182,7 +182,7 @@ pub struct LaneScripts {
     published: Vec<Published>,
     /// The updates to send to other nodes, or `None` outside a cluster.
     updates: Option<Vec<Bytes>>,
-    /// See `set_repeats`.
+    /// Whether a library change that is already applied succeeds instead of failing. See `set_repeats`.
     pub(crate) repeats: bool,
     /// The keys that the last finished script has read.
     reads: HashSet<ReadKey>,
@@ -194,7 +194,7 @@ pub struct LaneScripts {
     /// The slow commands of the last finished script.
     slow: VecDeque<SlowCommand>,
     slot_access: Rc<dyn SlotAccess>,
-    /// The keys on the scratch store on which the next scripts run, if they may use undeclared keys.
+    /// The keys that the current scratch store has so far. It is set only for scripts that may use undeclared keys.
     on_scratch: Option<OnScratch>,
     is_full: bool,
     /// The number of script and function executions.
@@ -263,7 +263,7 @@ impl LaneScripts {
         self.listeners = Some(listeners);
     }
 
-    /// Sets the watcher of the commands that scripts call, if there is one.
+    /// Sets or removes the observer that reports the commands of scripts to MONITOR.
     pub fn set_watcher(&mut self, watcher: Option<Rc<dyn Watcher>>) {
         self.watcher = watcher;
     }
@@ -273,8 +273,8 @@ impl LaneScripts {
         self.updates.get_or_insert_default();
     }
 
-    /// Sets whether the next command may repeat a library change that is already applied, which then is not an error.
-    /// Cluster clients send such a change to every primary.
+    /// Sets whether FUNCTION LOAD, DELETE and RESTORE succeed if their change is already applied. Cluster clients send
+    /// these commands to every primary, so the change may have arrived before the command.
     pub fn set_repeats(&mut self, repeats: bool) {
         self.repeats = repeats;
     }
@@ -324,7 +324,8 @@ impl LaneScripts {
         self.is_on_replica = is_on_replica;
     }
 
-    /// Takes the rights of the script that has just ended, if some of its calls were denied.
+    /// Takes the user and the denied calls of the script that has just ended, for ACL LOG. Returns `None` if no call
+    /// was denied.
     pub fn take_denied(&mut self) -> Option<Box<Rights>> {
         self.denied.take()
     }
@@ -340,7 +341,8 @@ impl LaneScripts {
         self.on_scratch = Some(on_scratch);
     }
 
-    /// Sets whether the lanes lack memory, which a scratch store cannot tell. This lasts until `set_store_kind`.
+    /// Sets whether the lanes are out of memory, so that a script on a scratch store gets OOM errors although that
+    /// store is not full itself. `set_store_kind` clears the flag.
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
     }
@@ -422,7 +424,8 @@ impl LaneScripts {
         self.called.fill(CommandStats::default());
     }
 
-    /// Takes the keys that the last script read. They are recorded only if a client uses tracking. See `READS_MAX`.
+    /// Takes the keys that the last script read. They are recorded only if a client uses CLIENT TRACKING. A set of
+    /// `READS_MAX` keys or more may be incomplete.
     pub fn take_reads(&mut self) -> HashSet<ReadKey> {
         std::mem::take(&mut self.reads)
     }
@@ -475,8 +478,8 @@ impl LaneScripts {
         self.paused_count
     }
 
-    /// Resumes a script whose slots have stayed locked. If its pending command has run elsewhere, `answer` is that
-    /// command's result and its duration in ticks.
+    /// Resumes a paused script, whose slots the caller has kept locked. If the script waits for a command, `answer` is
+    /// that command's result and its duration in clock ticks. Without an answer, the command is retried here.
     ///
     /// # Errors
     /// The script's error, or `CommandError::Offload` if it has paused again (see `take_paused`).
@@ -569,7 +572,7 @@ impl LaneScripts {
         self.runs -= 1;
     }
 
-    /// Sets the script and its interpreter aside for `take_paused`, and gives the lane another interpreter.
+    /// Keeps the script and its interpreter for `take_paused`, and gives the lane another interpreter.
     fn pause(&mut self, name: String, style: Style, state: RunState) -> CommandError {
         let mut spare = self.spares.pop().unwrap_or_default();
         spare.set_limits(self.limits);
@@ -586,7 +589,7 @@ impl LaneScripts {
         }
     }
 
-    /// Writes the reply of a script that has ended, or sets aside one that has paused.
+    /// Writes the reply of a script that has ended, or keeps one that has paused for `take_paused`.
     fn stopped(
         &mut self,
         name: String,
@@ -612,7 +615,8 @@ impl LaneScripts {
                         Err(error_reply(failure, &name))
                     }
                 };
-                // The code that sends an error to a client counts it.
+                // A command's error that becomes the script's reply is counted when it is sent to the client. Remove it
+                // from the script's counts, or it would be counted twice.
                 if let Err(error) = &answered
                     && vm.ended_with_error_of_command()
                 {
@@ -685,7 +689,8 @@ impl LaneScripts {
                 self.registry.mark_used(&script);
                 return Ok(compiled);
             }
-            // The script was removed from the registry and added again since the last check.
+            // The script was removed from the registry and added again since `release_removed_scripts` last ran. The
+            // compiled code belongs to the removed entry, so release it and compile again.
             self.release_removed_scripts();
             return self.cache_compiled(script, compiled.flags, None);
         }
@@ -880,8 +885,8 @@ impl LaneScripts {
         self.stopped(name.to_owned(), style, outcome, state, context.reply)
     }
 
-    /// Returns the keys and slots that a script with these declared keys may access. `routed` is the first key, if it
-    /// has already been hashed.
+    /// Returns the keys and slots that a script with these declared keys may access. `routed` has the slot of the first
+    /// key, if that has already been computed.
     fn scope(&self, keys: &[&[u8]], routed: Option<RoutedKey>, declares_keys: bool) -> KeyScope {
         let can_lock_more = self.place == StoreKind::Lane || self.on_scratch.is_some();
         let mut scope = KeyScope {
@@ -953,7 +958,7 @@ impl Interpreter {
     }
 }
 
-/// Retries a script's pending command, now that its `Needs` are met.
+/// Retries a script's pending command, now that the caller has provided what it waited for (`Needs`).
 fn call_again(run: &mut Run<'_>, called: &HeavyCall, clocks: Clocks) -> Result<Tape, CommandError> {
     let mut tape = Tape::default();
     run.call(&called.words(), &mut tape, clocks).map(|()| tape)

@@ -13,7 +13,8 @@ use crate::vm::{LibraryState, Vm};
 /// that has been idle longest starts afresh.
 pub const IDLE_USERS_MAX: usize = 64;
 
-/// A restricted user with the version that created it, or None for the unrestricted users.
+/// Identifies whose state it is: a restricted user's id and `User::created_version`, which tells a recreated user from
+/// the deleted one. `None` stands for all unrestricted users.
 type Owner = Option<(UserId, u64)>;
 
 struct Idle {

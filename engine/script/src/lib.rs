@@ -19,8 +19,8 @@
 //! | `codec/` | cjson, cmsgpack, struct |
 //! | `vm/` | the interpreter, and all of the crate's unsafe code |
 //!
-//! The unsafe code around Lua is in `engine/script/src/vm`. Its stack frames own nothing that a Lua error could skip
-//! dropping.
+//! The unsafe code around Lua is in `engine/script/src/vm`. A Lua error uses `longjmp`, which skips destructors, so the
+//! stack frames there own nothing that must be dropped.
 
 mod allowance;
 pub mod codec;

@@ -6,8 +6,8 @@ use ringlane_base::Database;
 use crate::tape::Tape;
 use crate::undeclared_keys::DatabaseKey;
 
-/// The most keys that are prefetched with the requested one. Their values may be copied, up to 16 KiB each, within one
-/// turn of a lane.
+/// The most keys that are prefetched with the requested one. It is small because a lane may have to copy all their
+/// values, of up to 16 KiB each, in one turn.
 const KEYS_AHEAD_MAX: usize = 64;
 /// The most listed keys that a script may skip between two fetches and still get prefetching.
 const KEYS_SKIPPED_MAX: usize = 512;
@@ -25,7 +25,8 @@ impl Listing {
         Self { database, reply: reply.clone(), next: 0 }
     }
 
-    /// Returns the keys that follow `key` in the reply, or none if `key` is not shortly after the current position.
+    /// Returns the keys to prefetch, which are those that follow `key` in the reply, and moves the position past `key`.
+    /// Returns none if `key` is not found shortly after the current position.
     pub fn keys_after(&mut self, (database, key): &DatabaseKey) -> Vec<DatabaseKey> {
         let rest = &self.reply.items[self.next..];
         let mut near = rest.iter().take(KEYS_AHEAD_MAX + KEYS_SKIPPED_MAX);

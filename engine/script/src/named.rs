@@ -85,8 +85,8 @@ fn name_of_keys<'a>(tokens: &[Token<'a>]) -> Option<&'a [u8]> {
     is_free.then_some(keys)
 }
 
-/// Returns whether a script can access only the keys in KEYS. A single token is not a script but the name of an unknown
-/// one, so it gives false.
+/// Returns whether a script can access only the keys in KEYS. Callers may also pass a SHA-1 or a function name instead
+/// of source code, so a text of a single token gives false.
 pub fn declares_all_keys(text: &[u8]) -> bool {
     let Some(tokens) = tokens(text).filter(|tokens| tokens.len() > 1) else { return false };
     KeyAnalysis { tokens: &tokens, keys: b"KEYS", locals: HashSet::new() }.uses_only_declared_keys()
@@ -386,7 +386,8 @@ impl<'a> KeyAnalysis<'a> {
         let is_key = |position: usize| arguments.get(position).is_some_and(|it| self.is_key(it));
         has_static_key_positions(spec, &words)
             && spec.key_positions(words.len(), |index| words[index]).all(is_key)
-            // The last argument may expand to several values.
+            // Lua may expand the last argument to several values, as in `unpack(ARGV)`. If those would be keys, it must
+            // come from KEYS too.
             && (!takes_keys_at_its_end(spec) || arguments.last().is_none_or(|it| self.is_key(it)))
             && (spec.keys == Keys::None || words.len() > 1)
     }

@@ -13,7 +13,8 @@ use crate::flags::{self, ScriptFlags};
 use crate::registry::Registry;
 use crate::tape::Tape;
 
-/// Whether a command runs a script with the `no-writes` flag. `store` is not accessed.
+/// Returns whether a command runs a script read-only, because of the `no-writes` flag or as an `_RO` command. `store`
+/// is needed only to build a `Context`, and is not accessed.
 pub fn writes_nothing(
     registry: &Arc<Registry>,
     spec: &CommandSpec,

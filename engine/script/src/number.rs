@@ -40,8 +40,8 @@ pub fn exact_integer(value: f64) -> Option<i64> {
     (exact && (integer != 0 || value.is_sign_positive())).then_some(integer)
 }
 
-/// Appends a Lua number as a command argument. Like a score, it takes the shortest form that round-trips, but NaN keeps
-/// its sign.
+/// Appends a Lua number as a command argument. It is formatted like a sorted set's score, in the shortest form that
+/// round-trips, except that NaN keeps its sign.
 pub fn write_argument(out: &mut Vec<u8>, value: f64) {
     if value.is_nan() && value.is_sign_negative() {
         out.push(b'-');

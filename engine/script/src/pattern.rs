@@ -6,8 +6,8 @@
 const STEPS_PER_TIME_CHECK: usize = 10_000;
 /// A match that takes at most this many steps needs no dry run.
 const UNCHECKED_STEPS_MAX: usize = 100_000;
-/// A match may take this many steps, plus `STEPS_PER_BYTE_MAX` for each byte searched. Lua's own matcher cannot be
-/// paused, and takes about 100 ms for them.
+/// A match is refused if it takes more than this many steps, plus `STEPS_PER_BYTE_MAX` for each byte searched. This
+/// many steps block the lane for about 100 ms in Lua's own matcher, which cannot be paused.
 const STEPS_MAX: usize = 1 << 25;
 const STEPS_PER_BYTE_MAX: usize = 16;
 
@@ -68,7 +68,7 @@ pub fn dry_run<Why>(
     }
 }
 
-/// Returns whether matching this pattern against `subject` bytes is certain to be fast and to recurse little.
+/// Returns whether matching this pattern against a text of `subject` bytes is certain to be fast and to recurse little.
 fn is_cheap(subject: usize, pattern: &[u8], what: Use) -> bool {
     let mut cost = (subject + 1).saturating_mul(pattern.len() + 1);
     if what != Use::Plain {
@@ -137,7 +137,7 @@ impl<Why> Matcher<'_, Why> {
         for at in start..self.subject.len() {
             let pairs = self.subject[at..].iter().zip(self.pattern);
             let same = pairs.take_while(|(one, other)| one == other).count();
-            // Lua compares a machine word at a time.
+            // Lua compares a machine word at a time, so eight equal bytes cost one step.
             self.charge(1 + same / 8)?;
             if same == self.pattern.len() {
                 break;

@@ -50,7 +50,7 @@ pub fn sha1_hex(text: &[u8]) -> [u8; 40] {
 pub struct Script {
     pub sha1: [u8; 40],
     pub text: Box<[u8]>,
-    /// See `mentions_publish`.
+    /// Whether the source contains the word PUBLISH, ignoring case.
     pub may_publish: bool,
     /// Whether the script came from SCRIPT LOAD, and so stays until SCRIPT FLUSH.
     loaded: AtomicBool,
@@ -83,7 +83,7 @@ pub struct Registry {
     /// Increases whenever the libraries change.
     libraries_version: AtomicU64,
     pub evicted: AtomicU64,
-    /// Identifies this server in the stamps of its changes.
+    /// This node's id in the `Stamp` of each library change that it makes. It breaks ties between equal times.
     server: u64,
 }
 
@@ -314,7 +314,7 @@ impl Registry {
         self.read().catalogue.updates().map(ScriptUpdate::to_bytes).collect()
     }
 
-    /// Forgets all libraries as if they had never been loaded, so that no other server deletes its own.
+    /// Removes all libraries without recording a deletion, which would spread to other nodes and delete theirs too.
     pub fn forget_libraries(&self) {
         let mut contents = self.write();
         contents.catalogue = LibraryCatalogue::default();

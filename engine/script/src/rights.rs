@@ -10,7 +10,8 @@ use ringlane_command::{CommandError, CommandSpec};
 /// The most denied calls of one run that are kept for ACL LOG.
 pub const DENIALS_MAX: usize = 32;
 
-/// The rights of one run. They are those that its user had when it began, because a script is atomic.
+/// The ACL rights of one script execution, and its denied calls. A script is atomic, so it keeps the rights that its
+/// user had when it began.
 pub struct Rights {
     user: Arc<User>,
     denials: Vec<Denial>,
@@ -67,7 +68,8 @@ impl Rights {
     }
 }
 
-/// Checks the keys that a command forms from patterns. As in Valkey, ACL LOG does not show a refusal.
+/// Checks that the user may read the keys that a command forms from patterns. As in Valkey, a refusal is not recorded
+/// in ACL LOG.
 ///
 /// # Errors
 /// The command is a SORT with BY or GET, and the user may not read all keys.

@@ -43,7 +43,8 @@ pub enum StoreKind {
 #[derive(Debug)]
 pub struct KeyScope {
     pub place: StoreKind,
-    /// The declared keys on a scratch store. On a lane's store, `slots` has their slots instead. Both are sorted.
+    /// The declared keys, if the script runs on a scratch store. If it runs on a lane's store, this is empty and
+    /// `slots` has their slots instead. Both lists are sorted.
     pub keys: Vec<Box<[u8]>>,
     pub slots: SmallVec<[Slot; 8]>,
     /// Whether the lane owns all slots.
@@ -67,11 +68,11 @@ pub trait Listeners {
     /// Returns the number of subscribers that would receive a message, as far as this lane knows.
     fn count(&self, channel: &[u8], sharded: bool) -> u32;
 
-    /// Whether any client uses tracking, so that the keys which scripts read must be recorded.
+    /// Whether any client uses CLIENT TRACKING, so that the keys which scripts read must be recorded.
     fn has_tracking_clients(&self) -> bool;
 }
 
-/// An observer of the commands that scripts call.
+/// An observer that records the commands that scripts call, for MONITOR.
 pub trait Watcher {
     /// Records a command that has run in `database`.
     fn called(&self, database: Database, args: &[&[u8]]);
@@ -86,7 +87,7 @@ pub trait Watcher {
 pub struct CallMetricsOptions {
     /// Whether latencies are recorded.
     pub latencies: bool,
-    /// A command is slow if it takes at least this many ticks.
+    /// A command is slow if it takes at least this many clock ticks (`Clocks::ticks`).
     pub slow_ticks: u64,
     /// The most slow commands that are kept for one script. Older ones are dropped.
     pub slow_max: usize,
@@ -101,7 +102,8 @@ impl Default for CallMetricsOptions {
 /// The most messages that scripts may publish in one turn of a lane.
 pub const PUBLISHED_MAX: usize = 10_000;
 
-/// The most calls that are recorded for a script that may have to restart. Further calls are counted twice.
+/// The most entries in `RunState::calls`. If the script restarts, calls beyond these cannot be subtracted from the
+/// command statistics, and so are counted twice.
 const CALLS_NOTED_MAX: usize = 10_000;
 
 /// A command that a script has called, and that must wait or run elsewhere.
@@ -136,21 +138,22 @@ pub struct RunState {
     /// Whether a write command has started.
     pub wrote: bool,
     pub permission: Permission,
-    /// The value of `Watcher::recorded_calls` when the script began.
+    /// The value of `Watcher::recorded_calls` when the script began. If the script restarts, the later calls are
+    /// discarded, so that MONITOR does not show them twice.
     pub watched_calls_at_start: usize,
-    /// The script's hits and misses before it had the permit. `calls` has the id and ticks of each command in that
-    /// time. A restart subtracts both from the statistics.
+    /// The script's keyspace hits and misses before it had the permit, and in `calls` the id and duration of each
+    /// command in that time. If it must restart to wait for the permit, both are subtracted from the statistics.
     pub reads: Reads,
     pub calls: Vec<(u16, u64)>,
     /// The script's commands for the slow log.
     pub slow: VecDeque<SlowCommand>,
-    /// The script waits for this command, which runs elsewhere.
+    /// The command for which the script is paused, because it must wait or run elsewhere.
     pub heavy: Option<HeavyCall>,
-    /// The reply to the script's last SCAN or KEYS across lanes.
+    /// The reply to the script's last SCAN or KEYS across lanes, from which keys are prefetched.
     pub(crate) listing: Option<Box<Listing>>,
     /// Counts the errors that the script's commands have returned.
     pub errors: ErrorCodes,
-    /// The keys that the script has read, if any client uses tracking.
+    /// The keys that the script has read, if any client uses CLIENT TRACKING.
     pub read_keys: Option<HashSet<ReadKey>>,
 }
 
@@ -160,7 +163,8 @@ pub const READS_MAX: usize = 1 << 14;
 /// A key that a script has read.
 pub type ReadKey = (Database, Bytes);
 
-/// One run of a script, from one pause to the next.
+/// What a script needs to call commands. It is built anew each time the script starts or resumes, and only `state`
+/// survives a pause.
 pub struct Run<'a> {
     pub store: &'a mut Store,
     pub limits: HandlerLimits,
@@ -173,8 +177,8 @@ pub struct Run<'a> {
     pub slot_access: &'a dyn SlotAccess,
     /// The contents of the scratch store, if a script with undeclared keys runs on one.
     pub on_scratch: Option<&'a OnScratch>,
-    /// The stores on which a script with undeclared keys may run its calls directly. `direct_call` says where the
-    /// current call runs.
+    /// The lanes' stores, on which a script with undeclared keys may run commands directly instead of fetching their
+    /// keys to its scratch store. `direct_call` is set if the current command runs that way.
     pub lane_stores: Option<&'a mut dyn LaneStores>,
     pub direct_call: Option<DirectCall>,
     /// Whether the lanes whose values are on the scratch store are out of memory.
@@ -182,7 +186,7 @@ pub struct Run<'a> {
     pub state: RunState,
 }
 
-/// Clients recognise this error by its whole text.
+/// Clients recognise this error by its whole text, so the wording must not change.
 pub const READ_ONLY_REPLICA: CommandError =
     CommandError::Fixed("READONLY You can't write against a read only replica.");
 const NOT_FROM_SCRIPT: CommandError =
@@ -195,8 +199,8 @@ impl Run<'_> {
     /// Runs a command that a script calls, and writes its reply to the tape.
     ///
     /// # Errors
-    /// The command's error, worded as in Redis, or `CommandError::Offload` if the command now waits in
-    /// `RunState::heavy`.
+    /// The command's error, worded as in Redis, or `CommandError::Offload` if the script must pause for the command,
+    /// which is then saved in `RunState::heavy`.
     pub fn call(
         &mut self,
         slices: &[&[u8]],
@@ -226,7 +230,7 @@ impl Run<'_> {
         }
     }
 
-    /// Records a command that took `ticks` in the statistics and, if it was slow, for the slow log.
+    /// Records a command in the statistics and, if it was slow, for the slow log. `ticks` is its duration.
     #[inline]
     pub fn count(
         &mut self,
@@ -255,7 +259,8 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether the script may still have to restart.
+    /// Returns whether the script may still have to restart, which happens if it needs the permit while another command
+    /// holds it.
     #[inline]
     fn may_restart(&self) -> bool {
         self.state.scope.uses_undeclared_keys && self.state.permission == Permission::None
@@ -450,7 +455,8 @@ impl Run<'_> {
             if outcome != Err(CommandError::LooksUp) {
                 return outcome;
             }
-            // These lookups fit in one turn, because the handler would otherwise have asked to be offloaded.
+            // The handler needs the values of the formed keys. They are few enough to look up in one turn, because it
+            // would otherwise have returned `CommandError::Offload`.
             while let Some(index) = lookups.next() {
                 let field = lookups.name(index, &mut name);
                 let key = self.store.key(database, &name);
@@ -467,7 +473,8 @@ impl Run<'_> {
                 if (self.store.has_values_to_fetch() && self.store.fetch_len(&key).is_some())
                     || (has_stubs && self.store.has_stub(&key))
                 {
-                    // The lanes look the keys up, and can wait for the disk meanwhile.
+                    // The value must be fetched first, which cannot be done here. Offload the command, so that the
+                    // lanes do the lookups and can wait for the disk.
                     return Err(CommandError::Offload);
                 }
                 let found = look_up(self.store, &key, field.map(|field| &field[..]));
@@ -527,7 +534,7 @@ impl Run<'_> {
                 let count = self.listeners.map_or(0, |them| them.count(channel, sharded));
                 reply.integer(i64::from(count));
             }
-            // The script waits until the lanes have answered.
+            // These commands need answers from the other lanes, so the script pauses until it has them.
             (ServeCommand::Info | ServeCommand::Pubsub, _) if self.listeners.is_some() => {
                 return self.wait_for(Needs::Time, spec, args);
             }

@@ -1,7 +1,7 @@
 //! Defines the tape, a flat representation of the values that pass between Lua and commands. It is a list of items
-//! whose strings share one buffer. A handler's reply is written to a tape and converted to Lua values only
-//! afterwards, when nothing is left to drop, because a Lua error jumps over Rust frames. This module does not
-//! depend on Lua.
+//! whose strings share one buffer. A handler's reply is written to a tape and converted to Lua values only afterwards,
+//! when the handler has returned, because a Lua error uses `longjmp` and would skip its destructors. This module does
+//! not depend on Lua.
 
 use std::sync::OnceLock;
 
@@ -38,8 +38,8 @@ pub enum Item {
     Set(usize),
     /// A map with this number of pairs, followed by alternating keys and values.
     Map(usize),
-    /// This and the next three variants are headers whose shape depends on the protocol. See the methods of `Reply`
-    /// with the same names.
+    /// This and the next three variants are headers whose shape differs between RESP2 and RESP3. See the methods of
+    /// `Reply` with the same names.
     Pairs(usize),
     Pair,
     Parts(usize),

@@ -1,7 +1,7 @@
-//! Supports scripts that may use undeclared keys. Such a script runs on its lane like any other while the slots
-//! that it uses belong to that lane and are unlocked, and it takes the permit before its first write. When it needs
-//! more, it is paused and continues on a scratch store, to which keys are fetched as it uses them. This module
-//! reports what a script needs before a command can run, and the caller provides it.
+//! Supports scripts that may use undeclared keys. Such a script runs on its lane like any other while the slots that it
+//! uses belong to that lane and are unlocked, and it takes the permit before its first write. When it needs any other
+//! slot, it is paused and continues on a scratch store, to which keys are fetched as it uses them. This module reports
+//! what a script needs before a command can run, and the caller provides it.
 
 use std::collections::{HashMap, HashSet};
 
@@ -21,13 +21,14 @@ pub type DatabaseKey = (Database, Box<[u8]>);
 pub enum Needs {
     /// The command would block the lane for too long, so it runs elsewhere.
     Time,
-    /// The cold values of the command's keys, on the script's own lane.
+    /// The command's keys are on the script's own lane, but their cold values must first be read from the disk.
     Values,
     /// These keys must be fetched to a scratch store.
     Keys(Vec<DatabaseKey>),
-    /// All slots of all lanes, because the command works on whole databases or forms keys from patterns.
+    /// All slots of all lanes must be locked, because the command works on whole databases or forms keys from patterns.
     Everything,
-    /// The permit, which another command holds. The script has changed nothing, so it restarts.
+    /// The script needs the permit, which another command holds. It has changed nothing yet, so it is aborted and later
+    /// restarted from the beginning.
     Permit,
 }
 
@@ -99,7 +100,7 @@ impl Touched {
     }
 }
 
-/// Whether a run holds the permit.
+/// Whether a script holds the permit to use undeclared keys, and who releases it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
     None,
@@ -113,9 +114,9 @@ pub enum Permission {
 #[derive(Default)]
 pub struct OnScratch {
     keys: HashMap<Database, HashSet<Box<[u8]>>>,
-    /// The slots of all lanes are locked.
+    /// Whether the slots of all lanes are locked for the script.
     pub has_all_slots: bool,
-    /// Whether some keys were fetched without their cold values.
+    /// Whether some keys were fetched as stubs, that is, without their values, which are cold and have stayed on disk.
     pub has_stubs: bool,
 }
 
@@ -217,8 +218,8 @@ impl Run<'_> {
         keys
     }
 
-    /// Returns what a command needs if the lane's own unlocked slots are not enough. Marks the slots that it can use as
-    /// touched.
+    /// Returns what a command needs if the lane's own unlocked slots are not enough. Adds the undeclared slots that it
+    /// can use to `KeyScope::touched`, so that they are locked if the script pauses.
     fn needs_on_lane(
         &mut self,
         spec: &CommandSpec,
@@ -242,7 +243,7 @@ impl Run<'_> {
         None
     }
 
-    /// Remembers the reply to a call that has run on the lanes, if it lists keys.
+    /// Remembers the reply to a SCAN or KEYS that has run on the lanes, so that the listed keys can be prefetched.
     pub(crate) fn note_listing(&mut self, call: &HeavyCall, reply: &Tape) {
         if matches!(call.spec.merge, Merge::Cursor | Merge::SpreadJoin) {
             self.state.listing = Some(Box::new(Listing::new(call.database, reply)));
@@ -250,7 +251,7 @@ impl Run<'_> {
     }
 
     /// Returns what a command needs before it can run on the scratch store, including keys that are worth prefetching.
-    /// Plans a direct call instead if possible.
+    /// If the command can run directly on the lanes' stores instead, sets `direct_call` and returns `None`.
     fn needs_on_scratch(
         &mut self,
         spec: &CommandSpec,

@@ -4,14 +4,15 @@
 //! | kind 1 | for libraries, the stamp of the change: time 8, server 8 | source or name |
 //! ```
 //!
-//! Scripts need no stamp. A script is identified by its SHA-1, so one never replaces another.
+//! The numbers are sizes in bytes. Scripts need no stamp. A script is identified by its SHA-1, so one never replaces
+//! another.
 
 use bytes::Bytes;
 
 /// The time of a library change and the server that made it. Stamps are unique, and the later one wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
-    /// The wall clock time, but later than every change that the node had received.
+    /// The wall clock time, raised if necessary to be later than every change that the node knew of.
     pub time_us: u64,
     pub server: u64,
 }

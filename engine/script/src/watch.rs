@@ -12,7 +12,8 @@ pub struct Clocks {
     pub cpu_ns: fn() -> u64,
     /// Unix time, in microseconds.
     pub wall_us: fn() -> u64,
-    /// A counter that is cheap to read, for the length of slices.
+    /// A constant-rate counter that is cheap to read, such as the CPU's time-stamp counter. It times slices and
+    /// commands.
     pub ticks: fn() -> u64,
     /// Logs a script's message at a Redis log level, from 0 (debug) to 3 (warning).
     pub log: fn(u8, &[u8]),
@@ -25,7 +26,8 @@ pub struct TimeLimits {
     pub cpu_ns: u64,
     /// The most Lua instructions, checked in steps of `INSTRUCTIONS_PER_TIME_CHECK`.
     pub instructions: u64,
-    /// Ticks after which a script is paused, so that the lane can serve other clients.
+    /// The length of a slice, in units of `Clocks::ticks`. After it, a script is paused so that the lane can serve
+    /// other clients.
     pub slice_ticks: u64,
 }
 
@@ -83,8 +85,8 @@ impl Watch {
         self.limits = limits;
     }
 
-    /// Resets the counters for a new script. Returns whether the previous script was aborted, in which case the hook
-    /// still fires at every instruction.
+    /// Resets the counters for a new script. Returns whether the previous script was aborted. If so, Lua's hook still
+    /// fires at every instruction, and the caller must restore its normal interval.
     pub fn begin(&mut self, pausable: bool) -> bool {
         self.pausable = pausable;
         self.begun_ns = None;
@@ -157,7 +159,7 @@ impl Watch {
 
     /// Starts a new slice when the script resumes.
     pub fn resume(&mut self) {
-        // The CPU clock takes a system call, and no time limit ends a script that has written.
+        // Reading the CPU clock costs a system call. Skip it for a script that has written, which has no time limit.
         self.begun_ns = (!self.wrote).then(self.clocks.cpu_ns);
         self.slice_begun = Some((self.clocks.ticks)());
     }

@@ -163,7 +163,7 @@ impl Encoder<'_> {
     }
 
     fn number(&mut self, value: f64) -> Option<()> {
-        // Small integers take a fast path, which gives the same output below 10^precision.
+        // Integers below this take a fast path. With a precision of 10 digits or more, it prints the same as `%g`.
         const SHORT: f64 = 1e9;
         if !value.is_finite() {
             match self.options.encode_invalid_numbers {

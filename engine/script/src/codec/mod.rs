@@ -1,5 +1,5 @@
-//! Implements the libraries cjson, cmsgpack and struct for scripts. Each function reads its arguments from one tape
-//! and writes its results to another, so none depends on Lua.
+//! Implements the libraries cjson, cmsgpack and struct for scripts. Each function reads its arguments from one `Tape`
+//! (a flat list of values) and writes its results to another, so none depends on Lua.
 
 pub mod json;
 pub mod msgpack;
@@ -79,8 +79,8 @@ impl Scratch {
         Fault::Argument(argument)
     }
 
-    /// Returns an argument as a number, converting a numeric string. Each argument must occupy a single item of the
-    /// tape.
+    /// Returns the argument at a 1-based position as a number, converting a numeric string. The position indexes
+    /// `input` directly, so no earlier argument may have nested values.
     ///
     /// # Errors
     /// The argument is missing or not numeric.

@@ -7,7 +7,7 @@ use crate::tape::Item;
 
 /// The widest integer, in bytes.
 const INTEGER_BYTES_MAX: usize = 32;
-/// The alignment of `!` without a number.
+/// The alignment that the format option `!` sets if no number follows it.
 const ALIGNMENT_DEFAULT: usize = 8;
 
 /// A parser of format strings, with the current byte order and alignment.

@@ -1,5 +1,6 @@
-//! Detects and aborts a script that runs too long. Hooks count Lua instructions, and native work reports itself
-//! through `Watch::after_work`. As everywhere in `vm`, nothing that must be dropped is held while Lua is called.
+//! Detects and aborts a script that runs too long. A Lua hook counts instructions, and functions written in Rust report
+//! their work through `Watch::after_work`. As everywhere in `vm`, nothing that must be dropped is held while Lua is
+//! called.
 
 use std::ptr;
 
@@ -10,7 +11,8 @@ use super::natives::raise_table;
 use super::{Bridge, memory};
 use crate::watch::{AbortReason, INSTRUCTIONS_PER_TIME_CHECK};
 
-/// The address of this static is the bridge's key in Lua's registry, for functions without upvalues.
+/// The address of this static is the key under which Lua's registry holds the pointer to the `Bridge`. It serves code
+/// such as the hook, which cannot get that pointer from an upvalue.
 static BRIDGE_KEY: u8 = 0;
 
 /// Stores the bridge's address in Lua's registry.
@@ -54,7 +56,8 @@ unsafe extern "C-unwind" fn hook(state: *mut lua_State, _: *mut lua_Debug) {
     unsafe {
         let bridge = ptr::from_mut(stored_bridge(state));
         let step = ffi::lua_gethookcount(state);
-        // A check forced by `request_time_check` follows native work, so it counts as a full interval.
+        // A step of 1 means that `request_time_check` forced this check after slow work outside Lua. Count that work as
+        // a full interval of instructions.
         let done = if step == 1 { INSTRUCTIONS_PER_TIME_CHECK } else { step };
         let mut abort_reason = (*bridge).watch.after_instructions(done);
         if abort_reason.is_none() && memory::wants_collection(state) {
@@ -96,7 +99,8 @@ pub unsafe fn collect(state: *mut lua_State, bridge: *mut Bridge) -> Option<Abor
     None
 }
 
-/// Raises the error for a limit that was exceeded in code that could not raise errors.
+/// Raises the error that aborts the script, if a time check has recorded a reason. It is called after code, such as a
+/// codec, that checks the limits but cannot raise Lua errors itself.
 ///
 /// # Safety
 /// The requirements of `raise_message` apply.
@@ -127,8 +131,8 @@ pub unsafe fn count_work(state: *mut lua_State, bridge: *mut Bridge, instruction
 /// instead of raising an error.
 ///
 /// # Safety
-/// The requirements of `fiber::pause` apply. The caller may keep using the tapes of results and of the last reply,
-/// because resuming from this pause does not write to them.
+/// The requirements of `fiber::pause` apply. The caller may keep using `Bridge::result`, `Bridge::scratch` and
+/// `Bridge::reply`, because resuming from this pause does not write to them.
 pub unsafe fn pause_after(bridge: *mut Bridge, instructions: usize) -> Option<AbortReason> {
     // SAFETY: the caller guarantees that pausing is allowed. The bridge lives as long as its state.
     unsafe {

@@ -1,6 +1,6 @@
-//! Replaces some functions of Lua's base libraries. The replacements respect protected tables, refuse bytecode,
-//! produce the same random numbers as Redis, and do a bounded amount of work. As everywhere in `vm`, nothing that
-//! must be dropped is held while Lua is called.
+//! Replaces some functions of Lua's base libraries. The replacements respect the sandbox's read-only (protected)
+//! tables, refuse bytecode, produce the same random numbers as Redis, and do a bounded amount of work. As everywhere in
+//! `vm`, nothing that must be dropped is held while Lua is called.
 
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
@@ -23,7 +23,7 @@ pub unsafe fn raise_readonly(state: *mut lua_State) -> i32 {
     }
 }
 
-/// `__newindex` of protected tables.
+/// `__newindex` of the sandbox's read-only proxy tables, which raises an error for any write.
 pub unsafe extern "C-unwind" fn refuse_write(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua.
     unsafe {
@@ -47,7 +47,7 @@ pub unsafe extern "C-unwind" fn missing_global(state: *mut lua_State) -> i32 {
     }
 }
 
-/// Returns whether the value is a read-only proxy. If so, pushes the real table.
+/// Returns whether the value is one of the sandbox's read-only proxies. If so, pushes the real table behind it.
 ///
 /// # Safety
 /// The caller must have been called by Lua, `index` must be absolute, and the stack must have room for two values.
@@ -112,8 +112,8 @@ pub unsafe extern "C-unwind" fn protected_call(state: *mut lua_State) -> i32 {
 }
 
 /// `xpcall(function, handler)`. The handler runs after the stack has unwound. Otherwise an error from the time limit's
-/// hook would run the handler with hooks disabled, and it could loop forever. Scripts lose nothing, because they cannot
-/// inspect the stack anyway.
+/// hook would run the handler with hooks disabled, and it could loop forever. The handler misses nothing, because
+/// scripts have no `debug` library with which to inspect the stack.
 pub unsafe extern "C-unwind" fn handled_call(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua, and only Lua's stack is accessed.
     unsafe {

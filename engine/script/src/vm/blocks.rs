@@ -1,5 +1,6 @@
 //! Allocates the memory blocks of a Lua state from the global allocator, with a cache of small blocks that Lua has
-//! freed. Each run of a script creates a few tables and strings, and the collector frees hundreds at a time.
+//! freed. The cache helps because each run of a script creates a few tables and strings, and the collector frees
+//! hundreds at a time.
 
 use std::alloc::{self, Layout};
 use std::ptr;
@@ -8,8 +9,8 @@ use std::ptr;
 const ALIGNMENT: usize = 16;
 /// The largest block size that is cached for reuse.
 const SMALL_BYTES_MAX: usize = 128;
-/// The most bytes of freed blocks that are kept for reuse. Further ones are released. A sanitizer has to see each block
-/// freed.
+/// The most bytes of freed blocks that are kept for reuse. Further ones are released. Sanitizer builds keep none, so
+/// that a use after free is detected.
 const CACHED_BYTES_MAX: usize =
     if cfg!(all(feature = "sanitizer", not(test))) { 0 } else { 128 << 10 };
 

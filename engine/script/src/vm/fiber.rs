@@ -1,5 +1,5 @@
-//! Runs a script on its own stack, so that it can be paused anywhere and resumed later. Unlike Lua's coroutines,
-//! this also works inside a `pcall` or a C function. Lua's errors jump only within that stack.
+//! Runs a script on its own stack (a fiber), so that it can be paused anywhere and resumed later. Unlike Lua's
+//! coroutines, this also works inside a `pcall` or a C function. Lua's errors jump only within that stack.
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};

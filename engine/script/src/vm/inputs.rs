@@ -1,6 +1,6 @@
-//! Passes the keys and arguments of a run to Lua as tables. A function gets new tables, because its library may
-//! keep them. A script cannot keep anything, so it gets the refilled KEYS and ARGV of the previous run, provided
-//! that they are indistinguishable from new tables.
+//! Passes the keys and arguments of a run to Lua as tables. A function gets new tables, because its library may keep
+//! them. An EVAL script cannot keep anything, so the KEYS and ARGV tables of the previous run are refilled for it,
+//! provided that they are then indistinguishable from new tables.
 
 use std::ffi::{c_int, c_void};
 use std::ptr;
@@ -9,7 +9,8 @@ use mlua_sys::{self as ffi, lua_State};
 
 use super::stack;
 
-/// The layout of a table in Lua 5.1's `lobject.h`. Lua's API can reveal a table's shape only by iterating over it.
+/// The layout of a table in Lua 5.1's `lobject.h`. It lets `is_array` check cheaply that KEYS or ARGV can be reused.
+/// With Lua's API, that would take an iteration over the table.
 #[repr(C)]
 struct Table {
     next: *const c_void,
@@ -29,7 +30,7 @@ pub struct Inputs {
     /// Registry references to the table of globals and to the two names, which Lua would otherwise hash for each run.
     globals: i32,
     names: [i32; 2],
-    /// `Table::node` of a new table.
+    /// The address of Lua's dummy node, which is `Table::node` of every table without a hash part.
     no_fields: *const c_void,
 }
 

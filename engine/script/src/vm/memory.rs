@@ -21,13 +21,14 @@ pub struct Memory {
     /// The usage in bytes above which a full collection is forced. Lua paces its own collector by the number of
     /// allocations rather than their size, so large garbage strings would reach the limit first.
     collect_beyond: usize,
-    /// Bytes in use when the last collection between scripts had ended.
+    /// The estimate of live bytes, from which garbage is inferred. It is the usage after the last collection between
+    /// scripts, or after a later one that left less.
     kept: usize,
     /// Bytes allocated in large blocks since they last forced a time check.
     recent: usize,
     /// The size of the largest block allocated since `forget_largest`.
     largest: usize,
-    /// The state to interrupt. It is null while the state is being created.
+    /// The state in which large allocations force a time check. It is null while the state is being created.
     pub state: *mut lua_State,
 }
 
@@ -39,7 +40,7 @@ const RECENT_BYTES_MAX: usize = 256 << 10;
 const GARBAGE_BYTES_MIN: usize = 1 << 20;
 /// Replaces `GARBAGE_BYTES_MIN` on an idle lane.
 const IDLE_GARBAGE_BYTES_MIN: usize = 32 << 10;
-/// Usage up to this size is too small to affect the next script.
+/// Usage up to this size leaves enough room for the next script. See `is_small`.
 const SMALL_BYTES_MAX: usize = 4 << 20;
 
 impl Memory {
@@ -87,7 +88,7 @@ impl Memory {
         self.used > self.kept + IDLE_GARBAGE_BYTES_MIN
     }
 
-    /// Returns whether the usage is too small to affect the next script.
+    /// Returns whether the usage leaves ample room for the next script, so that KEYS and ARGV may be kept for reuse.
     pub fn is_small(&self) -> bool {
         self.used <= SMALL_BYTES_MAX.min(self.collect_beyond / 4)
     }
@@ -98,7 +99,8 @@ impl Memory {
     }
 
     /// Updates the thresholds after a collection, when all memory in use is live. The next collection starts when half
-    /// of the remaining memory is used, or sooner if a loan would let the usage more than double.
+    /// of the remaining memory, including what may be borrowed, is used. It starts sooner if the usage has by then both
+    /// doubled and grown by half the limit.
     fn collected(&mut self, between_scripts: bool) {
         if between_scripts || self.used < self.kept {
             self.kept = self.used;

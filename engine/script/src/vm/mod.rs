@@ -1,9 +1,9 @@
 //! Creates, sandboxes and runs one Lua 5.1 state, with limits on its time and memory. This module contains the
 //! crate's unsafe code. Commands are handled in `run.rs`, and libraries in `codec`.
 //!
-//! Lua raises errors with `longjmp`. Therefore no frame between a call into Lua and the enclosing protected call
-//! may own anything that must be dropped. Buffers belong to the `Bridge`, strings are created and dropped between
-//! two calls into Lua, and `lua_error` is the last thing that a function does.
+//! Lua raises errors with `longjmp`. Therefore no frame between a call into Lua and the enclosing protected call may
+//! own anything that must be dropped. So buffers live in the `Bridge`, a Rust string is always dropped before the next
+//! call into Lua, and `lua_error` is the last thing that a function does.
 
 mod alarm;
 mod base;
@@ -40,14 +40,15 @@ pub use fiber::Pause;
 
 /// The Rust state that native functions access when Lua calls them. Its address never changes.
 pub struct Bridge {
-    /// The current run, or null between runs.
+    /// The context in which the script calls commands. It is null while no script is executing, including during
+    /// pauses.
     run: *mut Run<'static>,
     /// The handle that suspends the current script, or null if there is none.
     yielder: *const ScriptYielder,
     main: *mut lua_State,
     /// The reply of the command that was called last.
     reply: Tape,
-    /// Whether the offloaded command has failed. Its error is then in `message`.
+    /// Whether the command for which the script was paused has failed. Its error is then in `message`.
     refused: bool,
     /// The script's return value.
     pub result: Tape,
@@ -141,7 +142,8 @@ fn items_max(bytes_max: usize) -> usize {
 }
 
 impl Bridge {
-    /// Sets all bounds on the memory of the script that is running.
+    /// Sets how much the running script may borrow, and the resulting limits on the bytes and values that it may return
+    /// or exchange with a library.
     #[inline]
     fn set_bounds(&mut self, memory: &mut Memory, has_written: bool) {
         if self.limits.may_borrow {
@@ -183,7 +185,7 @@ impl LibraryState {
 
 /// A sandboxed Lua interpreter.
 pub struct Vm {
-    /// This field is first, so that it is dropped before the fields that its stack refers to.
+    /// This field is first, so that a paused script's stack is dropped before the fields that it refers to.
     fibers: Fibers,
     state: *mut lua_State,
     bridge: Box<Bridge>,
@@ -240,7 +242,7 @@ impl Vm {
             limits,
             references: References::default(),
         });
-        // The limit is set later, because Lua's own memory does not count against scripts.
+        // The limit is set only after the sandbox is built, because Lua's own memory does not count against scripts.
         let mut memory = Box::new(Memory::new(loan));
         // SAFETY: `memory` and `bridge` are boxed and outlive the state. `lua_cpcall` catches Lua's errors.
         let state = unsafe {
@@ -461,8 +463,8 @@ impl Vm {
     fn stopped(&mut self, stop: Stop) -> Outcome {
         self.restore_bounds();
         self.bridge.run = ptr::null_mut();
-        // Clear the last reply, which would keep a large value alive even after its key is deleted. A script whose
-        // slice has ended may still be converting that reply to Lua values.
+        // Clear the last reply, which would keep a large value alive even after its key is deleted. Keep it if the
+        // script has only used up its slice, because it may still be converting that reply to Lua values.
         if !matches!(stop, Stop::Paused(Pause::Time)) {
             self.bridge.reply.clear();
         }
@@ -573,7 +575,8 @@ unsafe fn make_room(state: *mut lua_State, bridge: *mut Bridge) {
     // SAFETY: the caller guarantees that collecting and pausing are allowed.
     unsafe {
         (*bridge).references.inputs.forget(state);
-        // Reset the limits, so that one which aborted the script does not abort the collection too.
+        // Reset the time and instruction counters, so that a limit that the script has exceeded does not abort the
+        // collection too.
         (*bridge).watch.begin((*bridge).watch.is_pausable());
         alarm::collect(state, bridge);
     }

@@ -1,6 +1,6 @@
-//! Implements the native functions that Lua calls: the `redis` API, the base functions that must respect protected
-//! tables, and the entry points of the libraries in `codec`. As everywhere in `vm`, nothing that must be dropped is
-//! held while Lua is called.
+//! Implements the native functions of the `redis` API and the entry points of the libraries in `codec`. It also lists
+//! them, and the replacements of Lua's base functions, under their Lua names. As everywhere in `vm`, nothing that must
+//! be dropped is held while Lua is called.
 
 use std::ffi::CStr;
 use std::ptr;
@@ -148,7 +148,7 @@ pub const CMSGPACK: Functions = &[
 pub const STRUCT: Functions =
     &[(c"pack", struct_pack), (c"unpack", struct_unpack), (c"size", struct_size)];
 
-/// Calls a library function; the first `texts` arguments must be strings.
+/// Calls the function at index `at` of `LIBRARY`. Its first `texts` Lua arguments must be strings.
 ///
 /// # Safety
 /// Called by Lua, with the bridge as upvalue 1.
@@ -157,7 +157,8 @@ unsafe fn library_function(state: *mut lua_State, at: usize, texts: i32) -> i32 
     unsafe {
         let count = ffi::lua_gettop(state);
         let (function, shape) = LIBRARY[at];
-        // `cjson.decode` checks the number of arguments before their types.
+        // `cjson.decode` (index 1) reports a wrong number of arguments before a wrong type, so skip the type check
+        // then.
         for argument in 1..=(if at == 1 && count != 1 { 0 } else { texts }) {
             ffi::luaL_checklstring(state, argument, ptr::null_mut());
         }
@@ -172,7 +173,7 @@ unsafe fn library_function(state: *mut lua_State, at: usize, texts: i32) -> i32 
                 return raise_message(state, &mut *bridge);
             }
         }
-        // Nothing else accesses `Bridge::scratch` while the script is paused.
+        // This borrow may be held across a pause, because nothing else accesses `Bridge::scratch` meanwhile.
         let scratch = &mut (*bridge).scratch;
         let outcome = function(scratch, &mut |steps| pause_after(bridge, steps).is_some());
         if (*bridge).scratch.input.size() + (*bridge).scratch.output.size() > UNCHECKED_BYTES_MAX {
@@ -631,7 +632,7 @@ unsafe extern "C-unwind" fn acl_check_cmd(state: *mut lua_State) -> i32 {
 
 const WRONG_REGISTRATION: &[u8] = b"wrong number of arguments to redis.register_function";
 
-/// `redis.register_function(name, callback)` or with one table of named arguments.
+/// `redis.register_function`, which takes either a name and a callback, or one table of named arguments.
 unsafe extern "C-unwind" fn register_function(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua with the bridge as upvalue 1. `read_registration` moves each allocation into the bridge, or
     // drops it, before Lua is called again.

@@ -1,5 +1,5 @@
-//! Wraps Lua's pattern matching functions in a dry run (`crate::pattern`). They cannot be interrupted, so neither
-//! the time limit nor the stack limit could stop them halfway.
+//! Wraps Lua's pattern matching functions, so that a match first gets a dry run (`crate::pattern`) that refuses it if
+//! it is too slow or recurses too deeply. Lua's own functions cannot be interrupted once they have begun.
 
 use std::ffi::CStr;
 use std::ptr;

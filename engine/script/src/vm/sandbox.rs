@@ -52,8 +52,8 @@ pub unsafe extern "C-unwind" fn build(state: *mut lua_State) -> i32 {
             ffi::lua_call(state, 0, 0);
         }
         alarm::store_bridge(state, bridge);
-        // Create the head of the free list of references now, because `Vm::release` could not allocate it at the memory
-        // limit.
+        // `luaL_unref` keeps the head of its free list at index 0 of the registry. Create that field now, because
+        // `Vm::release` could not allocate it at the memory limit.
         ffi::lua_pushnumber(state, 0.0);
         ffi::lua_rawseti_(state, ffi::LUA_REGISTRYINDEX, 0);
         let mut references = super::References::default();

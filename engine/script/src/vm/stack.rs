@@ -1,5 +1,5 @@
-//! Converts between Lua's stack and tapes. A Lua error may jump out of any function here, so none of them owns
-//! anything that must be dropped, and their buffers belong to the bridge.
+//! Converts between values on Lua's stack and their flat representation in a `Tape`. A Lua error may jump out of any
+//! function here, so none of them owns anything that must be dropped, and their buffers belong to the bridge.
 
 use std::ffi::CStr;
 use std::ptr;
@@ -17,7 +17,8 @@ pub const PACK_DEPTH_MAX: usize = 16;
 /// The most values that a script may return, or pass to one library call.
 pub const ITEMS_MAX: usize = 1 << 20;
 
-/// The field that marks an error table as a command's error, which has already been counted. Redis uses the same name.
+/// The field that marks an error table as a command's error, which the error statistics have already counted. Redis
+/// uses the same name.
 pub const COMMAND_ERROR_FIELD: &CStr = c"ignore_error_stats_update";
 
 /// Values converted between checks of the time limit.
@@ -303,7 +304,8 @@ pub struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reports the work every `ITEMS_PER_TIME_CHECK` values. Fails if the script must be aborted.
+    /// Checks the time limits every `ITEMS_PER_TIME_CHECK` values, and pauses the script if its slice is used up. Fails
+    /// if the script must be aborted.
     ///
     /// # Safety
     /// The requirements of `read` apply.
@@ -450,7 +452,8 @@ impl Reader<'_> {
                 if depth == 0 {
                     (*self.bridge).ended_with_error_of_command = of_command;
                 } else if !of_command {
-                    // An error that is nested in a reply is not counted anywhere else.
+                    // The script made this error itself and nested it in its reply, so nothing else adds it to the
+                    // error statistics.
                     (*(*self.bridge).run).state.errors.note(self.tape.text(text));
                 }
                 self.tape.push(Item::Error(text));

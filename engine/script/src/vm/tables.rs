@@ -1,6 +1,6 @@
-//! Wraps the Lua functions that process whole tables or many values in one call, and reports their work to the
-//! watch. This is needed because hooks count only Lua instructions, not loops in C. As everywhere in `vm`, nothing
-//! that must be dropped is held while Lua is called.
+//! Wraps the Lua functions that process whole tables or many values in one call, and counts their work against the
+//! script's time limits (`Watch`). This is needed because hooks count only Lua instructions, not loops in C. As
+//! everywhere in `vm`, nothing that must be dropped is held while Lua is called.
 
 use std::ffi::CStr;
 use std::mem::MaybeUninit;
@@ -101,8 +101,8 @@ pub unsafe fn guarded(state: *mut lua_State) -> i32 {
     }
 }
 
-/// `table.sort(table[, comparison])`. Lua's sort does little between comparisons, so it is enough to count those. The
-/// hook already counts a comparison function that is written in Lua.
+/// `table.sort(table[, comparison])`. Its work is measured by counting comparisons, because Lua's sort does little
+/// else. The hook already counts a comparison function that is written in Lua.
 unsafe extern "C-unwind" fn sort(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua with the upvalues set by `guard`.
     unsafe {
@@ -313,8 +313,8 @@ unsafe extern "C-unwind" fn each_element(state: *mut lua_State) -> i32 {
     0
 }
 
-/// `unpack(table[, from[, to]])`. Lua's own version counts the values in 32 bits and relies on signed overflow to
-/// detect too many, a check that C compilers may remove.
+/// `unpack(table[, from[, to]])`. This replaces Lua's own version, which counts the values in 32 bits and relies on
+/// signed overflow to detect too many, a check that C compilers may remove.
 unsafe extern "C-unwind" fn unpack(state: *mut lua_State) -> i32 {
     // SAFETY: called by Lua with the upvalues set by `guard`; stack space is reserved before anything is pushed.
     unsafe {
@@ -374,8 +374,8 @@ unsafe extern "C-unwind" fn next_piece(
     source: *mut std::ffi::c_void,
     length: *mut usize,
 ) -> *const std::ffi::c_char {
-    // SAFETY: `lua_load` calls this with the `Source` from `compile`. It catches the error that aborts a script like a
-    // compilation error.
+    // SAFETY: `lua_load` calls this with the `Source` from `compile`. If the script is aborted here, `lua_load` catches
+    // that error as it would a compilation error.
     unsafe {
         let source = &mut *source.cast::<Source>();
         let bridge = &mut *source.bridge;

@@ -38,7 +38,7 @@ fn unpack_counts_beyond_32_bits() {
 #[test]
 fn nothing_is_collected_while_a_text_is_compiled() {
     // A weak table reveals whether a collection has run. The source's strings are many times larger than the rest of
-    // the heap.
+    // the heap, so compiling them would trigger one unless the collector is stopped.
     let script = "local lost = 0 \
         for round = 1, 20 do \
             local texts = {} \
@@ -158,8 +158,8 @@ fn whatever_nests_ends_with_an_error() {
     ] {
         assert_reply_starts_with(&mut lane, script, "-ERR ");
     }
-    // The deepest nesting that the options allow must also work while a library is loaded. Frames are several times as
-    // large with AddressSanitizer.
+    // The deepest nesting that the options allow must also work while a library is loaded. Stack frames are several
+    // times as large with AddressSanitizer, so less nesting fits there.
     let depth = if cfg!(feature = "sanitizer") { 1000 } else { 3900 };
     let deep = format!(
         "cjson.encode_max_depth(1e6) cjson.decode_max_depth(1e6) \

@@ -369,7 +369,8 @@ fn work_outside_of_lua_counts_as_instructions_do() {
     let mut limits = support::limits();
     limits.time.instructions = 1_000_000;
     lane.scripts.set_limits(limits);
-    // Building a table of 50,000 elements takes about 200,000 instructions, while forty calls take hardly any.
+    // Building a table of 50,000 elements takes about 200,000 instructions, and the loop of forty calls hardly any. So
+    // only the work inside the called functions can exceed the limit.
     let make = "local t = {} for i = 1, 50000 do t[i] = i % 7 == 0 and '' or 'x' end ";
     lane.check(&format!("{make} return #t"), ":50000");
     lane.check("local n = 0 for i = 1, 40 do n = n + #tostring(i) end return n", ":71");
@@ -522,8 +523,8 @@ fn libraries_at_work_on_much_are_looked_at() {
     let mut limits = support::limits();
     limits.time.instructions = 1_000_000;
     lane.scripts.set_limits(limits);
-    // These loops run far fewer instructions than the limit, but each call forces a time check, which counts as a full
-    // interval.
+    // These loops run far fewer instructions than the limit, but each call forces a time check, which counts as 10,000
+    // instructions (`INSTRUCTIONS_PER_TIME_CHECK`).
     for (before, call) in [
         ("local s=string.rep('x',100000)", "redis.sha1hex(s)"),
         ("local t={} for i=1,5000 do t[i]=i end", "cjson.encode(t)"),
@@ -655,7 +656,7 @@ fn the_time_limit_aborts_only_scripts_that_have_not_written() {
 fn what_large_scripts_have_left_goes_between_scripts() {
     const STEPS_MAX: usize = 100_000;
     let mut lane = Lane::new();
-    // This also covers a paused script, whose interpreter is not the one that runs next.
+    // A second lane pauses its script, to cover garbage in an interpreter that has been swapped out for a pause.
     let mut pausing = Pausing::new();
     let large = "local t = {} for i = 1, 20000 do t[i] = i .. string.rep('x', 1000) end return #t";
     lane.check(large, ":20000");

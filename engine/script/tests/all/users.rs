@@ -9,7 +9,8 @@ use crate::support::{Lane, limits};
 
 const NO_KEY: &str = "-ERR ACL failure in script: No permissions to access a key";
 
-/// `keep` returns the argument of its previous call, and `inputs` reaches the globals of scripts.
+/// A library for the tests. `keep` returns the argument of its previous call, and `inputs` tries to read the ARGV that
+/// an earlier EVAL script has left.
 const LIBRARY: &str = "#!lua name=library
     local kept
     redis.register_function('keep', function(_, args) local old = kept kept = args[1] return old end)
@@ -84,7 +85,7 @@ fn a_script_can_ask_what_it_may_call() {
     for call in ["", "'nothing'", "'config', 'nothing'", "'get', {}"] {
         assert!(lane.eval(&format!("redis.acl_check_cmd({call})"), &[], &[]).starts_with("-ERR"));
     }
-    // The arity is not checked, so any command may lack its keys.
+    // `acl_check_cmd` does not check the arity, so it must not panic for any command that lacks its keys.
     for spec in ringlane_command::table::all_with_subcommands() {
         let mut words: Vec<&str> = spec.name.split('|').collect();
         for _ in 0..6 {
