@@ -29,8 +29,8 @@ use crate::execute::{cold, disk_checks, stale_reads};
 use crate::lane::state::LaneState;
 use crate::nodes::role::Role;
 
-/// Each row is `when it applies => check;`, and the first check that fails decides. The rows become one straight line of
-/// code, so a row that does not apply costs only its condition.
+/// Runs a table of checks. Each row is `condition => check;`, and the first check that fails decides. The rows expand
+/// to straight-line code, so a row that does not apply costs only its condition.
 macro_rules! checks {
     ($($applies:expr => $check:expr;)*) => {{
         $(if $applies { $check?; })*
@@ -38,8 +38,8 @@ macro_rules! checks {
     }};
 }
 
-/// Returns the target of a read at a replica, or None for a command that runs where it was planned.
-/// `replica_reads::finish` must follow the dispatch of such a read.
+/// Returns the target if a replica answers this read, or None if the command keeps its planned target. After
+/// dispatching such a read, the caller must call `replica_reads::finish`.
 #[inline]
 pub(super) fn route_to_replica(
     state: &mut LaneState,
@@ -82,12 +82,13 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
             => check_role(state, call, false);
         // `Reason::Replies`
         !is_queued => keep_order(state, call);
-        // A move to another lane
+        // Waits until the connection has moved to another lane.
         matches!(call.spec.run, Run::Serve(_)) && state.light_load.gathers() => disperse(state, call);
     }
 }
 
-/// Moves a connection off a crowded lane before a command pins it there, because it could not be rebalanced later.
+/// Moves a connection off a crowded lane before SUBSCRIBE or CLIENT TRACKING ties it to that lane and rules out later
+/// rebalancing.
 fn disperse(state: &mut LaneState, call: &Call<'_>) -> Admission {
     const CROWD: usize = 16;
     if !matches!(call.spec.name, "subscribe" | "psubscribe" | "ssubscribe" | "client|tracking") {

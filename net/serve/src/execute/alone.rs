@@ -27,7 +27,8 @@ pub(super) fn run_alone(
 ) {
     let (flags, is_whole) =
         (request.spec.flags, matches!(request.return_to, ReturnTo::Place { .. }));
-    // An MGET that may wait has been split by key.
+    // A read may have to wait for a lease or an origin. An MGET that arrives whole never does, because the client's
+    // lane would have split it by key.
     let awaits_fill = flags.contains(Flags::AWAITS_FILL)
         && !(is_whole && request.spec.merge.is_by_key())
         && (flags.contains(Flags::NO_MULTI) || state.store.classes().uses(ClassUses::FILLS));
@@ -38,7 +39,7 @@ pub(super) fn run_alone(
     } else if flags.contains(Flags::JOB) {
         begin_job(state, from, request, args);
     } else if flags.contains(Flags::LONG_POLL) {
-        // This is replication, so it stays out of the statistics of commands.
+        // This is another region pulling changes, so it is left out of the command statistics.
         state.announce_late_reply(from, request.return_to);
         state.cluster.regions.on_pull(from, request.return_to, &args[3], state.store.now());
     } else if awaits_fill || flags.contains(Flags::BLOCKING) {
@@ -80,7 +81,7 @@ fn begin_job(state: &mut LaneState, from: LaneId, request: &Request, args: Args<
     let checked = user_of_job(state, from, request).and_then(|user| {
         let classes = state.store.classes();
         if let Some(user) = &user {
-            // The client's lane may have known a class of this name with another prefix.
+            // The rights are checked again, because the client's lane may have known another key prefix for this class.
             user.check_with_classes(request.spec, args.from(0), request.database, classes)
                 .map_err(|denial| CommandError::Text(denial.error(user)))?;
         }

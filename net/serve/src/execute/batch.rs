@@ -1,5 +1,5 @@
-//! A batch holds planned commands: their table rows, their targets, and the location of their bytes until they have
-//! run.
+//! A batch holds planned commands: their rows in the command table, their targets, and the location of their bytes
+//! until they have run.
 
 use std::num::NonZeroU8;
 
@@ -79,7 +79,7 @@ pub enum Action {
 pub struct Planned {
     pub connection: ConnectionId,
     pub source: u32,
-    /// The command's first byte in its source.
+    /// The offset of the command's first byte in its source's input.
     pub(super) start: u32,
     pub(super) args: (u32, u32),
     pub(super) blobs: (u32, u32),
@@ -87,8 +87,8 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// Returns the command's row if it may take the fast path. A command with blobs may not, because memory must be
-    /// reserved for them.
+    /// Returns the command's spec if it may take the fast path. A command with blobs (long, separately allocated
+    /// arguments) may not, because memory must be reserved for them.
     #[inline]
     pub(super) fn plain(&self) -> Option<&'static CommandSpec> {
         let Action::Command { spec, .. } = self.action else { return None };
@@ -150,8 +150,8 @@ impl Batch {
         self.room.args = values_max.saturating_mul(2).clamp(1, BATCH_ARGS_MAX.get());
     }
 
-    /// Sizes the next batch to run within `most` ticks, given that this one has `taken` ticks. If a batch is cut short,
-    /// the remaining commands have to be planned again, which is wasted work.
+    /// Sizes the next batch to run within `most` clock ticks, given that this one took `taken`. A batch that exceeds
+    /// its time budget stops early, and its remaining commands have to be planned again, which is wasted work.
     pub fn fit(&mut self, taken: u64, most: u64) {
         if self.commands.is_empty() {
             return;

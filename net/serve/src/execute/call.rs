@@ -12,19 +12,19 @@ pub enum Target {
     Here,
     /// On the lane that owns all its keys.
     Lane(LaneId),
-    /// On several lanes, or wherever the `merge` of its row says.
+    /// On several lanes, as `CommandSpec::merge` specifies.
     Several,
     /// In slices, since it has very many keys, on any number of lanes.
     Slices,
 }
 
-/// A client's command, with its table row, its target and its arguments.
+/// A client's command, with its spec, its target and its arguments.
 #[derive(Clone, Copy)]
 pub struct Call<'a> {
     pub connection: ConnectionId,
     pub spec: &'static CommandSpec,
     pub target: Target,
-    /// The first key, hashed, if one lane owns all keys.
+    /// The slot and hash of the first key, if one lane owns all keys.
     pub routed: Option<RoutedKey>,
     pub args: Args<'a>,
 }
@@ -43,18 +43,21 @@ pub enum Stop {
 
 /// The outcome of dispatching a command.
 pub enum Dispatched {
-    /// The caller only has to count the command, and only if its target is this lane or several lanes.
+    /// It has been answered, queued or sent on. The caller adds it to the statistics if its target is this lane or
+    /// several lanes.
     Done,
-    /// It is coordinated, paused or waits for cold values, and is counted once it has run.
+    /// It runs under a coordinator, is paused or waits for cold values. It is added to the statistics once it has run.
     CountedLater,
-    /// It waits for a slot, a helper or the disk. It is counted once it has run, and later commands could overtake it.
+    /// It waits for a slot, a helper thread or the disk, so later commands could overtake it. It is added to the
+    /// statistics once it has run.
     Deferred,
     /// It runs in slices, once the caller has moved its bytes into an `OwnedCommand`.
     Bulk(Box<BulkCall>),
 }
 
 impl Dispatched {
-    /// Whether the caller counts the command. One that runs elsewhere or later is counted where it runs.
+    /// Whether the caller adds the command to the statistics. One that runs elsewhere or later is counted where it
+    /// runs.
     #[inline]
     pub fn is_counted_now(&self, target: Target) -> bool {
         matches!(self, Self::Done) && matches!(target, Target::Here | Target::Several)

@@ -1,10 +1,10 @@
-//! This module decides which checks a command needs before it runs. `admission` makes those that are needed, and the
-//! fast path in `plain` runs only while none is. A field that is added here therefore applies to both paths.
+//! This module decides which checks a command needs before it runs. `admission` performs them, and the fast path in
+//! `plain` is taken only while none is needed. A field that is added here therefore applies to both paths.
 //!
 //! The checks of a client are separate from those of the lane, because the fast path caches the former. Both are
 //! always inlined, so that a caller computes only the fields that it reads.
 //!
-//! Both paths check the rights of a session that is not unrestricted, for each command (`access::check`).
+//! For a session that lacks full rights, both paths check each command with `access::check`.
 
 use ringlane_cluster_copies::Level;
 use ringlane_session::ReplyMode;
@@ -12,7 +12,7 @@ use ringlane_session::ReplyMode;
 use crate::clients::connection::Connection;
 use crate::lane::state::LaneState;
 
-/// The checks that the state of a client requires. A plain command never adds one.
+/// The checks that the state of a client requires. No command of the fast path can turn one of them on.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub(super) struct ClientChecks {

@@ -1,8 +1,9 @@
 //! This module checks commands for cold values before they run, and runs the requests that have waited for them
 //! (`cold/queues.rs`). Only a lane with a cold file or compressed values calls it.
 //!
-//! A request checks the locks first and its queue second, and stays in its queue if its slot is locked later. So of two
-//! requests for one slot, the one in the queue is always the older.
+//! A request first waits for the lock on its slot, and only then joins a queue for cold values. It stays in that queue
+//! if its slot is locked later. So if one request for a slot is queued and another waits for the lock, the queued one
+//! is always the older.
 
 use ringlane_base::LaneId;
 use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
@@ -35,7 +36,8 @@ pub fn lacks_values(store: &mut Store, reading: &Reading<'_>) -> bool {
     store.has_values_to_fetch() && reading.availability(store) != Availability::Readable
 }
 
-/// Whether scripts have to wait, because those that wait for the disk would otherwise use up the interpreters.
+/// Whether new scripts have to wait, because scripts that are paused for disk reads would otherwise use up the Lua
+/// interpreters.
 pub fn lacks_interpreter(tasks: &LaneTasks) -> bool {
     tasks.scripts.is_crowded() && tasks.offloads.has_fetching_script()
 }
@@ -59,7 +61,8 @@ fn enqueue(
     state.storage.fetches.enqueue(id, parcel, &mut state.store, state.config.handler_limits);
 }
 
-/// Queues a local client's command on this lane's keys, if it has to wait. Its slots are not locked.
+/// Queues a local client's command on this lane's keys if it has to wait for cold values, or behind an earlier command
+/// that does. Returns None if it can run now. Its slots must not be locked.
 #[inline(never)]
 pub(super) fn queue_call(
     state: &mut LaneState,
@@ -78,14 +81,15 @@ pub(super) fn queue_call(
         .named(&args[0]);
     enqueue(state, id, &request, args, None);
     if spec.merge.is_by_key() {
-        // The queue keeps later commands behind it, and so do its locks if it is then offloaded.
+        // Later commands cannot overtake it: they join the same queue, or wait for its locks if it is then offloaded.
         Some(Dispatched::CountedLater)
     } else {
         Some(Dispatched::Deferred)
     }
 }
 
-/// Queues a request of a parcel, if it has to wait. Its slots are not locked.
+/// Queues a request of a parcel and returns true if it has to wait for cold values, or behind an earlier request that
+/// does. Its slots must not be locked.
 #[inline(never)]
 pub(super) fn queue_request(
     state: &mut LaneState,
@@ -94,7 +98,8 @@ pub(super) fn queue_request(
     args: Args<'_>,
     left_ms: Option<u64>,
 ) -> bool {
-    // Its connection has no earlier requests, and its sender may hold all slots.
+    // A command on whole databases is never queued: its connection has no earlier requests that it could overtake, and
+    // its sender may have locked all slots.
     if request.spec.is_on_databases() {
         return false;
     }
@@ -105,8 +110,8 @@ pub(super) fn queue_request(
     } else {
         return false;
     };
-    // An unordered parcel of the lane itself is never cut, so the parts of an MGET wait here when there is no time to
-    // decompress them.
+    // A parcel that the lane sends to itself without a sequence number runs to its end, however long that takes. So the
+    // parts of an MGET are queued here once the turn's time for decompression is used up.
     let lacks_time = from == state.lane
         && (!state.exchange.mailer.is_ordered() || request.at_replica.is_some())
         && request.spec.merge == Merge::Ordered
@@ -174,7 +179,7 @@ fn is_held_up(
 }
 
 fn run(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
-    // The primary still has the value that this replica could not read.
+    // This replica has lost a cold value, so the read is handed back for rerouting. The primary still has the value.
     if parcel.requests[0].at_replica.is_some() && state.store.has_lost_shards() {
         return state.turn_away(from, Work::Request(parcel));
     }
@@ -201,7 +206,8 @@ pub(super) fn park_write(
     call: &Call<'_>,
 ) -> Admission {
     if call.spec.flags.contains(Flags::LONG_POLL) {
-        // Another region bounds its own requests, and needs all of them to be open at once.
+        // This is another region pulling changes. It limits its own requests and needs all of them open at once, so the
+        // limit on outstanding replies is lifted.
         connection.window = Window::UNLIMITED;
     }
     let write = match &connection.transaction {

@@ -31,7 +31,8 @@ pub(super) fn park_write(
     Ok(())
 }
 
-/// Refuses a command, or notes what its reply has to wait for.
+/// Refuses a command if the server is loading or cannot accept writes. Otherwise records whether it reads or writes
+/// data, so that its reply can be held until the journal has the changes.
 #[inline(never)]
 pub(super) fn check_disk(state: &mut LaneState, call: &Call<'_>) -> Result<(), CommandError> {
     let LaneState {
@@ -47,8 +48,9 @@ pub(super) fn check_disk(state: &mut LaneState, call: &Call<'_>) -> Result<(), C
     let must_have_loaded = if disk.answers_loading() {
         !call.spec.flags.contains(Flags::LOADING) || data_use == DataUse::Writes
     } else {
-        // Other nodes run the commands of a cluster node, except those on its own files. Without other replicas,
-        // a flush of one lane would miss the keys that it is loading.
+        // While a cluster node loads, other nodes run its clients' commands. Only those on its own files are refused,
+        // and a flush at a lane port if there are no other replicas, because it would miss the keys that are still
+        // loading.
         let flushes_lane = connection.session.port_kind == PortKind::Lane
             && (call.spec.merge, data_use) == (Merge::SpreadOk, DataUse::Writes);
         call.spec.flags.contains(Flags::NO_ASYNC_LOADING)

@@ -1,5 +1,5 @@
 //! This module sends each planned command to where it runs: this lane, the lane that owns its key, or several lanes.
-//! The command's handler decides what it does, and its table row decides how the replies are merged.
+//! The command's handler decides what it does, and its row in the command table decides how the replies are merged.
 
 use bytes::Bytes;
 use ringlane_base::{ClientId, LaneId, Slot};
@@ -54,7 +54,7 @@ use crate::offload::offloads::Offload;
 use crate::wait::lease_tasks::LeaseTask;
 
 impl LaneState {
-    /// Runs the commands of a batch in order, and returns the elapsed ticks.
+    /// Runs the commands of a batch in order, and returns the elapsed clock ticks.
     pub fn execute_batch(
         &mut self,
         batch: &Batch,
@@ -85,8 +85,8 @@ impl LaneState {
         if self.watchers.pubsub.has_run() && !joins_run(&command.action) {
             self.end_run();
         }
-        // The user is rechecked only for commands, so that a relay can switch senders even if the previous sender's
-        // user no longer exists.
+        // The user is rechecked only for known commands. A relay's request to switch to another client is not one, so
+        // it works even if the previous client's user has been deleted.
         if matches!(command.action, Action::Command { .. }) {
             login::refresh(self, command.connection);
         }
@@ -99,8 +99,8 @@ impl LaneState {
         {
             self.watchers.blocked.lease_tasks().push(LeaseTask::Review(command.connection));
         }
-        // The arguments of a bulk command are resolved as it runs, unless MONITOR, a class, a pause or MULTI needs them
-        // now.
+        // A bulk command reads its arguments slice by slice, so only the first few are listed here, unless MONITOR, a
+        // class, a pause or MULTI needs all of them now.
         let later = command.is_in_slices()
             && connection.transaction.is_none()
             && self.clients.pause.is_none()
@@ -318,8 +318,8 @@ impl LaneState {
         }
     }
 
-    /// Runs a command that names keys by patterns: their slots must be locked first. Its connection
-    /// waits.
+    /// Runs a command that names keys by patterns (SORT's BY and GET) under a coordinator, which locks their slots
+    /// first. Its connection waits.
     #[cold]
     fn execute_under_locks(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         self.begin_coordinator(call, options, true);
@@ -341,7 +341,8 @@ impl LaneState {
         let connection = self.clients.connections.running(id);
         let return_to =
             ReturnTo::Place { connection: id, sequence: connection.replies.reserve_place() };
-        // These bytes count until the connection has no outstanding replies, which never happens between long polls.
+        // Long arguments count as in transit until the connection has no outstanding replies. A connection that
+        // long-polls always has some, so its arguments are not counted.
         let bytes = args
             .blobs()
             .iter()
@@ -368,7 +369,7 @@ impl LaneState {
         }
     }
 
-    /// Runs a command over several lanes, as its row's `merge` says.
+    /// Runs a command over several lanes, in the way that `CommandSpec::merge` specifies.
     fn execute_on_several(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         if stale_reads::walk(self, call, options) {
             return Dispatched::Done;
@@ -386,7 +387,8 @@ impl LaneState {
             self.execute_on_nodes(call, options);
             return Dispatched::Done;
         }
-        // A change of whole databases enters the stream for all lanes.
+        // The replication stream records a flush or SWAPDB for all lanes at once, so it must run on all of them, even
+        // if it came through a lane port.
         let is_for_all = spec.merge == Merge::SpreadOk && self.cluster.stream.is_on();
         let lane_alone = (lane_port && !is_for_all) || self.is_alone();
         match spec.merge {
@@ -474,7 +476,8 @@ impl LaneState {
         records::run_own(self);
     }
 
-    /// Sends each key to its lane. The keys of one lane share a header in its block, and each can wait by itself.
+    /// Sends each key to its lane. The keys for one lane share a header in that lane's block, but each is a separate
+    /// request that can wait without the others.
     fn scatter_keys(&mut self, call: &Call<'_>, options: ExecOptions) {
         let Call { connection: id, spec, args, .. } = *call;
         // `INVALIDATE KEYS` repeats its subcommand in each request.
@@ -598,8 +601,8 @@ impl LaneState {
         self.at_time(parcel.now.take(), |it| it.run_requests(from, parcel, 0, from != it.lane));
     }
 
-    /// Runs the requests of a parcel from `next` on. If it exceeds the time budget of a batch and `may_cut`, the rest is
-    /// kept for later, and further messages wait for it.
+    /// Runs the requests of a parcel from `next` on. With `may_cut`, it stops when a batch's time budget is used up.
+    /// The rest is then kept for later, and further messages from that lane wait for it.
     pub fn run_requests(
         &mut self,
         from: LaneId,
@@ -687,8 +690,8 @@ impl LaneState {
         }
     }
 
-    /// Continues the cut parcel of a lane, if there is one. Returns false if it was cut again; no further message from
-    /// that lane may then be read before the next turn.
+    /// Continues a lane's parcel that ran out of time earlier, if there is one. Returns false if it runs out of time
+    /// again; no further message from that lane may then be read before the next turn.
     pub fn finish_cut_parcel(&mut self, from: LaneId) -> bool {
         if let Some(at) = self.exchange.cut_parcels.iter().position(|(of, ..)| *of == from) {
             let (from, parcel, next) = self.exchange.cut_parcels.remove(at);
@@ -708,7 +711,7 @@ impl LaneState {
     ) -> Outcome {
         let Request { spec, routed, return_to, .. } = *request;
         let visit = Visit::of(from, request, args, self.config.handler_limits);
-        // Notifications of key watchers are suspended while a transaction runs, and its commands must not block.
+        // `key_watchers` is on hold while a transaction runs, and the commands of a transaction must not block.
         let waiting =
             if self.watchers.key_watchers.is_held() { Waiting::Never } else { Waiting::Later };
         let waiting = stale_reads::waiting(&visit.options, waiting);
@@ -741,10 +744,12 @@ impl LaneState {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);
                         return Outcome::Failed;
                     }
-                    // Eviction finds few victims while a command holds very many slots.
+                    // A bulk command may lock so many slots that little can be evicted, so its writes may exceed the
+                    // memory limit.
                     let holds = matches!(return_to, ReturnTo::Slice { holds: true, .. });
                     let mut context = store.context();
-                    // On a single node or in a transaction, a split command has already been admitted as a whole.
+                    // Outside the layout `spread`, or in a transaction, the command passed the memory check before it
+                    // was split, so its parts are not refused.
                     context.is_admitted = context.passes_limit || !is_spread;
                     context.passes_limit |= holds;
                     store.with_context(context, |store| {
@@ -785,13 +790,15 @@ impl LaneState {
         self.exchange.mailer.recycle(parcel);
     }
 
-    /// Delivers a reply to the connection, gather or bulk command that waits for it.
+    /// Delivers a reply to whatever waits for it: a connection, a `Gather` that collects partial replies, or a bulk
+    /// command.
     #[inline]
     pub fn on_reply(&mut self, return_to: ReturnTo, replies: &ReplyBuffer, stretch: Stretch) {
         let bytes = replies.len_of(stretch);
         self.budget.transit.note_reply(bytes);
         if self.budget.credit.is_closed() {
-            // A short command may have a long reply from another lane.
+            // A short command may get a long reply from another lane, so that reply counts towards the lane's memory
+            // use too.
             self.budget.credit.note_short_commands(bytes);
         }
         match return_to {
@@ -835,7 +842,7 @@ impl LaneClients {
         }
     }
 
-    /// Ends `mute` after the request has been dispatched. If its reply comes later, its reserved place stays muted.
+    /// Ends `mute` after the request has been dispatched. A reply that arrives later is still suppressed.
     #[cold]
     pub fn unmute(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get(id) {
@@ -847,7 +854,8 @@ impl LaneClients {
 impl LaneTasks {
     /// Returns the first locked slot that the command may access.
     pub fn held_slot_of(&self, spec: &CommandSpec, words: &[&[u8]]) -> Option<Slot> {
-        // Its patterns may form keys in any slot. Scripts are not covered here, because they check slots as they run.
+        // SORT's BY and GET patterns may name keys in any slot. Scripts are not covered here, because they check slots
+        // as they run.
         if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
             return self.locks.first_closed();
         }
@@ -888,7 +896,8 @@ pub(super) fn options_of(
     }
 }
 
-/// Returns whether a command queues behind a GET that waits for the connection's own lease, and so ends that wait.
+/// Records a command in the connection's lease state. Returns true if it follows a GET that waits for the connection's
+/// own lease. That GET must then stop waiting, or the connection could deadlock.
 #[inline]
 pub(super) fn note_for_leases(connection: &mut Connection, action: &Action) -> bool {
     let read_key = match action {
@@ -961,7 +970,7 @@ fn joins_run(action: &Action) -> bool {
     }
 }
 
-/// Returns which keys the command's patterns may form.
+/// Returns which slots the keys named by the command's patterns (SORT's BY and GET) may be in.
 fn formed_keys(call: &Call<'_>) -> FormedKeys {
     let words = call.args.from(0);
     call.spec.formed_keys(words.len(), |index| words[index])
@@ -974,8 +983,8 @@ fn alone(connection: &mut Connection, call: &Call<'_>, options: ExecOptions) -> 
     Parcel::of_one(Request::new(return_to, call.spec, call.routed, options), call.args)
 }
 
-/// Runs a command whose keys this lane owns, or queues it in the lane's own block if it could overtake an earlier
-/// command.
+/// Runs a command whose keys this lane owns. If it could overtake an earlier command, the lane sends it to itself in a
+/// block instead, so that it runs in sequence-number order.
 #[inline]
 fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> Dispatched {
     let Call { spec, args, .. } = *call;

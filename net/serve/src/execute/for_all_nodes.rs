@@ -35,7 +35,8 @@ impl LaneState {
         let gather = Gather { to, version, remaining, kind: Kind::Told(reply) };
         let gather = self.exchange.gathers.insert(gather);
         for lane in told {
-            // This waits for no replica, so its response only confirms that all earlier messages have arrived.
+            // An empty `Await` waits for nothing, so its response only confirms that the lane has received all earlier
+            // messages.
             let wanted = Await { gather, ..Await::default() };
             self.exchange.mailer.post(lane, LaneMessage::Await(Box::new(wanted)));
         }

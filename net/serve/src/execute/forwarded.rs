@@ -44,7 +44,7 @@ pub(super) fn is_open(state: &LaneState) -> bool {
         && !LaneChecks::of(state).has_full_replica
 }
 
-/// Whether a simple request has to wait, be refused or be returned.
+/// Whether a simple request may have to wait, be refused or be returned to its sender, which the fast path cannot do.
 #[inline(always)]
 pub(super) fn needs_general_path(
     state: &mut LaneState,
@@ -68,7 +68,7 @@ pub(super) fn run_group<'a>(
     requests: &mut impl Requests<'a>,
     ticks: &mut u64,
 ) -> bool {
-    // The arguments of the last completed request are kept for the slow log.
+    // Two buffers alternate, so that the arguments of the last completed request remain for the slow log.
     let mut words = [Slices::new(), Slices::new()];
     let (mut count, mut last, mut slots) = (0, None::<Request>, [None; TIMED_GROUP_MAX]);
     while count < TIMED_GROUP_MAX
@@ -96,7 +96,8 @@ pub(super) fn run_group<'a>(
         let (costs, slots) = (&state.shared.slot_costs, slots[..count].iter().copied());
         state.metrics.stats.slot_sampler().sample_run(costs, taken, slots);
     }
-    // Unordered parts on the client's own lane are already included in the duration of the whole command.
+    // Without ordering across lanes, a part on the client's own lane runs at once, so its time is already included in
+    // that of the whole command.
     if !is_part(last) || from != state.lane || state.exchange.mailer.is_ordered() {
         count_run(state, from, last, &words[(count - 1) % 2], count as u64, taken);
     }
@@ -138,7 +139,8 @@ fn run_one<'a>(
     requests.answer(mailer, return_to, |out| {
         let start = out.bytes.len();
         let outcome = if is_part(request) {
-            // On a single node, a split command has already been admitted as a whole.
+            // Outside the layout `spread`, the command passed the memory check before it was split, so its parts are
+            // not refused.
             store.set_admitted(!*is_spread);
             let outcome = run_key(store, spec, args, routed, &options, out);
             store.set_admitted(false);

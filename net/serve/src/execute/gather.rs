@@ -1,4 +1,5 @@
-//! This module collects replies that arrive in parts, and merges and delivers them once all parts have arrived.
+//! This module collects replies that arrive in parts, each in a `Gather`, and merges and delivers them once all parts
+//! have arrived.
 
 use std::sync::atomic::Ordering;
 
@@ -198,8 +199,8 @@ fn connection_of(to: Recipient) -> ConnectionId {
     if let Recipient::Place { connection, .. } = to { connection } else { NO_CONNECTION }
 }
 
-/// Delivers the reply of a shared GET to all its readers. The key's lane has already counted one of them as a hit or
-/// miss.
+/// Delivers one reply to all GETs of a hot key that shared a request. The key's lane has counted one hit or miss, and
+/// the others are counted here.
 fn answer_shared_read(state: &mut LaneState, SharedRead { places, key, class, reply }: SharedRead) {
     let (others, is_miss) =
         (places.len() as u64 - 1, matches!(&reply.bytes[..], b"$-1\r\n" | b"_\r\n"));
@@ -213,7 +214,8 @@ fn answer_shared_read(state: &mut LaneState, SharedRead { places, key, class, re
     state.exchange.mailer.recycle_buffer(reply);
 }
 
-/// Returns the weight of each lane in a random choice. The key counts of lanes on other nodes are unknown here.
+/// Returns each lane's weight for RANDOMKEY, which is its number of keys. In `spread` all weigh the same, because the
+/// key counts of other nodes are unknown here.
 fn key_counts(cluster: &LaneCluster, shared: &Shared, lanes: usize) -> Vec<usize> {
     if cluster.is_spread {
         return vec![1; lanes];

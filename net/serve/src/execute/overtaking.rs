@@ -15,7 +15,8 @@ pub(super) fn keep_order(state: &mut LaneState, call: &Call<'_>) -> Admission {
     let connection = state.clients.connections.running(id);
     let is_owed = connection.replies.places_waiting() > 0;
     connection.may_be_owed_script &= is_owed;
-    // A script's messages are published by the lane that runs the script.
+    // A script's messages are published by the lane that runs it, so a command that may publish has to wait for the
+    // connection's earlier scripts to keep the messages in order.
     let follows_script = connection.may_be_owed_script
         && (spec.flags.contains(Flags::PUBLISHES) || state.tasks.may_publish(spec, args));
     connection.may_be_owed_script |= spec.runs_script() && !state.cluster.is_spread;
@@ -61,8 +62,8 @@ fn may_overtake(state: &LaneState, spec: &CommandSpec, target: Target, args: Arg
     }
 }
 
-/// Whether a command without keys could tell that an earlier one of its connection still waits for its turn or for the
-/// disk.
+/// Whether a command without keys has to wait for its connection's earlier commands, because it could observe that they
+/// are still waiting for their sequence number or for the disk.
 fn depends_on_earlier(state: &LaneState, spec: &CommandSpec) -> bool {
     let may_wait = state.exchange.mailer.is_ordered() || state.store.may_fetch();
     match spec.run {

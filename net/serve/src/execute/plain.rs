@@ -1,7 +1,7 @@
 //! This is the fast path for single-key commands (`Flags::PLAIN`) outside transactions and tracking, which are nearly
 //! all commands. They run on this lane or go into the block for their key's lane. The checks on a client are made once
 //! for a run of its commands. `dispatch` would treat each of them the same way, and handles everything else in a batch.
-//! In a cluster, that lane may be on another node.
+//! In a cluster, the key's lane may be on another node.
 
 use ringlane_base::{LaneId, Shard};
 use ringlane_cluster_copies::Level;
@@ -62,9 +62,9 @@ pub(super) struct BatchRun<'a> {
     pub unfinished: &'a mut Unfinished,
     checked: Option<CheckedClient>,
     asked: Asked,
-    /// The time at which the batch began to run, in ticks.
+    /// The time at which the batch began to run, in clock ticks.
     begun: u64,
-    /// The time at which the latest command ended, in ticks.
+    /// The time at which the latest command ended, in clock ticks.
     ended: u64,
 }
 
@@ -81,14 +81,14 @@ impl<'a> BatchRun<'a> {
         store.fetch_near(&mut self.asked, &self.batch.keys, PrefetchKey::place, is_near);
     }
 
-    /// Records the end of a command, and returns the ticks since the previous one ended.
+    /// Records the end of a command, and returns the clock ticks since the previous one ended.
     #[inline]
     pub fn end_command(&mut self) -> u64 {
         let now = clock::ticks();
         now.wrapping_sub(std::mem::replace(&mut self.ended, now))
     }
 
-    /// Returns the ticks from the start of the batch to the end of the latest command.
+    /// Returns the clock ticks from the start of the batch to the end of the latest command.
     #[inline]
     pub fn taken(&self) -> u64 {
         self.ended.wrapping_sub(self.begun)
@@ -154,7 +154,7 @@ impl LaneState {
         command: &Planned,
         run: &mut BatchRun<'_>,
     ) -> Option<ExecOptions> {
-        // A replica does not admit every command, but it may answer reads.
+        // A replica always needs the role check, but it may still answer reads on the fast path.
         let checks = LaneChecks::of(self);
         let needs_role_check =
             checks.needs_role_check && self.cluster.role_check.role().other_primary().is_none();
@@ -206,8 +206,8 @@ impl LaneState {
         if connection.phase != Phase::Open || connection.is_memory_constrained || !may_run {
             return 0;
         }
-        // A plain command exceeds a batch's time budget only if the machine has stalled, so it does not matter which
-        // command it was.
+        // Commands are timed in groups if the slow log's threshold exceeds a batch's time budget. A plain command then
+        // reaches it only if the machine has stalled, so it does not matter which one is logged.
         let together = if watch_ticks > batch_ticks { TIMED_GROUP_MAX } else { 1 };
         store.set_access_options(options.access_options);
         let (mut next, mut interrupted, mut room) = (from, None, ArgumentBuffer::new());
@@ -290,7 +290,7 @@ impl LaneState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ColdChecks {
     None,
-    /// No value has to be fetched, but decompression may use up the turn.
+    /// No value has to be fetched, but the turn's time for decompression may run out.
     Time,
     EachKey,
     /// An earlier command waits for the disk on this lane.
@@ -335,7 +335,8 @@ impl ColdChecks {
         routed: Option<&RoutedKey>,
         words: &[&[u8]],
     ) -> bool {
-        // `dispatch` reads the clock after each command.
+        // Once the time for decompression is used up, commands go to `dispatch`, which checks the time budget after
+        // each one.
         let lacks_time = store.is_compression_time_over();
         if lacks_time || self == Self::Time {
             return lacks_time;
@@ -361,7 +362,8 @@ struct Client<'a> {
     /// Set if the client reads from replicas.
     router: Option<Router<'a>>,
     copies: &'a mut HotCopies,
-    /// Lanes with an index below this number may provide hot copies to the client, or answer its shared reads.
+    /// The client's GETs for lanes with a lower index than this may use hot copies, or share one request. It is the
+    /// node's number of lanes, or 0 if neither is allowed.
     lenders: usize,
     /// Whether `needs_dispatch` has to check each command.
     has_checks: bool,
@@ -372,7 +374,8 @@ struct Client<'a> {
     mailer: &'a mut Mailer,
     gathers: &'a mut Gathers<LaneState>,
     lane: LaneId,
-    /// See `Mailer::owed_limit`.
+    /// Once the client has this many outstanding replies, even commands on this lane's keys go through a block, so that
+    /// they keep their order (`Mailer::owed_limit`).
     owed_limit: usize,
     key_watchers: &'a KeyWatchers,
     options: &'a ExecOptions,
@@ -387,7 +390,7 @@ struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    /// Runs or forwards the leading commands that belong to this client and have the row `spec`.
+    /// Runs or forwards the leading commands that belong to this client and are calls of the command `spec`.
     #[inline(always)]
     fn run_group(
         &mut self,
@@ -451,7 +454,7 @@ impl<'a> Client<'a> {
                 _ => return before(End::NeedsGeneralPath),
             }
             if let Some(routed) = routed.filter(|_| self.spread.is_some() && spec.may_replicate()) {
-                // WAIT asks for the replicas of these shards.
+                // A later WAIT waits for the replicas of the shards that the client has written to.
                 connection.session.written.insert(Shard::of(routed.slot));
             }
             let out = connection.replies.reply_target();
@@ -487,7 +490,8 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Forwards a command, unless a hot copy or a shared read answers it. Returns true in that case.
+    /// Forwards a command and returns false, unless it is a GET that a hot copy answers or that shares its request with
+    /// other GETs of the key.
     #[inline(always)]
     fn copy_or_forward(
         &mut self,
@@ -524,7 +528,8 @@ impl<'a> Client<'a> {
         false
     }
 
-    /// Returns true if a GET has become part of a shared read.
+    /// Lets the GETs of a hot key in one turn share a single request to the key's lane. Returns true if this GET takes
+    /// part.
     #[inline]
     fn share_read(&mut self, lane: LaneId, spec: &'static CommandSpec, key: &Key<'_>) -> bool {
         let Self { copies, store, connection, mailer, gathers, options, .. } = self;
@@ -586,7 +591,7 @@ fn sample_slots(
     stats.slot_sampler().sample_run(&shared.slot_costs, ticks, slots);
 }
 
-/// Computes `Client::output_max`.
+/// Returns the output length at which the fast path stops, so that the client's memory is accounted for.
 #[inline]
 fn output_max_of(memory: &ClientMemory, connection: &Connection) -> usize {
     if !memory.is_bounded() {
@@ -595,7 +600,7 @@ fn output_max_of(memory: &ClientMemory, connection: &Connection) -> usize {
     (connection.counted.total() + SMALL_BYTES).saturating_sub(connection.pending_send.waiting())
 }
 
-/// Computes `Client::lenders`.
+/// Returns the node's number of lanes if GETs may use hot copies or share a request, and otherwise 0.
 #[inline]
 fn lenders(state: &LaneState, options: &ExecOptions) -> usize {
     let has_lease = state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.may_write());
@@ -603,7 +608,7 @@ fn lenders(state: &LaneState, options: &ExecOptions) -> usize {
     if is_on && has_lease && options.access_options.marks_used { state.shared.lanes() } else { 0 }
 }
 
-/// The table row and the hashed key of a command that is forwarded.
+/// The spec and the hashed key of a command that is forwarded.
 #[derive(Clone, Copy)]
 struct RoutedCommand {
     spec: &'static CommandSpec,
@@ -637,7 +642,7 @@ fn forward(
     mailer.forward(lane, request, words);
 }
 
-/// Computes `Client::has_checks`.
+/// Whether each of the client's commands has to be checked against its rights or the policies of classes.
 #[inline]
 fn has_checks(classes: &Classes, connection: &Connection) -> bool {
     !connection.session.is_unrestricted

@@ -1,5 +1,5 @@
-//! This module turns the input of a turn into commands. It parses them, finds their table rows, slots and hashes, and
-//! starts to prefetch memory before anything is executed.
+//! This module turns the input of a turn into commands. It parses them, looks them up in the command table, computes
+//! slots and hashes, and starts to prefetch memory before anything is executed.
 
 use bytes::Bytes;
 use ringlane_base::{KeyHash, Slot};
@@ -104,7 +104,8 @@ impl LaneState {
                 action,
             });
             self.store.fetch_first(asked, keys, PrefetchKey::place);
-            // Any command of a connection that reads from replicas may have to be retried.
+            // A command with long arguments can be retried only if nothing was parsed after it. On a connection that
+            // reads from replicas, any command may have to be retried.
             let is_long = blobs.len() > first_blob;
             let may_retry = is_long && reads_replicas;
             if one_by_one || may_retry || self.blocks_later_commands(id, &action, is_long) {
@@ -118,8 +119,9 @@ impl LaneState {
         }
     }
 
-    /// Plans plain commands while their openings are cached and their arguments are small. This covers nearly all
-    /// commands, and only their keys need to be examined. Returns the offset of the remaining input.
+    /// Plans plain commands while their openings (the bytes up to the end of the name) are cached and their arguments
+    /// are small. This covers nearly all commands, and only their keys need to be examined. Returns the offset of the
+    /// remaining input.
     #[inline(never)]
     fn plan_plain(
         &self,
@@ -254,7 +256,8 @@ impl LaneState {
         (target, first)
     }
 
-    /// Adjusts the target of a command that also names keys by patterns. `target` reflects only its explicit keys.
+    /// Adjusts the target of a command that also names keys by patterns (SORT's BY and GET). `target` reflects only its
+    /// explicit keys.
     #[inline]
     fn reach(
         &self,
@@ -324,11 +327,11 @@ impl LaneState {
                         || self.store.classes().uses(ClassUses::FILLS)));
         }
         if is_long {
-            return true; // It may be retried (`cut_before`), so nothing may be parsed after it.
+            return true; // Retrying a command with long arguments requires that nothing was parsed after it.
         }
         if spec.flags.contains(Flags::RUNS_QUEUED) {
-            // With one lane, or on a lane port, a transaction runs in place. In the rare case that it does not, the
-            // batch is cut behind it.
+            // With one lane, or on a lane port, a transaction normally runs at once, so planning continues. If it has
+            // to wait after all, the commands after it are planned again.
             let port_kind =
                 self.clients.connections.get(id).map(|connection| connection.session.port_kind);
             return !self.is_alone() && port_kind != Some(PortKind::Lane);
@@ -394,8 +397,8 @@ impl LaneState {
     }
 }
 
-/// Looks up a command's row and checks its arity. The opening is cached if the command `begins` at the start of
-/// `input`.
+/// Looks up a command's spec and checks its arity. If the command `begins` at the start of `input`, its first bytes are
+/// cached in `openings`.
 fn find(
     openings: &mut Openings,
     begins: bool,
@@ -418,7 +421,7 @@ fn is_store(spec: &CommandSpec) -> bool {
     matches!(spec.run, Run::Store(_))
 }
 
-/// Returns the input behind each cut to its connection, as if it had not been parsed.
+/// Returns the commands that were planned but not executed to their connections' input, as if they had not been parsed.
 fn take_back_cuts(
     cuts: &mut Vec<Cut>,
     connections: &mut Connections,

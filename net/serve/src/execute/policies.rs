@@ -1,5 +1,5 @@
-//! This module decides the consistency level of a command from its connection, its row and the classes of its keys. It also
-//! makes the checks that must precede queuing or splitting a command, so that a refusal changes nothing.
+//! This module decides the consistency level of a command from its connection, its spec and the classes of its keys. It
+//! also makes the checks that must precede queuing or splitting a command, so that a refusal changes nothing.
 //!
 //! A command with several keys is admitted before its first write, for all lanes that it may reach. Its parts then run
 //! under `WriteContext::is_admitted`, and are not refused.
@@ -68,10 +68,11 @@ pub(super) fn apply_policies(
             connection.late_reads.note_unconfirmed(spec, args);
         }
     } else {
-        // In the layout `single`, the connection's output waits instead of the request.
+        // In the layout `single`, the command runs as `async`, and the connection's output is held until the replicas
+        // acknowledge it.
         let lag = state.shared.cluster_state.as_ref().map(SharedClusterState::lag);
         match connection.required_acks(spec, std::mem::take(&mut options.level)) {
-            // An invalidation is refused too, because a promotion of such a replica would undo it.
+            // Even an invalidation is refused, because promoting an outdated replica would undo it.
             Some(_) if lag.is_some_and(SharedLag::has_only_outdated_replicas) => {
                 return Err(OUTDATED_REPLICAS);
             }
@@ -85,7 +86,7 @@ pub(super) fn apply_policies(
     Ok(())
 }
 
-/// The memory that a command with several keys may reach, apart from this lane's store.
+/// The memory state of the lanes that a command with several keys may write to, apart from this lane's store.
 #[derive(Default)]
 struct Reach<'a> {
     lanes: &'a [LaneLine],
@@ -109,7 +110,7 @@ fn reach<'a>(
         Target::Lane(lane) => lane.index()..lane.index() + 1,
         Target::Several | Target::Slices => 0..shared.lanes(),
     };
-    // A lane of another node is in neither list.
+    // The index of a lane on another node is out of range, which leaves both slices empty.
     Reach {
         lanes: shared.lines.get(reached.clone()).unwrap_or_default(),
         memory: shared.memory.lanes().get(reached).unwrap_or_default(),
@@ -117,8 +118,8 @@ fn reach<'a>(
     }
 }
 
-/// Admits a command on behalf of all lanes that it may reach. If it then runs in parts, these are not checked again
-/// (`Store::set_admitted`).
+/// Checks a command against the class and memory limits of all lanes that it may reach. If it then runs in parts, these
+/// are not checked again (`Store::set_admitted`).
 fn admit(
     store: &mut Store,
     Reach { lanes, memory, maxmemory }: Reach<'_>,

@@ -81,8 +81,8 @@ pub fn deliver_answers(state: &mut LaneState, block: &Block, cursor: &mut Cursor
     }
 }
 
-/// Runs the unordered requests that the lane has sent to itself, and delivers the replies to all requests that it has
-/// sent to itself.
+/// Runs the requests that the lane has sent to itself without a sequence number, and delivers the replies to all
+/// requests that it has sent to itself.
 pub fn run_own(state: &mut LaneState) {
     let (from, mut lookahead) = (state.lane, std::mem::take(&mut state.exchange.own_lookahead));
     while let Some(mut block) = state.exchange.mailer.take_own() {

@@ -76,7 +76,7 @@ impl LaneState {
             Some(_) | None => check::not_logged_in(&connection.session),
         };
         let peer = connection.session.peer;
-        // No browser reaches a Unix socket.
+        // Browsers cannot connect to a Unix socket, so it needs no protection from web pages.
         if is_web_request(&args[0]) && !peer.is_unix() {
             self.metrics.warn_of_web_request(&self.store, peer);
             return self.close(id);
@@ -89,7 +89,7 @@ impl LaneState {
     pub fn lacks_memory(&mut self, target: Target, in_transaction: bool) -> bool {
         match target {
             Target::Here => self.store.refuses_writes(),
-            // A lane of another node decides when the transaction runs there.
+            // A lane of another node checks its memory itself, when the transaction runs there.
             Target::Lane(lane) => {
                 let neighbour = self.shared.memory.lanes().get(lane.index());
                 in_transaction && neighbour.is_some_and(LaneMemory::is_full)
@@ -192,7 +192,7 @@ impl LaneState {
     }
 
     /// Returns the MOVED error for a slot of another lane, with the address of that lane's port, or None if the slot
-    /// has no owner at the moment. A node that answers stale reads does so at any port.
+    /// has no owner at the moment. It is also None while the node answers stale reads, which it does at any port.
     pub fn moved(&mut self, id: ConnectionId, slot: Slot) -> Option<CommandError> {
         let owner = self.cluster.owners.lane_of(slot);
         let session = &self.clients.connections.get(id)?.session;

@@ -16,7 +16,8 @@ use crate::execute::call::Call;
 use crate::lane::state::LaneState;
 use crate::multi::coordinator::coordinators::Coordinator;
 
-/// Saves the command of a new gather, if it is a read that could be repeated under claims.
+/// Saves a copy of a multi-key read in the `Gather` that collects its replies, so that it can be repeated under claims
+/// if it overlaps with a script.
 #[inline]
 pub fn keep(state: &mut LaneState, gather: u32, call: &Call<'_>, options: ExecOptions) {
     let Call { spec, args, .. } = *call;
@@ -37,8 +38,8 @@ pub fn keep(state: &mut LaneState, gather: u32, call: &Call<'_>, options: ExecOp
     }
 }
 
-/// Tells a lane, before the reply, that a part of this gather may have overlapped with a script with undeclared keys.
-/// None means all gathers.
+/// Tells a lane that a part of its multi-key read `gather` may have overlapped with a script with undeclared keys. None
+/// means all its reads in progress. This must precede the part's reply.
 #[cold]
 pub fn report(state: &mut LaneState, to: LaneId, gather: Option<u32>) {
     if to == state.lane {
@@ -60,8 +61,8 @@ pub fn mark(gathers: &mut Gathers<LaneState>, gather: Option<u32>) {
     }
 }
 
-/// Takes the saved command from a complete gather, and returns true if it runs again. It cannot be repeated once its
-/// connection has begun a later command, whose writes it would see.
+/// Runs a finished multi-key read again under claims if it may have overlapped with a script with undeclared keys, and
+/// returns true if so. It is not repeated once its connection has begun a later command, whose writes it would see.
 #[inline]
 pub fn repeat(state: &mut LaneState, gather: &mut Gather<LaneState>) -> bool {
     let Kind::Replies { repeatable, .. } = &mut gather.kind else { return false };

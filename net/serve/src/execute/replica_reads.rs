@@ -39,7 +39,8 @@ pub(super) fn concerns(session: &Session, role_check: &RoleCheck, is_in_cluster:
             || session.reader.reads() == Reads::Causal)
 }
 
-/// Routes any command, and begins its wait if it has to wait. `finish` must follow the dispatch of a read at a replica.
+/// Decides whether a command runs at a replica, and parks its connection if it has to wait first. After dispatching a
+/// read at a replica, the caller must call `finish`.
 pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
     let Call { connection: id, spec, target, routed, args } = *call;
     let Some(connection) = state.clients.connections.get(id) else {
@@ -116,13 +117,13 @@ pub(super) fn finish(connections: &mut Connections, id: ConnectionId) {
     }
 }
 
-/// Counts keys that were read at replicas as used. Those that have expired are removed.
+/// Marks keys that were read at replicas as recently used on their primary. Those that have expired are removed.
 pub fn use_keys(state: &mut LaneState, keys: Vec<(Database, Vec<u8>)>) {
     for (database, key) in keys {
         if database.0 < state.config.handler_limits.databases && key.len() <= KEY_BYTES_MAX {
             let key = state.store.key(database, &key);
             if state.owns(key.slot) && !state.tasks.locks.is_closed(key.slot) {
-                // This also extends a sliding expiry, which is a write.
+                // `touch` also extends a sliding expiry, which is a write, so the node must be allowed to write.
                 if state.cluster.role_check.admits_all() {
                     state.store.touch(&key);
                 }
@@ -143,7 +144,8 @@ impl<'a> Router<'a> {
         Self { reads, lane, admits_all: role_check.admits_all() }
     }
 
-    /// Routes a command of the fast path. It begins no wait, so a command that has to wait must go on to `place`.
+    /// Routes a command of the fast path. It never parks the connection, so after `Placement::Waits` the caller must
+    /// pass the command to `place`.
     #[inline(never)]
     pub fn place_plain(
         &mut self,
@@ -179,7 +181,8 @@ impl<'a> Router<'a> {
         if may_write(spec) {
             return (session.reader.route_write(is_owed), FloorAge::default());
         }
-        // WATCH protects only values that were current when they were read.
+        // A client that watches keys reads from the primary, because WATCH would not notice that a replica's value was
+        // already outdated.
         let is_possible = runs_at_replicas(spec) && session.watched.is_empty();
         self.reads.route(&mut session.reader, slots.filter(|_| is_possible), is_owed)
     }

@@ -1,4 +1,5 @@
-//! This module finds the user that a command carries, on the lane where it runs, and logs the denied calls of scripts.
+//! This module resolves the user ID that travels with a command, on the lane where it runs, and logs the denied calls
+//! of scripts.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::shared::state::Shared;
 const USERS_BEHIND: &str =
     "TRYAGAIN The node that owns the keys has not received the current users yet";
 
-/// Returns `Host::user` for a command from the lane `from`.
+/// Looks up the restricted user whose ID came with a command from the lane `from`, or returns the error for the client.
 #[inline]
 pub fn carried_user(
     state: &LaneState,
@@ -60,7 +61,8 @@ fn find_user(
     // The client's lane may have seen a change that this lane has not adopted yet.
     let newer = (config.settings.version() != config.live_version).then(|| config.settings.live());
     let user = newer.as_ref().unwrap_or(&config.live).users.by_id(id).ok_or(USER_GONE)?;
-    // Each node has its own `default` until the Raft log holds that user, and the sender's is restricted.
+    // Each node has its own user `default` until the Raft log holds one. The sending node's is restricted, so this
+    // node's unrestricted one must not stand in for it.
     if id == UserId::DEFAULT && user.is_unrestricted() && from.index() >= shared.lanes() {
         return Err(USERS_BEHIND);
     }

@@ -15,7 +15,8 @@ use crate::shared::starting::Missing;
 const USERS_BEHIND: CommandError =
     CommandError::Fixed("CLUSTERDOWN The primary has not received the current users in time");
 
-/// Decides whether a command begins now. `was_paused` is true if it does not come from its connection's input.
+/// Decides whether the node's role lets a command begin now. `was_paused` is true if the command was held back earlier,
+/// as by CLIENT PAUSE, so it is no longer in its connection's input.
 #[inline(never)]
 pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: bool) -> Admission {
     let Call { connection: id, spec, args, .. } = *call;
@@ -26,7 +27,7 @@ pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: boo
     let knows_users = state.clients.logins.may_authenticate();
     let missing = Missing::for_command(spec, &connection.session, &state.shared, knows_users)
         .filter(|_| !state.cluster.role_check.is_overdue(id))
-        // The role port has no map of slots.
+        // A role port does not serve the slot map, so its clients do not wait for it.
         .filter(|it| *it != Missing::SlotMap || connection.session.port_role.is_none());
     let verdict = if missing.is_some() {
         Verdict::Wait

@@ -67,7 +67,8 @@ fn call_restricted(
     }
 }
 
-/// Returns the user that a command carries, if it may read the keys that the command forms.
+/// Returns the command's restricted user, if that user may read the keys that the command's patterns name (SORT's BY
+/// and GET).
 fn checked_user(
     host: &Host<'_>,
     spec: &CommandSpec,
@@ -177,8 +178,8 @@ pub fn run_key(
     ran
 }
 
-/// Runs a command that names keys by patterns. Returns None, without any effect, if the values of those keys must be
-/// looked up first.
+/// Runs a command that names keys by patterns (SORT's BY and GET). Returns None, without any effect, if the values of
+/// those keys must be looked up first.
 pub fn run_looking_up(
     store: &mut Store,
     spec: &CommandSpec,

@@ -1,8 +1,9 @@
 //! This module applies `cluster-allow-reads-when-down` to the commands of a node without a lease, before the role check sees
 //! them. A *stale read* passes the role check and runs on the node's own replicas. Other commands on data are refused.
 //!
-//! No partial replica answers. A read begins only if its replicas are complete, and each request checks that again at its
-//! lane. A read that takes several steps is *guarded*: its connection is closed if any replica loses its data meanwhile.
+//! A replica that has only part of its shard never answers. A read begins only if its replicas are complete, and each
+//! request checks that again at its lane. A read that takes several steps is *guarded*: its connection is closed if any
+//! replica loses its data meanwhile.
 
 use ringlane_base::{SHARD_COUNT, Slot};
 use ringlane_cluster_copies::Level;
@@ -38,7 +39,8 @@ enum Refusal {
     LacksShard,
 }
 
-/// Runs in each turn after the lane has checked the node lease, and before any command.
+/// Starts or stops stale reads according to the node lease. It is called in each turn after the lane has checked that
+/// lease, and before any command.
 #[inline]
 pub fn begin_turn(state: &mut LaneState) {
     let Some(nodes) = &state.cluster.nodes else { return };
@@ -48,7 +50,8 @@ pub fn begin_turn(state: &mut LaneState) {
     }
 }
 
-/// Runs in each turn after replication, and before any reply leaves.
+/// Closes the connections whose multi-step stale reads were in progress when a replica lost its data. It is called in
+/// each turn after replication, and before any reply leaves.
 #[inline]
 pub fn end_turn(state: &mut LaneState) {
     if state.cluster.replica_reads.outage().is_guarding() {
@@ -56,8 +59,8 @@ pub fn end_turn(state: &mut LaneState) {
     }
 }
 
-/// Returns the target of a stale read, or None for a command that is treated as it would be without the setting.
-/// `replica_reads::finish` must follow the dispatch of a stale read.
+/// Returns the target of a stale read, or None if `cluster-allow-reads-when-down` does not affect the command. After
+/// dispatching a stale read, the caller must call `replica_reads::finish`.
 #[inline]
 pub(super) fn judge(state: &mut LaneState, call: &Call<'_>) -> Admission<Option<Target>> {
     match state.cluster.replica_reads.outage().stage() {
@@ -77,7 +80,8 @@ pub(super) fn restrict(options: &mut ExecOptions, in_transaction: bool) {
     }
 }
 
-/// Returns how a request of a parcel may wait, which is `usual` unless it is a stale read outside a transaction.
+/// Returns `Waiting::Down` for a stale read outside a transaction, so that it waits for no lease or origin. Otherwise
+/// returns `usual`.
 #[inline]
 pub(super) fn waiting(options: &ExecOptions, usual: Waiting) -> Waiting {
     let is_stale = options.at_replica == Some(FloorAge::STALE);
@@ -94,7 +98,7 @@ pub(super) fn walk(state: &mut LaneState, call: &Call<'_>, options: ExecOptions)
     let scan = match spec.merge {
         Merge::Cursor => Scan::new(spec, options, args, state.lane),
         Merge::SpreadJoin => Scan::listing(&args[1], options, state.lane),
-        // The counts of a replica include its expired keys.
+        // DBSIZE counts by scanning, because a replica's key count includes expired keys.
         Merge::SpreadSum => Scan::counting(options, state.lane),
         Merge::Single
         | Merge::Ordered
@@ -133,7 +137,8 @@ fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Admission<Opti
     }
     let closes = closes_when_down(connection, &state.config.live, state.cluster.nodes.as_deref());
     let (session, is_owed) = (&mut connection.session, connection.replies.places_waiting() > 0);
-    // A relay does not pass on its client's read guarantees. A node without data closes its connections.
+    // A relayed client gets no stale reads, because the relay does not pass on its read guarantees. A node without any
+    // complete shard closes its connections as it would without the setting.
     if Scope::of(spec) != Scope::Primary
         || !session.is_logged_in()
         || session.is_relayed
@@ -146,12 +151,14 @@ fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Admission<Opti
     match check_command(state, call) {
         Ok(Use::Primary) if state.cluster.role_check.admits_all() => Ok(None),
         Ok(Use::Primary) => refuse(state, call, Refusal::NeedsPrimary, closes),
-        // Its replica may still be fresh enough. Otherwise it fails for lack of a primary.
+        // The client accepts no stale reads, so the command is routed as usual. It succeeds if its replica is still
+        // fresh enough, and otherwise fails for lack of a primary.
         Ok(Use::Replicas) if !accepts_stale => Ok(None),
         Ok(used @ (Use::Node | Use::Replicas)) => {
             let session = &mut state.clients.connections.get(id).expect("looked up above").session;
             session.at_replica = Some(FloorAge::STALE);
-            // A relay would give the connection another id.
+            // After a CLIENT command, the connection is closed rather than relayed if another node becomes the primary,
+            // because a relay would change its ID.
             session.uses_primary |=
                 !state.cluster.is_spread && matches!(spec.run, Run::Serve(ServeCommand::Client));
             Ok(Some(if used == Use::Node { call.target } else { begin_read(state, call) }))
@@ -160,13 +167,13 @@ fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Admission<Opti
     }
 }
 
-/// The resource that a command needs, if its use of data is allowed.
+/// What a permitted command needs in order to run while the node has no lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
     /// Only its connection, or the scripts of this node.
     Node,
     Replicas,
-    /// A role in which every command may begin.
+    /// The node's role must admit every command, as that of a serving primary does.
     Primary,
 }
 
@@ -258,8 +265,9 @@ fn check_transaction(state: &mut LaneState, id: ConnectionId) -> Result<(), Refu
     checked
 }
 
-/// Counts and guards a read, and returns its target. In `spread`, the remaining parts of a read without a single target
-/// have no owner, and are diverted to local replicas.
+/// Counts a stale read and returns its target. If the read takes several steps, its connection is registered to be
+/// closed should a replica lose its data. In `spread`, the parts of a read without a single target find no owner, and
+/// are later diverted to local replicas.
 fn begin_read(state: &mut LaneState, call: &Call<'_>) -> Target {
     let Call { connection: id, spec, target, routed, .. } = *call;
     let (reads, is_by_key) = (&mut state.cluster.replica_reads, spec.merge.is_by_key());

@@ -26,18 +26,18 @@ pub struct Cut {
 }
 
 impl Unfinished {
-    /// Cuts the batch after a command that its connection must wait for, although later ones are already planned.
+    /// Skips the connection's commands after this one, because they must wait for it. They are planned again later.
     #[cold]
     pub fn cut_behind(&mut self, command: &Planned) {
         self.cuts.push(Cut { source: command.source, from: None, again: Vec::new() });
     }
 
-    /// Cuts the batch before a command: it is planned again once its connection is unparked.
+    /// Skips this command and its connection's later ones. They are planned again once the connection is unparked.
     #[cold]
     pub fn cut_before(&mut self, command: &Planned, batch: &Batch, ring: &Ring) {
         let mut room = ArgumentBuffer::new();
         let (words, blobs) = batch.arguments(command, ring, &mut room);
-        // Long arguments were moved out of the input as they arrived.
+        // Long arguments were moved out of the input as they arrived, so a command that has any must be encoded again.
         let is_in_input = blobs.is_empty() || !rule::holds(Rule::EncodePostponedCommand);
         let (from, mut again) = (is_in_input.then_some(command.start), Vec::new());
         if from.is_none() {
@@ -46,7 +46,8 @@ impl Unfinished {
         self.cuts.push(Cut { source: command.source, from, again });
     }
 
-    /// Cuts the batch after a command because its time budget is used up. The connection's remaining commands wait.
+    /// Skips the connection's commands after this one, because the batch's time budget is used up. They are planned
+    /// again later.
     #[cold]
     pub fn cut_for_time(&mut self, command: &Planned, stats: &mut LaneStats) {
         if self.cuts.iter().all(|cut| cut.source != command.source) {
@@ -55,7 +56,8 @@ impl Unfinished {
         }
     }
 
-    /// Whether a command follows a cut, so that it is not executed now.
+    /// Whether the batch has stopped executing this command's connection. The first skipped command is recorded as the
+    /// point at which planning resumes.
     #[inline]
     pub fn is_cut(&mut self, command: &Planned) -> bool {
         let Some(cut) = self.cuts.iter_mut().find(|cut| cut.source == command.source) else {

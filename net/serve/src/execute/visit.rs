@@ -145,7 +145,8 @@ impl LaneState {
             Counted::Part => {
                 let (costs, args) = (&self.shared.slot_costs, visit.args.from(0));
                 self.metrics.stats.slot_sampler().count(costs, visit.spec, ticks, args);
-                // Unordered parts on the client's own lane are already included in the duration of the whole command.
+                // Without ordering across lanes, a part on the client's own lane runs at once, so its time is already
+                // included in that of the whole command.
                 if visit.from != self.lane || self.exchange.mailer.is_ordered() {
                     self.metrics.stats.add_time(visit.spec, ticks);
                 }
@@ -157,7 +158,7 @@ impl LaneState {
         }
     }
 
-    /// Prepares the store for a command. A check whether this lane may write at all belongs here.
+    /// Prepares the store for a command. Any check of whether this lane may write at all should be added here.
     #[inline]
     pub fn enter(&mut self, visit: &Visit<'_>) {
         if !self.watchers.key_watchers.is_held() {
@@ -217,7 +218,7 @@ impl LaneState {
         self.store.record_effects(effects);
     }
 
-    /// Looks up a key for a command whose patterns name it.
+    /// Looks up a key that a BY or GET pattern of SORT names.
     pub fn look_up_pattern_key(
         &mut self,
         access_options: AccessOptions,

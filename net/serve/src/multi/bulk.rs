@@ -1,9 +1,9 @@
 //! This module runs bulk commands, such as `MGET`, `DEL` or `MSET` with thousands of keys. Each slice handles a few
 //! hundred keys, and other connections are served between slices. A command whose keys are in one slot is atomic
 //! (`one_slot`). Over several slots, commands that read or remove keys see no single snapshot. Commands that overwrite
-//! pairs stay atomic, because they hold the slots of all their keys from the first slice to the last. In `spread` each
-//! pair is written on its own instead, because slots are never locked across nodes. The module knows commands only by
-//! their table rows.
+//! key-value pairs (MSET) stay atomic, because they hold the slots of all their keys from the first slice to the last.
+//! In `spread` each pair is written on its own instead, because slots are never locked across nodes. The module has no
+//! code for particular commands; it relies on the command table.
 
 use ringlane_access::LogContext;
 use ringlane_base::{LaneId, Slot};
@@ -127,7 +127,7 @@ impl LaneState {
                 return self.tasks.bulk_commands.reschedule(index, bulk);
             }
             Stage::Answered => return self.end_bulk(index, bulk),
-            // The commands that it has waited for may have filled the memory.
+            // While it waited for its locks, other commands may have filled the memory.
             Stage::Locked if self.lacks_memory(Target::Several, false) => {
                 self.store.note_refused();
                 return self.refuse_bulk(index, bulk, &CommandError::OutOfMemory);
@@ -183,12 +183,14 @@ impl LaneState {
         let is_atomic = if has_several_slots {
             overwrites && !self.cluster.is_spread
         } else {
-            // Before protocol 4, other nodes accept multi-key parts only for commands that overwrite pairs.
+            // Nodes older than protocol 4 accept a part with several keys only for MSET, so other commands run key by
+            // key.
             let has_old_nodes = self.cluster.is_spread
                 && self.cluster.nodes.as_ref().is_some_and(|it| !it.speaks(4));
             (overwrites || !has_old_nodes) && rule::holds(Rule::OneSlotRunsWhole)
         };
-        // The whole command is admitted, and may have to fit before any of its keys can be evicted.
+        // An atomic write is never refused halfway, and its keys cannot be evicted before it ends, so all of it has to
+        // fit into `maxmemory`.
         if is_atomic
             && bulk.spec.flags.contains(Flags::DENYOOM)
             && self.config.live.maxmemory.is_some_and(|limit| bytes as u64 > limit)
@@ -219,7 +221,7 @@ impl LaneState {
         release_or_end(self, index, bulk);
     }
 
-    /// Asks the lanes for their slots. When all have granted theirs, the pairs are written.
+    /// Asks the lanes to lock the command's slots. Once all have done so, the command is scheduled to write its pairs.
     fn lock_for_bulk(&mut self, index: u32) {
         let bulk = self.tasks.bulk_commands.under_way.get(index);
         let ask = match bulk.slot_acquire.next() {
@@ -347,7 +349,8 @@ impl LaneState {
         }
         bulk.take_parts();
         if bulk.next < bulk.keys() && !bulk.merged.is_refused() {
-            // Cold or compressed values may expand to far more than fits into memory.
+            // The reply is sent in pieces sooner if values may be cold or compressed, because they may expand to far
+            // more than fits into memory.
             if has_piece(&bulk.reply, bulk.is_streamed || self.store.encodes_values())
                 && let Some(connection) =
                     self.clients.connections.get(bulk.connection).filter(|it| it.socket.is_some())
@@ -421,7 +424,7 @@ fn release_or_end(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>)
     state.tasks.bulk_commands.reschedule(index, bulk);
 }
 
-/// Surveys the next keys. Returns whether enough is known about all of them.
+/// Checks the next keys and records their slots. Returns true once no more keys need to be examined.
 fn survey_keys(
     state: &mut LaneState,
     bulk: &mut BulkCommand,
@@ -458,7 +461,8 @@ fn survey_keys(
     Ok(bulk.next == bulk.keys())
 }
 
-/// Makes the next parts of a command whose keys are in one slot. After the last, it sends them to the slot's owner.
+/// Splits some more keys of a single-slot command into small requests. After the last key, it sends them all to the
+/// slot's owner as one transaction.
 fn pack(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>, mut parts: Box<Parcel>) {
     if !bulk.pack(&mut parts, &state.store) {
         bulk.stage = Stage::Packing(parts);

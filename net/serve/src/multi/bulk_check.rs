@@ -28,8 +28,7 @@ impl BulkCheck {
         Self { user, selector: 0, next: 1, denial: None }
     }
 
-    /// Continues the check until the clock reaches `until` ticks. Returns the result, or None if the check is
-    /// unfinished.
+    /// Continues the check until the clock reaches `until`. Returns the result, or None if the check is unfinished.
     pub fn slice(
         &mut self,
         spec: &CommandSpec,

@@ -46,8 +46,8 @@ pub(super) enum Stage {
     Locked,
     /// The command runs, key by key.
     Running,
-    /// The slots are being released. The fields are the index of the group, the index of its next slot, and the ticket
-    /// that each release carries.
+    /// The slots are being released. The fields are the index in `groups`, the index of that group's next slot, and the
+    /// command's position in the replication stream, which each release carries.
     Releasing(usize, usize, Option<StreamTicket>),
 }
 
@@ -89,7 +89,7 @@ pub(super) struct BulkCommand {
     pub(super) merged: Merged,
     /// The beginning of the reply has been sent.
     pub(super) is_streamed: bool,
-    /// Ticks that this lane has spent on the command.
+    /// Clock ticks that this lane has spent on the command.
     pub(super) ticks: u64,
 }
 

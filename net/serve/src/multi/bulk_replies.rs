@@ -30,8 +30,8 @@ pub fn can_resume(connections: &Connections, bulk_commands: &BulkCommands) -> bo
     bulk_commands.paused().any(|id| !has_full_socket(connections, id))
 }
 
-/// Whether a connection's output waits for an event that will wake the lane. A send that succeeds immediately causes no
-/// such event.
+/// Whether a connection's output waits for its client to read, so that a send completion will wake the lane. A send
+/// that succeeds immediately does not wake it.
 fn has_full_socket(connections: &Connections, id: ConnectionId) -> bool {
     connections.at(id.index as usize).is_some_and(|it| {
         it.id == id
@@ -48,7 +48,7 @@ pub fn resume(state: &mut LaneState) {
         return;
     }
     if state.cluster.stream.is_draining() {
-        // A handover must not wait for a client that does not read.
+        // A handover must not wait for a client that does not read, so these connections are closed.
         for id in state.tasks.bulk_commands.paused().collect::<Vec<_>>() {
             state.close(id);
         }

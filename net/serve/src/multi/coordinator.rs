@@ -1,9 +1,9 @@
 //! This module runs commands and transactions whose keys belong to several lanes, with strict serializability. One lane
 //! is the coordinator. It claims the keys or locks their slots (`slot_acquire`) and fetches the entries, which are
 //! checked out if they may be changed. The commands run on a scratch store that holds nothing else, and the changed
-//! entries go back whole with the releases. MSET needs no entries (`pairs`). A command that would hold the lane for too
-//! long goes to a helper thread with its values. Commands on whole databases run on the lanes themselves, with all their
-//! slots locked.
+//! entries go back whole in the *releases*, the messages that unlock the keys. MSET needs no entries (`pairs`). A
+//! command that would hold the lane for too long goes to a helper thread with its values. Commands on whole databases
+//! run on the lanes themselves, with all their slots locked.
 
 pub mod coordinators;
 mod direct_calls;
@@ -149,7 +149,8 @@ impl LaneState {
 
     /// Advances a command until it has to wait or has finished.
     fn advance_coordinator(&mut self, index: u32) {
-        // Commands that wait for its keys on this lane resume only after it has published its messages.
+        // A transaction may contain PUBLISH. To keep messages in order, the commands that wait for its keys on this
+        // lane resume only after it has published.
         let defers = self.tasks.coordinators.under_way.get(index).serves
             && rule::holds(Rule::PublishWithRelease)
             && self.tasks.locks.begin_resuming();
@@ -259,7 +260,8 @@ impl LaneState {
         coordinator.fetched = false;
         coordinator.is_refused = false;
         if coordinator.heavy.is_some() {
-            // Keys that a share has read are remembered on the lane that ran it.
+            // For client tracking, record only the reads made on the scratch store. The transaction's other commands
+            // ran on their keys' lanes, which have recorded theirs.
             self.remember_coordinator(coordinator, coordinator.next..end);
         }
         coordinator.next = end;
@@ -282,7 +284,7 @@ impl LaneState {
         }
     }
 
-    /// Removes the client's WATCH marks, which the lanes have only checked so far.
+    /// Unwatches the client's keys. When the lanes granted the locks, they only checked these keys for changes.
     fn end_watch(&mut self, coordinator: &Coordinator) {
         let Some(watch) = coordinator.watch else { return };
         for group in &coordinator.groups {
@@ -323,7 +325,8 @@ impl LaneState {
         });
     }
 
-    /// Sends each lane its final release, all with the same stream ticket, and passes the permit on.
+    /// Sends each lane its remaining changes and unlocks its keys, all under one position in the replication stream.
+    /// Passes the permit on if the command has it.
     fn release_groups(
         &mut self,
         coordinator: &mut Coordinator,
@@ -335,8 +338,9 @@ impl LaneState {
         let groups = std::mem::take(&mut coordinator.groups);
         let parts = if rule::holds(Rule::OneTicket) { groups.len() } else { 0 };
         let ticket = self.cluster.stream.draw(parts, &mut self.store);
-        // A read may have run on a borrowed lane before the script did. Its part on this lane must still find the slots
-        // locked.
+        // If the script used a sleeping lane's store directly, a multi-key read may have run there before it, and may
+        // still have a part queued here. This lane's release then waits for its sequence number, so that this part
+        // finds the slots locked and the read is repeated.
         let numbers_own = coordinator.undeclared_keys.as_ref().is_some_and(|it| it.has_borrowed)
             && self.exchange.mailer.is_ordered();
         for Group { lane, slots, keys, effects, .. } in groups {
@@ -380,7 +384,7 @@ impl LaneState {
             || !release.effects.is_empty()
             || release.ticket.is_some()
         {
-            // The lane of the keys knows which clients have read them.
+            // Only the keys' lane knows which tracking clients have read them, so it may have invalidations to send.
             let tells = (has_pairs || !release.effects.is_empty()) && self.shared.tracking.any();
             self.exchange.mailer.post(lane, LaneMessage::Release(Box::new(release)));
             if tells && lane != self.lane {
@@ -472,7 +476,8 @@ fn ask_lanes(state: &mut LaneState, index: u32, ask: Ask) {
     }
 }
 
-/// Fetches the entries of a group whose slots are locked. Returns false if they will come with a grant.
+/// Fetches the entries of a group whose slots are locked. Returns false if they will arrive later, in a `Grant` from
+/// the group's lane.
 fn fetch_entries(state: &mut LaneState, index: u32, group: usize) -> bool {
     let coordinator = state.tasks.coordinators.under_way.get(index);
     let (now, Group { lane, keys, .. }) =
@@ -493,8 +498,8 @@ fn fetch_entries(state: &mut LaneState, index: u32, group: usize) -> bool {
     false
 }
 
-/// Runs a command that overwrites pairs, once all its keys are locked. The lanes write the pairs when they receive the
-/// releases.
+/// Runs an MSET once all its keys are locked. The pairs travel in the messages that unlock the keys, and each lane
+/// writes its own on arrival.
 fn write_pairs(state: &mut LaneState, coordinator: &mut Coordinator) {
     let (begun, from) = (clock::ticks(), coordinator.replies.mark());
     coordinator.next = 1;
@@ -529,8 +534,8 @@ fn refuse_if_forbidden(state: &mut LaneState, coordinator: &mut Coordinator) -> 
 }
 
 /// Writes an OOM error and returns true if the memory filled up while a command or transaction waited for its slots. A
-/// scratch store refuses nothing, so all waiting commands would otherwise exceed the limit together. Pairs need no
-/// second check, because they are in memory already.
+/// scratch store refuses nothing, so all waiting commands would otherwise exceed the limit together. An MSET whose
+/// pairs go straight to their lanes is not checked again, because they are in memory already.
 fn refuse_if_full(state: &mut LaneState, coordinator: &mut Coordinator) -> bool {
     let seeks_slots = coordinator.heavy.as_ref().is_some_and(|it| !it.survey.ended);
     if seeks_slots

@@ -4,7 +4,7 @@
 //!
 //! One lane coordinates a command over several lanes, usually the lane of its connection (`docs/decisions/locks.md`).
 //! The command runs there on a scratch store that holds only its keys. MSET usually needs none, because its pairs
-//! travel with the releases.
+//! travel in the messages that unlock its keys.
 
 pub mod bulk;
 mod bulk_check;

@@ -16,13 +16,14 @@ use crate::multi::bulk_commands::{BulkCommand, SLICE_BYTES_MAX, Stage};
 /// The number of keys per part, except for the last. A part also ends once its arguments reach `PART_BYTES`.
 const PART_KEYS: Threshold = Threshold::new(16, 3);
 const PART_BYTES: usize = 32 << 10;
-/// The reply to a part with one key would not be an array.
+/// The minimum number of keys per part. The reply to a part with one key would not be an array.
 const PART_KEYS_MIN: usize = 2;
 /// The number of parts that one slice creates, or whose replies it merges.
 const PARTS_PER_SLICE: Threshold = Threshold::new(64, 2);
 
-/// The reply to an atomic MGET is in memory as a whole, and crosses a link in one frame. A longer one is read key by key.
-/// The second limit is for values that are cold or compressed, which the reply cannot share with the store.
+/// The limits on the reply to an atomic MGET, which is held in memory as a whole and crosses a link in one frame.
+/// Beyond them, the keys are read one by one. The second limit applies if values may be cold or compressed, because the
+/// reply cannot share their memory with the store.
 const REPLY_BYTES_MAX: usize = 256 << 20;
 const DECODED_REPLY_BYTES_MAX: usize = 4 << 20;
 
@@ -35,7 +36,8 @@ pub fn exceeds_reply_limit(request: &Request, reply_bytes: usize, store: &Store)
         && (store.encodes_values() || reply_bytes > REPLY_BYTES_MAX)
 }
 
-/// Checks all parts against the classes that are full, because no part may be refused once the first has run.
+/// Refuses the command if any part writes to a class that has exceeded its share of memory. This is checked first,
+/// because no part may be refused once one has run.
 pub(super) fn check_classes(parts: &Parcel, store: &Store) -> Result<(), CommandError> {
     if store.write_policy().full_classes.is_empty() {
         return Ok(());

@@ -45,7 +45,7 @@ pub struct Transaction {
     /// The client's user at MULTI, if it was restricted.
     pub checked_for: Option<Arc<User>>,
     pub(super) commands: Box<Parcel>,
-    /// Bytes of large values that the parcel shares.
+    /// The total length of the long arguments, which `commands` references instead of copying.
     pub(super) value_bytes: usize,
     /// A command was refused: EXEC will refuse the whole transaction.
     pub(super) spoiled: bool,

@@ -13,9 +13,10 @@ use crate::access::check;
 use crate::lane::state::LaneState;
 use crate::multi::queue::Transaction;
 
-/// A transaction with more arguments is discarded instead, because its check would not fit into a turn.
+/// A transaction with more arguments than this is discarded rather than rechecked, because the check would not fit into
+/// a turn.
 const RECHECKED_ARGS_MAX: usize = 8192;
-/// Each denial is logged, so a transaction with more is discarded too.
+/// A transaction with more denied commands than this is discarded as a whole, because each denial is logged.
 const DENIALS_MAX: usize = 64;
 
 const TOO_LONG: CommandError = CommandError::Fixed(

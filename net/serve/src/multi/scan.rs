@@ -75,7 +75,8 @@ impl LaneState {
 
     /// Retries a slice at the current owner, after it reached a lane that does not own all of its slots.
     pub fn restart_scan(&mut self, gather: u32) {
-        // The client may have disconnected, and the index may have been reused.
+        // The SCAN may be gone because its client has disconnected, and another command may have reused the index
+        // `gather`.
         let Some(Gather { kind: Kind::Scan(scan), .. }) = self.exchange.gathers.find(gather) else {
             return;
         };
@@ -100,7 +101,7 @@ impl LaneState {
         let mut args: Vec<&[u8]> = scan.args.iter().map(Vec::as_slice).collect();
         if let (Some(slice), Some(cursor)) = (&slice, &cursor) {
             args[1] = cursor.as_bytes();
-            // If COUNT is given twice, the last one counts.
+            // This COUNT overrides the client's, because the last one wins.
             args.extend([b"COUNT", slice.as_bytes()]);
         }
         let return_to = ReturnTo::Part { gather, part: 0 };

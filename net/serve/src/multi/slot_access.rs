@@ -70,7 +70,7 @@ impl SlotAccess for LaneSlotAccess {
     }
 
     fn give_back_permit(&self) {
-        // That command returns the permit itself, so at most one notification is ever pending.
+        // The next holder cannot pass the permit on before it has been notified, so `self.next` is never overwritten.
         if let Some(next) = self.shared.permit.give_back() {
             self.next.set(Some(next));
         }

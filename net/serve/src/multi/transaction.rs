@@ -144,7 +144,8 @@ impl LaneState {
         let watch = watched.as_ref().map(|(watch, _)| *watch);
         let alone = self.is_alone();
         let connection = self.clients.connections.get(id).expect("its command is running");
-        // A change of whole databases enters the stream for all lanes, so it needs the locks of all.
+        // The replication stream records a flush or SWAPDB for all lanes at once, so the transaction must lock all of
+        // them.
         let locks_all = transaction.on_databases && self.cluster.stream.is_on();
         let lane_alone = (connection.session.port_kind == PortKind::Lane || alone) && !locks_all;
         let lane = if let Lanes::One(lane) = lanes { lane } else { self.lane };
@@ -179,7 +180,8 @@ impl LaneState {
         if has_undeclared_keys {
             coordinator.allow_undeclared_keys();
         }
-        // Its messages are published from this lane, so its keys must stay locked until then.
+        // The transaction's PUBLISH commands run on this lane after those on data. Its keys must stay locked until
+        // then, so that messages follow the order of the writes.
         let publishes = transaction.publishes
             && (lane != self.lane || transaction.scripts)
             && rule::holds(Rule::PublishWithRelease);
@@ -665,7 +667,8 @@ impl LaneState {
             session.watched.insert((database, key.slot, key.hash.0));
             let lane = self.cluster.owners.lane_of(key.slot);
             if lane == LaneId::NOBODY {
-                // The key has no owner, and its next owner will not know of the changes made before it takes over.
+                // The key counts as changed, so EXEC will fail. It has no owner now, and its next owner will not know
+                // of the changes made before it takes over.
                 session.watch_touched = true;
                 continue;
             }
@@ -721,8 +724,8 @@ impl LaneState {
         self.finish_gather(gather);
     }
 
-    /// Finishes a WATCH after all lanes have set their marks. If the client has gone meanwhile, its unwatch message
-    /// arrived before the marks were set, so it is sent again.
+    /// Finishes a WATCH after all lanes have registered its keys. If the client has disconnected meanwhile, its unwatch
+    /// message may have arrived too early to remove them, so it is sent again.
     pub fn watching_began(&mut self, to: Recipient, watch: WatchId) {
         let Recipient::Place { connection, .. } = to else { return };
         if self.clients.connections.get(connection).is_none() {
@@ -744,7 +747,7 @@ impl LaneState {
         }
     }
 
-    /// Removes a client's WATCH marks on a lane.
+    /// Makes a lane stop watching a client's keys.
     pub fn post_unwatch(&mut self, lane: LaneId, watch: WatchId) {
         if lane == self.lane {
             self.unwatch(watch);
@@ -754,8 +757,8 @@ impl LaneState {
     }
 }
 
-/// Takes the slots of the keys that the connection watches, ascending. The next WATCH begins a
-/// new round.
+/// Clears the connection's watched keys, and returns the ID of the watch and their slots in ascending order. The next
+/// WATCH gets a new ID.
 fn take_watched_slots(
     connections: &mut Connections,
     watches: &mut Watches,

@@ -4,7 +4,8 @@
 //! about the elements that they take.
 //!
 //! A blocked command waits at the lane of its keys, behind those that came earlier. If its keys are on several lanes,
-//! it waits at its connection's lane and leaves a mark at each of the others. `wake_order` decides which runs next.
+//! it waits at its connection's lane and is also listed in the key queues of the other lanes. `wake_order` decides
+//! which runs next.
 
 use ringlane_base::{Database, LaneId, Millis, Slot};
 use ringlane_command::{Args, CommandError, Flags, HandlerLimits, Wait};
@@ -35,7 +36,8 @@ use crate::wait::queues::{Coordinated, Runner, Times, Waiter, is_pop};
 
 /// The maximum number of blocked commands that time out in one slice.
 pub const ENDED_PER_SLICE: usize = 256;
-/// The maximum number of unblock requests that are remembered for commands that are still parked.
+/// The maximum number of unblock requests that are remembered for commands that have not blocked yet, because they
+/// still wait for a locked slot or a cold value.
 const ENDED_EARLY_MAX: usize = 4096;
 
 /// With this many blocked commands, further reads do not wait for leases or origins.
@@ -93,7 +95,8 @@ impl LaneState {
         left_ms: Option<u64>,
     ) -> bool {
         if request.spec.flags.contains(Flags::QUORUM) {
-            // If the lock has expired, the commands that wait for it come first.
+            // The command takes a lock. If that lock has expired, it is removed now, so that the commands that already
+            // wait for it get it first.
             let key = self.store.key(request.database, &args[1]);
             self.store.peek_shape(&key);
             self.notify_key_changes();
@@ -354,7 +357,7 @@ impl LaneState {
         let commands = Some(commands);
         let command =
             Coordinated { connection, sequence, commands, lanes, times, needs_keys, expired };
-        // This precedes freeing the slots, because a lane may then report a changed key at once.
+        // The command is registered before its slots are freed, because a lane may then report a changed key at once.
         self.watchers.blocked.coordinated.insert(number, command);
         self.release_to_wait(&mut coordinator, number, needs_keys, is_pop, &keys);
         if !here {
@@ -468,7 +471,8 @@ impl LaneState {
             && self.is_held(number)
             && let Some(waiter) = self.dequeue(number)
         {
-            // Its timer makes the last attempt when its keys can be used.
+            // Its keys cannot be used yet, so it is queued again with an expired timeout. The timer makes the last
+            // attempt once they can.
             let times = Times { until: Some(self.store.now().steady), again: None };
             return self.enqueue(number, Waiter { times, ..waiter });
         }
@@ -608,7 +612,8 @@ impl LaneState {
 }
 
 impl LaneWatchers {
-    /// Returns the unchanged `Wait` of a command over several lanes that lets an older command try first.
+    /// Returns the `Wait` with which a command over several lanes blocks again after it has yielded to an older one.
+    /// Its timers stay as they were.
     pub fn wait_as_before(&self, number: Number, needs_keys: bool) -> Wait {
         let times =
             self.blocked.coordinated.get(&number).map(|command| command.times).unwrap_or_default();
@@ -617,7 +622,8 @@ impl LaneWatchers {
     }
 }
 
-/// See `LaneState::is_held`.
+/// Whether a command of this lane cannot be retried now, because one of its slots is locked or a value has to be
+/// fetched first.
 fn is_held(
     number: Number,
     waiter: &Waiter,

@@ -25,7 +25,7 @@ impl LaneState {
     /// Cancels the blocked command of a connection that has just begun to drain, if there is one.
     pub fn cancel_blocked(&mut self, id: ConnectionId) {
         if let Some(connection) = self.clients.connections.get(id).filter(|it| waits_for_keys(it)) {
-            // The time limit of draining counts from the last activity.
+            // Restart the time limit for draining, which counts from the connection's last activity.
             connection.session.active_ms = self.store.now().steady.0;
             self.interrupt_blocked(id);
         }
@@ -40,7 +40,8 @@ impl LaneState {
 }
 
 impl Connection {
-    /// Returns the reply that replaces an UNBLOCKED error that `interrupt_blocked` has caused.
+    /// Returns the replacement for an UNBLOCKED error that `interrupt_blocked` has caused: an empty reply if the
+    /// connection is closing, or else the error for the rights that its user has lost.
     #[cold]
     pub fn reply_for_unblocked(&self, reply: &[u8]) -> Option<ReplyBuffer> {
         if !reply.starts_with(b"-UNBLOCKED") {
@@ -55,7 +56,8 @@ impl Connection {
     }
 }
 
-/// Repeats `interrupt_blocked` on each tick, because the first request misses a command that is between two nodes.
+/// Repeats `interrupt_blocked` on each tick, because a request to unblock misses a command that is in transit between
+/// two nodes.
 pub fn repeat(state: &mut LaneState) {
     for id in std::mem::take(&mut state.watchers.blocked.unblocking) {
         let connection = state.clients.connections.get(id);

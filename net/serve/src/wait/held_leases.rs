@@ -31,20 +31,21 @@ struct LeaseState {
     /// The lanes on which the connection may hold leases. All of these leases end by `until`.
     lanes: BTreeSet<LaneId>,
     until: Millis,
-    /// The client's count of input bytes when it last got a lease, which identifies the pipeline, and the oldest lease
-    /// of that pipeline.
+    /// Identifies the pipeline that last got a lease, by the client's total input bytes at that time. The second field
+    /// is that pipeline's oldest lease.
     pipeline: Option<(u64, LeaseId)>,
     /// The GETs that wait for the connection's own leases, by reply position. The limit on outstanding replies bounds
     /// their number.
     own: BTreeMap<u32, WaitingGet>,
     /// The GETs that wait for other leases, with those leases.
     others: BTreeMap<u32, (WaitingGet, LeaseId)>,
-    /// A different command has been queued after the GETs in `own`.
+    /// A command other than a GET of the same key has been queued after the GETs in `own`.
     is_followed: bool,
 }
 
 impl HeldLeases {
-    /// Records a command whose reply would get the position `place`. Returns whether `take_followed` must be called.
+    /// Records a command whose reply would get the position `place`. `read_key` is its key if it is a GET. Returns true
+    /// if GETs that wait for the connection's own leases must now stop waiting (`take_followed`).
     #[inline]
     pub fn note_command(&mut self, read_key: Option<KeyHash>, place: u32) -> bool {
         let is_other = read_key.is_none() || read_key != self.last_read;
@@ -109,7 +110,7 @@ impl HeldLeases {
         may_wait
     }
 
-    /// Removes the oldest GETs, up to the first that has not been answered.
+    /// Forgets the oldest GETs that have been answered, stopping at the first that still waits.
     pub(super) fn forget_answered(&mut self, is_owed: impl Fn(u32) -> bool) {
         let Some(known) = &mut self.known else { return };
         while let Some(first) = known.own.first_entry().filter(|it| !is_owed(*it.key())) {
@@ -136,7 +137,7 @@ fn take_if<T>(
     taken
 }
 
-/// Compares two reply positions, which wrap around.
+/// Whether the reply position `place` comes before `other`. Positions wrap around.
 fn precedes(place: u32, other: u32) -> bool {
     place.wrapping_sub(other).cast_signed() < 0
 }

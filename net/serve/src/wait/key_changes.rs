@@ -32,7 +32,8 @@ impl LaneState {
         if std::mem::replace(&mut self.watchers.key_watchers.is_notifying, true) {
             return;
         }
-        // The author of the changes in the first round; later rounds have other authors.
+        // The tracking client that made the changes. It applies only to the first round, because later changes come
+        // from the blocked commands that were served.
         let mut writer = self.watchers.tracking.writer();
         // The loop ends: a round changes keys only by serving blocked commands, each of which is
         // served once.

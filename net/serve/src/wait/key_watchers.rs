@@ -11,8 +11,8 @@ use ringlane_base::Database;
 use ringlane_store::types::Segmented;
 use ringlane_store::{Changed, Detail, Key, Listener, Name, OwnedKey, Store};
 
-/// The maximum number of changes that are kept only for a watcher of all keys. One `KeyChanged::Many` replaces any
-/// further ones.
+/// The maximum number of pending changes to keys that nobody watches by name, which only a watcher of all keys needs.
+/// One `KeyChanged::Many` replaces any further ones.
 const UNNAMED_MAX: usize = 1 << 16;
 
 /// The kinds of watchers.
@@ -76,8 +76,8 @@ struct Wanted {
     watchers: Watchers,
     /// The key is among the changes that have not been taken yet.
     noted: Cell<bool>,
-    /// Whether the key existed at the point up to which the store's log has been read, expired or
-    /// not. Kept for `Watch` and `Blocked` alone.
+    /// Whether the key existed, even if expired, as of the last read of the store's effect log. It is maintained only
+    /// for `Watch` and `Blocked`.
     exists: Cell<bool>,
 }
 
@@ -256,7 +256,7 @@ impl KeyWatchers {
         }
     }
 
-    /// Notes that a key has changed, once until the changes are taken.
+    /// Records that a key has changed. A key that is watched by name is recorded only once until the next `take`.
     pub(super) fn change(&mut self, key: &Key<'_>, exists: bool) {
         let mut watchers = Watchers::default();
         for table in [&self.waiting, &self.tracked] {
@@ -311,8 +311,9 @@ impl KeyWatchers {
                 database if database == b => a,
                 _ => continue,
             };
-            // The key of the same name from the other database is in this one now. If it is not watched, only the store
-            // can tell whether it exists, unless the key has been changed since.
+            // This database now holds the other database's key of the same name. If that key was watched, its record
+            // says whether it exists. Otherwise the store is asked, which is accurate unless the key has changed since
+            // the swap.
             let other = self.waiting.find(&Key { database: other, ..key });
             let is_there = other.map_or_else(|| store.exists(&key), |other| other.exists.get());
             Self::note(&mut self.changes, wanted, wanted.exists.get() || is_there);

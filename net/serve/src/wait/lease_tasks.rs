@@ -17,13 +17,15 @@ use crate::caching::policy::{is_plain_read, may_take_lease};
 pub enum LeaseTask {
     /// A message from the lane to itself.
     Note(LeaseNote),
-    /// A command has queued behind a GET that waits for this connection's own lease.
+    /// A command has been queued behind a GET that waits for this connection's own lease, so that GET must stop
+    /// waiting.
     Review(ConnectionId),
     /// These clients have left, so their leases up to this token end.
     Release(RangeInclusive<ClientId>, Stamp),
 }
 
-/// The queue of tasks. Each results from a command or a closed connection, and takes less time than its cause did.
+/// The queue of lease tasks. Each results from a command or a closed connection, and takes less time than its cause
+/// did.
 #[derive(Default)]
 pub struct LeaseTasks(VecDeque<LeaseTask>);
 
@@ -85,8 +87,9 @@ pub(super) fn lease_update(
     Some(LeaseNote::Event(request.return_to, event))
 }
 
-/// Whether a plain GET that began to wait at `since` would now wait for a second computation. It gets a miss instead, or
-/// the callers of a computation that keeps failing would run one after another.
+/// Whether a GET that began to wait at `since` now finds a newer lease, so the computation that it waited for produced
+/// no value. It then gets a miss, because the callers of a computation that keeps failing would otherwise run one after
+/// another.
 pub(super) fn has_outwaited_lease(store: &Store, parcel: &Parcel, since: Stamp) -> bool {
     let request = &parcel.requests[0];
     may_take_lease(request.spec)
@@ -95,8 +98,9 @@ pub(super) fn has_outwaited_lease(store: &Store, parcel: &Parcel, since: Stamp) 
             .is_some_and(|(_, token, _)| token > since)
 }
 
-/// Returns the event for a waiting read that has no `lease_update`. A plain read that waits for an origin gets none,
-/// because its value arrives regardless of what its connection does.
+/// Returns the event that tells the client's lane that a read is waiting, for reads to which `lease_update` does not
+/// apply. A GET or MGET that waits for an origin needs none, because its value arrives regardless of what its
+/// connection does.
 pub(super) fn queued_update(store: &Store, parcel: &Parcel) -> Option<LeaseNote> {
     let request = &parcel.requests[0];
     let loads = || {

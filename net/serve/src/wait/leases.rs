@@ -1,6 +1,6 @@
-//! This module connects the leases of plain GET to their connections, which may be on another lane or node than their keys.
-//! The lane of the key reports each lease that a GET takes or waits for. The lane of the connection orders the end of a wait
-//! (`held_leases`), or of the leases when the connection closes.
+//! This module connects the leases of plain GET to their connections, which may be on another lane or node than their
+//! keys. The lane of the key reports each lease that a GET takes or waits for. The lane of the connection tells it when
+//! a GET must stop waiting (`held_leases`), and to end the leases when the connection closes.
 
 use ringlane_base::{ClientId, LaneId};
 use ringlane_io::clock;
@@ -26,7 +26,8 @@ pub fn is_due(watchers: &LaneWatchers, store: &Store) -> bool {
 #[inline(never)]
 pub fn work(state: &mut LaneState) {
     for key in state.store.take_ended_absences() {
-        // If the key exists, its write has been reported already.
+        // The key is no longer cached as "not found", so client-side caches must forget it. If it exists now, its write
+        // has already told them.
         if !state.store.exists(&key.as_key()) {
             state.watchers.key_watchers.change_for_trackers(key);
         }
@@ -142,7 +143,7 @@ fn end_wait(state: &mut LaneState, from: LaneId, number: Number) {
         return;
     }
     if is_held {
-        // Its timer makes the last attempt when the key can be read.
+        // The key cannot be read yet, so the timeout is set to now. The timer makes the last attempt once it can.
         let now = Times { until: Some(state.store.now().steady), again: None };
         let before = std::mem::replace(&mut waiter.times, now);
         state.watchers.blocked.end_timer(before, number);

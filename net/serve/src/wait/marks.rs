@@ -28,9 +28,9 @@ pub(super) struct Marked {
 /// Whether a load from the origin counts as a change for the clients that watch a missing key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Load {
-    /// A load would only fetch the value that the key has had all along.
+    /// A load is no change, because it only fetches the value that the key has had at the origin all along.
     Harmless,
-    /// The next change is a harmless load, and is ignored.
+    /// The key has just been loaded while in the state `Harmless`, so the next reported change is ignored.
     Pending,
     /// A load is a change, because the clients may have been told that the origin has no value.
     Change,

@@ -24,9 +24,9 @@ pub struct Waiter {
     pub(super) runner: Runner,
     pub keys: Vec<OwnedKey>,
     pub(super) times: Times,
-    /// See `Wait::needs_keys`.
+    /// The command is also woken, so that it can fail, when one of its keys is removed or changes its type.
     pub(super) needs_keys: bool,
-    /// The store's clock when the command began to wait. A load with a greater token began later.
+    /// The store's latest stamp when the command began to wait. A lease or a load with a greater token began later.
     pub(super) since: Stamp,
 }
 
@@ -39,8 +39,9 @@ impl Waiter {
         }
     }
 
-    /// Whether the requests for a changed key can wait until this command has been retried. It then takes effect before
-    /// them, but after their connections' later commands for other slots, so it must not affect other slots.
+    /// Whether this command, once woken, may run ahead of the requests that wait for its changed key. Their
+    /// connections' later commands for other slots may have run already, so this is safe only if it affects no other
+    /// slot.
     pub(super) fn may_pass_requests(&self) -> bool {
         !rule::holds(Rule::MoveKeepsOrder)
             || match &self.runner {
@@ -54,7 +55,8 @@ impl Waiter {
     }
 }
 
-/// Computes `Waits::is_pop`. The other blocking commands move an element, or read several streams.
+/// Whether a blocking command takes from one of its keys and leaves the others alone. The remaining blocking commands
+/// move an element, or read several streams.
 pub(super) fn is_pop(spec: &CommandSpec) -> bool {
     !matches!(spec.keys, Keys::FirstTwo | Keys::Streams)
 }
@@ -125,11 +127,12 @@ pub enum Departed {
 pub struct Blocked {
     pub(super) waiters: HashMap<Number, Waiter>,
     pub(super) coordinated: HashMap<Number, Coordinated>,
-    /// The paused wake orders, by key.
+    /// The changed keys for which waking the blocked commands is paused, each with the position that it has reached.
     pub(super) wake_orders: HashMap<OwnedKey, WakeOrder>,
     /// Unblock requests for commands that were still waiting for a locked slot, and so had not blocked yet.
     pub(super) ended_early: HashMap<(LaneId, ReturnTo), Unblock>,
-    /// The connections of this lane for which `cancel::repeat` is due.
+    /// The connections of this lane whose blocked commands are being interrupted. `cancel::repeat` repeats the request
+    /// on each tick.
     pub(super) unblocking: Vec<ConnectionId>,
     /// The clients that have disconnected while their reads may still wait here. Those reads take no leases.
     departed: HashSet<(LaneId, Departed)>,
@@ -139,9 +142,10 @@ pub struct Blocked {
     pub(super) timeouts: BTreeSet<(Millis, Number)>,
     /// Clients of this lane whose command may be waiting, here or elsewhere, by their ids.
     pub(super) clients: HashMap<u64, ConnectionId>,
-    /// The keys whose wake order is paused at a command of this lane because its slots are locked.
+    /// The keys for which waking is paused at a command of this lane, because that command's slots are locked.
     pub(super) deferred: Vec<OwnedKey>,
-    /// The commands that `revoked` has yet to check. `reviewed_epoch` is the `Logins::epoch` in which that check began.
+    /// The commands whose rights `revoked` has yet to recheck after a change of the users. `reviewed_epoch` is the
+    /// version of the users (`Logins::epoch`) for which that check began.
     unreviewed: Vec<Number>,
     reviewed_epoch: u64,
     last: Number,
@@ -198,8 +202,9 @@ impl Blocked {
         self.queues.values().filter(|queue| !queue.needing.is_empty()).count()
     }
 
-    /// Returns a number greater than all earlier ones. It reads the clock, because the lane's cached time is stale
-    /// after the thread was descheduled, and a command that reached another lane earlier must sort first.
+    /// Returns the number for a newly blocked command, which is greater than all earlier ones and orders commands by
+    /// arrival across lanes. It reads the clock, because the lane's cached time is stale after the thread was
+    /// descheduled, and a command that reached another lane earlier must sort first.
     pub(super) fn number(&mut self, lane: LaneId) -> Number {
         self.last = (self.last + 1).max(clock::boot_us());
         self.last << LANE_BITS | u64::from(lane.0)
@@ -265,8 +270,8 @@ impl Blocked {
         keys.iter().any(|key| self.wake_orders.get(key).is_some_and(|walk| walk.current < number))
     }
 
-    /// Whether this command may overtake the requests for a slot, because the wake order of a key in that slot has not
-    /// passed it yet.
+    /// Whether this command may overtake the requests for a slot, because the commands that are blocked on a changed
+    /// key in that slot are being woken, and it has not finished its retry yet.
     pub fn is_woken_at(&self, number: Number, slot: Slot) -> bool {
         let is_woken = |key: &OwnedKey| {
             key.slot == slot && self.wake_orders.get(key).is_some_and(|it| it.current <= number)
@@ -276,7 +281,7 @@ impl Blocked {
             .is_some_and(|it| it.may_pass_requests() && it.keys.iter().any(is_woken))
     }
 
-    /// Takes the wake orders that are paused at this command.
+    /// Removes and returns the keys for which waking is paused at this command, each with its position.
     pub fn take_wake_orders(&mut self, number: Number) -> Vec<(OwnedKey, WakeOrder)> {
         self.wake_orders.extract_if(|_, walk| walk.current == number).collect()
     }

@@ -40,7 +40,8 @@ pub fn answer_reads(state: &mut LaneState, key: &OwnedKey, before: Stamp, loaded
             answer(state, from, parcel, loaded);
         }
     }
-    // No later invalidation would find the key, so neither WATCH nor a client-side cache may rely on this result.
+    // The key is reported as changed. The result is not stored, so no later invalidation would find it, and neither
+    // WATCH nor a client-side cache may rely on it.
     state.watchers.key_watchers.change(&key.as_key(), state.store.exists(&key.as_key()));
 }
 

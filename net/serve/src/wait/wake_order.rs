@@ -1,7 +1,7 @@
-//! This module decides which blocked command runs next when a key has changed: they try one after another, the oldest
-//! first. The order pauses at a command that another lane runs until that command has tried. The key's slot is reserved
-//! meanwhile, so that no later request takes the element, unless that would break the order of commands
-//! (`docs/decisions/order.md`). The commands themselves are in `blocked`.
+//! This module decides which blocked command runs next when a key has changed. They are retried one after another, the
+//! oldest first, and this pass is the key's *wake order*. It pauses at a command that another lane runs, until that
+//! command has been retried. The key's slot is reserved meanwhile, so that no later request takes the element, unless
+//! that would break the order of commands (`docs/decisions/order.md`). The commands themselves are in `blocked`.
 
 use ringlane_base::Slot;
 use ringlane_hooks::threshold::Threshold;
@@ -28,7 +28,7 @@ impl LaneState {
         }
     }
 
-    /// Starts or restarts the wake order of a changed key.
+    /// Starts or restarts retrying the commands that are blocked on a changed key, oldest first.
     pub fn serve_blocked(&mut self, key: &OwnedKey) {
         let Some(walk) = self.watchers.blocked.wake_orders.get_mut(key) else {
             return self.walk(key, WakeOrder::default());
@@ -85,7 +85,8 @@ impl LaneState {
         }
     }
 
-    /// Resumes the wake orders that were paused at a command over several lanes, unless they have restarted.
+    /// Continues waking the commands blocked on these keys, after a command over several lanes has been retried. Keys
+    /// for which waking has restarted meanwhile are skipped.
     pub fn resume_wake_orders(&mut self, wake_orders: Vec<(OwnedKey, WakeOrder)>) {
         for (key, walk) in wake_orders {
             if self.watchers.blocked.wake_orders.contains_key(&key) {
@@ -96,8 +97,8 @@ impl LaneState {
         }
     }
 
-    /// Takes the wake orders that are paused at a command over several lanes, which is releasing its slots. If the
-    /// command is still blocked, it is queued again.
+    /// Ends an attempt of a blocking command over several lanes, which is releasing its slots. If the command is still
+    /// blocked, it is queued again. Returns the keys for which waking was paused at it.
     pub fn end_attempt(&mut self, attempted: &Attempted) -> Vec<(OwnedKey, WakeOrder)> {
         let (number, looked) = match attempted {
             Attempted::Ended(number) => {
@@ -117,7 +118,8 @@ impl LaneState {
         wake_orders
     }
 
-    /// Resumes the wake orders that were paused at a command of this lane, after slots have been released.
+    /// Continues waking blocked commands wherever that was paused for this lane's locked slots. It is called after
+    /// slots have been released.
     pub fn serve_deferred(&mut self) {
         for key in std::mem::take(&mut self.watchers.blocked.deferred) {
             let Some(walk) = self.watchers.blocked.wake_orders.get(&key).copied() else { continue };
@@ -145,7 +147,8 @@ fn pause_wake_order(
     }
 }
 
-/// Whether a command with several slots of this lane would run ahead of earlier commands, or between the parts of one.
+/// Whether retrying a blocked command with keys in several slots of this lane now would overtake earlier commands, or
+/// run between the parts of one.
 fn would_pass_others(state: &LaneState, number: Number, changed: Slot) -> bool {
     let (waiter, locks) = (&state.watchers.blocked.waiters[&number], &state.tasks.locks);
     let mut slots = waiter.keys.iter().map(|key| key.slot);

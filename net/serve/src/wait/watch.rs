@@ -37,7 +37,8 @@ impl LaneState {
     }
 
     /// Whether a key that the client watches on this lane has changed. Expiry counts as a change, even if the key has
-    /// not been removed yet. Keys in locked slots are checked for expiry only if the client's transaction `is_holder`.
+    /// not been removed yet. Keys in locked slots are checked for expiry only with `is_holder`, which means that the
+    /// client's own transaction holds the locks.
     pub fn is_watch_touched(&mut self, id: WatchId, is_holder: bool) -> bool {
         let Some(marks) = self.watchers.watches.by_client.get(&id) else { return false };
         if !marks.touched {

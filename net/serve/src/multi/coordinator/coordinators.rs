@@ -39,8 +39,8 @@ pub struct Coordinator {
     pub serves: bool,
     /// The command repeats a read that has already run in parts, and was counted then.
     pub is_repetition: bool,
-    /// The time against which expiry is checked. It advances with the grants, and is fixed once the commands begin to
-    /// run.
+    /// The time against which expiry is checked. It advances to the time of each lane that grants its locks, and is
+    /// fixed once the commands begin to run.
     pub(super) now: Now,
     pub(super) has_begun: bool,
     /// The messages that its scripts have published, each with the position of its command. They are kept only if
@@ -49,14 +49,15 @@ pub struct Coordinator {
     pub watch: Option<WatchId>,
     /// A watched key has changed, so no command runs.
     pub touched: bool,
-    /// For a single command that has not begun, the `Logins::epoch` in which it was checked, or 0 if that is unknown.
+    /// For a single command that has not begun, the version of the users (`Logins::epoch`) against which its rights
+    /// were checked, or 0 if that is unknown.
     pub(super) checked_in: Option<u64>,
-    /// Memory has been checked with all slots held.
+    /// The memory limit has been checked since all slots were locked.
     pub(super) is_admitted: bool,
     /// Commands on whole databases concern this lane only.
     pub(super) lane_alone: bool,
-    /// Set if the slots of keys that patterns form have been found, or if all slots are locked for
-    /// them.
+    /// The extra slots to lock for the keys that SORT's BY and GET patterns name. Set once these slots have been found,
+    /// or all slots are locked instead.
     pub(super) widened: Option<Box<Widened>>,
     /// The position of the last offloaded command. A command that looks up keys may be offloaded several times.
     pub(super) offloaded: Option<usize>,
@@ -66,21 +67,22 @@ pub struct Coordinator {
     pub(super) slot_acquire: SlotAcquire,
     /// The command claims its keys, instead of locking whole slots.
     pub(super) claims: bool,
-    /// The command only overwrites pairs, which travel with its releases.
+    /// The command is an MSET that needs no scratch store. Its pairs travel in the messages that unlock its keys.
     pub(super) writes_pairs: bool,
     /// The groups whose entries are still to be fetched, now that all slots are locked.
     pub(super) to_fetch: Range<usize>,
-    /// The groups list the keys of the next commands.
+    /// The keys of the next commands have been added to `groups`, so that their entries can be fetched.
     pub(super) fetched: bool,
     /// The next commands need too much cold data, and are answered with an error.
     pub(super) is_refused: bool,
-    /// The length of the cold values that have been lent after the first segment, or changed by the shares.
+    /// The total length of the cold values that lanes have sent for commands after the first `segment`, or have changed
+    /// while running their `Share`.
     pub(super) cold_bytes: usize,
-    /// The next command, or the first of the segment that is running.
+    /// The position of the next command. While several commands run on the scratch store, it is that of the first.
     pub(super) next: usize,
-    /// The scratch store that the segment runs on, with the position of its next command.
+    /// The scratch store on which the current commands run, with the position of the next one.
     pub(super) scratch: Option<Scratch>,
-    /// The level of detail in which the lanes' listeners need the changes.
+    /// How much detail the scratch store must record about changes, for the readers of the lanes' effect logs.
     pub(super) listens: Detail,
     /// The keys that the scripts have read for a tracking client.
     pub(super) script_reads: Vec<(Mark, Database, Bytes)>,
@@ -91,7 +93,8 @@ pub struct Coordinator {
     pub number: Option<Number>,
     /// The timeout has expired, so the command replies even if no data is available.
     pub expired: bool,
-    /// `Wait::needs_keys` of the previous attempt.
+    /// The blocked command must fail if one of its keys is removed or changes its type, as its previous attempt has
+    /// reported.
     pub needs_keys: bool,
     /// The command was blocked, and an older blocked command on one of the lanes must be retried first.
     pub(super) behind: bool,
@@ -99,14 +102,15 @@ pub struct Coordinator {
     pub wait: Option<Box<Wait>>,
     /// Set for a transaction with very many keys.
     pub heavy: Option<Box<Heavy>>,
-    /// The number of the bulk command whose parts the transaction consists of.
+    /// If this transaction consists of the parts of a single-slot bulk command, the index of that command.
     pub bulk: Option<u32>,
     /// Set if the scripts may touch keys that they do not name.
     pub(super) undeclared_keys: Option<Box<UndeclaredKeys>>,
 }
 
 impl Coordinator {
-    /// Adds the hits and misses of the scratch store to the lane's. Each cold value that was lent counts for one of the hits.
+    /// Adds the hits and misses of the scratch store to the lane's. For each cold value that the lanes have sent, one
+    /// of the hits is counted as a cold hit.
     pub(super) fn count_reads(&mut self, scratch: &mut Store, store: &mut Store) {
         let pattern_reads = scratch.take_pattern_reads();
         if self.is_repetition {
@@ -193,7 +197,7 @@ impl Coordinator {
     /// Returns the positions of the next commands on keys, up to the first command on whole databases.
     pub(super) fn segment(&self) -> Range<usize> {
         if self.heavy.is_some() {
-            return self.next..self.next + 1; // The commands around it run in shares.
+            return self.next..self.next + 1; // Other commands of a large transaction run on their keys' lanes.
         }
         let mut rest = self.next..self.commands.requests.len();
         let end = rest.find(|&position| self.is_on_databases(position));
@@ -231,7 +235,7 @@ impl Coordinator {
         }
     }
 
-    /// See `LockRequest::now`.
+    /// Returns the time against which all lanes must check expiry, or None if the commands have not begun to run.
     pub(super) fn fixed_time(&self) -> Option<Now> {
         self.has_begun.then_some(self.now)
     }
@@ -275,8 +279,8 @@ impl Coordinator {
         keys
     }
 
-    /// Adds the keys of the next segment to the lists of their groups, noting whether each value is needed and may
-    /// change.
+    /// Adds the keys of the next commands (`segment`) to the groups of their lanes, noting whether each value is needed
+    /// and may change.
     pub(super) fn list_keys(&mut self, owners: &Owners, store: &Store, databases: u8) {
         let requests = &self.commands.requests[self.segment()];
         // A script can read its keys in any database.
@@ -329,7 +333,8 @@ pub struct Coordinators {
     /// keys.
     pub(super) granted: Vec<(LaneId, Box<LockRequest>)>,
     pub(super) granted_keys: Vec<(Slot, KeyHash)>,
-    /// The granted keys that the next releases are likely to overwrite.
+    /// The keys of this lane that other lanes have locked without reading them, as MSET does. They are prefetched
+    /// before they are overwritten.
     pub(super) overwritten_keys: Vec<(Slot, KeyHash)>,
 }
 
@@ -349,7 +354,7 @@ impl Coordinators {
         !self.due.is_empty() || self.permitted.is_some()
     }
 
-    /// Whether requests of other lanes wait for their grants to be sent.
+    /// Whether lock requests of other lanes have their slots, but have not been answered yet.
     #[inline]
     pub fn has_grants(&self) -> bool {
         !self.granted.is_empty()
@@ -405,7 +410,7 @@ impl Coordinator {
     /// Whether the command at `position` may read keys of any slot.
     pub(super) fn forms_any(&self, position: usize, lanes: usize) -> bool {
         let request = &self.commands.requests[position];
-        // On a lane port the command is refused when it runs.
+        // On a lane port of a node with several lanes, the command is refused when it runs, so it reads no keys.
         (lanes == 1 || !self.lane_alone) && self.commands.formed_keys(request) == FormedKeys::Any
     }
 
@@ -417,7 +422,7 @@ impl Coordinator {
                 || self.forms_any(position, lanes))
     }
 
-    /// Whether to lock every slot, since the slots of the keys are not enough.
+    /// Whether to lock every slot, because patterns (SORT's BY and GET) may name keys in any of them.
     pub(super) fn locks_all(&self, lanes: usize) -> bool {
         match &self.widened {
             Some(widened) => widened.all,
@@ -451,11 +456,12 @@ pub struct UndeclaredKeys {
     pub(super) asked: Option<KeyFetch>,
     /// Everything that the script needs is on the scratch store.
     pub(super) ready: bool,
-    /// The script has been resumed with direct access to the lanes' stores, so its current call could not run on them.
+    /// The script has already been resumed with direct access to the lanes' stores. If it still lacks keys, they must
+    /// be fetched into the scratch store.
     pub(super) has_tried_directly: bool,
     /// The script has used the store of another lane.
     pub(super) has_borrowed: bool,
-    /// The lanes run a command on whole databases that the script has called.
+    /// The script is waiting for a command on whole databases that it has called, which runs on the lanes.
     pub(super) on_lanes: bool,
     /// The offloaded request that started the script, and through which it is answered.
     pub(super) origin: Option<Box<Offload>>,
@@ -518,11 +524,12 @@ pub struct Heavy {
     /// One of the commands is on whole databases.
     pub(super) on_databases: bool,
     /// The commands are distributed a few at a time, because one of them must be split by key or is on whole databases.
-    /// Otherwise the commands of a single lane form one share.
+    /// Otherwise, if one lane owns all keys, it gets all commands at once.
     pub(super) in_pieces: bool,
     /// Commands that each lane has been sent, or has answered.
     pub(super) shares: Vec<Share>,
-    /// The `Parcel::cold_bytes` with which each share has begun.
+    /// The initial `Parcel::cold_bytes` of each `Share`. It is subtracted from the returned value to find what the lane
+    /// has added.
     pub(super) cold_bytes: usize,
     /// The number of shares that have not been answered.
     pub(super) awaited: usize,
@@ -560,13 +567,13 @@ pub(super) struct Survey {
     pub(super) ended: bool,
 }
 
-/// The commands that one lane runs.
+/// The commands of a large transaction that one lane runs on its own keys.
 pub(super) struct Share {
     pub(super) lane: LaneId,
     pub(super) commands: Box<Parcel>,
 }
 
-/// Identifies one of the replies of a share.
+/// Identifies the reply to one command, or to one key of a split command, in a `Share`.
 pub(super) struct ShareAnswer {
     pub(super) share: usize,
     pub(super) command: usize,

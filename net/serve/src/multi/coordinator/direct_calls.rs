@@ -1,6 +1,6 @@
 //! This module lets a script on a scratch store run its calls on the stores that own their keys, without fetching them.
-//! That works for its own lane, and for sleeping lanes without pending messages. These stay borrowed for one slice of
-//! the script. The slots stay locked until the script ends, like those of fetched keys.
+//! That works for its own lane, and for sleeping lanes without pending messages. Such a lane stays borrowed for one
+//! slice of the script. The slots stay locked until the script ends, like those of fetched keys.
 
 use ringlane_base::{LaneId, Now, Owners, Slot};
 use ringlane_cluster_copies::stream::Stream;
@@ -14,8 +14,9 @@ use crate::multi::coordinator::coordinators::UndeclaredKeys;
 use crate::multi::coordinator::groups::{Group, group_of_lane};
 use crate::shared::state::Shared;
 
-/// Whether calls may run directly on this lane's store, which requires that they need only their handlers.
-/// Invalidations and notifications would be reordered.
+/// Whether a script's calls may run directly on this lane's store. They must need nothing but their handlers, so this
+/// rules out cold values, regions and origins. It also rules out client tracking and keyspace notifications, whose
+/// messages would be reordered.
 pub(super) fn are_possible(state: &LaneState) -> bool {
     state.light_load.is_on()
         && !state.store.encodes_values()
@@ -40,7 +41,7 @@ impl Caller<'_> {
             SavedState { now: store.replace_now(self.now), passes_limit: store.passes_limit() };
         store.begin_command();
         store.set_access_options(self.access_options);
-        // The scratch store has decided whether the script may write.
+        // The memory limit was checked on the scratch store, so this store must not refuse the script's writes.
         store.set_passes_limit(true);
         before
     }

@@ -1,6 +1,7 @@
-//! This module answers the lock requests that have got their slots. The answers to other lanes are made together, so that
-//! the cache misses of their keys overlap. Keys that are only overwritten are prefetched together when the first release
-//! with pairs arrives, because the lane's other work would push them out of the caches until then.
+//! This module answers each lock request that has got its slots with a *grant*, which carries the requested entries.
+//! Grants to other lanes are built together, so that the cache misses of their keys overlap. Keys that MSET only
+//! overwrites are prefetched later, when the first new values arrive, because the lane's other work would push them out
+//! of the CPU caches in the meantime.
 
 use ringlane_base::{KeyHash, LaneId, Now, Slot};
 use ringlane_hooks::rule::{self, Rule};
@@ -17,7 +18,7 @@ use crate::multi::coordinator::pairs;
 
 /// Pending grants are sent immediately once they, or their keys, reach this number.
 pub const GRANTED_KEYS_MAX: Threshold = Threshold::new(32, 3);
-/// The most keys that are prefetched for releases at a time.
+/// The maximum number of keys that are prefetched at a time before MSET overwrites them.
 const OVERWRITTEN_KEYS_MAX: usize = 64;
 
 /// Answers a request whose slots are held, now or with the next `send_grants`.
@@ -38,7 +39,7 @@ pub(super) fn answer(state: &mut LaneState, to: LaneId, request: Box<LockRequest
     }
 }
 
-/// Prefetches the keys of the requests that wait for their grants, and answers them.
+/// Answers the lock requests that have their slots but no answer yet, after prefetching all their keys.
 pub fn send_grants(state: &mut LaneState) {
     let LaneState { tasks: LaneTasks { coordinators, .. }, store, .. } = state;
     store.fetch_rest(&mut Asked::default(), &coordinators.granted_keys, |key| *key);
@@ -50,7 +51,7 @@ pub fn send_grants(state: &mut LaneState) {
         overwritten.extend(places(&request.keys, |need| need == Need::Nothing).take(room));
         fetch_values(state, to, *request);
     }
-    // Exporting the entries may have led to further grants.
+    // Answering these requests may have queued further grants. Keep them for the next call.
     granted.append(&mut state.tasks.coordinators.granted);
     state.tasks.coordinators.granted = granted;
 }
@@ -67,12 +68,12 @@ fn places(keys: &KeyList, is_match: fn(Need) -> bool) -> impl Iterator<Item = (S
     keys.listed().iter().filter(move |it| is_match(it.need)).map(|it| (it.slot, it.hash))
 }
 
-/// Whether some of these values have to be fetched first.
+/// Whether some of these values must first be read from disk or decompressed.
 pub(super) fn needs_disk(state: &mut LaneState, keys: &KeyList, now: Option<Now>) -> bool {
     state.at_time(now, |state| ColdGrant::is_needed(&mut state.store, keys))
 }
 
-/// Sends the grant as soon as the cold values of its keys are readable.
+/// Answers a lock request as soon as the cold values of its keys are readable.
 fn fetch_values(state: &mut LaneState, to: LaneId, mut request: LockRequest) {
     if !needs_disk(state, &request.keys, request.now) {
         return send_grant(state, to, request, ColdGrant::default());
@@ -113,7 +114,7 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
     state.post_grant(to, grant);
 }
 
-/// Adds the entries that are needed to a list of this lane's keys.
+/// Attaches this lane's entries to the listed keys that need them, and checks out those that the command may change.
 pub(super) fn export_entries(state: &mut LaneState, keys: &mut KeyList, now: Option<Now>) {
     state.at_time(now, |state| {
         for (key, listed) in keys.iter_mut().filter(|(_, it)| it.need != Need::Nothing) {

@@ -22,7 +22,7 @@ pub(super) struct Group {
     pub(super) effects: Effects,
     /// The lane has granted the slots or keys.
     pub(super) is_granted: bool,
-    /// The number of cold values that the lane has lent since hits were last counted.
+    /// The number of cold values that the lane has sent since hits were last counted.
     pub(super) cold_values: u64,
 }
 
@@ -32,7 +32,7 @@ impl Group {
         Self { lane, slots, keys, effects, is_granted: false, cold_values: 0 }
     }
 
-    /// Moves the lane's values and changes into a release that unlocks nothing.
+    /// Moves the lane's values and changes into a `Release` message that returns them without unlocking anything.
     pub(super) fn take_changes(&mut self) -> Release {
         let (keys, effects) = (std::mem::take(&mut self.keys), std::mem::take(&mut self.effects));
         Release { keys, effects, ..Release::default() }
@@ -56,7 +56,7 @@ pub(super) fn group_of_lane(groups: &mut Vec<Group>, lane: LaneId) -> &mut Group
     &mut groups[position]
 }
 
-/// Returns the unsorted groups of a command that overwrites pairs.
+/// Groups the key-value pairs of an MSET by lane. The groups are not sorted.
 pub(super) fn of_pairs(
     args: Args<'_>,
     database: Database,
@@ -82,7 +82,7 @@ pub(super) fn of_pairs(
     groups
 }
 
-/// Adds watched keys to those that are claimed. Their names are not needed.
+/// Adds watched keys to those that are claimed. A claim needs only a key's hash, so the names are left empty.
 pub(super) fn add_watched(groups: &mut Vec<Group>, owners: &Owners, watched: &[WatchedKey]) {
     for &(database, slot, hash) in watched {
         let hash = KeyHash(if rule::holds(Rule::ClaimWatchedKeys) { hash } else { !hash });

@@ -234,7 +234,8 @@ impl LaneTasks {
         lookups: Box<Lookups>,
     ) {
         let mut named: Vec<Named> = if let Some(undeclared_keys) = &coordinator.undeclared_keys {
-            // Keys that the script has declared may have gone back to their lanes since.
+            // The script's declared keys may have been returned to their lanes, so only those still on the scratch
+            // store are listed.
             let on_scratch = self.scripts.scratch().unwrap_or(&undeclared_keys.on_scratch);
             on_scratch.iter().map(|(database, key)| (database, key.into())).collect()
         } else {

@@ -1,5 +1,6 @@
-//! This module lets a coordinated MSET do without the scratch store. It reads nothing, so its pairs travel with the
-//! releases, and each lane writes its own. Whatever could refuse the command is checked before the first lane is asked.
+//! This module lets a coordinated MSET do without the scratch store. It reads nothing, so its key-value pairs travel in
+//! the messages that unlock its keys, and each lane writes its own. Whatever could refuse the command is checked before
+//! the first lane is asked.
 
 use ringlane_command::{Args, CommandSpec};
 use ringlane_hooks::rule::{self, Rule};
@@ -14,7 +15,8 @@ pub(super) fn can_travel(spec: &CommandSpec, args: Args<'_>, store: &Store) -> b
         && args.from(1).iter().step_by(2).all(|key| key.len() <= KEY_BYTES_MAX)
 }
 
-/// Writes the pairs of a list. The command has been answered, so they may exceed the memory limit.
+/// Writes this lane's pairs of an MSET. The client has already been answered, so they are written even if they exceed
+/// the memory limit.
 pub(super) fn write(store: &mut Store, keys: &KeyList, access_options: AccessOptions) {
     let is_admitted = rule::holds(Rule::ReleaseIsNeverRefused);
     store.with_context(WriteContext { access_options, is_admitted, ..store.context() }, |store| {

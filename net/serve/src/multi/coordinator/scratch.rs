@@ -36,10 +36,9 @@ use crate::offload::offloads::{Ordered, give_back};
 use crate::offload::scripts::ScriptOffload;
 use crate::wait::attempt::{Attempt, run_waiting};
 
-/// The factor by which commands that name keys by patterns may exceed the element limit for offloading, since they
-/// read, sort and reply in separate turns. Those that lock only some slots (`NARROW_KEYS_MAX`) therefore need no helper
-/// thread, which might stay busy for a long time while they hold the slots. A command that locks all slots finds all
-/// helpers idle.
+/// The factor by which SORT with BY or GET patterns may exceed the element limit for offloading, since it reads, sorts
+/// and replies in separate turns. A SORT that locks only some slots (`NARROW_KEYS_MAX`) then never has to hold them
+/// while it waits for a busy helper thread. One that locks all slots finds all helpers idle.
 const LOOKUP_LIMIT_FACTOR: usize = 2;
 
 /// Removing a few keys from a scratch store is cheaper than flushing it, but leaves their timers behind. So it is flushed
@@ -99,7 +98,7 @@ impl LaneState {
         };
         scratch.store.raise_clock(self.store.clock());
         if coordinator.serves {
-            self.publish_notices(); // Only the messages of this transaction may be held back.
+            self.publish_notices(); // Earlier notifications must not be held back with this transaction's messages.
         }
         load_entries(coordinator, &mut scratch);
         let segment = if scratch.wants_more(coordinator) {
@@ -130,7 +129,7 @@ impl LaneState {
     ) -> Segment {
         let begun = clock::ticks();
         self.tasks.scripts.set_store_kind(StoreKind::Scratch);
-        // A transaction was checked as a whole.
+        // Only a lone script is told that memory is full. A transaction has passed the memory check as a whole.
         let is_script =
             !coordinator.is_transaction && coordinator.commands.requests[0].spec.runs_script();
         self.tasks.scripts.set_full(is_script && self.shared.memory.is_full());
@@ -193,7 +192,8 @@ impl LaneState {
             (&mut coordinator.undeclared_keys, self.tasks.scripts.take_scratch())
         {
             undeclared_keys.on_scratch = on_scratch;
-            // Direct calls may have taken the last slots, and changed keys of this lane.
+            // Calls that ran directly on the lanes' stores may have locked the last free slots, and changed keys of
+            // this lane. `hold` updates `has_all_slots`.
             undeclared_keys.hold(&[]);
             self.notify_key_changes();
         }
@@ -441,7 +441,7 @@ impl LaneState {
         }
         let removed = &mut self.tasks.coordinators.keys_removed;
         *removed += coordinator.groups.iter().map(|group| group.keys.len()).sum::<usize>();
-        // Removing a key that is replicated between regions would leave a tombstone.
+        // Removing a key that is replicated between regions would leave a tombstone, so the store is flushed instead.
         let removes_keys =
             *removed < KEYS_BETWEEN_FLUSHES.get() && !store.classes().uses(ClassUses::REGIONS);
         for (key, listed) in coordinator.groups.iter_mut().flat_map(|group| group.keys.iter_mut()) {
@@ -479,13 +479,14 @@ fn load_entries(coordinator: &mut Coordinator, scratch: &mut Scratch) {
                 && entry.is_stub()
             {
                 undeclared_keys.on_scratch.has_stubs = true;
-                // The commands after the script do not check for stubs, so they fetch their keys again.
+                // A stub is an entry without its cold value. The commands after the script cannot handle one, so they
+                // fetch their keys again.
                 scratch.end = scratch.position + 1;
             }
             scratch.store.give_back(&key, Some(entry)); // This is not a change, so no watcher is notified.
         }
         if coordinator.undeclared_keys.is_some() {
-            // `UndeclaredKeys::on_scratch` names the keys from here on.
+            // The list is no longer needed, because `UndeclaredKeys::on_scratch` tracks these keys from here on.
             group.keys = KeyList::default();
         }
     }

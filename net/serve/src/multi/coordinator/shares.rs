@@ -1,5 +1,5 @@
 //! This module runs transactions with very many keys. Their slots are found in slices and locked. Each lane is then
-//! sent its share, which is the next commands on its own keys, and runs it in slices (`offload`), so that no value
+//! sent its *share*, which is the next commands on its own keys, and runs it in slices (`offload`), so that no value
 //! moves between lanes. Commands over several lanes that cannot be split run on the scratch store between the shares.
 //! `coordinator` locks and frees the slots.
 
@@ -46,8 +46,8 @@ fn arguments_per_key(spec: &CommandSpec) -> Option<usize> {
 }
 
 impl LaneState {
-    /// Runs the next step of a transaction with very many keys. Returns None if the next command cannot be part of a
-    /// share, or if no command is left.
+    /// Runs the next step of a transaction with very many keys. Returns None if the next command cannot be sent to its
+    /// keys' lanes to run there, or if no command is left.
     pub(super) fn step_shares(
         &mut self,
         index: u32,
@@ -127,7 +127,7 @@ impl LaneState {
         one.then(|| lane.unwrap_or(self.lane))
     }
 
-    /// Sends the lanes their shares of the next commands.
+    /// Sends the next commands to the lanes that own their keys, as one `Share` per lane.
     fn send_shares(
         &mut self,
         index: u32,
@@ -177,7 +177,8 @@ impl LaneState {
         Some(Progress::Waits)
     }
 
-    /// Distributes the next commands into shares, stopping at one that cannot be part of a share.
+    /// Distributes the next commands into one `Share` per lane. It stops at one that can neither run on a single lane
+    /// nor be split by key.
     fn build_shares(&mut self, coordinator: &mut Coordinator, heavy: &mut Heavy) {
         let begun = clock::ticks();
         let commands = &coordinator.commands;
@@ -186,7 +187,7 @@ impl LaneState {
         while heavy.pieces.len() < SHARED_REQUESTS_MAX.get() && bytes < SHARED_BYTES_MAX.get() {
             let Some(request) = commands.requests.get(coordinator.next).copied() else { break };
             if matches!(request.spec.run, Run::Serve(_)) {
-                coordinator.next += 1; // It runs when the others have been answered.
+                coordinator.next += 1; // It runs on this lane, after all commands on data.
                 continue;
             }
             let step = arguments_per_key(request.spec);
@@ -227,7 +228,7 @@ impl LaneState {
         }
     }
 
-    /// Handles the replies to a share that a lane has run.
+    /// Handles the replies to the part of a large transaction that one lane has run.
     pub fn on_share(&mut self, share: usize, remote_transaction: RemoteTransaction) {
         let coordinator = self.tasks.coordinators.under_way.get(remote_transaction.coordinator);
         let heavy = coordinator.heavy.as_mut().expect("its shares are under way");
@@ -239,7 +240,7 @@ impl LaneState {
         }
     }
 
-    /// Merges the replies in command order, once all shares have been answered.
+    /// Merges the replies in command order, once every lane has answered its `Share`.
     fn merge_share_replies(&mut self, coordinator: &mut Coordinator, heavy: &mut Heavy) {
         let mut shares = std::mem::take(&mut heavy.shares);
         if heavy.pieces.is_empty() {

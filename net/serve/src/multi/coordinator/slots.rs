@@ -22,7 +22,8 @@ use crate::regions::adapter as regions;
 /// The slots of the keys that one command has claimed.
 type ClaimedSlots = SmallVec<[Slot; 16]>;
 
-/// Sends a lock request. If commands are not ordered across lanes, they lock only slots of their own lane.
+/// Sends a lock request. One for this lane also waits for its sequence number, unless commands are not ordered across
+/// lanes. In that case they lock only slots of their own lane.
 pub fn ask(state: &mut LaneState, lane: LaneId, request: Box<LockRequest>) {
     if lane == state.lane && !state.exchange.mailer.is_ordered() {
         state.on_lock_request(lane, request);
@@ -31,7 +32,8 @@ pub fn ask(state: &mut LaneState, lane: LaneId, request: Box<LockRequest>) {
     }
 }
 
-/// Lets the script with the permit pass the commands that wait for its slots here, because it may be waiting for theirs.
+/// Makes the commands that wait here for slots of the script with the permit give up their other slots. The script may
+/// need those, which would be a deadlock.
 pub fn make_way(state: &mut LaneState) {
     for (from, request) in state.tasks.locks.make_way() {
         state.post_grant(from, Grant::to(*request, Answer::GaveWay));
@@ -42,7 +44,8 @@ pub fn make_way(state: &mut LaneState) {
 impl LaneState {
     /// Handles a request from any lane, including this one, for slots of this lane.
     pub fn on_lock_request(&mut self, from: LaneId, request: Box<LockRequest>) {
-        // The writes to an origin all change the outbox of their slot.
+        // With writes to an origin, commands cannot share a slot even for different keys, because they all change the
+        // slot's outbox.
         let may_share = !self.store.classes().uses(ClassUses::ORIGIN_WRITES);
         let (is_late, waiter) = (request.ask == Ask::TakeLate, request.waiter);
         let is_woken_at =
@@ -50,7 +53,8 @@ impl LaneState {
         if let Some(request) = self.tasks.locks.acquire(from, request, may_share, is_woken_at) {
             self.grant(from, request);
         } else if is_late && rule::holds(Rule::GiveWayToPermit) {
-            // Every command that is ahead of this request reaches its lanes before these messages do.
+            // The script with the permit has to wait, so all lanes must clear its way. Every command that is ahead of
+            // it reaches its lanes before these messages do, so none is missed.
             for lane in self.shared.lanes_except(self.lane) {
                 self.exchange.mailer.post(lane, LaneMessage::MakeWay);
             }
@@ -60,10 +64,11 @@ impl LaneState {
         }
     }
 
-    /// Grants a command its slots or keys, or tells it that they are all free.
+    /// Grants a command its slots or keys. For `Ask::Look` it locks nothing, and only reports that the slots are free.
     fn grant(&mut self, from: LaneId, request: Box<LockRequest>) {
         if request.claims {
-            // Pinning revokes the hot copies. The stream holds the slots only during the release.
+            // Unlike locked slots below, claims need only a pin. Pinning revokes the hot copies, and the replication
+            // stream learns of the slots only when the changes arrive (`on_release`).
             request.keys.slots().for_each(|slot| self.store.pin(slot));
             return grants::answer(self, from, request);
         }
@@ -112,8 +117,8 @@ impl LaneState {
         coordinator.listens |= grant.listens;
         coordinator.touched |= grant.touched;
         coordinator.is_refused |= grant.is_refused;
-        // The first segment is not counted, because its values may be lent several times before all its slots are
-        // locked.
+        // The cold values of the first commands do not count towards the limit, because they may be sent several times
+        // before all slots are locked.
         if grant.cold_bytes > 0 && coordinator.next > 0 {
             coordinator.cold_bytes += grant.cold_bytes;
             coordinator.is_refused |= coordinator.cold_bytes / self.shared.lanes()
@@ -133,7 +138,8 @@ impl LaneState {
         self.advance_coordinator(index);
     }
 
-    /// Frees what lanes have granted so far, and returns their entries unchanged.
+    /// Releases the locks that a command has got so far, so that the script with the permit can proceed. The entries go
+    /// back unchanged.
     fn give_way(&mut self, index: u32) {
         let coordinator = self.tasks.coordinators.under_way.get(index);
         let ends_claims = coordinator.claims;
@@ -197,7 +203,8 @@ impl LaneState {
         let holds = self.storage.fetches.grant_holds().take_ended(&release);
         let claimed: ClaimedSlots = release.keys.slots().filter(|_| release.ends_claims).collect();
         if release.ends_claims {
-            // No other change comes between this and the stream's release below.
+            // Claimed slots are marked as held in the replication stream only now. No other change can occur until they
+            // are released below, so the stream groups exactly this command's changes.
             self.cluster.stream.hold(&claimed, false, &mut self.store);
         }
         let are_prefixes_notified = apply_changes(self, &mut release);
@@ -238,7 +245,8 @@ impl LaneState {
         self.resume_wake_orders(wake_orders.unwrap_or_default());
         if !freed.is_empty() {
             if release.ends_claims {
-                // An earlier release of a shared slot may have changed their keys.
+                // Blocked commands may be waiting for keys that another command with claims in these slots changed
+                // earlier.
                 self.serve_deferred();
             }
             self.tasks.locks.note_given_back();
@@ -357,12 +365,13 @@ fn apply_changes(state: &mut LaneState, release: &mut Release) -> bool {
         }
     }
     state.store.record_effects(&release.effects);
-    // A node that has become a replica meanwhile changes only by following its primary.
+    // The pairs are dropped if the node has become a replica meanwhile, because a replica changes only by its primary's
+    // effects.
     if let Some(access_options) = release.writes_pairs.filter(|_| !state.store.is_passive()) {
         grants::prefetch_overwritten(&mut state.tasks.coordinators, &state.store);
         pairs::write(&mut state.store, &release.keys, access_options);
     }
-    // The coordinator does not know which keys were evicted to make room.
+    // If keys were evicted to make room, the coordinator cannot have reported them.
     (release.writes_pairs.is_some() || !release.effects.is_empty()) && state.gone() == gone
 }
 

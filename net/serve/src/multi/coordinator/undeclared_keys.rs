@@ -30,8 +30,8 @@ use crate::multi::coordinator::groups::{Group, group_of_lane};
 use crate::multi::coordinator::slots::ask;
 use crate::offload::offloads::Offload;
 
-/// Beyond this many keys, the scratch store returns all of them before it takes more. This many can be returned within
-/// one turn.
+/// Beyond this many keys, the scratch store returns all of them before it takes more. Returning this many to their
+/// lanes fits into one turn.
 const KEYS_ON_SCRATCH_MAX: Threshold = Threshold::new(512, 3);
 
 /// The default COUNT of a script's SCAN. Each call pauses the script and may wait for another lane, which costs far
