@@ -248,7 +248,8 @@ pub enum Waiting {
     Down,
 }
 
-/// Everything that a handler needs to run one command. The current time is `Store::now`, which is set once per turn.
+/// Everything that a handler needs to run one command. The command's time is `Store::now`, which the caller sets
+/// before the handler runs.
 pub struct Context<'a> {
     pub store: &'a mut Store,
     pub args: Args<'a>,

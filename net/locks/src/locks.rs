@@ -186,8 +186,8 @@ impl Locks {
         Rc::clone(&self.held)
     }
 
-    /// Returns a counter that increases whenever a script may have used undeclared keys, and so used a slot out of the
-    /// order in which commands queue.
+    /// Returns a counter that increases whenever a script may have accessed an undeclared key. Such an access bypasses
+    /// the order in which commands queue for slots.
     #[inline]
     pub fn late_takes(&self) -> u64 {
         self.held.late_takes()

@@ -91,7 +91,8 @@ pub enum Answer {
     Free,
 }
 
-/// The command that holds slots, by its number at the lane that runs it.
+/// Identifies a command that holds or requests slots. The value is its index among the coordinators or the bulk
+/// commands of the lane that runs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
     Coordinator(u32),

@@ -18,7 +18,7 @@ const ENTRY_SIZES: [u16; 76] = [
     10912, 13104, 16384, 21840, 32768,
 ];
 
-/// The exact allocation sizes of hashbrown tables with 4, 8, 16, … 2048 buckets of 5 bytes.
+/// The allocation sizes of hashbrown tables with 4, 8, 16, … 2048 buckets of 5 bytes, rounded up to a multiple of 16.
 const TABLE_SIZES: [u16; 10] = [64, 80, 112, 208, 400, 784, 1552, 3088, 6160, 12304];
 
 /// The total number of size classes. The classes for entries precede those for tables.
