@@ -77,12 +77,13 @@ impl NodeMemory {
         self.full_lanes.load(Ordering::Relaxed) > 0
     }
 
-    /// Called by a lane to say whether it refuses writes.
+    /// Records whether a lane refuses writes. Another lane may clear that when it has freed memory.
     #[inline]
     pub fn set_full(&self, lane: LaneId, is_full: bool) {
         let full = &self.lanes[lane.index()].full;
-        if full.load(Ordering::Relaxed) != is_full {
-            full.store(is_full, Ordering::Relaxed);
+        if full.load(Ordering::Relaxed) != is_full
+            && full.swap(is_full, Ordering::Relaxed) != is_full
+        {
             self.full_lanes.fetch_add(if is_full { 1 } else { -1 }, Ordering::Relaxed);
         }
     }

@@ -252,6 +252,8 @@ pub(crate) struct LaneBudget {
     pub pacer: ringlane_store::Pacer,
     /// The version of the node's ledger (the record of all lanes' memory) that `pacer` has last seen.
     pub ledger_version: u64,
+    /// Whether this lane of a standalone server refuses writes until it or another lane frees memory.
+    pub needs_room: bool,
     pub credit: Credit,
     pub transit: Transit,
     pub throttle: Throttle,
@@ -437,6 +439,7 @@ impl LaneState {
                 limits_set: None,
                 pacer: ringlane_store::Pacer::default(),
                 ledger_version: 0,
+                needs_room: false,
                 store_share: None,
                 credit: Credit::default(),
                 transit: Transit::default(),

@@ -9,6 +9,8 @@ mod channels;
 #[cfg(test)]
 mod cluster_tests;
 mod disk;
+#[cfg(test)]
+mod freed_memory_tests;
 mod guests;
 #[cfg(any(test, fuzzing))]
 mod harness;
@@ -404,6 +406,7 @@ impl Lane {
             return self.read_links(false);
         }
         self.note_input();
+        self.store_is_due |= self.state.apply_freed_memory();
         // Read messages first if commands depend on them: a command runs at once only after all earlier blocks, and the
         // push barrier holds input until earlier pushes are written.
         let has_push_clients = self.state.watchers.has_push_clients();

@@ -14,7 +14,7 @@ use ringlane_memory::controller::{self, CLIENTS_PART_ABOVE, Parts, split_budget}
 use ringlane_memory::{Reason, Standing, UNSAMPLED_BYTES_MAX};
 use ringlane_resp::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES};
 use ringlane_settings::LiveSettings;
-use ringlane_store::{Budget, Limits, thread_allocated};
+use ringlane_store::{Budget, Ledger, Limits, thread_allocated};
 
 use crate::lane::state::{
     LaneBudget, LaneClients, LaneCluster, LaneConfig, LaneExchange, LaneState,
@@ -101,6 +101,15 @@ impl LaneState {
         self.apply_budget_while(0, 0)
     }
 
+    /// Calls `apply_budget` if this lane refuses writes and another may have freed memory since. This precedes commands,
+    /// so that a write is not refused for memory that an earlier command has freed.
+    #[inline]
+    pub fn apply_freed_memory(&mut self) -> bool {
+        self.budget.needs_room
+            && self.shared.ledger_version.load(Ordering::Acquire) != self.budget.ledger_version
+            && self.apply_budget()
+    }
+
     /// `apply_budget` while `moving` bytes are on their way from the buffers into the store, of which another lane has
     /// handed over `received`.
     fn apply_budget_while(&mut self, moving: usize, received: usize) -> bool {
@@ -171,10 +180,25 @@ impl LaneState {
             wants_upkeep |=
                 !is_shared && bytes_max.is_some_and(|it| before.is_none_or(|before| it < before));
         }
+        self.publish_fullness(is_shared);
+        wants_upkeep
+    }
+
+    /// Tells the other lanes whether this one refuses writes.
+    #[inline]
+    fn publish_fullness(&mut self, is_shared: bool) {
         let is_full = self.is_full()
             || (self.cluster.stream.is_on() && !self.budget.pacer.refused().is_empty());
-        self.shared.memory.set_full(self.lane, is_full);
-        wants_upkeep
+        self.budget.needs_room = is_full && is_shared && self.cluster.nodes.is_none();
+        if !self.budget.needs_room {
+            self.shared.memory.set_full(self.lane, is_full);
+        } else if !self.shared.memory.lane(self.lane).is_full() {
+            // Another lane may have just freed memory. It has then woken this one, which will check again.
+            let ledger = self.shared.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+            let room = self.budget.pacer.outlook().demand.room;
+            let has_room = has_gained_room(&ledger, self.budget.ledger_version, room);
+            self.shared.memory.set_full(self.lane, !has_room);
+        }
     }
 
     /// Returns the size limit of one value. A larger value would evict all other keys and then be evicted itself.
@@ -219,12 +243,16 @@ impl LaneState {
         let pool = if has_limit { shared.memory.budget().min(NO_LIMIT) } else { NO_LIMIT };
         let pool = pool + handover_allowance(live, shared);
         let mut ledger = shared.ledger.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = ledger.version();
+        let (before, room_before) = (ledger.version(), ledger.outlook().demand.room);
         ledger.note_answered(lane.index(), intake.take_answered(), intake.forwarded());
         let supplies = nodes.iter().flat_map(|nodes| nodes.supplies());
         pacer.settle(store, &mut ledger, lane.index(), pool, buffers, supplies);
         *ledger_version = ledger.version();
         shared.ledger_version.store(*ledger_version, Ordering::Release);
+        if nodes.is_none() && has_gained_room(&ledger, before, room_before) {
+            // A client may send its next write before the other lanes have woken and found that out themselves.
+            shared.lanes_except(*lane).for_each(|other| shared.memory.set_full(other, false));
+        }
         drop(ledger);
         if *ledger_version != before {
             shared.lanes_except(*lane).for_each(|other| shared.wake(other));
@@ -294,6 +322,12 @@ impl LaneState {
             self.apply_budget_while(bytes, 0);
         }
     }
+}
+
+/// Whether the ledger has changed since `version`, and now accepts writes and has more than `room`.
+fn has_gained_room(ledger: &Ledger, version: u64, room: u64) -> bool {
+    let demand = ledger.outlook().demand;
+    ledger.version() != version && !demand.refuses_writes && demand.room > room
 }
 
 /// Under `evict-on-shutdown no`, a handover may use half of the margin, so that a full cache evicts nothing for its

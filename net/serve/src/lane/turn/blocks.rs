@@ -158,6 +158,7 @@ impl Lane {
         let was_half_run = std::mem::take(&mut self.state.exchange.is_half_run);
         if horizon > self.inbound.complete {
             self.take_blocks(horizon);
+            self.store_is_due |= self.state.apply_freed_memory();
         }
         self.state.exchange.mailer.set_progress(0, false);
         if was_half_run && self.inbound.late_takes != self.state.tasks.locks.late_takes() {
