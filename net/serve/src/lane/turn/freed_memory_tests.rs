@@ -15,6 +15,7 @@ fn turn(lane: &mut Lane) {
     // Pending upkeep keeps the turn from sleeping.
     lane.store_is_due = true;
     assert!(lane.turn().unwrap());
+    lane.upkeep();
 }
 
 /// Sends the commands, and runs only these lanes until the replies have `expected`'s length.
