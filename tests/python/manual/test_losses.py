@@ -95,8 +95,8 @@ def test_these_are_the_sentences_of_the_page():
         "any key when it is full, and all keys at a restart",
         "the last 100 ms of writes in a failover, or all since both replicas stalled, unless they use the level "
         "`quorum`, and the last two seconds if all nodes lose power",
-        "any key when it is full, the last 100 ms of writes in a failover, 1% of its keys in a prompt restart, "
-        "and all keys if all nodes stop",
+        "any key when it is full, the last 100 ms of writes in a failover (more if replicas stall), "
+        "1% of its keys in a prompt restart, and all keys if all nodes stop",
     ]
 
 
