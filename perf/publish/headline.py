@@ -47,16 +47,10 @@ OTHERS = {
     "regions": "perf/regions --rounds 3",
     "hitratio": "perf/hitratio traces",
     "replay": "perf/replay traces/web07.csv.zst --maxmemory 10%",
-    "full-clusters": f"{CHAOS} hitratio traces --nodes 3,5",
     "plan": "perf/plan target/costs.json",
-    "scaling": "perf/scaling --lanes 1,4,16,64 --loads get16,get,mset",
 }
 COMMANDS = HEADLINE | OTHERS
-TOOLS_WITHOUT_JSON = {
-    "applications": "perf/applications",
-    "http": "perf/http",
-    "chaos-hitratio": f"{CHAOS} hitratio",
-}
+TOOLS_WITHOUT_JSON = ("perf/applications", "perf/http")
 # A phase of perf/stall is published if either server kept a client waiting for this long.
 STALL_US_MIN = 10_000
 
@@ -92,9 +86,8 @@ def machine() -> dict[str, object]:
 def measure(command: str) -> tuple[str, str]:
     """Returns the name of the tool and its tables."""
     words = command.split()
-    for tool, beginning in TOOLS_WITHOUT_JSON.items():
-        if command.startswith(beginning):
-            return tool, subprocess.check_output(words, cwd=ROOT, text=True)
+    if words[0] in TOOLS_WITHOUT_JSON:
+        return Path(words[0]).name, subprocess.check_output(words, cwd=ROOT, text=True)
     with tempfile.NamedTemporaryFile() as file:
         subprocess.run([*words, "--json", file.name], cwd=ROOT, check=True)
         saved = json.load(file)
