@@ -18,7 +18,7 @@ from support.samples import content, fill
 from support.server import BINARY, Server
 
 # The newest protocol between nodes.
-PROTOCOL = 5
+PROTOCOL = 6
 # Each client has this many writes acknowledged by every mix of old and new nodes.
 WRITES_PER_STEP = 200
 

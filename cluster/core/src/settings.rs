@@ -9,7 +9,7 @@ use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list};
 pub const PROTOCOL_WITHOUT_SETTINGS: u16 = 2;
 /// The oldest protocol that a peer may have as its newest.
 pub const PROTOCOL_OLDEST: u16 = 3;
-pub const PROTOCOL_NEWEST: u16 = 5;
+pub const PROTOCOL_NEWEST: u16 = 6;
 
 /// The default of `forget-after`.
 pub const FORGET_AFTER_SECONDS: u32 = 600;
