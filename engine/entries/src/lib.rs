@@ -52,7 +52,7 @@ pub use databases::DATABASES_MAX;
 pub use effects::log::{Detail, Listener};
 pub use effects::{Effect, Effects, Name};
 pub use entries::Entries;
-pub use notices::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
+pub use notices::{NOTICE_BYTES_MAX, Notice, NoticeClasses};
 pub use options::{Budget, Limits, Options, Policy, Sharing, TaskStatus, Work};
 pub use policy::WritePolicy;
 pub use shards::{Role, ShardCounts};

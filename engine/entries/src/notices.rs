@@ -7,11 +7,9 @@ use ringlane_base::Database;
 
 use crate::{Entries, Key};
 
-/// The most notices that are kept between two calls of `Entries::take_notices`; further ones are counted as dropped. A
-/// lane takes them every turn, so only a single huge command can come near the limit.
-pub const NOTICES_MAX: usize = 1 << 16;
-/// The maximum total length of the keys in the pending notices.
-pub const NOTICE_BYTES_MAX: usize = 16 << 20;
+/// The most memory of the notices that are kept between two calls of `Entries::take_notices`. Further ones are merged
+/// into a record of their loss. A lane takes them every turn, so only one huge script or transaction can get there.
+pub const NOTICE_BYTES_MAX: usize = 64 << 20;
 
 bitflags! {
     /// A set of event classes, and the kinds of channel on which they are published.
@@ -106,6 +104,8 @@ pub struct Notice {
     pub event: &'static str,
     pub key: Box<[u8]>,
     pub database: Database,
+    /// If this is not 0, so many notices of this event were dropped, and `key` is the common prefix of their keys.
+    pub dropped: u32,
 }
 
 /// The notices that a store has emitted since they were last taken.
@@ -114,7 +114,8 @@ pub struct Notices {
     mask: NoticeClasses,
     kept: Vec<Notice>,
     bytes: usize,
-    dropped: u64,
+    /// One record for each event and database with dropped notices.
+    lost: Vec<Notice>,
 }
 
 impl Notices {
@@ -138,12 +139,19 @@ impl Notices {
 
     #[cold]
     fn keep(&mut self, event: &'static str, key: &[u8], database: Database) {
-        if self.kept.len() >= NOTICES_MAX || self.bytes + key.len() > NOTICE_BYTES_MAX {
-            self.dropped += 1;
-            return;
+        let is_same = |it: &&mut Notice| (it.event, it.database) == (event, database);
+        if self.bytes < NOTICE_BYTES_MAX {
+            self.bytes += size_of::<Notice>() + key.len();
+            self.kept.push(Notice { event, key: key.into(), database, dropped: 0 });
+        } else if let Some(lost) = self.lost.iter_mut().find(is_same) {
+            let common = lost.key.iter().zip(key).take_while(|(a, b)| a == b).count();
+            if common < lost.key.len() {
+                lost.key = key[..common].into();
+            }
+            lost.dropped = lost.dropped.saturating_add(1);
+        } else {
+            self.lost.push(Notice { event, key: key.into(), database, dropped: 1 });
         }
-        self.bytes += key.len();
-        self.kept.push(Notice { event, key: key.into(), database });
     }
 }
 
@@ -181,19 +189,17 @@ impl Entries {
     /// Takes the notices that were emitted since the last call, in order.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         self.notices.bytes = 0;
+        self.notices.kept.append(&mut self.notices.lost);
         std::mem::take(&mut self.notices.kept)
     }
 
-    /// Adds the notices of a store that ran a command on behalf of this one.
+    /// Adds the notices of a store that ran a command on behalf of this one, and has applied the limit to them.
     pub fn add_notices(&mut self, notices: Vec<Notice>) {
-        for notice in notices {
-            self.notices.keep(notice.event, &notice.key, notice.database);
+        if self.notices.kept.is_empty() {
+            self.notices.kept = notices;
+        } else {
+            self.notices.kept.extend(notices);
         }
-    }
-
-    /// Returns the total number of notices dropped because of `NOTICES_MAX` or `NOTICE_BYTES_MAX`.
-    pub fn notices_dropped(&self) -> u64 {
-        self.notices.dropped
     }
 
     /// Replaces the enabled classes, and returns the previous ones.

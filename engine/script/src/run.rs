@@ -100,7 +100,7 @@ impl Default for CallMetricsOptions {
 }
 
 /// The most messages that scripts may publish in one turn of a lane.
-pub const PUBLISHED_MAX: usize = 10_000;
+pub const PUBLISHED_MAX: usize = 1 << 20;
 
 /// The most entries in `RunState::calls`. If the script restarts, calls beyond these cannot be subtracted from the
 /// command statistics, and so are counted twice.

@@ -98,7 +98,7 @@ pub use ringlane_entries::tags::Invalidated;
 pub use ringlane_entries::tags::Usage;
 pub use ringlane_entries::tickets::{FetchFor, FetchTicket, TicketId};
 pub use ringlane_entries::{Budget, Limits, Options, Policy, Work};
-pub use ringlane_entries::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
+pub use ringlane_entries::{NOTICE_BYTES_MAX, Notice, NoticeClasses};
 pub use test_disk::{DiskFaults, TestDisk};
 
 pub use pace::pacer::{HolderId, Lag, Pacer};

@@ -103,8 +103,18 @@ impl Store {
     /// Does what is due: expiries first, then flushed data, eviction ahead of need, gathering and
     /// giving back of memory. Stops when the budget is used.
     pub fn work(&mut self, budget: Budget) -> Work {
+        self.work_on(&Clock::ALL, budget)
+    }
+
+    /// Like `work`, but begins no further expiry. Commands still find that due keys have expired.
+    pub fn work_without_expiry(&mut self, budget: Budget) -> Work {
+        self.work_on(&[], budget)
+    }
+
+    /// Only the timers of `clocks` fire.
+    fn work_on(&mut self, clocks: &[Clock], budget: Budget) -> Work {
         let budget = budget.units as usize;
-        let mut used = if self.holds_keys() { 0 } else { self.expire_due(budget) };
+        let mut used = if self.holds_keys() { 0 } else { self.expire_due(clocks, budget) };
         if used < budget && !self.is_loading() {
             used += self.caching.work_on_caching(&mut self.entries, budget - used);
             used += self.mark_some(budget.saturating_sub(used));
@@ -128,17 +138,17 @@ impl Store {
         if used < budget && self.lacks_spare_slots() {
             used += self.entries.spare_slots();
         }
-        let more = (self.wheels().has_pending() && !self.holds_keys())
+        let more = (self.wheels().has_pending() && !self.holds_keys() && !clocks.is_empty())
             || self.has_backlog()
             || used >= budget;
         Work { more, used: used as u32 }
     }
 
     /// Handles the wheels' due items: removes what is due, schedules the rest again.
-    fn expire_due(&mut self, budget: usize) -> usize {
+    fn expire_due(&mut self, clocks: &[Clock], budget: usize) -> usize {
         let mut used = 0;
         let mut items = [Item::none(); ITEMS_BATCH];
-        for clock in Clock::ALL {
+        for &clock in clocks {
             while used < budget {
                 let count = self.entries.pop_due(clock, &mut items);
                 if count == 0 {

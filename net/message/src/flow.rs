@@ -1,35 +1,21 @@
-//! This module implements flow control for pushes between lanes. A push counts as in transit until the receiving lane
-//! acknowledges that it has written the push to all connections that get it. When a lane falls behind, new publications
-//! and their replies are delayed, so that no queue between lanes grows.
-
-use std::collections::VecDeque;
+//! This module implements flow control for invalidations between lanes. One counts as in transit until the receiving
+//! lane acknowledges that it has written it to all connections that get it. A lane that has fallen behind is sent no
+//! more of them, so that no queue between lanes grows.
 
 use ringlane_base::LaneId;
 use ringlane_hooks::threshold::Threshold;
 
 use crate::mailer::Mailer;
-use crate::notes::{Message, Note};
-use crate::parcel::ReturnTo;
+use crate::notes::Note;
 
 /// A lane has fallen behind when more than this many bytes are in transit to it or queued there.
 pub const IN_TRANSIT_BYTES_MAX: Threshold = Threshold::new(4 << 20, 300).with_salt(28);
-
-/// A message whose publisher waits for the number of receivers. One publisher has at most `PLACES_MAX` of them.
-pub struct Publication {
-    /// The publisher's lane.
-    pub from: LaneId,
-    pub message: Message,
-    pub return_to: ReturnTo,
-}
 
 /// One lane's byte counts of the pushes that it has sent and received.
 pub struct Flow {
     lane: LaneId,
     /// The bytes in transit, by receiving lane.
     in_transit: Vec<usize>,
-    /// The number of lanes that have fallen behind.
-    lanes_behind: usize,
-    waiting: VecDeque<Publication>,
     /// The bytes that have been written here but not acknowledged, by sending lane.
     unacknowledged: Vec<usize>,
     has_unacknowledged: bool,
@@ -40,17 +26,9 @@ impl Flow {
         Self {
             lane,
             in_transit: vec![0; lanes],
-            lanes_behind: 0,
-            waiting: VecDeque::new(),
             unacknowledged: vec![0; lanes],
             has_unacknowledged: false,
         }
-    }
-
-    /// Whether publishers must wait.
-    #[inline]
-    pub fn is_full(&self) -> bool {
-        self.lanes_behind > 0 || !self.waiting.is_empty()
     }
 
     /// Returns the bytes in transit to all lanes.
@@ -58,31 +36,9 @@ impl Flow {
         self.in_transit.iter().sum()
     }
 
-    /// Returns the number of waiting publications.
-    pub fn waiting(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// Returns the publication if it may be sent now, and queues it otherwise.
-    pub fn admit(&mut self, publication: Publication) -> Option<Publication> {
-        if !self.is_full() {
-            return Some(publication);
-        }
-        self.waiting.push_back(publication);
-        None
-    }
-
-    /// Takes the oldest waiting publication, unless a lane is still behind.
-    #[inline]
-    pub fn resume(&mut self) -> Option<Publication> {
-        if self.lanes_behind > 0 { None } else { self.waiting.pop_front() }
-    }
-
     /// Counts bytes as in transit to a lane, which may be this one.
     pub fn sent(&mut self, to: LaneId, cost: usize) {
-        let was_behind = self.is_behind(to);
         self.in_transit[to.index()] += cost;
-        self.lanes_behind += usize::from(!was_behind && self.is_behind(to));
     }
 
     /// Posts a note and counts it as in transit. Returns false, and drops the note, if the lane has fallen behind.
@@ -97,9 +53,7 @@ impl Flow {
 
     /// Handles a lane's acknowledgement.
     pub fn acknowledged(&mut self, by: LaneId, cost: usize) {
-        let was_behind = self.is_behind(by);
         self.in_transit[by.index()] -= cost;
-        self.lanes_behind -= usize::from(was_behind && !self.is_behind(by));
     }
 
     /// Records that pushes from a lane have reached their connections here and can be acknowledged.
@@ -136,39 +90,22 @@ impl Flow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{bytes, id, message, notes};
-
-    fn publication(payload: &str) -> Publication {
-        let return_to = ReturnTo::Place { connection: id(1), sequence: 0 };
-        Publication { from: LaneId(0), message: message("news", payload), return_to }
-    }
+    use crate::testing::notes;
 
     #[test]
     fn a_lane_is_behind_only_above_the_limit() {
         let mut flow = Flow::new(LaneId(0), 2);
         flow.sent(LaneId(1), IN_TRANSIT_BYTES_MAX.get());
-        assert!(!flow.is_full());
+        assert!(!flow.is_behind(LaneId(1)));
         flow.sent(LaneId(1), 1);
         flow.sent(LaneId(1), 1);
-        assert!(flow.is_full());
+        assert!(flow.is_behind(LaneId(1)));
         flow.acknowledged(LaneId(1), 1);
-        assert!(flow.is_full());
+        assert!(flow.is_behind(LaneId(1)));
         flow.acknowledged(LaneId(1), 1);
-        assert!(!flow.is_full());
+        assert!(!flow.is_behind(LaneId(1)));
         flow.acknowledged(LaneId(1), IN_TRANSIT_BYTES_MAX.get());
         assert_eq!(flow.in_transit(), 0);
-    }
-
-    #[test]
-    fn waiting_publishers_resume_in_order_and_are_not_overtaken() {
-        let mut flow = Flow::new(LaneId(0), 2);
-        flow.sent(LaneId(1), IN_TRANSIT_BYTES_MAX.get() + 1);
-        assert!(flow.admit(publication("first")).is_none() && flow.resume().is_none());
-        flow.acknowledged(LaneId(1), 1);
-        assert!(flow.admit(publication("second")).is_none());
-        let resumed = std::iter::from_fn(|| flow.resume()).map(|it| it.message.payload);
-        assert!(resumed.eq([bytes("first"), bytes("second")]));
-        assert!(flow.admit(publication("third")).is_some());
     }
 
     #[test]

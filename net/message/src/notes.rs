@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
 use ringlane_io::ring::ConnectionId;
 use ringlane_script::Rights;
-use ringlane_store::{HotCopy, OwnedKey};
+use ringlane_store::{HotCopy, Notice, NoticeClasses, OwnedKey};
 
 use crate::exec_options::Mark;
 use crate::parcel::ReturnTo;
@@ -17,7 +17,7 @@ use crate::relays::Relay;
 pub(crate) const NOTES_PER_MESSAGE_MAX: usize = 64;
 
 /// The three namespaces that clients can subscribe to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     Channel,
     /// A pattern over the names of channels.
@@ -30,6 +30,29 @@ impl Kind {
     pub const COUNT: usize = 3;
 }
 
+/// What has caused messages, and therefore waits when too many of them are under way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// PUBLISH and SPUBLISH of a client, and all messages from other nodes.
+    Clients,
+    Scripts,
+    /// Notifications on the channels of keys.
+    Keyspace,
+    /// Notifications on the channels of events.
+    Keyevent,
+    /// Notifications of expired keys and fields, on both kinds of channel.
+    Expiry,
+    /// Notifications that travel as a `Burst`.
+    Bursts,
+    Monitor,
+    /// Messages of clients and scripts that are on their way to other nodes.
+    Links,
+}
+
+impl Source {
+    pub const COUNT: usize = Self::Links as usize + 1;
+}
+
 /// A published message.
 #[derive(Clone, Debug)]
 pub struct Message {
@@ -37,6 +60,7 @@ pub struct Message {
     pub kind: Kind,
     pub channel: Bytes,
     pub payload: Bytes,
+    pub source: Source,
 }
 
 impl Message {
@@ -44,6 +68,48 @@ impl Message {
     pub fn cost(&self) -> usize {
         size_of::<Self>() + self.channel.len() + self.payload.len()
     }
+
+    pub fn channels(&self) -> Channels {
+        Channels { kind: self.kind, name: self.channel.clone(), is_prefix: false }
+    }
+}
+
+/// One channel, or all that start with a prefix.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Channels {
+    pub kind: Kind,
+    pub name: Bytes,
+    pub is_prefix: bool,
+}
+
+/// A part of more notifications than a lane can route in a turn. Each lane looks for its own subscribers.
+pub struct Burst {
+    pub notices: Vec<Notice>,
+    pub classes: NoticeClasses,
+    /// The size for flow control between lanes.
+    pub cost: usize,
+}
+
+/// Flow control for messages and notifications between the lanes of two nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// Asks for `Passed`. `is_idle` says that the sender has stopped publishing.
+    Mark {
+        is_idle: bool,
+    },
+    /// The messages before the mark have arrived, and there is room for more.
+    Passed,
+    /// The receiver is to forward no more of this load until `Resume`.
+    Pause(Load),
+    Resume(Load),
+}
+
+/// The forwarded commands that can cause messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// Scripts and functions that publish.
+    Scripts,
+    Writes,
 }
 
 /// A connection of the sending lane has subscribed to or unsubscribed from a channel or pattern.
@@ -81,7 +147,9 @@ pub enum Note {
     },
     /// A message on its way to a lane that has subscribers.
     Deliver(Message),
-    /// Acknowledges that pushes of this total size (see `Message::cost`) have been written to all their connections.
+    Burst(Arc<Burst>),
+    Signal(Signal),
+    /// Acknowledges that invalidations of this total size (see `Invalid::cost`) have been written to all their connections.
     Delivered {
         cost: usize,
     },
@@ -118,8 +186,8 @@ pub enum Note {
     /// Only makes the receiver run a turn, because a read has begun to wait for a fresher replica or may now stop
     /// waiting.
     Wake,
-    /// Messages that were published on another node may not have arrived.
-    MessagesLost,
+    /// Messages that were published on another node may not have arrived. None stands for all channels.
+    MessagesLost(Option<Channels>),
     /// The target of this connection's redirected invalidations has disconnected.
     RedirectBroken {
         of: ConnectionId,

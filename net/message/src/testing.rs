@@ -11,7 +11,7 @@ use crate::block::{Block, Cursor, Next, OpenBlock};
 use crate::exec_options::Slices;
 use crate::lane_message::LaneMessage;
 use crate::mailer::Mailer;
-use crate::notes::{Kind, Message, Note};
+use crate::notes::{Kind, Message, Note, Source};
 use crate::parcel::Parcel;
 
 pub fn id(index: u32) -> ConnectionId {
@@ -28,7 +28,12 @@ pub fn key(bytes: &[u8]) -> Key<'_> {
 }
 
 pub fn message(channel: &str, payload: &str) -> Message {
-    Message { kind: Kind::Channel, channel: bytes(channel), payload: bytes(payload) }
+    Message {
+        kind: Kind::Channel,
+        channel: bytes(channel),
+        payload: bytes(payload),
+        source: Source::Clients,
+    }
 }
 
 /// Takes the notes that are queued for a lane.

@@ -5,7 +5,7 @@ use ringlane_base::wire::{Malformed, Reader, Wire, choices, fields, write_list};
 
 use crate::exec_options::Mark;
 use crate::lane_message::{Await, Returned, Settle};
-use crate::notes::Kind;
+use crate::notes::{Kind, Load, Signal};
 use crate::waits::{LeaseEvent, LeaseId, LeaseOrder, Unblock, WatchId};
 
 fields! {
@@ -16,6 +16,8 @@ fields! {
 }
 
 choices! {
+    Signal { 0 Mark { is_idle } 1 Passed 2 Pause(load) 3 Resume(load) }
+    Load { 0 Scripts 1 Writes }
     Unblock { 0 Timeout 1 Error 2 Gone }
     Kind { 0 Channel 1 Pattern 2 Shard }
     LeaseEvent { 0 Held { lease, left_ms } 1 Awaited { lease, number, is_own } 2 Queued }

@@ -2,21 +2,25 @@
 //! subscriber. Consecutive messages to one channel form a *run* and are copied together. A message with many
 //! subscribers is written in slices, and later messages wait behind it to preserve the order.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use ringlane_base::LaneId;
 use ringlane_command::Reply;
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::backlog::{Backlog, End};
-use ringlane_message::notes::{Kind, Message};
+use ringlane_message::notes::{Burst, Kind, Message, Source};
 use ringlane_resp::Version;
 use ringlane_session::reply::RespReply;
 
+use crate::notices;
 use crate::subscribers::Subscribers;
 
 /// How many connections a slice writes to before the lane polls its sockets again. Each takes about 50 ns.
 pub const DELIVERIES_PER_SLICE: Threshold = Threshold::new(1024, 2).with_salt(31);
+/// Finding the subscribers of a queued message and encoding it takes as long as this many deliveries.
+const DELIVERIES_PER_MESSAGE: usize = 4;
 const RUN_MESSAGES_MAX: usize = 64;
 /// A run ends after this many bytes of channel names and payloads, because each subscriber gets all of it at once.
 const RUN_BYTES_MAX: usize = 8 << 10;
@@ -24,6 +28,9 @@ const RUN_BYTES_MAX: usize = 8 << 10;
 /// The destination of messages. In a server, this is the lane's connections.
 pub trait Sink {
     fn write(&mut self, to: ConnectionId, messages: &mut Encoded<'_>);
+
+    /// Counts messages that were dropped, and whose subscribers are therefore disconnected.
+    fn count_dropped(&mut self, _messages: u64) {}
 }
 
 /// The messages that this lane has accepted but not yet written to all subscribers.
@@ -37,23 +44,31 @@ pub struct Delivery {
 /// A queue entry that is complete, like all entries before it.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Completed {
-    /// A message from this lane has reached all subscribers and can be acknowledged.
-    Message { from: LaneId, cost: usize },
+    /// A message or burst has reached all subscribers.
+    Message { source: Source, cost: usize },
     /// The mark with this ticket has been reached.
     Mark(u32),
 }
 
 enum Queued {
     Message(Sliced),
+    Burst(SlicedBurst),
     Mark(u32),
 }
 
 /// A message that is written in slices, or waits behind one.
 struct Sliced {
-    from: LaneId,
     message: Message,
     /// The subscribers that still have to get it, by matching pattern. They are looked up for the first slice.
     targets: Option<Vec<(Option<Bytes>, Vec<ConnectionId>)>>,
+}
+
+struct SlicedBurst {
+    burst: Arc<Burst>,
+    /// The index of the next notice.
+    next: usize,
+    /// The unfinished messages of the notice before it.
+    messages: Vec<Sliced>,
 }
 
 impl Delivery {
@@ -106,8 +121,12 @@ impl Delivery {
         }
     }
 
-    pub fn enqueue(&mut self, from: LaneId, message: Message) {
-        self.queue.push(Queued::Message(Sliced { from, message, targets: None }));
+    pub fn enqueue(&mut self, message: Message) {
+        self.queue.push(Queued::Message(Sliced { message, targets: None }));
+    }
+
+    pub fn enqueue_burst(&mut self, burst: Arc<Burst>) {
+        self.queue.push(Queued::Burst(SlicedBurst { burst, next: 0, messages: Vec::new() }));
     }
 
     /// Queues a mark, which completes when all messages before it have been written.
@@ -122,15 +141,20 @@ impl Delivery {
         to: &Subscribers,
         sink: &mut impl Sink,
     ) -> Option<Completed> {
-        let mut sliced = match self.queue.pop()? {
-            Queued::Message(sliced) => sliced,
-            Queued::Mark(ticket) => return Some(Completed::Mark(ticket)),
+        let mut first = self.queue.pop()?;
+        let completed = match &mut first {
+            Queued::Message(it) => it
+                .write(budget, to, sink)
+                .then(|| Completed::Message { source: it.message.source, cost: it.message.cost() }),
+            Queued::Burst(it) => it
+                .write(budget, to, sink)
+                .then_some(Completed::Message { source: Source::Bursts, cost: it.burst.cost }),
+            Queued::Mark(ticket) => Some(Completed::Mark(*ticket)),
         };
-        if sliced.write(budget, to, sink) {
-            return Some(Completed::Message { from: sliced.from, cost: sliced.message.cost() });
+        if completed.is_none() {
+            self.queue.put_back(first);
         }
-        self.queue.put_back(Queued::Message(sliced));
-        None
+        completed
     }
 
     #[inline]
@@ -196,7 +220,27 @@ impl Sliced {
             }
             targets.pop();
         }
+        *budget = budget.saturating_sub(DELIVERIES_PER_MESSAGE);
         true
+    }
+}
+
+impl SlicedBurst {
+    /// Writes as many notifications as the budget allows. Returns true when none are left.
+    fn write(&mut self, budget: &mut usize, to: &Subscribers, sink: &mut impl Sink) -> bool {
+        while *budget > 0 {
+            if let Some(first) = self.messages.first_mut() {
+                if first.write(budget, to, sink) {
+                    self.messages.remove(0);
+                }
+                continue;
+            }
+            let Some(notice) = self.burst.notices.get(self.next) else { return true };
+            let messages = notices::messages(notice, self.burst.classes);
+            self.messages.extend(messages.map(|message| Sliced { message, targets: None }));
+            self.next += 1;
+        }
+        false
     }
 }
 
@@ -266,11 +310,7 @@ mod tests {
     use super::*;
 
     fn encoded(kind: Kind, pattern: Option<&'static str>, version: Version) -> String {
-        let message = Message {
-            kind,
-            channel: Bytes::from_static(b"news"),
-            payload: Bytes::from_static(b"hi"),
-        };
+        let message = Message { kind, ..message("news", "hi") };
         let pattern = pattern.map(|text| Bytes::from_static(text.as_bytes()));
         let mut encoded = Encoded::new(std::slice::from_ref(&message), pattern.as_ref());
         String::from_utf8(encoded.of(version).bytes.clone()).expect("text")
@@ -333,7 +373,7 @@ mod tests {
         let (mut delivery, mut sink) = (Delivery::default(), Vec::new());
         let (mut to, popular) = (subscribers(slice + 2), message("a", "1"));
         assert!(!delivery.write_now(&popular, &to, &mut sink));
-        delivery.enqueue(LaneId(1), popular.clone());
+        delivery.enqueue(popular.clone());
         delivery.enqueue_mark(7);
         assert!(!delivery.write_now(&message("b", "2"), &to, &mut sink));
 
@@ -342,7 +382,7 @@ mod tests {
         assert_eq!((budget, sink.len()), (0, slice));
         to.remove(Kind::Channel, &bytes("a"), id(0));
         budget = slice;
-        let completed = Completed::Message { from: LaneId(1), cost: popular.cost() };
+        let completed = Completed::Message { source: Source::Clients, cost: popular.cost() };
         assert_eq!(delivery.write_next(&mut budget, &to, &mut sink), Some(completed));
         assert_eq!(sink[slice..], ["1: message a 1"]);
         assert_eq!(delivery.write_next(&mut budget, &to, &mut sink), Some(Completed::Mark(7)));

@@ -6,7 +6,7 @@
 //! computed from the channel's slot.
 //!
 //! ```text
-//! PUBLISH ─▶ sequencer (`registry`, `Flow`) ─▶ each lane with subscribers ─▶ connections (`deliver`)
+//! PUBLISH ─▶ sequencer (`registry`, `queues`) ─▶ each lane with subscribers ─▶ connections (`deliver`)
 //!                 ▲ Register / Registered: a subscription is confirmed once the sequencer and the home lane have it
 //! ```
 //!
@@ -22,23 +22,28 @@
 //! | `registry.rs` | the number of subscribers on each lane |
 //! | `confirmations.rs` | replies to SUBSCRIBE and UNSUBSCRIBE that wait for other lanes |
 //! | `deliver.rs` | encoding messages and writing them to subscribers |
+//! | `queues.rs` | the bytes that are on their way to each lane, and the limits on them |
+//! | `channel_set.rs` | the channels of lost messages |
 //! | `notices.rs` | the messages of keyspace notifications |
 //! | `monitor.rs` | MONITOR clients and their lines |
 //!
 //! The command handlers, and the code that writes to connections, are in `net/serve/src/pubsub`.
 
+mod channel_set;
 mod confirmations;
 mod deliver;
 pub mod monitor;
 mod notices;
 mod placement;
+pub mod queues;
 mod registry;
 mod state;
 mod subscribers;
 mod subscriptions;
 
+pub use channel_set::ChannelSet;
 pub use confirmations::Deferred;
 pub use deliver::{DELIVERIES_PER_SLICE, Encoded, Sink};
-pub use notices::messages;
+pub use notices::ROUTED_NOTICES_MAX;
 pub use state::PubSub;
 pub use subscriptions::{Subscriptions, Update};

@@ -16,18 +16,19 @@ use ringlane_command::spec::REDACTED;
 use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_io::address::Address;
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::flow::Flow;
 use ringlane_message::mailer::Mailer;
-use ringlane_message::notes::Note;
+use ringlane_message::notes::{Note, Source};
 use ringlane_script::Watcher;
 use ringlane_session::Session;
+
+use crate::queues::Queues;
 
 /// An argument is truncated after this many bytes.
 const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 /// Once a line has this many bytes, further arguments are only counted.
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// How many bytes of lines about script calls a lane buffers in one turn. Further lines are counted as dropped.
-pub const CALLED_BYTES_MAX: usize = 4 << 20;
+/// How many bytes of lines about script calls a lane buffers in one turn. Beyond that, the monitors are disconnected.
+pub const CALLED_BYTES_MAX: usize = 32 << 20;
 
 /// The numbers of connections that have sent MONITOR. All lanes share them.
 pub struct MonitorCounts {
@@ -101,12 +102,17 @@ impl Monitors {
         self.any().then(|| Rc::clone(&self.called) as Rc<dyn Watcher>)
     }
 
-    /// Sends a line to the other lanes with monitors. Returns how many miss it because they have fallen behind.
-    pub fn forward(&self, line: &Bytes, flow: &mut Flow, mailer: &mut Mailer) -> u64 {
+    /// Sends a line to the other lanes with monitors. Returns how many miss it because their queues overflow.
+    pub fn forward(&self, line: &Bytes, queues: &mut Queues, mailer: &mut Mailer) -> u64 {
         let mut dropped = 0;
         for lane in self.lanes.iter().filter(|lane| **lane != self.lane) {
-            let is_sent = flow.try_send(*lane, Note::Show(line.clone()), line.len(), mailer);
-            dropped += u64::from(!is_sent);
+            if queues.overflows(*lane, Source::Monitor) {
+                queues.lose_monitor_line(*lane);
+                dropped += 1;
+            } else {
+                queues.add(*lane, Source::Monitor, line.len());
+                mailer.post_note(*lane, Note::Show(line.clone()));
+            }
         }
         dropped
     }
@@ -119,8 +125,11 @@ impl Monitors {
 
     /// Takes the buffered lines about script calls, and the number of lines that did not fit.
     #[cold]
-    pub fn take_called(&self) -> (Vec<Bytes>, u64) {
+    pub fn take_called(&self, queues: &mut Queues) -> (Vec<Bytes>, u64) {
         let CalledLines { lines, dropped, .. } = self.called.0.take();
+        if dropped > 0 {
+            self.lanes.iter().for_each(|lane| queues.lose_monitor_line(*lane));
+        }
         (lines, dropped)
     }
 }
@@ -228,26 +237,32 @@ mod tests {
     use std::time::Duration;
 
     use ringlane_command::table;
-    use ringlane_message::flow::IN_TRANSIT_BYTES_MAX;
     use ringlane_message::testing::{bytes, id, notes};
 
     use super::*;
+    use crate::queues::SharedQueues;
 
     #[test]
-    fn lines_go_to_lanes_with_monitors_unless_they_are_behind() {
+    fn lines_go_to_lanes_with_monitors_or_are_reported_as_lost() {
         let (counts, line) = (MonitorCounts::new(3), bytes("line"));
-        let (mut flow, mut mailer) = (Flow::new(LaneId(0), 3), Mailer::new(LaneId(0), 3));
+        let (shared, mut mailer) = (SharedQueues::new(3), Mailer::new(LaneId(0), 3));
+        let [mut queues, theirs] = [0, 2].map(|it| Queues::new(LaneId(it), shared.clone()));
         let (mut here, mut there) = (Monitors::new(LaneId(0)), Monitors::new(LaneId(2)));
         assert!(!here.may_be_stale(&counts));
         there.add(id(1), &counts);
         assert!(here.may_be_stale(&counts) && here.refresh(&counts).is_some());
         assert!(!here.includes_this_lane());
 
-        assert_eq!(here.forward(&line, &mut flow, &mut mailer), 0);
+        assert_eq!(here.forward(&line, &mut queues, &mut mailer), 0);
         assert!(matches!(notes(&mut mailer, 2)[..], [Note::Show(_)]));
-        flow.sent(LaneId(2), IN_TRANSIT_BYTES_MAX.get());
-        assert_eq!(here.forward(&line, &mut flow, &mut mailer), 1);
-        assert!(mailer.is_empty());
+        queues.add(LaneId(2), Source::Monitor, 256 << 20);
+        assert_eq!(here.forward(&line, &mut queues, &mut mailer), 1);
+        assert!(mailer.is_empty() && theirs.take_losses().unwrap().has_monitor_lines);
+
+        here.called.0.borrow_mut().bytes = CALLED_BYTES_MAX + 1;
+        here.called.called(Database(0), &[b"PING"]);
+        assert_eq!(here.take_called(&mut queues).1, 1);
+        assert!(theirs.take_losses().unwrap().has_monitor_lines);
 
         there.remove(id(1), &counts);
         assert!(here.may_be_stale(&counts) && here.refresh(&counts).is_none());

@@ -6,19 +6,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use ringlane_base::LaneId;
+use ringlane_base::{Database, LaneId};
 use ringlane_command::CommandError;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::backlog::End;
-use ringlane_message::flow::{Flow, Publication};
+use ringlane_message::flow::Flow;
 use ringlane_message::mailer::Mailer;
-use ringlane_message::notes::{Change, Kind, Message, Note};
+use ringlane_message::notes::{Burst, Change, Kind, Message, Note, Source};
 use ringlane_resp::Version;
 use ringlane_script::Listeners;
+use ringlane_store::{Notice, NoticeClasses};
 
 use crate::confirmations::{Confirmation, Confirmations, Deferred};
 use crate::deliver::{Completed, Delivery, Sink};
+use crate::notices::{self, ROUTED_NOTICES_MAX};
 use crate::placement::Placement;
+use crate::queues::{QueueWait, Queues, SharedQueues};
 use crate::registry::{Registry, SharedRegistry};
 use crate::subscribers::Subscribers;
 use crate::subscriptions::{Subscriptions, Update};
@@ -37,6 +40,7 @@ pub struct PubSub {
     connections: usize,
     confirmations: Confirmations,
     flow: Flow,
+    queues: Queues,
     delivery: Delivery,
 }
 
@@ -48,7 +52,9 @@ impl PubSub {
     }
 
     /// `trackings` counts the clients of all lanes that use client-side caching.
-    pub fn new(lane: LaneId, lanes: usize, trackings: Arc<AtomicUsize>) -> Self {
+    pub fn new(lane: LaneId, queues: Arc<SharedQueues>, trackings: Arc<AtomicUsize>) -> Self {
+        let queues = Queues::new(lane, queues);
+        let lanes = queues.lanes().len();
         Self {
             lane,
             placement: Placement::new(lanes),
@@ -57,6 +63,7 @@ impl PubSub {
             connections: 0,
             confirmations: Confirmations::default(),
             flow: Flow::new(lane, lanes),
+            queues,
             delivery: Delivery::default(),
         }
     }
@@ -74,7 +81,17 @@ impl PubSub {
         &self.subscribers
     }
 
-    /// Returns the flow control, which MONITOR lines and invalidations share with messages.
+    #[inline]
+    pub fn queues(&self) -> &Queues {
+        &self.queues
+    }
+
+    #[inline]
+    pub fn queues_mut(&mut self) -> &mut Queues {
+        &mut self.queues
+    }
+
+    /// Returns the flow control of invalidations.
     #[inline]
     pub fn flow(&mut self) -> &mut Flow {
         &mut self.flow
@@ -106,14 +123,9 @@ impl PubSub {
         self.delivery.queued()
     }
 
-    /// Returns the bytes of pushes in transit from this lane.
+    /// Returns the bytes of messages in transit to this lane, and of invalidations from it.
     pub fn bytes_under_way(&self) -> usize {
-        self.flow.in_transit()
-    }
-
-    /// Returns the number of messages whose publishers wait because a lane has fallen behind.
-    pub fn publishers_waiting(&self) -> usize {
-        self.flow.waiting()
+        self.queues.bytes() + self.flow.in_transit()
     }
 
     /// Whether a run of messages to one channel is open. Any other output must end it first.
@@ -291,54 +303,99 @@ impl PubSub {
         self.placement.sequencer_of(message.kind, &message.channel)
     }
 
-    /// Publishes a message that flow control has admitted. Returns the number of receivers if the publisher is on this
-    /// lane, and sends that number to the publisher's lane otherwise.
-    pub fn publish(
-        &mut self,
-        Publication { from, message, return_to }: &Publication,
-        mailer: &mut Mailer,
-        sink: &mut impl Sink,
-    ) -> Option<u32> {
-        let receivers = self.fan_out(message, Delivery::write_now, mailer, sink);
-        if *from == self.lane {
-            return Some(receivers);
-        }
-        mailer.post_note(*from, Note::Published { return_to: *return_to, receivers });
-        None
+    /// Begins a wait if a client's message would join a full queue.
+    pub fn wait_of_message(&self, _kind: Kind, _channel: &[u8]) -> Option<QueueWait> {
+        let at_links = self.queues.wait_at([self.lane], Source::Links);
+        at_links.or_else(|| self.queues.wait_for(&[Source::Clients]))
     }
 
-    /// Publishes a message from a connection of this lane, possibly as part of a run. Returns the number of receivers,
-    /// or None if the publisher must wait.
-    pub fn try_publish(
+    /// Begins a wait if a notification about this key could join a full queue.
+    pub fn wait_of_change(&self, database: Database, key: &[u8]) -> Option<QueueWait> {
+        self.queues.wait_for(&[Source::Keyevent]).or_else(|| {
+            self.queues.wait_for(&[Source::Keyspace])?;
+            let channel = notices::channel(Source::Keyspace, database, key);
+            self.queues
+                .wait_at(self.registry().route(Kind::Channel, &channel).lanes, Source::Keyspace)
+        })
+    }
+
+    /// Publishes a message, and returns the number of receivers.
+    pub fn publish(&mut self, message: &Message, mailer: &mut Mailer, sink: &mut impl Sink) -> u32 {
+        self.fan_out(message, Delivery::write_now, mailer, sink)
+    }
+
+    /// Like `publish`, possibly as part of a run.
+    pub fn publish_in_run(
         &mut self,
         message: &Message,
         mailer: &mut Mailer,
         sink: &mut impl Sink,
-    ) -> Option<u32> {
-        (!self.flow.is_full()).then(|| self.fan_out(message, Delivery::write_soon, mailer, sink))
+    ) -> u32 {
+        self.fan_out(message, Delivery::write_soon, mailer, sink)
     }
 
-    /// Publishes a message that has no publisher to slow down. Returns false, and drops the message, if a lane has
-    /// fallen behind.
-    pub fn announce(
+    /// Sends its sequencer a message for whose number of receivers nobody waits.
+    pub fn announce(&mut self, message: Message, mailer: &mut Mailer, sink: &mut impl Sink) {
+        let sequencer = self.sequencer_of(&message);
+        if self.queues.overflows(sequencer, message.source) {
+            self.queues.lose_everywhere(&message.channels());
+            sink.count_dropped(1);
+        } else {
+            self.queues.add(sequencer, message.source, message.cost());
+            mailer.post_note(sequencer, Note::Announce(message));
+        }
+    }
+
+    pub fn on_announce(&mut self, message: &Message, mailer: &mut Mailer, sink: &mut impl Sink) {
+        self.publish(message, mailer, sink);
+        self.queues.remove(message.source, message.cost());
+    }
+
+    /// Publishes keyspace notifications.
+    pub fn notify(
         &mut self,
-        message: &Message,
+        mut notices: Vec<Notice>,
+        classes: NoticeClasses,
         mailer: &mut Mailer,
         sink: &mut impl Sink,
-    ) -> bool {
-        if self.flow.is_full() {
-            return false;
+    ) {
+        if !self.registry().has_channels() {
+            return;
         }
-        self.fan_out(message, Delivery::write_now, mailer, sink);
-        true
+        for lost in notices.extract_if(.., |it| it.dropped > 0) {
+            notices::lost_channels(&lost, classes).for_each(|it| self.queues.lose_everywhere(&it));
+            sink.count_dropped(lost.dropped.into());
+        }
+        if notices.len() <= ROUTED_NOTICES_MAX.get()
+            || self.queues.lanes().any(|lane| self.queues.overflows(lane, Source::Bursts))
+        {
+            for message in notices.iter().flat_map(|it| notices::messages(it, classes)) {
+                self.publish(&message, mailer, sink);
+            }
+            return;
+        }
+        self.end_run(sink);
+        for burst in notices::bursts(notices, classes).map(Arc::new) {
+            for lane in self.queues.lanes() {
+                self.queues.add(lane, Source::Bursts, burst.cost);
+                if lane != self.lane {
+                    mailer.post_note(lane, Note::Burst(Arc::clone(&burst)));
+                }
+            }
+            self.on_burst(burst);
+        }
+    }
+
+    pub fn on_burst(&mut self, burst: Arc<Burst>) {
+        self.delivery.enqueue_burst(burst);
     }
 
     /// Delivers a message that another lane has published, possibly as part of a run.
-    pub fn on_deliver(&mut self, from: LaneId, message: Message, sink: &mut impl Sink) {
+    pub fn on_deliver(&mut self, message: Message, sink: &mut impl Sink) {
         if self.delivery.write_soon(&message, &self.subscribers, sink) {
-            self.flow.written(from, message.cost());
+            self.queues.remove(message.source, message.cost());
         } else {
-            self.delivery.enqueue(from, message);
+            self.delivery.enqueue(message);
         }
     }
 
@@ -350,8 +407,8 @@ impl PubSub {
     /// is now due.
     pub fn deliver_next(&mut self, budget: &mut usize, sink: &mut impl Sink) -> Option<Deferred> {
         match self.delivery.write_next(budget, &self.subscribers, sink)? {
-            Completed::Message { from, cost } => {
-                self.flow.written(from, cost);
+            Completed::Message { source, cost } => {
+                self.queues.remove(source, cost);
                 None
             }
             Completed::Mark(ticket) => Some(self.confirmations.remove(ticket)),
@@ -369,12 +426,19 @@ impl PubSub {
         let route = self.registry().route(message.kind, &message.channel);
         let cost = message.cost();
         for lane in route.lanes {
-            if lane != self.lane {
-                self.flow.sent(lane, cost);
+            if lane == self.lane && write(&mut self.delivery, message, &self.subscribers, sink) {
+                continue;
+            }
+            if self.queues.overflows(lane, message.source) {
+                self.queues.lose(lane, message.channels());
+                sink.count_dropped(1);
+                continue;
+            }
+            self.queues.add(lane, message.source, cost);
+            if lane == self.lane {
+                self.delivery.enqueue(message.clone());
+            } else {
                 mailer.post_note(lane, Note::Deliver(message.clone()));
-            } else if !write(&mut self.delivery, message, &self.subscribers, sink) {
-                self.flow.sent(lane, cost);
-                self.delivery.enqueue(lane, message.clone());
             }
         }
         route.receivers
@@ -383,16 +447,18 @@ impl PubSub {
 
 #[cfg(test)]
 mod tests {
-    use ringlane_message::flow::IN_TRANSIT_BYTES_MAX;
-    use ringlane_message::testing::{bytes, id, message, notes};
+    use ringlane_message::testing::{id, message, notes};
 
     use super::*;
     use crate::deliver::DELIVERIES_PER_SLICE;
 
     const PLACE: u32 = 9;
 
-    fn pubsub(lane: u16) -> (PubSub, Mailer) {
-        (PubSub::new(LaneId(lane), 2, Arc::default()), Mailer::new(LaneId(lane), 2))
+    fn lanes() -> [(PubSub, Mailer); 2] {
+        let queues = SharedQueues::new(2);
+        [0, 1]
+            .map(LaneId)
+            .map(|it| (PubSub::new(it, queues.clone(), Arc::default()), Mailer::new(it, 2)))
     }
 
     /// Subscribes to the channel `b`, whose home and sequencer are both lane 0.
@@ -410,32 +476,31 @@ mod tests {
 
     #[test]
     fn a_subscription_is_confirmed_once_the_sequencer_routes_messages_to_it() {
-        let ((mut sequencer, mut from_sequencer), (mut other, mut from_other)) =
-            (pubsub(0), pubsub(1));
+        let [(mut sequencer, mut from_sequencer), (mut other, mut from_other)] = lanes();
         let mut sink = Vec::new();
         assert!(subscribe(&mut other, 5, &mut from_other).1.is_none());
         let [Note::Register { changes, ticket }] = &notes(&mut from_other, 0)[..] else { panic!() };
         sequencer.on_register(LaneId(1), changes, *ticket, &mut from_sequencer);
-        let receivers = sequencer.try_publish(&message("b", "hi"), &mut from_sequencer, &mut sink);
-        assert_eq!(receivers, Some(1));
+        let receivers = sequencer.publish(&message("b", "hi"), &mut from_sequencer, &mut sink);
+        assert_eq!(receivers, 1);
 
         let sent = notes(&mut from_sequencer, 1);
         let [Note::Registered { ticket }, Note::Deliver(message)] = &sent[..] else { panic!() };
         assert_eq!(other.on_registered(*ticket).unwrap().sequence, PLACE);
-        other.on_deliver(LaneId(0), message.clone(), &mut sink);
+        other.on_deliver(message.clone(), &mut sink);
         other.end_run(&mut sink);
         assert_eq!(sink, ["5: message b hi"]);
     }
 
     #[test]
     fn unsubscribe_is_confirmed_after_the_messages_that_counted_the_subscriber() {
-        let ((mut pubsub, mut mailer), mut sink) = (pubsub(0), Vec::new());
+        let ([(mut pubsub, mut mailer), _], mut sink) = (lanes(), Vec::new());
         let (mut first, confirmation) = subscribe(&mut pubsub, 0, &mut mailer);
         assert!(confirmation.is_some());
         for index in 1..=DELIVERIES_PER_SLICE.get() as u32 {
             subscribe(&mut pubsub, index, &mut mailer);
         }
-        assert!(pubsub.announce(&message("b", "hi"), &mut mailer, &mut sink));
+        pubsub.publish(&message("b", "hi"), &mut mailer, &mut sink);
         let update = pubsub.unsubscribe(Version::Resp3, &mut first, Kind::Channel, &[]);
         assert!(pubsub.register(id(0), update, &mut mailer, |_| PLACE).is_none());
 
@@ -445,19 +510,5 @@ mod tests {
         let deferred = pubsub.deliver_next(&mut budget, &mut sink).unwrap();
         pubsub.finish(&deferred.confirmation, first.as_deref());
         assert!(!pubsub.subscribers().contains(Kind::Channel, b"b", id(0)));
-    }
-
-    #[test]
-    fn nothing_is_published_while_a_lane_is_behind() {
-        let ((mut pubsub, mut mailer), mut sink) = (pubsub(0), Vec::new());
-        let change = Change { kind: Kind::Channel, name: bytes("b"), is_added: true };
-        pubsub.on_register(LaneId(1), &[change], None, &mut mailer);
-        let large = message("b", &"x".repeat(IN_TRANSIT_BYTES_MAX.get()));
-        assert!(pubsub.announce(&large, &mut mailer, &mut sink));
-        assert!(!pubsub.announce(&large, &mut mailer, &mut sink));
-        assert_eq!(pubsub.try_publish(&large, &mut mailer, &mut sink), None);
-        assert_eq!(notes(&mut mailer, 1).len(), 1);
-        pubsub.flow().acknowledged(LaneId(1), large.cost());
-        assert_eq!(pubsub.try_publish(&large, &mut mailer, &mut sink), Some(1));
     }
 }

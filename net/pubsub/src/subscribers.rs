@@ -4,7 +4,7 @@ use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 use ringlane_base::glob;
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::notes::{Kind, Message};
+use ringlane_message::notes::{Channels, Kind, Message};
 
 /// This lane's subscribers. A connection that unsubscribes stays here until it gets the confirmation.
 #[derive(Default)]
@@ -45,6 +45,25 @@ impl Subscribers {
             .filter(|(pattern, _)| glob::matches(pattern, &message.channel))
             .map(|(pattern, ids)| (Some(pattern), ids));
         named.map(|ids| (None, ids)).into_iter().chain(patterns)
+    }
+
+    /// Returns the connections that may get the messages of these channels, once for each subscription.
+    pub fn of_any(&self, Channels { kind, name, is_prefix }: &Channels) -> Vec<ConnectionId> {
+        let names = &self.names[*kind as usize];
+        let mut groups: Vec<_> = if *is_prefix {
+            names.iter().filter(|(it, _)| it.starts_with(name)).map(|(_, ids)| ids).collect()
+        } else {
+            names.get(name).into_iter().collect()
+        };
+        let may_match = |pattern: &[u8]| {
+            let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));
+            literal.zip(name).all(|(a, b)| a == b) && (*is_prefix || glob::matches(pattern, name))
+        };
+        if *kind == Kind::Channel {
+            let patterns = self.names[Kind::Pattern as usize].iter();
+            groups.extend(patterns.filter(|(it, _)| may_match(it)).map(|(_, ids)| ids));
+        }
+        groups.into_iter().flatten().copied().collect()
     }
 
     /// Returns how many times a message is written on this lane.

@@ -1,7 +1,7 @@
 use ringlane_base::{Database, Due, Millis, Now};
 use ringlane_entries::NoticeClasses;
 
-use crate::{Expiry, NOTICE_BYTES_MAX, NOTICES_MAX, NewValue, Removal, Store};
+use crate::{Expiry, NOTICE_BYTES_MAX, NewValue, Removal, Store};
 
 fn store(letters: &str) -> Store {
     let mut store = crate::tests::small_store();
@@ -61,18 +61,18 @@ fn the_store_reports_new_missed_expired_and_evicted_keys() {
 }
 
 #[test]
-fn more_than_the_bound_is_dropped_and_counted() {
+fn notices_beyond_the_bound_leave_a_record_of_their_loss() {
     let mut store = store("KA");
-    let key = store.key(Database(0), b"k");
-    for _ in 0..NOTICES_MAX + 3 {
+    let long = vec![b'k'; NOTICE_BYTES_MAX / 1024];
+    let long = store.key(Database(0), &long);
+    for _ in 0..1024 {
+        store.notify(NoticeClasses::GENERIC, "del", &long);
+    }
+    for name in [b"user:1", b"user:2"] {
+        let key = store.key(Database(0), name);
         store.notify(NoticeClasses::GENERIC, "del", &key);
     }
-    assert_eq!(store.notices_dropped(), 3);
-    assert_eq!(store.take_notices().len(), NOTICES_MAX);
-    let long = vec![b'k'; NOTICE_BYTES_MAX];
-    let long = store.key(Database(0), &long);
-    store.notify(NoticeClasses::GENERIC, "del", &long);
-    store.notify(NoticeClasses::GENERIC, "del", &key);
-    assert_eq!(store.notices_dropped(), 4);
-    assert_eq!(store.take_notices().len(), 1);
+    let notices = store.take_notices();
+    let [lost] = &notices[1024..] else { panic!("{}", notices.len()) };
+    assert_eq!((&*lost.key, lost.dropped), (&b"user:"[..], 2));
 }

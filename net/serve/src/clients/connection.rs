@@ -156,6 +156,8 @@ pub struct Connection {
     /// The reply to a script may be outstanding. A command that may publish then waits, so that it cannot overtake the
     /// script's messages.
     pub may_be_owed_script: bool,
+    /// The connection has been parked for `Reason::Messages`, so its next command is not.
+    pub has_waited_for_room: bool,
     /// Set once the client is relayed to the primary.
     pub upstream: Option<Box<Upstream>>,
 }
@@ -199,6 +201,7 @@ impl Connection {
             has_published: false,
             was_dispersed: false,
             may_be_owed_script: false,
+            has_waited_for_room: false,
             upstream: None,
         }
     }

@@ -11,6 +11,7 @@
 //! | the input of a connection | the client to read, or fewer outstanding replies | `Connection::has_reply_backpressure` |
 //! | | earlier pushes | `lane/turn/push_barrier.rs` |
 //! | a request that has begun | a locked slot | `net/locks` |
+//! | | room for its notifications, if it has very many keys | `pubsub/backpressure.rs` |
 //! | | a cold or long compressed value | `cold/queues.rs` |
 //! | | a primary for its shard, in the layout `spread` | `nodes/held.rs` |
 //! | | a link to another node | `nodes/connectivity.rs` |
@@ -29,6 +30,7 @@ use ringlane_io::ring::ConnectionId;
 
 use crate::clients::connection::{Connection, Connections};
 use crate::nodes::reads::FreshnessWait;
+use crate::pubsub::backpressure::RoomWait;
 use crate::shared::starting::Missing;
 
 /// Why a connection is parked. Several reasons can hold at once.
@@ -44,6 +46,9 @@ pub enum Reason {
     ColdFile,
     /// Its next command is a write, and replicas lag. `nodes/adapter/lag.rs` unparks it, at the latest after `LAG_WAIT_MS_MAX`.
     Lag,
+    /// Its next command may cause messages, and their queue to a lane or node is full. `pubsub/backpressure.rs` unparks
+    /// it once there is room, or the link to that node has failed.
+    Messages,
     /// Its next command needs a primary, or something that a starting node lacks. `lane/turn/role_check.rs` unparks it, at the
     /// latest after `Nodes::wait_ms_max`. A connection that is relayed leaves the queue, and keeps this reason.
     Primary,
@@ -82,6 +87,7 @@ impl Reasons {
         Reason::Journal,
         Reason::ColdFile,
         Reason::Lag,
+        Reason::Messages,
         Reason::Primary,
         Reason::FreshReplica,
         Reason::Command,
@@ -91,6 +97,7 @@ impl Reasons {
         Reason::Journal,
         Reason::ColdFile,
         Reason::Lag,
+        Reason::Messages,
         Reason::Primary,
         Reason::Intake,
         Reason::Command,
@@ -164,13 +171,14 @@ const fn bit(reason: Reason) -> u16 {
     1 << reason as u16
 }
 
-/// An entry in a queue of `Parked`. Only `Primary` and `FreshReplica` have a condition and a deadline for each
+/// An entry in a queue of `Parked`. Only `Messages`, `Primary` and `FreshReplica` have a condition or a deadline for each
 /// connection. For the other reasons, these apply to the whole queue.
 #[derive(Clone, Copy)]
 pub enum Wait {
     Journal,
     ColdFile,
     Lag,
+    Messages(RoomWait),
     Primary(PrimaryWait),
     FreshReplica(FreshnessWait),
     Intake,
@@ -183,6 +191,7 @@ impl Wait {
             Self::Journal => Reason::Journal,
             Self::ColdFile => Reason::ColdFile,
             Self::Lag => Reason::Lag,
+            Self::Messages(_) => Reason::Messages,
             Self::Primary(_) => Reason::Primary,
             Self::FreshReplica(_) => Reason::FreshReplica,
             Self::Intake => Reason::Intake,

@@ -6,7 +6,8 @@
 //! 4. `check_refusals` may answer it with an error.
 //!
 //! The fast path (`plain`) skips these tables. It must hand over every command that a row could stop, so a new condition on
-//! the client or the lane also needs a field in `checks`.
+//! the client or the lane also needs a field in `checks`. One that parks plain commands also belongs in
+//! `blocks_later_commands`.
 
 use std::sync::atomic::Ordering;
 
@@ -28,6 +29,7 @@ use crate::execute::role_check::check_role;
 use crate::execute::{cold, disk_checks, stale_reads};
 use crate::lane::state::LaneState;
 use crate::nodes::role::Role;
+use crate::pubsub::backpressure;
 
 /// Runs a table of checks. Each row is `condition => check;`, and the first check that fails decides. The rows expand
 /// to straight-line code, so a row that does not apply costs only its condition.
@@ -82,6 +84,8 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
             => check_role(state, call, false);
         // `Reason::Replies`
         !is_queued => keep_order(state, call);
+        // `Reason::Messages`
+        state.watchers.backpressure.is_on() => backpressure::park(state, call);
         // Waits until the connection has moved to another lane.
         matches!(call.spec.run, Run::Serve(_)) && state.light_load.gathers() => disperse(state, call);
     }

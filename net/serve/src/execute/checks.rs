@@ -63,6 +63,8 @@ pub(super) struct LaneChecks {
     pub has_full_replica: bool,
     /// Replicas lag, so writes wait.
     pub has_lag: bool,
+    /// A queue of messages is full, so the commands that would add to it wait.
+    pub has_backpressure: bool,
     /// The server is loading or read-only, or its disk has failed or fallen behind.
     pub has_disk_restriction: bool,
 }
@@ -76,6 +78,7 @@ impl LaneChecks {
             has_pause: lane.clients.pause.is_some(),
             has_disk_restriction: lane.storage.disk.restricts(),
             has_lag: lane.cluster.lag.do_writes_wait(),
+            has_backpressure: lane.watchers.backpressure.is_on(),
             has_monitors: lane.watchers.monitors.any(),
             has_full_replica: lane.cluster.nodes.is_some()
                 && !lane.budget.pacer.refused().is_empty(),

@@ -323,6 +323,7 @@ impl LaneState {
                     && (!self.cluster.role_check.admits_all()
                         || self.storage.disk.restricts()
                         || self.cluster.lag.do_writes_wait()
+                        || self.watchers.backpressure.is_on()
                         || self.store.encodes_values()
                         || self.store.classes().uses(ClassUses::FILLS)));
         }

@@ -1,17 +1,18 @@
 //! Dispatches notes, which are small messages from other lanes, mainly to Pub/Sub, MONITOR and client-side caching.
 
 use ringlane_base::LaneId;
-use ringlane_message::flow::Publication;
-use ringlane_message::notes::{Note, cost_of_redirected};
+use ringlane_message::notes::{Note, Source, cost_of_redirected};
 
 use crate::caching::adapter::lend;
 use crate::execute::replica_reads::use_keys;
 use crate::execute::rights::log_denials;
 use crate::lane::state::LaneState;
-use crate::pubsub::adapter::on_messages_lost;
+use crate::nodes::adapter::messages::on_signal;
+use crate::pubsub::losses;
 
 impl LaneState {
     pub fn on_notes(&mut self, from: LaneId, notes: Vec<Note>) {
+        losses::disconnect(self);
         for note in notes {
             if !matches!(note, Note::Deliver(_)) {
                 self.end_run();
@@ -31,22 +32,23 @@ impl LaneState {
                     }
                 }
                 Note::Publish { message, return_to } => {
-                    let publication = Publication { from, message, return_to };
-                    if let Some(publication) = self.watchers.pubsub.flow().admit(publication) {
-                        self.publish_admitted(&publication);
-                    }
+                    self.publish_and_answer(from, &message, return_to);
                 }
-                Note::Announce(message) => self.announce(&message),
+                Note::Announce(message) => {
+                    self.with_pubsub(|it, mailer, sink| it.on_announce(&message, mailer, sink));
+                }
                 Note::Published { return_to, receivers } => {
                     self.answer_publisher(return_to, receivers);
                 }
                 Note::Deliver(message) => {
-                    self.with_pubsub(|pubsub, _, sink| pubsub.on_deliver(from, message, sink));
+                    self.with_pubsub(|pubsub, _, sink| pubsub.on_deliver(message, sink));
                 }
-                Note::Delivered { cost } => self.on_delivered(from, cost),
+                Note::Delivered { cost } => self.watchers.pubsub.flow().acknowledged(from, cost),
+                Note::Burst(burst) => self.watchers.pubsub.on_burst(burst),
+                Note::Signal(signal) => on_signal(self, from, signal),
                 Note::Show(line) => {
                     self.write_monitor_line(&line);
-                    self.watchers.pubsub.flow().written(from, line.len());
+                    self.watchers.pubsub.queues_mut().remove(Source::Monitor, line.len());
                 }
                 Note::Prefixes(changes) => {
                     self.watchers.on_prefixes(&mut self.store, from, &changes);
@@ -76,7 +78,7 @@ impl LaneState {
                 Note::Lent(copy) => self.storage.caching.hot_copies().add(copy),
                 Note::Denied(id, rights) => log_denials(self, Some(id), &rights),
                 Note::Wake => {}
-                Note::MessagesLost => on_messages_lost(self, from),
+                Note::MessagesLost(channels) => losses::on_messages_lost(self, channels),
                 Note::RedirectBroken { of } => self.clients.break_redirect(of),
             }
         }

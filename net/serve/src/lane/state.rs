@@ -62,6 +62,7 @@ use crate::nodes::state::Nodes;
 use crate::offload::disk_jobs::DiskJobs;
 use crate::offload::offloads::Offloads;
 use crate::offload::prefaulter::Prefaulter;
+use crate::pubsub::backpressure::Backpressure;
 use crate::regions::state::LaneRegions;
 use crate::shared::lag::LaneLag;
 use crate::shared::state::Shared;
@@ -215,6 +216,7 @@ pub(crate) struct LaneWatchers {
     pub key_watchers: KeyWatchers,
     pub watches: Watches,
     pub pubsub: PubSub,
+    pub backpressure: Backpressure,
     pub monitors: Monitors,
     pub tracking: Trackings,
 }
@@ -345,7 +347,8 @@ impl LaneState {
                 spills_all: settings.start().test_values.cold,
             });
         }
-        let pubsub = PubSub::new(lane, lanes, shared.tracking.clients());
+        let pubsub =
+            PubSub::new(lane, Arc::clone(&shared.message_queues), shared.tracking.clients());
         let mut scripts = scripts_of(&shared, &pubsub);
         let locks = Locks::default();
         let slot_access = Rc::new(LaneSlotAccess::new(lane, locks.held(), Arc::clone(&shared)));
@@ -411,6 +414,7 @@ impl LaneState {
                 key_watchers: KeyWatchers::default(),
                 watches: Watches::default(),
                 pubsub,
+                backpressure: Backpressure::default(),
                 monitors: Monitors::new(lane),
                 tracking: Trackings::new(lane, lanes),
             },
@@ -564,6 +568,7 @@ impl LaneState {
                 .slowlog_log_slower_than_us
                 .map_or(u64::MAX, |slower| slower.saturating_mul(self.config.ticks_per_us));
             self.set_watch_ticks();
+            self.watchers.pubsub.queues_mut().set_maxmemory(self.config.live.maxmemory);
             self.store.set_notice_mask(self.config.live.notify_keyspace_events);
             self.watchers.tracking.set_limit(self.config.live.tracking_table_keys_max);
         }

@@ -52,7 +52,7 @@ use ringlane_io::socket::Socket;
 use ringlane_message::lane_message::{Envelope, LaneMessage, Migrant};
 use ringlane_message::mailer::Peer;
 use ringlane_session::{PortRole, Session};
-use ringlane_store::Budget;
+use ringlane_store::{Budget, Store};
 
 use crate::access::login;
 use crate::admin::config;
@@ -72,6 +72,7 @@ use crate::memory::connections::SMALL_BYTES;
 use crate::metrics::stats::TURN_US_MAX;
 use crate::multi::coordinator::slots;
 use crate::nodes::work::Work;
+use crate::pubsub::backpressure;
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::inbox::Message;
 use crate::shared::state::{Rung, Running};
@@ -296,8 +297,11 @@ impl Lane {
         let (expired, evicted) = self.state.gone();
         // A key must not expire until the blocks from before its deadline have run.
         let now = self.state.exchange.command_time.get(self.state.store.now());
-        self.store_is_due =
-            self.state.at_time(Some(now), |it| it.store.work(Budget { units: UPKEEP_UNITS }).more);
+        let waits = backpressure::does_expiry_wait(&self.state.watchers);
+        let work = if waits { Store::work_without_expiry } else { Store::work };
+        self.store_is_due = self
+            .state
+            .at_time(Some(now), |it| work(&mut it.store, Budget { units: UPKEEP_UNITS }).more);
         let took = Duration::from_micros(self.clock.wall_us() - begun);
         self.state.note_upkeep((expired, evicted), took);
         self.state.notify_key_changes();
@@ -979,6 +983,7 @@ impl Lane {
         if self.state.clients.connections.is_empty()
             && self.state.exchange.mailer.is_empty()
             && self.ring.channels().is_flushed()
+            && self.state.cluster.nodes.as_ref().is_none_or(|it| it.has_flushed_messages())
         {
             let line = &self.state.shared.lines[self.state.lane.index()];
             line.drained.store(true, Ordering::Release);

@@ -121,7 +121,7 @@ pub struct Counters {
     pub slots_given_back: u64,
     /// Slices of bulk commands: those of very many keys.
     pub long_slices: u64,
-    /// Keyspace notices lost because their listeners' lanes had fallen behind.
+    /// Keyspace notifications and messages of scripts that were dropped because a queue overflowed.
     pub notices_dropped: u64,
     /// Keys that tracking forgot to keep to `tracking-table-max-keys`.
     pub tracking_evicted: u64,

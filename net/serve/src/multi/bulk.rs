@@ -38,6 +38,7 @@ use crate::multi::bulk_commands::{BulkCommand, SLICE_BYTES_MAX, Stage, Survey, s
 use crate::multi::bulk_replies::has_piece;
 use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::coordinator::slots;
+use crate::pubsub::backpressure::hold_bulk_command;
 use crate::shared::state::full_classes;
 
 /// The number of keys in the first slice. Later slices are sized to take about `SLICE_US`.
@@ -84,6 +85,7 @@ impl LaneState {
             reply,
             merged,
             is_streamed: false,
+            has_waited_for_room: false,
             ticks: 0,
         });
         let index = self.tasks.bulk_commands.under_way.insert(bulk);
@@ -136,6 +138,11 @@ impl LaneState {
             Stage::Releasing(group, from, ticket) => {
                 return self.release_some(index, bulk, group, from, ticket);
             }
+        }
+        if !std::mem::take(&mut bulk.has_waited_for_room)
+            && hold_bulk_command(self, index, bulk.spec)
+        {
+            return self.tasks.bulk_commands.under_way.put(index, bulk);
         }
         if bulk.spec.merge == Merge::Ordered && self.store.may_fetch() {
             bulk.slice_keys = bulk.slice_keys.min(slice_keys_max(self.config.handler_limits));

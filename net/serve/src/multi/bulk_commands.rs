@@ -89,6 +89,8 @@ pub(super) struct BulkCommand {
     pub(super) merged: Merged,
     /// The beginning of the reply has been sent.
     pub(super) is_streamed: bool,
+    /// The next slice has waited for room for its notifications, and does not wait again.
+    pub(super) has_waited_for_room: bool,
     /// Clock ticks that this lane has spent on the command.
     pub(super) ticks: u64,
 }
@@ -170,6 +172,12 @@ pub struct BulkCommands {
 }
 
 impl BulkCommands {
+    /// Schedules a command that has waited for room for its notifications.
+    pub fn end_wait_for_room(&mut self, index: u32) {
+        self.under_way.get(index).has_waited_for_room = true;
+        self.due.push_back(index);
+    }
+
     pub fn is_due(&self) -> bool {
         !self.due.is_empty()
     }

@@ -36,6 +36,7 @@ use crate::multi::queue::{Lanes, Transaction};
 use crate::nodes::wire;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
+use crate::pubsub::commands::{message_of, published_kind};
 use crate::wait::marks::Watches;
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
@@ -572,10 +573,7 @@ impl LaneState {
         }
         let Some(connection) = self.clients.connections.get(id) else {
             // The client has disconnected, so the commands about its connection are skipped.
-            return coordinator
-                .published
-                .into_iter()
-                .for_each(|(_, it)| self.publish_for_script(it));
+            return self.publish_without_client(&coordinator);
         };
         let commands = &coordinator.commands.requests;
         let mut out = ReplyBuffer::default();
@@ -598,6 +596,26 @@ impl LaneState {
         self.fill_place(id, sequence, &out, out.whole());
         self.exchange.mailer.recycle(coordinator.commands);
         self.lift_barrier(id);
+    }
+
+    /// Publishes the messages of a transaction whose client has gone, because its writes have taken effect.
+    fn publish_without_client(&mut self, coordinator: &Coordinator) {
+        let mut published = coordinator.published.iter().peekable();
+        for (position, request) in coordinator.commands.requests.iter().enumerate() {
+            while let Some((_, message)) = published.next_if(|(of, _)| *of == position) {
+                self.publish_for_script(message.clone());
+            }
+            if let Some(kind) = published_kind(request.spec).filter(|_| !coordinator.touched) {
+                let mut slices = Slices::new();
+                coordinator.commands.slices(request, &mut slices);
+                if let Ok(message) =
+                    message_of(kind, Args::new(&slices, &coordinator.commands.blobs))
+                {
+                    self.publish_notices();
+                    self.publish_unanswered(message);
+                }
+            }
+        }
     }
 
     /// Runs the commands about the connection or the server, and interleaves their replies with those of the data

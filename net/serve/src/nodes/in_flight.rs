@@ -14,7 +14,7 @@ use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::lane_message::{Abandoned, LaneMessage, RemoteTransaction};
 use ringlane_message::mailer::Mailer;
-use ringlane_message::notes::{Message, Note};
+use ringlane_message::notes::{Message, Note, Source};
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_message::waits::{LeaseNote, Unblock, WatchId, WatchRequest};
 
@@ -219,7 +219,7 @@ impl InFlight {
             }
             LaneMessage::Notes(notes) => {
                 for note in notes {
-                    let Note::Announce(Message { kind, channel, payload }) = note else {
+                    let Note::Announce(Message { kind, channel, payload, .. }) = note else {
                         if let Some(note) = PeerNote::of(note) {
                             frame_message(&PeerMessage::Note(note), out);
                         }
@@ -414,7 +414,12 @@ impl InFlight {
             }
             PeerMessage::Publish { kind, channel, payload } => {
                 let (channel, payload) = (Bytes::from(channel.0), Bytes::from(payload.0));
-                return Some(Received::Publish(Message { kind, channel, payload }));
+                return Some(Received::Publish(Message {
+                    kind,
+                    channel,
+                    payload,
+                    source: Source::Clients,
+                }));
             }
             PeerMessage::Abandoned(id) => return Some(Received::RequestAbandoned(id)),
             PeerMessage::RemoteTransactionAbandoned { number } => {

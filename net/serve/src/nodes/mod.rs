@@ -27,7 +27,7 @@
 //! | `transport.rs` | sends and receives messages over the links to peers |
 //! | `peers.rs` | the numbers of the peers |
 //! | `connectivity.rs` | decides when the links to one peer open and close |
-//! | `message_gaps.rs` | the nodes that may have missed published messages |
+//! | `broadcast.rs` | published messages, and the nodes that may have missed some |
 //! | `in_flight.rs` | the responses that one peer owes, and what happens if it is lost |
 //! | `sent.rs` | the unanswered requests among those |
 //! | `offers.rs` | long replies that stay at their owner until the client has room |
@@ -55,6 +55,7 @@
 
 pub mod adapter;
 mod blocking;
+mod broadcast;
 mod calm;
 pub mod carrier;
 mod channel;
@@ -66,7 +67,6 @@ mod fixtures;
 pub mod held;
 mod in_flight;
 pub mod link;
-mod message_gaps;
 mod notes;
 mod offers;
 pub mod outputs;

@@ -1,11 +1,11 @@
 //! This file encodes the notes that pass between lanes of different nodes: those of client-side caching,
-//! the keys that were read at replicas, and the loss of published messages.
+//! the keys that were read at replicas, and the flow and loss of published messages.
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, choices, write_bytes};
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::notes::{Changed, Invalid, Note};
+use ringlane_message::notes::{Changed, Channels, Invalid, Kind, Note, Signal};
 
 /// See the variants of `Note` and `Invalid`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +22,13 @@ pub enum PeerNote {
     InvalidateAll,
     /// Only under protocol 5.
     MessagesLost,
+    /// This and the following notes require protocol 6.
+    ChannelsLost {
+        kind: Kind,
+        name: Name,
+        is_prefix: bool,
+    },
+    Signal(Signal),
 }
 
 choices! {
@@ -33,6 +40,8 @@ choices! {
         4 InvalidatePrefixed(keys)
         5 InvalidateAll
         6 MessagesLost
+        7 ChannelsLost { kind, name, is_prefix }
+        8 Signal(signal)
     }
 }
 
@@ -64,7 +73,11 @@ impl PeerNote {
                 })))
             }
             Note::InvalidateAll(_) => Self::InvalidateAll,
-            Note::MessagesLost => Self::MessagesLost,
+            Note::MessagesLost(None) => Self::MessagesLost,
+            Note::MessagesLost(Some(Channels { kind, name, is_prefix })) => {
+                Self::ChannelsLost { kind, name: Name(name), is_prefix }
+            }
+            Note::Signal(signal) => Self::Signal(signal),
             Note::Register { .. }
             | Note::Registered { .. }
             | Note::Publish { .. }
@@ -72,6 +85,7 @@ impl PeerNote {
             | Note::Relay(_)
             | Note::Published { .. }
             | Note::Deliver(_)
+            | Note::Burst(_)
             | Note::Delivered { .. }
             | Note::Show(_)
             | Note::Remember { .. }
@@ -105,7 +119,11 @@ impl PeerNote {
                 })))
             }
             Self::InvalidateAll => Note::InvalidateAll(None),
-            Self::MessagesLost => Note::MessagesLost,
+            Self::MessagesLost => Note::MessagesLost(None),
+            Self::ChannelsLost { kind, name, is_prefix } => {
+                Note::MessagesLost(Some(Channels { kind, name: name.0, is_prefix }))
+            }
+            Self::Signal(signal) => Note::Signal(signal),
         }
     }
 }

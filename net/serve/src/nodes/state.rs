@@ -13,10 +13,10 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_store::{Store, Supply};
 
 use crate::held_output::HeldOutput;
+use crate::nodes::broadcast::Broadcast;
 use crate::nodes::everywhere;
 use crate::nodes::held::{HELD_MS_MAX, HeldWork};
 use crate::nodes::link::{Due, Links};
-use crate::nodes::message_gaps::MessageGaps;
 use crate::nodes::offers::Offers;
 use crate::nodes::replica_waits::ReplicaWaits;
 use crate::nodes::replica_waits::clients::ClientWaits;
@@ -48,7 +48,7 @@ pub struct Nodes {
     pub(super) replica_waits: ReplicaWaits,
     pub(super) client_waits: ClientWaits,
     pub(super) script_sync: ScriptSync,
-    pub(super) message_gaps: MessageGaps,
+    pub(super) broadcast: Broadcast,
     pub(super) newer_users: NewerUsers,
     pub(super) sent_review: SentReview,
     pub(super) usage: UsageReporter,
@@ -86,7 +86,7 @@ impl Nodes {
             replica_waits: ReplicaWaits::new(lane),
             client_waits: ClientWaits::default(),
             script_sync: ScriptSync::default(),
-            message_gaps: MessageGaps::default(),
+            broadcast: Broadcast::default(),
             newer_users: NewerUsers::default(),
             sent_review: SentReview::default(),
             usage: UsageReporter::default(),
@@ -177,10 +177,9 @@ impl Nodes {
         self.transport.peers().one_lane_each(self.speaks(3))
     }
 
-    /// Returns the lanes to which a published message goes, and notes that there has been one.
-    pub fn lanes_for_message(&mut self) -> Vec<LaneId> {
-        self.message_gaps.note_published(self.now);
-        self.one_lane_each()
+    /// Whether the other nodes have all messages that were published on this lane.
+    pub fn has_flushed_messages(&self) -> bool {
+        self.broadcast.is_flushed(&self.table)
     }
 
     /// Returns what the primaries of this lane's replicas can evict.

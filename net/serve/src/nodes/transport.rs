@@ -290,6 +290,11 @@ impl Transport {
         self.traffic
     }
 
+    /// Returns the bytes that wait in a peer's request link, if that is open.
+    pub fn waiting_bytes(&mut self, to: LaneId) -> Option<usize> {
+        self.link_to(to, Carries::Requests).map(|link| link.waiting())
+    }
+
     fn link_to(&mut self, to: LaneId, carries: Carries) -> Option<&mut Link> {
         self.links.at(self.peers.get(to)?.connectivity.link(carries)?)
     }

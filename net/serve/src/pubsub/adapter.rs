@@ -7,13 +7,10 @@ use ringlane_command::{Args, CommandSpec};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::flow::Publication;
 use ringlane_message::mailer::Mailer;
-use ringlane_message::notes::{Kind, Message, Note};
+use ringlane_message::notes::{Kind, Message, Note, Source};
 use ringlane_message::parcel::ReturnTo;
-use ringlane_pubsub::{
-    self, DELIVERIES_PER_SLICE, Deferred, Encoded, PubSub, Sink, Update, monitor,
-};
+use ringlane_pubsub::{DELIVERIES_PER_SLICE, Deferred, Encoded, PubSub, Sink, Update, monitor};
 use ringlane_resp::Version;
 use ringlane_script::Published;
 use ringlane_session::ReplyMode;
@@ -24,7 +21,7 @@ use smallvec::SmallVec;
 use crate::clients::connection::{Connection, Connections, Phase};
 use crate::clients::parked::Reason;
 use crate::lane::state::{LaneState, LaneTasks};
-use crate::nodes::state::Nodes;
+use crate::nodes::adapter::messages::send_to_other_nodes;
 
 /// Writes pushes to the lane's connections.
 pub struct ConnectionSink<'a> {
@@ -33,6 +30,7 @@ pub struct ConnectionSink<'a> {
     /// The hard output limit of subscribers, or 0 for none.
     hard_bytes: u64,
     over_limit: SmallVec<[ConnectionId; 4]>,
+    dropped: &'a mut u64,
 }
 
 impl Sink for ConnectionSink<'_> {
@@ -47,22 +45,14 @@ impl Sink for ConnectionSink<'_> {
         }
         connection.mark_dirty(self.dirty);
     }
+
+    fn count_dropped(&mut self, messages: u64) {
+        *self.dropped += messages;
+    }
 }
 
 fn exceeds(connection: &Connection, hard_bytes: u64) -> bool {
     hard_bytes > 0 && connection.output_len() as u64 > hard_bytes
-}
-
-/// Sends a message that was published on this node to one lane of each other node. In the layout `single` all
-/// subscribers are on the primary.
-pub(super) fn post_to_other_nodes(
-    nodes: Option<&mut Nodes>,
-    message: &Message,
-    mailer: &mut Mailer,
-) {
-    for lane in nodes.filter(|it| !it.is_single()).into_iter().flat_map(Nodes::lanes_for_message) {
-        mailer.post_note(lane, Note::Announce(message.clone()));
-    }
 }
 
 /// Whether this lane orders a message itself, and no earlier message or write can still be on its way. The publisher is
@@ -71,27 +61,6 @@ pub(super) fn is_published_at_once(state: &LaneState, sequencer: LaneId, owed: u
     let mailer = &state.exchange.mailer;
     let could_overtake = mailer.is_behind() || owed >= mailer.owed_limit();
     sequencer == state.lane && !(could_overtake && rule::holds(Rule::PublishInOwnBlock))
-}
-
-/// Disconnects this lane's subscribers, because messages of another node may not have arrived. The lane that is told so by
-/// that node tells the others.
-pub fn on_messages_lost(state: &mut LaneState, from: LaneId) {
-    if from.index() >= state.shared.lanes() {
-        for lane in state.shared.lanes_except(state.lane) {
-            state.exchange.mailer.post_note(lane, Note::MessagesLost);
-        }
-    }
-    let subscribers = state.clients.connections.iter().filter(|it| it.listening.is_some());
-    let subscribers: Vec<ConnectionId> = subscribers.map(|it| it.id).collect();
-    if !subscribers.is_empty() {
-        tracing::warn!(
-            "{} subscribers are disconnected, because they may have missed messages while a link to another node was down",
-            subscribers.len()
-        );
-    }
-    for id in subscribers {
-        state.close(id);
-    }
 }
 
 /// Pub/sub.
@@ -107,6 +76,7 @@ impl LaneState {
             dirty: &mut self.clients.dirty,
             hard_bytes: self.config.live.output_limits.pubsub.hard_bytes,
             over_limit: SmallVec::new(),
+            dropped: &mut self.metrics.stats.notices_dropped,
         };
         let result = step(&mut self.watchers.pubsub, &mut self.exchange.mailer, &mut sink);
         for id in sink.over_limit {
@@ -158,12 +128,14 @@ impl LaneState {
         }
     }
 
-    /// Publishes a message that flow control has admitted, and answers its publisher.
-    pub fn publish_admitted(&mut self, publication: &Publication) {
-        let local =
-            self.with_pubsub(|pubsub, mailer, sink| pubsub.publish(publication, mailer, sink));
-        if let Some(receivers) = local {
-            self.answer_publisher(publication.return_to, receivers);
+    /// Publishes a message whose sequencer is this lane, and answers its publisher on the lane `from`.
+    pub fn publish_and_answer(&mut self, from: LaneId, message: &Message, return_to: ReturnTo) {
+        let receivers =
+            self.with_pubsub(|pubsub, mailer, sink| pubsub.publish(message, mailer, sink));
+        if from == self.lane {
+            self.answer_publisher(return_to, receivers);
+        } else {
+            self.exchange.mailer.post_note(from, Note::Published { return_to, receivers });
         }
     }
 
@@ -173,26 +145,12 @@ impl LaneState {
         self.on_reply(return_to, &out, out.whole());
     }
 
-    /// Handles a lane's acknowledgement, and publishes the messages that were waiting for it.
-    pub fn on_delivered(&mut self, from: LaneId, cost: usize) {
-        self.watchers.pubsub.flow().acknowledged(from, cost);
-        while let Some(publication) = self.watchers.pubsub.flow().resume() {
-            self.publish_admitted(&publication);
-        }
-    }
-
-    /// Publishes a message from this lane without answering a publisher.
-    pub fn announce(&mut self, message: &Message) {
-        if !self.with_pubsub(|pubsub, mailer, sink| pubsub.announce(message, mailer, sink)) {
-            self.metrics.stats.notices_dropped += 1;
-        }
-    }
-
     /// Publishes a message from a client of another node.
     pub fn publish_of_other_node(&mut self, message: Message) {
-        match self.watchers.pubsub.sequencer_of(&message) {
-            sequencer if sequencer == self.lane => self.announce(&message),
-            sequencer => self.exchange.mailer.post_note(sequencer, Note::Announce(message)),
+        if self.watchers.pubsub.sequencer_of(&message) == self.lane {
+            self.with_pubsub(|pubsub, mailer, sink| pubsub.publish(&message, mailer, sink));
+        } else {
+            self.with_pubsub(|pubsub, mailer, sink| pubsub.announce(message, mailer, sink));
         }
     }
 
@@ -206,29 +164,27 @@ impl LaneState {
 
     #[cold]
     fn publish_waiting_notices(&mut self) {
-        let notices = self.store.take_notices();
-        if self.watchers.pubsub.registry().has_channels() {
-            let classes = self.config.live.notify_keyspace_events;
-            for message in
-                notices.iter().flat_map(|notice| ringlane_pubsub::messages(notice, classes))
-            {
-                self.announce(&message);
-            }
-        }
+        let (notices, classes) =
+            (self.store.take_notices(), self.config.live.notify_keyspace_events);
+        self.with_pubsub(|pubsub, mailer, sink| pubsub.notify(notices, classes, mailer, sink));
         for published in self.tasks.scripts.take_published() {
             self.publish_for_script(published);
         }
     }
 
-    pub fn publish_for_script(&mut self, published: Published) {
-        let kind = if published.sharded { Kind::Shard } else { Kind::Channel };
-        let message = Message { kind, channel: published.channel, payload: published.payload };
-        post_to_other_nodes(self.cluster.nodes.as_deref_mut(), &message, &mut self.exchange.mailer);
+    pub fn publish_for_script(&mut self, Published { channel, payload, sharded }: Published) {
+        let kind = if sharded { Kind::Shard } else { Kind::Channel };
+        self.publish_unanswered(Message { kind, channel, payload, source: Source::Scripts });
+    }
+
+    /// Publishes a message for whose number of receivers nobody waits.
+    pub fn publish_unanswered(&mut self, message: Message) {
+        send_to_other_nodes(self, &message);
         let sequencer = self.watchers.pubsub.sequencer_of(&message);
         if is_published_at_once(self, sequencer, 0) {
-            self.announce(&message);
+            self.with_pubsub(|pubsub, mailer, sink| pubsub.publish(&message, mailer, sink));
         } else {
-            self.exchange.mailer.post_note(sequencer, Note::Announce(message));
+            self.with_pubsub(|pubsub, mailer, sink| pubsub.announce(message, mailer, sink));
             self.exchange.mailer.post_relay(sequencer, &self.shared.relays);
         }
     }
@@ -247,7 +203,7 @@ impl LaneState {
         self.with_pubsub(|pubsub, _, sink| pubsub.end_run(sink));
     }
 
-    /// Writes one slice of the delivery queue, and acknowledges all pushes that have been written.
+    /// Writes one slice of the delivery queue, and acknowledges all invalidations that have been written.
     pub fn deliver_more(&mut self) {
         let mut budget = DELIVERIES_PER_SLICE.get();
         while budget > 0 && self.watchers.pubsub.has_work() {
@@ -259,7 +215,7 @@ impl LaneState {
         while self.watchers.pubsub.flow().has_unacknowledged()
             && let Some(cost) = self.watchers.pubsub.flow().acknowledge(&mut self.exchange.mailer)
         {
-            self.on_delivered(self.lane, cost);
+            self.watchers.pubsub.flow().acknowledged(self.lane, cost);
         }
     }
 }
@@ -286,7 +242,8 @@ impl LaneState {
     #[inline]
     pub fn show_called(&mut self) {
         if self.watchers.monitors.any() {
-            let (lines, dropped) = self.watchers.monitors.take_called();
+            let (lines, dropped) =
+                self.watchers.monitors.take_called(self.watchers.pubsub.queues_mut());
             self.metrics.stats.monitor_lines_dropped += dropped;
             for line in &lines {
                 self.broadcast_monitor_line(line);
@@ -307,7 +264,7 @@ impl LaneState {
     fn broadcast_monitor_line(&mut self, line: &Bytes) {
         self.metrics.stats.monitor_lines_dropped += self.watchers.monitors.forward(
             line,
-            self.watchers.pubsub.flow(),
+            self.watchers.pubsub.queues_mut(),
             &mut self.exchange.mailer,
         );
         if self.watchers.monitors.includes_this_lane() {

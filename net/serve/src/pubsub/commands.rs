@@ -1,12 +1,11 @@
 //! This module holds the handlers of the subscription commands, PUBLISH, PUBSUB and MONITOR.
 
 use bytes::Bytes;
-use ringlane_command::{Args, CommandError, Reply};
+use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, ServeCommand};
 use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::ask::{Answer, Answers, Finish, Question};
-use ringlane_message::flow::Publication;
-use ringlane_message::notes::{Kind, Message, Note};
+use ringlane_message::notes::{Kind, Message, Note, Source};
 use ringlane_message::parcel::ReturnTo;
 use ringlane_pubsub::PubSub;
 use ringlane_session::reply::RespReply;
@@ -14,7 +13,8 @@ use ringlane_session::reply::RespReply;
 use crate::clients::connection::Connections;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::lane::state::LaneState;
-use crate::pubsub::adapter::{is_published_at_once, post_to_other_nodes};
+use crate::nodes::adapter::messages::send_to_other_nodes;
+use crate::pubsub::adapter::is_published_at_once;
 
 /// The longest channel name. Each name is matched against every pattern.
 const CHANNEL_BYTES_MAX: usize = 64 << 10;
@@ -88,40 +88,49 @@ pub fn monitor(state: &mut LaneState, id: ConnectionId) -> Served {
 
 /// `PUBLISH channel message`, `SPUBLISH shardchannel message`. Replies with the number of receivers on all lanes.
 pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
-    let channel = args.get(1).expect("arity was checked");
-    check_name(kind, channel)?;
-    let payload = match args.blob(2) {
-        Some(blob) => blob.clone(),
-        None => Bytes::copy_from_slice(&args[2]),
-    };
-    let message = Message { kind, channel: Bytes::copy_from_slice(channel), payload };
+    let message = message_of(kind, args)?;
     state.publish_notices(); // Earlier notifications and messages from scripts must arrive first.
-    post_to_other_nodes(state.cluster.nodes.as_deref_mut(), &message, &mut state.exchange.mailer);
+    send_to_other_nodes(state, &message);
     let sequencer = state.watchers.pubsub.sequencer_of(&message);
     let owed = state.clients.connections.running(id).replies.places_waiting();
     let is_at_once = is_published_at_once(state, sequencer, owed);
     let connection = state.clients.connections.get(id).expect("its command is running");
     connection.has_published |= state.cluster.is_spread;
     // A publisher that is also a subscriber must get its reply before the message, so it reserves a place first.
-    if is_at_once
-        && connection.listening.is_none()
-        && let Some(receivers) =
-            state.with_pubsub(|pubsub, mailer, sink| pubsub.try_publish(&message, mailer, sink))
-    {
+    if is_at_once && connection.listening.is_none() {
+        let receivers =
+            state.with_pubsub(|pubsub, mailer, sink| pubsub.publish_in_run(&message, mailer, sink));
         return done(state, id, |reply| reply.integer(i64::from(receivers)));
     }
     let connection = state.clients.connections.get(id).expect("its command is running");
     let return_to =
         ReturnTo::Place { connection: id, sequence: connection.replies.reserve_place() };
     if is_at_once {
-        let publication = Publication { from: sequencer, message, return_to };
-        if let Some(publication) = state.watchers.pubsub.flow().admit(publication) {
-            state.publish_admitted(&publication);
-        }
+        state.publish_and_answer(sequencer, &message, return_to);
     } else {
         state.exchange.mailer.post_note(sequencer, Note::Publish { message, return_to });
     }
     Ok(Step::Done)
+}
+
+/// Returns the kind of channel to which a command publishes, if it does.
+pub fn published_kind(spec: &CommandSpec) -> Option<Kind> {
+    let is_sharded = matches!(spec.run, Run::Serve(ServeCommand::Spublish));
+    spec.flags.contains(Flags::PUBLISHES).then_some(if is_sharded {
+        Kind::Shard
+    } else {
+        Kind::Channel
+    })
+}
+
+pub fn message_of(kind: Kind, args: Args<'_>) -> Result<Message, CommandError> {
+    let channel = args.get(1).expect("arity was checked");
+    check_name(kind, channel)?;
+    let payload = match args.blob(2) {
+        Some(blob) => blob.clone(),
+        None => Bytes::copy_from_slice(&args[2]),
+    };
+    Ok(Message { kind, channel: Bytes::copy_from_slice(channel), payload, source: Source::Clients })
 }
 
 /// A client of a lane port sees only that lane's subscribers, because cluster clients add up the replies of all nodes.

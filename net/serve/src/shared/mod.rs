@@ -7,7 +7,7 @@
 //! tick while a class has a share, the sizes of the classes. With a journal or during a save, it locks the queue to the
 //! disk thread once a turn. In a region, it locks the queues of its sessions. It locks the queue of the cold files when
 //! it has jobs, and the dictionaries when it has samples or one is new. A guest locks the lane that it borrows, and so
-//! does that lane when it wakes up.
+//! does that lane when it wakes up. A lane that drops a published message locks the list of its receiver's losses.
 
 pub mod alerts;
 pub mod census;

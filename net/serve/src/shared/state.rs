@@ -19,6 +19,7 @@ use ringlane_metrics::hotkeys::Session;
 use ringlane_metrics::slot_costs::SlotCosts;
 use ringlane_persistence::SharedDisk;
 use ringlane_pubsub::monitor::MonitorCounts;
+use ringlane_pubsub::queues::SharedQueues;
 use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, Store};
 use ringlane_tracking::TrackingCounts;
 
@@ -148,6 +149,7 @@ pub struct Shared {
     /// Messages for clients that travel by way of another lane.
     pub relays: Relays,
     pub monitors: MonitorCounts,
+    pub message_queues: Arc<SharedQueues>,
     /// What HOTKEYS counts; None before START and after RESET. Locked by that command alone.
     pub hotkeys: Mutex<Option<Session>>,
     /// The requests and the CPU time of each slot.
@@ -203,6 +205,7 @@ impl Shared {
             region_status: SharedRegionStatus::new(lane_ids.len()),
             disk: SharedDisk::new(lane_ids.len()),
             monitors: MonitorCounts::new(lane_ids.len()),
+            message_queues: SharedQueues::new(lane_ids.len()),
             class_bytes: Mutex::new(vec![Default::default(); lane_ids.len()]),
             hash_seed,
             started,

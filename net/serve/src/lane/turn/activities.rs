@@ -14,10 +14,10 @@ use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
 use ringlane_message::scan::SLICE_KEYS;
 use ringlane_metrics::consumers::Consumer;
 use ringlane_metrics::report::Activity;
-use ringlane_pubsub::DELIVERIES_PER_SLICE;
 use ringlane_pubsub::monitor::CALLED_BYTES_MAX;
+use ringlane_pubsub::{DELIVERIES_PER_SLICE, ROUTED_NOTICES_MAX};
 use ringlane_script::vm::GARBAGE_KIBIBYTES;
-use ringlane_store::{Budget, COLD_JOBS_MAX, NOTICES_MAX};
+use ringlane_store::{Budget, COLD_JOBS_MAX};
 use ringlane_tracking::{INVALIDATIONS_PER_SLICE, KEYS_PER_SLICE};
 
 use super::guests::VISITS_US_MAX;
@@ -44,6 +44,7 @@ use crate::nodes::adapter::revoked::review_sent;
 use crate::nodes::adapter::{leaving, repeat_unconfirmed_reads};
 use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
+use crate::pubsub::backpressure;
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
 use crate::wait::blocked::ENDED_PER_SLICE;
@@ -151,6 +152,8 @@ activities! {
         // This runs before "requests", which then gets the rest of the turn's time, and at least one batch.
         "regions" within STEP_US "microseconds",
             due |lane| regions::is_due(&lane.state), slice |lane| regions::turn(&mut lane.state);
+        "backpressure" within 1 "check per waiting connection", due |lane| backpressure::is_due(&lane.state.watchers),
+            slice |lane| if backpressure::begin_turn(&mut lane.state) { lane.store_is_due = true };
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve,
             guest Lane::serve_as_guest;
@@ -178,7 +181,7 @@ activities! {
             slice |lane| if lane.state.store.has_cold_file() { cold::submit_jobs(&mut lane.state) };
         "permit" within 1 "command",
             due |lane| lane.state.tasks.has_permit_to_pass(), slice |lane| lane.state.pass_permit_on();
-        "notices" within NOTICES_MAX "notices",
+        "notices" within (ROUTED_NOTICES_MAX.usual()) "notices",
             due |lane| lane.state.tasks.has_notices(&lane.state.store), slice |lane| lane.state.publish_notices();
         "monitor" within CALLED_BYTES_MAX "bytes",
             due |lane| lane.state.watchers.monitors.has_called(), slice |lane| lane.state.show_called();

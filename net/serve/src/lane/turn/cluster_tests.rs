@@ -6,6 +6,7 @@ mod cold;
 mod each_command;
 mod everywhere;
 mod links;
+mod messages;
 mod one_slot;
 mod order;
 mod queues;

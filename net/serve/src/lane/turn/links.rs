@@ -14,6 +14,7 @@ use ringlane_message::lane_message::Envelope;
 
 use super::Lane;
 use crate::nodes::link::{Due, Frames, Link, Links, Next};
+use crate::pubsub::backpressure;
 
 /// How many frames are read from one link before the others have their turn.
 const FRAMES_MAX: usize = 64;
@@ -113,6 +114,7 @@ impl Lane {
         self.state.budget.pacer.must_wait()
             || self.state.store.is_compression_swamped()
             || self.state.cluster.lag.is_lagging()
+            || backpressure::do_links_wait(&self.state)
     }
 
     /// Whether a link has frames that can be read now.

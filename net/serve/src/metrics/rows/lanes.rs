@@ -95,8 +95,8 @@ pub const QUEUES: &[Metric] = metrics! {
         "Clients whose input is paused because unexecuted commands take too much of `maxmemory`.";
     "publish_bytes_under_way" Gauge Bytes Sum(|lane| lane.watchers.pubsub.bytes_under_way() as u64),
         "Size of the published messages in transit to the lanes of their subscribers.";
-    "publishers_waiting" Gauge Count Sum(|lane| lane.watchers.pubsub.publishers_waiting() as u64),
-        "Messages whose publishers are waiting because a lane with subscribers has fallen behind.";
+    "publishers_waiting" Gauge Count Sum(|lane| lane.clients.parked.count(Reason::Messages) as u64),
+        "Clients that are waiting because a lane or node has fallen behind with their messages or notifications.";
     "deliveries_waiting" Gauge Count Sum(|lane| lane.watchers.pubsub.deliveries_waiting() as u64),
         "Published messages that are waiting until earlier ones have been written to all subscribers.";
     "invalidations_waiting" Gauge Count Sum(|lane| lane.watchers.tracking.waiting() as u64),

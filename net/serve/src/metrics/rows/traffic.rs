@@ -258,10 +258,10 @@ pub const STATS: &[Metric] = metrics! {
          undeclared keys, or needed more slots.";
     "long_command_slices" Counter Count Sum(|lane| lane.metrics.stats.long_slices),
         "Slices of commands with very many keys.";
-    "notices_dropped" Counter Count Sum(|lane| lane.metrics.stats.notices_dropped + lane.store.notices_dropped()),
-        "Keyspace notifications dropped because their subscribers had fallen behind.";
+    "notices_dropped" Counter Count Sum(|lane| lane.metrics.stats.notices_dropped),
+        "Keyspace notifications and messages of scripts that were dropped because a queue overflowed. Their subscribers are disconnected.";
     "monitor_lines_dropped" Counter Count Sum(|lane| lane.metrics.stats.monitor_lines_dropped),
-        "MONITOR lines dropped because their clients had fallen behind.";
+        "MONITOR lines that were dropped because a queue overflowed. Their clients are disconnected.";
     "lane_wakeups" Counter Count Sum(|lane| lane.metrics.stats.wake_ups), "Times that a lane has woken another lane's thread.";
     "guest_turns" Counter Count Sum(|lane| lane.metrics.stats.guest_turns),
         "Turns of sleeping lanes that other lanes have run (`consolidate-lanes`).";

@@ -9,18 +9,20 @@ use ringlane_cluster_core::wire::Malformed;
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::lane_message::LaneMessage;
-use ringlane_message::notes::Note;
 use ringlane_store::ClassUses;
 use smallvec::SmallVec;
 
 use crate::lane::state::LaneState;
+use crate::nodes::adapter::messages::{self, with_broadcast};
 use crate::nodes::adapter::offers;
+use crate::nodes::broadcast::Broadcast;
 use crate::nodes::in_flight::{Received, is_of_peer};
 use crate::nodes::outputs::Failure;
 use crate::nodes::peers::Peer;
 use crate::nodes::users;
 use crate::nodes::wire::id_of;
 use crate::nodes::work::Work;
+use crate::pubsub::backpressure;
 use crate::wait::lease_tasks::{LeaseTask, clients_of};
 use crate::wait::queues::Departed;
 
@@ -60,6 +62,7 @@ impl LaneState {
             let outputs = nodes.transport.flush(peer, &mut self.exchange.mailer, nodes.now);
             self.apply_outputs(withheld.into_iter().chain(outputs));
         }
+        messages::follow_links(self);
     }
 
     /// Sends this lane's changes to scripts to the other nodes. Returns the lanes that they were sent to.
@@ -96,7 +99,12 @@ impl LaneState {
             return Ok(None);
         };
         match received {
-            Received::Message(message) => return Ok(Some(message)),
+            Received::Message(message) => {
+                if self.watchers.backpressure.is_on() {
+                    backpressure::pause_peer(self, from);
+                }
+                return Ok(Some(message));
+            }
             Received::Note(note) => {
                 return Ok(Some(LaneMessage::Notes(vec![note.into_note(self.lane)])));
             }
@@ -112,7 +120,12 @@ impl LaneState {
             }
             Received::Offer(offer, return_to) => offers::on_offer(self, offer, return_to),
             Received::Fetched(reply) => self.exchange.mailer.post_answers(from, reply),
-            Received::Publish(message) => self.publish_of_other_node(message),
+            Received::Publish(message) => {
+                if nodes.speaks(6) {
+                    nodes.broadcast.on_message(from, &message);
+                }
+                self.publish_of_other_node(message);
+            }
             Received::ScriptUpdate(update) => {
                 if !self.tasks.scripts.apply_update(&update) {
                     return Err(Malformed::Meaningless);
@@ -187,17 +200,12 @@ impl LaneState {
             return;
         }
         let outputs = nodes.transport.write_unsent(peer, &mut self.exchange.mailer, nodes.now);
-        if let Some(member) = nodes.transport.peers().get(peer).map(|it| it.member)
-            && nodes.message_gaps.on_link_opened(member, nodes.now)
-            && nodes.speaks(5)
-        {
-            self.exchange.mailer.post_note(peer, Note::MessagesLost);
-        }
         if nodes.script_sync.on_link_opened(self.lane, peer, nodes.transport.peers_mut()) {
             for update in self.shared.scripts.all_updates() {
                 self.exchange.mailer.post(peer, LaneMessage::ScriptUpdate(update));
             }
         }
+        with_broadcast(self, |broadcast, parts| broadcast.on_link_opened(peer, parts));
         self.apply_outputs(outputs);
     }
 
@@ -233,6 +241,7 @@ impl LaneState {
         cluster_state.report(tick.reports);
         tick.unreachable.into_iter().for_each(|peer| self.lose_peer(peer));
         tick.idle.into_iter().for_each(|peer| self.offer_to_close(peer));
+        with_broadcast(self, Broadcast::tick);
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(topology) = nodes.table.topology() else { return };
         let (peers, maxmemory) = (nodes.transport.peers(), self.config.live.maxmemory);
@@ -255,6 +264,7 @@ impl LaneState {
         self.exchange.mailer.has_messages(peer)
             || self.cluster.nodes.as_ref().is_some_and(|nodes| nodes.table.awaits_handover(peer))
             || self.watchers.tracking.needs_link(peer)
+            || self.watchers.backpressure.owes_signal(peer)
             || self.store.has_lease_of(&clients_of(peer))
             || self.watchers.watches.ids().any(|id| is_of_peer(id, peer))
     }
@@ -281,12 +291,11 @@ impl LaneState {
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(owed) = nodes.transport.lose_peer(peer, nodes.now) else { return };
         nodes.script_sync.on_peer_lost(peer, nodes.transport.peers_mut());
-        if let Some(member) = nodes.transport.peers().get(peer).map(|it| it.member) {
-            nodes.message_gaps.on_peer_lost(member, nodes.table.failure_timeout(), nodes.now);
-        }
         nodes.newer_users.on_peer_lost(peer);
         nodes.table.on_peer_lost(peer);
         nodes.offers.forget(peer);
+        with_broadcast(self, |broadcast, parts| broadcast.on_peer_lost(peer, parts));
+        self.watchers.backpressure.on_peer_lost(peer);
         self.watchers.tracking.on_peer_lost(peer);
         self.cluster.regions.on_peer_lost(peer);
         let owners = Arc::clone(&self.cluster.owners);

@@ -21,7 +21,9 @@ use crate::clients::connection::Phase;
 use crate::documents::barrier;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
 use crate::nodes::adapter::lag::exchange_lag;
+use crate::nodes::adapter::messages::with_broadcast;
 use crate::nodes::adapter::offers;
+use crate::nodes::broadcast::Broadcast;
 use crate::nodes::everywhere::{self, Withdrawn};
 use crate::nodes::outputs::Output;
 use crate::nodes::replication::Parts;
@@ -29,6 +31,7 @@ use crate::nodes::routing::Router;
 use crate::nodes::table::Table;
 use crate::nodes::work::{self, Work};
 use crate::nodes::{held, replication};
+use crate::pubsub::losses;
 use crate::shared::directory;
 use crate::shared::state::Shared;
 use crate::wait::queues::Departed;
@@ -123,6 +126,11 @@ impl LaneState {
         self.store.set_classes(&self.storage.caching.catalog().decoded().classes);
         if has_new_layout {
             nodes.unconfirmed = Default::default();
+        }
+        with_broadcast(self, Broadcast::follow_table);
+        if is_new_identity && old_layout.is_some() && !has_single {
+            // The other nodes forget what the former identity has missed.
+            losses::on_messages_lost(self, None);
         }
         if replicates {
             replicate_by(self, new, is_new_identity, has_new_layout);

@@ -2,7 +2,7 @@
 //! links.
 
 mod seeds;
-mod world;
+pub(super) mod world;
 
 use ringlane_cluster_core::interface::Carries;
 use ringlane_hooks::threshold;

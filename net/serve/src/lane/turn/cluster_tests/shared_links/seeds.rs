@@ -146,12 +146,7 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
 
         let received: Vec<usize> =
             world.read_replies(subscriber).iter().filter_map(|it| it.parse().ok()).collect();
-        // A node drops Pub/Sub messages from other nodes while its lanes are behind, and the seed may make that limit
-        // tiny.
-        let lanes_there = world.nodes.nodes[2].lanes.iter();
-        let dropped: u64 = lanes_there.map(|lane| lane.state.metrics.stats.notices_dropped).sum();
-        assert!(received.is_sorted_by(|a, b| a < b), "{received:?}");
-        assert_eq!(received.len() + dropped as usize, ROUNDS);
+        assert_eq!(received, (0..ROUNDS).collect::<Vec<_>>());
         let pushes = world.read_replies(tracker).join(" ");
         assert!(!pushes.contains("invalidate _"), "the cache was flushed: {pushes}");
         assert!(
