@@ -12,6 +12,8 @@ const LEAP_US: u64 = 250;
 struct Clocks {
     now: Millis,
     ticks: u64,
+    /// The ticks between two readings without a leap.
+    pace: u64,
     /// The chance that the tick counter leaps between two readings.
     leap_chance: f32,
     random: Rng,
@@ -26,8 +28,15 @@ thread_local! {
 pub fn from_seed(seed: Option<u64>) {
     CLOCKS.set(seed.map(Rng::with_seed).map(|mut random| {
         let leap_chance = [0.0, 0.01, 0.1, 0.4][random.usize(..4)];
-        Clocks { now: Millis(1_800_000_000_000), ticks: 0, leap_chance, random }
+        Clocks { now: Millis(1_800_000_000_000), ticks: 0, pace: 1, leap_chance, random }
     }));
+}
+
+/// Simulates the clocks without leaps. Each reading of the tick counter advances it by `reading_us`.
+pub fn at_even_pace(reading_us: u64) {
+    from_seed(Some(0));
+    let pace = reading_us * TICKS_PER_US;
+    CLOCKS.set(CLOCKS.take().map(|clocks| Clocks { pace, leap_chance: 0.0, ..clocks }));
 }
 
 /// Moves the time of day forward. Nothing else does.
@@ -42,7 +51,7 @@ pub(super) fn ticks() -> Option<u64> {
     CLOCKS.with_borrow_mut(|clocks| {
         let clocks = clocks.as_mut()?;
         let leaps = clocks.random.f32() < clocks.leap_chance;
-        clocks.ticks += if leaps { LEAP_US * TICKS_PER_US } else { 1 };
+        clocks.ticks += if leaps { LEAP_US * TICKS_PER_US } else { clocks.pace };
         Some(clocks.ticks)
     })
 }

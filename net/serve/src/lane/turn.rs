@@ -11,6 +11,8 @@ mod cluster_tests;
 mod disk;
 #[cfg(test)]
 mod freed_memory_tests;
+#[cfg(test)]
+mod growth;
 mod guests;
 #[cfg(any(test, fuzzing))]
 mod harness;
