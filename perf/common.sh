@@ -8,7 +8,8 @@ profile=${PERF_PROFILE:-release}
 
 build() { # package binary
     [ -z "${PERF_NO_BUILD:-}" ] || return 0
-    cargo_at_root build --quiet --profile "$profile" -p "$1" --bin "$2" || fail "building $2 failed"
+    cargo_at_root build --quiet --profile "$profile" -p "$1" --bin "$2" ${tool_features:+--features "$tool_features"} ||
+        fail "building $2 failed"
 }
 
 wants_help() { # arguments

@@ -35,6 +35,8 @@ pub enum Load {
     Mget,
     /// MSET of 10 keys
     Mset,
+    /// MULTI, a GET and a SET of 2 keys, and EXEC, which count as one request
+    Multi,
     /// EVAL of a script that reads 2 keys
     Eval,
     /// GET, 16 deep, with Zipf 0.99
@@ -53,6 +55,7 @@ impl Load {
             Self::Get => "GET, no pipeline",
             Self::Mget => "MGET of 32 keys",
             Self::Mset => "MSET of 10 keys",
+            Self::Multi => "MULTI on 2 keys",
             Self::Eval => "EVAL on 2 keys",
             Self::Zipf => "Zipf GET, 16 deep",
             Self::Hot => "Hot GET, 16 deep",
@@ -63,7 +66,7 @@ impl Load {
     pub fn depth(self) -> usize {
         match self {
             Self::Get16 | Self::Zipf | Self::Hot => 16,
-            Self::Get | Self::Mget | Self::Mset | Self::Eval => 1,
+            Self::Get | Self::Mget | Self::Mset | Self::Multi | Self::Eval => 1,
         }
     }
 }
@@ -116,6 +119,13 @@ impl Requests {
                     self.push_value(number, &mut caller.output);
                 }
                 caller.expected.extend_from_slice(OK);
+            }
+            Load::Multi => {
+                caller.output.extend_from_slice(b"*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nGET\r\n");
+                caller.expected.extend_from_slice(b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n");
+                self.push_reads(1, caller);
+                self.push_set(self.draw.next(&mut caller.random), caller);
+                caller.output.extend_from_slice(b"*1\r\n$4\r\nEXEC\r\n");
             }
             Load::Eval => {
                 caller.output.extend_from_slice(b"*5\r\n$4\r\nEVAL\r\n");

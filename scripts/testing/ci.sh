@@ -93,7 +93,7 @@ stage_lint() {
     local python=(tests/{hosts,libraries,packages,python,upgrade} clients/python packaging perf/{programs,publish}) bin=$tools/lint/bin
     shellcheck --external-sources --check-sourced --source-path=scripts --severity=warning \
         .ci/run scripts/{chaos,cluster,package,release,run,soak,test,testing/rust{c,doc}} \
-        perf/{applications,headline,http,scaling} packaging/root packaging/debian/p* tests/hosts/programs/agent &&
+        perf/{applications,headline,http,instructions,scaling} packaging/root packaging/debian/p* tests/hosts/programs/agent &&
         "$bin/ruff" check "${python[@]}" &&
         "$bin/ruff" format --check "${python[@]}" &&
         "$bin/mypy" --strict --cache-dir "$target/mypy" packaging perf/publish &&
@@ -127,5 +127,5 @@ stage_clippy() {
     RUSTDOC=$root/scripts/testing/rustdoc RUSTDOCFLAGS="-D warnings" \
         cargo_at_root doc --locked --workspace --no-deps --profile "$profile" || return 1
     cargo clippy --version >/dev/null 2>&1 || { skip "clippy is not installed" && return; }
-    cargo_at_root clippy --locked --workspace --all-targets --profile "$profile" -- -D warnings
+    cargo_at_root clippy --locked --workspace --all-targets --features ringlane-scaling/instructions --profile "$profile" -- -D warnings
 }

@@ -146,7 +146,7 @@ const ALLOWED: [(&str, &[&str]); 46] = [
     ("benches", &["base", "store", "resp"]),
     ("perf", &["base", "store", "resp", "client", "tls"]),
     ("tests/chaos", &["base", "store", "cluster-sim", "perf"]),
-    ("perf/lanes", &["base", "store", "serve", "settings", "perf"]),
+    ("perf/lanes", &["base", "store", "cluster-core", "io", "serve", "settings", "perf"]),
     (
         "tests/fuzz",
         &[

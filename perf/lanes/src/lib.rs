@@ -7,6 +7,7 @@
 //! | `clients.rs` | the clients of one lane |
 //! | `projection.rs` | adds the kernel's cost, and computes the rate on a core for each lane |
 //! | `report.rs` | the tables and the plot |
+//! | `instructions/` | the program `perf/instructions`, which counts instructions instead of time |
 
 pub mod clients;
 pub mod node;

@@ -30,7 +30,9 @@ impl Node<'_> {
     pub fn run(&self, steps: &[Step<'_>]) -> Result<Vec<Vec<Tally>>> {
         let threads = self.cores.len().min(self.lanes);
         let mut plans: Vec<Vec<LanePlan>> = (0..threads).map(|_| Vec::new()).collect();
-        for (lane, plan) in plan_lanes(&self.load_settings()?).into_iter().enumerate() {
+        for (lane, plan) in
+            plan_lanes(&load_settings(self.lanes, self.settings)?).into_iter().enumerate()
+        {
             plans[lane % threads].push(plan);
         }
         let (freshness, started) =
@@ -58,14 +60,14 @@ impl Node<'_> {
         };
         Ok((0..steps.len()).map(of_step).collect())
     }
+}
 
-    fn load_settings(&self) -> Result<Arc<Settings>> {
-        let cores = (0..self.lanes).collect();
-        let machine = Machine { cores, cpus: self.lanes, memory_bytes: MEMORY_BYTES };
-        let lanes = [("lanes".to_owned(), self.lanes.to_string())];
-        let sources = Sources { arguments: [self.settings, &lanes].concat(), ..Sources::default() };
-        Ok(Arc::new(Settings::load(machine, &sources)?))
-    }
+/// Returns the settings of a server that has a core for each lane. `changed` are those that differ from their defaults.
+pub fn load_settings(lanes: usize, changed: &[(String, String)]) -> Result<Arc<Settings>> {
+    let machine = Machine { cores: (0..lanes).collect(), cpus: lanes, memory_bytes: MEMORY_BYTES };
+    let lanes = [("lanes".to_owned(), lanes.to_string())];
+    let sources = Sources { arguments: [changed, &lanes].concat(), ..Sources::default() };
+    Ok(Arc::new(Settings::load(machine, &sources)?))
 }
 
 #[cfg(test)]
@@ -93,8 +95,16 @@ mod tests {
     #[test]
     fn every_request_of_every_load_is_answered_and_counted() {
         const BATCHES: u64 = 20;
-        let loads =
-            [Load::Get16, Load::Get, Load::Mget, Load::Mset, Load::Eval, Load::Zipf, Load::Hot];
+        let loads = [
+            Load::Get16,
+            Load::Get,
+            Load::Mget,
+            Load::Mset,
+            Load::Multi,
+            Load::Eval,
+            Load::Zipf,
+            Load::Hot,
+        ];
         let requests = loads.map(|load| Requests::new(load, KEYS, 0.05));
         let mut steps = vec![Step { requests: &requests[0], length: Length::Fill(KEYS) }];
         let length = Length::Batches(BATCHES);

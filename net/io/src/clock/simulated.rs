@@ -1,6 +1,7 @@
-//! These are the clocks of the lane simulator, which replace the real ones on its thread.
+//! These are the clocks of the lane simulator, which replace the real ones on its thread. `perf/instructions` uses
+//! them too, and sets them itself.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use fastrand::Rng;
 use ringlane_base::{Millis, Now};
@@ -8,6 +9,7 @@ use ringlane_base::{Millis, Now};
 pub const TICKS_PER_US: u64 = 1000;
 /// Longer than any slice of work may take.
 const LEAP_US: u64 = 250;
+const START: Millis = Millis(1_800_000_000_000);
 
 struct Clocks {
     now: Millis,
@@ -21,6 +23,8 @@ struct Clocks {
 
 thread_local! {
     static CLOCKS: RefCell<Option<Clocks>> = const { RefCell::new(None) };
+    /// This is apart from `CLOCKS`, so that a reading takes about as many instructions as one of the real counter.
+    static STOPPED_TICKS: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// Simulates the clocks from a seed, or restores the real ones. The seed decides how often a slice of
@@ -28,7 +32,7 @@ thread_local! {
 pub fn from_seed(seed: Option<u64>) {
     CLOCKS.set(seed.map(Rng::with_seed).map(|mut random| {
         let leap_chance = [0.0, 0.01, 0.1, 0.4][random.usize(..4)];
-        Clocks { now: Millis(1_800_000_000_000), ticks: 0, pace: 1, leap_chance, random }
+        Clocks { now: START, ticks: 0, pace: 1, leap_chance, random }
     }));
 }
 
@@ -47,7 +51,18 @@ pub fn pass(milliseconds: u64) {
     });
 }
 
+/// Sets the clocks to this many microseconds after their start, where they stay until the next call.
+pub fn stop_at(elapsed_us: u64) {
+    STOPPED_TICKS.set(Some(elapsed_us * TICKS_PER_US));
+}
+
+#[inline]
 pub(super) fn ticks() -> Option<u64> {
+    STOPPED_TICKS.get().or_else(seeded_ticks)
+}
+
+#[cold]
+fn seeded_ticks() -> Option<u64> {
     CLOCKS.with_borrow_mut(|clocks| {
         let clocks = clocks.as_mut()?;
         let leaps = clocks.random.f32() < clocks.leap_chance;
@@ -57,5 +72,9 @@ pub(super) fn ticks() -> Option<u64> {
 }
 
 pub(super) fn now() -> Option<Now> {
-    CLOCKS.with_borrow(|clocks| clocks.as_ref().map(|it| Now { wall: it.now, steady: it.now }))
+    let now = match STOPPED_TICKS.get() {
+        Some(ticks) => START.plus(ticks / TICKS_PER_US / 1000),
+        None => CLOCKS.with_borrow(|clocks| clocks.as_ref().map(|it| it.now))?,
+    };
+    Some(Now { wall: now, steady: now })
 }

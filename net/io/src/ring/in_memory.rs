@@ -11,7 +11,8 @@ use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES};
 use super::{ALARM_MS, Completion, ConnectionId, TICK_MS, Token, Waker};
 use crate::clock;
 
-/// The clients of a lane in memory, and the other lanes. Connections are numbered from 0.
+/// The clients of a lane in memory, and the other lanes. Connections are numbered from 0, and links to other nodes from
+/// `LINKS_FROM`.
 pub trait Outside {
     /// Takes one send of the lane, in one piece or several.
     fn take_replies(&mut self, connection: usize, pieces: &[&[u8]]);

@@ -1,4 +1,4 @@
-//! This module lets a benchmark drive the lanes of a standalone server from clients in memory. The caller does what
+//! This module lets a benchmark drive the lanes of a server from clients in memory. The caller does what
 //! threads and the kernel do in a server: it chooses when a lane takes a turn, and moves bytes and wake-ups between
 //! turns. No other thread runs, so nothing is offloaded, saved or measured against `maxmemory`.
 //!
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::{HashSeed, LaneId};
+use ringlane_cluster_core::interface::Link;
 use ringlane_io::address::Address;
 use ringlane_io::clock::{self, WorkClock};
 use ringlane_io::listeners::Listeners;
@@ -28,6 +29,7 @@ use ringlane_message::mailer::Peer;
 use crate::lane::state::LaneState;
 use crate::metrics::stats::TURN_US_MAX;
 use crate::server::mailboxes;
+use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::state::Shared;
 
 /// A lane that has not started. Unlike a lane, it can be sent to another thread.
@@ -42,7 +44,10 @@ pub struct LanePlan {
 pub fn plan_lanes(settings: &Arc<Settings>) -> Vec<LanePlan> {
     let (count, name) = (settings.start().lanes, "0".repeat(40));
     let (names, ports) = (vec![name.clone(); count], vec![0; count]);
-    let shared = Arc::new(Shared::new(names, name, HashSeed(1), clock::now(), 0, ports));
+    let mut shared = Shared::new(names, name, HashSeed(1), clock::now(), 0, ports);
+    shared.cluster_state =
+        settings.start().cluster.is_some().then(|| SharedClusterState::new(count));
+    let shared = Arc::new(shared);
     controller::set_limit(&shared.memory, settings.live().maxmemory);
     let plan = |(lane, peers)| LanePlan {
         lane: LaneId(lane),
@@ -97,6 +102,16 @@ impl InMemoryLane {
         self.lane.state.lane
     }
 
+    /// The state that a cluster node shares with its control plane, for which the caller stands in too.
+    pub fn cluster_state(&self) -> Option<&SharedClusterState> {
+        self.lane.state.shared.cluster_state.as_ref()
+    }
+
+    /// Gives the lane a link to another node. Its bytes pass through `Outside`, and not through its socket.
+    pub fn link(&mut self, link: Link) {
+        self.lane.linked(link);
+    }
+
     /// Lets the lane decide whether it may sleep, and passes on the sends and wake-ups of its last turn. If this
     /// returns true, the lane would wait in the kernel, and other lanes wake it until its next turn.
     pub fn enter_kernel(&mut self, outside: &mut dyn Outside) -> bool {
@@ -108,6 +123,11 @@ impl InMemoryLane {
     /// Receives from the clients. Returns whether anything would wake the lane: input, a completed send or a tick.
     pub fn receive(&mut self, outside: &mut dyn Outside) -> bool {
         self.lane.ring.complete_in_memory(outside)
+    }
+
+    /// Returns whether the doorbell has been rung, by which the lanes of a cluster node also wake each other.
+    pub fn take_doorbell(&mut self) -> bool {
+        rustix::io::read(&self.lane.doorbell, &mut [0; 8]).is_ok()
     }
 
     /// Runs one turn, and a slice of upkeep if that is due. Returns their time in nanoseconds.
