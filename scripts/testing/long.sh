@@ -26,7 +26,7 @@ releases=(
     9c438f5693cbffd2a1e8dafe972bea78e8721eb9
     189f4fadb864362d8a2f4e7838a2e86de1daa46f
     62cc95d9c34a72b740199f0e89628c78604be4ff
-    31cbd09a5a3777380a77ca3f6d1a7725f7735948
+    e4abf625c394b1d6c2aaddeaf155656c08cc1406
 )
 
 # Prints the released commits and the newest tagged release, or nothing in a shallow clone.
