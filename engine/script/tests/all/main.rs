@@ -4,6 +4,7 @@
 
 mod support;
 
+mod declared_keys;
 mod effects;
 mod repairs;
 mod scripts;
