@@ -64,6 +64,7 @@ impl<R: BufRead> Snapshot<R> {
     ) -> Result<Copied, Failure> {
         let (mut copied, mut classes, mut buffer) =
             (Copied::default(), Classes::default(), Vec::new());
+        let mut libraries = Vec::new();
         while let Some(item) = self.0.next_item()? {
             match item {
                 // Old versions wrote empty collections, which a replica ignores.
@@ -72,14 +73,13 @@ impl<R: BufRead> Snapshot<R> {
                         && selection.has_database(entry.database)
                         && selection.has_key(entry.key) =>
                 {
+                    restore_libraries(target, &mut libraries)?;
                     write(target, &entry, selection, &mut buffer)?;
                     copied.keys += 1;
                     copied.stripped +=
                         u64::from(selection.strips_metadata && !entry.metadata.is_empty());
                 }
-                Item::Library(code) if !selection.only_keys => {
-                    target.send(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?;
-                }
+                Item::Library(code) if !selection.only_keys => libraries.push(code.to_vec()),
                 Item::Classes(all) if !selection.only_keys && !selection.strips_metadata => {
                     classes = all;
                 }
@@ -106,6 +106,7 @@ impl<R: BufRead> Snapshot<R> {
                 | Item::Unsupported { .. } => {}
             }
         }
+        restore_libraries(target, &mut libraries)?;
         // The classes come last, because they would change the expiries of keys that are written under them.
         for class in classes.all() {
             let words = class.words();
@@ -129,6 +130,15 @@ impl Selection<'_> {
         self.pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key))
             && self.shards.is_none_or(|shards| shards.has(Shard::of(Slot::of(key))))
     }
+}
+
+/// Sends the libraries in one command, because only then may the names of their functions differ only in case.
+fn restore_libraries(target: &mut Target, sources: &mut Vec<Vec<u8>>) -> Result<(), Failure> {
+    if !sources.is_empty() {
+        let payload = ringlane_serve::dump_libraries(sources.drain(..));
+        target.send(&[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"])?;
+    }
+    Ok(())
 }
 
 fn write(

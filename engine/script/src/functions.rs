@@ -2,7 +2,7 @@
 //! runs a library's source once, when it first calls a function of a new version, and once more for each restricted user
 //! (`isolation.rs`).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use ringlane_base::glob;
@@ -22,8 +22,9 @@ pub struct LaneFunctions {
     /// The `Registry::libraries_version` at which the libraries were loaded.
     version: u64,
     libraries: Vec<LoadedLibrary>,
-    /// The functions by lowercase name, because Redis looks them up case-insensitively.
-    functions: HashMap<Vec<u8>, LoadedFunction>,
+    /// The functions by lowercase name, because Redis looks them up case-insensitively. If several names differ only in
+    /// case, a call runs the one that it spells exactly, or else the first.
+    functions: HashMap<Vec<u8>, Vec<LoadedFunction>>,
     /// The error of a library that failed to load. Loading is retried when an unknown function is called.
     failed: Option<CommandError>,
 }
@@ -66,7 +67,9 @@ impl LaneScripts {
         self.refresh_functions(&name);
         let LaneFunctions { functions, failed, .. } = &self.interpreter.functions;
         let absent = || failed.clone().unwrap_or(NOT_FOUND);
-        let function = functions.get(&name).cloned().ok_or_else(absent)?;
+        let spellings = functions.get(&name).ok_or_else(absent)?;
+        let exact = spellings[1..].iter().find(|it| *it.name.as_bytes() == context.args[1]);
+        let function = exact.unwrap_or(&spellings[0]).clone();
         let callable = Callable {
             function: function.callback,
             style: Style::Function,
@@ -81,8 +84,11 @@ impl LaneScripts {
     pub(crate) fn is_library_of(&self, name: &[u8], predicate: fn(&[u8]) -> bool) -> bool {
         let (_, libraries) = self.registry.libraries();
         let is_it = |entry: &FunctionEntry| entry.name.eq_ignore_ascii_case(name);
-        let library = libraries.iter().find(|library| library.functions.iter().any(is_it));
-        library.is_some_and(|library| predicate(&library.text))
+        let spellings = libraries.iter().flat_map(|library| {
+            library.functions.iter().filter(|it| is_it(it)).map(move |it| (&it.name, library))
+        });
+        let called = spellings.min_by_key(|&(spelling, _)| (spelling != name, spelling));
+        called.is_some_and(|(_, library)| predicate(&library.text))
     }
 
     /// Loads new libraries and releases deleted ones. `wanted` is the function that is about to be called.
@@ -105,12 +111,16 @@ impl LaneScripts {
                 }
             }
         }
-        let mut failed = None;
+        let (mut failed, mut skipped) = (None, Vec::new());
         for library in libraries {
             let has_wanted =
                 library.functions.iter().any(|it| it.name.eq_ignore_ascii_case(wanted));
             let is_needed = loads_all || has_wanted || library.functions.is_empty();
-            if !is_needed || kept.iter().any(|loaded| Arc::ptr_eq(&loaded.library, &library)) {
+            if kept.iter().any(|loaded| Arc::ptr_eq(&loaded.library, &library)) {
+                continue;
+            }
+            if !is_needed {
+                skipped.push(library);
                 continue;
             }
             match self.run_library(&library.text) {
@@ -118,19 +128,11 @@ impl LaneScripts {
                 Err(error) => failed = Some(error),
             }
         }
-        let functions = kept.iter().flat_map(|loaded| {
-            let declares_keys = functions_declare_all_keys(&loaded.library.text);
-            loaded.functions.iter().map(move |entry| {
-                let function = LoadedFunction {
-                    callback: entry.callback,
-                    flags: ScriptFlags::of(entry.flags.iter().map(Vec::as_slice)),
-                    name: String::from_utf8_lossy(&entry.name).into_owned(),
-                    declares_keys,
-                };
-                (entry.name.to_ascii_lowercase(), function)
-            })
-        });
-        let functions = functions.collect();
+        let mut functions = by_lowercase_name(&kept);
+        // A name counts as loaded only with all its spellings.
+        for entry in skipped.iter().flat_map(|library| &library.functions) {
+            functions.remove(&entry.name.to_ascii_lowercase());
+        }
         self.interpreter.functions = LaneFunctions { version, libraries: kept, functions, failed };
     }
 
@@ -227,7 +229,7 @@ impl LaneScripts {
             None => {}
         }
         let library = Arc::new(self.examine(text)?);
-        self.change_libraries(|draft| add(&mut draft.libraries, library, replace))?;
+        self.change_libraries(|draft| add_all(&mut draft.libraries, vec![library], replace))?;
         context.reply.bulk(name);
         Ok(())
     }
@@ -308,7 +310,7 @@ impl LaneScripts {
     /// `FUNCTION DUMP`.
     pub(crate) fn dump_libraries(&self, context: &mut Context<'_>) {
         let (_, libraries) = self.registry.libraries();
-        context.reply.bulk(&library::dump(&libraries));
+        context.reply.bulk(&library::dump(libraries.iter().map(|it| &it.text[..])));
     }
 
     /// `FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]`.
@@ -344,8 +346,7 @@ impl LaneScripts {
             if flush {
                 draft.flush();
             }
-            let libraries = &mut draft.libraries;
-            restored.into_iter().try_for_each(|library| add(libraries, library, replace))
+            add_all(&mut draft.libraries, restored, replace)
         })?;
         context.reply.simple("OK");
         Ok(())
@@ -356,7 +357,52 @@ fn already_exists(name: &[u8]) -> CommandError {
     CommandError::Text(format!("ERR Library '{}' already exists", String::from_utf8_lossy(name)))
 }
 
-/// Adds a library unless its name, or that of one of its functions, is taken.
+/// Returns the value of `LaneFunctions::functions`.
+fn by_lowercase_name(libraries: &[LoadedLibrary]) -> HashMap<Vec<u8>, Vec<LoadedFunction>> {
+    let mut functions = HashMap::<_, Vec<LoadedFunction>>::new();
+    for loaded in libraries {
+        let declares_keys = functions_declare_all_keys(&loaded.library.text);
+        for entry in &loaded.functions {
+            let flags = ScriptFlags::of(entry.flags.iter().map(Vec::as_slice));
+            let name = String::from_utf8_lossy(&entry.name).into_owned();
+            let spellings = functions.entry(entry.name.to_ascii_lowercase()).or_default();
+            let place = spellings.partition_point(|it| it.name < name);
+            spellings.insert(
+                place,
+                LoadedFunction { callback: entry.callback, flags, name, declares_keys },
+            );
+        }
+    }
+    functions
+}
+
+/// Adds the libraries of one command, unless a new function's name is taken in any spelling. Versions before 0.4.0 have
+/// stored names that differ only in case, so those may arrive together, and their libraries may be replaced.
+fn add_all(
+    libraries: &mut Vec<Arc<Library>>,
+    added: Vec<Arc<Library>>,
+    replace: bool,
+) -> Result<(), CommandError> {
+    let names: HashSet<_> = added.iter().map(|it| &it.name).collect();
+    let (replaced, staying): (Vec<_>, Vec<_>) =
+        libraries.iter().partition(|it| names.contains(&it.name));
+    let known: HashSet<_> =
+        replaced.iter().flat_map(|it| &it.functions).map(|it| &it.name).collect();
+    for entry in added.iter().flat_map(|it| &it.functions).filter(|it| !known.contains(&it.name)) {
+        let mut others = staying.iter().flat_map(|it| &it.functions);
+        if others.any(|other| other.name.eq_ignore_ascii_case(&entry.name)) {
+            return Err(function_exists(entry));
+        }
+    }
+    added.into_iter().try_for_each(|library| add(libraries, library, replace))
+}
+
+fn function_exists(entry: &FunctionEntry) -> CommandError {
+    let name = String::from_utf8_lossy(&entry.name);
+    CommandError::Text(format!("ERR Function {name} already exists"))
+}
+
+/// Adds a library unless its name, or the exact name of one of its functions, is taken.
 fn add(
     libraries: &mut Vec<Arc<Library>>,
     library: Arc<Library>,
@@ -377,14 +423,11 @@ fn add(
         }
         None => {}
     }
-    // Unlike in Redis, this comparison is case-sensitive. Dumps and backups of Ringlane 0.2.0 may have function names
-    // that differ only in case, and must still load.
     let taken = |entry: &&FunctionEntry| {
         libraries.iter().flat_map(|one| &one.functions).any(|one| one.name == entry.name)
     };
     if let Some(entry) = library.functions.iter().find(taken) {
-        let name = String::from_utf8_lossy(&entry.name);
-        return Err(CommandError::Text(format!("ERR Function {name} already exists")));
+        return Err(function_exists(entry));
     }
     libraries.push(library);
     Ok(())

@@ -49,6 +49,7 @@ mod update;
 pub use direct_calls::LaneStores;
 pub use host::{LaneScripts, PAUSED_MAX, PausedScript, ScriptLimits, limit_paused};
 pub use isolation::IDLE_USERS_MAX;
+pub use library::dump as dump_libraries;
 pub use no_writes::writes_nothing;
 pub use registry::{Registry, sha1_hex};
 pub use rights::{DENIALS_MAX, Rights, check_formed_keys};

@@ -1,7 +1,5 @@
 //! Defines a function library and its serialisation format. The compiled functions belong to each lane (`host.rs`).
 
-use std::sync::Arc;
-
 use ringlane_command::CommandError;
 use ringlane_command::dump::is_known;
 
@@ -44,11 +42,11 @@ const VERSION: u16 = 10;
 const FOOTER_BYTES: usize = 10;
 
 /// Serialises the libraries as the payload of FUNCTION DUMP.
-pub fn dump(libraries: &[Arc<Library>]) -> Vec<u8> {
+pub fn dump(sources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<u8> {
     let mut payload = Vec::new();
-    for library in libraries {
+    for source in sources {
         payload.push(MARK);
-        let length = library.text.len();
+        let length = source.as_ref().len();
         if length < 1 << 6 {
             payload.push(length as u8);
         } else if length < 1 << 14 {
@@ -57,7 +55,7 @@ pub fn dump(libraries: &[Arc<Library>]) -> Vec<u8> {
             payload.push(0x80);
             payload.extend_from_slice(&(length as u32).to_be_bytes());
         }
-        payload.extend_from_slice(&library.text);
+        payload.extend_from_slice(source.as_ref());
     }
     payload.extend_from_slice(&VERSION.to_le_bytes());
     let checksum = crc64(&payload);
@@ -189,20 +187,16 @@ fn crc64(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn library(text: &str) -> Arc<Library> {
-        Arc::new(Library { name: b"x".to_vec(), text: text.into(), functions: Vec::new() })
-    }
-
     #[test]
     fn an_empty_dump_is_that_of_redis() {
-        assert_eq!(dump(&[]), b"\n\0]\x9b\\@\x0f\x7f\xa2\xda");
+        assert_eq!(dump([""; 0]), b"\n\0]\x9b\\@\x0f\x7f\xa2\xda");
     }
 
     #[test]
     fn dumps_round_trip_and_corrupt_ones_are_refused() {
         let long = "y".repeat(70_000);
         for text in ["", "short", &"z".repeat(63), &"z".repeat(64), &long] {
-            let payload = dump(&[library(text), library("other")]);
+            let payload = dump([text, "other"]);
             let restored = restore(&payload).expect("sound");
             assert_eq!(restored, [text.as_bytes(), b"other"]);
             for at in (0..payload.len()).step_by(payload.len() / 50 + 1) {

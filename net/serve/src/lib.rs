@@ -64,7 +64,9 @@ pub use ringlane_memory::{Account, Standing};
 pub use ringlane_metrics::process::{Allocator, AllocatorUsage, set_allocator};
 pub use ringlane_persistence::{Adoption, ImportLink, ImportStatus};
 pub use ringlane_script::vm::STACK_BYTES as SCRIPT_STACK_BYTES;
-pub use ringlane_script::{PAUSED_MAX as PAUSED_SCRIPTS_MAX, limit_paused as limit_paused_scripts};
+pub use ringlane_script::{
+    PAUSED_MAX as PAUSED_SCRIPTS_MAX, dump_libraries, limit_paused as limit_paused_scripts,
+};
 pub use ringlane_session::proxy::SpeaksFor;
 pub use ringlane_session::reply::limit_replies;
 pub use server::{

@@ -224,14 +224,47 @@ fn functions_are_registered_once() {
     }
 }
 
+/// Returns a library whose only function returns the library's name.
+fn library_with(name: &str, function: &str) -> Vec<u8> {
+    let body = format!("function() return '{name}' end");
+    format!("#!lua name={name}\nredis.register_function('{function}', {body})").into_bytes()
+}
+
 #[test]
-fn functions_of_old_backups_load_although_their_names_differ_only_in_case() {
+fn the_name_of_a_function_is_taken_in_every_spelling() {
     let mut lane = Lane::new();
-    for (name, function) in [("first", "g"), ("second", "G")] {
-        let text =
-            format!("#!lua name={name}\nredis.register_function('{function}', function() end)");
-        let answer = lane.run(&[b"FUNCTION", b"LOAD", b"REPLACE", text.as_bytes()]);
-        assert!(answer.contains(name) && !answer.starts_with('-'), "{answer}");
+    lane.run(&[b"FUNCTION", b"LOAD", &library_with("one", "job")]);
+    let second = library_with("two", "JOB");
+    let dump = ringlane_script::dump_libraries([&second]);
+    for command in [
+        &[&b"FUNCTION"[..], b"LOAD", &second][..],
+        &[b"FUNCTION", b"LOAD", b"REPLACE", &second],
+        &[b"FUNCTION", b"RESTORE", &dump],
+        &[b"FUNCTION", b"RESTORE", &dump, b"REPLACE"],
+    ] {
+        assert_eq!(lane.run(command), "-ERR Function JOB already exists");
+        assert_eq!(lane.run_line("FCALL JOB 0"), "\"one\"");
+    }
+    assert_eq!(
+        lane.run(&[b"FUNCTION", b"LOAD", b"REPLACE", &library_with("one", "Job")]),
+        "\"one\""
+    );
+}
+
+#[test]
+fn stored_functions_load_although_their_names_differ_only_in_case() {
+    let sources = [library_with("one", "job"), library_with("two", "JOB")];
+    let (mut from_file, mut from_dump) = (Lane::new(), Lane::new());
+    assert!(sources.iter().all(|source| from_file.scripts.restore_library(source)));
+    let dump = ringlane_script::dump_libraries(&sources);
+    for policy in ["APPEND", "REPLACE", "FLUSH"] {
+        assert_eq!(from_dump.run(&[b"FUNCTION", b"RESTORE", &dump, policy.as_bytes()]), "+OK");
+    }
+    for mut lane in [from_file, from_dump] {
+        assert_eq!(lane.run(&[b"FUNCTION", b"LOAD", b"REPLACE", &sources[0]]), "\"one\"");
+        for (name, library) in [("job", "\"one\""), ("JOB", "\"two\""), ("Job", "\"two\"")] {
+            assert_eq!(lane.run_line(&format!("FCALL {name} 0")), library);
+        }
     }
 }
 
