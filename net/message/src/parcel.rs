@@ -307,8 +307,9 @@ pub struct Parcel {
 }
 
 impl Parcel {
+    /// Whether a request may use the lane's interpreter, as FUNCTION LOAD and SCRIPT LOAD do too.
     pub fn has_script(&self) -> bool {
-        self.requests.iter().any(|it| it.spec.runs_script())
+        self.requests.iter().any(|it| it.spec.runs_script() || it.spec.is_about_scripts())
     }
 
     /// Creates a parcel with a single request.
@@ -509,6 +510,30 @@ pub type Named = (Database, Box<[u8]>);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn loading_code_needs_the_interpreter_as_running_it_does() {
+        for line in [
+            "EVAL x 0",
+            "FCALL f 0",
+            "SCRIPT LOAD x",
+            "SCRIPT FLUSH",
+            "FUNCTION LOAD x",
+            "FUNCTION RESTORE x",
+            "GET x",
+        ] {
+            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let spec = ringlane_command::table::resolve(&words).unwrap();
+            let request = Request::new(
+                ReturnTo::Part { gather: 0, part: 0 },
+                spec,
+                None,
+                ExecOptions::default(),
+            );
+            let parcel = Parcel::of_one(request, Args::new(&words, &[]));
+            assert_eq!(parcel.has_script(), line != "GET x", "{line}");
+        }
+    }
 
     #[test]
     fn a_reused_parcel_does_not_skip_the_fetch_of_cold_values() {
