@@ -666,6 +666,7 @@ mod tests {
             Token::Receive(id),
             Token::Send(id),
             Token::Wake,
+            Token::WakeFailed,
             Token::Doorbell,
             Token::Tick,
             Token::Ignore,

@@ -13,6 +13,8 @@ pub enum Token {
     Send(ConnectionId),
     /// Another lane has put something into a mailbox.
     Wake,
+    /// The kernel could not deliver a `Wake` of this lane to another, for example for lack of memory.
+    WakeFailed,
     /// A thread other than a lane has rung the doorbell; see `Rung`.
     Doorbell,
     /// The clock's tick.
@@ -87,6 +89,7 @@ impl Token {
             Self::Doorbell => 5 << 56,
             Self::Tick => 6 << 56,
             Self::Alarm => 7 << 56,
+            Self::WakeFailed => 8 << 56,
         }
     }
 
@@ -101,6 +104,7 @@ impl Token {
             5 => Self::Doorbell,
             6 => Self::Tick,
             7 => Self::Alarm,
+            8 => Self::WakeFailed,
             _ => Self::Ignore,
         }
     }

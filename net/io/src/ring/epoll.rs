@@ -372,7 +372,7 @@ impl Epoll {
                 Token::Receive(id) => self.on_socket(id, events),
                 Token::Accept(listener_index) => self.accept_some(listener_index),
                 told @ (Token::Wake | Token::Doorbell | Token::Tick) => self.complete(told, 0),
-                Token::Send(_) | Token::Ignore | Token::Alarm => {}
+                Token::Send(_) | Token::Ignore | Token::Alarm | Token::WakeFailed => {}
             }
         }
         self.read_sockets(Brings::Usual, buffers);

@@ -305,12 +305,12 @@ impl Uring {
         self.push(&entry);
     }
 
-    /// Wakes the lane whose ring has this descriptor.
+    /// Wakes the lane whose ring has this descriptor. Only a failure has a completion on this ring.
     pub fn wake_lane(&mut self, ring: RawFd) {
         let entry = opcode::MsgRingData::new(types::Fd(ring), 0, Token::Wake.pack(), None)
             .build()
             .flags(squeue::Flags::SKIP_SUCCESS)
-            .user_data(Token::Ignore.pack());
+            .user_data(Token::WakeFailed.pack());
         self.push(&entry);
     }
 

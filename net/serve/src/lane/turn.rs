@@ -463,6 +463,8 @@ impl Lane {
                 Token::Receive(id) => self.received(id, completion),
                 Token::Send(id) => self.sent(id, completion.result),
                 Token::Wake => self.rest.note_call(),
+                // The sleeper is marked as woken, so no other sender would try. A doorbell cannot fail.
+                Token::WakeFailed => self.state.shared.ring_doorbells(),
                 Token::Ignore => {}
                 Token::Alarm => self.link_sends.has_alarm = false,
                 Token::Doorbell => {

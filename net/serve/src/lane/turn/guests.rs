@@ -259,11 +259,30 @@ impl Lane {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::AsRawFd;
     use std::time::Duration;
+
+    use ringlane_io::ring::Waker;
 
     use super::*;
     use crate::lane::light_load::{LightLoad, Mode};
     use crate::lane::turn::harness::{Node, Setup};
+
+    #[test]
+    fn a_failed_wake_up_is_repeated_with_the_doorbell() {
+        let mut node = Node::new(&Setup { lanes: 2, settings: &[], has_helpers: false }, |_| {});
+        let [sender, sleeper] = &mut node.lanes[..] else { unreachable!() };
+        // With epoll, a wake-up cannot fail.
+        let Waker::Uring(_) = sender.ring.waker() else { return };
+        let is_rung = || rustix::io::read(&sleeper.doorbell, &mut [0; 8]).is_ok();
+        let no_ring = Waker::Uring(sleeper.doorbell.as_raw_fd());
+        for (waker, fails) in [(sleeper.ring.waker(), false), (no_ring, true)] {
+            sender.ring.wake_lane(&waker);
+            sender.ring.enter(false).expect("the ring works");
+            sender.reap();
+            assert_eq!(is_rung(), fails);
+        }
+    }
 
     #[test]
     fn a_lane_is_woken_after_an_expensive_guest_turn_or_when_the_sender_is_late() {
