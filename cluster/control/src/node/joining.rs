@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -136,17 +137,37 @@ pub fn names(options: &Options) -> Result<Vec<String>, StartError> {
 
 /// Takes `host`, `host:port`, `[address]` and `[address]:port` apart.
 fn split(text: &str, default: u16) -> Option<(&str, u16)> {
-    let (host, port) = match text.strip_prefix('[') {
-        Some(rest) => {
-            let (host, rest) = rest.split_once(']')?;
-            (host, rest.strip_prefix(':').or_else(|| rest.is_empty().then_some(""))?)
-        }
+    let (host, rest) = match text.strip_prefix('[') {
+        Some(rest) => rest.split_once(']')?,
         // More than one colon: an address without a port.
         None if text.matches(':').count() > 1 => (text, ""),
-        None => text.split_once(':').unwrap_or((text, "")),
+        None => text.split_at(text.find(':').unwrap_or(text.len())),
     };
-    let port = if port.is_empty() { default } else { port.parse().ok()? };
-    (!host.is_empty()).then_some((host, port))
+    let port = match rest {
+        "" | ":" => default,
+        _ => rest.strip_prefix(':')?.parse().ok().filter(|port| *port > 0)?,
+    };
+    is_host(host).then_some((host, port))
+}
+
+/// Whether this is an IP address or a name that could ever resolve (RFC 1123). Names of containers may have underscores.
+fn is_host(host: &str) -> bool {
+    const LABEL_BYTES_MAX: usize = 63;
+    const NAME_BYTES_MAX: usize = 253;
+    let is_label = |label: &str| {
+        (1..=LABEL_BYTES_MAX).contains(&label.len())
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    if let Some((address, interface)) = host.split_once('%') {
+        return address.parse::<Ipv6Addr>().is_ok() && interface.split('.').all(is_label);
+    }
+    let name = host.strip_suffix('.').unwrap_or(host);
+    // The id of a container may consist of digits, but is too long for a port or a part of an address.
+    let is_numeric = name.split('.').all(|label| label.parse::<u16>().is_ok());
+    host.parse::<IpAddr>().is_ok()
+        || (name.len() <= NAME_BYTES_MAX && !is_numeric && name.split('.').all(is_label))
 }
 
 /// Resolves the names. A name that does not resolve causes a warning and is returned as it is, so that the bootstrap
@@ -433,6 +454,24 @@ mod tests {
             ("::1", Some(("::1", 6379))),
             ("[::1]", Some(("::1", 6379))),
             ("[::1]:7000", Some(("::1", 7000))),
+            ("[fe80::1%eth0]:7000", Some(("fe80::1%eth0", 7000))),
+            ("app_cache-1.svc.", Some(("app_cache-1.svc.", 6379))),
+            ("123456789012", Some(("123456789012", 6379))),
+            ("redis://cache1:7000", None),
+            ("cache1:7000:7001", None),
+            ("cache1;cache2", None),
+            ("user@cache1", None),
+            ("${HOST}", None),
+            ("cache1..svc", None),
+            ("-cache1", None),
+            ("cache1:0", None),
+            ("10.0.0.256", None),
+            ("10.0.0", None),
+            ("7000", None),
+            (":::", None),
+            ("::1]", None),
+            (&"a".repeat(64), None),
+            (&"a.".repeat(128), None),
             ("[::1]7000", None),
             ("cache1:x", None),
             (":7000", None),
