@@ -36,6 +36,16 @@ pub enum Kind {
         min: u64,
         max: u64,
     },
+    /// A threshold for which Redis accepts more than is of use here. A larger value is kept, and acts as `max`. If `min` is
+    /// negative, a smaller value likewise acts as `min`.
+    ClampedInteger {
+        min: i64,
+        max: i64,
+    },
+    /// As `Memory` from 0, in the same way.
+    ClampedMemory {
+        max: u64,
+    },
     /// Bytes, or a share of what the machine allows (`80%`).
     MemoryOrPercent,
     /// Bytes, or a share of `maxmemory`, whatever that is at the time.
@@ -167,9 +177,17 @@ impl Kind {
                     None => invalid("argument must be a memory value"),
                 }
             }
+            Self::ClampedInteger { min, .. } => {
+                let min = if min < 0 { i64::MIN } else { min };
+                Self::Integer { min, max: i64::MAX }.parse(text, machine, before)
+            }
+            Self::ClampedMemory { .. } => {
+                Self::Memory { min: 0, max: u64::MAX }.parse(text, machine, before)
+            }
             Self::MemoryOrPercent => {
                 parse_memory_or_percent(text, |share| Value::Bytes(machine.share(share)))
             }
+            Self::MemoryOrShare if text == "0%" => Ok(Value::Bytes(0)),
             Self::MemoryOrShare => parse_memory_or_percent(text, Value::Share),
             Self::Choice(names) => {
                 match names().into_iter().find(|name| name.eq_ignore_ascii_case(text)) {
@@ -232,6 +250,8 @@ impl Kind {
             Self::Flag
             | Self::Integer { .. }
             | Self::Memory { .. }
+            | Self::ClampedInteger { .. }
+            | Self::ClampedMemory { .. }
             | Self::MemoryOrPercent
             | Self::MemoryOrShare
             | Self::Choice(_)
@@ -302,8 +322,10 @@ impl Kind {
     pub fn placeholder(self) -> &'static str {
         match self {
             Self::Flag => "yes|no",
-            Self::Integer { .. } | Self::CappedInteger { .. } => "NUMBER",
-            Self::Memory { .. } | Self::CappedMemory { .. } => "SIZE",
+            Self::Integer { .. } | Self::CappedInteger { .. } | Self::ClampedInteger { .. } => {
+                "NUMBER"
+            }
+            Self::Memory { .. } | Self::CappedMemory { .. } | Self::ClampedMemory { .. } => "SIZE",
             Self::MemoryOrPercent | Self::MemoryOrShare => "SIZE|PERCENT",
             Self::Choice(_) => "NAME",
             Self::Text => "TEXT",
@@ -330,12 +352,15 @@ impl Kind {
     /// Example values for an error message, for kinds whose syntax is not obvious.
     pub fn example(self) -> Option<&'static str> {
         match self {
-            Self::Memory { .. } | Self::CappedMemory { .. } => Some("64kb, 100mb or 1gb"),
+            Self::Memory { .. } | Self::CappedMemory { .. } | Self::ClampedMemory { .. } => {
+                Some("64kb, 100mb or 1gb")
+            }
             Self::MemoryOrPercent => Some("100mb, 1gb or 80%"),
             Self::MemoryOrShare => Some("100mb, 1gb or 5%"),
             Self::Flag
             | Self::Integer { .. }
             | Self::CappedInteger { .. }
+            | Self::ClampedInteger { .. }
             | Self::Choice(_)
             | Self::Text
             | Self::Words
@@ -373,6 +398,15 @@ impl Kind {
             Self::CappedMemory { min, max } => {
                 let (min, max) = (format_bytes(min), format_bytes(max));
                 format!("size, {min} to {max}; a larger value at startup is capped")
+            }
+            Self::ClampedInteger { min: min @ ..0, max } => {
+                format!("integer; a value outside {min} to {max} acts as the nearer of them")
+            }
+            Self::ClampedInteger { min, max } => {
+                format!("integer from {min}; a value above {max} acts as that")
+            }
+            Self::ClampedMemory { max } => {
+                format!("size; a value above {} acts as that", format_bytes(max))
             }
             Self::MemoryOrPercent => "size (100mb, 2gb) or percent (80%)".to_owned(),
             Self::MemoryOrShare => "size (100mb, 2gb) or percent of maxmemory (5%)".to_owned(),
@@ -561,16 +595,18 @@ fn parse_port(text: &str) -> Result<Value, Invalid> {
     }
 }
 
+/// Writes each number as Redis names it in INFO: with at most six decimals, and without trailing zeros.
 fn parse_percentiles(text: &str) -> Result<Value, Invalid> {
-    let words: Vec<&str> = words(text).collect();
-    let is_percentile =
-        |word: &&str| word.parse::<f64>().is_ok_and(|number| (0.0..=100.0).contains(&number));
-    if !words.iter().all(is_percentile) {
-        return invalid(
+    let name = |word: &str| {
+        let number = word.parse::<f64>().ok().filter(|number| (0.0..=100.0).contains(number))?;
+        Some(format!("{:.6}", number.abs()).trim_end_matches('0').trim_end_matches('.').to_owned())
+    };
+    match words(text).map(name).collect::<Option<Vec<_>>>() {
+        Some(names) => Ok(Value::Text(names.join(" "))),
+        None => invalid(
             "latency-tracking-info-percentiles should contain numbers in the range [0.0 100.0]",
-        );
+        ),
     }
-    Ok(Value::Text(words.join(" ")))
 }
 
 /// The highest CPU number that is accepted, so that `0-99999999` stays a typing error.
@@ -711,6 +747,8 @@ mod tests {
             (Kind::SavePoints, "3600", "! Invalid save parameters"),
             (Kind::SavePoints, "0 1", "! Invalid save parameters"),
             (Kind::Percentiles, "50 99.9", "50 99.9"),
+            (Kind::Percentiles, "50.0 1e2 099.90 .5 -0 33.12345678", "50 100 99.9 0.5 0 33.123457"),
+            (Kind::MemoryOrShare, "0%", "0"),
             (
                 Kind::Percentiles,
                 "101",

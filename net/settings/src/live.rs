@@ -145,7 +145,7 @@ pub struct LiveSettings {
     pub slowlog_log_slower_than_us: Option<u64>,
     pub slowlog_max_len: usize,
     pub latency_tracking: bool,
-    /// Percentiles of latencies as they were written: each a number.
+    /// Percentiles of latencies as INFO names them: each a number.
     pub latency_percentiles: Vec<String>,
     /// Milliseconds. None: no events are kept.
     pub latency_monitor_threshold_ms: Option<u64>,

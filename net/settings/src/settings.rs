@@ -16,7 +16,7 @@ use crate::ceilings::Ceiling;
 use crate::cold::TestValues;
 use crate::definitions::Definitions;
 use crate::file::{self, Part, RewriteError};
-use crate::kind::{BufferLimits, Invalid, Value};
+use crate::kind::{BufferLimits, Invalid, Kind, Value};
 use crate::live::{Bound, LiveSettings, StartSettings};
 use crate::persistence::REPLICA_IN_CLUSTER;
 use crate::regions::Regions;
@@ -77,16 +77,18 @@ impl Values {
     }
 
     pub(crate) fn integer(&self, id: Id) -> i64 {
-        match self.value(id) {
-            Value::Integer(number) => *number,
-            other => unreachable!("{id:?} is no integer: {other:?}"),
+        match (self.value(id), ROWS[id as usize].kind) {
+            (&Value::Integer(number), Kind::ClampedInteger { min, max }) => number.clamp(min, max),
+            (&Value::Integer(number), _) => number,
+            (other, _) => unreachable!("{id:?} is no integer: {other:?}"),
         }
     }
 
     pub(crate) fn bytes(&self, id: Id) -> u64 {
-        match self.value(id) {
-            Value::Bytes(bytes) => *bytes,
-            other => unreachable!("{id:?} is no size: {other:?}"),
+        match (self.value(id), ROWS[id as usize].kind) {
+            (&Value::Bytes(bytes), Kind::ClampedMemory { max }) => bytes.min(max),
+            (&Value::Bytes(bytes), _) => bytes,
+            (other, _) => unreachable!("{id:?} is no size: {other:?}"),
         }
     }
 

@@ -387,19 +387,31 @@ mod tests {
                     timeout 2147483647\nhash-max-listpack-entries 2000000\n\
                     hash-max-listpack-value 4gb\nstream-node-max-bytes 2mb";
         let settings = Settings::load(machine(), &sources(file, &[], &[])).expect("valid");
-        let capped = [
-            "databases 128",
-            "proto-max-bulk-len 512mb",
-            "client-query-buffer-limit 4095mb",
-            "timeout 315360000",
-            "hash-max-listpack-entries 1000000",
-            "hash-max-listpack-value 1mb",
-            "stream-node-max-bytes 1mb",
-        ];
+        let capped =
+            ["databases 128", "proto-max-bulk-len 512mb", "client-query-buffer-limit 4095mb"];
         assert_eq!(settings.capped(), capped);
         assert_eq!(settings.get(&[b"databases"]), pairs(&[("databases", "128")]));
         let port = Settings::load(machine(), &sources("port 70000", &[], &[]));
         assert!(port.is_err());
+    }
+
+    #[test]
+    fn a_threshold_beyond_its_range_is_kept_and_acts_as_the_limit() {
+        let settings = Settings::load(machine(), &sources("", &[], &[])).expect("valid");
+        for (name, value) in [
+            ("hash-max-listpack-entries", "9223372036854775807"),
+            ("hash-max-listpack-value", "4294967296"),
+            ("list-max-listpack-size", "-6"),
+            ("timeout", "2147483647"),
+        ] {
+            settings.set(&[(name, value)]).expect("Redis accepts it");
+            assert_eq!(settings.get(&[name.as_bytes()]), pairs(&[(name, value)]));
+        }
+        assert!(settings.set(&[("timeout", "-1")]).is_err());
+        let values = settings.values();
+        assert_eq!(values.integer(Id::HashMaxListpackEntries), 1_000_000);
+        assert_eq!(values.bytes(Id::HashMaxListpackValue), 1 << 20);
+        assert_eq!(values.integer(Id::ListMaxListpackSize), -5);
     }
 
     #[test]

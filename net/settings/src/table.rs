@@ -187,9 +187,9 @@ macro_rules! settings {
 }
 
 use Kind::{
-    Addresses, BufferLimits, CappedInteger, CappedMemory, Choice, Cores, Flag, Host, Integer,
-    Memory, MemoryOrPercent, MemoryOrShare, Notices, Passwords, Percentiles, Permissions, Port,
-    SavePoints, Text, WebPage, Words,
+    Addresses, BufferLimits, CappedInteger, CappedMemory, Choice, ClampedInteger, ClampedMemory,
+    Cores, Flag, Host, Integer, Memory, MemoryOrPercent, MemoryOrShare, Notices, Passwords,
+    Percentiles, Permissions, Port, SavePoints, Text, WebPage, Words,
 };
 use Preset::{Fixed, Machine as OfMachine};
 
@@ -221,11 +221,11 @@ settings! {
         "Limits the size of a value that is written through a memcached port";
     MemcachedClass "memcached-class" Network Live Text, Fixed(""),
         "Names the class whose prefix the keys of the memcached ports get, and which `flush_all` invalidates. If it is empty, these ports use and flush all of database 0";
-    TcpBacklog "tcp-backlog" Network Start Integer { min: 1, max: i32::MAX as i64 }, Fixed("511"),
+    TcpBacklog "tcp-backlog" Network Start Integer { min: 0, max: i32::MAX as i64 }, Fixed("511"),
         "Limits the connections that may wait to be accepted on each listening socket. The kernel caps it at net.core.somaxconn";
-    TcpKeepalive "tcp-keepalive" Network Live CappedInteger { min: 0, max: SECONDS_MAX }, Fixed("300"),
+    TcpKeepalive "tcp-keepalive" Network Live ClampedInteger { min: 0, max: SECONDS_MAX }, Fixed("300"),
         "Sends TCP keepalive probes after a connection has been silent for this many seconds. 0 disables them";
-    Timeout "timeout" Network Live CappedInteger { min: 0, max: SECONDS_MAX }, Fixed("0"),
+    Timeout "timeout" Network Live ClampedInteger { min: 0, max: SECONDS_MAX }, Fixed("0"),
         "Closes a connection after it has been idle for this many seconds. 0 disables the timeout";
     Maxclients "maxclients" Network Live CappedInteger { min: 1, max: 1_000_000 }, Fixed("10000"),
         "Limits the number of client connections, across all lanes. The server lowers it and logs a warning if the open file limit is too small";
@@ -343,29 +343,29 @@ settings! {
     Databases "databases" Memory Start CappedInteger { min: 1, max: 128 }, Fixed("16"),
         "Sets the number of databases that SELECT can choose from. A cluster with the layout `spread` has one";
 
-    HashMaxListpackEntries "hash-max-listpack-entries" Types Live CappedInteger { min: 0, max: PACKED_MAX }, Fixed("128"),
+    HashMaxListpackEntries "hash-max-listpack-entries" Types Live ClampedInteger { min: 0, max: PACKED_MAX }, Fixed("128"),
         "Sets the maximum number of fields of a hash in the compact encoding";
-    HashMaxListpackValue "hash-max-listpack-value" Types Live CappedMemory { min: 0, max: MB }, Fixed("64"),
+    HashMaxListpackValue "hash-max-listpack-value" Types Live ClampedMemory { max: MB }, Fixed("64"),
         "Sets the maximum size of a field or value of a hash in the compact encoding";
-    SetMaxIntsetEntries "set-max-intset-entries" Types Live CappedInteger { min: 0, max: PACKED_MAX }, Fixed("512"),
+    SetMaxIntsetEntries "set-max-intset-entries" Types Live ClampedInteger { min: 0, max: PACKED_MAX }, Fixed("512"),
         "Sets the maximum number of members of a set of integers in the compact encoding";
-    SetMaxListpackEntries "set-max-listpack-entries" Types Live CappedInteger { min: 0, max: PACKED_MAX }, Fixed("128"),
+    SetMaxListpackEntries "set-max-listpack-entries" Types Live ClampedInteger { min: 0, max: PACKED_MAX }, Fixed("128"),
         "Sets the maximum number of members of any other set in the compact encoding";
-    SetMaxListpackValue "set-max-listpack-value" Types Live CappedMemory { min: 0, max: MB }, Fixed("64"),
+    SetMaxListpackValue "set-max-listpack-value" Types Live ClampedMemory { max: MB }, Fixed("64"),
         "Sets the maximum size of a member of a set in the compact encoding";
-    ZsetMaxListpackEntries "zset-max-listpack-entries" Types Live CappedInteger { min: 0, max: PACKED_MAX }, Fixed("128"),
+    ZsetMaxListpackEntries "zset-max-listpack-entries" Types Live ClampedInteger { min: 0, max: PACKED_MAX }, Fixed("128"),
         "Sets the maximum number of members of a sorted set in the compact encoding";
-    ZsetMaxListpackValue "zset-max-listpack-value" Types Live CappedMemory { min: 0, max: MB }, Fixed("64"),
+    ZsetMaxListpackValue "zset-max-listpack-value" Types Live ClampedMemory { max: MB }, Fixed("64"),
         "Sets the maximum size of a member of a sorted set in the compact encoding";
-    ListMaxListpackSize "list-max-listpack-size" Types Live CappedInteger { min: -5, max: PACKED_MAX }, Fixed("-2"),
+    ListMaxListpackSize "list-max-listpack-size" Types Live ClampedInteger { min: -5, max: PACKED_MAX }, Fixed("-2"),
         "Sets the maximum number of elements in one block of a list. The values -1 to -5 limit a block to 4, 8, 16, 32 or 64 KiB instead";
-    ListCompressDepth "list-compress-depth" Types Live CappedInteger { min: 0, max: PACKED_MAX }, Fixed("0"),
+    ListCompressDepth "list-compress-depth" Types Live ClampedInteger { min: 0, max: PACKED_MAX }, Fixed("0"),
         "Has no effect, because lists are never compressed. In Redis it sets how many blocks at each end of a list stay uncompressed";
-    StreamNodeMaxBytes "stream-node-max-bytes" Types Live CappedMemory { min: 0, max: MB }, Fixed("4096"),
+    StreamNodeMaxBytes "stream-node-max-bytes" Types Live ClampedMemory { max: MB }, Fixed("4096"),
         "Sets the maximum size of one block of a stream, counted as in Redis. 0 means no limit";
-    StreamNodeMaxEntries "stream-node-max-entries" Types Live CappedInteger { min: 0, max: PACKED_MAX }, Fixed("100"),
+    StreamNodeMaxEntries "stream-node-max-entries" Types Live ClampedInteger { min: 0, max: PACKED_MAX }, Fixed("100"),
         "Sets the maximum number of entries in one block of a stream. 0 means no limit";
-    HllSparseMaxBytes "hll-sparse-max-bytes" Types Live CappedMemory { min: 0, max: 16_000 }, Fixed("3000"),
+    HllSparseMaxBytes "hll-sparse-max-bytes" Types Live ClampedMemory { max: 16_000 }, Fixed("3000"),
         "Sets the maximum size of a HyperLogLog in the sparse encoding. A larger one is converted to the dense encoding";
 
     ProtoMaxBulkLen "proto-max-bulk-len" Limits Live CappedMemory { min: MB, max: 512 * MB }, Fixed("512mb"),
@@ -382,7 +382,7 @@ settings! {
         Fixed("normal 256mb 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60"),
         "Limits the unsent replies of a slow client, for each class of client (normal, replica, pubsub). The client is disconnected as soon as it exceeds the hard limit, or after it has exceeded the soft limit for the given seconds. 0 means no limit";
 
-    TrackingTableMaxKeys "tracking-table-max-keys" Limits Live CappedInteger { min: 0, max: 1_000_000_000 }, Fixed("1000000"),
+    TrackingTableMaxKeys "tracking-table-max-keys" Limits Live ClampedInteger { min: 0, max: 1_000_000_000 }, Fixed("1000000"),
         "Limits the number of keys that are tracked for client-side caching, across all lanes. Above the limit, the server invalidates a tracked key to make space. 0 means no limit";
 
     ScriptTimeLimit "script-time-limit" Scripts Live Integer { min: 0, max: 3_600_000 }, Fixed("5000"),
@@ -450,7 +450,7 @@ settings! {
 
     SlowlogLogSlowerThan "slowlog-log-slower-than" Observing Live Integer { min: -1, max: i64::MAX }, Fixed("10000"),
         "Adds a command to the slow log if it takes at least this many microseconds. -1 logs no command, and 0 logs every command";
-    SlowlogMaxLen "slowlog-max-len" Observing Live CappedInteger { min: 0, max: 1_000_000 }, Fixed("128"),
+    SlowlogMaxLen "slowlog-max-len" Observing Live ClampedInteger { min: 0, max: 1_000_000 }, Fixed("128"),
         "Limits the number of entries in the slow log";
     LatencyTracking "latency-tracking" Observing Live Flag, Fixed("yes"),
         "Keeps a latency histogram for each command, for LATENCY HISTOGRAM";
@@ -536,7 +536,7 @@ settings! {
         "Sets the file that holds the process id while the server runs. If it is empty, no file is written";
     Dir "dir" Process Start Text, Fixed("./"),
         "Sets the directory for snapshots and the journal, and for relative paths in `cold-dir`, `logfile`, `pidfile`, `unixsocket`, `aclfile` and the TLS settings. With `join`, the node stores its snapshots, journal and cluster state in the subdirectory `cluster-PORT`";
-    ShutdownTimeout "shutdown-timeout" Process Live CappedInteger { min: 0, max: SECONDS_MAX }, Fixed("10"),
+    ShutdownTimeout "shutdown-timeout" Process Live ClampedInteger { min: 0, max: SECONDS_MAX }, Fixed("10"),
         "Sets how many seconds a cluster node may take at shutdown to hand over its primaries and to make sure that other nodes have all its data. With 0 it stops at once";
 
     Save "save" Persistence Live SavePoints, Fixed(""),
