@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringlane_access::UserId;
-use ringlane_base::Slot;
+use ringlane_base::{Millis, Slot};
 use ringlane_io::ring::ConnectionId;
 use ringlane_metrics::hotkeys::{Counted, Wanted};
 use ringlane_metrics::latency_events::{Event, LatencyEvents};
@@ -51,7 +51,13 @@ pub enum Question {
     /// `LATENCY RESET`: clears these events, or with `None` all events and the longest turn. The answer holds the
     /// events from before the reset.
     LatencyReset(Option<Box<[Event]>>),
-    /// The settings or the CLIENT PAUSE state have changed. The lane answers once it has applied the change.
+    /// The node's CLIENT PAUSE has changed. The lane applies it, and if it has begun, waits for earlier writes.
+    Pause(Option<Settling>),
+    /// Closes the killed connections once the commands that they have begun are finished.
+    CloseKilled(Settling),
+    /// The lane answers this question later, when it is not within a batch of commands.
+    Later(Box<Question>),
+    /// The settings have changed. The lane answers once it has applied the change.
     Refresh,
     /// Like `Refresh`, and the lane also applies changed users to its connections.
     ReviewClients,
@@ -84,6 +90,25 @@ pub enum Question {
     /// Requests up to this many keys of a slot. Only the owning lane returns any, and a restricted user gets only keys
     /// that it may access.
     SlotKeys(Slot, usize, Option<UserId>),
+}
+
+/// The progress of a lane's wait for the commands that its connections have begun.
+#[derive(Clone, Copy, Debug)]
+pub struct Settling {
+    /// The index in the connection table up to which the wait is over.
+    pub next: usize,
+    /// The connection at that index, with the number of the first reply that need not be awaited.
+    pub awaited: Option<(ConnectionId, u32)>,
+    /// When the wait is given up, by the steady clock.
+    pub deadline: Millis,
+    /// The wait for some connection has been given up.
+    pub has_timed_out: bool,
+}
+
+impl Settling {
+    pub fn until(deadline: Millis) -> Self {
+        Self { next: 0, awaited: None, deadline, has_timed_out: false }
+    }
 }
 
 impl Question {
@@ -123,6 +148,8 @@ pub enum Answer {
     Keys(Vec<Vec<u8>>),
     Kills(Kills),
     Function(Option<RunningFunction>),
+    /// A command that the lane has waited for is still running.
+    Busy,
     /// The lane cannot answer yet.
     AskAgain(Box<Question>),
     Done,
@@ -146,6 +173,7 @@ impl Answer {
             | Self::HotKeys(_)
             | Self::Keys(_)
             | Self::Kills(_)
+            | Self::Busy
             | Self::AskAgain(_)
             | Self::Function(_)
             | Self::Done => None,

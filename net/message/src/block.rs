@@ -19,7 +19,7 @@ use std::ops::Range;
 use ringlane_access::UserId;
 use ringlane_base::{Database, KeyHash, Millis, Slot};
 use ringlane_cluster_core::Epoch;
-use ringlane_command::{Flags, Keys, RoutedKey, table};
+use ringlane_command::{CommandSpec, Flags, Keys, RoutedKey, table};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
@@ -121,10 +121,15 @@ impl Header {
         (Self { fields, user, epoch: request.epoch.0, ..header }, number)
     }
 
+    #[inline(always)]
+    fn spec(&self) -> &'static CommandSpec {
+        &table::all()[usize::from((self.fields >> COMMAND_SHIFT) as u16)]
+    }
+
     /// Rebuilds a request from this header and a record, without its name and arguments.
     #[inline(always)]
     fn request(&self, record: &RequestRecord<'_>) -> Request {
-        let spec = &table::all()[usize::from((self.fields >> COMMAND_SHIFT) as u16)];
+        let spec = self.spec();
         let options = ExecOptions {
             database: Database((self.fields >> DATABASE_SHIFT) as u8),
             version: if self.has(IS_RESP3) { Version::Resp3 } else { Version::Resp2 },
@@ -237,6 +242,23 @@ impl Block {
                 _ => ANSWER_BYTES + u32::from_le_bytes(self.field(at + 8)) as usize,
             };
         }
+    }
+
+    /// Returns whether any request in the block may be a write.
+    pub(crate) fn may_write(&self) -> bool {
+        // This cursor is past all messages, so it stops only at records.
+        let mut cursor = Cursor { messages: u16::MAX, ..Cursor::default() };
+        loop {
+            match self.next(&mut cursor) {
+                Next::Request if cursor.header.spec().may_replicate() => return true,
+                Next::Request => self.pass_request(&mut cursor),
+                Next::Answer => _ = self.read_answer(&mut cursor),
+                Next::Message | Next::End => break,
+            }
+        }
+        self.messages
+            .iter()
+            .any(|it| matches!(it, LaneMessage::Requests(parcel) if parcel.may_write()))
     }
 
     /// Advances past any headers, and returns the kind of the next item.
@@ -360,6 +382,10 @@ impl OpenBlock {
     pub fn is_full(&self) -> bool {
         self.block.records.bytes.len() >= RECORD_BYTES_MAX.get()
             || self.block.messages.len() >= MESSAGES_MAX.get()
+    }
+
+    pub(crate) fn may_write(&self) -> bool {
+        self.block.may_write()
     }
 
     /// Whether `give_buffer` should be called before a record is added.

@@ -90,4 +90,8 @@ pub struct Mark {
     /// The keys that the command reads are remembered for the client.
     pub remember: bool,
     pub noloop: bool,
+    pub number: CommandNumber,
 }
+
+/// Identifies a command among the recent ones of a tracking client. It is not sent to other nodes.
+pub type CommandNumber = Option<std::num::NonZeroU16>;

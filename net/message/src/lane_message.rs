@@ -224,6 +224,7 @@ impl LaneMessage {
     /// connections or scripts.
     pub fn suits_guest(&self) -> bool {
         matches!(self, Self::Requests(parcel) if !parcel.has_script())
+            || matches!(self, Self::Notes(notes) if matches!(notes[..], [Note::Relay(_)]))
             || matches!(self, Self::RemoteTransaction(it) if !it.commands.has_script())
             || matches!(
                 self,

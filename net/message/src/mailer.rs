@@ -396,6 +396,23 @@ impl Mailer {
         self.post_note(to, Note::Relay(relays.begin()));
     }
 
+    /// Posts a relay to each lane of this node that gets writes in this turn, because they may invalidate keys.
+    #[cold]
+    pub fn post_relays_for_writes(&mut self, relays: &Relays) {
+        for at in 0..self.local_recipients().len() {
+            let to = self.local_recipients()[at];
+            let Pending { full, open, parcel, .. } = &self.pending[to.index()];
+            let mut new =
+                full.iter().flat_map(|it| it.iter().rev()).take_while(|it| it.number == 0);
+            if parcel.as_ref().is_some_and(|it| it.may_write())
+                || open.may_write()
+                || new.any(Block::may_write)
+            {
+                self.post_relay(to, relays);
+            }
+        }
+    }
+
     /// Returns whether the last queued note for a lane, ignoring relays, invalidates all keys that its clients cache.
     pub fn ends_with_invalidate_all(&mut self, to: LaneId) -> bool {
         let Some(notes) = self.last_notes(to) else { return false };

@@ -9,7 +9,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_script::Rights;
 use ringlane_store::{HotCopy, Notice, NoticeClasses, OwnedKey};
 
-use crate::exec_options::Mark;
+use crate::exec_options::{CommandNumber, Mark};
 use crate::parcel::ReturnTo;
 use crate::relays::Relay;
 
@@ -186,6 +186,10 @@ pub enum Note {
     /// Only makes the receiver run a turn, because a read has begun to wait for a fresher replica or may now stop
     /// waiting.
     Wake,
+    /// The write of a tracked key for this reply is late. The receiver stops its connection, and answers with `Overtaken`.
+    LateWrite(ConnectionId, u32),
+    /// Says whether a later command of the connection had already begun.
+    Overtaken(ConnectionId, u32, bool),
     /// Messages that were published on another node may not have arrived. None stands for all channels.
     MessagesLost(Option<Channels>),
     /// The target of this connection's redirected invalidations has disconnected.
@@ -210,16 +214,30 @@ pub struct Changed {
 #[derive(Debug)]
 pub enum Invalid {
     /// A key that these connections have read has changed, or is no longer tracked.
-    Read { key: Bytes, by: Vec<ConnectionId> },
+    Read { key: Bytes, by: Vec<Reader>, writer: Writer },
     /// Keys have changed, each named once, for clients that track prefixes.
     Changed(Vec<Changed>),
+}
+
+/// A connection that is to get an invalidation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reader {
+    pub connection: ConnectionId,
+    /// Its last read of the key before the change, if that is known.
+    pub last_read: CommandNumber,
+}
+
+impl From<ConnectionId> for Reader {
+    fn from(connection: ConnectionId) -> Self {
+        Self { connection, last_read: None }
+    }
 }
 
 impl Invalid {
     /// Returns the size of the invalidations for flow control between lanes.
     pub fn cost(&self) -> usize {
         let beside = match self {
-            Self::Read { key, by } => key.len() + by.len() * size_of::<ConnectionId>(),
+            Self::Read { key, by, .. } => key.len() + by.len() * size_of::<Reader>(),
             Self::Changed(keys) => cost_of_keys(keys.iter().map(|changed| &changed.key)),
         };
         size_of::<Self>() + beside

@@ -312,6 +312,10 @@ impl Parcel {
         self.requests.iter().any(|it| it.spec.runs_script() || it.spec.is_about_scripts())
     }
 
+    pub fn may_write(&self) -> bool {
+        self.requests.iter().any(|it| it.spec.may_replicate())
+    }
+
     /// Creates a parcel with a single request.
     pub fn of_one(request: Request, args: Args<'_>) -> Box<Self> {
         let mut parcel = Box::<Self>::default();

@@ -1,5 +1,5 @@
-//! In this module, a relay is a push that travels through an intermediate lane: a notification of a change by a command
-//! over several lanes, a message that a script publishes, or a redirected invalidation. A client's request can wait
+//! In this module, a relay is a push that travels through an intermediate lane: the invalidation for a write that its
+//! lane has yet to run, a message that a script publishes, or a redirected invalidation. A client's request can wait
 //! until the relays that are currently in flight have been forwarded, without waiting for later ones.
 //!
 //! Time is divided into eras, which use two counters of relays in flight alternately. A new relay increments the

@@ -11,7 +11,6 @@ use crate::waits::{LeaseEvent, LeaseId, LeaseOrder, Unblock, WatchId};
 fields! {
     WatchId { client, round }
     LeaseId { token, slot }
-    Mark { connection, remember, noloop }
     Returned { version, is_late }
 }
 
@@ -22,6 +21,18 @@ choices! {
     Kind { 0 Channel 1 Pattern 2 Shard }
     LeaseEvent { 0 Held { lease, left_ms } 1 Awaited { lease, number, is_own } 2 Queued }
     LeaseOrder { 0 StopWaiting(number) 1 Release { client } 2 Disown { client, token } }
+}
+
+impl Wire<'_> for Mark {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.connection.write(out);
+        (self.remember, self.noloop).write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (connection, (remember, noloop)) = Wire::read(from)?;
+        Ok(Self { connection, remember, noloop, number: None })
+    }
 }
 
 /// The marker for an `Await` with epochs. It takes the position of the optional `journals` byte, which is 0 or 1.

@@ -30,7 +30,7 @@ pub use adoption::Adoption;
 pub use host::Paths;
 pub use node::Node;
 pub use shared::{
-    DiskLine, ImportLink, ImportStatus, Orders, Position, Problem, Promise, SharedDisk, Snapshot,
-    Stage, Status,
+    DiskLine, ImportLink, ImportStatus, Orders, Position, Problem, Promise, Settled, SharedDisk,
+    Snapshot, Stage, Status,
 };
 pub use thread::{Loaded, load};

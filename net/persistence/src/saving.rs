@@ -176,9 +176,9 @@ impl Saving {
         }
     }
 
-    /// Fails the first pass, because a lane cannot read its cold values.
-    pub fn note_stalled(&mut self, server: &Server) {
-        self.end(Err(snapshot::stalled_error()), server);
+    /// Fails the first pass.
+    pub fn fail(&mut self, error: io::Error, server: &Server) {
+        self.end(Err(error), server);
     }
 
     /// Ends the first pass, and begins the second on a thread of its own.

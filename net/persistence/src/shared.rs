@@ -96,6 +96,17 @@ pub struct Orders {
     pub counts_changes: bool,
     /// The copy of the last successful save.
     pub saved: u64,
+    /// This copy for a snapshot is complete. From now on, a write waits for its connection's earlier replies, and each
+    /// lane reports when its earlier writes are finished. The stream then has a prefix of every pipeline at any point.
+    pub ending_snapshot: Option<u64>,
+}
+
+/// A lane's answer to `Orders::ending_snapshot`.
+#[derive(Clone, Copy, Debug)]
+pub struct Settled {
+    pub copy: u64,
+    /// A position that covers the lane's earlier writes, or `None` if one of them has not finished in time.
+    pub position: Option<Position>,
 }
 
 #[repr(align(128))]
@@ -105,7 +116,7 @@ pub struct DiskLine {
     pub applied_orders: AtomicU64,
     /// The lane wants to be woken at the next progress, which clears this.
     pub waits: AtomicBool,
-    /// In `Stage::Ending`, no command is in progress on the lane.
+    /// In `Stage::Ending`, no command is in progress on the lane or for its clients.
     pub is_idle: AtomicBool,
     /// The lane's changes since the start, and since the last save.
     pub changes: AtomicU64,
@@ -174,6 +185,7 @@ pub struct Status {
     pub orders: Orders,
     /// The snapshots that have not begun.
     pub snapshots: VecDeque<Snapshot>,
+    pub settled: Vec<Settled>,
     /// A client has sent BGSAVE CANCEL.
     pub cancels_save: bool,
     pub downloads: usize,

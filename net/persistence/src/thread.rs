@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use ringlane_base::ShardSet;
 use ringlane_cluster_copies::disk::{CopyEnd, Item};
 use ringlane_cluster_copies::stream::{CopyOrder, DiskOrders};
-use ringlane_disk::Host;
 use ringlane_disk::load::LogReplay;
+use ringlane_disk::{Host, snapshot};
 use ringlane_settings::{LiveSettings, Settings};
 
 use crate::host::{Paths, Server};
@@ -176,6 +176,7 @@ impl Persistence {
         loop {
             let (has_more, live) = (self.take_items(), self.server.settings.live());
             self.server.disk().disk_queue.set_memory(live.maxmemory);
+            self.end_snapshot();
             self.tend(&live);
             self.measure_free_space(&live);
             let orders = self.give_orders(&live);
@@ -257,11 +258,12 @@ impl Persistence {
         match end {
             CopyEnd::Lost => return self.copy = None,
             CopyEnd::Stalled => {
-                self.saving.note_stalled(&self.server);
+                self.saving.fail(snapshot::stalled_error(), &self.server);
                 return self.copy = None;
             }
             CopyEnd::Shards(shards) => self.saving.freeze(shards),
-            CopyEnd::Whole if is_last && !is_for_journal => self.saving.freeze(ShardSet::ALL),
+            // `end_snapshot` chooses the instant.
+            CopyEnd::Whole if is_last && !is_for_journal => return,
             CopyEnd::Whole | CopyEnd::Nothing => {}
         }
         if is_last {
@@ -271,6 +273,32 @@ impl Persistence {
             } else {
                 self.saving.note_copied(id, &self.server);
             }
+        }
+    }
+
+    fn ending_snapshot(&self) -> Option<u64> {
+        self.copy.as_ref().filter(|copy| copy.missing == 0).map(|copy| copy.order.id)
+    }
+
+    /// Ends the first pass of a snapshot once it has all writes that began before `Orders::ending_snapshot`.
+    fn end_snapshot(&mut self) {
+        let Some(copy) = self.ending_snapshot() else { return };
+        let positions: Option<Vec<Position>> = {
+            let settled = &mut self.server.disk().status().settled;
+            settled.retain(|it| it.copy == copy);
+            settled.iter().map(|it| it.position).collect()
+        };
+        let Some(positions) = positions else {
+            self.copy = None;
+            let error = std::io::Error::other("a script or command has not ended");
+            return self.saving.fail(error, &self.server);
+        };
+        if positions.iter().filter(|it| self.position.covers(**it)).count()
+            == self.server.node.lanes()
+        {
+            self.copy = None;
+            self.saving.freeze(ShardSet::ALL);
+            self.saving.note_copied(copy, &self.server);
         }
     }
 
@@ -322,6 +350,7 @@ impl Persistence {
                 && status.saves.consecutive_failures > 0,
             counts_changes: saves || self.journaling.is_stale(),
             saved: self.saving.saved_copy(),
+            ending_snapshot: self.ending_snapshot(),
         };
         if std::mem::replace(&mut status.orders, orders) != orders {
             node.disk().raise_version();

@@ -106,7 +106,7 @@ impl Tracking {
         // A script may read any key that it names.
         let reads = spec.access == Access::Read || spec.group == Group::Scripting;
         let remember = wanted && reads;
-        Mark { connection, remember, noloop: self.noloop }
+        Mark { connection, remember, noloop: self.noloop, number: None }
     }
 
     /// Returns the part of an invalidation that concerns this client, which is the connection `me`. The client may have

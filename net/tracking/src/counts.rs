@@ -17,7 +17,12 @@ impl TrackingCounts {
         self.clients.load(Ordering::Acquire) > 0
     }
 
-    /// The number of such clients, for a running script to read.
+    /// Whether any invalidations take a detour through the lane of a client that redirects them.
+    pub fn has_redirects(&self) -> bool {
+        self.redirects.load(Ordering::Acquire) > 0
+    }
+
+    /// The number of tracking clients, for a running script to read.
     pub fn clients(&self) -> Arc<AtomicUsize> {
         Arc::clone(&self.clients)
     }

@@ -22,6 +22,7 @@
 //! | `queue.rs` | this lane's tracking clients, and the invalidations that wait for them |
 //! | `peers.rs` | what is shared with the lanes of other nodes |
 //! | `client.rs` | the tracking state of one connection, and the pushes that it gets |
+//! | `unsent.rs` | the place of those pushes among the connection's unsent replies |
 //! | `counts.rs` | the number of tracking clients on all lanes |
 //! | `options.rs` | the parser for `CLIENT TRACKING` |
 //!
@@ -36,6 +37,7 @@ mod prefixes;
 mod queue;
 mod state;
 mod table;
+mod unsent;
 
 pub use client::{Push, Redirect, Tracking, encode_invalidation};
 pub use counts::TrackingCounts;
@@ -43,3 +45,4 @@ pub use options::Options;
 pub use queue::{INVALIDATIONS_PER_SLICE, Invalidation, Output};
 pub use state::{KeyWatch, Trackings};
 pub use table::{KEYS_PER_SLICE, Tracker};
+pub use unsent::Unsent;

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::mem::take;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::flow::Flow;
 use ringlane_message::mailer::Mailer;
-use ringlane_message::notes::{Changed, Invalid, Note, Sweep, Writer};
+use ringlane_message::notes::{Changed, Invalid, Note, Reader, Sweep, Writer};
 use ringlane_message::relays::Relays;
 use smallvec::SmallVec;
 
@@ -17,7 +16,7 @@ use crate::counts::TrackingCounts;
 use crate::queue::{INVALIDATIONS_MAX, Queue};
 
 /// The connections that have read a key, by lane.
-pub type Readers = SmallVec<[(LaneId, Vec<ConnectionId>); 4]>;
+pub type Readers = SmallVec<[(LaneId, Vec<Reader>); 4]>;
 
 /// The invalidations that have not been sent yet, by the lane of their clients.
 pub struct Outgoing {
@@ -46,13 +45,13 @@ impl Outgoing {
     }
 
     /// Adds a key for the clients that have read it. Returns false if there are too many keys.
-    pub fn add_read(&mut self, key: &[u8], readers: Readers) -> bool {
+    pub fn add_read(&mut self, key: &[u8], readers: Readers, writer: Writer) -> bool {
         if self.read.len() >= INVALIDATIONS_MAX {
             return false;
         }
         let key = Bytes::copy_from_slice(key);
         for (lane, by) in readers {
-            self.read.push((lane, Invalid::Read { key: key.clone(), by }));
+            self.read.push((lane, Invalid::Read { key: key.clone(), by, writer }));
         }
         true
     }
@@ -116,7 +115,7 @@ impl Outgoing {
         let lanes = self.lanes;
         // If clients use REDIRECT, the lane may have to pass invalidations on to a third lane. Push barriers must wait for it.
         let cover_redirects = |lane: LaneId, mailer: &mut Mailer| {
-            if lane.index() < lanes && counts.redirects.load(Ordering::Acquire) > 0 {
+            if lane.index() < lanes && counts.has_redirects() {
                 mailer.post_relay(lane, relays);
             }
         };
@@ -172,6 +171,8 @@ impl Outgoing {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use ringlane_message::flow::IN_TRANSIT_BYTES_MAX;
     use ringlane_message::testing::{bytes, id, notes};
     use smallvec::smallvec;
@@ -208,7 +209,7 @@ mod tests {
         let (mut outgoing, counts) = (Outgoing::new(LaneId(0), 2), TrackingCounts::default());
         counts.redirects.store(1, Ordering::Release);
         for key in [b"a", b"b"] {
-            assert!(outgoing.add_read(key, smallvec![(OTHER, vec![id(1)])]));
+            assert!(outgoing.add_read(key, smallvec![(OTHER, vec![id(1).into()])], None));
         }
         let sent = send(&mut outgoing, IN_TRANSIT_BYTES_MAX.get() + 1, &counts);
         assert!(matches!(sent[..], [Note::InvalidateAll(None), Note::Relay(_)]));

@@ -7,7 +7,7 @@ use indexmap::{IndexMap, IndexSet};
 use ringlane_base::LaneId;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::backlog::{Backlog, End};
-use ringlane_message::notes::{Changed, Invalid, Sweep};
+use ringlane_message::notes::{Changed, Invalid, Reader, Sweep};
 use ringlane_message::relays::Relay;
 
 /// The most invalidations that one turn sends, or that wait in one queue. Any more are replaced by a single flush.
@@ -28,7 +28,7 @@ pub enum Invalidation {
 /// The next thing that the lane must do for the queue.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Output {
-    Invalidate(ConnectionId, Invalidation),
+    Invalidate(Reader, Invalidation),
     /// Invalidations of this many bytes from this lane have been written and can be acknowledged.
     Written(LaneId, usize),
     /// Everything before this relay has been written or passed on.
@@ -36,7 +36,7 @@ pub enum Output {
 }
 
 enum Entry {
-    Invalidate(Vec<ConnectionId>, Invalidation),
+    Invalidate(Vec<Reader>, Invalidation),
     Written(LaneId, usize),
     Relayed(Relay),
 }
@@ -90,8 +90,8 @@ impl Queue {
             return self.push_all(None);
         }
         match invalid {
-            Invalid::Read { key, by } => {
-                let keys = Rc::new([Changed { key, writer: None, database: None }]);
+            Invalid::Read { key, by, writer } => {
+                let keys = Rc::new([Changed { key, writer, database: None }]);
                 self.entries.push(Entry::Invalidate(by, Invalidation::Read(keys)));
             }
             Invalid::Changed(keys) => {
@@ -99,7 +99,7 @@ impl Queue {
                     let matching = keys.iter().filter(|changed| changed.key.starts_with(prefix));
                     let keys: Rc<[Changed]> = matching.cloned().collect();
                     if !keys.is_empty() {
-                        let to = ids.iter().copied().collect();
+                        let to = ids.iter().copied().map(Reader::from).collect();
                         self.entries.push(Entry::Invalidate(to, Invalidation::Prefixed(keys)));
                     }
                 }
@@ -111,8 +111,10 @@ impl Queue {
     /// sweep: clients skip that, and would never learn of the changes since.
     pub fn push_all(&mut self, sweep: Option<Sweep>) {
         let sweep = sweep.filter(|_| self.entries.len() < INVALIDATIONS_MAX);
-        let flush =
-            Entry::Invalidate(self.clients.iter().copied().collect(), Invalidation::All(sweep));
+        let flush = Entry::Invalidate(
+            self.clients.iter().copied().map(Reader::from).collect(),
+            Invalidation::All(sweep),
+        );
         if sweep.is_some() && sweep <= self.swept {
             self.entries.push(flush);
             return;
@@ -188,7 +190,11 @@ mod tests {
     use super::*;
 
     fn read(by: &[u32]) -> Invalid {
-        Invalid::Read { key: bytes("k"), by: by.iter().copied().map(id).collect() }
+        Invalid::Read {
+            key: bytes("k"),
+            by: by.iter().copied().map(id).map(Reader::from).collect(),
+            writer: None,
+        }
     }
 
     fn drain(queue: &mut Queue, mut budget: usize) -> Vec<Output> {
@@ -217,7 +223,7 @@ mod tests {
         let changed = |key| Changed { key: bytes(key), writer: None, database: None };
         queue.push(Invalid::Changed(vec![changed("a1"), changed("b1")]));
         let expected = Invalidation::Prefixed(Rc::new([changed("a1")]));
-        assert_eq!(drain(&mut queue, 9), [Output::Invalidate(id(1), expected)]);
+        assert_eq!(drain(&mut queue, 9), [Output::Invalidate(id(1).into(), expected)]);
     }
 
     #[test]
@@ -237,7 +243,7 @@ mod tests {
         queue.add_client(id(1), &[]);
         queue.receive(LaneId(1), read(&[1]));
         (1..INVALIDATIONS_MAX).for_each(|_| queue.push(read(&[1])));
-        let flush = Output::Invalidate(id(1), Invalidation::All(None));
+        let flush = Output::Invalidate(id(1).into(), Invalidation::All(None));
         assert_eq!(drain(&mut queue, 9), [flush, Output::Written(LaneId(1), read(&[1]).cost())]);
     }
 }

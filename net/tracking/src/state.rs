@@ -9,7 +9,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_message::backlog::End;
 use ringlane_message::flow::Flow;
 use ringlane_message::mailer::Mailer;
-use ringlane_message::notes::{Invalid, Note, Sweep, Writer};
+use ringlane_message::notes::{Invalid, Note, Reader, Sweep, Writer};
 use ringlane_message::relays::Relays;
 use ringlane_store::Key;
 
@@ -355,6 +355,11 @@ impl Trackings {
         }
     }
 
+    /// Whether a change of this key would invalidate it for any client.
+    pub fn is_tracked(&self, key: &Key<'_>) -> bool {
+        self.table.contains(key) || self.prefixes.lanes_of(key.bytes).next().is_some()
+    }
+
     pub fn databases_changed(&mut self) {
         self.invalidate_all(self.origin.sweep);
     }
@@ -457,12 +462,13 @@ impl Trackings {
                 }
                 continue;
             }
+            let reader = Reader { connection: tracker.connection, last_read: tracker.last_read };
             match readers.iter_mut().find(|(lane, _)| *lane == tracker.lane) {
-                Some((_, ids)) => ids.push(tracker.connection),
-                None => readers.push((tracker.lane, vec![tracker.connection])),
+                Some((_, ids)) => ids.push(reader),
+                None => readers.push((tracker.lane, vec![reader])),
             }
         }
-        if !readers.is_empty() && !self.outgoing.add_read(key.bytes, readers) {
+        if !readers.is_empty() && !self.outgoing.add_read(key.bytes, readers, writer) {
             self.invalidate_all(None);
         }
     }
@@ -478,6 +484,7 @@ mod tests {
     use super::*;
 
     const READER: Tracker = Tracker {
+        last_read: None,
         lane: LaneId(1),
         connection: ConnectionId { index: 1, generation: 1 },
         noloop: true,
@@ -535,7 +542,7 @@ mod tests {
         trackings.key_changed(&key(b"a"), &mut watched);
         let sent = sent(&mut trackings);
         assert!(
-            matches!(&sent[..], [Note::Invalidate(Invalid::Read { by, .. })] if *by == [id(1)])
+            matches!(&sent[..], [Note::Invalidate(Invalid::Read { by, .. })] if *by == [id(1).into()])
         );
         assert!(watched.keys.is_empty());
     }

@@ -3,9 +3,11 @@
 //! at most one segment, and cleared keys are freed in slices, so no number of keys can stall the lane.
 
 use std::collections::HashSet;
+use std::hash::{Hash, Hasher};
 
 use ringlane_base::LaneId;
 use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::CommandNumber;
 use ringlane_store::types::Segmented;
 use ringlane_store::{Key, OwnedKey};
 use smallvec::SmallVec;
@@ -16,12 +18,26 @@ const FEW_MAX: usize = 16;
 pub const KEYS_PER_SLICE: u32 = 256;
 
 /// A connection that has read a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Eq)]
 pub struct Tracker {
     pub lane: LaneId,
     pub connection: ConnectionId,
     /// The connection does not want invalidations for its own changes.
     pub noloop: bool,
+    /// Comparisons ignore this, so that a later read replaces an earlier one.
+    pub last_read: CommandNumber,
+}
+
+impl PartialEq for Tracker {
+    fn eq(&self, other: &Self) -> bool {
+        (self.lane, self.connection, self.noloop) == (other.lane, other.connection, other.noloop)
+    }
+}
+
+impl Hash for Tracker {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (self.lane, self.connection).hash(hasher);
+    }
 }
 
 #[derive(Debug)]
@@ -32,8 +48,13 @@ enum Trackers {
 
 impl Trackers {
     fn add(&mut self, tracker: Tracker) -> bool {
+        if let Self::Few(few) = self
+            && let Some(known) = few.iter_mut().find(|it| **it == tracker)
+        {
+            *known = tracker;
+            return false;
+        }
         match self {
-            Self::Few(few) if few.contains(&tracker) => false,
             Self::Few(few) if few.len() < FEW_MAX => {
                 few.push(tracker);
                 true
@@ -42,7 +63,7 @@ impl Trackers {
                 *self = Self::Many(few.drain(..).chain([tracker]).collect());
                 true
             }
-            Self::Many(many) => many.insert(tracker),
+            Self::Many(many) => many.replace(tracker).is_none(),
         }
     }
 
@@ -115,6 +136,10 @@ pub struct Table {
 }
 
 impl Table {
+    pub fn contains(&self, key: &Key<'_>) -> bool {
+        !self.keys.is_empty() && self.keys.find(key.hash.0, |entry| entry.is_of(key)).is_some()
+    }
+
     pub fn add(&mut self, key: &Key<'_>, tracker: Tracker) {
         let make = || Entry { key: (*key).into(), trackers: Trackers::Few(SmallVec::new()) };
         let (entry, _) =
@@ -248,7 +273,7 @@ mod tests {
 
     fn tracker(index: u32) -> Tracker {
         let connection = ConnectionId { index, generation: 1 };
-        Tracker { lane: LaneId(0), connection, noloop: false }
+        Tracker { lane: LaneId(0), connection, noloop: false, last_read: None }
     }
 
     #[test]

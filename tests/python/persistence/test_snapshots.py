@@ -1,8 +1,11 @@
 """Tests when RDB files are saved and loaded, that they are consistent, and that Redis and Valkey can share them."""
 
+import itertools
 import shutil
 import subprocess
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -215,3 +218,31 @@ def test_a_snapshot_under_load_is_one_instant(instance, tmp_path, io):
     for backup, acknowledged in saved.items():
         with backup:
             ledger.check(backup.start(io=io), acknowledged)
+
+
+def test_a_snapshot_holds_a_prefix_of_every_pipeline(instance):
+    client, keys, done = instance.start(lanes=8), [f"step{n}" for n in range(8)], threading.Event()
+    snapshot = instance.directory / "dump.rdb"
+
+    def write():
+        pipeline = instance.connect().pipeline(transaction=False)
+        while not done.is_set():
+            for _ in range(4):
+                for version, key in itertools.product((1, 2), keys):
+                    pipeline.set(key, version)
+                pipeline.delete(*keys)
+            pipeline.execute()
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            snapshots = [client.save() and snapshot.read_bytes() for _ in range(16)]
+        finally:
+            done.set()
+        writer.result()
+    for saved in snapshots:
+        instance.stop()
+        snapshot.write_bytes(saved)
+        versions = [int(it or 0) for it in instance.start(lanes=1).mget(keys)]
+        assert versions == sorted(versions, reverse=True)
+        assert versions[0] - versions[-1] <= 1

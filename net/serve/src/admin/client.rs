@@ -1,12 +1,10 @@
 //! This module implements CLIENT, which configures, lists, kills and pauses connections.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 use ringlane_base::{Millis, number};
 use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_message::ask::{Answer, Answers, Question, Settling};
 use ringlane_message::waits::Unblock;
 use ringlane_session::ReplyMode;
 use ringlane_session::client_filter::{Asking, Filter, Kind};
@@ -16,8 +14,10 @@ use ringlane_settings::LiveSettings;
 use crate::admin::{consistency, reads};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::description::{flags, line, write_line};
+use crate::clients::settling::{self, Progress, Purpose, may_be_writing};
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok, ok, session, sum};
 use crate::lane::state::LaneState;
+use crate::shared::pause::PauseMode;
 use crate::tracking::commands as tracking;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
@@ -44,8 +44,8 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
     ("tracking", tracking::tracking),
     ("trackinginfo", tracking::info),
     ("unpause", |state, _, _| {
-        state.shared.pause_until_ms.store(0, Ordering::Release);
-        Ok(Step::Ask(Question::Refresh, finish_ok))
+        state.shared.pause.lift();
+        Ok(Step::Ask(Question::Later(Box::new(Question::Pause(None))), finish_ok))
     }),
 ];
 
@@ -54,6 +54,14 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
 const NAME_BYTES_MAX: usize = 1024;
 /// Connections that a slice looks at before other requests have their turn: some 0.1 ms.
 pub const CONNECTIONS_PER_SLICE: usize = 256;
+/// The longest time for which CLIENT PAUSE and CLIENT KILL wait for earlier commands. Redis answers BUSY after as long.
+pub const SETTLING_MS_MAX: u64 = 5000;
+const PAUSED_BUT_BUSY: CommandError = CommandError::Fixed(
+    "BUSY Clients are paused, but a command that began earlier is still running and may write.",
+);
+const KILLED_BUT_BUSY: CommandError = CommandError::Fixed(
+    "BUSY The clients are disconnected, but one of their commands is still running and may write.",
+);
 pub const NAME_REFUSED: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
@@ -81,16 +89,59 @@ pub fn lines(state: &LaneState, filter: &Filter, from: usize) -> Answer {
 pub fn kill_matching(state: &mut LaneState, filter: &Filter, from: usize) -> Answer {
     let (now, places) = (state.store.now().steady, state.clients.connections.places());
     let until = places.min(from + CONNECTIONS_PER_SLICE);
-    let mut count = 0;
+    let (mut count, mut has_busy) = (0, false);
     for index in from..until {
         let Some(connection) = meant(state, filter, index, now) else { continue };
         count += 1;
-        if connection.session.id != filter.asking {
-            state.close(connection.id);
+        let id = connection.id;
+        if connection.session.id == filter.asking {
+            continue;
+        }
+        if may_be_writing(connection, Purpose::Kill) {
+            let connection = state.clients.connections.running(id);
+            (connection.is_killed, connection.session.active_ms) = (true, now.0);
+            state.drain(id);
+            has_busy = true;
+        } else {
+            state.close(id);
         }
     }
-    let rest = || Box::new(Question::KillClients(filter.clone(), until));
-    Answer::Killed { count, rest: (until < places).then(rest) }
+    let rest = if until < places {
+        Some(Question::KillClients(filter.clone(), until))
+    } else {
+        // An earlier slice may have left a connection too.
+        (has_busy || from > 0)
+            .then(|| Question::CloseKilled(Settling::until(now.plus(SETTLING_MS_MAX))))
+    };
+    Answer::Killed { count, rest: rest.map(Box::new) }
+}
+
+pub fn close_killed(state: &mut LaneState, settling: Settling) -> Answer {
+    settle(state, settling, Purpose::Kill, Question::CloseKilled)
+}
+
+pub fn apply_pause(state: &mut LaneState, settling: Option<Settling>) -> Answer {
+    crate::execute::pause::refresh(state);
+    settling.map_or(Answer::Done, |it| {
+        settle(state, it, Purpose::Pause, |it| Question::Pause(Some(it)))
+    })
+}
+
+fn settle(
+    state: &mut LaneState,
+    mut settling: Settling,
+    purpose: Purpose,
+    again: fn(Settling) -> Question,
+) -> Answer {
+    match settling::advance(state, &mut settling, purpose) {
+        Progress::More | Progress::Waits => Answer::AskAgain(Box::new(again(settling))),
+        Progress::Done if settling.has_timed_out => Answer::Busy,
+        Progress::Done => Answer::Count(0),
+    }
+}
+
+fn is_busy(answers: &Answers<'_>) -> bool {
+    answers.by_lane.iter().any(|it| matches!(it, Answer::Busy))
 }
 
 /// The connection at a place of this lane's table, if it matches.
@@ -210,7 +261,9 @@ fn kill(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
 
 fn finish_kill_one(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     end_myself_if_meant(state, &answers);
-    if sum(answers.by_lane) == 0 {
+    if is_busy(&answers) {
+        reply.error(&KILLED_BUT_BUSY);
+    } else if sum(answers.by_lane) == 0 {
         reply.error(&CommandError::Fixed("ERR No such client"));
     } else {
         reply.simple("OK");
@@ -219,7 +272,11 @@ fn finish_kill_one(state: &mut LaneState, answers: Answers<'_>, reply: &mut Resp
 
 fn finish_kill(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     end_myself_if_meant(state, &answers);
-    reply.integer(sum(answers.by_lane) as i64);
+    if is_busy(&answers) {
+        reply.error(&KILLED_BUT_BUSY);
+    } else {
+        reply.integer(sum(answers.by_lane) as i64);
+    }
 }
 
 /// Closes the client that has killed itself, after its reply.
@@ -235,34 +292,35 @@ fn end_myself_if_meant(state: &mut LaneState, answers: &Answers<'_>) {
     }
 }
 
-/// `CLIENT PAUSE timeout [WRITE|ALL]`. While another pause lasts the longer time and the wider
-/// kind win. Answered once every lane holds its clients back.
+/// `CLIENT PAUSE timeout [WRITE|ALL]`. It is answered, and its timeout begins, once every lane holds its clients back
+/// and their earlier writes are finished.
 fn pause(state: &mut LaneState, _: ConnectionId, args: Args<'_>) -> Served {
-    let milliseconds = match number::parse_integer(&args[2]) {
-        Some(milliseconds @ 0..) => milliseconds as u64,
-        Some(_) => return Err(CommandError::Fixed("ERR timeout is negative")),
-        None => {
-            return Err(CommandError::Fixed("ERR timeout is not an integer or out of range"));
-        }
-    };
-    let writes_only = match args.from(3) {
-        [] => false,
-        [mode] if parse::is(mode, "all") => false,
-        [mode] if parse::is(mode, "write") => true,
+    pause_timeout_ms(&args[2])?;
+    let mode = match args.from(3) {
+        [] => PauseMode::All,
+        [mode] if parse::is(mode, "all") => PauseMode::All,
+        [mode] if parse::is(mode, "write") => PauseMode::Writes,
         [_] => {
             return Err(CommandError::Fixed("ERR CLIENT PAUSE mode must be WRITE or ALL"));
         }
         _ => return Err(CommandError::Syntax),
     };
     let now = state.store.now().steady;
-    let shared = &state.shared;
-    let until = shared.pause_until_ms.load(Ordering::Acquire);
-    let lasts = until > now.0;
-    let narrower = !lasts || shared.pause_writes_only.load(Ordering::Acquire);
-    shared.pause_writes_only.store(writes_only && narrower, Ordering::Release);
-    let wanted = now.plus(milliseconds).0;
-    shared.pause_until_ms.store(if lasts { until.max(wanted) } else { wanted }, Ordering::Release);
-    Ok(Step::Ask(Question::Refresh, finish_ok))
+    state.shared.pause.begin(mode, now);
+    let question = Question::Pause(Some(Settling::until(now.plus(SETTLING_MS_MAX))));
+    Ok(Step::Ask(Question::Later(Box::new(question)), |state, answers, reply| {
+        let timeout_ms = pause_timeout_ms(&answers.args[2]).expect("it was read before");
+        state.shared.pause.set_end(state.store.now().steady.plus(timeout_ms));
+        if is_busy(&answers) { reply.error(&PAUSED_BUT_BUSY) } else { reply.simple("OK") }
+    }))
+}
+
+fn pause_timeout_ms(word: &[u8]) -> Result<u64, CommandError> {
+    match number::parse_integer(word) {
+        Some(milliseconds @ 0..) => Ok(milliseconds as u64),
+        Some(_) => Err(CommandError::Fixed("ERR timeout is negative")),
+        None => Err(CommandError::Fixed("ERR timeout is not an integer or out of range")),
+    }
 }
 
 /// `CLIENT REPLY ON|OFF|SKIP`.

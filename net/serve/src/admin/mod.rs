@@ -137,6 +137,9 @@ impl LaneState {
             }
             Question::Clients(filter, from) => client::lines(self, filter, *from),
             Question::KillClients(filter, from) => client::kill_matching(self, filter, *from),
+            Question::CloseKilled(settling) => client::close_killed(self, *settling),
+            Question::Pause(settling) => client::apply_pause(self, *settling),
+            Question::Later(question) => Answer::AskAgain(question.clone()),
             Question::Unblock(client, how) => {
                 Answer::Count(u64::from(self.unblock_client(*client, *how)))
             }
@@ -162,7 +165,6 @@ impl LaneState {
             }
             Question::Refresh => {
                 self.refresh_settings();
-                self.clients.refresh_pause(&self.store, &self.shared);
                 Answer::Done
             }
             Question::ReviewClients => {

@@ -5,7 +5,7 @@ use std::os::fd::{AsRawFd, RawFd};
 
 use ringlane_base::Millis;
 use ringlane_cluster_copies::Level;
-use ringlane_command::{CommandSpec, Flags, Run};
+use ringlane_command::{CommandSpec, Flags, Run, table};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::listeners::PortKind;
@@ -13,6 +13,7 @@ use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::{ConnectionId, GENERATION_MASK, RECEIVE_BUFFER_BYTES};
 use ringlane_io::socket::{Socket, Tls};
 use ringlane_message::lane_message::Migrant;
+use ringlane_metrics::names::command_name;
 use ringlane_pubsub::Subscriptions;
 use ringlane_session::{DataUse, Session};
 use ringlane_tracking::Tracking;
@@ -93,6 +94,8 @@ pub struct Connection {
     pub socket: Option<Socket>,
     /// The client has sent SHUTDOWN, and its socket stays open until the data is on disk.
     pub awaits_last_save: bool,
+    /// CLIENT KILL closes the connection once the commands that it has begun are finished.
+    pub is_killed: bool,
     pub caller: Option<flume::Sender<ReplyBuffer>>,
     pub session: Session,
     /// Commands queued since MULTI, until EXEC, DISCARD or RESET.
@@ -168,6 +171,7 @@ impl Connection {
             id,
             socket,
             awaits_last_save: false,
+            is_killed: false,
             caller: None,
             session,
             transaction: None,
@@ -237,6 +241,10 @@ impl Connection {
             Some(_) | None => return None,
         };
         Some(writes && level == Level::Quorum)
+    }
+
+    pub fn last_command(&self) -> Option<&'static CommandSpec> {
+        self.session.last_command.and_then(|id| table::find(command_name(id).as_bytes()))
     }
 
     /// Whether a command is queued until EXEC.
@@ -532,7 +540,6 @@ impl Connection {
         const INPUT_BYTES_MAX: usize = 1 << 20;
         self.phase == Phase::Open
             && self.blocked.is_none()
-            && !self.parked.has(Reason::Pause)
             && self.session.speaks_for.is_none()
             && !self.input.ended
             && self.input.len() <= INPUT_BYTES_MAX

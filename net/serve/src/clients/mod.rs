@@ -9,4 +9,5 @@ pub mod parked;
 pub mod replies;
 pub mod role_check;
 pub mod role_port;
+pub mod settling;
 pub mod upstream;

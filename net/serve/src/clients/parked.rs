@@ -55,6 +55,8 @@ pub enum Reason {
     /// Its next command is a read whose replica is not fresh enough. `nodes/adapter/replication.rs` unparks it, at the
     /// latest at `FreshnessWait::deadline`.
     FreshReplica,
+    /// CLIENT PAUSE holds its next command. `execute/pause.rs` unparks it, at the latest after the timeout of the pause.
+    Pause,
     /// It is not read, because commands that are still arriving have used up their share of `maxmemory`.
     /// `memory/intake.rs` then reads one connection at a time, for at most `TURN_MS_MAX` each.
     Intake,
@@ -65,11 +67,6 @@ pub enum Reason {
     // The connection's own commands end the following reasons, so they need neither a queue nor a deadline.
     /// A command is under way that later ones must not overtake, such as BLPOP or one over several lanes.
     Command,
-    /// The command that has set `Command` runs on a helper thread, so `Command` stays set when a CLIENT PAUSE ends.
-    Helper,
-    /// A command has been taken from the input and is held back by CLIENT PAUSE (`execute/pause.rs`). `Command` is set
-    /// too.
-    Pause,
     /// Its next command could overtake requests that have not been answered. The last of their replies unparks it.
     Replies,
     /// It is not read, because much of its input has not run yet.
@@ -89,6 +86,7 @@ impl Reasons {
         Reason::Lag,
         Reason::Messages,
         Reason::Primary,
+        Reason::Pause,
         Reason::FreshReplica,
         Reason::Command,
         Reason::Replies,
@@ -99,6 +97,7 @@ impl Reasons {
         Reason::Lag,
         Reason::Messages,
         Reason::Primary,
+        Reason::Pause,
         Reason::Intake,
         Reason::Command,
     ]);
@@ -134,14 +133,11 @@ impl Reasons {
         self.0 & Self::SUSPEND_TIMEOUT.0 != 0
     }
 
-    /// Adds a reason that needs no queue. `Helper` and `Pause` add `Command` too.
+    /// Adds a reason that needs no queue.
     #[inline]
     pub fn add(&mut self, reason: Reason) {
         debug_assert!(reason as usize >= QUEUES, "only `Parked::park` adds {reason:?}");
         self.0 |= bit(reason);
-        if matches!(reason, Reason::Helper | Reason::Pause) {
-            self.0 |= bit(Reason::Command);
-        }
     }
 
     #[inline]
@@ -152,17 +148,6 @@ impl Reasons {
     #[inline]
     pub fn set(&mut self, reason: Reason, holds: bool) {
         if holds { self.add(reason) } else { self.remove(reason) }
-    }
-
-    /// Clears `Command`, unless CLIENT PAUSE still holds back commands, which must run before those in the input.
-    #[inline]
-    pub fn end_command(&mut self) {
-        self.set(Reason::Command, self.has(Reason::Pause));
-    }
-
-    pub fn end_pause(&mut self) {
-        self.remove(Reason::Pause);
-        self.set(Reason::Command, self.has(Reason::Helper));
     }
 }
 
@@ -181,6 +166,7 @@ pub enum Wait {
     Messages(RoomWait),
     Primary(PrimaryWait),
     FreshReplica(FreshnessWait),
+    Pause,
     Intake,
     MemoryCredit,
 }
@@ -194,6 +180,7 @@ impl Wait {
             Self::Messages(_) => Reason::Messages,
             Self::Primary(_) => Reason::Primary,
             Self::FreshReplica(_) => Reason::FreshReplica,
+            Self::Pause => Reason::Pause,
             Self::Intake => Reason::Intake,
             Self::MemoryCredit => Reason::MemoryCredit,
         }
@@ -204,8 +191,6 @@ impl Wait {
 pub struct PrimaryWait {
     /// The start of the wait. The deadline is computed from it at each check, because the time limit can change.
     pub since: Millis,
-    /// CLIENT PAUSE has taken the command out of the input, and it is among the commands that are held back.
-    pub was_paused: bool,
     /// There has been no reachable primary at some time during the wait.
     pub has_stalled: bool,
     /// Set if the command waits for data that this starting node lacks, and not for a primary. It is then not relayed.

@@ -4,7 +4,9 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
+use ringlane_message::exec_options::CommandNumber;
 use ringlane_session::DataUse;
+use ringlane_tracking::Unsent;
 
 /// An entry in the queue of replies that could not be written to the output at once. Such an entry is called a place.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +20,8 @@ enum LateReply {
     /// The header, in `held`, of an array whose elements are written one by one. It is released together with the given
     /// number of following places, so that no push can separate them.
     GroupHead(Stretch, usize),
+    /// The end of a reply that invalidations may have to follow.
+    Boundary,
 }
 
 /// Replies that have not been handed to the kernel.
@@ -49,6 +53,9 @@ pub struct Replies {
     pub muted: bool,
     /// One of the outstanding replies is expected to take long.
     pub late: bool,
+    /// Set while invalidations are ordered with the other output, and the length of those that wait there.
+    unsent: Option<Box<Unsent>>,
+    invalidation_bytes: usize,
 }
 
 impl Default for Replies {
@@ -67,6 +74,8 @@ impl Default for Replies {
             newest: ReplyBuffer::default().mark(),
             muted: false,
             late: false,
+            unsent: None,
+            invalidation_bytes: 0,
         }
     }
 }
@@ -140,6 +149,23 @@ impl Replies {
         self.behind_group.as_mut().unwrap_or(&mut self.places).push_back(place);
     }
 
+    /// Releases the pushes that have waited for the replies before a blocked command, once those are complete.
+    pub fn release_pushes(&mut self, blocked: u32) {
+        if blocked == self.first_place {
+            self.places.retain(|place| {
+                let LateReply::Held(stretch) = place else { return true };
+                self.output.append(&self.held, *stretch);
+                false
+            });
+        }
+    }
+
+    /// Whether there is anything to send.
+    #[inline]
+    pub fn has_output(&self) -> bool {
+        !self.output.is_empty() || self.unsent.as_ref().is_some_and(|it| it.is_due())
+    }
+
     /// Returns the length of the newest reply, or 0 while it is outstanding.
     pub fn newest_len(&self) -> usize {
         match self.places.back() {
@@ -147,7 +173,7 @@ impl Replies {
             Some(LateReply::Held(stretch) | LateReply::GroupHead(stretch, _)) => {
                 self.held.len_of(*stretch)
             }
-            Some(LateReply::Waiting | LateReply::Muted) => 0,
+            Some(LateReply::Waiting | LateReply::Muted | LateReply::Boundary) => 0,
         }
     }
 
@@ -156,6 +182,26 @@ impl Replies {
     pub fn is_owed(&self, sequence: u32) -> bool {
         let place = self.places.get(sequence.wrapping_sub(self.first_place) as usize);
         matches!(place, Some(LateReply::Waiting | LateReply::Muted))
+    }
+
+    /// Whether no reply or message is queued behind this outstanding one.
+    pub fn is_last(&self, sequence: u32) -> bool {
+        let later = sequence.wrapping_sub(self.first_place) as usize + 1;
+        self.places.range(later..).all(|it| matches!(it, LateReply::Boundary))
+    }
+
+    /// Whether a reply before the place `sequence` has yet to come.
+    pub fn is_owed_before(&self, sequence: u32) -> bool {
+        (sequence.wrapping_sub(self.first_place) as i32) > 0
+    }
+
+    /// Returns the number of outstanding replies, without those of reads that wait for leases. Once a transaction writes
+    /// its reply, only its commands about the server are left, and they do not count either.
+    pub fn commands_in_progress(&self) -> usize {
+        if self.is_in_group() || matches!(self.places.front(), Some(LateReply::GroupHead(..))) {
+            return 0;
+        }
+        self.owed as usize - self.awaiting_leases.len()
     }
 
     /// The sequence number of the first reply that has yet to come.
@@ -200,7 +246,7 @@ impl Replies {
         let wanted = match self.places.get(index) {
             Some(LateReply::Waiting) => true,
             Some(LateReply::Muted) => false,
-            Some(LateReply::Held(_) | LateReply::GroupHead(..)) | None => {
+            Some(LateReply::Held(_) | LateReply::GroupHead(..) | LateReply::Boundary) | None => {
                 panic!("a reply came for a place that waits for none")
             }
         };
@@ -233,6 +279,10 @@ impl Replies {
                 LateReply::Held(stretch) => stretch,
                 LateReply::GroupHead(stretch, following) if self.are_held(following) => stretch,
                 LateReply::GroupHead(..) | LateReply::Waiting | LateReply::Muted => break,
+                LateReply::Boundary => {
+                    self.note_boundary();
+                    Stretch { from: Mark::default(), to: Mark::default() }
+                }
             };
             self.output.append(&self.held, stretch);
             self.places.pop_front();
@@ -269,7 +319,7 @@ impl Replies {
     /// Whether the `following` places after the first all have their replies.
     fn are_held(&self, following: usize) -> bool {
         self.places.range(1..=following).all(|place| match place {
-            LateReply::Held(_) | LateReply::GroupHead(..) => true,
+            LateReply::Held(_) | LateReply::GroupHead(..) | LateReply::Boundary => true,
             LateReply::Waiting | LateReply::Muted => false,
         })
     }
@@ -336,12 +386,12 @@ impl Replies {
 
     /// Bytes of the written output.
     pub fn len(&self) -> usize {
-        self.output.len() + self.held.len()
+        self.output.len() + self.held.len() + self.invalidation_bytes
     }
 
     /// True if no reply is written or owed.
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty() && self.output.is_empty()
+        self.places.is_empty() && !self.has_output()
     }
 
     /// The buffers that hold the replies.
@@ -352,6 +402,7 @@ impl Replies {
     /// Returns the memory usage of the queue of places, in bytes.
     pub fn place_bytes(&self) -> usize {
         self.places.capacity() * size_of::<LateReply>()
+            + self.unsent.as_ref().map_or(0, |it| it.memory_bytes())
     }
 
     /// Frees the empty buffers whose capacity exceeds `keep_bytes_max`.
@@ -361,6 +412,7 @@ impl Replies {
         }
         if self.places.is_empty() && self.place_bytes() > keep_bytes_max {
             self.places = VecDeque::new();
+            self.unsent.iter_mut().for_each(|it| it.shrink());
         }
     }
 
@@ -369,6 +421,58 @@ impl Replies {
         debug_assert!(self.is_empty(), "the client is owed something");
         self.output = ReplyBuffer::default();
         self.release_beyond(0);
+    }
+}
+
+/// The order of invalidations (`net/tracking/src/unsent.rs`).
+impl Replies {
+    #[inline]
+    pub fn orders_invalidations(&self) -> bool {
+        self.unsent.is_some()
+    }
+
+    /// Begins to order invalidations. None precedes the replies that are written or owed at the next `end_command`.
+    pub fn order_invalidations(&mut self) {
+        let unsent = self.unsent.get_or_insert_default();
+        let queued = std::mem::take(unsent.usage());
+        unsent.usage().is_floor = true;
+        unsent.begin_command();
+        *unsent.usage() = queued;
+    }
+
+    /// Stops ordering invalidations, unless some of them or their commands are left.
+    pub fn stop_ordering_invalidations(&mut self) {
+        self.unsent.take_if(|it| it.is_empty());
+    }
+
+    pub fn command_number(&self, is_queued: bool) -> CommandNumber {
+        self.unsent.as_ref()?.number(is_queued)
+    }
+
+    pub fn with_unsent(&mut self, change: impl FnOnce(&mut Unsent)) {
+        if let Some(unsent) = &mut self.unsent {
+            change(unsent);
+            self.invalidation_bytes = unsent.bytes();
+        }
+    }
+
+    /// Marks the end of the last command's reply. As in `push`, the reply of a `blocked` command is not awaited.
+    #[inline]
+    pub fn end_command(&mut self, blocked: Option<u32>) {
+        if !self.unsent.as_mut().is_some_and(|it| it.take_boundary()) {
+            return;
+        }
+        if self.places.is_empty() || (blocked == Some(self.first_place) && self.places.len() == 1) {
+            self.note_boundary();
+        } else {
+            self.behind_group.as_mut().unwrap_or(&mut self.places).push_back(LateReply::Boundary);
+        }
+    }
+
+    #[cold]
+    fn note_boundary(&mut self) {
+        let unsent = self.unsent.as_mut().expect("it is kept while it has commands");
+        unsent.note_boundary(self.output.mark());
     }
 }
 
@@ -382,7 +486,8 @@ pub enum SendState {
     Tried,
     /// The socket is full; a completion tells when the kernel has taken the bytes.
     Waiting,
-    /// The replies are held until the journal or the replicas have the changes that they report.
+    /// The replies are held until the journal or the replicas have the changes that they report, or until earlier
+    /// invalidations have arrived.
     Unconfirmed,
     /// The bytes wait for their turn to be encrypted.
     Queued,
@@ -410,7 +515,7 @@ impl PendingSend {
 
     /// Moves all output of `replies` into this send. Returns false if there is none or a send is in progress.
     pub fn load(&mut self, replies: &mut Replies) -> bool {
-        if self.send_state != SendState::Completed || replies.output.is_empty() {
+        if self.send_state != SendState::Completed || !replies.has_output() {
             return false;
         }
         std::mem::swap(&mut self.buffer, &mut replies.output);

@@ -190,10 +190,10 @@ impl RoleCheck {
     }
 
     /// Returns the wait with which to park a connection.
-    pub fn begin_wait(&mut self, was_paused: bool, missing: Option<Missing>, now: Millis) -> Wait {
+    pub fn begin_wait(&mut self, missing: Option<Missing>, now: Millis) -> Wait {
         let has_stalled = missing.is_some() || self.role.other_primary().is_none();
         self.has_new_waits |= !has_stalled;
-        Wait::Primary(PrimaryWait { since: now, was_paused, has_stalled, missing })
+        Wait::Primary(PrimaryWait { since: now, has_stalled, missing })
     }
 
     pub fn begin_review(&mut self) {

@@ -6,12 +6,14 @@ use flume::TryRecvError;
 use ringlane_base::Shard;
 use ringlane_command::{Reply, table};
 use ringlane_io::reply_buffer::ReplyBuffer;
-use ringlane_persistence::{DiskLine, Position, Promise, Stage};
+use ringlane_message::ask::Settling;
+use ringlane_persistence::{DiskLine, Position, Promise, Settled, Stage};
 use ringlane_resp::Version;
 use ringlane_session::reply::RespReply;
 use ringlane_store::{Store, TaskStatus};
 
 use crate::clients::parked::Reason;
+use crate::clients::settling::{self, Progress, Purpose};
 use crate::disk::waits::Awaited;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState, LaneStorage, LaneTasks};
 use crate::metrics::stats::LaneStats;
@@ -21,6 +23,9 @@ use crate::shared::state::Shared;
 /// A replica wakes the disk thread once for so many bytes or milliseconds. The thread's own tick takes what is left.
 const BATCH_BYTES_MAX: usize = 32 << 10;
 const BATCH_MS_MAX: u64 = 10;
+
+/// A save fails if a pipelined command runs for this long at its end.
+pub const SNAPSHOT_SETTLING_MS_MAX: u64 = 60_000;
 
 fn line(state: &LaneState) -> &DiskLine {
     &state.shared.disk.lines[state.lane.index()]
@@ -67,6 +72,10 @@ fn read_orders(state: &mut LaneState) {
     } = state;
     let before = std::mem::replace(&mut disk.orders, orders);
     (disk.is_active, disk.is_replica) = (true, is_importing || live.replica_of.is_some());
+    if before.ending_snapshot != orders.ending_snapshot {
+        let settling = Settling::until(store.now().steady.plus(SNAPSHOT_SETTLING_MS_MAX));
+        disk.settling = orders.ending_snapshot.map(|_| (settling, Progress::More));
+    }
     if before.saved != orders.saved {
         disk.changes.at_save = disk.changes.at_snapshot;
     }
@@ -128,6 +137,7 @@ pub fn is_due(state: &LaneState) -> bool {
     state.storage.disk.is_active
         && (has_progressed(state)
             || state.cluster.stream.is_due(&state.store)
+            || matches!(state.storage.disk.settling, Some((_, Progress::More)))
             || is_task_due(state))
 }
 
@@ -150,6 +160,9 @@ pub fn pass_changes(state: &mut LaneState) {
     }
     if state.storage.disk.orders.capture.records {
         pass_records(state);
+        if state.storage.disk.settling.is_some() {
+            settle_for_snapshot(state);
+        }
     }
     let version = state.storage.disk.versions.unwrap_or_default().0;
     if line(state).applied_orders.swap(version, Ordering::SeqCst) != version
@@ -157,6 +170,23 @@ pub fn pass_changes(state: &mut LaneState) {
     {
         state.storage.disk.woken_at = state.store.now().steady;
         state.shared.disk.wake_thread();
+    }
+}
+
+/// Tells the disk thread once the writes that began before `Orders::ending_snapshot` have their places in the stream.
+#[cold]
+fn settle_for_snapshot(state: &mut LaneState) {
+    let disk = &mut state.storage.disk;
+    let Some(((mut wait, _), copy)) = disk.settling.take().zip(disk.orders.ending_snapshot) else {
+        return;
+    };
+    let progress = settling::advance(state, &mut wait, Purpose::Snapshot);
+    if progress == Progress::Done {
+        let position = (!wait.has_timed_out).then(|| position(state));
+        state.shared.disk.status().settled.push(Settled { copy, position });
+        state.shared.disk.wake_thread();
+    } else {
+        state.storage.disk.settling = Some((wait, progress));
     }
 }
 
@@ -208,7 +238,7 @@ fn run_task(state: &mut LaneState) {
             + state.tasks.bulk_commands.len()
             + state.tasks.offloads.len()
             == 0;
-    line(state).is_idle.store(is_idle, Ordering::SeqCst);
+    line(state).is_idle.store(is_idle && state.storage.disk.has_last_write, Ordering::SeqCst);
     // The commands of a loading cluster node use no key of its store, and may never pause.
     let is_forwarding = state.cluster.nodes.is_some() && state.storage.disk.is_loading();
     if (is_idle || is_forwarding)

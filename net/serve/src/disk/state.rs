@@ -6,9 +6,11 @@ use ringlane_base::Millis;
 use ringlane_cluster_copies::stream::DiskOrders;
 use ringlane_command::CommandError;
 use ringlane_disk::Task;
+use ringlane_message::ask::Settling;
 use ringlane_persistence::{Orders, Position, Promise, SharedDisk, Stage};
 use ringlane_session::DataUse;
 
+use crate::clients::settling::Progress;
 use crate::disk::waits::DiskWaits;
 
 /// Writes are refused instead of delayed once the backlog of the disk thread has been full for this long.
@@ -45,6 +47,10 @@ pub struct LaneDisk {
     pub(super) waits: DiskWaits,
     /// The server is loading, and `Shared::cannot_forward`.
     pub(super) answers_loading: bool,
+    /// The wait for earlier writes, from `Orders::ending_snapshot` until the lane has reported its outcome.
+    pub(super) settling: Option<(Settling, Progress)>,
+    /// The server is shutting down, and no further write can be acknowledged to a client of this lane.
+    pub(super) has_last_write: bool,
     /// Since when the backlog has been full, and whether that is too long.
     full_since: Option<Millis>,
     has_waited: bool,
@@ -76,8 +82,10 @@ impl LaneDisk {
             && self.full_since.is_some_and(|since| now.since(since) >= BACKLOG_WAIT_MS_MAX);
         self.is_overfull = bytes > disk.link_backlog_bytes_max(copy.is_some());
         self.is_congested = (is_full || (records && is_late)) && !self.has_waited;
-        self.restricts =
-            self.is_congested || self.is_loading() || self.write_refusal(false).is_some();
+        self.restricts = self.is_congested
+            || self.is_ending_snapshot()
+            || self.is_loading()
+            || self.write_refusal(false).is_some();
     }
 
     #[inline]
@@ -89,6 +97,16 @@ impl LaneDisk {
     #[inline]
     pub fn restricts(&self) -> bool {
         self.restricts
+    }
+
+    /// Whether each connection may have only one write in progress, because a snapshot is about to end.
+    #[inline]
+    pub fn is_ending_snapshot(&self) -> bool {
+        self.orders.ending_snapshot.is_some()
+    }
+
+    pub fn note_last_write(&mut self) {
+        self.has_last_write = true;
     }
 
     pub fn is_loading(&self) -> bool {

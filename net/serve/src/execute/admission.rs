@@ -2,8 +2,7 @@
 //!
 //! 1. `route_to_replica` decides whether a replica answers it.
 //! 2. `check_waits` may park its connection, for one of the reasons in `clients/parked.rs`.
-//! 3. CLIENT PAUSE may hold it back (`pause`).
-//! 4. `check_refusals` may answer it with an error.
+//! 3. `check_refusals` may answer it with an error.
 //!
 //! The fast path (`plain`) skips these tables. It must hand over every command that a row could stop, so a new condition on
 //! the client or the lane also needs a field in `checks`. One that parks plain commands also belongs in
@@ -22,6 +21,7 @@ use crate::clients::role_port;
 use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::overtaking::keep_order;
+use crate::execute::pause::check_pause;
 use crate::execute::policies::apply_policies;
 use crate::execute::refusals::forbidden;
 use crate::execute::replica_reads::{self, Placement};
@@ -81,7 +81,12 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
             => cold::park_write(parked, connection, &mut state.storage.cold_writers, &state.store, call);
         // `Reason::Primary`, or else MOVED or CLUSTERDOWN
         state.cluster.role_check.role() != Role::Unrestricted && !state.storage.disk.answers_loading()
-            => check_role(state, call, false);
+            => check_role(state, call);
+        // `Reason::Pause`
+        LaneChecks::of(state).has_pause => check_pause(state, call);
+        // `Reason::Replies`
+        state.storage.disk.is_ending_snapshot() && !is_queued
+            => disk_checks::write_in_turn(state.clients.connections.running(call.connection), call.spec);
         // `Reason::Replies`
         !is_queued => keep_order(state, call);
         // `Reason::Messages`

@@ -5,7 +5,7 @@ use std::num::NonZeroU8;
 
 use bytes::Bytes;
 use ringlane_base::{KeyHash, Slot};
-use ringlane_command::{Args, CommandSpec, Flags, RoutedKey};
+use ringlane_command::{CommandSpec, Flags, RoutedKey};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::ring::{ConnectionId, Ring};
 use ringlane_resp::{Arg, ProtocolError};
@@ -333,16 +333,6 @@ pub struct OwnedCommand {
 }
 
 impl OwnedCommand {
-    pub fn copy_of(args: Args<'_>) -> Self {
-        let mut command = Self::default();
-        for arg in args.from(0) {
-            let start = command.input.len() as u32;
-            command.input.extend_from_slice(arg);
-            command.args.push(Arg::Range { start, end: command.input.len() as u32 });
-        }
-        command
-    }
-
     #[inline]
     pub fn arg(&self, index: usize) -> &[u8] {
         self.args[index].resolve(&self.input[self.start..], &self.blobs)

@@ -21,14 +21,29 @@ pub(super) fn park_write(
     spec: &CommandSpec,
     wait: Wait,
 ) -> Admission {
-    if connection.session.authenticated
-        && (connection.data_use(spec) == DataUse::Writes
-            || matches!(spec.run, Run::Serve(ServeCommand::With)))
-    {
+    if is_write(connection, spec) {
         parked.park(connection, wait);
         return Err(Stop::Parked);
     }
     Ok(())
+}
+
+/// Lets a write wait for its connection's earlier replies, so that it follows their changes in the stream of changes.
+#[cold]
+pub(super) fn write_in_turn(connection: &mut Connection, spec: &CommandSpec) -> Admission {
+    // A read that waits for a lease may need this very write.
+    let is_owed = connection.replies.places_in_transit() > 0;
+    if is_owed && is_write(connection, spec) && connection.await_replies() {
+        Err(Stop::Parked)
+    } else {
+        Ok(())
+    }
+}
+
+fn is_write(connection: &Connection, spec: &CommandSpec) -> bool {
+    connection.session.authenticated
+        && (connection.data_use(spec) == DataUse::Writes
+            || matches!(spec.run, Run::Serve(ServeCommand::With)))
 }
 
 /// Refuses a command if the server is loading or cannot accept writes. Otherwise records whether it reads or writes

@@ -51,6 +51,7 @@ use crate::execute::visit::Visit;
 use crate::lane::state::{LaneClients, LaneExchange, LaneState, LaneTasks};
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
+use crate::tracking;
 use crate::wait::lease_tasks::LeaseTask;
 
 impl LaneState {
@@ -142,14 +143,20 @@ impl LaneState {
         let Call { connection: id, spec, target, args, .. } = *call;
         let command = &run.batch.commands[index];
         check_waits(self, call)?;
-        let is_queued = self.clients.connections.running(id).queues(spec);
+        let connection = self.clients.connections.running(id);
+        let is_queued = connection.queues(spec);
+        if connection.replies.orders_invalidations() {
+            tracking::order::begin_command(self, call);
+        }
         if !spec.flags.contains(Flags::PLAIN) {
             run.forget();
         }
         let dispatched = self.execute(call);
         let ticks = run.end_command();
         let is_deferred = matches!(dispatched, Dispatched::Deferred);
-        if (is_deferred || spec.flags.contains(Flags::RUNS_QUEUED))
+        if (is_deferred
+            || spec.flags.contains(Flags::RUNS_QUEUED)
+            || self.storage.disk.is_ending_snapshot())
             && self.clients.connections.get(id).is_some_and(|it| it.parked.has(Reason::Command))
         {
             run.unfinished.cut_behind(command);
@@ -175,6 +182,7 @@ impl LaneState {
         if run.taken() > self.config.batch_ticks || self.clients.must_pause(id) {
             run.unfinished.cut_for_time(command, &mut self.metrics.stats);
         }
+        self.clients.connections.running(id).replies.end_command(None);
         Ok(())
     }
 
@@ -189,26 +197,18 @@ impl LaneState {
         self.drain(id);
     }
 
-    /// Runs one command of a connection, unless a pause holds it back.
+    /// Counts and runs one command of a connection.
     #[inline]
     fn execute(&mut self, call: &Call<'_>) -> Dispatched {
         let connection = self.clients.connections.running(call.connection);
-        let waits = connection.parked.has(Reason::Command);
         let session = &mut connection.session;
         session.commands += 1;
         session.last_command = Some(call.spec.id);
         let is_muted = ClientChecks::of(connection).is_muted;
-        // Later commands of the same connection in this batch wait behind one that is held back.
-        if LaneChecks::of(self).has_pause
-            && (waits || self.clients.is_paused(&mut self.store, &self.shared, call))
-        {
-            self.clients.hold_for_pause(call);
-            return Dispatched::CountedLater;
-        }
         self.execute_now(call, is_muted)
     }
 
-    /// Runs one command that no pause holds back. A muted client does not receive the reply.
+    /// Runs one command that need not wait. A muted client does not receive the reply.
     #[inline]
     pub fn execute_now(&mut self, call: &Call<'_>, is_muted: bool) -> Dispatched {
         if is_muted {
@@ -233,7 +233,10 @@ impl LaneState {
         connection.busy_slots = u64::MAX;
         let ClientChecks { in_transaction, is_tracking, .. } = ClientChecks::of(connection);
         let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
-        let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
+        let mark = tracking.map(|tracking| Mark {
+            number: connection.replies.command_number(in_transaction),
+            ..tracking.mark(id, spec, in_transaction)
+        });
         let mut options = options_of(connection, self.lane, mark, self.config.handler_limits);
         stale_reads::restrict(&mut options, in_transaction);
         match check_refusals(self, call, &mut options) {
@@ -266,6 +269,17 @@ impl LaneState {
                 self.forward_in_parts(call, options);
                 Dispatched::Done
             }
+            // The parts of such a write could fall on both sides of the snapshot's end.
+            (Run::Store(_), _)
+                if self.storage.disk.is_ending_snapshot()
+                    && spec.merge.is_by_key()
+                    && spec.may_replicate()
+                    && spec.keys == Keys::All
+                    && has_several_slots(spec, args)
+                    && !self.cluster.is_spread =>
+            {
+                self.begin_coordinator(call, options, self.is_alone())
+            }
             (Run::Store(_), Target::Here) => execute_own(self, call, options),
             (Run::Store(_), Target::Lane(lane)) => {
                 self.forward(call, lane, options);
@@ -295,7 +309,7 @@ impl LaneState {
             return self.execute_under_locks(call, options);
         }
         let connection = self.clients.connections.running(call.connection);
-        connection.parked.add(Reason::Helper);
+        connection.parked.add(Reason::Command);
         let alone = alone(connection, call, options);
         self.begin_offload(Offload::of_request(self.lane, alone, Some(call.connection)));
         Dispatched::Deferred

@@ -19,7 +19,6 @@ pub mod dispatch;
 pub mod for_all_nodes;
 mod forwarded;
 pub mod gather;
-pub mod held;
 pub mod lookahead;
 pub mod openings;
 mod oversized;

@@ -214,7 +214,7 @@ impl LaneState {
         }
     }
 
-    /// Routes a command that was not planned with a batch, or was planned in an earlier turn.
+    /// Routes a command that was not planned with a batch.
     #[cold]
     pub fn route_again(&self, spec: &CommandSpec, args: Args<'_>) -> (Target, Option<RoutedKey>) {
         let words = args.from(0);

@@ -15,10 +15,9 @@ use crate::shared::starting::Missing;
 const USERS_BEHIND: CommandError =
     CommandError::Fixed("CLUSTERDOWN The primary has not received the current users in time");
 
-/// Decides whether the node's role lets a command begin now. `was_paused` is true if the command was held back earlier,
-/// as by CLIENT PAUSE, so it is no longer in its connection's input.
+/// Decides whether the node's role lets a command begin now.
 #[inline(never)]
-pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: bool) -> Admission {
+pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>) -> Admission {
     let Call { connection: id, spec, args, .. } = *call;
     let Some(connection) = state.clients.connections.get(id) else { return Err(Stop::Refused) };
     if connection.session.at_replica.is_some() {
@@ -39,16 +38,12 @@ pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: boo
     let error = match verdict {
         Verdict::Run => return Ok(()),
         // Earlier commands finish first, so that their replies precede those of a relay.
-        _ if is_busy && !was_paused => {
+        _ if is_busy => {
             connection.await_replies();
             return Err(Stop::Parked);
         }
         Verdict::Wait => {
-            if was_paused {
-                connection.parked.add(Reason::Pause);
-            }
-            let wait =
-                state.cluster.role_check.begin_wait(was_paused, missing, clock::since_boot());
+            let wait = state.cluster.role_check.begin_wait(missing, clock::since_boot());
             state.clients.parked.park(connection, wait);
             return Err(Stop::Parked);
         }

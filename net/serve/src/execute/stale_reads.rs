@@ -19,7 +19,6 @@ use ringlane_message::scan::Scan;
 
 use crate::access::check;
 use crate::caching::policy::class_level;
-use crate::clients::parked::Reason;
 use crate::clients::role_check::closes_when_down;
 use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::scope::Scope;
@@ -131,10 +130,6 @@ fn close_spoiled(state: &mut LaneState) {
 fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Admission<Option<Target>> {
     let Call { connection: id, spec, .. } = *call;
     let Some(connection) = state.clients.connections.get(id) else { return Ok(None) };
-    // A refusal must not overtake the commands that CLIENT PAUSE holds back. This command is checked again after them.
-    if connection.parked.has(Reason::Pause) {
-        return Ok(None);
-    }
     let closes = closes_when_down(connection, &state.config.live, state.cluster.nodes.as_deref());
     let (session, is_owed) = (&mut connection.session, connection.replies.places_waiting() > 0);
     // A relayed client gets no stale reads, because the relay does not pass on its read guarantees. A node without any

@@ -3,12 +3,11 @@
 
 use std::sync::atomic::Ordering;
 
-use ringlane_command::{Flags, table};
+use ringlane_command::Flags;
 use ringlane_io::address::Address;
 use ringlane_io::listeners::{self, PortKind};
 use ringlane_io::ring::{ConnectionId, Ring};
 use ringlane_io::socket::Socket;
-use ringlane_metrics::names::command_name;
 use ringlane_session::Session;
 use ringlane_settings::LiveSettings;
 use tracing::{debug, warn};
@@ -40,10 +39,8 @@ const FULL: &str = "-ERR max number of clients reached\r\n";
 /// Whether a connection waits for replies to long polls, with which another region pulls changes. They may take
 /// minutes, and that region retries if they are lost.
 fn is_long_polling(connection: &Connection) -> bool {
-    let last =
-        connection.session.last_command.and_then(|id| table::find(command_name(id).as_bytes()));
     connection.replies.places_waiting() > 0
-        && last.is_some_and(|spec| spec.flags.contains(Flags::LONG_POLL))
+        && connection.last_command().is_some_and(|spec| spec.flags.contains(Flags::LONG_POLL))
 }
 
 /// Returns the earliest time on the steady (monotonic) clock at which `check_idle` may have to close a connection that

@@ -9,6 +9,7 @@ use crate::execute::rights::log_denials;
 use crate::lane::state::LaneState;
 use crate::nodes::adapter::messages::on_signal;
 use crate::pubsub::losses;
+use crate::tracking::late_writes;
 
 impl LaneState {
     pub fn on_notes(&mut self, from: LaneId, notes: Vec<Note>) {
@@ -77,6 +78,10 @@ impl LaneState {
                 Note::Borrow(key) => lend(self, from, &key),
                 Note::Lent(copy) => self.storage.caching.hot_copies().add(copy),
                 Note::Denied(id, rights) => log_denials(self, Some(id), &rights),
+                Note::LateWrite(id, place) => late_writes::stop_writer(self, from, id, place),
+                Note::Overtaken(id, place, is_overtaken) => {
+                    self.watchers.late_writes.on_answer((from, id, place), is_overtaken)
+                }
                 Note::Wake => {}
                 Note::MessagesLost(channels) => losses::on_messages_lost(self, channels),
                 Note::RedirectBroken { of } => self.clients.break_redirect(of),

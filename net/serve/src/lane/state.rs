@@ -65,7 +65,9 @@ use crate::offload::prefaulter::Prefaulter;
 use crate::pubsub::backpressure::Backpressure;
 use crate::regions::state::LaneRegions;
 use crate::shared::lag::LaneLag;
+use crate::shared::pause::PauseMode;
 use crate::shared::state::Shared;
+use crate::tracking::late_writes::LateWrites;
 use crate::wait::key_watchers::KeyWatchers;
 use crate::wait::marks::Watches;
 
@@ -156,9 +158,10 @@ pub(crate) struct LaneClients {
     pub resume: Vec<ConnectionId>,
     /// Connections to move to another lane once they have no I/O in progress.
     pub leaving: Vec<ConnectionId>,
-    /// Commands that `CLIENT PAUSE` holds back, while the pause lasts.
-    pub pause: Option<crate::execute::held::Pause>,
-    pub unpaused: crate::execute::held::Unpaused,
+    /// The node's `CLIENT PAUSE`, as this lane has last read it.
+    pub pause: Option<PauseMode>,
+    /// The number of connections, at the front of the queue for `Reason::Pause`, whose pause has ended.
+    pub unpaused: usize,
     /// A cache of the first bytes of recent commands, which speeds up their parsing and lookup.
     pub openings: Openings,
     /// Counts and limits the memory of commands that are still arriving.
@@ -219,6 +222,7 @@ pub(crate) struct LaneWatchers {
     pub backpressure: Backpressure,
     pub monitors: Monitors,
     pub tracking: Trackings,
+    pub late_writes: LateWrites,
 }
 
 /// Who owns which keys, and replication to other nodes and regions.
@@ -384,7 +388,7 @@ impl LaneState {
                 resume: Vec::new(),
                 leaving: Vec::new(),
                 pause: None,
-                unpaused: crate::execute::held::Unpaused::default(),
+                unpaused: 0,
             },
             exchange: LaneExchange {
                 mailer: Mailer::new(lane, lanes),
@@ -417,6 +421,7 @@ impl LaneState {
                 backpressure: Backpressure::default(),
                 monitors: Monitors::new(lane),
                 tracking: Trackings::new(lane, lanes),
+                late_writes: LateWrites::default(),
             },
             cluster: LaneCluster {
                 owners,
@@ -705,6 +710,9 @@ impl LaneState {
         } else {
             connection.replies.fill_place(sequence, reply, stretch);
         }
+        if let Some((blocked, _)) = connection.blocked {
+            connection.replies.release_pushes(blocked);
+        }
         connection.note_answered();
         connection.window.note_reply(reply, stretch);
         connection.reply_bytes = reply.len_of(stretch);
@@ -725,9 +733,8 @@ impl LaneState {
     /// Lets a connection's later commands run, now that the command that held them up has finished.
     pub fn lift_barrier(&mut self, id: ConnectionId) {
         if let Some(connection) = self.clients.connections.get(id) {
-            connection.parked.end_command();
+            connection.parked.remove(Reason::Command);
         }
-        self.run_held_back(id);
         self.mark_ready(id);
     }
 }

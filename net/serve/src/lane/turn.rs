@@ -18,6 +18,7 @@ mod guests;
 mod harness;
 pub mod in_memory;
 mod inbox;
+mod invalidations;
 mod links;
 mod long_values;
 mod memcached;
@@ -26,8 +27,11 @@ mod push_barrier;
 mod relay;
 mod rest;
 mod role_check;
+#[cfg(test)]
+mod scripted;
 mod sends;
 mod shortcuts;
+mod shutdown;
 #[cfg(test)]
 mod simulation;
 mod sources;
@@ -83,6 +87,7 @@ use crate::wait::{cancel, leases};
 use activities::{BETWEEN_TURNS, EACH_TICK};
 use blocks::Inbound;
 use guests::{Guests, OwnRing};
+use invalidations::HeldSends;
 use links::LinkSends;
 use memcached::Translation;
 use moves::Moves;
@@ -90,6 +95,7 @@ use push_barrier::PushBarrier;
 use relay::Relays;
 use rest::Rest;
 use sends::Tried;
+use shutdown::Shutdown;
 use sources::Arrival;
 use spare_memory::SpareMemory;
 use tls::TlsWork;
@@ -138,6 +144,8 @@ pub struct Lane {
     deferred: VecDeque<Arrival>,
     /// Input that waits until its connection has received all earlier pushes.
     push_barrier: PushBarrier,
+    /// Output that waits for the invalidations that must precede it.
+    held_sends: HeldSends,
     batch: Batch,
     unfinished: Unfinished,
     tried: Tried,
@@ -165,7 +173,7 @@ pub struct Lane {
     next_upkeep: usize,
     /// Listeners that begin to accept at the next tick, because the lane has just started or file descriptors ran out.
     paused_listeners: Vec<u32>,
-    draining: bool,
+    shutdown: Option<Shutdown>,
     /// The index of the connection at which the idle scan resumes.
     next_idle_check: usize,
 }
@@ -205,6 +213,7 @@ impl Lane {
             arrivals: VecDeque::new(),
             deferred: VecDeque::new(),
             push_barrier: PushBarrier::default(),
+            held_sends: HeldSends::default(),
             batch: Batch::default(),
             unfinished: Unfinished::default(),
             tried: Tried::default(),
@@ -224,7 +233,7 @@ impl Lane {
             next_tick_activity: 0,
             next_upkeep: 0,
             paused_listeners: Vec::new(),
-            draining: false,
+            shutdown: None,
             next_idle_check: 0,
         };
         assert!(own.waker.set(lane.ring.waker()).is_ok(), "a lane begins once");
@@ -507,7 +516,7 @@ impl Lane {
         } else if completion.result != -libc::ECANCELED {
             self.state.metrics.stats.accept_errors += 1;
         }
-        if !completion.more && !self.draining {
+        if !completion.more && !self.is_draining() {
             if matches!(
                 -completion.result,
                 libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM
@@ -586,7 +595,7 @@ impl Lane {
         }
         self.take_early_input(id);
         login::refresh(&mut self.state, id);
-        if !has_same_role {
+        if !has_same_role || self.is_draining() {
             self.state.drain(id);
         }
     }
@@ -747,6 +756,7 @@ impl Lane {
     /// Whether there are replies to send, or sends whose outcome is not known yet.
     fn has_replies(&self) -> bool {
         !self.state.clients.dirty.is_empty()
+            || self.held_sends.any()
             || self.tried.unsettled
             || self.tried.is_awaited
             || self.tls.has_queued_sends()
@@ -780,9 +790,12 @@ impl Lane {
             self.send_reply(*id);
             false
         });
-        // Keeps entries that were added meanwhile; there are none today.
+        // This keeps the entries that were added meanwhile.
         dirty.append(&mut self.state.clients.dirty);
         self.state.clients.dirty = dirty;
+        if self.held_sends.any() {
+            self.release_held_sends();
+        }
         if self.tls.has_queued_sends() {
             self.launch_queued();
         }
@@ -807,7 +820,7 @@ impl Lane {
             return;
         }
         if connection.load_pending_send() {
-            self.launch_when_safe(id);
+            self.launch_after_invalidations(id);
         } else if connection.pending_send.send_state == SendState::Given {
             self.state.answer_caller(id);
         } else if connection.phase == Phase::Draining
@@ -815,6 +828,9 @@ impl Lane {
             && connection.replies.places_waiting() == 0
         {
             self.state.close(id);
+        } else if connection.leaving_for.is_some() && !connection.receiving {
+            // The move may have waited for a reply that `CLIENT REPLY` has suppressed.
+            self.state.clients.leaving.push(id);
         }
     }
 
@@ -824,7 +840,7 @@ impl Lane {
             let Some(connection) = self.state.clients.connections.get(id) else { continue };
             connection.lists.remove(Lists::WITHHELD);
             if connection.phase != Phase::Closing && connection.load_pending_send() {
-                self.launch_when_safe(id);
+                self.launch_after_invalidations(id);
             }
         }
     }
@@ -963,35 +979,6 @@ impl Lane {
     fn check_idle_clients(&mut self) -> bool {
         self.next_idle_check = self.state.check_idle(self.next_idle_check);
         false
-    }
-
-    fn drain_if_requested(&mut self) -> bool {
-        match self.state.shared.running() {
-            Running::Serving | Running::Stopped => {}
-            Running::Draining => self.drain_all(),
-        }
-        false
-    }
-
-    /// Begins the shutdown. No more commands are read, and each connection closes once its replies have been sent.
-    fn drain_all(&mut self) {
-        if !std::mem::replace(&mut self.draining, true) {
-            self.listeners.listeners.iter().for_each(Listener::stop);
-            self.end_connections(|connection| connection.upstream.is_some());
-            let local = self.state.clients.connections.iter().filter(|it| it.upstream.is_none());
-            let ids: Vec<ConnectionId> = local.map(|connection| connection.id).collect();
-            for id in ids {
-                self.state.drain(id);
-            }
-        }
-        if self.state.clients.connections.is_empty()
-            && self.state.exchange.mailer.is_empty()
-            && self.ring.channels().is_flushed()
-            && self.state.cluster.nodes.as_ref().is_none_or(|it| it.has_flushed_messages())
-        {
-            let line = &self.state.shared.lines[self.state.lane.index()];
-            line.drained.store(true, Ordering::Release);
-        }
     }
 
     /// Records the turn's duration in the statistics, in CPU time and wall time.

@@ -332,6 +332,10 @@ impl LaneState {
         coordinator: &mut Coordinator,
         attempted: impl Fn(&Self, LaneId) -> Option<Attempted>,
     ) {
+        if coordinator.holds_messages && !coordinator.serves {
+            self.publish_notices();
+            coordinator.published.drain(..).for_each(|(_, it)| self.publish_for_script(it));
+        }
         let (writer, ends_claims) = (self.writer_of(coordinator), coordinator.claims);
         let has_written = coordinator.writes_pairs && coordinator.next > 0;
         let writes_pairs = has_written.then(|| coordinator.commands.requests[0].access_options);

@@ -335,7 +335,7 @@ impl LaneState {
     ) {
         self.show_transaction(id, &commands, next);
         let connection = self.clients.connections.get(id).expect("its command is running");
-        connection.parked.add(Reason::Helper);
+        connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
         self.begin_offload(
             Offload::of_rest(self.lane, id, sequence, commands, next).watching(watched),

@@ -64,8 +64,8 @@ impl PeerNote {
                 Self::Prefixes(List(map(changes, |(prefix, is_added)| (Name(prefix), is_added))))
             }
             Note::TrackerGone(connection) => Self::TrackerGone(connection),
-            Note::Invalidate(Invalid::Read { key, by }) => {
-                Self::InvalidateRead { key: Name(key), by: List(by) }
+            Note::Invalidate(Invalid::Read { key, by, .. }) => {
+                Self::InvalidateRead { key: Name(key), by: List(map(by, |it| it.connection)) }
             }
             Note::Invalidate(Invalid::Changed(keys)) => {
                 Self::InvalidatePrefixed(List(map(keys, |it| {
@@ -94,6 +94,8 @@ impl PeerNote {
             | Note::Denied(..)
             | Note::Borrow(_)
             | Note::Lent(_)
+            | Note::LateWrite(..)
+            | Note::Overtaken(..)
             | Note::Wake => return None,
         })
     }
@@ -107,9 +109,11 @@ impl PeerNote {
                 Note::Prefixes(map(changes.0, |(prefix, is_added)| (prefix.0, is_added)))
             }
             Self::TrackerGone(connection) => Note::TrackerGone(connection),
-            Self::InvalidateRead { key, by } => {
-                Note::Invalidate(Invalid::Read { key: key.0, by: by.0 })
-            }
+            Self::InvalidateRead { key, by } => Note::Invalidate(Invalid::Read {
+                key: key.0,
+                by: map(by.0, Into::into),
+                writer: None,
+            }),
             Self::InvalidatePrefixed(keys) => {
                 Note::Invalidate(Invalid::Changed(map(keys.0, |(key, writer)| Changed {
                     key: key.0,

@@ -8,7 +8,6 @@ use ringlane_command::cold::{Availability, TOO_MUCH_COLD_DATA};
 use ringlane_command::{Args, CommandError, Flags, FormedKeys, Lookups, Run};
 use ringlane_io::clock;
 use ringlane_io::reply_buffer::Stretch;
-use ringlane_io::ring::ConnectionId;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::parcel::{Named, Request};
@@ -17,7 +16,6 @@ use ringlane_message::slots::Release;
 use ringlane_script::{Needs, PausedScript};
 use ringlane_session::reply::RespReply;
 
-use crate::clients::parked::Reason;
 use crate::cold::fetches::Fetcher;
 use crate::cold::hold::{cold_bytes, is_on_disk};
 use crate::execute::visit::Visit;
@@ -70,6 +68,9 @@ impl LaneState {
         }
         self.hold_touched(&mut offload);
         self.notify_key_changes_of(offload.commands.writer(offload.from));
+        if offload.is_request() && offload.waits.is_none() {
+            crate::tracking::late_writes::note(self, offload.from, &offload.commands);
+        }
         let index = self.tasks.offloads.under_way.reserve();
         let slice = match offload.origin {
             _ if offload.script.is_some() => self.after_pause(index, &mut offload),
@@ -87,6 +88,13 @@ impl LaneState {
     }
 
     fn continue_offload(&mut self, index: u32, offload: Box<Offload>, slice: Slice) {
+        if self.tasks.has_notices(&self.store)
+            && self.shared.tracking.any()
+            && !matches!(slice, Slice::Ended)
+        {
+            // The messages of this slice leave before the command ends, and invalidations must precede them.
+            self.notify_key_changes_of(offload.commands.writer(offload.from));
+        }
         match slice {
             Slice::Ended => {
                 self.tasks.offloads.under_way.end(index);
@@ -479,40 +487,7 @@ impl LaneState {
         }
         hold.release(&mut self.store);
         if let Some(id) = waits {
-            self.resume_after_offload(id);
-        }
-    }
-
-    /// Runs a connection's following commands after its offloaded command has been answered.
-    fn resume_after_offload(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.clients.connections.get(id) {
-            connection.parked.remove(Reason::Helper);
-        }
-        self.lift_barrier(id);
-    }
-
-    /// Runs a connection's held-back commands, until one of them parks the connection again.
-    pub fn run_held_back(&mut self, id: ConnectionId) {
-        loop {
-            // Order matters only within a connection, so the commands of others are skipped.
-            let next = self.tasks.offloads.held_back.iter().position(|held| held.connection == id);
-            let Some(held) = next.and_then(|next| self.tasks.offloads.held_back.remove(next))
-            else {
-                break;
-            };
-            if self.clients.pause.is_some() {
-                self.clients.hold_again(held);
-                continue;
-            }
-            self.run_held(&held);
-            if self
-                .clients
-                .connections
-                .get(id)
-                .is_some_and(|connection| connection.parked.has(Reason::Command))
-            {
-                return;
-            }
+            self.lift_barrier(id);
         }
     }
 }

@@ -18,7 +18,6 @@ use ringlane_store::Store;
 
 use crate::cold::grant_holds::export;
 use crate::cold::hold::Hold;
-use crate::execute::held::HeldCommand;
 use crate::offload::helpers::{OffloadHelpers, Order, Surroundings};
 use crate::offload::scripts::{ScriptOffload, tape_of};
 
@@ -241,17 +240,9 @@ pub struct Offloads {
     pub(super) helpers: Option<OffloadHelpers>,
     /// Orders that could not be sent to the helpers yet, at most one for each offloaded command.
     pub(super) waiting: VecDeque<Box<Order>>,
-    /// Commands that a pause had held back, and that now wait behind an offloaded command of their connection. Each
-    /// connection has at most one batch here.
-    pub(super) held_back: VecDeque<HeldCommand>,
 }
 
 impl Offloads {
-    #[inline]
-    pub fn has_held_back(&self) -> bool {
-        !self.held_back.is_empty()
-    }
-
     /// Without helpers every command runs on its lane.
     pub fn new(helpers: Option<OffloadHelpers>) -> Self {
         Self {
@@ -259,7 +250,6 @@ impl Offloads {
             due: VecDeque::new(),
             helpers,
             waiting: VecDeque::new(),
-            held_back: VecDeque::new(),
         }
     }
 
@@ -303,15 +293,6 @@ impl Offloads {
             let request = it.commands.requests.get(it.next)?;
             it.script.as_ref()?.function(&it.commands, request, ticks_per_us)
         })
-    }
-
-    pub fn hold_back(&mut self, held: HeldCommand) {
-        self.held_back.push_back(held);
-    }
-
-    /// Holds a command back in front of the others of its connection.
-    pub fn hold_back_first(&mut self, held: HeldCommand) {
-        self.held_back.push_front(held);
     }
 
     /// Commands of all lanes that wait for a helper.

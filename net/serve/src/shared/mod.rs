@@ -8,6 +8,7 @@
 //! disk thread once a turn. In a region, it locks the queues of its sessions. It locks the queue of the cold files when
 //! it has jobs, and the dictionaries when it has samples or one is new. A guest locks the lane that it borrows, and so
 //! does that lane when it wakes up. A lane that drops a published message locks the list of its receiver's losses.
+//! Each tick locks the state of `CLIENT PAUSE`.
 
 pub mod alerts;
 pub mod census;
@@ -21,6 +22,7 @@ pub mod inbox;
 pub mod lag;
 pub mod origins;
 pub mod patterns_reply;
+pub mod pause;
 pub mod redirect;
 pub mod refused_reply;
 pub mod region_reply;

@@ -31,6 +31,7 @@ use crate::shared::gathering::Gathering;
 use crate::shared::http_numbers::HttpNumbers;
 use crate::shared::inbox::{Inbox, Message};
 use crate::shared::origins::OriginQueue;
+use crate::shared::pause::NodePause;
 use crate::shared::region_sessions::NewSessions;
 use crate::shared::region_status::SharedRegionStatus;
 
@@ -154,10 +155,7 @@ pub struct Shared {
     pub hotkeys: Mutex<Option<Session>>,
     /// The requests and the CPU time of each slot.
     pub slot_costs: SlotCosts,
-    /// When `CLIENT PAUSE` ends, by the steady clock; 0: there is no pause.
-    pub pause_until_ms: AtomicU64,
-    /// Whether the pause is for writes alone.
-    pub pause_writes_only: AtomicBool,
+    pub pause: NodePause,
     running: AtomicU8,
     /// The number of lanes whose cold files take no value until the disk has caught up.
     pub lagging_cold_files: AtomicUsize,
@@ -237,8 +235,7 @@ impl Shared {
             relays: Relays::default(),
             hotkeys: Mutex::new(None),
             slot_costs: SlotCosts::default(),
-            pause_until_ms: AtomicU64::new(0),
-            pause_writes_only: AtomicBool::new(false),
+            pause: NodePause::default(),
             running: AtomicU8::new(Running::Serving as u8),
             lagging_cold_files: AtomicUsize::new(0),
             waiter: OnceLock::new(),

@@ -6,7 +6,7 @@ use ringlane_command::{Args, CommandSpec};
 use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::exec_options::Mark;
-use ringlane_message::notes::{Note, Sweep};
+use ringlane_message::notes::{Note, Reader, Sweep, Writer};
 use ringlane_resp::Version;
 use ringlane_script::READS_MAX;
 use ringlane_store::{Key, Store};
@@ -45,6 +45,12 @@ impl LaneState {
         redirect: Option<Redirect>,
     ) {
         let Some(connection) = self.clients.connections.get(id) else { return };
+        if redirect.is_none() && !self.cluster.is_spread {
+            connection.replies.order_invalidations();
+            if connection.replies.is_in_group() {
+                connection.replies.end_command(None);
+            }
+        }
         let added = self.watchers.tracking.start(
             id,
             &mut connection.tracking,
@@ -130,7 +136,12 @@ impl LaneState {
         let key = self.store.key(database, bytes);
         if self.owns(key.slot) {
             self.store.note_tracked(&key);
-            let reader = Tracker { lane: from, connection: mark.connection, noloop: mark.noloop };
+            let reader = Tracker {
+                lane: from,
+                connection: mark.connection,
+                noloop: mark.noloop,
+                last_read: mark.number,
+            };
             let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
             self.metrics.stats.tracking_evicted +=
                 self.watchers.tracking.remember(&key, reader, &mut self.tasks.random, watch);
@@ -167,7 +178,9 @@ impl LaneState {
         let mut budget = INVALIDATIONS_PER_SLICE;
         while let Some(output) = self.watchers.tracking.queue().pop(&mut budget) {
             match output {
-                Output::Invalidate(id, invalidation) => self.invalidate_client(id, &invalidation),
+                Output::Invalidate(reader, invalidation) => {
+                    self.invalidate_client(reader, &invalidation)
+                }
                 Output::Written(from, cost) => self.watchers.pubsub.flow().written(from, cost),
                 Output::Relayed(relay) => {
                     self.exchange.relayed.add(relay);
@@ -177,7 +190,8 @@ impl LaneState {
         }
     }
 
-    fn invalidate_client(&mut self, id: ConnectionId, invalidation: &Invalidation) {
+    fn invalidate_client(&mut self, reader: Reader, invalidation: &Invalidation) {
+        let id = reader.connection;
         let Some(connection) = self.clients.connections.get(id) else { return };
         let Some(client) = connection.tracking.as_deref_mut() else { return };
         let user =
@@ -190,7 +204,13 @@ impl LaneState {
         };
         match client.redirect() {
             None if connection.session.version == Version::Resp3 => {
-                self.write_invalidation(id, keys.as_deref());
+                let is_own = match invalidation {
+                    Invalidation::Read(changed) | Invalidation::Prefixed(changed) => {
+                        changed.iter().all(|it| it.writer == Some((self.lane, id)))
+                    }
+                    Invalidation::All(_) => false,
+                };
+                self.write_invalidation(reader, keys.as_deref(), is_own);
             }
             None => {} // RESP2 has no pushes, so its clients need a redirect.
             Some(redirect) if redirect.lane != self.lane => {
@@ -219,18 +239,34 @@ impl LaneState {
                 user.map_or(target.session.is_unrestricted, |user| user.may_see_anywhere(key))
             };
             let keys = keys.filter(|keys| keys.iter().all(may_see));
-            self.write_invalidation(to, keys);
+            self.write_invalidation(to.into(), keys, false);
         }
         true
     }
 
-    fn write_invalidation(&mut self, id: ConnectionId, keys: Option<&[Bytes]>) {
+    /// `is_own` says that a command of this connection has changed the keys.
+    fn write_invalidation(&mut self, reader: Reader, keys: Option<&[Bytes]>, is_own: bool) {
+        let id = reader.connection;
         let Some(connection) =
             self.clients.connections.get(id).filter(|it| it.phase == Phase::Open)
         else {
             return;
         };
-        connection.push(&encode_invalidation(connection.session.version, keys));
+        let (version, is_blocked) = (connection.session.version, connection.blocked.is_some());
+        if connection.replies.orders_invalidations() {
+            connection.replies.with_unsent(|unsent| {
+                // Nothing may wait behind a blocked command alone.
+                if !is_blocked && (is_own || (keys.is_none() && unsent.has_flush())) {
+                    unsent.add_own(version, keys);
+                } else if let (Some(number), Some([key])) = (reader.last_read, keys) {
+                    unsent.add_after(number, version, key);
+                } else {
+                    unsent.add(version, keys);
+                }
+            });
+        } else {
+            connection.push(&encode_invalidation(version, keys));
+        }
         connection.mark_dirty(&mut self.clients.dirty);
         let limits = &self.config.live.output_limits;
         let class = if connection.listening.is_some() { limits.pubsub } else { limits.normal };
@@ -254,6 +290,16 @@ impl LaneWatchers {
             KeyChanged::Sweep => self.tracking.databases_changed(),
             KeyChanged::Many => self.tracking.invalidate_all(None),
         }
+    }
+
+    /// Invalidates a key that `writer` is about to change.
+    pub(super) fn invalidate_early(&mut self, store: &mut Store, key: &Key<'_>, writer: Writer) {
+        self.tracking.set_writer(writer);
+        // A writer with NOLOOP stays in the table, because its write may yet fail.
+        self.tracking.set_in_group(true);
+        self.tracking.key_changed(key, &mut Watch(&mut self.key_watchers, store));
+        self.tracking.set_in_group(false);
+        self.tracking.set_writer(None);
     }
 
     pub fn invalidate_all(&mut self, sweep: Option<Sweep>) {

@@ -75,6 +75,11 @@ pub fn find_client(state: &mut LaneState, client: u64) -> Answer {
     let found = connections.find(|it| it.session.id == client && it.phase == Phase::Open);
     Answer::Client(found.map(|connection| {
         connection.is_redirect_target = true;
+        if !state.cluster.is_spread && !connection.replies.orders_invalidations() {
+            connection.replies.order_invalidations();
+            connection.replies.end_command(connection.blocked.map(|(place, _)| place));
+            connection.mark_dirty(&mut state.clients.dirty);
+        }
         connection.id
     }))
 }

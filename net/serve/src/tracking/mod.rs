@@ -3,3 +3,5 @@
 
 mod adapter;
 pub mod commands;
+pub mod late_writes;
+pub mod order;

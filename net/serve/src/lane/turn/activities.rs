@@ -31,6 +31,7 @@ use crate::caching::adapter::{self as caching, CACHING_SLICE_US};
 use crate::cold::adapter as cold;
 use crate::disk::adapter as disk;
 use crate::documents::barrier;
+use crate::execute::pause::{self, RESUMED_PER_SLICE};
 use crate::execute::stale_reads;
 use crate::lane::clients::IDLE_CHECKS_PER_TICK;
 use crate::lane::state::SLICE_US;
@@ -47,6 +48,7 @@ use crate::offload::jobs::JOB_UNITS;
 use crate::pubsub::backpressure;
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
+use crate::tracking::late_writes::{self, LATE_KEYS_MAX};
 use crate::wait::blocked::ENDED_PER_SLICE;
 use crate::wait::cancel;
 use crate::wait::leases::{self, LEASES_SLICE_US};
@@ -185,6 +187,8 @@ activities! {
             due |lane| lane.state.tasks.has_notices(&lane.state.store), slice |lane| lane.state.publish_notices();
         "monitor" within CALLED_BYTES_MAX "bytes",
             due |lane| lane.state.watchers.monitors.has_called(), slice |lane| lane.state.show_called();
+        "late_writes" within LATE_KEYS_MAX "keys", due |lane| lane.state.watchers.late_writes.any(),
+            slice |lane| if lane.state.watchers.late_writes.any() { late_writes::review(&mut lane.state) };
         "invalidations" within INVALIDATIONS_PER_SLICE "connections",
             due |lane| lane.state.watchers.tracking.has_work(), slice |lane| lane.state.send_invalidations();
         "messages" within (DELIVERIES_PER_SLICE.usual()) "connections",
@@ -237,7 +241,7 @@ activities! {
         };
         "disk" within 1 "check", slice |lane| { disk::tick(&mut lane.state); false };
         "regions" within 1 "check per session", slice |lane| { regions::tick(&mut lane.state); false };
-        "pause" within 1 "check", slice |lane| { lane.state.clients.refresh_pause(&lane.state.store, &lane.state.shared); false };
+        "pause" within 1 "check", slice |lane| { pause::refresh(&mut lane.state); false };
         // Another lane's command may have freed space in the queue of the helper threads.
         "helpers" within (ORDERS_MAX.usual()) "commands", slice |lane| { lane.state.send_waiting_orders(); false };
         "numbers" within 1 "check", slice |lane| { lane.state.publish(); lane.state.sample_rates(); false };
@@ -270,8 +274,8 @@ activities! {
             slice |lane| disk::copy_slice(&mut lane.state.cluster, &mut lane.state.store, &lane.state.shared);
         "users" within SLICE_US "microseconds",
             due |lane| lane.state.clients.logins.is_review_due(), slice |lane| { review::slice(&mut lane.state); };
-        "unpaused" within SLICE_US "microseconds",
-            due |lane| !lane.state.clients.unpaused.is_empty(), slice |lane| lane.state.run_unpaused();
+        "unpaused" within RESUMED_PER_SLICE "connections",
+            due |lane| lane.state.clients.unpaused > 0, slice |lane| pause::resume_slice(&mut lane.state);
         "tracking" within KEYS_PER_SLICE "keys",
             due |lane| lane.state.watchers.tracking.needs_upkeep(&lane.state.shared.tracking), slice |lane| lane.state.tend_tracking();
         "key_walks" within JOB_UNITS "entries",

@@ -330,6 +330,9 @@ impl Lane {
     pub(super) fn send_blocks(&mut self) {
         let Self { peers, inbound: Inbound { senders, recipients, .. }, state, .. } = self;
         if !state.exchange.mailer.local_recipients().is_empty() {
+            if state.shared.tracking.any() && state.exchange.mailer.is_ordered() {
+                state.exchange.mailer.post_relays_for_writes(&state.shared.relays);
+            }
             let (counter, now) = (&state.shared.sequence, state.store.now().steady);
             state.exchange.mailer.deliver(peers, counter, now, |to| recipients.push(to));
         }

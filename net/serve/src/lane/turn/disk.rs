@@ -66,7 +66,7 @@ impl Lane {
             {
                 // A successful send has no completion that would wake the lane, so it must not sleep while more replies
                 // wait behind this one.
-                self.tried.is_awaited |= !connection.replies.output.is_empty();
+                self.tried.is_awaited |= connection.replies.has_output();
                 self.launch_when_confirmed(id, required_acks);
             }
         }

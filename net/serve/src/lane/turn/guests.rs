@@ -215,7 +215,6 @@ impl Lane {
         );
         is_steady
             && tasks.coordinators.len() + tasks.bulk_commands.len() + tasks.offloads.len() == 0
-            && !tasks.offloads.has_held_back()
             && !tasks.locks.may_resume_script()
             && storage.fetches.is_idle()
             && self.state.exchange.cut_parcels.is_empty()

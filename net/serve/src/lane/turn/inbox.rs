@@ -52,7 +52,7 @@ impl Lane {
                 | Message::Import(_)
                 | Message::Tls(_)
                 | Message::Relayed(..)
-                    if self.draining => {}
+                    if self.is_draining() => {}
                 Message::Tls(client) => self.admit_tls(*client),
                 Message::Relayed(socket, session) => self.adopt_relayed(socket, &session),
                 Message::RelayOpened(to, socket) => {

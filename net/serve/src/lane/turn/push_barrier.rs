@@ -44,7 +44,7 @@ trait PushesInFlight {
 }
 
 /// The stage of a wait for all pushes that were under way when it began. The stages follow each other in this order.
-enum PushWait {
+pub(super) enum PushWait {
     Relays(Era),
     Watermarks(Watermarks),
     Unwritten([End; 2]),
@@ -126,12 +126,18 @@ impl PushesInFlight for View<'_> {
 }
 
 impl Lane {
+    /// Continues a wait for all pushes that are under way, or begins one. Returns true, and clears it, once it is over.
+    pub(super) fn have_pushes_arrived(&self, wait: &mut Option<PushWait>) -> bool {
+        let view = View { state: &self.state, peers: &self.peers, inbound: &self.inbound };
+        wait.get_or_insert_with(|| PushWait::begin(&view));
+        wait.take_if(|it| it.is_over(&view)).is_some()
+    }
+
     /// Checks input from a connection that receives pushes. The input is parsed next if no push is under way to the
     /// connection, and waits otherwise.
     #[cold]
     pub(super) fn check_push_barrier(&mut self, arrival: Arrival) {
-        let view = View { state: &self.state, peers: &self.peers, inbound: &self.inbound };
-        let has_passed_barrier = PushWait::begin(&view).is_over(&view);
+        let has_passed_barrier = self.have_pushes_arrived(&mut None);
         let connection = self.state.clients.connections.get(arrival.connection).expect("just seen");
         if has_passed_barrier && connection.input.arrivals_waiting == 0 {
             self.arrivals.push_front(Arrival { has_passed_barrier, ..arrival });

@@ -138,7 +138,7 @@ impl Lane {
     /// Serves a client that another node relays over a trunk.
     fn adopt_channel(&mut self, opening: Opening) {
         let Opening { mut socket, session, ends: (peer, local), is_encrypted } = opening;
-        if self.draining {
+        if self.is_draining() {
             return self.ring.channels_mut().refuse(&socket, "");
         }
         match self.restore_session(&mut socket, &session, peer, local, is_encrypted) {

@@ -168,7 +168,7 @@ impl Lane {
             // primary was unknown or unreachable.
             let has_left =
                 connection.input.ended && wait.has_stalled && waited_ms >= ABANDONED_MS_MIN;
-            if has_left || (wait.was_paused && target.is_some()) {
+            if has_left {
                 state.drain(id);
             } else if still_waits {
                 if let Some(primary) = target
@@ -187,9 +187,8 @@ impl Lane {
         }
         if let Some(connection) = state.clients.connections.get(id) {
             connection.parked.remove(Reason::Primary);
-            connection.parked.remove(Reason::Pause);
         }
-        state.lift_barrier(id);
+        state.mark_ready(id);
         state.clients.resume.push(id);
         false
     }

@@ -144,7 +144,7 @@ impl Lane {
         }
         self.state.clients.output_has_left(id);
         let Some(connection) = self.state.clients.connections.get(id) else { return };
-        if !connection.replies.output.is_empty() || connection.phase == Phase::Draining {
+        if connection.replies.has_output() || connection.phase == Phase::Draining {
             connection.mark_dirty(&mut self.state.clients.dirty);
         }
         if connection.has_paused_upstream() {

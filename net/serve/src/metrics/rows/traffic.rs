@@ -8,6 +8,7 @@ use ringlane_command::CommandCounts;
 use ringlane_metrics::report;
 use ringlane_metrics::value::Value;
 
+use crate::clients::parked;
 use crate::metrics::collect;
 use crate::metrics::table::Source::{
     Always, Command, Error, Greatest, Kibibytes, Percentiles, Process, Sum,
@@ -26,7 +27,7 @@ pub const CLIENTS: &[Metric] = metrics! {
     "client_recent_max_output_buffer" Gauge Bytes Greatest(collect::largest_output),
         "The largest amount of pending output of any client."
         => "redis_client_recent_max_output_buffer_bytes";
-    "blocked_clients" Gauge Count Sum(|lane| (lane.watchers.blocked.commands() + lane.clients.clients_in_pause()) as u64),
+    "blocked_clients" Gauge Count Sum(|lane| (lane.watchers.blocked.commands() + lane.clients.parked.count(parked::Reason::Pause)) as u64),
         "Clients that are waiting in a blocking command or for the end of CLIENT PAUSE."
         => "redis_blocked_clients";
     "tracking_clients" Gauge Count Sum(|lane| lane.watchers.tracking.clients() as u64),

@@ -43,9 +43,10 @@ pub struct Coordinator {
     /// fixed once the commands begin to run.
     pub(super) now: Now,
     pub(super) has_begun: bool,
-    /// The messages that its scripts have published, each with the position of its command. They are kept only if
-    /// `serves` is set, because PUBLISH commands may then be interleaved with them.
+    /// The messages that its scripts have published, each with the position of its command. They are kept only with
+    /// `holds_messages`, until its changes are sent to their lanes.
     pub published: Vec<(usize, Published)>,
+    pub holds_messages: bool,
     pub watch: Option<WatchId>,
     /// A watched key has changed, so no command runs.
     pub touched: bool,
@@ -133,6 +134,7 @@ impl Coordinator {
             now: Now::default(),
             has_begun: false,
             published: Vec::new(),
+            holds_messages: false,
             watch: None,
             touched: false,
             checked_in: None,

@@ -97,7 +97,9 @@ impl LaneState {
             self.empty_scratch(coordinator)
         };
         scratch.store.raise_clock(self.store.clock());
-        if coordinator.serves {
+        // While any client caches keys, a script's messages must not precede the invalidations for its writes.
+        coordinator.holds_messages |= coordinator.serves || self.shared.tracking.any();
+        if coordinator.holds_messages {
             self.publish_notices(); // Earlier notifications must not be held back with this transaction's messages.
         }
         load_entries(coordinator, &mut scratch);
@@ -162,7 +164,7 @@ impl LaneState {
                 break Segment::Waits;
             }
             let ran = self.run_next_on_scratch(coordinator, scratch);
-            if coordinator.serves {
+            if coordinator.holds_messages {
                 let published = self.tasks.scripts.take_published().into_iter();
                 coordinator.published.extend(published.map(|it| (scratch.position, it)));
                 if coordinator.published.len() >= ringlane_script::PUBLISHED_MAX {

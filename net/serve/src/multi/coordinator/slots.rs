@@ -287,7 +287,8 @@ impl LaneState {
             && slots.iter().any(|slot| self.tasks.locks.is_closed(*slot))
         {
             match &mut waiter {
-                Waiter::Request(_, parcel) => {
+                Waiter::Request(from, parcel) => {
+                    crate::tracking::late_writes::note(self, *from, parcel);
                     parcel.has_waited = true;
                     if self.exchange.mailer.is_ordered()
                         && matches!(parcel.requests[0].return_to, ReturnTo::Part { .. })

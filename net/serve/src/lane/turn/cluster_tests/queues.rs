@@ -51,7 +51,7 @@ fn count_job(nodes: &mut Nodes, end: End, seed: u64) -> usize {
         End::Handover => lane.end_connections(|_| true),
         End::Shutdown => {
             lane.drain_all();
-            lane.draining = false;
+            lane.shutdown = None;
         }
     }
     turn_some(nodes, &mut rng);

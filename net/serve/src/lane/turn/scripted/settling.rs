@@ -1,0 +1,156 @@
+//! CLIENT PAUSE, CLIENT KILL, shutdowns, snapshots and moves meet commands that have begun.
+
+use std::sync::atomic::Ordering;
+
+use ringlane_base::LaneId;
+use ringlane_persistence::{Orders, Stage};
+
+use super::{ALL, Scripted};
+use crate::admin::client::SETTLING_MS_MAX;
+use crate::disk::adapter::SNAPSHOT_SETTLING_MS_MAX;
+use crate::lane::light_load::{LightLoad, Mode};
+use crate::lane::turn::shutdown::SHUTDOWN_SETTLING_MS_MAX;
+use crate::shared::state::Running;
+
+const WRITER: usize = 0;
+const ADMIN: usize = 1;
+const UNDECLARED: &str = r#"EVAL "return redis.call('SET', ARGV[1], 'first')" 1 @2 @1"#;
+
+/// Returns a server on which these commands wait for the key of lane 1.
+fn with_waiting(commands: &str) -> Scripted {
+    let mut server = Scripted::with_clients(&[0, 2]);
+    server.lock(1);
+    server.call(WRITER, commands);
+    server
+}
+
+fn order(server: &mut Scripted, change: impl FnOnce(&mut Orders)) {
+    change(&mut server.node.shared.disk.status().orders);
+    server.node.shared.disk.raise_version();
+    server.run(ALL);
+}
+
+#[test]
+fn pause_and_kill_are_answered_after_the_writes_that_have_begun() {
+    for write in
+        ["SET @1 v", "SET @1 v; BLPOP @2 0", "MSET @0 v @1 v", "MULTI; SET @1 v; EXEC", UNDECLARED]
+    {
+        for (command, reply) in
+            [("CLIENT PAUSE 1000 WRITE", "+OK"), ("CLIENT KILL TYPE normal", ":1")]
+        {
+            let mut server = with_waiting(write);
+            assert_eq!(server.call(ADMIN, command), "", "{write}");
+            server.unlock(1);
+            assert_eq!(server.received(ADMIN), reply, "{write}");
+            assert_eq!(server.received(WRITER).ends_with("closed"), reply == ":1", "{write}");
+            assert_eq!(server.call(ADMIN, "EXISTS @1"), ":1", "{write}");
+        }
+    }
+}
+
+#[test]
+fn pause_and_kill_wait_for_a_script_that_lacks_the_permit() {
+    for command in ["CLIENT PAUSE 1000", "CLIENT KILL TYPE normal"] {
+        let mut server = Scripted::with_clients(&[0, 2]);
+        assert!(server.node.shared.permit.try_take());
+        assert_eq!(server.call(WRITER, UNDECLARED), "");
+        assert_eq!(server.call(ADMIN, command), "");
+        server.pass(SETTLING_MS_MAX);
+        assert!(server.received(ADMIN).starts_with("-BUSY"));
+        assert_eq!(server.received(WRITER) == "closed", command.contains("KILL"));
+    }
+}
+
+#[test]
+fn a_pause_waits_neither_for_blocked_clients_nor_for_another_pause() {
+    let mut server = Scripted::with_clients(&[0, 1, 2]);
+    assert_eq!(server.call(2, "BLPOP @0 @1 0"), "");
+    server.send(WRITER, "MULTI; CLIENT PAUSE 1000 WRITE; EXEC");
+    assert_eq!(server.call(ADMIN, "CLIENT PAUSE 1000 WRITE"), "+OK");
+    assert_eq!(server.received(WRITER), "+OK +QUEUED +OK");
+}
+
+#[test]
+fn the_timeout_of_a_pause_begins_with_its_reply() {
+    let mut server = with_waiting("SET @1 v");
+    server.call(ADMIN, "CLIENT PAUSE 100 WRITE");
+    server.pass(1000);
+    server.unlock(1);
+    server.pass(99);
+    assert_eq!(server.call(ADMIN, "WITH ASYNC INCR @0"), "+OK");
+    server.pass(1);
+    assert_eq!(server.received(ADMIN), ":1");
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_after_a_pause() {
+    let mut server = Scripted::with_clients(&[0, 2]);
+    server.call(ADMIN, "CLIENT PAUSE 1000 WRITE");
+    assert_eq!(server.call(WRITER, &format!("{UNDECLARED}; SET @1 second")), "");
+    server.call(ADMIN, "CLIENT UNPAUSE");
+    assert_eq!(server.call(WRITER, "GET @1"), "+OK +OK second");
+}
+
+#[test]
+fn a_connection_that_arrives_during_a_shutdown_runs_nothing() {
+    let mut server = Scripted::with_clients(&[]);
+    server.node.shared.set_running(Running::Draining);
+    server.pass(0);
+    server.connect(1);
+    assert_eq!(server.call(WRITER, "SET @1 v"), "closed");
+}
+
+#[test]
+fn the_last_save_waits_for_every_write_that_may_be_acknowledged() {
+    for (waited_ms, reply) in [(0, "+OK closed"), (SHUTDOWN_SETTLING_MS_MAX, "closed")] {
+        let mut server = with_waiting("SET @1 v");
+        let is_idle =
+            |server: &Scripted| server.node.shared.disk.lines[0].is_idle.load(Ordering::SeqCst);
+        server.node.shared.set_running(Running::Draining);
+        server.pass(0);
+        order(&mut server, |it| it.stage = Stage::Ending);
+        assert!(!is_idle(&server));
+        server.pass(waited_ms);
+        server.unlock(1);
+        server.pass(0);
+        assert!(is_idle(&server));
+        assert_eq!(server.received(WRITER), reply);
+    }
+}
+
+#[test]
+fn a_snapshot_ends_only_when_no_pipeline_has_a_gap() {
+    for (waited_ms, expected) in [(0, 3), (SNAPSHOT_SETTLING_MS_MAX, 2)] {
+        let mut server = with_waiting("SET @1 v; SET @0 v");
+        let settled = |server: &Scripted| {
+            server.node.shared.disk.status().settled.iter().filter_map(|it| it.position).count()
+        };
+        order(&mut server, |it| (it.capture.records, it.ending_snapshot) = (true, Some(1)));
+        assert_eq!(settled(&server), 2);
+        server.call(ADMIN, "SET @1 v; SET @2 v");
+        assert_eq!(
+            server.node.lanes[2].state.store.total_len(),
+            0,
+            "a write has overtaken its pipeline"
+        );
+        server.pass(waited_ms);
+        server.unlock(1);
+        assert_eq!(settled(&server), expected);
+        assert_eq!(server.call(ADMIN, "DEL @0 @1 @2; EXISTS @0 @1 @2"), "+OK +OK :3 :0");
+    }
+}
+
+#[test]
+fn a_connection_without_replies_moves_without_a_tick() {
+    let mut server = with_waiting("CLIENT REPLY OFF; SET @1 v");
+    let state = &mut server.node.lanes[0].state;
+    state.light_load = LightLoad::new(Mode::ByLoad);
+    let connection = state.clients.connections.iter_mut().next().unwrap();
+    connection.leaving_for = Some(LaneId(1));
+    state.clients.leaving.push(connection.id);
+    server.run(ALL);
+    server.unlock(1);
+    assert!(
+        server.node.lanes[0].state.clients.connections.iter().all(|it| it.leaving_for.is_none())
+    );
+}

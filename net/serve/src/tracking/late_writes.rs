@@ -1,0 +1,141 @@
+//! This module covers writes of tracked keys that wait for a lock or run in slices, so that the rest of their pipeline can
+//! go ahead. The output of tracking clients waits for such a write for a moment. Then the writer's connection is stopped.
+//! If it has begun a later command, the key is invalidated in advance, which is safe because reads wait behind the write.
+
+use ringlane_base::{LaneId, Millis};
+use ringlane_command::Args;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::Slices;
+use ringlane_message::notes::{Note, Writer};
+use ringlane_message::parcel::{Parcel, ReturnTo};
+use ringlane_message::relays::Relay;
+use ringlane_store::OwnedKey;
+
+use crate::lane::state::LaneState;
+
+/// How long the output of tracking clients waits for a write.
+pub const LATE_WRITE_MS_MAX: u64 = 2;
+/// The most keys that are awaited on a lane. Further ones are invalidated in advance at once.
+pub const LATE_KEYS_MAX: usize = 256;
+
+/// A writer's lane and connection, and the number of the write's reply.
+type Place = (LaneId, ConnectionId, u32);
+
+#[derive(Default)]
+pub struct LateWrites(Vec<LateWrite>);
+
+struct LateWrite {
+    key: OwnedKey,
+    writer: Writer,
+    /// None for one part of a command, whose other parts have gone ahead.
+    place: Option<Place>,
+    /// It holds the output back.
+    relay: Relay,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy)]
+enum Stage {
+    AwaitedUntil(Millis),
+    Asked,
+    Answered { is_overtaken: bool },
+}
+
+impl LateWrites {
+    #[inline]
+    pub fn any(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    pub fn on_answer(&mut self, place: Place, is_overtaken: bool) {
+        for write in self.0.iter_mut().filter(|it| it.place == Some(place)) {
+            write.stage = Stage::Answered { is_overtaken };
+        }
+    }
+}
+
+/// Notes that the requests of a parcel from the lane `from` will finish later than the commands behind them.
+pub fn note(state: &mut LaneState, from: LaneId, parcel: &Parcel) {
+    if !state.shared.tracking.any()
+        || state.cluster.is_spread
+        || from.index() >= state.shared.lanes()
+    {
+        return;
+    }
+    let LaneState { watchers, store, shared, .. } = state;
+    let (stage, writer) =
+        (Stage::AwaitedUntil(store.now().steady.plus(LATE_WRITE_MS_MAX)), parcel.writer(from));
+    for request in parcel.requests.iter().filter(|it| it.spec.may_replicate()) {
+        let place = match request.return_to {
+            ReturnTo::Place { connection, sequence } => Some((from, connection, sequence)),
+            ReturnTo::Part { .. } | ReturnTo::Slice { .. } => None,
+        };
+        let mut words = Slices::new();
+        parcel.slices(request, &mut words);
+        for at in request.spec.keys_of(Args::new(&words, &[])) {
+            let key = store.key(request.database, words[at]);
+            if !watchers.tracking.is_tracked(&key) {
+                continue;
+            }
+            if watchers.late_writes.0.len() < LATE_KEYS_MAX {
+                let relay = shared.relays.begin();
+                watchers.late_writes.0.push(LateWrite {
+                    key: key.into(),
+                    writer,
+                    place,
+                    relay,
+                    stage,
+                });
+            } else {
+                watchers.invalidate_early(store, &key, writer);
+            }
+        }
+    }
+}
+
+/// Takes the next step for each late write.
+#[cold]
+pub fn review(state: &mut LaneState) {
+    let mut writes = std::mem::take(&mut state.watchers.late_writes.0);
+    writes.retain_mut(|write| {
+        let key = write.key.as_key();
+        let has_run =
+            !state.tasks.locks.is_closed(key.slot) || !state.watchers.tracking.is_tracked(&key);
+        let is_overtaken = match (write.stage, write.place) {
+            _ if has_run => false,
+            (Stage::AwaitedUntil(deadline), _) if state.store.now().steady < deadline => {
+                return true;
+            }
+            (Stage::AwaitedUntil(_), None) => true,
+            (Stage::AwaitedUntil(_), Some((lane, id, place))) if lane == state.lane => {
+                stop(state, id, place)
+            }
+            (Stage::AwaitedUntil(_), Some((lane, id, place))) => {
+                state.exchange.mailer.post_note(lane, Note::LateWrite(id, place));
+                write.stage = Stage::Asked;
+                return true;
+            }
+            (Stage::Asked, _) => return true,
+            (Stage::Answered { is_overtaken }, _) => is_overtaken,
+        };
+        if is_overtaken {
+            state.watchers.invalidate_early(&mut state.store, &key, write.writer);
+        }
+        state.watchers.tracking.queue().push_relay(write.relay);
+        false
+    });
+    state.watchers.late_writes.0 = writes;
+}
+
+/// Answers `Note::LateWrite`.
+pub fn stop_writer(state: &mut LaneState, from: LaneId, id: ConnectionId, place: u32) {
+    let is_overtaken = stop(state, id, place);
+    state.exchange.mailer.post_note(from, Note::Overtaken(id, place, is_overtaken));
+}
+
+/// Lets a connection's next command wait for a late write. Returns true if it is too late for that.
+fn stop(state: &mut LaneState, id: ConnectionId, place: u32) -> bool {
+    let Some(connection) = state.clients.connections.get(id) else { return true };
+    connection.replies.is_owed(place)
+        && !(connection.replies.is_last(place) && connection.await_replies())
+}
