@@ -14,8 +14,6 @@ pub struct Wait {
     /// The time on the steady clock at which the command is retried even if no key has changed, as XREADGROUP with
     /// CLAIM needs.
     pub again: Option<Millis>,
-    /// Whether the command is woken, so that it can fail, when one of its keys is removed or changes its type.
-    pub needs_keys: bool,
     /// Replacement arguments for the retry, in which relative positions such as the `$` of XREAD are resolved. `None`
     /// keeps the original arguments.
     pub arguments: Option<Vec<Vec<u8>>>,

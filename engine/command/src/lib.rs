@@ -11,6 +11,7 @@
 mod rows;
 pub mod table;
 
+pub mod blocking;
 pub mod cold;
 pub mod compressed;
 pub mod context;

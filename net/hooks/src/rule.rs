@@ -23,6 +23,8 @@ ringlane_base::planted_rules! {
         EndReservation,
         /// A blocked command that uses keys of two slots does not run ahead of the requests for either.
         MoveKeepsOrder,
+        /// A woken command joins the queues of its slots, instead of waiting until nobody wants them.
+        WokenCommandQueues,
         /// An MGET or EXISTS that has met the script with the permit runs again under claims.
         RepeatRead,
         /// A GET does not share the request of one that came before a write to its key.

@@ -13,10 +13,11 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_message::lane_message::RemoteTransaction;
+use ringlane_message::moment::{Moment, Moments};
 use ringlane_message::parcel::Parcel;
 use ringlane_message::slots::keys::Listed;
 use ringlane_message::slots::{Ask, LockRequest, SlotSet};
-use ringlane_message::waits::{QueueId, WatchRequest};
+use ringlane_message::waits::{Number, QueueId, WatchRequest};
 use smallvec::SmallVec;
 
 use crate::claims::{Claims, spread};
@@ -39,6 +40,8 @@ pub enum Waiter {
     Watch(LaneId, Box<WatchRequest>),
     /// A queue of requests that have waited for cold values. Its first request now has to wait for a slot.
     Queue(QueueId),
+    /// A blocked command of this lane that has been woken.
+    Blocked(Number),
     /// A lock request. Its slots or keys are granted when it resumes, except for an `Ask::Look`, which locks nothing.
     Lock(LaneId, Box<LockRequest>),
 }
@@ -49,6 +52,8 @@ pub struct Resumed {
     /// Whether a script may have used undeclared keys during the wait. A read that is split among lanes may then have
     /// seen only some of the script's writes, and may have to be repeated.
     pub has_met_permit: bool,
+    /// When it arrived.
+    pub moment: Moment,
 }
 
 /// A waiter's position in the order of arrival.
@@ -60,6 +65,7 @@ struct Waiting {
     /// The number of `slots` that are not yet set aside for this waiter. It resumes when this reaches 0.
     missing: usize,
     late_takes: u64,
+    moment: Moment,
 }
 
 /// How a waiter treats a slot that is reserved for blocked commands (see `Reservation`).
@@ -71,6 +77,13 @@ enum AtReservation {
     Passes,
     /// The waiter ends the reservation, because it may hold another slot that the blocked command needs.
     Ends,
+}
+
+impl AtReservation {
+    /// Returns the conduct of a waiter that may need other slots too.
+    fn of(is_woken: bool) -> Self {
+        if is_woken { Self::Passes } else { Self::Ends }
+    }
 }
 
 /// Holds back a slot's other requests, so that commands blocked on one of its keys, such as BLPOP, can retry first.
@@ -126,6 +139,11 @@ pub struct Locks {
     freed: BTreeSet<(Arrival, Slot)>,
     /// True while the waiters of `freed` are being run.
     is_resuming: bool,
+    /// The slots of `report_when_free`, before and after they have become free.
+    reported: Box<SlotSet>,
+    reopened: Vec<Slot>,
+    /// The lane's source of moments. A waiter keeps the moment of its arrival.
+    pub moments: Moments,
 }
 
 /// Queries about the state of the slots.
@@ -148,6 +166,17 @@ impl Locks {
     #[inline]
     pub fn holds(&self, slot: Slot) -> bool {
         self.held.contains(slot)
+    }
+
+    /// Whether one command has locked the slot, as opposed to claiming keys in it.
+    pub fn holds_whole(&self, slot: Slot) -> bool {
+        self.holds(slot) && !self.claims.has(slot)
+    }
+
+    /// Whether the slot is neither held nor set aside.
+    #[inline]
+    pub fn is_free(&self, slot: Slot) -> bool {
+        self.held.is_free(slot)
     }
 
     #[inline]
@@ -202,7 +231,7 @@ impl Locks {
                 Waiter::Request(_, parcel) => parcel.has_script(),
                 Waiter::RemoteTransaction(_, transaction) => transaction.commands.has_script(),
                 Waiter::Queue(_) => true,
-                Waiter::Watch(..) | Waiter::Lock(..) => false,
+                Waiter::Watch(..) | Waiter::Lock(..) | Waiter::Blocked(_) => false,
             })
     }
 
@@ -258,10 +287,11 @@ impl Locks {
     pub fn acquire(
         &mut self,
         from: LaneId,
-        request: Box<LockRequest>,
+        mut request: Box<LockRequest>,
         may_share: bool,
         is_woken_at: impl Fn(Slot) -> bool,
     ) -> Option<Box<LockRequest>> {
+        request.moment = self.moments.issue(None);
         if request.ask == Ask::Look {
             if self.are_free(&request.slots) {
                 return Some(request);
@@ -286,7 +316,7 @@ impl Locks {
         let slots =
             if request.claims { request.keys.slots().collect() } else { request.slots[..].into() };
         self.enqueue(slots, Waiter::Lock(from, request), |slot| {
-            if is_woken_at(slot) { AtReservation::Passes } else { AtReservation::Ends }
+            AtReservation::of(is_woken_at(slot))
         });
         None
     }
@@ -363,7 +393,7 @@ impl Locks {
     }
 
     /// Stops a reservation from holding back the slot's waiters. `unreserve` must still be called.
-    pub fn end_reservation(&mut self, slot: Slot) {
+    fn end_reservation(&mut self, slot: Slot) {
         if let Some(reservation) = self.reserved.get_mut(&slot) {
             reservation.has_ended = true;
             self.hand_over(slot);
@@ -396,6 +426,30 @@ impl Locks {
         self.enqueue(slots, waiter, |_| conduct);
     }
 
+    /// Queues a woken command because one of its slots is held or awaited. `is_woken_at` is as for `acquire`.
+    pub fn park_blocked(
+        &mut self,
+        slots: Slots,
+        number: Number,
+        is_woken_at: impl Fn(Slot) -> bool,
+    ) {
+        self.enqueue(slots, Waiter::Blocked(number), |slot| AtReservation::of(is_woken_at(slot)));
+    }
+
+    /// Has `next_reopened` return a slot that is not free now as soon as it is, before its next waiter resumes.
+    pub fn report_when_free(&mut self, slot: Slot) {
+        self.reported.add(slot);
+    }
+
+    #[inline]
+    pub fn has_reopened(&self) -> bool {
+        !self.reopened.is_empty()
+    }
+
+    pub fn next_reopened(&mut self) -> Option<Slot> {
+        self.reopened.pop()
+    }
+
     fn enqueue(
         &mut self,
         slots: Slots,
@@ -421,13 +475,16 @@ impl Locks {
             }
         }
         assert!(missing > 0, "nothing waits for free slots alone");
+        let request = if let Waiter::Request(_, it) = &waiter { it.requests.first() } else { None };
+        let moment = self.moments.issue(request.map(|it| it.return_to));
         self.waiting.insert(
             self.arrivals,
-            Waiting { waiter, slots, missing, late_takes: self.late_takes() },
+            Waiting { waiter, slots, missing, late_takes: self.late_takes(), moment },
         );
     }
 
-    fn set_occupied(&mut self, slot: Slot, is_occupied: bool) {
+    /// Sets a free slot aside, so that everything else waits for it, or ends that.
+    pub fn set_occupied(&mut self, slot: Slot, is_occupied: bool) {
         self.held.occupied.set(slot, is_occupied);
         if is_occupied {
             self.closed_count += 1;
@@ -450,6 +507,10 @@ impl Locks {
 
     #[inline]
     fn hand_over(&mut self, slot: Slot) {
+        if self.reported.contains(slot) && self.is_free(slot) {
+            self.reported.remove(slot);
+            self.reopened.push(slot);
+        }
         if let Some(arrival) = self.next_at(slot) {
             self.freed.insert((arrival, slot));
         }
@@ -536,18 +597,22 @@ impl Locks {
         }
         self.releases_waited = 0;
         let (from, request) = self.looking.pop_front()?;
-        Some(Resumed { waiter: Waiter::Lock(from, request), has_met_permit: false })
+        Some(Resumed {
+            moment: request.moment,
+            waiter: Waiter::Lock(from, request),
+            has_met_permit: false,
+        })
     }
 
     fn resume(&mut self, arrival: Arrival) -> Option<Resumed> {
-        let Waiting { waiter, slots, late_takes, .. } = self.waiting.remove(&arrival)?;
+        let Waiting { waiter, slots, late_takes, moment, .. } = self.waiting.remove(&arrival)?;
         if let Waiter::Lock(_, request) = &waiter {
             self.grant(request);
         }
         for slot in slots {
             self.set_occupied(slot, false);
         }
-        Some(Resumed { waiter, has_met_permit: late_takes != self.late_takes() })
+        Some(Resumed { waiter, has_met_permit: late_takes != self.late_takes(), moment })
     }
 }
 

@@ -195,7 +195,7 @@ pub enum LaneMessage {
         connection: ConnectionId,
         commands: Vec<SlowCommand>,
     },
-    /// A key has changed for which the blocked command with this number waits.
+    /// The receiver's blocked command with this number is to try again.
     Ready(Number),
     /// The sender's blocked command with this number has stopped waiting.
     Forget(Number),

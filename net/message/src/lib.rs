@@ -32,6 +32,7 @@ pub mod loan;
 pub mod mailbox;
 pub mod mailer;
 pub mod merge;
+pub mod moment;
 pub mod notes;
 pub mod parcel;
 pub mod pool;

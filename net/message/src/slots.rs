@@ -11,8 +11,9 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_store::{AccessOptions, Detail, Effects, Exported, Stamp};
 
 use self::keys::KeyList;
+use crate::moment::Moment;
 use crate::parcel::Named;
-use crate::waits::{Attempted, Number, WatchId};
+use crate::waits::{Attempted, Number, ReadyKey, WatchId};
 
 pub const WORDS: usize = SLOT_COUNT / 64;
 
@@ -117,12 +118,14 @@ pub struct LockRequest {
     pub claims: bool,
     /// If set, the grant reports whether a key of this WATCH was touched before the slots were locked.
     pub watch: Option<WatchId>,
-    /// The id of a blocked command that is retrying. The grant reports whether an older blocked command must try first.
+    /// The id of a blocked command that is retrying. The grant reports the keys that satisfy it.
     pub waiter: Option<Number>,
     /// Whether the command has the permit, and so keeps its slots until it finishes.
     pub has_permit: bool,
     /// The start time of a running transaction or script, against which its keys' expiries are checked.
     pub now: Option<Now>,
+    /// When the request reached its lane, which sets this.
+    pub moment: Moment,
 }
 
 impl LockRequest {
@@ -140,6 +143,7 @@ impl LockRequest {
             waiter: None,
             has_permit: false,
             now: None,
+            moment: Moment::default(),
         }
     }
 }
@@ -153,8 +157,9 @@ pub struct Grant {
     pub keys: KeyList,
     /// A key that the client watches was touched.
     pub touched: bool,
-    /// An older blocked command must try before this one.
-    pub behind: bool,
+    /// The keys that satisfy `LockRequest::waiter`.
+    pub ready: Vec<ReadyKey>,
+    pub moment: Moment,
     /// How much detail the command must record about its changes for the granting lane, for example to replicate them.
     pub listens: Detail,
     /// The command's stamps must be greater than this one.
@@ -178,7 +183,8 @@ impl Grant {
             answer,
             keys: request.keys,
             touched: false,
-            behind: false,
+            ready: Vec::new(),
+            moment: request.moment,
             listens: Detail::Nothing,
             clock: Stamp(0),
             now: Now::default(),
@@ -205,6 +211,8 @@ pub struct Release {
     pub writer: Option<(LaneId, ConnectionId)>,
     /// The outcome, if this is a blocking command that has just tried to run.
     pub attempted: Option<Attempted>,
+    /// The moment to which the changes belong, if that is not the present.
+    pub moment: Option<Moment>,
     /// In the layout `single`, the position in the replication stream for all changes to the released slots or keys.
     pub ticket: Option<StreamTicket>,
 }

@@ -1,10 +1,13 @@
 //! This module defines the messages about clients that wait for keys (blocked commands, leases and WATCH) or for replicas.
 
-use ringlane_base::{Database, LaneId, Slot};
+use ringlane_base::{Database, LaneId, Millis, Slot};
 use ringlane_command::CommandError;
+use ringlane_command::blocking::Condition;
 use ringlane_io::ring::ConnectionId;
+use ringlane_store::OwnedKey;
 
-use crate::parcel::{Named, ReturnTo, client_tag};
+use crate::moment::Moment;
+use crate::parcel::{ReturnTo, client_tag};
 
 /// The id of a blocked command: its arrival time in microseconds, with the issuing lane in the lowest bits. All lanes
 /// therefore agree on the arrival order of blocked commands.
@@ -70,7 +73,7 @@ pub enum LeaseNote {
 }
 
 /// Identifies everything that one client watches until it sends EXEC, DISCARD or UNWATCH.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId {
     /// The session's id.
     pub client: u64,
@@ -83,10 +86,10 @@ pub struct WatchId {
 pub enum Attempted {
     /// The command is answered.
     Ended(Number),
-    /// No element was available. The command must be notified when one of these keys changes.
-    FoundNothing(Waits),
-    /// An older command must try first, so this one did not check its keys. It continues to wait.
-    SteppedBack(Waits),
+    /// The first attempt has found nothing, so the command joins the queues of these keys.
+    Blocked(Box<Waits>),
+    /// The command keeps its places in the queues.
+    StillBlocked(Number),
 }
 
 /// Keys of one lane that a command over several lanes waits for.
@@ -94,11 +97,22 @@ pub struct Waits {
     /// The lane that coordinates the command.
     pub coordinator_lane: LaneId,
     pub number: Number,
-    /// Whether that lane must also be notified when one of the keys is removed.
-    pub needs_keys: bool,
     /// Whether the command takes from one of its keys, and leaves the others alone.
     pub is_pop: bool,
-    pub keys: Vec<Named>,
+    /// When a condition may be met although no key has changed.
+    pub again: Option<Millis>,
+    pub keys: Vec<OwnedKey>,
+    /// The position of each key among the arguments, and what the command needs of it.
+    pub conditions: Vec<(usize, Condition)>,
+}
+
+/// A key that satisfies a blocked command.
+pub struct ReadyKey {
+    /// Its position among the arguments.
+    pub position: usize,
+    pub written: Moment,
+    /// An older blocked command would take the same element.
+    pub has_older_taker: bool,
 }
 
 /// Keys of one lane that a client watches from now on.

@@ -39,7 +39,6 @@ fn wait(
             Err(CommandError::Blocked(Box::new(Wait {
                 until: Some(until),
                 again: Some(lease_end),
-                needs_keys: true,
                 arguments: None,
             })))
         }

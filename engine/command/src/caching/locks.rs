@@ -55,7 +55,6 @@ pub fn lock(context: &mut Context<'_>) -> Result<(), CommandError> {
             return Err(CommandError::Blocked(Box::new(Wait {
                 until: Some(now.steady.plus(wait_ms)),
                 again,
-                needs_keys: true,
                 arguments: None,
             })));
         }

@@ -1,9 +1,12 @@
 //! Implements XREAD and XREADGROUP, which return new entries of streams and may block until there are some.
 
+use std::sync::Arc;
+
 use ringlane_base::{Millis, Now};
 use ringlane_store::types::{Consumer, Delivery, Group, Stream, StreamEntry, StreamId, StreamView};
-use ringlane_store::{Key, NoticeClasses};
+use ringlane_store::{Key, NoticeClasses, Store};
 
+use crate::blocking::{Condition, GroupRead, Met};
 use crate::parse::{self, is};
 use crate::stream::{
     VISITS_PER_ENTRY, claim_bytes_of, claim_entries, id, write_entries, write_entry,
@@ -233,7 +236,7 @@ pub fn xreadgroup(context: &mut Context<'_>) -> Result<(), CommandError> {
     let options = Options::parse(context.args, true, context.store.now())?;
     let (group, consumer) = options.group.expect("XREADGROUP requires GROUP");
     let (now, mut served, mut idle) = (context.store.now(), Vec::new(), Vec::new());
-    let mut wait = Wait { needs_keys: true, ..Wait::default() };
+    let mut wait = Wait::default();
     for index in 0..options.streams {
         let key = context.key(options.first + index);
         let text = context.args.get(options.first + options.streams + index);
@@ -285,6 +288,40 @@ pub fn xreadgroup(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Returns the conditions of a read that has blocked, each with the position of its key.
+pub(crate) fn conditions(args: Args<'_>, of_group: bool) -> Vec<(usize, Condition)> {
+    // With the time at zero, a timeout that was in range still is.
+    let options = Options::parse(args, of_group, Now::default()).expect("the command has blocked");
+    let claim_ms = options.claim;
+    let group = options.group.map(|(name, _)| Arc::new(GroupRead { name: name.into(), claim_ms }));
+    let condition = |at: usize| match &group {
+        Some(group) => Condition::Group(Arc::clone(group)),
+        None => Condition::EntryAfter(id(&args[at + options.streams]).expect("it is absolute")),
+    };
+    (options.first..options.first + options.streams).map(|at| (at, condition(at))).collect()
+}
+
+pub(crate) fn has_entry_after(store: &Store, key: &Key<'_>, after: StreamId) -> bool {
+    let stream = store.peek_collection::<Stream>(key).ok().flatten();
+    stream.and_then(StreamView::last).is_some_and(|top| top.id > after)
+}
+
+/// Returns when a blocked XREADGROUP would get a reply from this stream, which is an error if the group is gone.
+pub(crate) fn next_delivery(store: &Store, key: &Key<'_>, read: &GroupRead) -> Met {
+    let (stream, now) = (store.peek_collection::<Stream>(key).ok().flatten(), store.now());
+    let Some((stream, group)) = stream.and_then(|it| Some((it, it.group(&read.name)?))) else {
+        return Met::Now;
+    };
+    if stream.last_id() > group.last && stream.last().is_some_and(|top| top.id > group.last) {
+        return Met::Now;
+    }
+    match read.claim_ms.and_then(|idle| claimable_at(stream, group, idle, now)) {
+        Some(at) if at <= now.steady => Met::Now,
+        Some(at) => Met::At(at),
+        None => Met::Never,
+    }
+}
+
 fn from_id(text: &[u8]) -> Result<ReadFrom, CommandError> {
     match text {
         b">" => Ok(ReadFrom::New),
@@ -323,8 +360,7 @@ fn is_new(
 }
 
 /// Updates the consumer's seen time in the streams that had nothing to deliver. If the command is about to block
-/// (`waits`), it only creates a missing consumer: every write to a stream reruns the commands that are blocked on it,
-/// so they would keep waking each other.
+/// (`waits`), it only creates a missing consumer, so that waiting is no write.
 fn see_consumer(
     context: &mut Context<'_>,
     options: &Options<'_>,

@@ -300,10 +300,10 @@ fn entries_that_have_been_pending_for_long_are_claimed_while_reading() {
     // A blocked reader retries when the pending entry reaches the minimum idle time.
     let wait = wait_of(&mut lane, "XREADGROUP GROUP g erin BLOCK 0 CLAIM 500 STREAMS s >").unwrap();
     let again = Some(lane.store.now().steady.plus(500));
-    assert_eq!(wait, Wait { again, needs_keys: true, ..Wait::default() });
+    assert_eq!(wait, Wait { again, ..Wait::default() });
     lane.check("XACK s g 5-0", ":1");
     let wait = wait_of(&mut lane, "XREADGROUP GROUP g erin BLOCK 0 CLAIM 500 STREAMS s >").unwrap();
-    assert_eq!(wait, Wait { needs_keys: true, ..Wait::default() });
+    assert_eq!(wait, Wait::default());
 }
 
 #[test]

@@ -118,10 +118,8 @@ fn resume_one(state: &mut LaneState, fetcher: Fetcher, begun: u64) {
             state.on_look_up(from, message);
             hold.release(&mut state.store);
         }
-        Fetcher::Blocked(_, Some(mut hold)) => {
-            // Either a change of a key or a timer has asked for the attempt.
-            state.resume_lock_waiters();
-            state.expire_blocked();
+        Fetcher::Blocked(number, Some(mut hold)) => {
+            state.on_call(number);
             hold.release(&mut state.store);
         }
         Fetcher::Blocked(number, None) => {

@@ -101,7 +101,7 @@ pub(super) fn run_group<'a>(
     if !is_part(last) || from != state.lane || state.exchange.mailer.is_ordered() {
         count_run(state, from, last, &words[(count - 1) % 2], count as u64, taken);
     }
-    state.end_access();
+    state.end_access(Some(last));
     true
 }
 

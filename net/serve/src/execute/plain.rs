@@ -274,7 +274,7 @@ impl LaneState {
     #[cold]
     fn apply_side_effects(&mut self, run: &mut BatchRun<'_>, interrupted: &Interrupted<'_>) {
         let Interrupted { command, spec, slow_ticks } = *interrupted;
-        self.end_access();
+        self.end_access(None);
         if let Some(ticks) = slow_ticks {
             let mut room = ArgumentBuffer::new();
             let (slices, _) = run.batch.arguments(command, run.ring, &mut room);

@@ -178,7 +178,11 @@ impl LaneState {
     #[inline]
     fn leave(&mut self, visit: &Visit<'_>) -> bool {
         self.store.set_replica_full(false);
-        self.end_access();
+        self.end_access(if let Counted::Whole(request) = visit.counted {
+            Some(request)
+        } else {
+            None
+        });
         let Some(mark) = visit.options.mark else { return false };
         self.watchers.tracking.set_writer(None);
         self.remember_reads(visit.from, mark, visit.options.database, visit.spec, visit.args);
@@ -187,9 +191,9 @@ impl LaneState {
 
     /// Ends a client's access to the store, and notifies the watchers of the keys that it has changed.
     #[inline]
-    pub(super) fn end_access(&mut self) {
+    pub(super) fn end_access(&mut self, request: Option<&Request>) {
         self.store.set_access_options(AccessOptions::default());
-        self.notify_key_changes();
+        self.notify_changes_by(request);
     }
 
     /// Runs commands as one unit: key watchers receive all changes as one group at the end. `checked` means that the
@@ -228,7 +232,7 @@ impl LaneState {
     ) -> Option<Bytes> {
         self.store.set_access_options(access_options);
         let found = self.at_time(now, |state| look_up(&mut state.store, key, field));
-        self.end_access(); // The key may have been found to have expired.
+        self.end_access(None); // The key may have been found to have expired.
         found
     }
 }

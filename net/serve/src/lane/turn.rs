@@ -691,8 +691,8 @@ impl Lane {
             LaneMessage::Slow { connection, commands } => {
                 self.state.log_slow(Some(connection), commands);
             }
-            LaneMessage::Ready(number) => self.state.retry_coordinated(number),
-            LaneMessage::Forget(number) => self.state.forget_waiter(number),
+            LaneMessage::Ready(number) => self.state.on_call(number),
+            LaneMessage::Forget(number) => drop(self.state.dequeue(number)),
             LaneMessage::Unblock { connection, sequence, how } => {
                 self.state.on_unblock(from, connection, sequence, how);
             }

@@ -17,7 +17,7 @@ mod shares;
 pub mod slots;
 mod undeclared_keys;
 
-use ringlane_base::{LaneId, Slot};
+use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandError, Flags, Merge, Reply};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
@@ -27,10 +27,10 @@ use ringlane_locks::Next;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::gather::Recipient;
 use ringlane_message::lane_message::LaneMessage;
-use ringlane_message::parcel::{Named, Request, ReturnTo};
+use ringlane_message::parcel::{Request, ReturnTo};
 use ringlane_message::scan;
 use ringlane_message::slots::{Ask, Holder, LockRequest, Release};
-use ringlane_message::waits::{Attempted, Number, Waits};
+use ringlane_message::waits::Attempted;
 use ringlane_session::WatchedKey;
 use ringlane_session::reply::RespReply;
 
@@ -201,7 +201,7 @@ impl LaneState {
                 Progress::Ended => {
                     self.tasks.coordinators.under_way.end(index);
                     if let Some(number) = coordinator.number {
-                        self.finish_coordinated(number);
+                        self.watchers.blocked.remove_coordinated(self.lane, number);
                     }
                     return self.answer_coordinator(coordinator);
                 }
@@ -222,9 +222,7 @@ impl LaneState {
             self.release(coordinator);
             return Progress::Ended;
         }
-        if let Some(number) = coordinator.number.filter(|_| coordinator.steps_back()) {
-            coordinator.wait =
-                Some(Box::new(self.watchers.wait_as_before(number, coordinator.needs_keys)));
+        if !coordinator.choose_keys() {
             return Progress::Blocked;
         }
         if coordinator.writes_pairs {
@@ -300,37 +298,15 @@ impl LaneState {
         }
         self.end_watch(coordinator);
         let ended = coordinator.number;
-        self.release_groups(coordinator, |_, _| ended.map(Attempted::Ended));
-    }
-
-    /// Releases all slots, and sends the changes so far. Each lane will notify this one when one of `keys` changes.
-    pub fn release_to_wait(
-        &mut self,
-        coordinator: &mut Coordinator,
-        number: Number,
-        needs_keys: bool,
-        is_pop: bool,
-        keys: &[(Slot, Named)],
-    ) {
-        let steps_back = coordinator.steps_back();
-        self.release_groups(coordinator, |state, lane| {
-            let here = keys.iter().filter(|(slot, _)| state.cluster.owners.lane_of(*slot) == lane);
-            let keys = here.map(|(_, key)| key.clone()).collect();
-            let waits = Waits { coordinator_lane: state.lane, number, needs_keys, is_pop, keys };
-            Some(if steps_back {
-                Attempted::SteppedBack(waits)
-            } else {
-                Attempted::FoundNothing(waits)
-            })
-        });
+        self.release_groups(coordinator, |_| ended.map(Attempted::Ended));
     }
 
     /// Sends each lane its remaining changes and unlocks its keys, all under one position in the replication stream.
     /// Passes the permit on if the command has it.
-    fn release_groups(
+    pub fn release_groups(
         &mut self,
         coordinator: &mut Coordinator,
-        attempted: impl Fn(&Self, LaneId) -> Option<Attempted>,
+        mut attempted: impl FnMut(LaneId) -> Option<Attempted>,
     ) {
         if coordinator.holds_messages && !coordinator.serves {
             self.publish_notices();
@@ -347,8 +323,9 @@ impl LaneState {
         // finds the slots locked and the read is repeated.
         let numbers_own = coordinator.undeclared_keys.as_ref().is_some_and(|it| it.has_borrowed)
             && self.exchange.mailer.is_ordered();
+        let moment = coordinator.moment.unwrap_or_else(|| self.tasks.locks.moments.issue(None));
         for Group { lane, slots, keys, effects, .. } in groups {
-            let attempted = attempted(self, lane);
+            let attempted = attempted(lane);
             let release = Release {
                 slots,
                 keys,
@@ -357,6 +334,7 @@ impl LaneState {
                 effects,
                 writer,
                 attempted,
+                moment: Some(moment),
                 ticket,
             };
             self.send_release(lane, release, numbers_own);

@@ -51,6 +51,8 @@ impl LaneState {
     pub fn begin_offload(&mut self, offload: Offload) {
         let mut offload = Box::new(offload);
         offload.now = self.store.now();
+        let return_to = offload.commands.requests.first().map(|it| it.return_to);
+        offload.moment = Some(self.tasks.locks.moments.issue(return_to));
         offload.script = self.tasks.scripts.take_paused().map(ScriptOffload::new);
         let commands = &offload.commands;
         let all = commands.requests.iter().any(|it| commands.formed_keys(it) == FormedKeys::Any);
@@ -461,7 +463,16 @@ impl LaneState {
     pub fn end_offload(&mut self, offload: Offload) {
         let writer = offload.commands.writer(offload.from);
         let Offload {
-            origin, from, mut commands, slots, replies, answers, waits, mut hold, ..
+            origin,
+            from,
+            mut commands,
+            slots,
+            replies,
+            answers,
+            waits,
+            mut hold,
+            moment,
+            ..
         } = offload;
         // This precedes the replies, so that the acknowledgements that they wait for cover all changes.
         for slot in &slots {
@@ -483,7 +494,7 @@ impl LaneState {
             }
         }
         if !slots.is_empty() {
-            self.on_release(Release { slots, writer, ..Release::default() });
+            self.on_release(Release { slots, writer, moment, ..Release::default() });
         }
         hold.release(&mut self.store);
         if let Some(id) = waits {

@@ -8,6 +8,7 @@ use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::ask::RunningFunction;
 use ringlane_message::lane_message::RemoteTransaction;
+use ringlane_message::moment::Moment;
 use ringlane_message::parcel::{Named, Parcel, Request, ReturnTo};
 use ringlane_message::returns::CommandOwner;
 use ringlane_message::slots::keys::Need;
@@ -53,6 +54,8 @@ pub struct Offload {
     pub(super) hold: Hold,
     /// The time at which it began to run, by which its keys expire.
     pub now: Now,
+    /// Its position in the order of commands.
+    pub(super) moment: Option<Moment>,
 }
 
 impl Offload {
@@ -115,6 +118,7 @@ impl Offload {
             lookups: None,
             hold: Hold::default(),
             now: Now::default(),
+            moment: None,
         }
     }
 

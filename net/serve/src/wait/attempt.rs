@@ -1,10 +1,10 @@
 //! This module runs one attempt of a blocking command, on any store.
 
 use ringlane_command::caching::check_write;
-use ringlane_command::{Args, CommandError, Context, Run, Wait, Waiting};
+use ringlane_command::{Args, CommandError, Context, Flags, Reply, Run, Wait, Waiting};
 use ringlane_io::reply_buffer::ReplyBuffer;
-use ringlane_message::exec_options::{ExecOptions, Outcome};
-use ringlane_message::parcel::Request;
+use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
+use ringlane_message::parcel::{Parcel, Request};
 use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
 
@@ -12,10 +12,7 @@ use ringlane_store::Store;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
     First,
-    /// A retry. With `needs_keys`, the command fails if a key has the wrong type.
-    Again {
-        needs_keys: bool,
-    },
+    Again,
     /// The last attempt, at the timeout. The command replies even if no data is available.
     Last,
 }
@@ -56,13 +53,24 @@ pub fn run_waiting(
             store.set_reads(reads); // The reads are counted where the command runs.
             Ok(Outcome::Offload)
         }
-        // For a command that is already blocked, a key of the wrong type counts as missing.
-        CommandError::WrongType if attempt == (Attempt::Again { needs_keys: false }) => {
-            Err(Box::default())
+        // A key of the wrong type has not woken the command, so it does not spoil the timeout either.
+        CommandError::WrongType
+            if attempt == Attempt::Last
+                && !request.spec.flags.intersects(Flags::QUORUM | Flags::AWAITS_FILL) =>
+        {
+            RespReply::new(out, options.version).null_array();
+            Ok(Outcome::Fine)
         }
         error => {
             RespReply::new(out, options.version).error_line(&error);
             Ok(Outcome::Failed)
         }
     }
+}
+
+/// Returns a command that has blocked, with the arguments for its further attempts.
+pub(super) fn for_retries(command: Box<Parcel>, wait: &Wait) -> Box<Parcel> {
+    let Some(arguments) = &wait.arguments else { return command };
+    let words: Slices<'_> = arguments.iter().map(|argument| &argument[..]).collect();
+    Parcel::of_one(command.requests[0], Args::new(&words, &[]))
 }

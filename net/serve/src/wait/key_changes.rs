@@ -2,9 +2,12 @@
 
 use ringlane_base::LaneId;
 use ringlane_io::ring::ConnectionId;
+use ringlane_message::moment::Moment;
+use ringlane_message::parcel::{Request, ReturnTo};
 
 use crate::lane::state::LaneState;
 use crate::wait::key_watchers::{KeyChanged, Watcher};
+use crate::wait::wake_order;
 
 impl LaneState {
     /// Tells every watcher which keys have changed. Called whenever this lane's store may have
@@ -12,8 +15,14 @@ impl LaneState {
     /// command over several lanes, after a slice of upkeep.
     #[inline]
     pub fn notify_key_changes(&mut self) {
+        self.notify_changes_by(None);
+    }
+
+    /// Like `notify_key_changes`, after a request that may have come from another lane.
+    #[inline]
+    pub fn notify_changes_by(&mut self, request: Option<&Request>) {
         if self.watchers.key_watchers.is_touched(&self.store) {
-            self.notify_all();
+            self.notify_all(request.map(|it| it.return_to));
         }
     }
 
@@ -26,8 +35,16 @@ impl LaneState {
         self.watchers.tracking.set_writer(None);
     }
 
+    /// Runs `serve`, which serves blocked commands, and only then tells the watchers what they have changed.
+    pub(super) fn notify_after(&mut self, serve: impl FnOnce(&mut Self)) {
+        let was_notifying = std::mem::replace(&mut self.watchers.key_watchers.is_notifying, true);
+        serve(self);
+        self.watchers.key_watchers.is_notifying = was_notifying;
+        self.notify_key_changes();
+    }
+
     #[cold]
-    fn notify_all(&mut self) {
+    fn notify_all(&mut self, request: Option<ReturnTo>) {
         // A watcher may run commands that change keys. The next round of the loop below handles those changes.
         if std::mem::replace(&mut self.watchers.key_watchers.is_notifying, true) {
             return;
@@ -38,10 +55,11 @@ impl LaneState {
         // The loop ends: a round changes keys only by serving blocked commands, each of which is
         // served once.
         while self.watchers.key_watchers.is_touched(&self.store) {
+            let moment = self.tasks.locks.moments.issue(request);
             for change in self.watchers.key_watchers.take(&mut self.store) {
                 for watcher in Watcher::ALL {
                     self.watchers.tracking.set_writer(writer);
-                    self.tell(watcher, &change);
+                    self.tell(watcher, &change, moment);
                 }
             }
             writer = None;
@@ -51,13 +69,18 @@ impl LaneState {
     }
 
     /// Passes a change to the handler of one kind of watcher.
-    fn tell(&mut self, watcher: Watcher, change: &KeyChanged) {
+    fn tell(&mut self, watcher: Watcher, change: &KeyChanged, moment: Moment) {
         if matches!(change, KeyChanged::Key { watchers, .. } if !watchers.has(watcher)) {
             return;
         }
         match watcher {
             Watcher::Watch => self.notify_watchers(change),
-            Watcher::Blocked => self.notify_blocked(change),
+            Watcher::Blocked => {
+                // After a flush, the affected keys are reported individually too.
+                if let KeyChanged::Key { key, .. } = change {
+                    wake_order::on_change(self, key, moment);
+                }
+            }
             Watcher::Tracked => self.watchers.notify_trackers(&mut self.store, change),
         }
     }

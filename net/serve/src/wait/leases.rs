@@ -14,7 +14,7 @@ use crate::clients::connection::Phase;
 use crate::lane::state::{LaneState, LaneWatchers};
 use crate::wait::held_leases::WaitingGet;
 use crate::wait::lease_tasks::LeaseTask;
-use crate::wait::queues::{Runner, Times};
+use crate::wait::queues::Runner;
 
 pub const LEASES_SLICE_US: u64 = 50;
 
@@ -136,19 +136,9 @@ fn order(state: &mut LaneState, to: LaneId, order: LeaseOrder) {
 
 /// Answers a waiting GET from the lane `from` as if it had timed out, unless it has been answered meanwhile.
 fn end_wait(state: &mut LaneState, from: LaneId, number: Number) {
-    let is_held = state.is_held(number);
-    let Some(waiter) = state.watchers.blocked.waiters.get_mut(&number) else { return };
-    if !matches!(&waiter.runner, Runner::Here(lane, it) if *lane == from && may_take_lease(it.requests[0].spec))
+    let Some(waiter) = state.watchers.blocked.waiters.get(&number) else { return };
+    if matches!(&waiter.runner, Runner::Here(lane, it) if *lane == from && may_take_lease(it.requests[0].spec))
     {
-        return;
-    }
-    if is_held {
-        // The key cannot be read yet, so the timeout is set to now. The timer makes the last attempt once it can.
-        let now = Times { until: Some(state.store.now().steady), again: None };
-        let before = std::mem::replace(&mut waiter.times, now);
-        state.watchers.blocked.end_timer(before, number);
-        state.watchers.blocked.set_timer(now, number);
-    } else {
         state.unblock(number, Unblock::Timeout);
     }
 }

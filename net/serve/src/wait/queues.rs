@@ -1,9 +1,11 @@
 //! This module holds the blocked commands of a lane, and a queue for each key that they wait for.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 
 use ringlane_base::{LaneId, Millis, Slot};
 use ringlane_command::Wait;
+use ringlane_command::blocking::Condition;
 use ringlane_command::{CommandSpec, Keys};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
@@ -14,7 +16,10 @@ use ringlane_store::{OwnedKey, Stamp};
 
 use crate::nodes::sent::RequestId;
 use crate::nodes::wire::id_of;
+use crate::wait::key_queues::{KeyQueues, Position};
 use crate::wait::lease_tasks::LeaseTasks;
+use crate::wait::map::Map;
+use crate::wait::wake_order::Wakes;
 
 /// The number of low bits in a `Number` that identify the lane that issued it.
 const LANE_BITS: u32 = 10;
@@ -24,19 +29,31 @@ pub struct Waiter {
     pub(super) runner: Runner,
     pub keys: Vec<OwnedKey>,
     pub(super) times: Times,
-    /// The command is also woken, so that it can fail, when one of its keys is removed or changes its type.
-    pub(super) needs_keys: bool,
+    /// The position of each key among the arguments, and what the command needs of it. The destination of a move is the
+    /// last key, and has no condition.
+    pub(super) conditions: Vec<(usize, Condition)>,
+    /// The command has been told to try again, and has not done so yet.
+    pub(super) is_called: bool,
+    /// Its next attempt is the last.
+    pub(super) is_expired: bool,
     /// The store's latest stamp when the command began to wait. A lease or a load with a greater token began later.
     pub(super) since: Stamp,
 }
 
 impl Waiter {
-    /// Returns the coordinating lane, if the command's keys are on several lanes.
-    pub fn coordinator_lane(&self) -> Option<LaneId> {
-        match self.runner {
-            Runner::Here(..) => None,
-            Runner::Coordinated { lane, .. } => Some(lane),
-        }
+    pub(super) fn new(
+        runner: Runner,
+        keys: Vec<OwnedKey>,
+        conditions: Vec<(usize, Condition)>,
+        times: Times,
+        since: Stamp,
+    ) -> Self {
+        Self { runner, keys, times, conditions, is_called: false, is_expired: false, since }
+    }
+
+    /// The keys that the command waits for.
+    pub(super) fn sources(&self) -> &[OwnedKey] {
+        &self.keys[..self.conditions.len()]
     }
 
     /// Whether this command, once woken, may run ahead of the requests that wait for its changed key. Their
@@ -106,9 +123,14 @@ pub(super) struct Coordinated {
     pub(super) commands: Option<Box<Parcel>>,
     pub(super) lanes: Vec<LaneId>,
     pub(super) times: Times,
-    pub(super) needs_keys: bool,
-    /// The timeout expired while the command was running.
-    pub(super) expired: bool,
+    /// How the command ends unless its running attempt finds something.
+    pub(super) ending: Option<Unblock>,
+}
+
+impl Coordinated {
+    fn return_to(&self) -> ReturnTo {
+        ReturnTo::Place { connection: self.connection, sequence: self.sequence }
+    }
 }
 
 /// The maximum number of disconnected clients that are remembered. Forgetting one delays other readers by the duration
@@ -125,10 +147,11 @@ pub enum Departed {
 /// The waiting commands of a lane.
 #[derive(Default)]
 pub struct Blocked {
-    pub(super) waiters: HashMap<Number, Waiter>,
-    pub(super) coordinated: HashMap<Number, Coordinated>,
-    /// The changed keys for which waking the blocked commands is paused, each with the position that it has reached.
-    pub(super) wake_orders: HashMap<OwnedKey, WakeOrder>,
+    pub(super) waiters: BTreeMap<Number, Waiter>,
+    pub(super) coordinated: BTreeMap<Number, Coordinated>,
+    /// The commands that this lane runs or coordinates, by the lane and the place to which their replies go.
+    places: Map<(LaneId, ReturnTo), Number>,
+    pub wakes: Wakes,
     /// Unblock requests for commands that were still waiting for a locked slot, and so had not blocked yet.
     pub(super) ended_early: HashMap<(LaneId, ReturnTo), Unblock>,
     /// The connections of this lane whose blocked commands are being interrupted. `cancel::repeat` repeats the request
@@ -137,16 +160,14 @@ pub struct Blocked {
     /// The clients that have disconnected while their reads may still wait here. Those reads take no leases.
     departed: HashSet<(LaneId, Departed)>,
     /// The queue of each key.
-    pub(super) queues: HashMap<OwnedKey, Queue>,
+    pub(super) queues: KeyQueues,
     /// The next timeout or scheduled retry of each command, in time order.
     pub(super) timeouts: BTreeSet<(Millis, Number)>,
     /// Clients of this lane whose command may be waiting, here or elsewhere, by their ids.
-    pub(super) clients: HashMap<u64, ConnectionId>,
-    /// The keys for which waking is paused at a command of this lane, because that command's slots are locked.
-    pub(super) deferred: Vec<OwnedKey>,
+    pub(super) clients: BTreeMap<u64, ConnectionId>,
     /// The commands whose rights `revoked` has yet to recheck after a change of the users. `reviewed_epoch` is the
     /// version of the users (`Logins::epoch`) for which that check began.
-    unreviewed: Vec<Number>,
+    unreviewed: Range<Number>,
     reviewed_epoch: u64,
     last: Number,
     pub(super) lease_tasks: LeaseTasks,
@@ -159,14 +180,13 @@ impl Blocked {
 
     /// Returns the earliest timeout, by the steady clock.
     pub fn next_timeout(&self) -> Option<Millis> {
-        self.timeouts.first().map(|(at, _)| *at)
+        self.timeouts.first().map(|(at, _)| *at).into_iter().chain(self.queues.next_alarm()).min()
     }
 
     /// The number of blocked commands whose keys are all here or that this lane coordinates. Each command counts once
     /// over all lanes.
     pub fn commands(&self) -> usize {
-        let here = |waiter: &&Waiter| matches!(waiter.runner, Runner::Here(..));
-        self.waiters.values().filter(here).count() + self.coordinated.len()
+        self.places.len()
     }
 
     pub fn note_departed(&mut self, from: LaneId, departed: Departed) {
@@ -187,19 +207,21 @@ impl Blocked {
     pub(super) fn next_to_review(&mut self, epoch: u64) -> Option<Number> {
         if self.unreviewed.is_empty() && std::mem::replace(&mut self.reviewed_epoch, epoch) != epoch
         {
-            self.unreviewed = self.waiters.keys().copied().collect();
+            self.unreviewed = 0..self.newest() + 1;
         }
-        self.unreviewed.pop()
+        let next = self.waiters.range(self.unreviewed.clone()).next_back().map(|(it, _)| *it);
+        self.unreviewed.end = next.unwrap_or(0);
+        next
     }
 
     /// Returns the number of keys that blocked commands wait for.
     pub fn keys(&self) -> usize {
-        self.queues.len()
+        self.queues.keys()
     }
 
     /// The number of keys with a blocked command that must also be notified when the key is removed.
     pub fn keys_needed(&self) -> usize {
-        self.queues.values().filter(|queue| !queue.needing.is_empty()).count()
+        self.queues.keys_needed()
     }
 
     /// Returns the number for a newly blocked command, which is greater than all earlier ones and orders commands by
@@ -225,64 +247,79 @@ impl Blocked {
 
     /// Finds the blocked command of the lane `from` whose reply is addressed to `place`.
     pub(super) fn find(&self, from: LaneId, place: ReturnTo) -> Option<Number> {
-        let is_it = |waiter: &Waiter| match &waiter.runner {
-            Runner::Here(lane, parcel) => *lane == from && parcel.requests[0].return_to == place,
-            Runner::Coordinated { .. } => false,
-        };
-        let is_at_place = |command: &Coordinated| {
-            let Coordinated { connection, sequence, .. } = *command;
-            place == ReturnTo::Place { connection, sequence }
-        };
-        let here = self.waiters.iter().find(|(_, waiter)| is_it(waiter)).map(|(number, _)| *number);
-        // Commands that this lane coordinates come from its own connections.
-        here.or_else(|| {
-            self.coordinated
-                .iter()
-                .find(|(_, command)| is_at_place(command))
-                .map(|(number, _)| *number)
-        })
-    }
-}
-
-/// The blocked commands of a key, the oldest first.
-#[derive(Default)]
-pub struct Queue {
-    pub all: BTreeSet<Number>,
-    /// The commands of `all` that must also be notified when the key is removed.
-    pub needing: BTreeSet<Number>,
-}
-
-/// The progress of waking a changed key's blocked commands, which are retried one at a time, oldest first.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct WakeOrder {
-    /// The command that is being retried, or was retried last. Waking pauses while another lane runs that command, and
-    /// while its slots are locked.
-    pub(super) current: Number,
-    pub(super) restarts: usize,
-    /// The key has changed again, so waking restarts after it reaches the end of the queue.
-    pub(super) changed: bool,
-}
-
-impl Blocked {
-    /// Whether an older command must try first for one of the keys that this one waits for.
-    pub fn is_behind(&self, number: Number) -> bool {
-        let keys = self.waiters.get(&number).map_or(&[][..], |waiter| &waiter.keys);
-        keys.iter().any(|key| self.wake_orders.get(key).is_some_and(|walk| walk.current < number))
+        self.places.get(&(from, place)).copied()
     }
 
-    /// Whether this command may overtake the requests for a slot, because the commands that are blocked on a changed
-    /// key in that slot are being woken, and it has not finished its retry yet.
-    pub fn is_woken_at(&self, number: Number, slot: Slot) -> bool {
-        let is_woken = |key: &OwnedKey| {
-            key.slot == slot && self.wake_orders.get(key).is_some_and(|it| it.current <= number)
-        };
-        self.waiters
-            .get(&number)
-            .is_some_and(|it| it.may_pass_requests() && it.keys.iter().any(is_woken))
+    /// The greatest number of any command that waits for keys of this lane.
+    pub(super) fn newest(&self) -> Number {
+        self.waiters.last_key_value().map_or(0, |(number, _)| *number)
     }
 
-    /// Removes and returns the keys for which waking is paused at this command, each with its position.
-    pub fn take_wake_orders(&mut self, number: Number) -> Vec<(OwnedKey, WakeOrder)> {
-        self.wake_orders.extract_if(|_, walk| walk.current == number).collect()
+    pub(super) fn add(&mut self, number: Number, mut waiter: Waiter) {
+        // A pending entry that becomes claimable is for the oldest reader, so its key keeps that time.
+        let is_of_group = matches!(waiter.conditions.first(), Some((_, Condition::Group(_))));
+        let alarm = waiter.times.again.take_if(|_| is_of_group);
+        for (key, (_, condition)) in waiter.keys.iter().zip(&waiter.conditions) {
+            self.queues.add(key, Position { condition: condition.clone(), number });
+            if let Some(at) = alarm {
+                self.queues.set_alarm(key, at);
+            }
+        }
+        if let Runner::Here(from, parcel) = &waiter.runner {
+            *self.places.get_or_default(&(*from, parcel.requests[0].return_to)) = number;
+        }
+        self.set_timer(waiter.times, number);
+        self.waiters.insert(number, waiter);
+    }
+
+    /// Removes a command, and passes each key for which no other waits to `forget`.
+    pub(super) fn remove(
+        &mut self,
+        number: Number,
+        mut forget: impl FnMut(&OwnedKey),
+    ) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&number)?;
+        for (key, (_, condition)) in waiter.keys.iter().zip(&waiter.conditions) {
+            if self.queues.remove(key, &Position { condition: condition.clone(), number }) {
+                forget(key);
+            }
+        }
+        if let Runner::Here(from, parcel) = &waiter.runner {
+            self.places.remove(&(*from, parcel.requests[0].return_to));
+        }
+        self.end_timer(waiter.times, number);
+        self.wakes.review(waiter.sources());
+        Some(waiter)
+    }
+
+    pub(super) fn add_coordinated(&mut self, lane: LaneId, number: Number, command: Coordinated) {
+        *self.places.get_or_default(&(lane, command.return_to())) = number;
+        self.set_timer(command.times, number);
+        self.coordinated.insert(number, command);
+    }
+
+    /// Removes a command that `lane`, which is this one, has coordinated. Returns the lanes at which it has waited.
+    pub fn remove_coordinated(&mut self, lane: LaneId, number: Number) -> Vec<LaneId> {
+        let Some(command) = self.coordinated.remove(&number) else { return Vec::new() };
+        self.places.remove(&(lane, command.return_to()));
+        self.end_timer(command.times, number);
+        command.lanes
+    }
+
+    /// Notes that a command has had its slots, and goes on waiting.
+    pub(super) fn end_call(&mut self, number: Number) {
+        if let Some(waiter) = self.waiters.get_mut(&number) {
+            waiter.is_called = false;
+            self.wakes.review(waiter.sources());
+        }
+    }
+
+    /// Returns, in ascending order, the slots at which a command may overtake the requests that a reservation holds back.
+    pub fn woken_slots(&self, number: Number) -> Vec<Slot> {
+        let waiter = self.waiters.get(&number).filter(|it| it.may_pass_requests());
+        let keys = waiter.into_iter().flat_map(Waiter::sources);
+        let mut slots: Vec<Slot> = keys.filter(|it| self.wakes.has(it)).map(|it| it.slot).collect();
+        slots.sort_unstable();
+        slots
     }
 }

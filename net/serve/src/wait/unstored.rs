@@ -23,8 +23,7 @@ pub type Loaded = Result<Option<Bytes>, CommandError>;
 /// Answers the reads of a key that began to wait before the store issued the stamp `before`.
 pub fn answer_reads(state: &mut LaneState, key: &OwnedKey, before: Stamp, loaded: &Loaded) {
     let blocked = &state.watchers.blocked;
-    let mut numbers: Vec<_> =
-        blocked.queues.get(key).into_iter().flat_map(|queue| &queue.all).copied().collect();
+    let mut numbers: Vec<_> = blocked.queues.numbers(key).collect();
     numbers.retain(|number| {
         let waiter = &blocked.waiters[number];
         waiter.since < before

@@ -1,162 +1,228 @@
-//! This module decides which blocked command runs next when a key has changed. They are retried one after another, the
-//! oldest first, and this pass is the key's *wake order*. It pauses at a command that another lane runs, until that
-//! command has been retried. The key's slot is reserved meanwhile, so that no later request takes the element, unless
-//! that would break the order of commands (`docs/decisions/order.md`). The commands themselves are in `blocked`.
+//! This module decides which blocked command runs next (`docs/decisions/blocking.md`). A changed key is *awake* until it
+//! satisfies none of its commands. Whenever its slot is free, it picks the oldest that it does satisfy. That command runs
+//! at once if it can. Otherwise it is *called*: it queues for its slots like any other command (`retry`), and the key
+//! looks again after its attempt.
+
+use std::collections::{HashMap, VecDeque};
 
 use ringlane_base::Slot;
+use ringlane_command::blocking::Met;
 use ringlane_hooks::threshold::Threshold;
-use ringlane_locks::Locks;
-use ringlane_message::waits::{Attempted, Number};
+use ringlane_message::moment::Moment;
+use ringlane_message::waits::Number;
 use ringlane_store::OwnedKey;
 
-use crate::lane::state::{LaneState, LaneWatchers};
-use crate::wait::key_watchers::KeyChanged;
-use crate::wait::queues::WakeOrder;
+use crate::lane::state::LaneState;
+use crate::wait::key_queues::Position;
+use crate::wait::map::Map;
 
-/// The maximum number of times that a wake order restarts because its key has changed again. After that it first runs
-/// to the end of the queue, so that a constantly changing key cannot keep it at the oldest command, which may be
-/// waiting for something else.
-const RESTARTS_MAX: Threshold = Threshold::new(8, 2);
+/// A key serves this many commands at a time. Its slot is then set aside until it continues in another turn.
+pub const WOKEN_PER_SLICE: Threshold = Threshold::new(64, 3);
+/// This many checks of conditions count as much as serving one command.
+const CHECKS_PER_COMMAND: usize = 8;
+
+/// The pass of an awake key over its queue.
+#[derive(Default)]
+struct Wake {
+    next: Position,
+    /// Commands with greater numbers wait for the next pass, so that each pass ends.
+    newest: Number,
+    /// When the key was written. It is None until the writer has released the slot.
+    written: Option<Moment>,
+    /// The latest change during this pass, which makes another pass follow.
+    rewritten: Option<Moment>,
+    /// The key is listed in `Wakes::deferred`.
+    is_deferred: bool,
+    has_reservation: bool,
+}
+
+/// The awake keys of a lane, and the steps that they still have to take.
+#[derive(Default)]
+pub struct Wakes {
+    keys: Map<OwnedKey, Wake>,
+    /// The keys that look again before the next waiter of a slot resumes.
+    due: VecDeque<OwnedKey>,
+    /// The keys that wait for their slots to be free.
+    deferred: HashMap<Slot, Vec<OwnedKey>>,
+    /// The slots that are set aside for a key that has used up its slice.
+    paused: VecDeque<Slot>,
+    /// The reservations to end. That waits until their waiters can resume, or a new request would overtake them.
+    unreserved: Vec<Slot>,
+    /// The called commands of this lane that need no sequence number.
+    pub(super) calls: VecDeque<Number>,
+}
+
+impl Wakes {
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        self.due.len() | self.paused.len() | self.unreserved.len() | self.calls.len() != 0
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    pub(super) fn has(&self, key: &OwnedKey) -> bool {
+        !self.is_empty() && self.keys.get(key).is_some()
+    }
+
+    pub(super) fn written(&self, key: &OwnedKey) -> Option<Moment> {
+        self.keys.get(key)?.written
+    }
+
+    /// Has these keys look again if they are awake, because one of their commands has tried or left.
+    pub(super) fn review(&mut self, keys: &[OwnedKey]) {
+        for key in keys {
+            if self.has(key) {
+                self.due.push_back(key.clone());
+            }
+        }
+    }
+}
+
+/// Why a key has stopped serving commands.
+enum Stop {
+    Asleep,
+    SlotIsBusy,
+    Awaits(Number),
+}
 
 impl LaneState {
-    /// Wakes the commands that are blocked on a changed key.
-    pub fn notify_blocked(&mut self, change: &KeyChanged) {
-        match change {
-            KeyChanged::Key { key, .. } => self.serve_blocked(key),
-            // The affected keys have already been reported individually.
-            KeyChanged::Sweep | KeyChanged::Many => {}
-        }
-    }
-
-    /// Starts or restarts retrying the commands that are blocked on a changed key, oldest first.
+    /// Wakes a key that may satisfy its commands although it has not been written.
     pub fn serve_blocked(&mut self, key: &OwnedKey) {
-        let Some(walk) = self.watchers.blocked.wake_orders.get_mut(key) else {
-            return self.walk(key, WakeOrder::default());
-        };
-        let oldest = self.watchers.blocked.queues.get(key).and_then(|queue| queue.all.first());
-        if oldest.is_none_or(|oldest| *oldest >= walk.current) {
-            return; // The oldest command has yet to be retried, so it will see this change too.
+        let moment = self.tasks.locks.moments.issue(None);
+        self.notify_after(|state| on_change(state, key, moment));
+    }
+
+    /// Lets the awake keys look again whose slots have become free, or whose commands have tried.
+    #[inline]
+    pub fn review_wakes(&mut self) {
+        while !self.watchers.blocked.wakes.due.is_empty() || self.tasks.locks.has_reopened() {
+            review_next(self);
         }
-        if walk.restarts == RESTARTS_MAX.get() {
-            walk.changed = true;
-            return;
+    }
+
+    /// Like `review_wakes`, for a caller that resumes the waiters of slots next.
+    #[inline]
+    pub fn settle_wakes(&mut self) {
+        self.review_wakes();
+        while let Some(slot) = self.watchers.blocked.wakes.unreserved.pop() {
+            self.tasks.locks.unreserve(slot);
         }
-        let restarts = walk.restarts + 1;
-        self.watchers.blocked.wake_orders.remove(key);
-        self.resume_wake_order(key, WakeOrder { restarts, ..WakeOrder::default() });
+    }
+
+    /// Retries some called commands, and continues with one paused key.
+    #[cold]
+    pub fn work_on_wakes(&mut self) {
         self.resume_lock_waiters();
-    }
-
-    /// Resumes a paused wake order that the caller has removed from `wake_orders`.
-    fn resume_wake_order(&mut self, key: &OwnedKey, walk: WakeOrder) {
-        self.walk(key, walk);
-        self.tasks.locks.unreserve(key.slot);
-    }
-
-    /// Retries the key's remaining commands in order until no data is left. If the key does not exist, only the
-    /// commands that require it are run, so that they fail.
-    fn walk(&mut self, key: &OwnedKey, mut walk: WakeOrder) {
-        loop {
-            let is_there = if self.tasks.locks.lets_expire(key.slot) {
-                self.store.peek_shape(&key.as_key()).is_some()
-            } else {
-                self.store.exists(&key.as_key())
-            };
-            let Some(queue) = self.watchers.blocked.queues.get(key) else { return };
-            let waiting = if is_there { &queue.all } else { &queue.needing };
-            let Some(number) = waiting.range(walk.current + 1..).next().copied() else {
-                if walk.changed {
-                    walk = WakeOrder::default();
-                    continue;
-                }
-                return;
-            };
-            walk.current = number;
-            if self.is_held(number) || would_pass_others(self, number, key.slot) {
-                // The command is retried when its slots are free, and no other command may overtake it.
-                pause_wake_order(&mut self.tasks.locks, &mut self.watchers, key, walk);
-                return self.watchers.blocked.deferred.push(key.clone());
-            }
-            if let Some(lane) = self.watchers.blocked.waiters[&number].coordinator_lane() {
-                pause_wake_order(&mut self.tasks.locks, &mut self.watchers, key, walk);
-                return self.notify_coordinator(lane, number);
-            }
-            self.try_again(number);
-        }
-    }
-
-    /// Continues waking the commands blocked on these keys, after a command over several lanes has been retried. Keys
-    /// for which waking has restarted meanwhile are skipped.
-    pub fn resume_wake_orders(&mut self, wake_orders: Vec<(OwnedKey, WakeOrder)>) {
-        for (key, walk) in wake_orders {
-            if self.watchers.blocked.wake_orders.contains_key(&key) {
-                self.tasks.locks.unreserve(key.slot);
-            } else {
-                self.resume_wake_order(&key, walk);
+        for _ in 0..self.watchers.blocked.wakes.calls.len().min(WOKEN_PER_SLICE.get()) {
+            if let Some(number) = self.watchers.blocked.wakes.calls.pop_front() {
+                self.on_call(number);
             }
         }
-    }
-
-    /// Ends an attempt of a blocking command over several lanes, which is releasing its slots. If the command is still
-    /// blocked, it is queued again. Returns the keys for which waking was paused at it.
-    pub fn end_attempt(&mut self, attempted: &Attempted) -> Vec<(OwnedKey, WakeOrder)> {
-        let (number, looked) = match attempted {
-            Attempted::Ended(number) => {
-                self.dequeue(*number);
-                (*number, true)
-            }
-            Attempted::FoundNothing(waits) => (self.watch_for(waits), true),
-            Attempted::SteppedBack(waits) => (self.watch_for(waits), false),
-        };
-        let mut wake_orders = self.watchers.blocked.take_wake_orders(number);
-        if !looked {
-            // The command has not read its keys, so it must be woken again.
-            for (_, walk) in &mut wake_orders {
-                walk.current = number - 1;
-            }
-        }
-        wake_orders
-    }
-
-    /// Continues waking blocked commands wherever that was paused for this lane's locked slots. It is called after
-    /// slots have been released.
-    pub fn serve_deferred(&mut self) {
-        for key in std::mem::take(&mut self.watchers.blocked.deferred) {
-            let Some(walk) = self.watchers.blocked.wake_orders.get(&key).copied() else { continue };
-            let waiter = self.watchers.blocked.waiters.get(&walk.current);
-            if waiter.is_none_or(|waiter| waiter.coordinator_lane().is_none()) {
-                self.watchers.blocked.wake_orders.remove(&key);
-                self.resume_wake_order(&key, WakeOrder { current: walk.current - 1, ..walk });
-            }
+        if let Some(slot) = self.watchers.blocked.wakes.paused.pop_front() {
+            self.tasks.locks.set_occupied(slot, false);
+            self.resume_lock_waiters();
         }
     }
 }
 
-/// Pauses a wake order. The key's slot is reserved if the current command may overtake other requests.
-fn pause_wake_order(
-    locks: &mut Locks,
-    watchers: &mut LaneWatchers,
-    key: &OwnedKey,
-    walk: WakeOrder,
-) {
-    if watchers.blocked.wake_orders.insert(key.clone(), walk).is_none() {
-        locks.reserve(key.slot);
-    }
-    if !watchers.blocked.waiters[&walk.current].may_pass_requests() {
-        locks.end_reservation(key.slot);
-    }
-}
-
-/// Whether retrying a blocked command with keys in several slots of this lane now would overtake earlier commands, or
-/// run between the parts of one.
-fn would_pass_others(state: &LaneState, number: Number, changed: Slot) -> bool {
-    let (waiter, locks) = (&state.watchers.blocked.waiters[&number], &state.tasks.locks);
-    let mut slots = waiter.keys.iter().map(|key| key.slot);
-    if waiter.coordinator_lane().is_some() {
-        false
-    } else if waiter.may_pass_requests() {
-        slots.any(|slot| slot != changed && locks.is_awaited(slot) && !locks.is_reserved(slot))
+/// Wakes a key that has changed at this moment. The watchers of keys must be being notified.
+pub(super) fn on_change(state: &mut LaneState, key: &OwnedKey, moment: Moment) {
+    let blocked = &mut state.watchers.blocked;
+    let wake = if let Some(wake) = blocked.wakes.keys.remove(key) {
+        Wake { rewritten: Some(moment), ..wake }
     } else {
-        state.exchange.is_half_run || slots.any(|slot| locks.is_awaited(slot))
+        let written = (!state.tasks.locks.holds_whole(key.slot)).then_some(moment);
+        Wake { newest: blocked.newest(), written, ..Wake::default() }
+    };
+    advance(state, key, wake);
+}
+
+#[cold]
+fn review_next(state: &mut LaneState) {
+    let wakes = &mut state.watchers.blocked.wakes;
+    while let Some(slot) = state.tasks.locks.next_reopened() {
+        for key in wakes.deferred.remove(&slot).unwrap_or_default() {
+            if let Some(wake) = wakes.keys.get_mut(&key) {
+                wake.is_deferred = false;
+                wakes.due.push_back(key);
+            }
+        }
     }
+    if let Some(key) = wakes.due.pop_front()
+        && let Some(wake) = wakes.keys.remove(&key)
+    {
+        state.notify_after(|state| advance(state, &key, wake));
+    }
+}
+
+/// Serves the commands of a key that has been taken out of `Wakes::keys`, and puts it back if it stays awake.
+fn advance(state: &mut LaneState, key: &OwnedKey, mut wake: Wake) {
+    let stop = serve(state, key, &mut wake);
+    let (blocked, locks) = (&mut state.watchers.blocked, &mut state.tasks.locks);
+    match stop {
+        Stop::Asleep => {
+            return blocked.wakes.unreserved.extend(wake.has_reservation.then_some(key.slot));
+        }
+        Stop::SlotIsBusy => {
+            if !std::mem::replace(&mut wake.is_deferred, true) {
+                blocked.wakes.deferred.entry(key.slot).or_default().push(key.clone());
+                locks.report_when_free(key.slot);
+            }
+        }
+        Stop::Awaits(number) => {
+            // The reservation is renewed, because another command may have ended it.
+            blocked.wakes.unreserved.extend(wake.has_reservation.then_some(key.slot));
+            wake.has_reservation = blocked.waiters[&number].may_pass_requests();
+            if wake.has_reservation {
+                locks.reserve(key.slot);
+            }
+        }
+    }
+    *blocked.wakes.keys.get_or_default(key) = wake;
+    if let Stop::Awaits(number) = stop {
+        state.call_blocked(number);
+    }
+}
+
+fn serve(state: &mut LaneState, key: &OwnedKey, wake: &mut Wake) -> Stop {
+    let mut checks = 0;
+    while state.tasks.locks.is_free(key.slot) {
+        wake.written.get_or_insert_with(|| state.tasks.locks.moments.issue(None));
+        let blocked = &mut state.watchers.blocked;
+        let Some(first) = blocked.queues.first_from(key, &wake.next).cloned() else {
+            let Some(written) = wake.rewritten.take() else { return Stop::Asleep };
+            (wake.next, wake.newest) = (Position::default(), blocked.newest());
+            wake.written = Some(written);
+            continue;
+        };
+        if checks >= WOKEN_PER_SLICE.get() * CHECKS_PER_COMMAND {
+            state.tasks.locks.set_occupied(key.slot, true);
+            blocked.wakes.paused.push_back(key.slot);
+            break;
+        }
+        checks += 1;
+        match first.condition.check(&mut state.store, &key.as_key()) {
+            Met::Never => wake.next = Position::behind_unmet(first.condition),
+            Met::At(time) => {
+                blocked.queues.set_alarm(key, time);
+                wake.next = Position::behind(first.condition);
+            }
+            Met::Now if first.number > wake.newest => wake.next = Position::behind(first.condition),
+            Met::Now => {
+                let taker = blocked.queues.oldest_taker(&mut state.store, key, &first.condition);
+                let number = taker.unwrap_or(first.number);
+                wake.next = first;
+                if !state.may_retry_at_once(number, Some(key.slot)) {
+                    return Stop::Awaits(number);
+                }
+                checks += CHECKS_PER_COMMAND - 1;
+                if !state.try_again(number, None) {
+                    wake.next.number += 1;
+                }
+            }
+        }
+    }
+    Stop::SlotIsBusy
 }

@@ -481,3 +481,75 @@ fn a_reader_that_may_claim_waits_though_very_much_is_pending() {
     writer.say("XADD s * field fresh");
     assert!(reader.reply().contains("fresh"));
 }
+
+/// Blocks a client for each of `commands` in turn, sends `writes` at once, and returns the clients' replies.
+fn replies_after(server: &Running, commands: &[&str], writes: &str) -> Vec<String> {
+    let (mut writer, mut waiting) = (server.client(), Vec::new());
+    writer.say("FLUSHALL");
+    for command in commands {
+        let mut client = server.client();
+        client.send(format!("{command}\r\n").as_bytes());
+        waiting.push(client);
+        until_blocked(&mut writer, waiting.len());
+    }
+    writer.send(format!("{}\r\n", writes.replace(';', "\r\n")).as_bytes());
+    writes.split(';').for_each(|_| drop(writer.reply()));
+    waiting.iter_mut().map(Client::reply).collect()
+}
+
+/// The writes name each value after the client that gets it from Redis and Valkey.
+#[test]
+fn a_blocked_command_takes_from_the_key_that_was_written_first() {
+    let scenes = [
+        ("BLPOP @ # four 0", 1, "RPUSH # v0;RPUSH @ left"),
+        ("BLPOP @ # 0", 1, "RPUSH @ v0;RPUSH # left"),
+        ("BLPOP @ # 0", 1, "MULTI;RPUSH # left;RPUSH @ v0;EXEC"),
+        ("BLPOP @ # 0", 4, "RPUSH # v0 v1;RPUSH # v2;RPUSH @ v3;RPUSH # left"),
+        ("BLMPOP 0 2 @ # LEFT", 2, "RPUSH # v0;RPUSH @ v1;RPUSH # left"),
+        ("BZPOPMIN @ # 0", 1, "ZADD # 1 v0;ZADD @ 1 left"),
+        ("XREAD BLOCK 0 STREAMS @ # $ $", 1, "XADD # * f v0;XADD @ * f left"),
+    ];
+    for lanes in LANES {
+        let server = Running::with(lanes, &[]);
+        for (first, second) in [("a", "b"), ("b", "a"), ("b", "f"), ("c", "b"), ("{a}1", "{a}2")] {
+            for (command, clients, writes) in scenes {
+                let [command, writes] =
+                    [command, writes].map(|it| it.replace('@', first).replace('#', second));
+                let replies = replies_after(&server, &vec![&*command; clients], &writes);
+                for (client, reply) in replies.iter().enumerate() {
+                    assert!(
+                        reply.contains(&format!("v{client}")) && !reply.contains("left"),
+                        "{lanes} lanes, {command}, {writes}: {replies:?}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_key_of_another_type_fails_a_command_only_when_another_key_wakes_it() {
+    for lanes in LANES {
+        let server = Running::with(lanes, &[]);
+        let replies = replies_after(&server, &["BLPOP a b 0"], "SET a text;RPUSH b x");
+        assert!(replies[0].starts_with("-WRONGTYPE"), "{lanes} lanes: {replies:?}");
+
+        let (mut client, mut waiter) = (server.client(), server.client());
+        let id = waiter.say("CLIENT ID");
+        waiter.send_command(&["BLPOP", "c", "d", "0"]);
+        until_blocked(&mut client, 1);
+        client.say("SET c text");
+        client.call(&["CLIENT", "UNBLOCK", id[1..].trim_end()]);
+        assert_eq!(waiter.reply(), "*-1\r\n", "{lanes} lanes");
+    }
+}
+
+#[test]
+fn no_command_comes_between_the_slices_in_which_a_key_serves_its_clients() {
+    for lanes in [1, 2] {
+        let server = Running::with(lanes, &[]);
+        let commands = ["XREAD BLOCK 0 STREAMS a $"; 150];
+        let replies = replies_after(&server, &commands, "XADD a * f first;RENAME a b;XADD a * f x");
+        assert!(replies.iter().all(|reply| reply.contains("first")), "{lanes} lanes");
+    }
+}

@@ -22,10 +22,7 @@ pub fn take_event(state: &mut LaneState) -> bool {
     let Some(event) = state.store.take_event() else { return false };
     match event {
         Event::Load { key, token } => loads::begin(state, key, token),
-        Event::LeaseEnded(key) => {
-            state.serve_blocked(&key);
-            state.notify_key_changes();
-        }
+        Event::LeaseEnded(key) => state.serve_blocked(&key),
         Event::Queued(key) => note_write(state, &key),
         Event::Written { key, stamp, replaced, unlisted } => {
             note_write(state, &key);

@@ -53,6 +53,7 @@ use crate::wait::blocked::ENDED_PER_SLICE;
 use crate::wait::cancel;
 use crate::wait::leases::{self, LEASES_SLICE_US};
 use crate::wait::revoked;
+use crate::wait::wake_order::WOKEN_PER_SLICE;
 
 /// An activity of the section `each tick`.
 pub(super) struct TickActivity {
@@ -159,6 +160,8 @@ activities! {
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve,
             guest Lane::serve_as_guest;
+        "blocked" within (WOKEN_PER_SLICE.usual()) "commands", due |lane| lane.state.watchers.blocked.wakes.is_due(),
+            slice |lane| if lane.state.watchers.blocked.wakes.is_due() { lane.state.work_on_wakes() };
         "locks" within 1 "check",
             due |lane| lane.state.tasks.locks.has_freed(),
             slice |lane| if lane.state.tasks.locks.has_freed() { lane.state.resume_lock_waiters() };

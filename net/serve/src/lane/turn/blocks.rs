@@ -167,6 +167,7 @@ impl Lane {
         let present = self.state.store.now();
         if let Some(from) = self.cut_parcel() {
             self.use_command_time();
+            self.state.tasks.locks.moments.enter_block(self.state.lane, self.inbound.running.0);
             self.state.finish_cut_parcel(from);
         } else if !self.inbound.arrived.is_empty() {
             self.read_arrived();
@@ -175,10 +176,6 @@ impl Lane {
             self.state.store.replace_now(present);
         }
         self.note_progress();
-        if was_half_run && self.state.tasks.locks.any() {
-            // Blocked commands may have been waiting for the half-run blocks of the last call to finish.
-            self.state.resume_lock_waiters();
-        }
     }
 
     #[inline]
@@ -209,6 +206,7 @@ impl Lane {
             self.state.exchange.command_time.advance(self.state.store.now().steady);
         }
         self.state.exchange.mailer.set_progress(reached, is_current);
+        self.state.tasks.locks.moments.leave_blocks(self.state.lane, reached);
         self.state.exchange.is_half_run = is_half_run;
         self.inbound.late_takes = self.state.tasks.locks.late_takes();
     }
@@ -273,6 +271,7 @@ impl Lane {
             }
             let first = &mut arrived[0];
             self.inbound.running = (first.block.number, first.from);
+            self.state.tasks.locks.moments.enter_block(self.state.lane, first.block.number);
             self.state.exchange.command_time.advance(first.block.time);
             self.use_command_time();
             if !self.read_block(first, &mut lookahead, begun, &mut ticks) {

@@ -320,6 +320,8 @@ pub fn leaked_state(lane: &Lane) -> Option<&'static str> {
         (!state.storage.fetches.is_idle(), "commands still wait for cold values"),
         (has_running_commands(lane), "commands stay under way"),
         (state.watchers.blocked.commands() > 0, "commands stay blocked"),
+        (state.watchers.blocked.keys() > 0, "keys stay awaited"),
+        (!state.watchers.blocked.wakes.is_empty(), "keys stay awake"),
         (state.watchers.watches.keys() > 0, "keys stay watched"),
         (state.clients.intake.bytes() > 0, "input stays counted"),
         (state.clients.client_memory.sum().total() > 0, "buffers stay counted"),

@@ -14,11 +14,12 @@ use ringlane_locks::SlotAcquire;
 use ringlane_message::ask::RunningFunction;
 use ringlane_message::exec_options::{Mark, Slices};
 use ringlane_message::merge::Merged;
+use ringlane_message::moment::Moment;
 use ringlane_message::parcel::{Named, Parcel, Request};
 use ringlane_message::slots::keys::{KeyList, Need};
 use ringlane_message::slots::{Ask, Holder, LockRequest, SlotSet};
 use ringlane_message::under_way::UnderWay;
-use ringlane_message::waits::{Number, WatchId};
+use ringlane_message::waits::{Number, ReadyKey, WatchId};
 use ringlane_script::{Needs, OnScratch, PausedScript, Published};
 use ringlane_store::{Detail, Store};
 
@@ -26,6 +27,7 @@ use crate::execute::counted::Counted;
 use crate::multi::coordinator::groups::{Group, group_of};
 use crate::offload::offloads::Offload;
 use crate::offload::scripts::{ScriptOffload, tape_of};
+use crate::wait::choice::{Choice, choose};
 
 /// One command or transaction that is coordinated here. Its commands are answered in order.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts about it")]
@@ -94,11 +96,12 @@ pub struct Coordinator {
     pub number: Option<Number>,
     /// The timeout has expired, so the command replies even if no data is available.
     pub expired: bool,
-    /// The blocked command must fail if one of its keys is removed or changes its type, as its previous attempt has
-    /// reported.
-    pub needs_keys: bool,
-    /// The command was blocked, and an older blocked command on one of the lanes must be retried first.
-    pub(super) behind: bool,
+    /// The keys that satisfy the blocked command, as their lanes have reported.
+    pub(super) ready: Vec<ReadyKey>,
+    /// The blocked command with all its keys, if this attempt ignores some.
+    pub original: Option<Box<Parcel>>,
+    /// When its lock requests reached their lanes.
+    pub(super) moment: Option<Moment>,
     /// Set once the command has found no data and has to block.
     pub wait: Option<Box<Wait>>,
     /// Set for a transaction with very many keys.
@@ -158,8 +161,9 @@ impl Coordinator {
             stretches: Vec::new(),
             number: None,
             expired: false,
-            needs_keys: false,
-            behind: false,
+            ready: Vec::new(),
+            original: None,
+            moment: None,
             wait: None,
             heavy: None,
             bulk: None,
@@ -181,9 +185,18 @@ impl Coordinator {
         }
     }
 
-    /// Whether an older blocked command must be retried first. This command is woken after it.
-    pub(super) fn steps_back(&self) -> bool {
-        self.behind && !self.expired
+    /// Chooses the keys of a woken command that has just got its slots. Returns false if it has to go on waiting.
+    pub(super) fn choose_keys(&mut self) -> bool {
+        if self.number.is_none() || self.has_begun {
+            return true;
+        }
+        match choose(&self.commands, std::mem::take(&mut self.ready)) {
+            Choice::Wait => self.expired,
+            Choice::Run(narrowed) => {
+                self.original = narrowed.map(|it| std::mem::replace(&mut self.commands, it));
+                true
+            }
+        }
     }
 
     /// Whether this is a blocking command outside a transaction.
@@ -264,6 +277,7 @@ impl Coordinator {
             waiter,
             has_permit,
             now: None,
+            moment: Moment::default(),
         };
         (*lane, Box::new(request))
     }

@@ -90,6 +90,7 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
     let ColdGrant { mut hold, is_refused } = cold;
     let (cold_values, cold_bytes) = (hold.values(), hold.bytes());
     let touched = request.watch.is_some_and(|watch| state.is_watch_touched(watch, true));
+    let ready = request.waiter.map(|number| state.ready_keys(number)).unwrap_or_default();
     if !touched {
         export_entries(state, &mut request.keys, request.now);
     }
@@ -102,7 +103,7 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
     }
     let grant = Grant {
         touched,
-        behind: request.waiter.is_some_and(|waiter| state.watchers.blocked.is_behind(waiter)),
+        ready,
         listens: state.store.listening(),
         clock: state.store.clock(),
         now: state.store.now(),

@@ -244,7 +244,7 @@ impl LaneState {
         } else if may_wait {
             let attempt = match coordinator.number {
                 _ if coordinator.expired => Attempt::Last,
-                Some(_) => Attempt::Again { needs_keys: coordinator.needs_keys },
+                Some(_) => Attempt::Again,
                 None => Attempt::First,
             };
             run_waiting(store, &request, args, options, attempt, out).unwrap_or_else(|wait| {

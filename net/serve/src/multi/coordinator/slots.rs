@@ -48,8 +48,8 @@ impl LaneState {
         // slot's outbox.
         let may_share = !self.store.classes().uses(ClassUses::ORIGIN_WRITES);
         let (is_late, waiter) = (request.ask == Ask::TakeLate, request.waiter);
-        let is_woken_at =
-            |slot| waiter.is_some_and(|it| self.watchers.blocked.is_woken_at(it, slot));
+        let woken = waiter.map(|it| self.watchers.blocked.woken_slots(it)).unwrap_or_default();
+        let is_woken_at = |slot| woken.binary_search(&slot).is_ok();
         if let Some(request) = self.tasks.locks.acquire(from, request, may_share, is_woken_at) {
             self.grant(from, request);
         } else if is_late && rule::holds(Rule::GiveWayToPermit) {
@@ -112,7 +112,7 @@ impl LaneState {
         let group = &mut coordinator.groups[grant.group];
         (group.keys, group.is_granted) = (grant.keys, grant.answer == Answer::Taken);
         group.cold_values += grant.cold_values;
-        coordinator.behind |= grant.behind;
+        coordinator.ready.append(&mut grant.ready);
         coordinator.note_time(grant.now);
         coordinator.listens |= grant.listens;
         coordinator.touched |= grant.touched;
@@ -126,6 +126,7 @@ impl LaneState {
         }
         let acquire = &mut coordinator.slot_acquire;
         if let Next::Ask(..) = acquire.next() {
+            coordinator.moment = Some(grant.moment);
             let (gives_way, awaits_answers) =
                 (acquire.answered(grant.answer), acquire.awaits_answers());
             if gives_way {
@@ -143,7 +144,7 @@ impl LaneState {
     fn give_way(&mut self, index: u32) {
         let coordinator = self.tasks.coordinators.under_way.get(index);
         let ends_claims = coordinator.claims;
-        coordinator.behind = false;
+        coordinator.ready.clear();
         let granted = coordinator.groups.iter_mut().filter(|group| group.is_granted);
         let releases = granted.map(|group| {
             (group.is_granted, group.cold_values) = (false, 0);
@@ -200,6 +201,7 @@ impl LaneState {
     /// slots, unless other commands still have claims in them.
     pub fn on_release(&mut self, mut release: Release) {
         self.notify_key_changes();
+        let outer = self.tasks.locks.moments.resume(release.moment);
         let holds = self.storage.fetches.grant_holds().take_ended(&release);
         let claimed: ClaimedSlots = release.keys.slots().filter(|_| release.ends_claims).collect();
         if release.ends_claims {
@@ -236,19 +238,17 @@ impl LaneState {
         for mut hold in holds {
             hold.release(&mut self.store);
         }
-        let wake_orders = release.attempted.map(|attempted| self.end_attempt(&attempted));
+        if let Some(attempted) = release.attempted {
+            self.end_attempt(attempted);
+        }
         self.watchers.tracking.set_prefixes_notified(are_prefixes_notified);
         self.notify_key_changes_of(release.writer);
         self.watchers.tracking.set_prefixes_notified(false);
         regions::on_release(self, freed);
         // Blocked commands run before parked requests, because they arrived earlier.
-        self.resume_wake_orders(wake_orders.unwrap_or_default());
+        self.review_wakes();
+        self.tasks.locks.moments.resume(outer);
         if !freed.is_empty() {
-            if release.ends_claims {
-                // Blocked commands may be waiting for keys that another command with claims in these slots changed
-                // earlier.
-                self.serve_deferred();
-            }
             self.tasks.locks.note_given_back();
             self.resume_lock_waiters();
         }
@@ -262,20 +262,20 @@ impl LaneState {
             return;
         }
         loop {
-            if let Some(Resumed { waiter, has_met_permit }) = self.tasks.locks.next_freed() {
-                if has_met_permit
-                    && let Waiter::Request(from, parcel) = &waiter
-                    && let ReturnTo::Part { gather, .. } = parcel.requests[0].return_to
-                {
-                    repeated_reads::report(self, *from, Some(gather));
-                }
-                self.park_or_run(waiter);
-            } else {
-                self.serve_deferred();
-                if !self.tasks.locks.has_freed() {
-                    break;
-                }
+            self.settle_wakes();
+            let Some(Resumed { waiter, has_met_permit, moment }) = self.tasks.locks.next_freed()
+            else {
+                break;
+            };
+            if has_met_permit
+                && let Waiter::Request(from, parcel) = &waiter
+                && let ReturnTo::Part { gather, .. } = parcel.requests[0].return_to
+            {
+                repeated_reads::report(self, *from, Some(gather));
             }
+            let outer = self.tasks.locks.moments.resume(Some(moment));
+            self.park_or_run(waiter);
+            self.tasks.locks.moments.resume(outer);
         }
         self.tasks.locks.end_resuming();
     }
@@ -297,7 +297,7 @@ impl LaneState {
                     }
                 }
                 Waiter::RemoteTransaction(_, it) => it.commands.has_waited = true,
-                Waiter::Watch(..) | Waiter::Queue(_) | Waiter::Lock(..) => {}
+                Waiter::Watch(..) | Waiter::Queue(_) | Waiter::Lock(..) | Waiter::Blocked(_) => {}
             }
             self.tasks.locks.park(slots, waiter);
             if self.tasks.locks.has_freed() {
@@ -312,6 +312,7 @@ impl LaneState {
             }
             Waiter::Watch(from, request) => self.watch_free_keys(from, &request),
             Waiter::Queue(id) => run_queue(self, id, clock::ticks()),
+            Waiter::Blocked(number) => self.retry_called(number, true),
             Waiter::Lock(from, request) => self.grant(from, request),
         }
     }
@@ -330,8 +331,8 @@ fn slots_of(state: &LaneState, waiter: &Waiter) -> Slots {
         }
         Waiter::Watch(_, request) => slots.extend(request.keys.iter().map(|key| Slot::of(key))),
         // A lock request already lists its slots. A queue of requests that waited for cold values checks each request's
-        // slots before running it.
-        Waiter::Lock(..) | Waiter::Queue(_) => {}
+        // slots before running it, and so does a blocked command.
+        Waiter::Lock(..) | Waiter::Queue(_) | Waiter::Blocked(_) => {}
     }
     slots.sort_unstable();
     slots.dedup();

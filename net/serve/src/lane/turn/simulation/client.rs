@@ -82,7 +82,11 @@ impl Client {
 
     /// The request whose reply is next, if it has been sent.
     pub fn next_unanswered(&self) -> Option<&Request> {
-        self.events.get(self.answered).map(|event| &event.request)
+        self.next_event().map(|event| &event.request)
+    }
+
+    pub fn next_event(&self) -> Option<&Event> {
+        self.events.get(self.answered)
     }
 
     pub fn take_events(&mut self) -> Vec<Event> {

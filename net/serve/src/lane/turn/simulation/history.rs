@@ -179,7 +179,10 @@ impl<'a> Search<'a> {
             return self.from(after);
         }
         writes.into_iter().find_map(|at| {
-            self.from(self.take(&state, at)?).or_else(|| {
+            let woken = state.model.as_woken(&self.steps[at].request);
+            let woken = woken.and_then(|request| self.take_as(&state, at, &request));
+            let mut outcomes = self.take(&state, at).into_iter().chain(woken);
+            outcomes.find_map(|after| self.from(after)).or_else(|| {
                 let refused = (self.may_be_refused >> at & 1 == 1)
                     .then(|| State { done: state.done | 1 << at, ..state.clone() });
                 self.from(refused?)
@@ -189,9 +192,13 @@ impl<'a> Search<'a> {
 
     /// Returns the state after a step, or `None` if the model's reply does not match.
     fn take(&self, state: &State, at: usize) -> Option<State> {
+        self.take_as(state, at, &self.steps[at].request)
+    }
+
+    fn take_as(&self, state: &State, at: usize, request: &Request) -> Option<State> {
         let (step, mut after) = (&self.steps[at], state.clone());
         after.done |= 1 << at;
-        let reply = after.model.run(self.events[step.event].connection, &step.request);
+        let reply = after.model.run(self.events[step.event].connection, request);
         let fits = match (&step.expected, reply) {
             (Expected::Anything, _) => true,
             (Expected::Reply(expected), reply) => *expected == reply,

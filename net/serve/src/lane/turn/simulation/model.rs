@@ -102,6 +102,8 @@ pub struct Model {
     watched: BTreeSet<(usize, Word)>,
     /// The connections whose next transaction is aborted, because a key that they watch has changed.
     touched: BTreeSet<usize>,
+    /// The existing lists, in the order of the requests that created them.
+    filled: Vec<Word>,
 }
 
 fn bulk(word: &str) -> Value {
@@ -119,6 +121,24 @@ pub fn status(text: &str) -> Value {
 impl Model {
     /// Runs a request of a connection. A blocking command with nothing to take answers null.
     pub fn run(&mut self, connection: usize, request: &Request) -> Value {
+        let reply = self.request(connection, request);
+        self.filled.retain(|key| self.data.contains_key(key));
+        for (key, value) in &self.data {
+            if matches!(value, Stored::List(_)) && !self.filled.contains(key) {
+                self.filled.push(key.clone());
+            }
+        }
+        reply
+    }
+
+    /// Returns what a BLPOP does now if it has been blocked: it pops from the list that was filled first.
+    pub fn as_woken(&self, request: &Request) -> Option<Request> {
+        let Request::Single(Call::Command(words)) = request else { return None };
+        let key = self.filled.iter().find(|key| &*words[0] == "BLPOP" && words.contains(key))?;
+        Some(Request::Single(Call::Command(vec![words[0].clone(), key.clone(), "0".into()])))
+    }
+
+    fn request(&mut self, connection: usize, request: &Request) -> Value {
         match request {
             Request::Single(call) => self.call(connection, call),
             Request::Transaction(calls) => {

@@ -3,6 +3,7 @@
 
 mod expiry;
 mod guests;
+mod progress;
 mod races;
 mod scenarios;
 
