@@ -51,6 +51,7 @@ pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
 pub use patterns::{Figures, LargeKey, PatternCensus, PatternReport, PatternTable};
+pub use read::Lifetime;
 pub use ringlane_caching::PatternWalk;
 pub use ringlane_caching::{ClassCounts, Event};
 pub use ringlane_caching::{

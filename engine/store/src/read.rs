@@ -17,6 +17,13 @@ use ringlane_regions as regions;
 use crate::Store;
 use crate::patterns::Occurrence;
 
+/// What can end a key without a write. The store removes it only when it is next looked up, or during upkeep.
+#[derive(Clone, Copy, Default)]
+pub struct Lifetime {
+    pub expiry: Option<Due>,
+    pub may_be_invalidated: bool,
+}
+
 impl Store {
     /// Returns the key's value. Marks the key as used, and counts a hit or a miss.
     #[inline]
@@ -272,6 +279,14 @@ impl Store {
     pub fn expiry(&mut self, key: &Key<'_>) -> Option<Option<Due>> {
         let found = self.find_live(key).filter(|_| !self.has_emptied_hash(key))?;
         Some(self.entry(found).expiry())
+    }
+
+    /// Returns the lifetime of a key, and removes nothing. That of a missing key has no end.
+    pub fn lifetime(&self, key: &Key<'_>) -> Lifetime {
+        self.find_entry(key).map_or_else(Lifetime::default, |(_, entry)| Lifetime {
+            expiry: entry.expiry(),
+            may_be_invalidated: entry.header().has_extras(),
+        })
     }
 }
 

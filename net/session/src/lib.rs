@@ -16,8 +16,8 @@ pub mod proxy;
 pub mod relayed_session;
 pub mod reply;
 mod session;
+mod watched;
 pub mod written;
 
-pub use session::{
-    Claim, DataUse, PortRole, RelayingReplica, ReplyMode, Session, WATCHED_KEYS_MAX, WatchedKey,
-};
+pub use session::{Claim, DataUse, PortRole, RelayingReplica, ReplyMode, Session};
+pub use watched::{WATCHED_KEYS_MAX, Watched};

@@ -1,10 +1,9 @@
 //! A session holds what a client has declared about itself, and the state that the server keeps for it.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use ringlane_access::{DEFAULT_USER, User, UserId};
-use ringlane_base::{Database, Slot};
+use ringlane_base::Database;
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::{FloorAge, Reader};
 use ringlane_cluster_core::NodeId;
@@ -18,6 +17,7 @@ use ringlane_store::AccessOptions;
 
 use crate::blocked_command::BlockedCommand;
 use crate::proxy::SpeaksFor;
+use crate::watched::Watched;
 use crate::written::Written;
 
 /// The role of the node as a client of its role port sees it. The lane keeps it current.
@@ -82,13 +82,6 @@ pub enum Claim {
     /// The connection is a proxy that has not named a sender yet, or it has lost its rights and is closing.
     Nobody,
 }
-
-/// Keys that one client may watch at once.
-pub const WATCHED_KEYS_MAX: usize = 1 << 16;
-
-/// A key that a client watches, by database, slot and hash. If two hashes collide, `CLIENT LIST`
-/// counts one key less.
-pub type WatchedKey = (Database, Slot, u64);
 
 /// The state of one client's session. Moves with its connection from lane to lane.
 #[allow(clippy::struct_excessive_bools, reason = "independent switches of one client")]
@@ -167,7 +160,7 @@ pub struct Session {
     pub bytes_in: u64,
     pub bytes_out: u64,
     /// Keys watched since the last EXEC, DISCARD or UNWATCH.
-    pub watched: HashSet<WatchedKey>,
+    pub watched: Watched,
     /// This lane has learnt that a watched key has changed, so EXEC will run nothing.
     pub watch_touched: bool,
     /// How often the client's watched keys have been reset; see `WatchId::round`.
@@ -220,7 +213,7 @@ impl Session {
             commands: 0,
             bytes_in: 0,
             bytes_out: 0,
-            watched: HashSet::new(),
+            watched: Watched::default(),
             watch_touched: false,
             watch_round: 0,
         }

@@ -116,6 +116,9 @@ impl LaneState {
                 return self.run_on_primaries(command);
             }
             Kind::Watched(watch) => {
+                if self.watchers.long_watches.schedule(watch, gather.to) {
+                    return self.exchange.mailer.recycle_buffer(out);
+                }
                 RespReply::new(&mut out, gather.version).simple("OK");
                 self.watching_began(gather.to, watch);
             }

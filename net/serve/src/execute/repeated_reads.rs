@@ -9,6 +9,7 @@ use ringlane_message::exec_options::ExecOptions;
 use ringlane_message::gather::{Gather, Gathers, Kind, Recipient, Repeatable};
 use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::parcel::{Request, ReturnTo};
+use ringlane_session::Watched;
 
 use crate::caching::policy::is_scattered;
 use crate::clients::parked::Reason;
@@ -78,7 +79,7 @@ pub fn repeat(state: &mut LaneState, gather: &mut Gather<LaneState>) -> bool {
         connection.parked.add(Reason::Command);
         let mut coordinator = Coordinator::new(id, sequence, command);
         coordinator.is_repetition = true;
-        state.lock_and_run(coordinator, &[], false);
+        state.lock_and_run(coordinator, &Watched::default(), false);
         return true;
     }
     state.exchange.mailer.recycle(command);

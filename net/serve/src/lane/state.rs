@@ -214,6 +214,7 @@ pub(crate) struct LaneTasks {
 /// The clients that are notified of key changes and messages.
 pub(crate) struct LaneWatchers {
     /// Blocked commands, such as BLPOP.
+    pub long_watches: crate::wait::long_watch::LongWatches,
     pub blocked: crate::wait::queues::Blocked,
     /// Keys that some client waits for, and their changes.
     pub key_watchers: KeyWatchers,
@@ -414,6 +415,7 @@ impl LaneState {
                 random: fastrand::Rng::new(),
             },
             watchers: LaneWatchers {
+                long_watches: crate::wait::long_watch::LongWatches::default(),
                 blocked: crate::wait::queues::Blocked::default(),
                 key_watchers: KeyWatchers::default(),
                 watches: Watches::default(),

@@ -31,7 +31,7 @@ use ringlane_message::parcel::{Request, ReturnTo};
 use ringlane_message::scan;
 use ringlane_message::slots::{Ask, Holder, LockRequest, Release};
 use ringlane_message::waits::Attempted;
-use ringlane_session::WatchedKey;
+use ringlane_session::Watched;
 use ringlane_session::reply::RespReply;
 
 use self::groups::Group;
@@ -79,7 +79,7 @@ impl LaneState {
             coordinator.allow_undeclared_keys();
         }
         let may_wait = coordinator.may_wait();
-        self.lock_and_run(coordinator, &[], lane_alone);
+        self.lock_and_run(coordinator, &Watched::default(), lane_alone);
         if may_wait { Dispatched::Done } else { Dispatched::CountedLater }
     }
 
@@ -88,7 +88,7 @@ impl LaneState {
     pub fn lock_and_run(
         &mut self,
         mut coordinator: Coordinator,
-        watched: &[WatchedKey],
+        watched: &Watched,
         lane_alone: bool,
     ) {
         coordinator.lane_alone = lane_alone;
@@ -119,7 +119,7 @@ impl LaneState {
 
     /// Groups a command's keys and the watched keys by lane. The groups either claim these keys, or lock their slots
     /// together with the known slots of the keys that the command's patterns name.
-    fn make_groups(&self, coordinator: &mut Coordinator, watched: &[WatchedKey]) {
+    fn make_groups(&self, coordinator: &mut Coordinator, watched: &Watched) {
         if coordinator.locks_all(self.shared.lanes()) {
             return self.group_all(coordinator);
         }
@@ -139,8 +139,7 @@ impl LaneState {
             }
         }
         if !coordinator.claims {
-            let others =
-                watched.iter().map(|(_, slot, _)| *slot).chain(coordinator.widened_slots());
+            let others = watched.slots().iter().copied().chain(coordinator.widened_slots());
             groups::add_slots(&mut groups, &self.cluster.owners, others);
         }
         groups.sort_unstable_by_key(|group| group.lane);

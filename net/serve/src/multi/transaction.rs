@@ -19,7 +19,7 @@ use ringlane_message::gather::{Gather, Kind, Recipient};
 use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
 use ringlane_message::parcel::{Parcel, Request, RequiredAcks, ReturnTo};
 use ringlane_message::waits::{UNCONFIRMED, WatchId, WatchRequest};
-use ringlane_session::WatchedKey;
+use ringlane_session::Watched;
 use ringlane_session::reply::RespReply;
 
 use crate::access::{check, login, waiting};
@@ -37,6 +37,7 @@ use crate::nodes::wire;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
 use crate::pubsub::commands::{message_of, published_kind};
+use crate::wait::long_watch::{KEYS_PER_ROUND, LongWatch, Round};
 use crate::wait::marks::Watches;
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
@@ -133,16 +134,12 @@ impl LaneState {
         if self.cluster.is_spread {
             return self.run_at_slot_owner(id, transaction);
         }
-        let session = &self.clients.connections.get(id).expect("its command is running").session;
-        let watched_keys: Vec<WatchedKey> = session.watched.iter().copied().collect();
-        let watched =
-            take_watched_slots(&mut self.clients.connections, &mut self.watchers.watches, id);
-        let mut lanes = transaction.lanes;
-        let slots = watched.as_ref().map_or(&[][..], |(_, slots)| slots);
+        let (watch, watched) =
+            take_watched(&mut self.clients.connections, &mut self.watchers.watches, id);
+        let (mut lanes, slots) = (transaction.lanes, watched.slots());
         for slot in slots {
             lanes.add(self.cluster.owners.lane_of(*slot));
         }
-        let watch = watched.as_ref().map(|(watch, _)| *watch);
         let alone = self.is_alone();
         let connection = self.clients.connections.get(id).expect("its command is running");
         // The replication stream records a flush or SWAPDB for all lanes at once, so the transaction must lock all of
@@ -192,7 +189,7 @@ impl LaneState {
             || coordinator.heavy.is_some()
             || has_undeclared_keys
         {
-            return self.lock_and_run(coordinator, &watched_keys, lane_alone);
+            return self.lock_and_run(coordinator, &watched, lane_alone);
         }
         let commands = std::mem::take(&mut coordinator.commands);
         let coordinator = self.tasks.coordinators.under_way.insert(coordinator);
@@ -209,11 +206,10 @@ impl LaneState {
         let connection = self.clients.connections.get(id).expect("its command is running");
         let touched = connection.session.watch_touched;
         let level = connection.session.level.max(transaction.level);
-        let watched =
-            take_watched_slots(&mut self.clients.connections, &mut self.watchers.watches, id);
-        let slots = watched.as_ref().map_or(&[][..], |(_, slots)| slots);
+        let (watch, watched) =
+            take_watched(&mut self.clients.connections, &mut self.watchers.watches, id);
+        let slots = watched.slots();
         let slot = transaction.slot.or(slots.first().copied());
-        let watch = watched.as_ref().map(|(watch, _)| *watch);
         let is_across = slots.iter().any(|other| Some(*other) != slot);
         if is_across || touched {
             for lane in self.cluster.owners.lanes_of(slots) {
@@ -371,9 +367,7 @@ impl LaneState {
         {
             return self.turn_away(from, Work::RemoteTransaction(remote_transaction));
         }
-        let watched =
-            remote_transaction.watch.map_or(&[][..], |watch| self.watchers.watches.keys_of(watch));
-        let watched: Vec<Slot> = watched.iter().map(|key| key.slot).collect();
+        let watched = self.watchers.watches.slots_of(remote_transaction.watch).to_vec();
         remote_transaction.touched =
             remote_transaction.watch.is_some_and(|watch| self.unwatch(watch));
         if remote_transaction.touched {
@@ -668,21 +662,58 @@ impl LaneState {
     }
 }
 
+type KeysByLane = Vec<(LaneId, Vec<Box<[u8]>>)>;
+
 /// The part of WATCH that runs on the client's lane.
 impl LaneState {
     /// Asks the keys' lanes to watch them. The connection waits until all lanes have confirmed.
     pub fn begin_watching(&mut self, id: ConnectionId, keys: &[&[u8]]) {
-        let connection = self.clients.connections.get(id).expect("its command is running");
-        let session = &mut connection.session;
-        let (database, version) = (session.database, session.version);
-        let watch = WatchId { client: session.id, round: session.watch_round };
+        let session = &self.clients.connections.running(id).session;
+        let (database, watch) =
+            (session.database, WatchId { client: session.id, round: session.watch_round });
         if session.watched.is_empty() {
             self.watchers.watches.note_begun();
         }
-        let mut requests: Vec<(LaneId, Vec<Box<[u8]>>)> = Vec::new();
+        let (keys, rest) = keys.split_at(keys.len().min(KEYS_PER_ROUND));
+        let requests = self.note_watched(id, keys.iter().copied().map(Box::from));
+        if !rest.is_empty() {
+            self.watchers.long_watches.add(watch, LongWatch::new(rest));
+        } else if let [(lane, _)] = requests[..]
+            && self.may_begin_at(lane)
+            && !self.tasks.locks.any()
+        {
+            self.watch(watch, (lane, id), database, keys.iter().copied());
+            return self.clients.reply(id, |reply| reply.simple("OK"));
+        }
+        let to = self.clients.reserve(id, true);
+        self.send_watches(id, watch, to, requests);
+    }
+
+    /// Sends the next keys of a WATCH with very many.
+    pub fn continue_watching(&mut self) {
+        if let Some(Round { id, to, keys }) = self.watchers.long_watches.next_round()
+            && let Recipient::Place { connection, .. } = to
+        {
+            if self.clients.connections.get(connection).is_none() {
+                self.watchers.long_watches.cancel(id);
+                return self.watching_began(to, id);
+            }
+            let requests = self.note_watched(connection, keys.into_iter());
+            self.send_watches(connection, id, to, requests);
+        }
+    }
+
+    /// Adds keys to those that a session watches, and groups them by their lanes.
+    fn note_watched(
+        &mut self,
+        id: ConnectionId,
+        keys: impl Iterator<Item = Box<[u8]>>,
+    ) -> KeysByLane {
+        let (session, mut requests) =
+            (&mut self.clients.connections.running(id).session, KeysByLane::new());
         for bytes in keys {
-            let key = self.store.key(database, bytes);
-            session.watched.insert((database, key.slot, key.hash.0));
+            let key = self.store.key(session.database, &bytes);
+            session.watched.add(&key);
             let lane = self.cluster.owners.lane_of(key.slot);
             if lane == LaneId::NOBODY {
                 // The key counts as changed, so EXEC will fail. It has no owner now, and its next owner will not know
@@ -691,24 +722,28 @@ impl LaneState {
                 continue;
             }
             match requests.iter_mut().find(|(of, _)| *of == lane) {
-                Some((_, keys)) => keys.push((*bytes).into()),
-                None => requests.push((lane, vec![(*bytes).into()])),
+                Some((_, keys)) => keys.push(bytes),
+                None => requests.push((lane, vec![bytes])),
             }
         }
-        if let [(lane, _)] = requests[..]
-            && self.may_begin_at(lane)
-            && !self.tasks.locks.any()
-        {
-            self.watch(watch, (lane, id), database, keys.iter().copied());
-            return self.clients.reply(id, |reply| reply.simple("OK"));
-        }
-        if requests.is_empty() {
-            return self.clients.reply(id, |reply| reply.simple("OK"));
-        }
-        let to = self.clients.reserve(id, true);
+        requests
+    }
+
+    fn send_watches(
+        &mut self,
+        id: ConnectionId,
+        watch: WatchId,
+        to: Recipient,
+        requests: KeysByLane,
+    ) {
+        let session = &self.clients.connections.running(id).session;
+        let (database, version) = (session.database, session.version);
         let kind = Kind::Watched(watch);
         let gather =
             self.exchange.gathers.insert(Gather { to, version, remaining: requests.len(), kind });
+        if requests.is_empty() {
+            self.finish_gather(gather);
+        }
         for (lane, keys) in requests {
             let request =
                 Box::new(WatchRequest { gather, connection: id, id: watch, database, keys });
@@ -755,12 +790,13 @@ impl LaneState {
 
     /// Unwatches all keys of the connection.
     pub fn end_watching(&mut self, id: ConnectionId) {
-        let Some((watch, slots)) =
-            take_watched_slots(&mut self.clients.connections, &mut self.watchers.watches, id)
+        let (Some(watch), watched) =
+            take_watched(&mut self.clients.connections, &mut self.watchers.watches, id)
         else {
             return;
         };
-        for lane in self.cluster.owners.lanes_of(&slots) {
+        self.watchers.long_watches.cancel(watch);
+        for lane in self.cluster.owners.lanes_of(watched.slots()) {
             self.post_unwatch(lane, watch);
         }
     }
@@ -775,26 +811,21 @@ impl LaneState {
     }
 }
 
-/// Clears the connection's watched keys, and returns the ID of the watch and their slots in ascending order. The next
-/// WATCH gets a new ID.
-fn take_watched_slots(
+/// Clears the connection's watched keys, and returns them with the ID of the watch. The next WATCH gets a new ID.
+fn take_watched(
     connections: &mut Connections,
     watches: &mut Watches,
     id: ConnectionId,
-) -> Option<(WatchId, Vec<Slot>)> {
-    let session = &mut connections.get(id)?.session;
-    if session.watched.is_empty() {
-        return None;
-    }
+) -> (Option<WatchId>, Watched) {
+    let session = connections.get(id).map(|connection| &mut connection.session);
+    let Some(session) = session.filter(|it| !it.watched.is_empty()) else {
+        return Default::default();
+    };
     let watch = WatchId { client: session.id, round: session.watch_round };
     session.watch_round += 1;
     session.watch_touched = false;
     watches.note_ended();
-    let keys = std::mem::take(&mut session.watched);
-    let mut slots: Vec<Slot> = keys.into_iter().map(|(_, slot, _)| slot).collect();
-    slots.sort_unstable();
-    slots.dedup();
-    Some((watch, slots))
+    (Some(watch), std::mem::take(&mut session.watched))
 }
 
 /// Returns the acknowledgements required by the first command with the highest consistency level.

@@ -29,7 +29,8 @@ use crate::nodes::sent::RequestId;
 const WORD_BYTES_MAX: usize = 512 << 20;
 /// The most commands in one transaction, which equals the highest `transaction-commands-max`.
 const COMMANDS_MAX: usize = 1 << 30;
-const WATCHED_KEYS_MAX: usize = ringlane_session::WATCHED_KEYS_MAX;
+/// The most keys in one message of WATCH.
+const WATCHED_KEYS_MAX: usize = 1 << 16;
 
 /// A message between lanes of different nodes. Requests, replies and transactions are not among these, because they are
 /// encoded directly from their parcels.

@@ -8,6 +8,7 @@ use ringlane_message::exec_options::Slices;
 use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::parcel::ReturnTo;
 use ringlane_message::waits::{Attempted, Number, UNBLOCKED, Unblock, Waits};
+use ringlane_session::Watched;
 use ringlane_store::OwnedKey;
 
 use crate::clients::connection::Phase;
@@ -75,7 +76,7 @@ impl LaneState {
             let mut coordinator =
                 Coordinator::of_blocked(number, command.connection, command.sequence, commands);
             coordinator.expired = command.ending.is_some();
-            self.lock_and_run(coordinator, &[], false);
+            self.lock_and_run(coordinator, &Watched::default(), false);
         }
     }
 

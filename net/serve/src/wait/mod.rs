@@ -16,6 +16,7 @@ mod key_queues;
 pub mod key_watchers;
 pub mod lease_tasks;
 pub mod leases;
+pub mod long_watch;
 mod map;
 pub mod marks;
 pub mod queues;

@@ -52,6 +52,8 @@ use crate::tracking::late_writes::{self, LATE_KEYS_MAX};
 use crate::wait::blocked::ENDED_PER_SLICE;
 use crate::wait::cancel;
 use crate::wait::leases::{self, LEASES_SLICE_US};
+use crate::wait::long_watch::KEYS_PER_ROUND;
+use crate::wait::marks::MARKS_PER_SLICE;
 use crate::wait::revoked;
 use crate::wait::wake_order::WOKEN_PER_SLICE;
 
@@ -281,6 +283,10 @@ activities! {
             due |lane| lane.state.clients.unpaused > 0, slice |lane| pause::resume_slice(&mut lane.state);
         "tracking" within KEYS_PER_SLICE "keys",
             due |lane| lane.state.watchers.tracking.needs_upkeep(&lane.state.shared.tracking), slice |lane| lane.state.tend_tracking();
+        "watches" within KEYS_PER_ROUND "keys",
+            due |lane| lane.state.watchers.long_watches.is_due(), slice |lane| lane.state.continue_watching();
+        "unwatched" within (MARKS_PER_SLICE.usual()) "keys and clients",
+            due |lane| lane.state.watchers.watches.has_work(), slice |lane| lane.state.tend_watches();
         "key_walks" within JOB_UNITS "entries",
             due |lane| !lane.state.tasks.jobs.is_empty(), slice |lane| lane.state.work_on_jobs();
         "client_lists" within CONNECTIONS_PER_SLICE "connections",

@@ -5,7 +5,7 @@ use ringlane_command::Args;
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_message::slots::Release;
 use ringlane_message::slots::keys::{KeyList, Need};
-use ringlane_session::WatchedKey;
+use ringlane_session::Watched;
 use ringlane_store::{Effects, Key, Store};
 
 /// The maximum number of bytes that are reserved for a pair whose length is not known yet.
@@ -83,8 +83,8 @@ pub(super) fn of_pairs(
 }
 
 /// Adds watched keys to those that are claimed. A claim needs only a key's hash, so the names are left empty.
-pub(super) fn add_watched(groups: &mut Vec<Group>, owners: &Owners, watched: &[WatchedKey]) {
-    for &(database, slot, hash) in watched {
+pub(super) fn add_watched(groups: &mut Vec<Group>, owners: &Owners, watched: &Watched) {
+    for (database, slot, hash) in watched.keys() {
         let hash = KeyHash(if rule::holds(Rule::ClaimWatchedKeys) { hash } else { !hash });
         let key = Key { bytes: b"", slot, hash, database };
         group_of(groups, owners, slot).keys.push(&key, Need::Nothing, false);

@@ -16,6 +16,7 @@ use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::parcel::Named;
 use ringlane_message::slots::{Asked, LookUp, Release, SlotSet};
 use ringlane_script::PausedScript;
+use ringlane_session::Watched;
 use ringlane_settings::LiveSettings;
 
 use crate::cold::hold::{cold_bytes, is_on_disk};
@@ -219,7 +220,7 @@ impl LaneState {
         self.metrics.stats.slots_given_back += 1;
         self.end_permit(&mut coordinator.slot_acquire);
         (coordinator.fetched, coordinator.has_begun) = (false, false);
-        self.make_groups(coordinator, &[]);
+        self.make_groups(coordinator, &Watched::default());
         coordinator.begin_slot_acquire();
     }
 }

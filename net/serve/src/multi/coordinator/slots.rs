@@ -324,9 +324,7 @@ fn slots_of(state: &LaneState, waiter: &Waiter) -> Slots {
     match waiter {
         Waiter::Request(_, parcel) => add_slots(state, parcel, &mut slots),
         Waiter::RemoteTransaction(_, transaction) => {
-            let watched =
-                transaction.watch.map_or(&[][..], |watch| state.watchers.watches.keys_of(watch));
-            slots.extend(watched.iter().map(|key| key.slot));
+            slots.extend_from_slice(state.watchers.watches.slots_of(transaction.watch));
             add_slots(state, &transaction.commands, &mut slots);
         }
         Waiter::Watch(_, request) => slots.extend(request.keys.iter().map(|key| Slot::of(key))),

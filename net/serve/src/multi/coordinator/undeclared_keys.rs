@@ -17,6 +17,7 @@ use ringlane_message::scan;
 use ringlane_message::slots::keys::{KeyList, Need};
 use ringlane_message::slots::{Ask, Grant, Holder, LockRequest, Release};
 use ringlane_script::{HeavyCall, LaneScripts, Needs};
+use ringlane_session::Watched;
 use ringlane_store::{Detail, Listener, Store};
 
 use crate::execute::counted::Counted;
@@ -54,7 +55,7 @@ impl LaneState {
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed").origin =
                 Some(offload);
             self.on_release(Release { slots, ..Release::default() });
-            return self.lock_and_run(coordinator, &[], false);
+            return self.lock_and_run(coordinator, &Watched::default(), false);
         }
         script.paused.move_to_scratch();
         self.tasks.locks.keep(&slots);

@@ -9,6 +9,7 @@ use ringlane_cluster_core::wire::Malformed;
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::lane_message::LaneMessage;
+use ringlane_message::waits::WatchId;
 use ringlane_store::ClassUses;
 use smallvec::SmallVec;
 
@@ -16,7 +17,7 @@ use crate::lane::state::LaneState;
 use crate::nodes::adapter::messages::{self, with_broadcast};
 use crate::nodes::adapter::offers;
 use crate::nodes::broadcast::Broadcast;
-use crate::nodes::in_flight::{Received, is_of_peer};
+use crate::nodes::in_flight::{Received, is_of_peer, with_peer};
 use crate::nodes::outputs::Failure;
 use crate::nodes::peers::Peer;
 use crate::nodes::users;
@@ -266,7 +267,12 @@ impl LaneState {
             || self.watchers.tracking.needs_link(peer)
             || self.watchers.backpressure.owes_signal(peer)
             || self.store.has_lease_of(&clients_of(peer))
-            || self.watchers.watches.ids().any(|id| is_of_peer(id, peer))
+            || self.first_watch_of(peer).is_some()
+    }
+
+    fn first_watch_of(&self, peer: LaneId) -> Option<WatchId> {
+        let first = with_peer(peer, WatchId { client: 0, round: 0 });
+        self.watchers.watches.next_id(first).filter(|id| is_of_peer(*id, peer))
     }
 
     pub fn link_lost(&mut self, peer: LaneId, carries: Carries) {
@@ -317,7 +323,7 @@ impl LaneState {
             nodes.replica_waits.forget(peer);
             nodes.held.forget(peer);
         }
-        for id in self.watchers.watches.ids().filter(|id| is_of_peer(*id, peer)) {
+        while let Some(id) = self.first_watch_of(peer) {
             self.unwatch(id);
         }
     }

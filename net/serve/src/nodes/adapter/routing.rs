@@ -152,7 +152,7 @@ impl LaneState {
             parcel.held_since = None;
             self.turn_away(from, Work::Request(parcel));
         }
-        for watch in self.watchers.watches.ids_with(|key| owners.lane_of(key.slot) != lane) {
+        for watch in self.watchers.watches.ids_with(|slot| owners.lane_of(*slot) != lane) {
             self.unwatch(watch);
         }
         if let Some(cluster_state) = &self.shared.cluster_state {
@@ -186,7 +186,7 @@ impl LaneState {
             return;
         }
         for connection in self.clients.connections.iter_mut() {
-            if connection.session.watched.iter().any(|(_, slot, _)| is_affected(*slot)) {
+            if connection.session.watched.slots().iter().any(|slot| is_affected(*slot)) {
                 connection.session.watch_touched = true;
             }
         }

@@ -75,7 +75,7 @@ impl World {
         (later.wall, later.steady) = (later.wall.plus(7_200_000), later.steady.plus(7_200_000));
         let state = self.state(self.last());
         state.store.begin_turn(later);
-        for watch in state.watchers.watches.ids() {
+        for watch in state.watchers.watches.ids_with(|_| true) {
             state.unwatch(watch);
         }
         self.compare_replica()
