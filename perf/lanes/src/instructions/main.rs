@@ -94,6 +94,7 @@ fn run(options: &Options) -> Result<()> {
     }
     cases.retain(|case| options.only.is_empty() || options.only.contains(&case.name()));
     if options.inside {
+        callgrind::divide_addresses();
         mapped::start_giving_back()?;
         return cases.iter().try_for_each(|case| case.run().context(case.name()));
     }
@@ -143,6 +144,8 @@ impl Case {
         let requests = &Requests::new(self.request.load, KEYS, self.request.writes.into());
         // Lanes whose turns take no time would find their load light, and gather the connections.
         let mut settings = vec![("consolidate-lanes".to_owned(), "no".to_owned())];
+        // With so few keys, the curve would sample most of them.
+        settings.push(("miss-ratio-curve".to_owned(), "no".to_owned()));
         settings.extend(self.layout.map(|_| ("join".to_owned(), "nobody".to_owned())));
         let mut rounds = Rounds::start(&load_settings(self.lanes, &settings)?)?;
         let form = |layout| Control::form(&mut rounds, layout, self.lanes);
