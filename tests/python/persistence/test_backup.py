@@ -27,6 +27,11 @@ from support.subcommands import SAMPLE, fail, succeed
 SAMPLE_KEYS = {b"stayed:0": b"old", b"moved": b"new", b"added:1": b"new"}
 BACKUPS_PER_CHANGE_MAX = 10
 LIBRARY = "#!lua name=lib\nredis.register_function('answer', function() return 42 end)"
+CLASHING_FUNCTIONS = (
+    b"\xf5@F#!lua name=one\nredis.register_function('job', function() return 1 end)"
+    b"\xf5@F#!lua name=two\nredis.register_function('JOB', function() return 2 end)"
+    b"\n\x00s6R\xe3\x8dPB\xf3"
+)
 NUMBERED = {f"key:{number}".encode(): str(number).encode() for number in range(3000)}
 
 
@@ -130,6 +135,17 @@ def test_the_stored_sample_is_restored(target):
     assert restore(SAMPLE, target.port) == "3 keys copied\n"
     assert strings(target.client) == SAMPLE_KEYS
     assert target.client.fcall("answer", 0) == 42
+
+
+def test_functions_whose_names_differ_only_in_case_are_restored(source, target, tmp_path):
+    """Versions before 0.4.0 let FUNCTION LOAD create them."""
+    source.client.function_restore(CLASHING_FUNCTIONS)
+    back_up(source.port, tmp_path)
+    for _ in range(2):
+        restore(tmp_path, target.port)
+    with Server(dir=tmp_path) as loaded, connect(loaded.port, None) as from_file:
+        for client in (target.client, from_file):
+            assert (client.fcall("job", 0), client.fcall("JOB", 0)) == (1, 2)
 
 
 def test_a_faulty_backup_leaves_the_target_unchanged(target, tmp_path):
