@@ -96,7 +96,10 @@ const ALLOWED: [(&str, &[&str]); 46] = [
     ("net/locks", &["base", "hooks", "message"]),
     (
         "net/pubsub",
-        &["base", "command", "hooks", "io", "message", "resp", "script", "session", "store"],
+        &[
+            "base", "command", "hooks", "io", "memory", "message", "resp", "script", "session",
+            "store",
+        ],
     ),
     ("net/tracking", &["access", "base", "command", "io", "message", "resp", "session", "store"]),
     ("net/memory", &["base", "io", "metrics", "store"]),

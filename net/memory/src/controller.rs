@@ -328,6 +328,7 @@ pub fn claim(memory: &NodeMemory, lane: LaneId, from: LaneId, bytes: usize) {
 fn share_rest(memory: &NodeMemory, limit: usize, resident: usize, is_disk_busy: bool) {
     let used: Vec<usize> = memory.lanes.iter().map(LaneMemory::used).collect();
     let beside = beside_lanes(memory, resident);
+    memory.beside_lanes.store(beside, Ordering::Relaxed);
     let pool = pool(memory, limit, beside, is_disk_busy);
     for (pool, factor) in memory.pools.iter().zip(MEMORY_FACTORS) {
         let limit = (limit as f64 * factor) as usize;
@@ -413,6 +414,28 @@ pub fn room_for_argument(memory: &NodeMemory) -> usize {
     let used: usize = memory.lanes.iter().map(|line| line.store.load(Ordering::Relaxed)).sum();
     let budget = memory.budget();
     budget - used.min(budget / LANES_PART_MIN)
+}
+
+/// How much the memory outside the lanes may grow, if the stores give up what they can. It may use half of the margin.
+pub(crate) fn room_beside_lanes(memory: &NodeMemory, maxmemory: u64, policy: Policy) -> usize {
+    /// The lanes keep this part, which leaves room above `LANES_PART_MIN` for what has not been measured yet.
+    const KEPT_PART: usize = 3;
+    /// This part is assumed to be keys with a TTL, until a lane finds none.
+    const VOLATILE_PART: usize = 16;
+    let (limit, beside) = (bytes(maxmemory), memory.beside_lanes.load(Ordering::Relaxed));
+    let in_lanes: usize = memory.lanes.iter().map(LaneMemory::resident).sum();
+    let unevictable = if policy == Policy::NoEviction || memory.is_full() {
+        in_lanes
+    } else if policy.is_volatile() {
+        in_lanes.saturating_sub(limit / VOLATILE_PART)
+    } else {
+        0
+    };
+    let taken = unevictable.max(limit / KEPT_PART) + limit / MARGIN_PART / 2;
+    // A small limit is for the keys alone.
+    let own =
+        memory.empty.get().filter(|_| whole(memory, limit) > limit).map_or(0, |it| it.resident);
+    limit.saturating_sub(taken).max(OWN_PARTS * own).saturating_sub(beside)
 }
 
 /// What the buffers of a lane's clients may take, if it borrows what the other lanes leave of their `Parts::clients`.

@@ -7,6 +7,7 @@
 //! | `controller.rs`, `overdraft.rs` | the thread that measures the process, and what it grants the node's account |
 //! | `headroom.rs` | the memory that a cluster node keeps free for bursts |
 //! | `credit.rs` | a lane's reservations from that account |
+//! | `reservation.rs` | the room for memory that cannot be evicted |
 //! | `throttle.rs` | when a cluster node's lane holds back the requests of other lanes and nodes too |
 //! | `transit.rs` | the replies that other lanes owe |
 //!
@@ -19,12 +20,14 @@ pub mod controller;
 mod credit;
 mod headroom;
 mod overdraft;
+mod reservation;
 mod shared;
 mod throttle;
 mod transit;
 
 pub use account::{Account, Grant, Standing};
 pub use credit::Credit;
+pub use reservation::Reservation;
 pub use shared::{LaneMemory, NodeMemory};
 pub use throttle::{Reason, Throttle};
 pub use transit::{Transit, UNSAMPLED_BYTES_MAX};

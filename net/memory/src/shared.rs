@@ -20,6 +20,9 @@ pub struct NodeMemory {
     pub(crate) defragmenting: AtomicBool,
     /// Bytes that all lanes could take with each of `MEMORY_FACTORS` times the limit.
     pub(crate) pools: [AtomicUsize; MEMORY_FACTORS.len()],
+    /// The resident bytes outside the lanes at the last measurement, and the bytes of all `Reservation`s.
+    pub(crate) beside_lanes: AtomicUsize,
+    pub(crate) reserved: Arc<AtomicUsize>,
     /// The number of lanes that refuse writes. Each write to several lanes reads it, instead of a line of every lane.
     full_lanes: AtomicI32,
     /// Memory of the process before its first key, measured once it has started.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringlane_access::UserId;
-use ringlane_base::{Millis, Slot};
+use ringlane_base::{LaneId, Millis, Slot};
 use ringlane_io::ring::ConnectionId;
 use ringlane_metrics::hotkeys::{Counted, Wanted};
 use ringlane_metrics::latency_events::{Event, LatencyEvents};
@@ -63,11 +63,13 @@ pub enum Question {
     ReviewClients,
     /// Asks whether the lane has the connection of the client with this id. No client has the id 0.
     FindClient(u64),
-    /// Requests the lane's matching channels of one kind, scanning its table downwards from index `until`.
+    /// Requests the lane's matching channels of one kind, scanning its table from `cursor`.
     Channels {
         kind: Kind,
         pattern: Option<Vec<u8>>,
-        until: usize,
+        /// Only the subscribers on this lane count.
+        on_lane: Option<LaneId>,
+        cursor: u64,
     },
     /// Requests the subscriber counts of the named channels that this lane manages.
     Listeners {
@@ -131,7 +133,8 @@ pub enum Answer {
         rest: Option<Box<Question>>,
     },
     Names {
-        names: Vec<Vec<u8>>,
+        /// The names as RESP strings, and where each of those ends.
+        names: (Bytes, Vec<usize>),
         rest: Option<Box<Question>>,
     },
     SlotLengths {
@@ -200,7 +203,7 @@ contents! {
     lines -> Bytes: Self::Lines { lines, .. } => lines;
     count -> u64: (Self::Count(count) | Self::Killed { count, .. }) => count;
     counts -> Vec<u64>: Self::Counts(counts) => counts;
-    names -> Vec<Vec<u8>>: Self::Names { names, .. } => names;
+    names -> (Bytes, Vec<usize>): Self::Names { names, .. } => names;
     slot_lengths -> Vec<(Slot, u64)>: Self::SlotLengths { lengths, .. } => lengths;
     keys -> Vec<Vec<u8>>: Self::Keys(keys) => keys;
     kills -> Kills: Self::Kills(kills) => kills;

@@ -10,7 +10,7 @@
 //! | `lane_message`, `wire` | the list of all messages, and the encoding of the parts that other nodes get |
 //! | `parcel`, `exec_options` | commands that travel or wait, and their replies |
 //! | `slots`, `waits`, `ask`, `carried` | messages about locks, waiting clients, the whole server and shared links |
-//! | `notes`, `flow`, `relays`, `backlog`, `lane_counts` | pushes, with their flow control, order and recipients |
+//! | `notes`, `flow`, `relays`, `backlog`, `lane_counts`, `by_prefix` | pushes, with their flow control, order and recipients |
 //! | `gather`, `merge`, `scan`, `under_way` | replies that are assembled from the answers of several lanes |
 //! | `returns` | the results that other threads send back to a lane |
 //!
@@ -22,6 +22,7 @@
 pub mod ask;
 pub mod backlog;
 pub mod block;
+pub mod by_prefix;
 pub mod carried;
 pub mod exec_options;
 pub mod flow;

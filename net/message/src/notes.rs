@@ -122,10 +122,10 @@ pub struct Change {
 
 /// A message between lanes on behalf of a client that subscribes, monitors or tracks keys.
 pub enum Note {
-    /// Reports added and removed subscriptions. If `ticket` is set, the receiver returns it in `Registered`.
+    /// Reports added and removed subscriptions. The receiver returns the ticket in `Registered`.
     Register {
         changes: Vec<Change>,
-        ticket: Option<u32>,
+        ticket: u32,
     },
     Registered {
         ticket: u32,

@@ -59,8 +59,9 @@ enum Queued {
 /// A message that is written in slices, or waits behind one.
 struct Sliced {
     message: Message,
-    /// The subscribers that still have to get it, by matching pattern. They are looked up for the first slice.
-    targets: Option<Vec<(Option<Bytes>, Vec<ConnectionId>)>>,
+    /// The matching patterns whose subscribers still have to get it, each with the last one that has got it. None stands
+    /// for the channel itself. They are looked up for the first slice.
+    targets: Option<Vec<(Option<Bytes>, Option<ConnectionId>)>>,
 }
 
 struct SlicedBurst {
@@ -196,27 +197,21 @@ impl Sliced {
     fn write(&mut self, budget: &mut usize, to: &Subscribers, sink: &mut impl Sink) -> bool {
         let message = &self.message;
         let targets = self.targets.get_or_insert_with(|| {
-            to.matching(message)
-                .map(|(pattern, ids)| (pattern.cloned(), ids.iter().copied().collect()))
-                .collect()
+            to.matching(message).map(|(pattern, _)| (pattern.cloned(), None)).collect()
         });
-        while let Some((pattern, ids)) = targets.last_mut() {
+        while let Some((pattern, last)) = targets.last_mut() {
             let mut encoded = Encoded::new(std::slice::from_ref(message), pattern.as_ref());
             let (kind, name) = match &*pattern {
                 Some(pattern) => (Kind::Pattern, pattern),
                 None => (message.kind, &message.channel),
             };
-            while *budget > 0
-                && let Some(id) = ids.pop()
-            {
-                *budget -= 1;
-                // The connection may have unsubscribed since the first slice.
-                if to.contains(kind, name, id) {
-                    sink.write(id, &mut encoded);
+            for id in to.after(kind, name, *last) {
+                if *budget == 0 {
+                    return false;
                 }
-            }
-            if !ids.is_empty() {
-                return false;
+                *budget -= 1;
+                sink.write(id, &mut encoded);
+                *last = Some(id);
             }
             targets.pop();
         }
@@ -248,7 +243,7 @@ impl SlicedBurst {
 fn write_all(messages: &[Message], to: &Subscribers, sink: &mut impl Sink) {
     for (pattern, ids) in to.matching(&messages[0]) {
         let mut encoded = Encoded::new(messages, pattern);
-        for id in ids {
+        for id in ids.keys() {
             sink.write(*id, &mut encoded);
         }
     }
@@ -265,6 +260,10 @@ pub struct Encoded<'a> {
 impl<'a> Encoded<'a> {
     fn new(messages: &'a [Message], pattern: Option<&'a Bytes>) -> Self {
         Self { messages, pattern, resp2: None, resp3: None }
+    }
+
+    pub fn first(&self) -> &Message {
+        &self.messages[0]
     }
 
     pub fn of(&mut self, version: Version) -> &ReplyBuffer {
@@ -380,11 +379,11 @@ mod tests {
         let mut budget = slice;
         assert_eq!(delivery.write_next(&mut budget, &to, &mut sink), None);
         assert_eq!((budget, sink.len()), (0, slice));
-        to.remove(Kind::Channel, &bytes("a"), id(0));
+        to.remove(Kind::Channel, &bytes("a"), id(slice as u32 + 1));
         budget = slice;
         let completed = Completed::Message { source: Source::Clients, cost: popular.cost() };
         assert_eq!(delivery.write_next(&mut budget, &to, &mut sink), Some(completed));
-        assert_eq!(sink[slice..], ["1: message a 1"]);
+        assert_eq!(sink[slice..], [format!("{slice}: message a 1")]);
         assert_eq!(delivery.write_next(&mut budget, &to, &mut sink), Some(Completed::Mark(7)));
     }
 }

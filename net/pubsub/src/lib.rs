@@ -15,8 +15,11 @@
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `state.rs` | `PubSub`, which combines the next six parts; start here |
-//! | `subscriptions.rs` | the subscriptions of one connection |
+//! | `state.rs` | `PubSub`, which combines the other parts; start here |
+//! | `state/subscribing.rs` | the registration of subscriptions on other lanes |
+//! | `subscriptions.rs`, `request.rs` | the subscriptions of one connection, and its commands that change them |
+//! | `agenda.rs` | whose subscriptions change next |
+//! | `names.rs`, `small_map.rs` | the table of channels and patterns |
 //! | `subscribers.rs` | this lane's subscribers, by channel and pattern |
 //! | `placement.rs` | the home lane and the sequencer of a channel |
 //! | `registry.rs` | the number of subscribers on each lane |
@@ -29,21 +32,27 @@
 //!
 //! The command handlers, and the code that writes to connections, are in `net/serve/src/pubsub`.
 
+mod agenda;
 mod channel_set;
 mod confirmations;
 mod deliver;
 pub mod monitor;
+mod names;
 mod notices;
 mod placement;
 pub mod queues;
 mod registry;
+mod request;
+mod small_map;
 mod state;
 mod subscribers;
 mod subscriptions;
 
+pub use agenda::CHANGES_PER_TURN;
 pub use channel_set::ChannelSet;
-pub use confirmations::Deferred;
+pub use confirmations::{Acknowledgement, Confirmation, Departure};
 pub use deliver::{DELIVERIES_PER_SLICE, Encoded, Sink};
 pub use notices::ROUTED_NOTICES_MAX;
+pub use request::Request;
 pub use state::PubSub;
-pub use subscriptions::{Subscriptions, Update};
+pub use subscriptions::Subscriptions;

@@ -35,6 +35,14 @@ impl Placement {
         }
     }
 
+    /// Returns the memory that a new subscription may need, with its command and its confirmation.
+    pub fn bytes_to_subscribe(self, kind: Kind, name: &[u8]) -> usize {
+        const CHANNEL_BYTES: usize = 512;
+        const BYTES_PER_LANE: usize = 256;
+        let lanes = if is_registered_everywhere(kind, name) { self.lanes } else { 0 };
+        3 * name.len() + CHANNEL_BYTES + lanes * BYTES_PER_LANE
+    }
+
     /// Returns, for each lane, the changes that it must register.
     pub fn by_lane(self, changes: Vec<Change>) -> Vec<Vec<Change>> {
         let mut by_lane: Vec<Vec<Change>> = vec![Vec::new(); self.lanes];

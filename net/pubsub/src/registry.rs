@@ -5,20 +5,18 @@ use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::Bytes;
-use indexmap::IndexMap;
-use ringlane_base::{LaneId, glob};
+use ringlane_base::LaneId;
 use ringlane_message::lane_counts::LaneCounts;
 use ringlane_message::notes::{Change, Kind};
 use ringlane_script::Listeners;
 use smallvec::SmallVec;
 
+use crate::names::Names;
+
 /// The subscribers of one name.
 #[derive(Debug, Default)]
 struct Entry {
     counts: LaneCounts,
-    /// The length of a pattern before its first special character. A matching channel starts with those bytes.
-    literal: usize,
     /// This lane is the channel's home.
     home: bool,
 }
@@ -46,7 +44,7 @@ impl Route {
 /// The names whose subscribers this lane must know.
 #[derive(Default)]
 pub struct Registry {
-    names: [IndexMap<Bytes, Entry>; Kind::COUNT],
+    names: Names<Entry>,
     /// The number of channels whose home is another lane.
     foreign: usize,
 }
@@ -94,94 +92,74 @@ impl Listeners for SharedRegistry {
 impl Registry {
     /// Adds or removes a subscriber on the lane `from`. `home` says whether this lane is the channel's home.
     pub fn change(&mut self, from: LaneId, change: &Change, home: bool) {
-        let names = &mut self.names[change.kind as usize];
         let counts_as_foreign = change.kind == Kind::Channel && !home;
-        let entry = names.entry(change.name.clone()).or_insert_with(|| {
-            self.foreign += usize::from(counts_as_foreign);
-            let literal = change
-                .name
-                .iter()
-                .take_while(|byte| !matches!(byte, b'*' | b'?' | b'[' | b'\\'))
-                .count();
-            Entry { literal, home, ..Entry::default() }
+        self.names.update(change.kind, &change.name, |entry| {
+            self.foreign += usize::from(counts_as_foreign && entry.counts.is_empty());
+            entry.home = home;
+            entry.counts.change(from, change.is_added);
+            self.foreign -= usize::from(counts_as_foreign && entry.counts.is_empty());
+            !entry.counts.is_empty()
         });
-        entry.counts.change(from, change.is_added);
-        if entry.counts.is_empty() {
-            names.swap_remove(&change.name);
-            self.foreign -= usize::from(counts_as_foreign);
-        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.names.bytes()
     }
 
     /// Finds the lanes that are subscribed to a channel, by name or by pattern.
     pub fn route(&self, kind: Kind, channel: &[u8]) -> Route {
         let mut route = Route::default();
-        if let Some(entry) = self.names[kind as usize].get(channel) {
-            route.add(&entry.counts);
-        }
-        if kind == Kind::Channel {
-            for (pattern, entry) in &self.names[Kind::Pattern as usize] {
-                if channel.starts_with(&pattern[..entry.literal]) && glob::matches(pattern, channel)
-                {
-                    route.add(&entry.counts);
-                }
-            }
-        }
+        self.names.matching(kind, channel).for_each(|(_, entry)| route.add(&entry.counts));
         route
     }
 
     /// Whether any channel or pattern is registered here.
     #[inline]
     pub fn has_channels(&self) -> bool {
-        !self.names[Kind::Channel as usize].is_empty()
-            || !self.names[Kind::Pattern as usize].is_empty()
+        self.names.len(Kind::Channel) + self.patterns() > 0
     }
 
     /// Returns the number of subscribers of a name, or 0 if this lane is not its home.
     pub fn count(&self, kind: Kind, name: &[u8]) -> u32 {
-        let entry = self.names[kind as usize].get(name);
+        let entry = self.names.get(kind, name);
         entry.filter(|entry| entry.home).map_or(0, |entry| entry.counts.count())
     }
 
     /// Returns the number of channels with subscribers whose home is this lane.
     pub fn channels(&self) -> usize {
-        self.names[Kind::Channel as usize].len() - self.foreign
+        self.names.len(Kind::Channel) - self.foreign
     }
 
     pub fn shard_channels(&self) -> usize {
-        self.names[Kind::Shard as usize].len()
+        self.names.len(Kind::Shard)
     }
 
     /// Returns the number of distinct patterns on all lanes.
     pub fn patterns(&self) -> usize {
-        self.names[Kind::Pattern as usize].len()
+        self.names.len(Kind::Pattern)
     }
 
-    /// Lists the matching names whose home is this lane, scanning at most `max` positions downward from `until`. Also
-    /// returns where to continue, if names are left. A name that exists during the whole scan is listed at least once,
-    /// because a removed name is replaced by the last one, which has already been scanned.
-    pub fn list(
+    /// Scans about `count` channels from `cursor`, and visits those whose home is this lane. Returns the next cursor. A
+    /// scan starts and ends with 0.
+    pub fn scan(
         &self,
         kind: Kind,
-        pattern: Option<&[u8]>,
-        until: usize,
-        max: usize,
-    ) -> (Vec<Vec<u8>>, Option<usize>) {
-        let names = &self.names[kind as usize];
-        let until = until.min(names.len());
-        let from = until.saturating_sub(max);
-        let listed = names[from..until]
-            .iter()
-            .filter(|(name, entry)| {
-                entry.home && pattern.is_none_or(|pattern| glob::matches(pattern, name))
-            })
-            .map(|(name, _)| name.to_vec())
-            .collect();
-        (listed, (from > 0).then_some(from))
+        cursor: u64,
+        count: usize,
+        mut visit: impl FnMut(&[u8], &LaneCounts),
+    ) -> u64 {
+        self.names.scan(kind, cursor, count, |name, entry| {
+            if entry.home {
+                visit(name, &entry.counts);
+            }
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     fn change(registry: &mut Registry, lane: u16, kind: Kind, name: &'static str, is_added: bool) {
@@ -232,15 +210,15 @@ mod tests {
         assert_eq!(registry.count(Kind::Channel, b"away"), 0);
         assert_eq!(registry.count(Kind::Channel, b"z"), 0);
         let mut all = Vec::new();
-        let mut until = usize::MAX;
+        let mut cursor = 0;
         loop {
-            let (some, rest) = registry.list(Kind::Channel, Some(b"a*"), until, 2);
-            all.extend(some);
-            let Some(rest) = rest else { break };
-            until = rest;
+            cursor = registry.scan(Kind::Channel, cursor, 2, |name, _| all.push(name.to_vec()));
+            if cursor == 0 {
+                break;
+            }
         }
         all.sort();
-        assert_eq!(all, [b"a".to_vec(), b"ab".to_vec()]);
+        assert_eq!(all, [b"a".to_vec(), b"ab".to_vec(), b"b".to_vec()]);
         for name in ["a", "b", "ab", "away"] {
             change(&mut registry, 1, Kind::Channel, name, false);
         }

@@ -1,33 +1,29 @@
 //! This module holds the pub/sub state of one lane. It posts notes for other lanes to an `Mailer`, writes messages to a
 //! `Sink`, and returns the replies that are due. It never touches a connection.
 
+mod subscribing;
+
 use std::cell::Ref;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use ringlane_base::{Database, LaneId};
-use ringlane_command::CommandError;
-use ringlane_io::ring::ConnectionId;
 use ringlane_message::backlog::End;
 use ringlane_message::flow::Flow;
 use ringlane_message::mailer::Mailer;
-use ringlane_message::notes::{Burst, Change, Kind, Message, Note, Source};
-use ringlane_resp::Version;
+use ringlane_message::notes::{Burst, Kind, Message, Note, Source};
 use ringlane_script::Listeners;
 use ringlane_store::{Notice, NoticeClasses};
 
-use crate::confirmations::{Confirmation, Confirmations, Deferred};
+use crate::agenda::Agenda;
+use crate::confirmations::{Acknowledgement, Confirmations};
 use crate::deliver::{Completed, Delivery, Sink};
 use crate::notices::{self, ROUTED_NOTICES_MAX};
 use crate::placement::Placement;
 use crate::queues::{QueueWait, Queues, SharedQueues};
 use crate::registry::{Registry, SharedRegistry};
 use crate::subscribers::Subscribers;
-use crate::subscriptions::{Subscriptions, Update};
-
-/// The most subscriptions of all kinds that one connection may have.
-const SUBSCRIPTIONS_MAX: usize = 100_000;
 
 /// The pub/sub state of one lane.
 pub struct PubSub {
@@ -38,6 +34,7 @@ pub struct PubSub {
     subscribers: Subscribers,
     /// The number of connections with at least one subscription.
     connections: usize,
+    agenda: Agenda,
     confirmations: Confirmations,
     flow: Flow,
     queues: Queues,
@@ -61,6 +58,7 @@ impl PubSub {
             registry: Rc::new(SharedRegistry::new(trackings)),
             subscribers: Subscribers::default(),
             connections: 0,
+            agenda: Agenda::default(),
             confirmations: Confirmations::default(),
             flow: Flow::new(lane, lanes),
             queues,
@@ -150,149 +148,6 @@ impl PubSub {
     pub fn has_passed(&self, end: End) -> bool {
         self.delivery.has_passed(end)
     }
-}
-
-/// Subscribing. A command produces an `Update`, `register` turns that into a `Confirmation` now or later, and
-/// `finish` is called when the confirmation is sent.
-impl PubSub {
-    /// Subscribes a connection to all names, or to none if that would exceed its limit.
-    pub fn subscribe(
-        &mut self,
-        id: ConnectionId,
-        version: Version,
-        subscriptions: &mut Option<Box<Subscriptions>>,
-        kind: Kind,
-        names: &[&[u8]],
-    ) -> Result<Update, CommandError> {
-        if subscriptions.as_ref().map_or(0, |it| it.total()) + names.len() > SUBSCRIPTIONS_MAX {
-            return Err(CommandError::Text(format!(
-                "ERR too many subscriptions on one connection (limit {SUBSCRIPTIONS_MAX})"
-            )));
-        }
-        self.connections += usize::from(subscriptions.is_none());
-        let update = subscriptions.get_or_insert_default().subscribe(kind, names, version);
-        for change in &update.changes {
-            self.subscribers.add(kind, &change.name, id);
-        }
-        Ok(update)
-    }
-
-    /// Ends subscriptions. The connection keeps receiving their messages until `finish`.
-    pub fn unsubscribe(
-        &mut self,
-        version: Version,
-        subscriptions: &mut Option<Box<Subscriptions>>,
-        kind: Kind,
-        names: &[&[u8]],
-    ) -> Update {
-        let Some(current) = subscriptions else {
-            return Subscriptions::default().unsubscribe(kind, names, version);
-        };
-        let update = current.unsubscribe(kind, names, version);
-        if current.total() == 0 {
-            *subscriptions = None;
-            self.connections -= 1;
-        }
-        update
-    }
-
-    /// Ends all subscriptions of a connection at once, without a confirmation.
-    pub fn disconnect(&mut self, id: ConnectionId, all: Subscriptions, mailer: &mut Mailer) {
-        self.connections -= 1;
-        let changes = all.end_all();
-        for change in &changes {
-            self.subscribers.remove(change.kind, &change.name, id);
-        }
-        for (lane, changes) in self.register_locally(changes, mailer) {
-            mailer.post_note(lane, Note::Register { changes, ticket: None });
-        }
-    }
-
-    /// Registers an update on the responsible lanes, and returns its confirmation if that can be sent at once.
-    /// Otherwise `reserve` must reserve a place for the reply, and `on_registered` or `deliver_next` returns it later.
-    pub fn register(
-        &mut self,
-        connection: ConnectionId,
-        Update { changes, reply }: Update,
-        mailer: &mut Mailer,
-        reserve: impl FnOnce(&Confirmation) -> u32,
-    ) -> Option<Confirmation> {
-        let ended = changes.iter().filter(|change| !change.is_added).cloned().collect();
-        let confirmation = Confirmation { connection, reply, ended };
-        let remote = self.register_locally(changes, mailer);
-        if remote.is_empty() && !must_follow_queue(&confirmation, &self.delivery) {
-            return Some(confirmation);
-        }
-        let sequence = reserve(&confirmation);
-        let ticket = self.confirmations.insert(Deferred { confirmation, sequence }, remote.len());
-        if remote.is_empty() {
-            self.delivery.enqueue_mark(ticket);
-        }
-        for (lane, changes) in remote {
-            mailer.post_note(lane, Note::Register { changes, ticket: Some(ticket) });
-        }
-        None
-    }
-
-    /// Registers changes to the subscriptions of a lane, and acknowledges them if they have a ticket.
-    pub fn on_register(
-        &mut self,
-        from: LaneId,
-        changes: &[Change],
-        ticket: Option<u32>,
-        mailer: &mut Mailer,
-    ) {
-        self.record(from, changes);
-        if let Some(ticket) = ticket {
-            mailer.post_note(from, Note::Registered { ticket });
-        }
-    }
-
-    /// Handles a lane's acknowledgement, and returns the confirmation if it is now due.
-    pub fn on_registered(&mut self, ticket: u32) -> Option<Deferred> {
-        if must_follow_queue(self.confirmations.acknowledge(ticket)?, &self.delivery) {
-            self.delivery.enqueue_mark(ticket);
-            return None;
-        }
-        Some(self.confirmations.remove(ticket))
-    }
-
-    /// Stops delivery for the subscriptions that a confirmation ends, unless they are among the `current` ones again.
-    pub fn finish(&mut self, confirmation: &Confirmation, current: Option<&Subscriptions>) {
-        for Change { kind, name, .. } in &confirmation.ended {
-            if !current.is_some_and(|current| current.of(*kind).contains(name)) {
-                self.subscribers.remove(*kind, name, confirmation.connection);
-            }
-        }
-    }
-
-    /// Records the changes that this lane is responsible for, and returns those that have to be posted. Its own are
-    /// among those if they could pass a message that waits in its own block.
-    fn register_locally(
-        &mut self,
-        changes: Vec<Change>,
-        mailer: &Mailer,
-    ) -> Vec<(LaneId, Vec<Change>)> {
-        let mut by_lane = self.placement.by_lane(changes);
-        if !mailer.is_behind() {
-            self.record(self.lane, &std::mem::take(&mut by_lane[self.lane.index()]));
-        }
-        let remote = by_lane.into_iter().enumerate().filter(|(_, changes)| !changes.is_empty());
-        remote.map(|(lane, changes)| (LaneId(lane as u16), changes)).collect()
-    }
-
-    fn record(&mut self, from: LaneId, changes: &[Change]) {
-        for change in changes {
-            let is_home =
-                change.kind != Kind::Pattern && self.placement.home_of(&change.name) == self.lane;
-            self.registry.borrow_mut().change(from, change, is_home);
-        }
-    }
-}
-
-/// UNSUBSCRIBE is confirmed only after the queued messages, because PUBLISH may have counted the connection for them.
-fn must_follow_queue(confirmation: &Confirmation, delivery: &Delivery) -> bool {
-    !confirmation.ended.is_empty() && delivery.has_queue()
 }
 
 /// Publishing and delivery. This lane must know the subscribers of the channels that it publishes to: it is their
@@ -403,15 +258,19 @@ impl PubSub {
         self.delivery.end_run(&self.subscribers, sink);
     }
 
-    /// Works on the first entry of the delivery queue, within a budget of connections. Returns a confirmation if one
+    /// Works on the first entry of the delivery queue, within a budget of connections. Returns an acknowledgement if one
     /// is now due.
-    pub fn deliver_next(&mut self, budget: &mut usize, sink: &mut impl Sink) -> Option<Deferred> {
+    pub fn deliver_next(
+        &mut self,
+        budget: &mut usize,
+        sink: &mut impl Sink,
+    ) -> Option<Acknowledgement> {
         match self.delivery.write_next(budget, &self.subscribers, sink)? {
             Completed::Message { source, cost } => {
                 self.queues.remove(source, cost);
                 None
             }
-            Completed::Mark(ticket) => Some(self.confirmations.remove(ticket)),
+            Completed::Mark(ticket) => Some(self.acknowledge(ticket, budget)),
         }
     }
 
@@ -448,9 +307,11 @@ impl PubSub {
 #[cfg(test)]
 mod tests {
     use ringlane_message::testing::{id, message, notes};
+    use ringlane_resp::Version::Resp3;
 
     use super::*;
     use crate::deliver::DELIVERIES_PER_SLICE;
+    use crate::{Request, Subscriptions};
 
     const PLACE: u32 = 9;
 
@@ -466,12 +327,11 @@ mod tests {
         pubsub: &mut PubSub,
         index: u32,
         mailer: &mut Mailer,
-    ) -> (Option<Box<Subscriptions>>, Option<Confirmation>) {
-        let mut subscriptions = None;
-        let update = pubsub
-            .subscribe(id(index), Version::Resp3, &mut subscriptions, Kind::Channel, &[b"b"])
-            .unwrap();
-        (subscriptions, pubsub.register(id(index), update, mailer, |_| PLACE))
+    ) -> (Subscriptions, Option<Acknowledgement>) {
+        let mut subscriptions = Subscriptions::default();
+        subscriptions.enqueue(Request::subscribe(Kind::Channel, &[b"b"], Resp3, None), PLACE);
+        let own = pubsub.change_slice(id(index), &mut subscriptions, mailer, |_| {});
+        (subscriptions, own)
     }
 
     #[test]
@@ -486,7 +346,7 @@ mod tests {
 
         let sent = notes(&mut from_sequencer, 1);
         let [Note::Registered { ticket }, Note::Deliver(message)] = &sent[..] else { panic!() };
-        assert_eq!(other.on_registered(*ticket).unwrap().sequence, PLACE);
+        assert!(other.on_registered(*ticket).unwrap().confirmation.is_some());
         other.on_deliver(message.clone(), &mut sink);
         other.end_run(&mut sink);
         assert_eq!(sink, ["5: message b hi"]);
@@ -501,14 +361,14 @@ mod tests {
             subscribe(&mut pubsub, index, &mut mailer);
         }
         pubsub.publish(&message("b", "hi"), &mut mailer, &mut sink);
-        let update = pubsub.unsubscribe(Version::Resp3, &mut first, Kind::Channel, &[]);
-        assert!(pubsub.register(id(0), update, &mut mailer, |_| PLACE).is_none());
+        first.end_slice();
+        first.enqueue(Request::unsubscribe(Kind::Channel, &[], Resp3), PLACE);
+        assert!(pubsub.change_slice(id(0), &mut first, &mut mailer, |_| {}).is_none());
 
         let mut budget = usize::MAX;
         assert!(pubsub.deliver_next(&mut budget, &mut sink).is_none());
-        assert_eq!(sink.last().unwrap(), "0: message b hi");
-        let deferred = pubsub.deliver_next(&mut budget, &mut sink).unwrap();
-        pubsub.finish(&deferred.confirmation, first.as_deref());
-        assert!(!pubsub.subscribers().contains(Kind::Channel, b"b", id(0)));
+        assert_eq!(sink[0], "0: message b hi");
+        assert!(pubsub.deliver_next(&mut budget, &mut sink).unwrap().confirmation.is_some());
+        assert_eq!(pubsub.subscribers().after(Kind::Channel, b"b", None).next(), Some(id(1)));
     }
 }

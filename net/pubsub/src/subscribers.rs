@@ -1,34 +1,59 @@
 //! This module holds the connections of this lane that receive messages, indexed by channel and pattern.
 
 use bytes::Bytes;
-use indexmap::{IndexMap, IndexSet};
-use ringlane_base::glob;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::notes::{Channels, Kind, Message};
 
-/// This lane's subscribers. A connection that unsubscribes stays here until it gets the confirmation.
+use crate::names::Names;
+use crate::small_map::SmallMap;
+use crate::subscriptions::bytes_of;
+
+type Connections = SmallMap<ConnectionId, ()>;
+
+/// This lane's subscribers, as the sequencers knew them when they sent the messages that are written next.
 #[derive(Default)]
 pub struct Subscribers {
-    names: [IndexMap<Bytes, IndexSet<ConnectionId>>; Kind::COUNT],
+    names: Names<Connections>,
+    /// The memory that the subscriptions take in their connections.
+    bytes: usize,
 }
 
 impl Subscribers {
+    /// Adds a subscription, which must be new.
     pub fn add(&mut self, kind: Kind, name: &Bytes, id: ConnectionId) {
-        self.names[kind as usize].entry(name.clone()).or_default().insert(id);
+        self.bytes += bytes_of(name);
+        self.names.update(kind, name, |ids| {
+            ids.get_or_default(id);
+            true
+        });
     }
 
-    /// Removes a connection's subscription to this name, if it has one.
+    /// Removes a subscription, which must exist.
     pub fn remove(&mut self, kind: Kind, name: &Bytes, id: ConnectionId) {
-        let names = &mut self.names[kind as usize];
-        let Some(ids) = names.get_mut(name) else { return };
-        ids.swap_remove(&id);
-        if ids.is_empty() {
-            names.swap_remove(name);
-        }
+        self.bytes -= bytes_of(name);
+        self.names.update(kind, name, |ids| {
+            ids.remove(&id);
+            !ids.is_empty()
+        });
     }
 
-    pub fn contains(&self, kind: Kind, name: &[u8], id: ConnectionId) -> bool {
-        self.names[kind as usize].get(name).is_some_and(|ids| ids.contains(&id))
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.names.bytes()
+    }
+
+    /// Iterates over the connections that are subscribed to a name and follow `last`.
+    pub fn after(
+        &self,
+        kind: Kind,
+        name: &[u8],
+        last: Option<ConnectionId>,
+    ) -> impl Iterator<Item = ConnectionId> {
+        let ids = self.names.get(kind, name).map(|ids| ids.after(last.as_ref()));
+        ids.into_iter().flatten().map(|(id, ())| *id)
     }
 
     /// Returns the connections that get a message, grouped by the matching pattern. The group of the channel itself
@@ -36,34 +61,17 @@ impl Subscribers {
     pub fn matching<'a>(
         &'a self,
         message: &'a Message,
-    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a IndexSet<ConnectionId>)> {
-        let named = self.names[message.kind as usize].get(&message.channel);
-        let patterns = (message.kind == Kind::Channel)
-            .then(|| self.names[Kind::Pattern as usize].iter())
-            .into_iter()
-            .flatten()
-            .filter(|(pattern, _)| glob::matches(pattern, &message.channel))
-            .map(|(pattern, ids)| (Some(pattern), ids));
-        named.map(|ids| (None, ids)).into_iter().chain(patterns)
+    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a Connections)> {
+        self.names.matching(message.kind, &message.channel)
     }
 
     /// Returns the connections that may get the messages of these channels, once for each subscription.
     pub fn of_any(&self, Channels { kind, name, is_prefix }: &Channels) -> Vec<ConnectionId> {
-        let names = &self.names[*kind as usize];
-        let mut groups: Vec<_> = if *is_prefix {
-            names.iter().filter(|(it, _)| it.starts_with(name)).map(|(_, ids)| ids).collect()
+        if *is_prefix {
+            self.names.under(*kind, name).flat_map(Connections::keys).copied().collect()
         } else {
-            names.get(name).into_iter().collect()
-        };
-        let may_match = |pattern: &[u8]| {
-            let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));
-            literal.zip(name).all(|(a, b)| a == b) && (*is_prefix || glob::matches(pattern, name))
-        };
-        if *kind == Kind::Channel {
-            let patterns = self.names[Kind::Pattern as usize].iter();
-            groups.extend(patterns.filter(|(it, _)| may_match(it)).map(|(_, ids)| ids));
+            self.names.matching(*kind, name).flat_map(|(_, ids)| ids.keys()).copied().collect()
         }
-        groups.into_iter().flatten().copied().collect()
     }
 
     /// Returns how many times a message is written on this lane.
@@ -73,12 +81,12 @@ impl Subscribers {
 
     /// Returns how many connections are subscribed to a name.
     pub fn count(&self, kind: Kind, name: &[u8]) -> usize {
-        self.names[kind as usize].get(name).map_or(0, IndexSet::len)
+        self.names.get(kind, name).map_or(0, Connections::len)
     }
 
     /// Returns the number of distinct patterns.
     pub fn patterns(&self) -> usize {
-        self.names[Kind::Pattern as usize].len()
+        self.names.len(Kind::Pattern)
     }
 }
 

@@ -26,7 +26,7 @@ pub enum Token {
 }
 
 /// Identifies a connection of this lane by its index in the table and the generation of that index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId {
     pub index: u32,
     /// Counts the reuses of the index (24 bits), so that a late completion matches no connection.

@@ -1,6 +1,8 @@
 //! `Logins` tells whether a session has seen the lane's current users, and which connections `review` still has to visit.
 
+use bytes::Bytes;
 use ringlane_base::LaneId;
+use ringlane_message::notes::Kind;
 
 /// The lowest bits of an epoch are its lane, so a session that has moved is never taken for current.
 const EPOCH_STEP: u64 = 1 << u16::BITS;
@@ -12,8 +14,8 @@ pub struct Logins {
     needs_pass: bool,
     /// The present pass goes downwards, and has this many places left.
     places_left: usize,
-    /// How many subscriptions are left, if the pass has stopped within a connection.
-    pub(super) subscriptions_left: Option<usize>,
+    /// The last subscription that was checked, if the pass has stopped within a connection.
+    pub(super) last_subscription: Option<(Kind, Bytes)>,
 }
 
 impl Logins {
@@ -23,7 +25,7 @@ impl Logins {
             may_authenticate: false,
             needs_pass: false,
             places_left: 0,
-            subscriptions_left: None,
+            last_subscription: None,
         }
     }
 
@@ -63,7 +65,7 @@ impl Logins {
 
     pub(super) fn finish_place(&mut self) {
         self.places_left -= 1;
-        self.subscriptions_left = None;
+        self.last_subscription = None;
     }
 }
 

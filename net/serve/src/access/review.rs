@@ -1,12 +1,11 @@
 //! After the users have changed, a lane reviews its connections in slices. It closes those of deleted users, and
 //! subscribers, monitors and regions that have lost their right. It ends blocked commands that are no longer permitted.
 
-use ringlane_access::{LogContext, User};
+use ringlane_access::LogContext;
 use ringlane_command::table;
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::notes::Kind;
-use ringlane_pubsub::Subscriptions;
 
 use crate::access::{check, login};
 use crate::clients::connection::{Connection, Phase};
@@ -57,34 +56,23 @@ fn step(state: &mut LaneState, id: ConnectionId) -> bool {
         table::find(b"monitor")
             .is_some_and(|spec| user.check(spec, &[b"monitor"], session.database).is_ok())
     };
-    let (mut is_permitted, mut left) = (!connection.monitor || may_monitor(), 0);
+    let (mut is_permitted, mut last) = (!connection.monitor || may_monitor(), None);
     if let Some(subscriptions) = &connection.listening {
-        // Going downwards misses none, because a subscription that is removed moves later ones down.
-        let end = state.clients.logins.subscriptions_left.unwrap_or(usize::MAX);
-        let end =
-            end.min(KINDS.iter().map(|kind| subscriptions.of(*kind).len()).max().unwrap_or(0));
-        left = end.saturating_sub(SUBSCRIPTIONS_PER_STEP);
-        is_permitted &= (left..end).all(|position| may_keep(user, subscriptions, position));
+        let rest = subscriptions.after(state.clients.logins.last_subscription.as_ref());
+        for (kind, name) in rest.take(SUBSCRIPTIONS_PER_STEP) {
+            is_permitted &= user.may_use_channel(name, kind == Kind::Pattern);
+            last = Some((kind, name.clone()));
+        }
     }
     if !is_permitted {
         login::revoke(state, id);
-    } else if left > 0 {
-        state.clients.logins.subscriptions_left = Some(left);
+    } else if last.is_some() {
+        state.clients.logins.last_subscription = last;
         return false;
     } else {
         review_blocked(state, id);
     }
     true
-}
-
-const KINDS: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
-
-/// Whether the user may keep the subscription of each kind at this position.
-fn may_keep(user: &User, subscriptions: &Subscriptions, position: usize) -> bool {
-    KINDS.into_iter().all(|kind| {
-        let name = subscriptions.of(kind).get_index(position);
-        name.is_none_or(|name| user.may_use_channel(name, kind == Kind::Pattern))
-    })
 }
 
 fn review_blocked(state: &mut LaneState, id: ConnectionId) {

@@ -159,7 +159,7 @@ fn meant<'a>(
 }
 
 fn is_meant(filter: &Filter, connection: &Connection, now: Millis) -> bool {
-    let kind = if connection.listening.is_some() { Kind::Pubsub } else { Kind::Normal };
+    let kind = if connection.is_subscribed() { Kind::Pubsub } else { Kind::Normal };
     filter.matches(&connection.session, kind, || flags(connection), now)
 }
 

@@ -176,8 +176,8 @@ impl LaneState {
                 }
             }
             Question::FindClient(client) => crate::tracking::commands::find_client(self, *client),
-            Question::Channels { kind, pattern, until } => {
-                pubsub::list(&self.watchers.pubsub, *kind, pattern.as_ref(), *until)
+            Question::Channels { kind, pattern, on_lane, cursor } => {
+                pubsub::list(&self.watchers.pubsub, *kind, pattern.as_ref(), *on_lane, *cursor)
             }
             Question::Listeners { kind, names } => {
                 pubsub::listeners(&self.watchers.pubsub, *kind, names)

@@ -21,7 +21,7 @@ use crate::shared::state::{Running, Shared};
 /// `PING [message]`.
 pub fn ping(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let connection = state.clients.connections.get(id).expect("its command is running");
-    if connection.listening.is_some() && connection.session.version == Version::Resp2 {
+    if connection.is_subscribed() && connection.session.version == Version::Resp2 {
         return pong_to_listener(state, id, args);
     }
     match args.from(1) {

@@ -389,7 +389,20 @@ impl Connection {
 
     /// Adds a push message to the output; see `Replies::push`.
     pub fn push(&mut self, message: &ReplyBuffer) {
-        self.replies.push(message, self.blocked.map(|(place, _)| place));
+        let passed =
+            self.blocked.map(|(place, _)| place).or_else(|| self.listening.as_ref()?.place());
+        self.replies.push(message, passed);
+    }
+
+    /// Whether the confirmations so far leave the client with a subscription.
+    pub fn is_subscribed(&self) -> bool {
+        self.listening.as_ref().is_some_and(|it| it.is_subscribed())
+    }
+
+    /// Bytes of the messages that wait behind confirmations, which `output_len` does not include.
+    #[inline]
+    pub fn held_messages_len(&self) -> usize {
+        self.listening.as_ref().map_or(0, |it| it.held_output_len())
     }
 
     /// Bytes of output that the kernel has not taken yet.
@@ -412,12 +425,14 @@ impl Connection {
     /// value of any size can be sent.
     pub fn output_len_without_largest_value(&self) -> usize {
         let longest = self.buffers().map(ReplyBuffer::longest_blob).max().unwrap_or(0);
-        self.output_len().saturating_sub(longest)
+        (self.output_len() + self.held_messages_len()).saturating_sub(longest)
     }
 
     /// Bytes of memory that the connection takes, shared values not included.
     pub fn memory(&self) -> usize {
-        size_of::<Self>() + self.footprint().owned
+        size_of::<Self>()
+            + self.footprint().owned
+            + self.listening.as_ref().map_or(0, |it| it.bytes())
     }
 
     /// Memory of the connection's buffers.

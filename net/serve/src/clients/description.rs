@@ -128,7 +128,7 @@ pub fn flags(connection: &Connection) -> String {
     let session = &connection.session;
     let letters: String = [
         (connection.monitor, 'O'),
-        (connection.listening.is_some(), 'P'),
+        (connection.is_subscribed(), 'P'),
         (connection.transaction.is_some(), 'x'),
         (connection.blocked.is_some() || connection.parked.has(Reason::Pause), 'b'),
         (session.watch_touched, 'd'),

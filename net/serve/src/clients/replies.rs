@@ -45,8 +45,6 @@ pub struct Replies {
     /// While the elements of an array reply are written one by one, the places that follow that array; see
     /// `begin_group`.
     behind_group: Option<VecDeque<LateReply>>,
-    /// Messages that arrive between UNSUBSCRIBE and its confirmation. They are sent before the confirmation.
-    pub parting: Option<Box<ReplyBuffer>>,
     /// Where the newest reply in `output` begins.
     newest: Mark,
     /// The client has turned off the current reply (`CLIENT REPLY`). Pushes are still delivered.
@@ -70,7 +68,6 @@ impl Default for Replies {
             awaiting_leases: BTreeSet::new(),
             held: ReplyBuffer::default(),
             behind_group: None,
-            parting: None,
             newest: ReplyBuffer::default().mark(),
             muted: false,
             late: false,
@@ -132,16 +129,13 @@ impl Replies {
 
     /// Queues a push message behind the outstanding replies, because it may report a change to data that one of them
     /// has read, and must not split a reply. It does not wait for the reply to a blocked command, which has read
-    /// nothing and may never finish. `blocked` is the sequence number of that reply.
+    /// nothing and may never finish, or to subscription commands. `blocked` is the sequence number of that reply.
     pub fn push(&mut self, message: &ReplyBuffer, blocked: Option<u32>) {
         if self.places.is_empty() || blocked == Some(self.first_place) {
             self.output.append(message, message.whole());
             // A push is not a reply, so `newest_len` must not count it.
             self.newest = self.output.mark();
             return;
-        }
-        if let Some(parting) = &mut self.parting {
-            return parting.append(message, message.whole());
         }
         let from = self.held.mark();
         self.held.append(message, message.whole());

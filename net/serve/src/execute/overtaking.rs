@@ -3,8 +3,10 @@
 use ringlane_base::Slot;
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, Run, ServeCommand};
 use ringlane_hooks::rule::{self, Rule};
+use ringlane_pubsub::Subscriptions;
 
 use crate::caching::policy::overtakes_read;
+use crate::clients::connection::Connection;
 use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::lane::state::{LaneState, LaneTasks};
 
@@ -22,12 +24,26 @@ pub(super) fn keep_order(state: &mut LaneState, call: &Call<'_>) -> Admission {
     connection.may_be_owed_script |= spec.runs_script() && !state.cluster.is_spread;
     if follows_script
         || overtakes_read(state.store.classes(), spec, args, &mut connection.late_reads, is_owed)
+        || is_owed && awaits_confirmations(connection, spec)
         || is_owed && may_overtake(state, spec, target, args)
     {
         state.clients.connections.running(id).await_replies();
         return Err(Stop::Parked);
     }
     Ok(())
+}
+
+/// Whether a command has to wait for the replies that its connection is owed. A subscription command follows all other
+/// commands, and they follow it. It may join the subscription commands directly before it.
+#[inline]
+fn awaits_confirmations(connection: &Connection, spec: &CommandSpec) -> bool {
+    let subscriptions = connection.listening.as_deref();
+    if spec.flags.contains(Flags::ANSWERS_BY_PUSH) {
+        connection.replies.places_waiting() > 1
+            || subscriptions.is_none_or(|it| it.place().is_none())
+    } else {
+        subscriptions.is_some_and(Subscriptions::is_changing)
+    }
 }
 
 /// Whether a command could overtake earlier commands of its connection that other lanes have yet to run, because it
@@ -82,7 +98,7 @@ fn depends_on_earlier(state: &LaneState, spec: &CommandSpec) -> bool {
         Run::Serve(ServeCommand::Publish | ServeCommand::Spublish) => {
             state.is_alone() && !state.storage.fetches.queues().is_empty()
         }
-        Run::Serve(_) => may_wait,
+        Run::Serve(_) => may_wait && !spec.flags.contains(Flags::ANSWERS_BY_PUSH),
     }
 }
 

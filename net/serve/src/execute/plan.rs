@@ -346,7 +346,7 @@ impl LaneState {
                 Merge::SpreadSum => self.cluster.is_spread,
                 Merge::Ordered | Merge::Sum => false,
             },
-            Run::Serve(_) => !spec.flags.contains(Flags::NO_BARRIER),
+            Run::Serve(_) => !spec.flags.intersects(Flags::NO_BARRIER | Flags::ANSWERS_BY_PUSH),
         }
     }
 

@@ -118,7 +118,7 @@ impl LaneState {
         if connection.upstream.is_some() {
             return false; // The primary applies its limits.
         }
-        let waiting = connection.output_len();
+        let waiting = connection.output_len() + connection.held_messages_len();
         if !connection.session.authenticated && waiting > UNAUTHENTICATED_OUTPUT_BYTES_MAX {
             self.metrics.stats.unauthenticated_closed += 1;
             warn!(peer = %connection.session.client(), waiting, "Closed an unauthenticated client that had too much pending output.");

@@ -10,6 +10,7 @@ use crate::lane::state::LaneState;
 use crate::nodes::adapter::messages::on_signal;
 use crate::pubsub::losses;
 use crate::tracking::late_writes;
+use crate::pubsub::subscribing::on_acknowledged;
 
 impl LaneState {
     pub fn on_notes(&mut self, from: LaneId, notes: Vec<Note>) {
@@ -20,17 +21,13 @@ impl LaneState {
             }
             match note {
                 Note::Register { changes, ticket } => {
-                    self.watchers.pubsub.on_register(
-                        from,
-                        &changes,
-                        ticket,
-                        &mut self.exchange.mailer,
-                    );
+                    let mailer = &mut self.exchange.mailer;
+                    let own = self.watchers.pubsub.on_register(from, &changes, ticket, mailer);
+                    on_acknowledged(self, own);
                 }
                 Note::Registered { ticket } => {
-                    if let Some(deferred) = self.watchers.pubsub.on_registered(ticket) {
-                        self.confirm(deferred);
-                    }
+                    let due = self.watchers.pubsub.on_registered(ticket);
+                    on_acknowledged(self, due);
                 }
                 Note::Publish { message, return_to } => {
                     self.publish_and_answer(from, &message, return_to);

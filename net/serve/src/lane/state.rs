@@ -677,7 +677,7 @@ impl LaneState {
 
     /// Ends the subscriptions, MONITOR and tracking of a connection that is reset or closed.
     pub fn stop_pushes(&mut self, id: ConnectionId) {
-        self.stop_listening(id);
+        self.end_subscriptions(id);
         self.stop_monitoring(id);
         self.stop_tracking(id);
     }

@@ -76,6 +76,7 @@ fn breakdown_of_store(state: &LaneState) -> Breakdown {
 fn breakdown_of(state: &LaneState) -> Breakdown {
     let mut bytes = breakdown_of_store(state);
     bytes[Consumer::Clients] = state.clients.client_memory.sum().owned
+        + state.watchers.pubsub.subscription_bytes()
         + state.clients.connections.len() * size_of::<Connection>();
     bytes[Consumer::Messages] = state.exchange.mailer.pooled_bytes()
         + state.clients.intake.forwarded()

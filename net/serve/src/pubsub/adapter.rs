@@ -10,7 +10,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_message::mailer::Mailer;
 use ringlane_message::notes::{Kind, Message, Note, Source};
 use ringlane_message::parcel::ReturnTo;
-use ringlane_pubsub::{DELIVERIES_PER_SLICE, Deferred, Encoded, PubSub, Sink, Update, monitor};
+use ringlane_pubsub::{DELIVERIES_PER_SLICE, Encoded, PubSub, Sink, monitor};
 use ringlane_resp::Version;
 use ringlane_script::Published;
 use ringlane_session::ReplyMode;
@@ -19,9 +19,9 @@ use ringlane_store::Store;
 use smallvec::SmallVec;
 
 use crate::clients::connection::{Connection, Connections, Phase};
-use crate::clients::parked::Reason;
 use crate::lane::state::{LaneState, LaneTasks};
 use crate::nodes::adapter::messages::send_to_other_nodes;
+use crate::pubsub::subscribing;
 
 /// Writes pushes to the lane's connections.
 pub struct ConnectionSink<'a> {
@@ -37,8 +37,15 @@ impl Sink for ConnectionSink<'_> {
     #[inline]
     fn write(&mut self, to: ConnectionId, messages: &mut Encoded<'_>) {
         let Some(connection) = self.connections.get(to) else { return };
+        // The subscriptions of a connection that was reset may still be registered.
+        let Some(subscriptions) = &mut connection.listening else { return };
         if connection.phase == Phase::Open {
-            connection.push(messages.of(connection.session.version));
+            let held = subscriptions.held_output_for(messages.first());
+            let encoded = messages.of(connection.session.version);
+            match held {
+                Some(held) => held.append(encoded, encoded.whole()),
+                None => connection.push(encoded),
+            }
             if exceeds(connection, self.hard_bytes) {
                 self.over_limit.push(to);
             }
@@ -52,7 +59,7 @@ impl Sink for ConnectionSink<'_> {
 }
 
 fn exceeds(connection: &Connection, hard_bytes: u64) -> bool {
-    hard_bytes > 0 && connection.output_len() as u64 > hard_bytes
+    hard_bytes > 0 && (connection.output_len() + connection.held_messages_len()) as u64 > hard_bytes
 }
 
 /// Whether this lane orders a message itself, and no earlier message or write can still be on its way. The publisher is
@@ -85,47 +92,6 @@ impl LaneState {
             }
         }
         result
-    }
-
-    /// Registers the result of SUBSCRIBE or UNSUBSCRIBE. The connection gets its reply now, or waits for `confirm`.
-    pub(super) fn register(&mut self, id: ConnectionId, update: Update) {
-        let connection = self.clients.connections.get(id).expect("its command is running");
-        let immediate =
-            self.watchers.pubsub.register(id, update, &mut self.exchange.mailer, |confirmation| {
-                connection.parked.add(Reason::Command);
-                let sequence = connection.replies.reserve_place_of_message();
-                if !confirmation.ended.is_empty() && !connection.replies.is_in_group() {
-                    connection.replies.parting.get_or_insert_default();
-                }
-                sequence
-            });
-        let Some(confirmation) = immediate else { return };
-        self.watchers.pubsub.finish(&confirmation, connection.listening.as_deref());
-        let target = connection.replies.reply_target();
-        let from = target.mark();
-        target.append(&confirmation.reply, confirmation.reply.whole());
-        connection.replies.reply_written(from);
-        connection.mark_dirty(&mut self.clients.dirty);
-    }
-
-    /// Sends a deferred confirmation, after the messages that arrived while UNSUBSCRIBE was waiting.
-    pub fn confirm(&mut self, Deferred { confirmation, sequence }: Deferred) {
-        let id = confirmation.connection;
-        let connection = self.clients.connections.get(id);
-        self.watchers
-            .pubsub
-            .finish(&confirmation, connection.as_ref().and_then(|it| it.listening.as_deref()));
-        let mut reply = connection.and_then(|it| it.replies.parting.take()).unwrap_or_default();
-        reply.append(&confirmation.reply, confirmation.reply.whole());
-        self.fill_place(id, sequence, &reply, reply.whole());
-        self.lift_barrier(id);
-    }
-
-    /// Ends all subscriptions of a connection that is being reset or closed.
-    pub fn stop_listening(&mut self, id: ConnectionId) {
-        if let Some(all) = self.clients.connections.get(id).and_then(|it| it.listening.take()) {
-            self.watchers.pubsub.disconnect(id, *all, &mut self.exchange.mailer);
-        }
     }
 
     /// Publishes a message whose sequencer is this lane, and answers its publisher on the lane `from`.
@@ -208,9 +174,7 @@ impl LaneState {
         let mut budget = DELIVERIES_PER_SLICE.get();
         while budget > 0 && self.watchers.pubsub.has_work() {
             let due = self.with_pubsub(|pubsub, _, sink| pubsub.deliver_next(&mut budget, sink));
-            if let Some(deferred) = due {
-                self.confirm(deferred);
-            }
+            subscribing::on_acknowledged(self, due);
         }
         while self.watchers.pubsub.flow().has_unacknowledged()
             && let Some(cost) = self.watchers.pubsub.flow().acknowledge(&mut self.exchange.mailer)

@@ -1,13 +1,17 @@
 //! This module holds the handlers of the subscription commands, PUBLISH, PUBSUB and MONITOR.
 
 use bytes::Bytes;
+use ringlane_base::{LaneId, glob};
 use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, ServeCommand};
 use ringlane_io::listeners::PortKind;
+use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
+use ringlane_memory::Reservation;
 use ringlane_message::ask::{Answer, Answers, Finish, Question};
 use ringlane_message::notes::{Kind, Message, Note, Source};
 use ringlane_message::parcel::ReturnTo;
-use ringlane_pubsub::PubSub;
+use ringlane_pubsub::{PubSub, Request};
+use ringlane_resp::Version;
 use ringlane_session::reply::RespReply;
 
 use crate::clients::connection::Connections;
@@ -15,11 +19,14 @@ use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::lane::state::LaneState;
 use crate::nodes::adapter::messages::send_to_other_nodes;
 use crate::pubsub::adapter::is_published_at_once;
+use crate::pubsub::subscribing;
 
-/// The longest channel name. Each name is matched against every pattern.
-const CHANNEL_BYTES_MAX: usize = 64 << 10;
-/// The longest pattern. Each pattern is matched against every channel name.
-const PATTERN_BYTES_MAX: usize = 4 << 10;
+/// The longest channel name or pattern.
+const NAME_BYTES_MAX: usize = 16 << 20;
+/// The longest part of a pattern after its first star. That part may be compared at each position of a channel's name.
+const STARRED_BYTES_MAX: usize = 64 << 10;
+/// A connection's subscriptions may take so much memory without asking, so that clients can subscribe on a full server.
+const FREE_BYTES_MAX: usize = 16 << 10;
 const SSUBSCRIBE_IN_TRANSACTION: &str = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
 const MONITOR_IN_TRANSACTION: &str = "ERR MONITOR isn't allowed for DENY BLOCKING client";
 /// How many names one slice of PUBSUB scans before other requests run. A slice takes about 0.1 ms.
@@ -34,42 +41,45 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
 ];
 
 fn check_name(kind: Kind, name: &[u8]) -> Result<(), CommandError> {
-    match kind {
-        Kind::Channel | Kind::Shard if name.len() > CHANNEL_BYTES_MAX => {
-            Err(CommandError::Fixed("ERR channel name exceeds the maximum allowed size of 64 KiB"))
+    let early = &name[..name.len().saturating_sub(STARRED_BYTES_MAX + 1)];
+    Err(CommandError::Fixed(match kind {
+        Kind::Channel | Kind::Shard if name.len() > NAME_BYTES_MAX => {
+            "ERR channel name exceeds the maximum allowed size of 16 MiB"
         }
-        Kind::Pattern if name.len() > PATTERN_BYTES_MAX => {
-            Err(CommandError::Fixed("ERR pattern exceeds the maximum allowed size of 4 KiB"))
+        Kind::Pattern if name.len() > NAME_BYTES_MAX || early.contains(&b'*') => {
+            "ERR pattern exceeds the maximum allowed size of 16 MiB, or of 64 KiB after its first '*'"
         }
-        Kind::Channel | Kind::Shard | Kind::Pattern => Ok(()),
-    }
+        Kind::Channel | Kind::Shard | Kind::Pattern => return Ok(()),
+    }))
 }
 
 /// `SUBSCRIBE channel …`, `PSUBSCRIBE pattern …`, `SSUBSCRIBE shardchannel …`. Subscribes to all names or to none.
 pub fn subscribe(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
     let names = args.from(1);
     names.iter().try_for_each(|name| check_name(kind, name))?;
-    state.publish_notices(); // The new subscriptions must not receive earlier messages.
     let connection = state.clients.connections.get(id).expect("its command is running");
     if kind == Kind::Shard && connection.replies.is_in_group() {
         return Err(CommandError::Fixed(SSUBSCRIBE_IN_TRANSACTION));
     }
-    let version = connection.session.version;
-    let update =
-        state.watchers.pubsub.subscribe(id, version, &mut connection.listening, kind, names)?;
-    state.register(id, update);
+    let (live, mut reservation) = (&state.config.live, None);
+    if let Some(maxmemory) = live.maxmemory {
+        let bytes = state.watchers.pubsub.bytes_to_subscribe(kind, names);
+        let held = connection.listening.as_ref().map_or(0, |it| it.total());
+        reservation = Reservation::new(&state.shared.memory, maxmemory, live.policy, bytes);
+        if reservation.is_none() && bytes + held * (bytes / names.len()) > FREE_BYTES_MAX {
+            return Err(CommandError::OutOfMemory);
+        }
+    }
+    let request = Request::subscribe(kind, names, connection.session.version, reservation);
+    subscribing::begin(state, id, request);
     Ok(Step::Done)
 }
 
 /// `UNSUBSCRIBE [channel …]`, `PUNSUBSCRIBE [pattern …]`, `SUNSUBSCRIBE [shardchannel …]`.
 #[allow(clippy::unnecessary_wraps, reason = "all handlers have this signature")]
 pub fn unsubscribe(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
-    state.publish_notices(); // The old subscriptions must still receive earlier messages.
-    let connection = state.clients.connections.get(id).expect("its command is running");
-    let version = connection.session.version;
-    let update =
-        state.watchers.pubsub.unsubscribe(version, &mut connection.listening, kind, args.from(1));
-    state.register(id, update);
+    let version = state.clients.connections.running(id).session.version;
+    subscribing::begin(state, id, Request::unsubscribe(kind, args.from(1), version));
     Ok(Step::Done)
 }
 
@@ -143,7 +153,9 @@ pub fn question_of_script(words: &[&[u8]]) -> Result<(Question, Finish<LaneState
     let name = words[1].to_ascii_lowercase();
     let kind = if name.starts_with(b"shard") { Kind::Shard } else { Kind::Channel };
     match name.strip_prefix(b"shard").unwrap_or(&name) {
-        b"channels" => Ok((question_of_channels(kind, Args::new(words, &[]))?, finish_channels)),
+        b"channels" => {
+            Ok((question_of_channels(kind, Args::new(words, &[]), None)?, finish_channels))
+        }
         b"numsub" => Ok((
             Question::Listeners { kind, names: words[2..].iter().map(|it| it.to_vec()).collect() },
             finish_counts,
@@ -155,7 +167,11 @@ pub fn question_of_script(words: &[&[u8]]) -> Result<(Question, Finish<LaneState
     }
 }
 
-fn question_of_channels(kind: Kind, args: Args<'_>) -> Result<Question, CommandError> {
+fn question_of_channels(
+    kind: Kind,
+    args: Args<'_>,
+    on_lane: Option<LaneId>,
+) -> Result<Question, CommandError> {
     if args.len() > 3 {
         let name = ringlane_session::reply::quoted(&args[1]);
         return Err(CommandError::Text(format!(
@@ -166,62 +182,56 @@ fn question_of_channels(kind: Kind, args: Args<'_>) -> Result<Question, CommandE
     if let Some(pattern) = &pattern {
         check_name(Kind::Pattern, pattern)?;
     }
-    Ok(Question::Channels { kind, pattern, until: usize::MAX })
+    Ok(Question::Channels { kind, pattern, on_lane, cursor: 0 })
 }
 
 /// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`.
 fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
-    let is_lane_only = is_on_lane_port(&mut state.clients.connections, id);
-    let question = question_of_channels(kind, args)?;
-    let finish = match (is_lane_only, kind) {
-        (false, _) => finish_channels,
-        (true, Kind::Shard) => finish_lane_shard_channels,
-        (true, Kind::Channel | Kind::Pattern) => finish_lane_channels,
-    };
-    Ok(Step::Ask(question, finish))
+    let on_lane = is_on_lane_port(&mut state.clients.connections, id).then_some(state.lane);
+    Ok(Step::Ask(question_of_channels(kind, args, on_lane)?, finish_channels))
 }
 
 /// Lists one slice of the names whose home is this lane.
-pub fn list(pubsub: &PubSub, kind: Kind, pattern: Option<&Vec<u8>>, until: usize) -> Answer {
-    let wanted = pattern.map(Vec::as_slice);
-    let (names, rest) = pubsub.registry().list(kind, wanted, until, NAMES_PER_SLICE);
-    let question = |until| Box::new(Question::Channels { kind, pattern: pattern.cloned(), until });
-    Answer::Names { names, rest: rest.map(question) }
+pub fn list(
+    pubsub: &PubSub,
+    kind: Kind,
+    pattern: Option<&Vec<u8>>,
+    on_lane: Option<LaneId>,
+    cursor: u64,
+) -> Answer {
+    let (mut out, mut ends) = (ReplyBuffer::default(), Vec::new());
+    let cursor = pubsub.registry().scan(kind, cursor, NAMES_PER_SLICE, |name, counts| {
+        if on_lane.is_none_or(|wanted| counts.lanes().any(|lane| lane == wanted))
+            && pattern.is_none_or(|pattern| glob::matches(pattern, name))
+        {
+            RespReply::new(&mut out, Version::Resp2).bulk(name);
+            ends.push(out.len());
+        }
+    });
+    let rest = || Box::new(Question::Channels { kind, pattern: pattern.cloned(), on_lane, cursor });
+    Answer::Names { names: (out.to_bytes().into(), ends), rest: (cursor != 0).then(rest) }
 }
 
+/// A short list is sorted. A long one shares the bytes of its slices.
 fn finish_channels(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
-    write_names(names_of(answers.by_lane), reply);
-}
-
-/// Replies with only those names that have subscribers on this lane.
-fn finish_lane_channels(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
-    let mut names = names_of(answers.by_lane);
-    names.retain(|name| state.watchers.pubsub.subscribers().count(Kind::Channel, name) > 0);
-    write_names(names, reply);
-}
-
-fn finish_lane_shard_channels(
-    state: &mut LaneState,
-    answers: Answers<'_>,
-    reply: &mut RespReply<'_>,
-) {
-    let mut names = names_of(answers.by_lane);
-    names.retain(|name| state.watchers.pubsub.subscribers().count(Kind::Shard, name) > 0);
-    write_names(names, reply);
-}
-
-fn names_of(answers: Vec<Answer>) -> Vec<Vec<u8>> {
-    let mut names: Vec<Vec<u8>> = answers.into_iter().flat_map(Answer::names).collect();
-    // A name is listed twice if it moved into the position of a removed one between two slices.
+    let slices = answers.by_lane.into_iter().map(Answer::names);
+    let slices: Vec<_> = slices.filter(|(_, ends)| !ends.is_empty()).collect();
+    let count = slices.iter().map(|(_, ends)| ends.len()).sum();
+    reply.array(count);
+    if count > NAMES_PER_SLICE {
+        return slices.iter().for_each(|(encoded, _)| reply.encoded(encoded));
+    }
+    let mut names: Vec<&[u8]> = Vec::new();
+    for (encoded, ends) in &slices {
+        for (start, end) in std::iter::once(&0).chain(ends).zip(ends) {
+            names.extend(
+                encoded[*start..end - "\r\n".len()].splitn(2, |byte| *byte == b'\n').nth(1),
+            );
+        }
+    }
     names.sort_unstable();
-    names.dedup();
-    names
-}
-
-fn write_names(names: Vec<Vec<u8>>, reply: &mut RespReply<'_>) {
-    reply.array(names.len());
     for name in names {
-        reply.bulk(&name);
+        reply.bulk(name);
     }
 }
 

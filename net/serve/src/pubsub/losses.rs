@@ -41,9 +41,8 @@ fn apply(state: &mut LaneState, mut losses: Losses) {
     if losses.has_monitor_lines {
         closed += close(state, state.watchers.monitors.local().to_vec());
     }
-    for channels in losses.channels.take() {
-        closed += close(state, state.watchers.pubsub.subscribers().of_any(&channels));
-    }
+    let subscribers = state.watchers.pubsub.subscribers_of_any(losses.channels.take());
+    closed += close(state, subscribers);
     if closed > 0 {
         tracing::warn!(
             closed,

@@ -231,7 +231,7 @@ impl LaneState {
         else {
             return false;
         };
-        if target.session.version == Version::Resp3 || target.listening.is_some() {
+        if target.session.version == Version::Resp3 || target.is_subscribed() {
             // A target that may not learn one of the names has to drop its whole cache instead.
             let user =
                 target.session.user.as_ref().and_then(|it| self.config.live.users.successor(it));
@@ -253,7 +253,10 @@ impl LaneState {
             return;
         };
         let (version, is_blocked) = (connection.session.version, connection.blocked.is_some());
-        if connection.replies.orders_invalidations() {
+        // In RESP2, a push must not follow the confirmation that ends the last subscription.
+        let is_leaving = version == Version::Resp2
+            && connection.listening.as_ref().is_some_and(|it| it.may_end());
+        if connection.replies.orders_invalidations() && !is_leaving {
             connection.replies.with_unsent(|unsent| {
                 // Nothing may wait behind a blocked command alone.
                 if !is_blocked && (is_own || (keys.is_none() && unsent.has_flush())) {

@@ -111,7 +111,7 @@ fn confirmations_and_refusals_are_those_of_redis() {
         assert_eq!(client.say("RESET"), "+RESET\r\n");
         assert_eq!(client.say("PUBSUB NUMSUB a"), "*2\r\n$1\r\na\r\n:0\r\n");
 
-        let long = "x".repeat(64 * 1024 + 1);
+        let long = "x".repeat((16 << 20) + 1);
         for (command, text) in [("SUBSCRIBE", "channel name"), ("PSUBSCRIBE", "pattern")] {
             let refusal = client.call(&[command, &long]);
             assert!(refusal.starts_with(&format!("-ERR {text} exceeds")), "{refusal}");

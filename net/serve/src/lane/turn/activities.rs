@@ -15,7 +15,7 @@ use ringlane_message::scan::SLICE_KEYS;
 use ringlane_metrics::consumers::Consumer;
 use ringlane_metrics::report::Activity;
 use ringlane_pubsub::monitor::CALLED_BYTES_MAX;
-use ringlane_pubsub::{DELIVERIES_PER_SLICE, ROUTED_NOTICES_MAX};
+use ringlane_pubsub::{CHANGES_PER_TURN, DELIVERIES_PER_SLICE, ROUTED_NOTICES_MAX};
 use ringlane_script::vm::GARBAGE_KIBIBYTES;
 use ringlane_store::{Budget, COLD_JOBS_MAX};
 use ringlane_tracking::{INVALIDATIONS_PER_SLICE, KEYS_PER_SLICE};
@@ -45,7 +45,7 @@ use crate::nodes::adapter::revoked::review_sent;
 use crate::nodes::adapter::{leaving, repeat_unconfirmed_reads};
 use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
-use crate::pubsub::backpressure;
+use crate::pubsub::{backpressure, subscribing};
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
 use crate::tracking::late_writes::{self, LATE_KEYS_MAX};
@@ -196,6 +196,8 @@ activities! {
             slice |lane| if lane.state.watchers.late_writes.any() { late_writes::review(&mut lane.state) };
         "invalidations" within INVALIDATIONS_PER_SLICE "connections",
             due |lane| lane.state.watchers.tracking.has_work(), slice |lane| lane.state.send_invalidations();
+        "subscriptions" within (CHANGES_PER_TURN.usual()) "channels", due |lane| subscribing::is_due(&lane.state),
+            slice |lane| if !lane.state.watchers.pubsub.agenda().is_idle() { subscribing::work(&mut lane.state) };
         "messages" within (DELIVERIES_PER_SLICE.usual()) "connections",
             due |lane| lane.state.watchers.pubsub.has_work(), slice |lane| lane.state.deliver_more();
         // Sends this turn's changes to the replicas.

@@ -115,7 +115,8 @@ impl Row {
             println!("{}, with {count} and ten times as many:", self.name);
             let (few, many) = (self.run(count), self.run(10 * count));
             suspects.retain(|&at| {
-                let (Step { who, sends, growth, .. }, few, many) = (&self.steps[at], few[at], many[at]);
+                let (Step { who, sends, growth, .. }, few, many) =
+                    (&self.steps[at], few[at], many[at]);
                 println!(
                     "{:>10} {:>11} in all, {:>8} {:>9} in a turn: {who:?} {sends}",
                     few.total, many.total, few.largest_turn, many.largest_turn

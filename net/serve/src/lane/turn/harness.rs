@@ -323,6 +323,7 @@ pub fn leaked_state(lane: &Lane) -> Option<&'static str> {
         (state.watchers.blocked.keys() > 0, "keys stay awaited"),
         (!state.watchers.blocked.wakes.is_empty(), "keys stay awake"),
         (state.watchers.watches.keys() > 0, "keys stay watched"),
+        (!state.watchers.pubsub.subscribers().is_empty(), "subscriptions stay"),
         (state.clients.intake.bytes() > 0, "input stays counted"),
         (state.clients.client_memory.sum().total() > 0, "buffers stay counted"),
     ];

@@ -72,7 +72,9 @@ impl Bench {
             node
         };
         let nodes = match layout {
-            Layout::Standalone => Nodes { nodes: vec![node()], table: Topology::default(), version: 0 },
+            Layout::Standalone => {
+                Nodes { nodes: vec![node()], table: Topology::default(), version: 0 }
+            }
             Layout::Single => Nodes::single(vec![node()]),
             Layout::Spread => Nodes::of(vec![node(), node()]),
         };
@@ -126,7 +128,8 @@ impl Bench {
             Who::Other => (self.nodes.nodes.len() - 1, 0, 1),
             Who::Crowd => (0, 1, self.count),
         };
-        let (lane, clients) = (&mut self.nodes.nodes[node].lanes[lane], &mut self.clients[who as usize]);
+        let (lane, clients) =
+            (&mut self.nodes.nodes[node].lanes[lane], &mut self.clients[who as usize]);
         self.counter.count(|| {
             clients.resize_with(count, || {
                 let mut id = 0;
@@ -145,7 +148,10 @@ impl Bench {
         let commands = self.fill_in(commands);
         let numbered = |text: &str, number: usize| text.replace('%', &number.to_string());
         let repeated = |text: &str, separator: &str| {
-            (1..=self.count).map(|number| numbered(text, number)).collect::<Vec<_>>().join(separator)
+            (1..=self.count)
+                .map(|number| numbered(text, number))
+                .collect::<Vec<_>>()
+                .join(separator)
         };
         for (number, client) in (1..).zip(&mut self.clients[who as usize]) {
             let text = match commands.split(['[', ']']).collect::<Vec<_>>()[..] {
@@ -171,7 +177,10 @@ impl Bench {
                     lane.turn().expect("the ring works");
                     lane.upkeep();
                 });
-                work = Work { total: work.total + blocks, largest_turn: work.largest_turn.max(blocks) };
+                work = Work {
+                    total: work.total + blocks,
+                    largest_turn: work.largest_turn.max(blocks),
+                };
                 has_moved |= lane.input_count() != inputs;
             }
             for (node, (worker, orders)) in self.nodes.nodes.iter().zip(&mut self.helpers) {

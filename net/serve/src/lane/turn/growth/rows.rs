@@ -23,3 +23,75 @@ fn connections() {
         Row { name: "connections in spread", layout: Spread, steps: CONNECTIONS },
     ]);
 }
+
+const CHANNELS: &[Step] = &[
+    all(Me, "SUBSCRIBE c%", ":$N"),
+    one(Me, "SUBSCRIBE new", "new"),
+    one(Other, "PUBLISH c1 hello", ":"),
+    one(Me, "UNSUBSCRIBE c1", "hello"),
+    one(Other, "PUBSUB NUMSUB c2; SUBSCRIBE c2", "subscribe"),
+    one(Other, CLOSE, ""),
+    one(Me, TICK, ""),
+    all(Other, "PUBSUB CHANNELS", "*"),
+    all(Me, "UNSUBSCRIBE", ":0"),
+    all(Me, "SUBSCRIBE c%", ":$N"),
+    all(Me, CLOSE, ""),
+    one(Me, "PUBSUB NUMSUB c$N", ":0"),
+];
+
+const WAYS_TO_LEAVE: &[Step] = &[
+    at_once(Me, "SUBSCRIBE [c%]", ":$N"),
+    all(Me, "UNSUBSCRIBE c%; SUBSCRIBE d%", "d$N :$N"),
+    all(Me, "RESET; PUBSUB CHANNELS", "+RESET *0"),
+    at_once(Me, "SUBSCRIBE [c%]", ":$N"),
+    all(Other, "CLIENT KILL ID $ME", ":1"),
+    one(Other, "PUBSUB CHANNELS", "*0"),
+];
+
+const SHARD_CHANNELS: &[Step] = &[
+    all(Me, "SSUBSCRIBE c%", ":$N"),
+    one(Me, "SSUBSCRIBE new", "new"),
+    one(Other, "SPUBLISH c1 hello", ":1"),
+    one(Me, "SUNSUBSCRIBE c1", "hello"),
+    one(Other, "SSUBSCRIBE c2", ":1"),
+    one(Other, CLOSE, ""),
+    all(Me, "SUNSUBSCRIBE", ":0"),
+];
+
+const PATTERNS: &[Step] = &[
+    all(Me, "PSUBSCRIBE c%:*", ":$N"),
+    one(Me, "PSUBSCRIBE new*", "new"),
+    one(Other, "PUBLISH c1:x hello", ":1"),
+    one(Me, "PUNSUBSCRIBE c1:*", "hello"),
+    one(Other, "PUBSUB NUMPAT; PSUBSCRIBE c2:*", ":$N"),
+    one(Other, CLOSE, ""),
+    all(Me, "PUNSUBSCRIBE", ":0"),
+    all(Me, "PSUBSCRIBE *:%", ":$N"),
+    at_once(Other, "PUBLISH x:1 hello", ":1"),
+    one(Me, "PUNSUBSCRIBE *:1", "hello"),
+    all(Me, CLOSE, ""),
+];
+
+const SUBSCRIBERS: &[Step] = &[
+    all(Crowd, "SUBSCRIBE all c%; PSUBSCRIBE all*; SSUBSCRIBE all", "ssubscribe"),
+    one(Me, "SUBSCRIBE all; PSUBSCRIBE all*; SSUBSCRIBE all", "ssubscribe"),
+    one(Other, "PUBLISH c1 hello", ":1"),
+    all(Other, "PUBLISH all hello; SPUBLISH all hello", ":"),
+    one(Me, "UNSUBSCRIBE all; PUNSUBSCRIBE all*", "hello"),
+    one(Me, CLOSE, ""),
+    one(Other, "PUBSUB NUMSUB all", ":$N"),
+    all(Crowd, CLOSE, ""),
+];
+
+#[test]
+fn subscriptions() {
+    check(&[
+        Row { name: "channels", layout: Standalone, steps: CHANNELS },
+        Row { name: "channels in single", layout: Single, steps: CHANNELS },
+        Row { name: "channels in spread", layout: Spread, steps: CHANNELS },
+        Row { name: "ways to leave", layout: Standalone, steps: WAYS_TO_LEAVE },
+        Row { name: "shard channels", layout: Standalone, steps: SHARD_CHANNELS },
+        Row { name: "patterns", layout: Standalone, steps: PATTERNS },
+        Row { name: "subscribers", layout: Standalone, steps: SUBSCRIBERS },
+    ]);
+}
