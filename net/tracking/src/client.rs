@@ -1,8 +1,9 @@
 //! This module holds the tracking state of one connection: which of its reads are tracked, which invalidations it gets,
 //! and how they are encoded or redirected.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use indexmap::IndexSet;
 use ringlane_access::User;
 use ringlane_base::LaneId;
 use ringlane_command::spec::Group;
@@ -32,7 +33,7 @@ pub struct Tracking {
     redirect: Option<Redirect>,
     /// The target of the redirect is gone.
     broken: bool,
-    prefixes: IndexSet<Bytes>,
+    prefixes: BTreeSet<Bytes>,
     /// The last sweep that the client was notified of.
     swept: Option<Sweep>,
 }
@@ -170,8 +171,14 @@ impl Tracking {
         self.mode == Mode::Broadcast
     }
 
-    pub fn prefixes(&self) -> &IndexSet<Bytes> {
+    pub fn prefixes(&self) -> &BTreeSet<Bytes> {
         &self.prefixes
+    }
+
+    /// Keeps `count` prefixes, and returns the others.
+    pub fn take_prefixes_beyond(&mut self, count: usize) -> BTreeSet<Bytes> {
+        let kept = std::iter::from_fn(|| self.prefixes.pop_first()).take(count).collect();
+        std::mem::replace(&mut self.prefixes, kept)
     }
 
     /// Returns the flags for `CLIENT TRACKINGINFO`.

@@ -1,14 +1,15 @@
 //! Parses and validates the options of `CLIENT TRACKING`.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use indexmap::IndexSet;
 use ringlane_command::{Args, CommandError, parse};
 use ringlane_session::reply::quoted;
 
 /// The most prefixes that one connection may track.
-const PREFIXES_MAX: usize = 1024;
-/// The longest prefix. Every changed key is compared with each prefix.
-const PREFIX_BYTES_MAX: usize = 4 << 10;
+const PREFIXES_MAX: usize = 1 << 20;
+/// The longest prefix.
+const PREFIX_BYTES_MAX: usize = 64 << 10;
 
 /// Which of a client's reads are tracked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,7 +85,7 @@ impl Options {
     }
 
     /// Checks that a client which already tracks in this mode and with these prefixes may switch to these options.
-    pub fn check_change(&self, mode: Mode, prefixes: &IndexSet<Bytes>) -> Result<(), CommandError> {
+    pub fn check_change(&self, mode: Mode, prefixes: &BTreeSet<Bytes>) -> Result<(), CommandError> {
         if (self.mode == Mode::Broadcast) != (mode == Mode::Broadcast) {
             return Err(CommandError::Fixed(
                 "ERR You can't switch BCAST mode on/off before disabling tracking for this client, \
@@ -101,7 +102,10 @@ impl Options {
         }
         // The empty prefix, which stands for BCAST without PREFIX, may overlap existing ones.
         for given in self.prefixes.iter().filter(|given| !given.is_empty()) {
-            if let Some(existing) = prefixes.iter().find(|existing| overlap(existing, given)) {
+            // The other prefixes do not overlap each other, so only a neighbour can overlap this one.
+            let before = prefixes.range::<Bytes, _>(..given).next_back();
+            let candidates = [prefixes.first(), before, prefixes.range::<Bytes, _>(given..).next()];
+            if let Some(existing) = candidates.into_iter().flatten().find(|it| overlap(it, given)) {
                 return Err(CommandError::Text(format!(
                     "ERR Prefix '{}' overlaps with an existing prefix '{}'. Prefixes for a single \
                      client must not overlap.",
@@ -142,21 +146,34 @@ fn check_prefixes(prefixes: &[Bytes]) -> Result<(), CommandError> {
     if prefixes.len() > PREFIXES_MAX {
         return Err(too_many_prefixes());
     }
-    for (index, one) in prefixes.iter().enumerate() {
-        if one.len() > PREFIX_BYTES_MAX {
-            let text = "ERR prefix exceeds the maximum allowed size of 4 KiB";
-            return Err(CommandError::Fixed(text));
-        }
-        if let Some(other) = prefixes[index + 1..].iter().find(|other| overlap(one, other)) {
-            return Err(CommandError::Text(format!(
-                "ERR Prefix '{}' overlaps with another provided prefix '{}'. Prefixes for a single \
-                 client must not overlap.",
-                quoted(one),
-                quoted(other)
-            )));
-        }
+    if prefixes.iter().any(|prefix| prefix.len() > PREFIX_BYTES_MAX) {
+        return Err(CommandError::Fixed("ERR prefix exceeds the maximum allowed size of 64 KiB"));
     }
-    Ok(())
+    let Some(first) = first_overlapping(prefixes) else { return Ok(()) };
+    let one = &prefixes[first];
+    let other = prefixes[first + 1..].iter().find(|other| overlap(one, other));
+    Err(CommandError::Text(format!(
+        "ERR Prefix '{}' overlaps with another provided prefix '{}'. Prefixes for a single \
+         client must not overlap.",
+        quoted(one),
+        quoted(other.expect("it overlaps a later one"))
+    )))
+}
+
+/// Returns the position of the first prefix that overlaps another.
+fn first_overlapping(prefixes: &[Bytes]) -> Option<usize> {
+    let mut sorted: Vec<(&[u8], usize)> = prefixes.iter().map(|it| &it[..]).zip(0..).collect();
+    sorted.sort_unstable();
+    // In this order, a prefix is directly followed by all that extend it.
+    let mut shortest = *sorted.first()?;
+    let overlapping = sorted[1..].iter().filter_map(|&(prefix, at)| {
+        if prefix.starts_with(shortest.0) {
+            return Some(at.min(shortest.1));
+        }
+        shortest = (prefix, at);
+        None
+    });
+    overlapping.min()
 }
 
 #[cfg(test)]
@@ -184,14 +201,25 @@ mod tests {
             ("on prefix a", "requires BCAST"),
             ("on bcast optin", "not compatible"),
             ("on bcast prefix a prefix ab", "another provided prefix"),
+            (
+                "on bcast prefix x prefix bd prefix bc prefix b",
+                "'bd' overlaps with another provided prefix 'b'",
+            ),
+            (&format!("on bcast prefix {}", "x".repeat(PREFIX_BYTES_MAX + 1)), "64 KiB"),
         ] {
             assert!(parse(options).unwrap_err().to_string().contains(expected), "{options}");
         }
     }
 
     #[test]
+    fn the_number_of_prefixes_is_limited() {
+        let refusal = check_prefixes(&vec![Bytes::new(); PREFIXES_MAX + 1]).unwrap_err();
+        assert!(refusal.to_string().contains("too many prefixes"));
+    }
+
+    #[test]
     fn a_tracking_client_may_add_only_disjoint_prefixes() {
-        let existing = IndexSet::from([bytes("ab")]);
+        let existing = BTreeSet::from([bytes("ab")]);
         for (options, is_ok) in
             [("on bcast prefix b", true), ("on bcast prefix a", false), ("on", false)]
         {

@@ -9,6 +9,8 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_message::mailer::Mailer;
 use ringlane_message::notes::Note;
 
+use crate::prefixes::PREFIXES_PER_SLICE;
+
 /// This lane's clients that may cache the keys of other nodes.
 #[derive(Default)]
 pub struct OwnClients {
@@ -23,6 +25,10 @@ impl OwnClients {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.clients.is_empty()
+    }
+
+    pub fn has(&self, id: ConnectionId) -> bool {
+        self.clients.contains(&id)
     }
 
     /// Adds a client, or more prefixes of a known one.
@@ -49,10 +55,8 @@ impl OwnClients {
     pub fn inform(&mut self, peers: impl Iterator<Item = LaneId>, mailer: &mut Mailer) -> bool {
         let before = self.informed.len();
         for peer in peers.filter(|peer| !self.prefixes.is_empty() && self.informed.insert(*peer)) {
-            mailer.post_note(
-                peer,
-                Note::Prefixes(self.prefixes.keys().map(|it| (it.clone(), true)).collect()),
-            );
+            let all: Vec<_> = self.prefixes.keys().map(|it| (it.clone(), true)).collect();
+            post(peer, &all, mailer);
         }
         self.informed.len() > before
     }
@@ -61,7 +65,7 @@ impl OwnClients {
         self.informed.remove(&peer);
     }
 
-    fn count<'a>(
+    pub fn count<'a>(
         &mut self,
         prefixes: impl IntoIterator<Item = &'a Bytes>,
         is_added: bool,
@@ -74,12 +78,19 @@ impl OwnClients {
             self.prefixes.extend((after > 0).then(|| (prefix.clone(), after)));
             changes.extend((before == 0 || after == 0).then(|| (prefix.clone(), is_added)));
         }
-        for peer in self.informed.iter().filter(|_| !changes.is_empty()) {
-            mailer.post_note(*peer, Note::Prefixes(changes.clone()));
+        for peer in &self.informed {
+            post(*peer, &changes, mailer);
         }
         if self.prefixes.is_empty() {
             self.informed.clear();
         }
+    }
+}
+
+/// Sends changes in notes that are far shorter than the longest frame.
+fn post(peer: LaneId, changes: &[(Bytes, bool)], mailer: &mut Mailer) {
+    for some in changes.chunks(PREFIXES_PER_SLICE) {
+        mailer.post_note(peer, Note::Prefixes(some.to_vec()));
     }
 }
 

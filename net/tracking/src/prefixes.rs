@@ -1,13 +1,18 @@
 //! This module holds the key prefixes that BCAST clients track. Every lane knows those of all lanes.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use indexmap::IndexMap;
 use ringlane_base::LaneId;
+use ringlane_message::by_prefix::prefixes_of;
 use ringlane_message::lane_counts::LaneCounts;
+
+/// How many prefixes of a client one turn removes. Each takes about a microsecond.
+pub const PREFIXES_PER_SLICE: usize = 128;
 
 /// For each tracked prefix, the number of clients on each lane.
 #[derive(Default)]
-pub struct Prefixes(IndexMap<Bytes, LaneCounts>);
+pub struct Prefixes(BTreeMap<Bytes, LaneCounts>);
 
 impl Prefixes {
     /// Records that clients of a lane have started (true) or stopped (false) tracking prefixes.
@@ -16,18 +21,14 @@ impl Prefixes {
             let counts = self.0.entry(prefix.clone()).or_default();
             counts.change(lane, *is_added);
             if counts.is_empty() {
-                self.0.swap_remove(prefix);
+                self.0.remove(prefix);
             }
-        }
-        if self.0.is_empty() {
-            self.0.shrink_to_fit();
         }
     }
 
     /// Returns the lanes whose clients track a prefix of the key. A lane appears once for each matching prefix.
     pub fn lanes_of(&self, key: &[u8]) -> impl Iterator<Item = LaneId> {
-        let matching = self.0.iter().filter(|(prefix, _)| key.starts_with(prefix));
-        matching.flat_map(|(_, counts)| counts.lanes())
+        prefixes_of(&self.0, key).flat_map(|(_, counts)| counts.lanes())
     }
 
     pub fn len(&self) -> usize {

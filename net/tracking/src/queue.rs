@@ -1,12 +1,14 @@
 //! This module holds the invalidations that wait to be written to this lane's tracking clients.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use indexmap::{IndexMap, IndexSet};
+use indexmap::IndexSet;
 use ringlane_base::LaneId;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::backlog::{Backlog, End};
+use ringlane_message::by_prefix::prefixes_of;
 use ringlane_message::notes::{Changed, Invalid, Reader, Sweep};
 use ringlane_message::relays::Relay;
 
@@ -45,8 +47,8 @@ enum Entry {
 #[derive(Default)]
 pub struct Queue {
     clients: IndexSet<ConnectionId>,
-    /// The BCAST clients, by prefix.
-    by_prefix: IndexMap<Bytes, IndexSet<ConnectionId>>,
+    /// The BCAST clients, by prefix. A client counts twice if it has added a prefix again that is yet to be removed.
+    by_prefix: BTreeMap<Bytes, BTreeMap<ConnectionId, u32>>,
     entries: Backlog<Entry>,
     /// The last sweep that has been queued.
     swept: Option<Sweep>,
@@ -57,24 +59,27 @@ impl Queue {
     pub(crate) fn add_client(&mut self, id: ConnectionId, prefixes: &[Bytes]) {
         self.clients.insert(id);
         for prefix in prefixes {
-            self.by_prefix.entry(prefix.clone()).or_default().insert(id);
+            *self.by_prefix.entry(prefix.clone()).or_default().entry(id).or_default() += 1;
         }
     }
 
-    pub(crate) fn remove_client(&mut self, id: ConnectionId, prefixes: &IndexSet<Bytes>) {
+    pub(crate) fn remove_client(&mut self, id: ConnectionId, prefixes: &BTreeSet<Bytes>) {
         self.clients.swap_remove(&id);
         if self.clients.is_empty() {
             self.clients.shrink_to_fit();
         }
+        self.remove_prefixes(id, prefixes);
+    }
+
+    pub(crate) fn remove_prefixes(&mut self, id: ConnectionId, prefixes: &BTreeSet<Bytes>) {
         for prefix in prefixes {
             let ids = self.by_prefix.get_mut(prefix).expect("the client tracks this prefix");
-            ids.swap_remove(&id);
-            if ids.is_empty() {
-                self.by_prefix.swap_remove(prefix);
+            if let Some(count @ 2..) = ids.remove(&id) {
+                ids.insert(id, count - 1);
             }
-        }
-        if self.by_prefix.is_empty() {
-            self.by_prefix.shrink_to_fit();
+            if ids.is_empty() {
+                self.by_prefix.remove(prefix);
+            }
         }
     }
 
@@ -95,13 +100,15 @@ impl Queue {
                 self.entries.push(Entry::Invalidate(by, Invalidation::Read(keys)));
             }
             Invalid::Changed(keys) => {
-                for (prefix, ids) in &self.by_prefix {
-                    let matching = keys.iter().filter(|changed| changed.key.starts_with(prefix));
-                    let keys: Rc<[Changed]> = matching.cloned().collect();
-                    if !keys.is_empty() {
-                        let to = ids.iter().copied().map(Reader::from).collect();
-                        self.entries.push(Entry::Invalidate(to, Invalidation::Prefixed(keys)));
+                let mut matching: BTreeMap<&Bytes, Vec<Changed>> = BTreeMap::new();
+                for changed in &keys {
+                    for (prefix, _) in prefixes_of(&self.by_prefix, &changed.key) {
+                        matching.entry(prefix).or_default().push(changed.clone());
                     }
+                }
+                for (prefix, keys) in matching {
+                    let to = self.by_prefix[prefix].keys().copied().map(Reader::from).collect();
+                    self.entries.push(Entry::Invalidate(to, Invalidation::Prefixed(keys.into())));
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! This module holds the client-side caching state of one lane. It takes reads and key changes as input and produces
 //! invalidations. It never touches a connection or the store.
 
+use std::collections::{BTreeSet, btree_set};
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use crate::counts::TrackingCounts;
 use crate::options::Options;
 use crate::outgoing::{Outgoing, Readers};
 use crate::peers::{OwnClients, PeerClients};
-use crate::prefixes::Prefixes;
+use crate::prefixes::{PREFIXES_PER_SLICE, Prefixes};
 use crate::queue::Queue;
 use crate::table::{KEYS_PER_SLICE, Table, Tracker};
 
@@ -37,6 +38,7 @@ pub struct Trackings {
     /// This lane's share of the limit on tracked keys.
     keys_max: usize,
     prefixes: Prefixes,
+    ended_prefixes: Vec<EndedPrefixes>,
     outgoing: Outgoing,
     queue: Queue,
     own_clients: OwnClients,
@@ -46,6 +48,14 @@ pub struct Trackings {
     origin: Origin,
     /// The number of sweeps so far, which is the same on every lane.
     sweeps: u64,
+}
+
+/// The prefixes that are yet to be removed, of a client that has stopped tracking.
+struct EndedPrefixes {
+    id: ConnectionId,
+    /// Other nodes know them too.
+    is_shared: bool,
+    prefixes: btree_set::IntoIter<Bytes>,
 }
 
 /// What has caused the changes that are being reported.
@@ -69,6 +79,7 @@ impl Trackings {
             table: Table::default(),
             keys_max: 0,
             prefixes: Prefixes::default(),
+            ended_prefixes: Vec::new(),
             outgoing: Outgoing::new(lane, lanes),
             queue: Queue::default(),
             own_clients: OwnClients::default(),
@@ -160,6 +171,31 @@ impl Trackings {
             counts.clients.fetch_add(1, Ordering::Release);
         }
         added
+    }
+
+    /// Leaves a client that is about to stop with one slice of its prefixes. `remove_ended_prefixes` removes the others.
+    pub fn defer_prefixes(&mut self, id: ConnectionId, client: &mut Tracking) {
+        if client.prefixes().len() > PREFIXES_PER_SLICE {
+            let prefixes = client.take_prefixes_beyond(PREFIXES_PER_SLICE).into_iter();
+            self.ended_prefixes.push(EndedPrefixes {
+                id,
+                is_shared: self.own_clients.has(id),
+                prefixes,
+            });
+        }
+    }
+
+    /// Removes one slice of the deferred prefixes from all lanes.
+    pub fn remove_ended_prefixes(&mut self, watch: &mut impl KeyWatch, mailer: &mut Mailer) {
+        let Some(mut ended) = self.ended_prefixes.pop() else { return };
+        let some: BTreeSet<Bytes> = ended.prefixes.by_ref().take(PREFIXES_PER_SLICE).collect();
+        self.queue.remove_prefixes(ended.id, &some);
+        if ended.is_shared {
+            self.own_clients.count(&some, false, mailer);
+        }
+        let changes: Vec<_> = some.into_iter().map(|prefix| (prefix, false)).collect();
+        self.announce_prefixes(&changes, watch, mailer);
+        self.ended_prefixes.extend((ended.prefixes.len() > 0).then_some(ended));
     }
 
     /// Turns tracking off for a connection. The keys that it has read stay in the tables until they change.
@@ -403,6 +439,7 @@ impl Trackings {
     #[inline]
     pub fn needs_upkeep(&self, counts: &TrackingCounts) -> bool {
         self.has_lost_prefixes
+            || !self.ended_prefixes.is_empty()
             || self.table.has_slices()
             || self.table.keys() > self.keys_max
             || self.is_unused(counts)

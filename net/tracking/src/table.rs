@@ -1,6 +1,7 @@
 //! Records which connections have read which keys of this lane. A connection that turns tracking off stays in the table
-//! until the key changes, and its invalidation is then dropped. Closed connections are removed in slices. Growing moves
-//! at most one segment, and cleared keys are freed in slices, so no number of keys can stall the lane.
+//! until the key changes, and its invalidation is then dropped. Closed connections are removed in slices, once they
+//! may have a good part of the entries. Growing moves at most one segment, and cleared keys are freed in slices, so no
+//! number of keys can stall the lane.
 
 use std::collections::HashSet;
 use std::hash::{Hash, Hasher};
@@ -16,6 +17,11 @@ use smallvec::SmallVec;
 const FEW_MAX: usize = 16;
 /// How many keys one slice searches for closed connections, or frees after `clear`. Each takes about 400 ns.
 pub const KEYS_PER_SLICE: u32 = 256;
+
+/// A search begins once closed connections may have this part of all entries, so it costs no more than their reads did.
+const CLOSED_PART: usize = 8;
+/// The number of counters in `Table::reads`. Connections that share one only cause earlier searches.
+const COUNTERS: usize = 4096;
 
 /// A connection that has read a key.
 #[derive(Clone, Copy, Debug, Eq)]
@@ -133,6 +139,9 @@ pub struct Table {
     searched: u64,
     /// The closed connections that the next search removes.
     leaving: HashSet<(LaneId, ConnectionId)>,
+    /// How many entries were added for open connections, by `reads_of`, and for those that are `leaving`.
+    reads: Vec<u32>,
+    reads_of_leaving: usize,
 }
 
 impl Table {
@@ -144,7 +153,28 @@ impl Table {
         let make = || Entry { key: (*key).into(), trackers: Trackers::Few(SmallVec::new()) };
         let (entry, _) =
             self.keys.find_or_insert(key.hash.0, |entry| entry.is_of(key), make, Entry::hash);
-        self.readers += usize::from(entry.trackers.add(tracker));
+        if entry.trackers.add(tracker) {
+            self.readers += 1;
+            let reads = self.reads_of(tracker.lane, tracker.connection);
+            *reads = reads.saturating_add(1);
+        }
+        if !self.leaving.is_empty() {
+            // The search may be so far off that the ID is used again, for example by a node that has restarted.
+            self.leaving.remove(&(tracker.lane, tracker.connection));
+        }
+    }
+
+    fn reads_of(&mut self, lane: LaneId, connection: ConnectionId) -> &mut u32 {
+        /// This keeps apart the first connections of the lanes.
+        const STRIDE: usize = 1021;
+        self.reads.resize(COUNTERS, 0);
+        &mut self.reads[(lane.index() * STRIDE + connection.index as usize) % COUNTERS]
+    }
+
+    #[inline]
+    fn is_search_due(&self) -> bool {
+        !self.leaving.is_empty()
+            && self.readers <= self.reads_of_leaving * CLOSED_PART + KEYS_PER_SLICE as usize
     }
 
     pub fn remove(&mut self, key: &Key<'_>) -> Option<Vec<Tracker>> {
@@ -172,35 +202,37 @@ impl Table {
         }
     }
 
-    /// Schedules the removal of a closed connection. Its ID must not be added again.
+    /// Schedules the removal of a closed connection.
     pub fn leave(&mut self, lane: LaneId, connection: ConnectionId) {
         if !self.keys.is_empty() {
             self.leaving.insert((lane, connection));
+            self.reads_of_leaving += 1 + std::mem::take(self.reads_of(lane, connection)) as usize;
         }
     }
 
     /// Whether `search_slice` or `drain_slice` has work.
     #[inline]
     pub(crate) fn has_slices(&self) -> bool {
-        !self.deferred_free.is_empty() || !self.gone.is_empty() || !self.leaving.is_empty()
+        !self.deferred_free.is_empty() || !self.gone.is_empty() || self.is_search_due()
     }
 
     /// Removes closed connections from one slice of the keys. Keys left without readers are removed and returned.
     pub(crate) fn search_slice(&mut self) -> Vec<OwnedKey> {
         if self.gone.is_empty() {
-            if self.leaving.is_empty() {
+            if !self.is_search_due() {
                 return Vec::new();
             }
             self.gone = std::mem::take(&mut self.leaving);
-            self.searched = 0;
+            (self.searched, self.reads_of_leaving) = (0, 0);
         }
         let (gone, mut found) = (&self.gone, Vec::new());
-        self.searched =
-            self.keys.scan(self.searched, KEYS_PER_SLICE as usize, Entry::hash, |entry| {
-                if entry.trackers.has_any(gone) {
-                    found.push(entry.key.clone());
-                }
-            });
+        // A slice has fewer keys if each has many readers.
+        let count = KEYS_PER_SLICE as usize * self.keys.len() / self.readers.max(1);
+        self.searched = self.keys.scan(self.searched, count, Entry::hash, |entry| {
+            if entry.trackers.has_any(gone) {
+                found.push(entry.key.clone());
+            }
+        });
         found.retain(|key| self.remove_closed(&key.as_key()));
         if self.searched == 0 {
             self.gone = HashSet::new();
@@ -310,17 +342,17 @@ mod tests {
         let unread = table.search_slice().len();
         assert!((1..=KEYS_PER_SLICE as usize).contains(&unread), "{unread} keys");
         assert_eq!(table.keys(), count - unread);
-        // Keys come and go meanwhile, and another client leaves.
+        // Keys come and go meanwhile, and other clients leave.
         table.add(&key(b"new"), tracker(7));
         table.remove(&key(&5_usize.to_le_bytes()));
-        table.leave(LaneId(0), tracker(2).connection);
+        (2..7).for_each(|other| table.leave(LaneId(0), tracker(other).connection));
         let mut slices = 0;
         while table.has_slices() {
             table.search_slice();
             slices += 1;
         }
         assert!((30..1000).contains(&slices), "{slices} slices");
-        assert_eq!((table.keys(), table.readers()), (shared + 1, shared * 37 + 1));
+        assert_eq!((table.keys(), table.readers()), (shared + 1, shared * 33 + 1));
         assert!(table.bytes() < full / 8, "{} of {full} bytes are left", table.bytes());
     }
 

@@ -1,6 +1,7 @@
 //! A client connection holds a socket, its input, and its replies in request order. It executes nothing itself; the
 //! lane does that.
 
+use std::collections::BTreeSet;
 use std::os::fd::{AsRawFd, RawFd};
 
 use ringlane_base::Millis;
@@ -668,6 +669,8 @@ impl Connection {
 pub struct Connections {
     places: Vec<(u32, Option<Box<Connection>>)>,
     free: Vec<u32>,
+    /// The client ID and the index of each connection.
+    clients: BTreeSet<(u64, u32)>,
     count: usize,
 }
 
@@ -689,6 +692,7 @@ impl Connections {
         let place = &mut self.places[index as usize];
         place.0 = (place.0 + 1) & GENERATION_MASK;
         let id = ConnectionId { index, generation: place.0 };
+        self.clients.insert((session.id, index));
         place.1 = Some(Box::new(Connection::new(id, socket, session)));
         self.count += 1;
         id
@@ -704,6 +708,12 @@ impl Connections {
         connection.as_deref_mut()
     }
 
+    /// Returns the connection with this client ID.
+    pub fn of_client(&mut self, client: u64) -> Option<&mut Connection> {
+        let (_, index) = self.clients.range((client, 0)..=(client, u32::MAX)).next()?;
+        self.places[*index as usize].1.as_deref_mut()
+    }
+
     /// The connection whose command is being executed.
     #[inline]
     pub fn running(&mut self, id: ConnectionId) -> &mut Connection {
@@ -716,6 +726,7 @@ impl Connections {
             return None;
         }
         let connection = connection.take()?;
+        self.clients.remove(&(connection.session.id, id.index));
         self.free.push(id.index);
         self.count -= 1;
         Some(connection)

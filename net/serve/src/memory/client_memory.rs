@@ -3,7 +3,9 @@
 //! `intake` bounds commands that are still arriving, and `client-output-buffer-limit` bounds the output of one
 //! connection.
 
+use ringlane_command::CommandError;
 use ringlane_io::ring::ConnectionId;
+use ringlane_memory::Reservation;
 use tracing::warn;
 
 use crate::clients::connection::{Connection, Phase};
@@ -12,6 +14,22 @@ use crate::memory::connections::SMALL_BYTES;
 
 /// The number of connections that are sampled at once to find the largest.
 pub const CLIENTS_LOOKED_AT: usize = 4096;
+/// A connection may always have subscriptions or prefixes of so many bytes, so that clients work with a full server.
+const UNRESERVED_BYTES_MAX: usize = 16 << 10;
+
+/// Reserves a part of `maxmemory` for more subscriptions or prefixes of a connection, which has `held_bytes` of them.
+pub fn reserve_for_client(
+    state: &LaneState,
+    bytes: usize,
+    held_bytes: usize,
+) -> Result<Option<Reservation>, CommandError> {
+    let live = &state.config.live;
+    let Some(maxmemory) = live.maxmemory else { return Ok(None) };
+    match Reservation::new(&state.shared.memory, maxmemory, live.policy, bytes) {
+        None if bytes + held_bytes > UNRESERVED_BYTES_MAX => Err(CommandError::OutOfMemory),
+        reservation => Ok(reservation),
+    }
+}
 
 impl LaneState {
     /// Closes connections of this lane, the largest first, if those of all lanes exceed `maxmemory-clients`. Each lane

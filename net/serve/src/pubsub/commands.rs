@@ -6,7 +6,6 @@ use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, Serve
 use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
-use ringlane_memory::Reservation;
 use ringlane_message::ask::{Answer, Answers, Finish, Question};
 use ringlane_message::notes::{Kind, Message, Note, Source};
 use ringlane_message::parcel::ReturnTo;
@@ -17,6 +16,7 @@ use ringlane_session::reply::RespReply;
 use crate::clients::connection::Connections;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::lane::state::LaneState;
+use crate::memory::client_memory::reserve_for_client;
 use crate::nodes::adapter::messages::send_to_other_nodes;
 use crate::pubsub::adapter::is_published_at_once;
 use crate::pubsub::subscribing;
@@ -25,8 +25,6 @@ use crate::pubsub::subscribing;
 const NAME_BYTES_MAX: usize = 16 << 20;
 /// The longest part of a pattern after its first star. That part may be compared at each position of a channel's name.
 const STARRED_BYTES_MAX: usize = 64 << 10;
-/// A connection's subscriptions may take so much memory without asking, so that clients can subscribe on a full server.
-const FREE_BYTES_MAX: usize = 16 << 10;
 const SSUBSCRIBE_IN_TRANSACTION: &str = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
 const MONITOR_IN_TRANSACTION: &str = "ERR MONITOR isn't allowed for DENY BLOCKING client";
 /// How many names one slice of PUBSUB scans before other requests run. A slice takes about 0.1 ms.
@@ -61,16 +59,11 @@ pub fn subscribe(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args
     if kind == Kind::Shard && connection.replies.is_in_group() {
         return Err(CommandError::Fixed(SSUBSCRIBE_IN_TRANSACTION));
     }
-    let (live, mut reservation) = (&state.config.live, None);
-    if let Some(maxmemory) = live.maxmemory {
-        let bytes = state.watchers.pubsub.bytes_to_subscribe(kind, names);
-        let held = connection.listening.as_ref().map_or(0, |it| it.total());
-        reservation = Reservation::new(&state.shared.memory, maxmemory, live.policy, bytes);
-        if reservation.is_none() && bytes + held * (bytes / names.len()) > FREE_BYTES_MAX {
-            return Err(CommandError::OutOfMemory);
-        }
-    }
-    let request = Request::subscribe(kind, names, connection.session.version, reservation);
+    let (version, held) =
+        (connection.session.version, connection.listening.as_ref().map_or(0, |it| it.total()));
+    let bytes = state.watchers.pubsub.bytes_to_subscribe(kind, names);
+    let reservation = reserve_for_client(state, bytes, held * (bytes / names.len()))?;
+    let request = Request::subscribe(kind, names, version, reservation);
     subscribing::begin(state, id, request);
     Ok(Step::Done)
 }

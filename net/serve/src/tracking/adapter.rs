@@ -72,7 +72,8 @@ impl LaneState {
     /// Ends tracking for a connection that has asked for it, or is being reset or closed.
     pub fn stop_tracking(&mut self, id: ConnectionId) {
         let Some(connection) = self.clients.connections.get(id) else { return };
-        let Some(client) = connection.tracking.take() else { return };
+        let Some(mut client) = connection.tracking.take() else { return };
+        self.watchers.tracking.defer_prefixes(id, &mut client);
         let is_shared = self.watchers.tracking.unshare(id, &client, &mut self.exchange.mailer);
         if connection.phase == Phase::Closing {
             for peer in self
@@ -151,6 +152,7 @@ impl LaneState {
     /// Does one slice of cleaning the table of tracked keys.
     pub fn tend_tracking(&mut self) {
         let watch = &mut Watch(&mut self.watchers.key_watchers, &mut self.store);
+        self.watchers.tracking.remove_ended_prefixes(watch, &mut self.exchange.mailer);
         self.metrics.stats.tracking_evicted +=
             self.watchers.tracking.upkeep(&self.shared.tracking, &mut self.tasks.random, watch);
     }

@@ -12,6 +12,11 @@ use ringlane_tracking::{Options, Redirect, Tracking};
 use crate::clients::connection::Phase;
 use crate::execute::served::{Served, Step, done, finish_ok, ok};
 use crate::lane::state::LaneState;
+use crate::memory::client_memory::reserve_for_client;
+
+/// The approximate memory of a prefix on its client's lane, and on each lane.
+const PREFIX_BYTES: usize = 512;
+const PREFIX_BYTES_PER_LANE: usize = 160;
 
 const NO_SUCH_CLIENT: CommandError =
     CommandError::Fixed("ERR The client ID you want redirect to does not exist");
@@ -38,6 +43,10 @@ pub fn tracking(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
     if let Some(tracking) = &connection.tracking {
         tracking.check_change(&options)?;
     }
+    let held = connection.tracking.as_ref().map_or(0, |it| it.prefixes().len());
+    let each = PREFIX_BYTES + PREFIX_BYTES_PER_LANE * state.shared.lanes();
+    let bytes = options.prefixes.iter().map(|prefix| each + 3 * prefix.len()).sum();
+    let _reservation = reserve_for_client(state, bytes, held * each)?;
     // Prefixes are announced before the lanes are asked. Notes keep their order, so a lane that answers knows them.
     if let Some(client) = options.redirect {
         state.announce_prefixes(&options.prefixes, true);
@@ -71,8 +80,7 @@ fn finish_redirected(state: &mut LaneState, answers: Answers<'_>, reply: &mut Re
 
 /// Finds the connection of a client on this lane, and pins it to the lane.
 pub fn find_client(state: &mut LaneState, client: u64) -> Answer {
-    let mut connections = state.clients.connections.iter_mut();
-    let found = connections.find(|it| it.session.id == client && it.phase == Phase::Open);
+    let found = state.clients.connections.of_client(client).filter(|it| it.phase == Phase::Open);
     Answer::Client(found.map(|connection| {
         connection.is_redirect_target = true;
         if !state.cluster.is_spread && !connection.replies.orders_invalidations() {
@@ -114,10 +122,7 @@ pub fn info(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     let tracking = connection.tracking.as_deref();
     let redirect = redirect_id(tracking);
     let flags = tracking.map_or_else(|| vec!["off"], Tracking::flags);
-    let mut prefixes: Vec<Bytes> =
-        tracking.into_iter().flat_map(Tracking::prefixes).cloned().collect();
-    // Redis lists them in byte order.
-    prefixes.sort_unstable();
+    let prefixes: Vec<Bytes> = tracking.into_iter().flat_map(Tracking::prefixes).cloned().collect();
     done(state, id, |reply| {
         reply.map(3);
         reply.bulk(b"flags");

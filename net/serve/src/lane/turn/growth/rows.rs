@@ -95,3 +95,50 @@ fn subscriptions() {
         Row { name: "subscribers", layout: Standalone, steps: SUBSCRIBERS },
     ]);
 }
+
+const TRACKED_KEYS: &[Step] = &[
+    one(Me, "HELLO 3; CLIENT TRACKING ON", "+OK"),
+    all(Me, "GET k%", "_"),
+    one(Other, "SET k1 v", "+OK"),
+    one(Me, "GET new", "invalidate *1 $2 k1"),
+    one(Other, "HELLO 3; CLIENT TRACKING ON; GET k2; GET a; GET b", "+OK"),
+    one(Other, CLOSE, ""),
+    one(Me, TICK, ""),
+    one(Other, "HELLO 3; CLIENT TRACKING ON", "+OK"),
+    all(Me, CLOSE, ""),
+    one(Other, "INFO stats", "tracking_total_keys:0"),
+];
+
+const PREFIXES: &[Step] = &[
+    one(Me, "HELLO 3", "proto"),
+    at_once(Me, "CLIENT TRACKING ON BCAST [PREFIX k%:]", "+OK"),
+    one(Other, "SET k1: v; SET a v; SET b v", "+OK"),
+    one(Me, "CLIENT TRACKING ON BCAST PREFIX new", "invalidate *1 $3 k1:"),
+    one(Other, "CLIENT TRACKING ON BCAST PREFIX k2:", "+OK"),
+    one(Other, CLOSE, ""),
+    all(Me, "CLIENT TRACKING OFF; CLIENT TRACKING ON BCAST PREFIX k9:", "+OK +OK"),
+    one(Other, "SET k9: v; INFO stats", "tracking_total_prefixes:1 "),
+    one(Me, "PING", "k9:"),
+];
+
+const TRACKING_CLIENTS: &[Step] = &[
+    all(Crowd, "HELLO 3; CLIENT TRACKING ON; GET a; GET k%", "+OK"),
+    one(Me, "HELLO 3; CLIENT TRACKING ON; GET a", "+OK"),
+    one(Other, "CLIENT TRACKING ON REDIRECT $ME; SET k1 v", "+OK +OK"),
+    one(Me, CLOSE, ""),
+    all(Other, "SET a v", "+OK"),
+    all(Crowd, "CLIENT TRACKING OFF; CLIENT TRACKING ON BCAST PREFIX a PREFIX k%:", "invalidate"),
+    one(Me, "HELLO 3; CLIENT TRACKING ON BCAST PREFIX a; SET k1: v", "+OK +OK"),
+    one(Me, CLOSE, ""),
+    all(Other, "SET a v", "+OK"),
+    all(Crowd, CLOSE, ""),
+];
+
+#[test]
+fn tracking() {
+    check(&[
+        Row { name: "tracked keys", layout: Standalone, steps: TRACKED_KEYS },
+        Row { name: "prefixes", layout: Standalone, steps: PREFIXES },
+        Row { name: "tracking clients", layout: Standalone, steps: TRACKING_CLIENTS },
+    ]);
+}
