@@ -154,10 +154,11 @@ pub fn set_id(context: &mut Context<'_>) -> Result<(), CommandError> {
 pub fn destroy(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(2);
     let group = context.args.from(3)[0];
-    let pending = existing(context, &key)?.group(group).map(Group::pending_len);
-    let known = pending.is_some();
-    if let Some(pending) = pending {
-        context.limits.claim(pending / PENDING_SCANS_PER_VISIT)?;
+    let visits = |it: &Group| it.pending_len() / PENDING_SCANS_PER_VISIT + it.consumers().len();
+    let visits = existing(context, &key)?.group(group).map(visits);
+    let known = visits.is_some();
+    if let Some(visits) = visits {
+        context.limits.claim(visits)?;
         context.store.edit::<Stream, _>(&key, 0, |stream| stream.remove_group(group))?;
         context.notify(NoticeClasses::STREAM, "xgroup-destroy", &key);
     }
@@ -226,6 +227,8 @@ pub fn xpending(context: &mut Context<'_>) -> Result<(), CommandError> {
     let found = found.ok_or_else(|| no_key_or_group(&key, group))?;
     if let Some(filter) = &filter {
         context.limits.claim(filter.visits(found))?;
+    } else if found.pending_len() > 0 {
+        context.limits.claim(found.consumers().len())?;
     }
     let reply = &mut *context.reply;
     match filter {

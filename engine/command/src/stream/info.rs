@@ -47,8 +47,11 @@ pub fn stream(context: &mut Context<'_>) -> Result<(), CommandError> {
     let full = full_count(context)?;
     let stream = context.store.peek_collection::<Stream>(&key)?.ok_or(CommandError::NoSuchKey)?;
     if let Some(count) = full {
+        context.limits.claim(stream.groups().len() * VISITS_PER_ENTRY)?;
         // Each pending entry is listed twice, under its group and under its consumer.
-        let pending = stream.groups().map(|(_, group)| 2 * group.pending_len().min(count));
+        let pending = stream.groups().map(|(_, group)| {
+            2 * group.pending_len().min(count) + group.consumers().len() * VISITS_PER_ENTRY
+        });
         let visits =
             pending.sum::<usize>() + stream.len().min(count).saturating_mul(VISITS_PER_ENTRY);
         context.limits.claim_of(visits, stream.len(), stream.bytes())?;
@@ -156,6 +159,7 @@ fn write_full_consumer(
 pub fn groups(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(2);
     let stream = context.store.view::<Stream>(&key)?.ok_or(CommandError::NoSuchKey)?;
+    context.limits.claim(stream.groups().len() * VISITS_PER_ENTRY)?;
     let reply = &mut *context.reply;
     reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
@@ -177,6 +181,7 @@ pub fn consumers(context: &mut Context<'_>) -> Result<(), CommandError> {
     let now = context.store.now().wall;
     let stream = context.store.view::<Stream>(&key)?.ok_or(CommandError::NoSuchKey)?;
     let group = stream.group(name).ok_or_else(|| no_group(&key, name))?;
+    context.limits.claim(group.consumers().len() * VISITS_PER_ENTRY)?;
     let reply = &mut *context.reply;
     reply.array(group.consumers().len());
     for (name, consumer) in group.consumers() {

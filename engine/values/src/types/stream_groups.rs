@@ -27,9 +27,25 @@ pub struct Group {
     /// An index of `pending` by delivery time.
     by_age: BTreeSet<(Millis, StreamId)>,
     consumers: BTreeMap<Box<[u8]>, Consumer>,
-    /// The consumers' names, indexed by consumer number. `None` marks a number that can be reused.
-    names: Vec<Option<Box<[u8]>>>,
+    /// The consumers' names, indexed by consumer number.
+    names: Vec<Name>,
+    /// The first of the numbers that can be reused.
+    free: Option<u32>,
     bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+enum Name {
+    Used(Box<[u8]>),
+    /// It holds the next free number.
+    Free(Option<u32>),
+}
+
+impl Name {
+    fn bytes(&self) -> &[u8] {
+        let Self::Used(name) = self else { unreachable!("a pending entry has a consumer") };
+        name
+    }
 }
 
 /// An entry that has been delivered but not acknowledged.
@@ -94,7 +110,7 @@ impl Group {
     }
 
     fn name_of(&self, pending: &Pending) -> &[u8] {
-        self.names[pending.consumer as usize].as_deref().expect("its consumer is there")
+        self.names[pending.consumer as usize].bytes()
     }
 
     pub fn pending_len(&self) -> usize {
@@ -144,21 +160,30 @@ impl Group {
         self.consumers.get(name)
     }
 
-    /// Frees pending entries until the work budget `units` is used up, at one unit each. Returns whether all have been
-    /// freed.
+    /// Frees pending entries and consumers until the work budget `units` is used up, at one unit each. Returns
+    /// whether all have been freed. Afterwards, the group may only be freed further, measured or dropped.
     pub(super) fn free_some(&mut self, units: &mut u32) -> bool {
         while *units > 0 {
             let Some((&id, _)) = self.pending.last_key_value() else { break };
             self.settle(id);
             *units -= 1;
         }
-        self.pending.is_empty()
+        while *units > 0
+            && let Some(name) = self.names.pop()
+        {
+            if let Name::Used(name) = name {
+                self.consumers.remove(&name);
+                self.bytes -= 2 * heap_bytes(name.len()) + CONSUMER_NODE_BYTES;
+            }
+            *units -= 1;
+        }
+        self.names.is_empty()
     }
 
     fn settle(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else { return false };
         self.by_age.remove(&(pending.delivered_at, id));
-        let name = self.names[pending.consumer as usize].as_ref().expect("its consumer is there");
+        let name = self.names[pending.consumer as usize].bytes();
         let consumer = self.consumers.get_mut(name).expect("it has a name");
         consumer.pending.remove(&id);
         self.bytes -= PENDING_BYTES;
@@ -170,19 +195,19 @@ impl Group {
             (consumer.seen, consumer.active) = (seen, active);
             return consumer.number;
         }
-        // The linear search runs only if a free number exists, so that adding many consumers stays cheap.
-        let free = if self.names.len() > self.consumers.len() {
-            self.names.iter().position(Option::is_none)
+        let number = if let Some(free) = self.free {
+            free as usize
         } else {
-            None
-        };
-        let number = free.unwrap_or_else(|| {
-            self.bytes -= heap_bytes(self.names.capacity() * size_of::<Option<Box<[u8]>>>());
-            self.names.push(None);
-            self.bytes += heap_bytes(self.names.capacity() * size_of::<Option<Box<[u8]>>>());
+            self.bytes -= heap_bytes(self.names.capacity() * size_of::<Name>());
+            self.names.push(Name::Free(None));
+            self.bytes += heap_bytes(self.names.capacity() * size_of::<Name>());
             self.names.len() - 1
-        });
-        self.names[number] = Some(name.into());
+        };
+        if let Name::Free(next) =
+            std::mem::replace(&mut self.names[number], Name::Used(name.into()))
+        {
+            self.free = next;
+        }
         let consumer = Consumer { number: number as u32, seen, active, pending: BTreeSet::new() };
         self.consumers.insert(name.into(), consumer);
         self.bytes += 2 * heap_bytes(name.len()) + CONSUMER_NODE_BYTES;
@@ -196,7 +221,7 @@ impl Group {
             let pending = self.pending.remove(id).expect("its consumer has it pending");
             self.by_age.remove(&(pending.delivered_at, *id));
         }
-        self.names[consumer.number as usize] = None;
+        self.names[consumer.number as usize] = Name::Free(self.free.replace(consumer.number));
         self.bytes -= 2 * heap_bytes(name.len()) + CONSUMER_NODE_BYTES;
         self.bytes -= consumer.pending.len() * PENDING_BYTES;
         Some(consumer.pending.len() as u64)

@@ -142,3 +142,42 @@ fn tracking() {
         Row { name: "tracking clients", layout: Standalone, steps: TRACKING_CLIENTS },
     ]);
 }
+
+const CONSUMERS: &[Step] = &[
+    one(Me, "XGROUP CREATE a g 0 MKSTREAM", "+OK"),
+    all(Me, "XGROUP CREATECONSUMER a g c%", ":1"),
+    one(Me, "XGROUP DELCONSUMER a g c$N", ":0"),
+    one(Me, "XGROUP CREATECONSUMER a g new", ":1"),
+    one(Me, "XADD a 1 f v; XREADGROUP GROUP g c1 STREAMS a >; XINFO GROUPS a", "consumers :$N"),
+    one(Me, CLOSE, ""),
+    all(Me, "XPENDING a g; XINFO CONSUMERS a g; XINFO STREAM a FULL; COPY a {a}2", "new"),
+    all(Me, "XGROUP DESTROY a g; DEL {a}2", ":1 :1"),
+];
+
+const GROUPS: &[Step] = &[
+    all(Me, "XGROUP CREATE a g% 0 MKSTREAM", "+OK"),
+    one(Me, "XGROUP CREATE a new 0; XGROUP DESTROY a g2", "+OK :1"),
+    one(Me, "XADD a MAXLEN 1 1 f v; XREADGROUP GROUP g1 c STREAMS a >; XACK a g1 1", ":1"),
+    all(Me, "XINFO GROUPS a; DEL a", "new"),
+];
+
+const PENDING_ENTRIES: &[Step] = &[
+    one(Me, "XGROUP CREATE a g 0 MKSTREAM", "+OK"),
+    all(Me, "XADD a % f v", "$N-0"),
+    all(Me, "XREADGROUP GROUP g c STREAMS a >", "$N-0"),
+    one(Me, "XADD a $N-1 f v; XREADGROUP GROUP g c STREAMS a >", "$N-1"),
+    one(Me, "XACK a g $N", ":1"),
+    one(Me, "XPENDING a g; XPENDING a g - + 1 c; XREADGROUP GROUP g c COUNT 1 STREAMS a 0", ":$N"),
+    one(Me, "XCLAIM a g d 0 2; XAUTOCLAIM a g d 0 0 COUNT 1; XGROUP DELCONSUMER a g d", ":2"),
+    one(Me, CLOSE, ""),
+    all(Me, "DEL a", ":1"),
+];
+
+#[test]
+fn streams() {
+    check(&[
+        Row { name: "consumers", layout: Standalone, steps: CONSUMERS },
+        Row { name: "groups", layout: Standalone, steps: GROUPS },
+        Row { name: "pending entries", layout: Standalone, steps: PENDING_ENTRIES },
+    ]);
+}
