@@ -2,9 +2,10 @@
 //! two changes wins regardless of their order of arrival, so nodes that have received the same changes have the
 //! same libraries.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::libraries::Libraries;
 use crate::library::Library;
 use crate::update::{ScriptUpdate, Stamp};
 
@@ -22,7 +23,9 @@ struct Change {
 pub struct LibraryCatalogue {
     /// The latest change of each library, by name.
     changes: BTreeMap<Vec<u8>, Change>,
-    deleted: usize,
+    /// Those of the changes that are deletions, the oldest first.
+    deleted: BTreeSet<(Stamp, Vec<u8>)>,
+    current: Libraries,
     /// The stamp of the latest flush, which deleted all older libraries.
     flushed: Stamp,
     latest: Stamp,
@@ -44,52 +47,51 @@ impl LibraryCatalogue {
         self.changes.get(name).is_some_and(|change| change.library.is_none())
     }
 
-    /// Records that a node changed or deleted a library.
-    pub fn record(&mut self, name: &[u8], at: Stamp, library: Option<Arc<Library>>) {
+    /// Records that a node changed or deleted a library. Returns false if other libraries may have come or gone with it.
+    pub fn record(&mut self, name: &[u8], at: Stamp, library: Option<Arc<Library>>) -> bool {
         self.latest = self.latest.max(at);
         if self.knows(name, at) {
-            return;
+            return true;
         }
-        self.deleted += usize::from(library.is_none());
-        let before = self.changes.insert(name.to_vec(), Change { at, library });
-        self.deleted -= usize::from(before.is_some_and(|change| change.library.is_none()));
-        if self.deleted > DELETED_MAX {
-            let deleted = self.changes.iter().filter(|(_, change)| change.library.is_none());
-            let oldest = deleted.min_by_key(|(_, change)| change.at).map(|(name, _)| name.clone());
-            if let Some(name) = oldest {
-                self.changes.remove(&name);
-            }
-            self.deleted -= 1;
+        let has_all = self.current.counts().libraries + self.deleted.len() == self.changes.len();
+        self.current.remove(name);
+        let is_alone = has_all && library.as_ref().is_none_or(|it| self.current.insert(it));
+        self.deleted.extend(library.is_none().then(|| (at, name.to_vec())));
+        if let Some(before) = self.changes.insert(name.to_vec(), Change { at, library }) {
+            self.deleted.remove(&(before.at, name.to_vec()));
         }
+        if self.deleted.len() > DELETED_MAX
+            && let Some((_, oldest)) = self.deleted.pop_first()
+        {
+            self.changes.remove(&oldest);
+        }
+        if !is_alone {
+            self.choose_libraries();
+        }
+        is_alone
     }
 
     /// Records that a node deleted all libraries.
     pub fn flush(&mut self, at: Stamp) {
         (self.latest, self.flushed) = (self.latest.max(at), self.flushed.max(at));
         self.changes.retain(|_, change| change.at > at);
-        self.deleted = self.changes.values().filter(|change| change.library.is_none()).count();
+        self.deleted.retain(|(deleted_at, _)| *deleted_at > at);
+        self.choose_libraries();
     }
 
-    /// Returns the current libraries, sorted by name. If two nodes have defined the same function name in different
-    /// libraries, only the later library is included.
-    pub fn libraries(&self) -> Vec<Arc<Library>> {
-        let mut newest: Vec<(Stamp, &Arc<Library>)> = self
-            .changes
-            .values()
-            .filter_map(|change| Some((change.at, change.library.as_ref()?)))
-            .collect();
-        newest.sort_unstable_by_key(|(at, _)| std::cmp::Reverse(*at));
-        let mut taken: HashSet<&[u8]> = HashSet::new();
-        let mut there: Vec<Arc<Library>> = Vec::new();
-        for (_, library) in newest {
-            let names = || library.functions.iter().map(|function| &function.name[..]);
-            if !names().any(|name| taken.contains(name)) {
-                taken.extend(names());
-                there.push(Arc::clone(library));
-            }
+    /// Returns the current libraries. If two nodes have defined the same function name in different libraries, only the
+    /// later library is included.
+    pub fn libraries(&self) -> &Libraries {
+        &self.current
+    }
+
+    fn choose_libraries(&mut self) {
+        let mut newest: Vec<&Change> = self.changes.values().collect();
+        newest.sort_by_key(|change| std::cmp::Reverse(change.at));
+        self.current = Libraries::default();
+        for library in newest.into_iter().filter_map(|change| change.library.as_ref()) {
+            self.current.insert(library);
         }
-        there.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-        there
     }
 
     /// Returns the whole catalogue as updates, for a node that may have none of it.
@@ -117,7 +119,12 @@ mod tests {
             flags: Vec::new(),
         };
         let functions = functions.iter().map(entry).collect();
-        Some(Arc::new(Library { name: name.into(), text: name.into(), functions }))
+        Some(Arc::new(Library {
+            name: name.into(),
+            text: name.into(),
+            functions,
+            ..Library::default()
+        }))
     }
 
     /// Returns the names of the libraries that exist after the changes arrive in `order`. The stamps increase with the
@@ -128,10 +135,12 @@ mod tests {
             let at = Stamp { time_us: *number as u64 + 1, server: 0 };
             match &changes[*number] {
                 ("*", _) => catalogue.flush(at),
-                (name, library) => catalogue.record(name.as_bytes(), at, library.clone()),
+                (name, library) => {
+                    catalogue.record(name.as_bytes(), at, library.clone());
+                }
             }
         }
-        catalogue.libraries().iter().map(|library| library.name.clone()).collect()
+        catalogue.libraries().all().map(|library| library.name.clone()).collect()
     }
 
     #[test]
@@ -172,10 +181,10 @@ mod tests {
             let at = catalogue.next(0, 1);
             catalogue.record(&number.to_le_bytes(), at, None);
         }
-        assert_eq!((catalogue.deleted, catalogue.changes.len()), (DELETED_MAX, DELETED_MAX));
+        assert_eq!((catalogue.deleted.len(), catalogue.changes.len()), (DELETED_MAX, DELETED_MAX));
         assert_eq!(catalogue.updates().count(), DELETED_MAX);
         assert!(!catalogue.changes.contains_key(&4u64.to_le_bytes()[..]));
         catalogue.flush(catalogue.next(0, 1));
-        assert_eq!((catalogue.deleted, catalogue.updates().count()), (0, 1));
+        assert_eq!((catalogue.deleted.len(), catalogue.updates().count()), (0, 1));
     }
 }

@@ -3,6 +3,7 @@
 //! (`isolation.rs`).
 
 use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use ringlane_base::glob;
@@ -10,28 +11,26 @@ use ringlane_command::{CommandError, Context, Reply, parse};
 
 use crate::flags::{self, FLAG_NAMES, ScriptFlags};
 use crate::host::{Callable, LaneScripts};
+use crate::libraries::Libraries;
 use crate::library::{self, FunctionEntry, Library};
 use crate::named::functions_declare_all_keys;
-use crate::registry::Draft;
+use crate::registry::{Edit, mentions_publish};
 use crate::update::Stamp;
 use crate::vm::{Function, LibraryState, Registered, Style, Vm};
 
 /// The libraries and functions that an interpreter has loaded.
 #[derive(Default)]
 pub struct LaneFunctions {
-    /// The `Registry::libraries_version` at which the libraries were loaded.
+    /// The `Registry::libraries_version` at which the libraries were last known to be current.
     version: u64,
-    libraries: Vec<LoadedLibrary>,
-    /// The functions by lowercase name, because Redis looks them up case-insensitively. If several names differ only in
-    /// case, a call runs the one that it spells exactly, or else the first.
-    functions: HashMap<Vec<u8>, Vec<LoadedFunction>>,
-    /// The error of a library that failed to load. Loading is retried when an unknown function is called.
-    failed: Option<CommandError>,
+    libraries: HashMap<Vec<u8>, LoadedLibrary>,
+    /// The functions of those libraries that have been called, by their exact names.
+    functions: HashMap<Vec<u8>, Rc<LoadedFunction>>,
 }
 
 impl LaneFunctions {
     pub fn release(self, vm: &mut Vm) {
-        for function in self.libraries.iter().flat_map(|loaded| &loaded.functions) {
+        for function in self.libraries.values().flat_map(|loaded| &loaded.functions) {
             vm.release(function.callback);
         }
     }
@@ -39,10 +38,9 @@ impl LaneFunctions {
 
 struct LoadedLibrary {
     library: Arc<Library>,
-    functions: Vec<Registered>,
+    functions: Vec<Rc<LoadedFunction>>,
 }
 
-#[derive(Clone)]
 struct LoadedFunction {
     callback: Function,
     flags: ScriptFlags,
@@ -63,13 +61,13 @@ impl LaneScripts {
         context: &mut Context<'_>,
         read_only: bool,
     ) -> Result<(), CommandError> {
-        let name = context.args[1].to_ascii_lowercase();
-        self.refresh_functions(&name);
-        let LaneFunctions { functions, failed, .. } = &self.interpreter.functions;
-        let absent = || failed.clone().unwrap_or(NOT_FOUND);
-        let spellings = functions.get(&name).ok_or_else(absent)?;
-        let exact = spellings[1..].iter().find(|it| *it.name.as_bytes() == context.args[1]);
-        let function = exact.unwrap_or(&spellings[0]).clone();
+        if self.registry.libraries_version() != self.interpreter.functions.version {
+            self.release_changed_libraries();
+        }
+        let function = match self.interpreter.functions.functions.get(&context.args[1]) {
+            Some(function) => Rc::clone(function),
+            None => self.find_function(&context.args[1])?,
+        };
         let callable = Callable {
             function: function.callback,
             style: Style::Function,
@@ -80,60 +78,85 @@ impl LaneScripts {
         self.run(context, callable, read_only)
     }
 
-    /// Returns whether the function `name` exists and the source of its library satisfies `predicate`.
-    pub(crate) fn is_library_of(&self, name: &[u8], predicate: fn(&[u8]) -> bool) -> bool {
-        let (_, libraries) = self.registry.libraries();
-        let is_it = |entry: &FunctionEntry| entry.name.eq_ignore_ascii_case(name);
-        let spellings = libraries.iter().flat_map(|library| {
-            library.functions.iter().filter(|it| is_it(it)).map(move |it| (&it.name, library))
-        });
-        let called = spellings.min_by_key(|&(spelling, _)| (spelling != name, spelling));
-        called.is_some_and(|(_, library)| predicate(&library.text))
+    /// Returns whether the function `name` exists and its library satisfies `predicate`.
+    pub(crate) fn is_library_of(&self, name: &[u8], predicate: fn(&Library) -> bool) -> bool {
+        self.registry.with_libraries(|all| all.called(name).is_some_and(|(it, _)| predicate(it)))
     }
 
-    /// Loads new libraries and releases deleted ones. `wanted` is the function that is about to be called.
-    fn refresh_functions(&mut self, wanted: &[u8]) {
-        let LaneFunctions { version, functions, failed, .. } = &self.interpreter.functions;
-        // There may be many restricted users, so each loads only the libraries that it calls.
-        let loads_all = self.user.is_none();
-        let is_complete = (loads_all && failed.is_none()) || functions.contains_key(wanted);
-        if self.registry.libraries_version() == *version && is_complete {
+    /// Releases the loaded libraries that have been replaced or deleted.
+    fn release_changed_libraries(&mut self) {
+        let (version, names) = self.registry.changes_since(self.interpreter.functions.version);
+        self.interpreter.functions.version = version;
+        let all = || self.interpreter.functions.libraries.keys().cloned().collect();
+        for name in names.unwrap_or_else(all) {
+            let current = self.registry.with_libraries(|all| all.get(&name).cloned());
+            self.release_unless(&name, current.as_ref());
+        }
+    }
+
+    /// Releases the loaded library of this name, unless it is `current`.
+    fn release_unless(&mut self, name: &[u8], current: Option<&Arc<Library>>) {
+        let libraries = &mut self.interpreter.functions.libraries;
+        if libraries
+            .get(name)
+            .zip(current)
+            .is_some_and(|(it, current)| Arc::ptr_eq(&it.library, current))
+        {
             return;
         }
-        let (version, libraries) = self.registry.libraries();
-        let mut kept = Vec::new();
-        for loaded in std::mem::take(&mut self.interpreter.functions.libraries) {
-            if libraries.iter().any(|library| Arc::ptr_eq(library, &loaded.library)) {
-                kept.push(loaded);
-            } else {
-                for function in loaded.functions {
-                    self.vm().release(function.callback);
-                }
+        for function in libraries.remove(name).into_iter().flat_map(|it| it.functions) {
+            self.interpreter.functions.functions.remove(function.name.as_bytes());
+            self.vm().release(function.callback);
+        }
+    }
+
+    /// Finds a function whose library is not loaded, or whose name is spelt in another case. For an unknown name, the
+    /// libraries that have failed to load are tried again.
+    fn find_function(&mut self, name: &[u8]) -> Result<Rc<LoadedFunction>, CommandError> {
+        let listed = |all: &Libraries| {
+            all.called(name).map(|(it, entry)| (Arc::clone(it), entry.name.clone()))
+        };
+        if let Some((library, spelling)) = self.registry.with_libraries(listed) {
+            let functions = self.functions_of(&library)?;
+            let at = functions.binary_search_by(|it| it.name.as_bytes().cmp(&spelling));
+            let function = Rc::clone(&functions[at.map_err(|_| NOT_FOUND)?]);
+            self.interpreter.functions.functions.insert(spelling, Rc::clone(&function));
+            return Ok(function);
+        }
+        let mut absent = NOT_FOUND;
+        for library in
+            self.registry.with_libraries(|all| all.unexamined().cloned().collect::<Vec<_>>())
+        {
+            let is_it = |it: &&Rc<LoadedFunction>| it.name.as_bytes().eq_ignore_ascii_case(name);
+            match self.functions_of(&library).map(|all| all.iter().find(is_it)) {
+                Ok(Some(function)) => return Ok(Rc::clone(function)),
+                Ok(None) => {}
+                Err(error) => absent = error,
             }
         }
-        let (mut failed, mut skipped) = (None, Vec::new());
-        for library in libraries {
-            let has_wanted =
-                library.functions.iter().any(|it| it.name.eq_ignore_ascii_case(wanted));
-            let is_needed = loads_all || has_wanted || library.functions.is_empty();
-            if kept.iter().any(|loaded| Arc::ptr_eq(&loaded.library, &library)) {
-                continue;
-            }
-            if !is_needed {
-                skipped.push(library);
-                continue;
-            }
-            match self.run_library(&library.text) {
-                Ok(functions) => kept.push(LoadedLibrary { library, functions }),
-                Err(error) => failed = Some(error),
-            }
+        Err(absent)
+    }
+
+    /// Returns the functions of a library in the order of their names, and loads it if necessary.
+    fn functions_of(
+        &mut self,
+        library: &Arc<Library>,
+    ) -> Result<&[Rc<LoadedFunction>], CommandError> {
+        self.release_unless(&library.name, Some(library));
+        if !self.interpreter.functions.libraries.contains_key(&library.name) {
+            let functions = self.run_library(&library.text)?.into_iter().map(|entry| {
+                Rc::new(LoadedFunction {
+                    callback: entry.callback,
+                    flags: ScriptFlags::of(entry.flags.iter().map(Vec::as_slice)),
+                    name: String::from_utf8_lossy(&entry.name).into_owned(),
+                    declares_keys: library.declares_keys,
+                })
+            });
+            let loaded =
+                LoadedLibrary { library: Arc::clone(library), functions: functions.collect() };
+            self.interpreter.functions.libraries.insert(library.name.clone(), loaded);
         }
-        let mut functions = by_lowercase_name(&kept);
-        // A name counts as loaded only with all its spellings.
-        for entry in skipped.iter().flat_map(|library| &library.functions) {
-            functions.remove(&entry.name.to_ascii_lowercase());
-        }
-        self.interpreter.functions = LaneFunctions { version, libraries: kept, functions, failed };
+        Ok(&self.interpreter.functions.libraries[&library.name].functions)
     }
 
     /// Runs a library's source, and returns the functions that it registers, sorted by name.
@@ -167,19 +190,16 @@ impl LaneScripts {
         if registered.is_empty() {
             return Err(CommandError::Fixed("ERR No functions registered"));
         }
-        Ok(Library {
-            name: name.to_vec(),
-            text: text.to_vec(),
-            functions: registered.iter().map(FunctionEntry::from).collect(),
-        })
+        Ok(library_of(name, text, &registered))
     }
 
-    /// Applies `change` to the libraries, and queues the updates for other nodes. Nothing changes if `change` fails.
+    /// Applies an edit to the libraries unless `check` fails, and queues the updates for other nodes.
     fn change_libraries(
         &mut self,
-        change: impl FnOnce(&mut Draft) -> Result<(), CommandError>,
+        edit: &Edit<'_>,
+        check: impl FnOnce(&Libraries) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let update = self.registry.change_libraries((self.clocks.wall_us)(), change)?;
+        let update = self.registry.change_libraries((self.clocks.wall_us)(), edit, check)?;
         self.queue_updates(update);
         Ok(())
     }
@@ -198,11 +218,7 @@ impl LaneScripts {
         }
         // A library that fails to load is still kept, so that it can be sent to other nodes and FCALL can report the
         // error.
-        let library = self.examine(text).unwrap_or_else(|_| Library {
-            name: name.to_vec(),
-            text: text.to_vec(),
-            functions: Vec::new(),
-        });
+        let library = self.examine(text).unwrap_or_else(|_| library_of(name, text, &[]));
         self.registry.receive_library(name, at, Some(Arc::new(library)));
         true
     }
@@ -219,7 +235,7 @@ impl LaneScripts {
             [] => return Err(CommandError::WrongArity("function|load")),
         };
         let (name, _) = flags::of_library(text)?;
-        let there = self.registry.libraries().1.into_iter().find(|one| one.name == name);
+        let there = self.registry.with_libraries(|all| all.get(name).cloned());
         match there.filter(|_| !replace) {
             Some(same) if self.repeats && same.text == text => {
                 context.reply.bulk(name);
@@ -228,8 +244,10 @@ impl LaneScripts {
             Some(_) => return Err(already_exists(name)),
             None => {}
         }
-        let library = Arc::new(self.examine(text)?);
-        self.change_libraries(|draft| add_all(&mut draft.libraries, vec![library], replace))?;
+        let added = &[Arc::new(self.examine(text)?)];
+        self.change_libraries(&Edit { added, ..Edit::default() }, |there| {
+            check_added(there, added, replace)
+        })?;
         context.reply.bulk(name);
         Ok(())
     }
@@ -241,13 +259,8 @@ impl LaneScripts {
             context.reply.simple("OK");
             return Ok(());
         }
-        self.change_libraries(|Draft { libraries, .. }| {
-            let before = libraries.len();
-            libraries.retain(|library| library.name != name);
-            if libraries.len() == before {
-                return Err(CommandError::Fixed("ERR Library not found"));
-            }
-            Ok(())
+        self.change_libraries(&Edit { deleted: Some(name), ..Edit::default() }, |there| {
+            there.get(name).map(|_| ()).ok_or(CommandError::Fixed("ERR Library not found"))
         })?;
         context.reply.simple("OK");
         Ok(())
@@ -270,10 +283,7 @@ impl LaneScripts {
                 return Err(CommandError::Fixed(text));
             }
         }
-        self.change_libraries(|draft| {
-            draft.flush();
-            Ok(())
-        })?;
+        self.change_libraries(&Edit { flushes: true, ..Edit::default() }, |_| Ok(()))?;
         context.reply.simple("OK");
         Ok(())
     }
@@ -335,19 +345,19 @@ impl LaneScripts {
         };
         let texts = library::restore(&context.args[2])?;
         let mut restored = Vec::new();
-        let there = self.registry.libraries().1;
         for text in texts {
-            if self.repeats && !flush && there.iter().any(|library| library.text == text) {
+            let (name, _) = flags::of_library(&text)?;
+            let has_it = |all: &Libraries| all.get(name).is_some_and(|it| it.text == text);
+            if self.repeats && !flush && self.registry.with_libraries(has_it) {
                 continue;
             }
             restored.push(Arc::new(self.examine(&text)?));
         }
-        self.change_libraries(|draft| {
-            if flush {
-                draft.flush();
-            }
-            add_all(&mut draft.libraries, restored, replace)
-        })?;
+        let none = Libraries::default();
+        self.change_libraries(
+            &Edit { flushes: flush, deleted: None, added: &restored },
+            |there| check_added(if flush { &none } else { there }, &restored, replace),
+        )?;
         context.reply.simple("OK");
         Ok(())
     }
@@ -357,79 +367,48 @@ fn already_exists(name: &[u8]) -> CommandError {
     CommandError::Text(format!("ERR Library '{}' already exists", String::from_utf8_lossy(name)))
 }
 
-/// Returns the value of `LaneFunctions::functions`.
-fn by_lowercase_name(libraries: &[LoadedLibrary]) -> HashMap<Vec<u8>, Vec<LoadedFunction>> {
-    let mut functions = HashMap::<_, Vec<LoadedFunction>>::new();
-    for loaded in libraries {
-        let declares_keys = functions_declare_all_keys(&loaded.library.text);
-        for entry in &loaded.functions {
-            let flags = ScriptFlags::of(entry.flags.iter().map(Vec::as_slice));
-            let name = String::from_utf8_lossy(&entry.name).into_owned();
-            let spellings = functions.entry(entry.name.to_ascii_lowercase()).or_default();
-            let place = spellings.partition_point(|it| it.name < name);
-            spellings.insert(
-                place,
-                LoadedFunction { callback: entry.callback, flags, name, declares_keys },
-            );
-        }
+fn library_of(name: &[u8], text: &[u8], functions: &[Registered]) -> Library {
+    Library {
+        name: name.to_vec(),
+        text: text.to_vec(),
+        functions: functions.iter().map(FunctionEntry::from).collect(),
+        may_publish: mentions_publish(text),
+        declares_keys: functions_declare_all_keys(text),
     }
-    functions
 }
 
-/// Adds the libraries of one command, unless a new function's name is taken in any spelling. Versions before 0.4.0 have
-/// stored names that differ only in case, so those may arrive together, and their libraries may be replaced.
-fn add_all(
-    libraries: &mut Vec<Arc<Library>>,
-    added: Vec<Arc<Library>>,
+/// Checks the libraries of one command. A new function's name must not be taken in any spelling. Versions before 0.4.0
+/// have stored names that differ only in case, so those may arrive together, and their libraries may be replaced.
+fn check_added(
+    there: &Libraries,
+    added: &[Arc<Library>],
     replace: bool,
 ) -> Result<(), CommandError> {
     let names: HashSet<_> = added.iter().map(|it| &it.name).collect();
-    let (replaced, staying): (Vec<_>, Vec<_>) =
-        libraries.iter().partition(|it| names.contains(&it.name));
-    let known: HashSet<_> =
-        replaced.iter().flat_map(|it| &it.functions).map(|it| &it.name).collect();
-    for entry in added.iter().flat_map(|it| &it.functions).filter(|it| !known.contains(&it.name)) {
-        let mut others = staying.iter().flat_map(|it| &it.functions);
-        if others.any(|other| other.name.eq_ignore_ascii_case(&entry.name)) {
-            return Err(function_exists(entry));
-        }
-    }
-    added.into_iter().try_for_each(|library| add(libraries, library, replace))
-}
-
-fn function_exists(entry: &FunctionEntry) -> CommandError {
-    let name = String::from_utf8_lossy(&entry.name);
-    CommandError::Text(format!("ERR Function {name} already exists"))
-}
-
-/// Adds a library unless its name, or the exact name of one of its functions, is taken.
-fn add(
-    libraries: &mut Vec<Arc<Library>>,
-    library: Arc<Library>,
-    replace: bool,
-) -> Result<(), CommandError> {
-    let there = libraries.iter().position(|one| one.name == library.name);
-    match there {
-        Some(_) if !replace => {
+    let (mut earlier, mut count) = (Libraries::default(), there.counts().libraries);
+    for library in added {
+        if there.get(&library.name).or(earlier.get(&library.name)).is_none() {
+            count += 1;
+            if count > LIBRARIES_MAX {
+                return Err(CommandError::Fixed("ERR too many libraries"));
+            }
+        } else if !replace {
             // Unlike the error of FUNCTION LOAD, that of FUNCTION RESTORE does not quote the name.
             let name = String::from_utf8_lossy(&library.name);
             return Err(CommandError::Text(format!("ERR Library {name} already exists")));
         }
-        Some(index) => {
-            libraries.remove(index);
+        earlier.remove(&library.name);
+        for FunctionEntry { name, .. } in &library.functions {
+            let is_replaced =
+                there.spellings(name).any(|(of, it)| it.name == *name && names.contains(&of.name));
+            let is_taken = there.spellings(name).any(|(of, _)| !names.contains(&of.name));
+            if (is_taken && !is_replaced) || earlier.has_function(name) {
+                let name = String::from_utf8_lossy(name);
+                return Err(CommandError::Text(format!("ERR Function {name} already exists")));
+            }
         }
-        None if libraries.len() >= LIBRARIES_MAX => {
-            return Err(CommandError::Fixed("ERR too many libraries"));
-        }
-        None => {}
+        earlier.insert(library);
     }
-    let taken = |entry: &&FunctionEntry| {
-        libraries.iter().flat_map(|one| &one.functions).any(|one| one.name == entry.name)
-    };
-    if let Some(entry) = library.functions.iter().find(taken) {
-        return Err(function_exists(entry));
-    }
-    libraries.push(library);
     Ok(())
 }
 

@@ -21,7 +21,7 @@ use crate::allowance::Loan;
 use crate::direct_calls::LaneStores;
 use crate::flags::{self, ScriptFlags};
 use crate::isolation::Isolation;
-use crate::named::{declares_all_keys, functions_declare_all_keys};
+use crate::named::declares_all_keys;
 use crate::registry::{Kept, Registry, Script, mentions_publish, sha1_hex};
 use crate::rights::Rights;
 use crate::run::{
@@ -76,6 +76,8 @@ pub(crate) struct Interpreter {
     by_sha1: HashMap<[u8; 40], Rc<Compiled>, RandomState>,
     /// The scripts by a fast hash of their source, so that EVAL need not compute the SHA-1.
     by_text: HashMap<u64, Rc<Compiled>, RandomState>,
+    /// The scripts that could be evicted when `release_removed_scripts` last ran, or when they were compiled.
+    evictable: Vec<Rc<Compiled>>,
     /// The value of `Registry::removals` when `release_removed_scripts` last ran.
     removals: u64,
     pub(crate) functions: crate::functions::LaneFunctions,
@@ -376,7 +378,7 @@ impl LaneScripts {
             .map(|it| it.script.may_publish)
             .or_else(|| Some(self.registry.find_by_name(source)?.may_publish));
         known.unwrap_or_else(|| {
-            mentions_publish(source) || self.is_library_of(source, mentions_publish)
+            mentions_publish(source) || self.is_library_of(source, |it| it.may_publish)
         })
     }
 
@@ -390,7 +392,7 @@ impl LaneScripts {
             let compiled = by_sha1.get(&script.sha1);
             return compiled.map_or_else(|| declares_all_keys(&script.text), |it| it.declares_keys);
         }
-        declares_all_keys(source) || self.is_library_of(source, functions_declare_all_keys)
+        declares_all_keys(source) || self.is_library_of(source, |it| it.declares_keys)
     }
 
     /// Returns whether scripts have published messages since the last `take_published`.
@@ -649,15 +651,22 @@ impl LaneScripts {
         if removals == interpreter.removals {
             return;
         }
-        interpreter.removals = removals;
-        let Some(vm) = &mut interpreter.vm else { return };
-        interpreter.by_text.retain(|_, compiled| !compiled.script.is_removed());
-        interpreter.by_sha1.retain(|_, compiled| {
-            let gone = compiled.script.is_removed();
-            if gone {
-                vm.release(compiled.function);
+        let before = std::mem::replace(&mut interpreter.removals, removals);
+        let Interpreter { vm: Some(vm), by_sha1, by_text, evictable, .. } = interpreter else {
+            return;
+        };
+        if self.registry.has_flushed_since(before) {
+            *evictable = by_sha1.values().cloned().collect();
+        }
+        evictable.retain(|compiled| {
+            let script = &compiled.script;
+            if !script.is_removed() {
+                return script.is_evictable();
             }
-            !gone
+            by_text.remove(&by_text.hasher().hash_one(&*script.text));
+            by_sha1.remove(&script.sha1);
+            vm.release(compiled.function);
+            false
         });
     }
 
@@ -735,6 +744,9 @@ impl LaneScripts {
         let name = String::from_utf8_lossy(&sha1).into_owned();
         let compiled = Rc::new(Compiled { script, name, function, flags, declares_keys });
         self.interpreter.by_sha1.insert(sha1, Rc::clone(&compiled));
+        if compiled.script.is_evictable() {
+            self.interpreter.evictable.push(Rc::clone(&compiled));
+        }
         Ok(compiled)
     }
 

@@ -37,6 +37,7 @@ mod direct_calls;
 mod flags;
 mod functions;
 mod isolation;
+mod libraries;
 mod library;
 mod listing;
 mod named;

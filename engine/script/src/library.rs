@@ -13,12 +13,16 @@ pub struct FunctionEntry {
     pub flags: Vec<Vec<u8>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Library {
     pub name: Vec<u8>,
     /// The source, including the shebang line.
     pub text: Vec<u8>,
     pub functions: Vec<FunctionEntry>,
+    /// Whether the source contains the word PUBLISH, ignoring case.
+    pub may_publish: bool,
+    /// Whether the functions access only the keys that are passed to them.
+    pub declares_keys: bool,
 }
 
 impl From<&Registered> for FunctionEntry {

@@ -67,11 +67,10 @@ impl ScriptHost for NoWrites {
 
 impl NoWrites {
     fn flags_of_function(&self, name: &[u8]) -> ScriptFlags {
-        let (_, libraries) = self.registry.libraries();
-        let mut functions = libraries.iter().flat_map(|library| &library.functions);
-        let function = functions.find(|function| function.name.eq_ignore_ascii_case(name));
-        function.map_or_else(ScriptFlags::default, |function| {
-            ScriptFlags::of(function.flags.iter().map(Vec::as_slice))
+        self.registry.with_libraries(|libraries| {
+            libraries.called(name).map_or_else(ScriptFlags::default, |(_, function)| {
+                ScriptFlags::of(function.flags.iter().map(Vec::as_slice))
+            })
         })
     }
 }

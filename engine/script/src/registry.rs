@@ -2,7 +2,7 @@
 //! and a lane reads it only for what it has not compiled yet. The nodes of a cluster send each other its changes
 //! (`update.rs`).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -11,12 +11,16 @@ use sha1::{Digest, Sha1};
 
 use crate::allowance::Allowance;
 use crate::catalogue::LibraryCatalogue;
+use crate::libraries::{Libraries, LibraryCounts};
 use crate::library::Library;
 use crate::update::{ScriptUpdate, Stamp};
 
 /// The most scripts from EVAL that are cached, as in Redis 7.4. Beyond that, the least recently used one is evicted.
 /// Scripts from SCRIPT LOAD are never evicted.
 pub const EVALUATED_MAX: usize = 500;
+
+/// An interpreter that has missed more changes of libraries than this checks all that it has loaded.
+const RECENT_CHANGES_MAX: usize = 256;
 
 /// A SHA-1 hasher that outputs 40 lowercase hexadecimal digits. It owns no heap memory.
 #[derive(Default)]
@@ -66,6 +70,10 @@ pub(crate) fn mentions_publish(text: &[u8]) -> bool {
 }
 
 impl Script {
+    pub(crate) fn is_evictable(&self) -> bool {
+        !self.loaded.load(Ordering::Relaxed)
+    }
+
     pub fn is_removed(&self) -> bool {
         self.gone.load(Ordering::Acquire)
     }
@@ -80,6 +88,8 @@ pub struct Registry {
     age: AtomicU64,
     /// Counts evictions and flushes, so that lanes know when to check for removed scripts.
     removals: AtomicU64,
+    /// The value that the last flush gave `removals`.
+    last_flush: AtomicU64,
     /// Increases whenever the libraries change.
     libraries_version: AtomicU64,
     pub evicted: AtomicU64,
@@ -89,25 +99,21 @@ pub struct Registry {
 
 #[derive(Debug, Default)]
 struct Contents {
-    scripts: HashMap<[u8; 40], Arc<Script>>,
-    evaluated: usize,
+    scripts: BTreeMap<[u8; 40], Arc<Script>>,
+    source_bytes: usize,
+    /// The scripts that may be evicted.
+    evaluated: Vec<Arc<Script>>,
     catalogue: LibraryCatalogue,
-    /// The libraries of the catalogue, sorted by name.
-    libraries: Vec<Arc<Library>>,
+    /// For each of the last increments of `libraries_version`, the one library that it has changed.
+    recent_changes: VecDeque<Vec<u8>>,
 }
 
-/// A working copy of the libraries, which a command modifies.
-pub struct Draft {
-    pub libraries: Vec<Arc<Library>>,
-    /// Whether the command has first deleted all existing libraries.
+/// What one command does to the libraries, in this order.
+#[derive(Default)]
+pub struct Edit<'a> {
     pub flushes: bool,
-}
-
-impl Draft {
-    pub fn flush(&mut self) {
-        self.libraries.clear();
-        self.flushes = true;
-    }
+    pub deleted: Option<&'a [u8]>,
+    pub added: &'a [Arc<Library>],
 }
 
 /// The result of adding a script to the registry.
@@ -137,11 +143,13 @@ impl Registry {
         self.removals.load(Ordering::Acquire)
     }
 
-    /// Returns the number of libraries and the total number of their functions.
-    pub fn library_counts(&self) -> (usize, usize) {
-        let contents = self.read();
-        let functions = contents.libraries.iter().map(|library| library.functions.len()).sum();
-        (contents.libraries.len(), functions)
+    /// Whether a flush is among the removals that followed this value of `removals`.
+    pub(crate) fn has_flushed_since(&self, removals: u64) -> bool {
+        self.last_flush.load(Ordering::Relaxed) > removals
+    }
+
+    pub fn library_counts(&self) -> LibraryCounts {
+        self.with_libraries(Libraries::counts)
     }
 
     /// Marks a script as recently used. This writes to shared memory only if a script has been added since its last
@@ -172,7 +180,9 @@ impl Registry {
         if let Some(known) = contents.scripts.get(&sha1) {
             let script = Arc::clone(known);
             let is_new_to_peers = loaded && !script.loaded.swap(true, Ordering::Relaxed);
-            contents.evaluated -= usize::from(is_new_to_peers);
+            if is_new_to_peers {
+                contents.evaluated.retain(|it| it.is_evictable());
+            }
             return Kept { script, is_new_to_peers };
         }
         let age = self.age.fetch_add(1, Ordering::Relaxed) + 1;
@@ -185,25 +195,23 @@ impl Registry {
             gone: AtomicBool::new(false),
         });
         if !loaded {
-            contents.evaluated += 1;
-            if contents.evaluated > EVALUATED_MAX {
+            if contents.evaluated.len() == EVALUATED_MAX {
                 self.evict(&mut contents);
             }
+            contents.evaluated.push(Arc::clone(&script));
         }
+        contents.source_bytes += text.len();
         contents.scripts.insert(sha1, Arc::clone(&script));
         Kept { script, is_new_to_peers: true }
     }
 
     fn evict(&self, contents: &mut Contents) {
-        let oldest = contents
-            .scripts
-            .values()
-            .filter(|script| !script.loaded.load(Ordering::Relaxed))
-            .min_by_key(|script| script.used.load(Ordering::Relaxed))
-            .map(|script| script.sha1);
-        if let Some(script) = oldest.and_then(|sha1| contents.scripts.remove(&sha1)) {
+        let used = |at: &usize| contents.evaluated[*at].used.load(Ordering::Relaxed);
+        if let Some(oldest) = (0..contents.evaluated.len()).min_by_key(used) {
+            let script = contents.evaluated.swap_remove(oldest);
+            contents.scripts.remove(&script.sha1);
+            contents.source_bytes -= script.text.len();
             script.gone.store(true, Ordering::Release);
-            contents.evaluated -= 1;
             self.removals.fetch_add(1, Ordering::Release);
             self.evicted.fetch_add(1, Ordering::Relaxed);
         }
@@ -215,15 +223,17 @@ impl Registry {
         for script in contents.scripts.values() {
             script.gone.store(true, Ordering::Release);
         }
-        contents.scripts = HashMap::new();
-        contents.evaluated = 0;
+        contents.scripts.clear();
+        contents.evaluated.clear();
+        contents.source_bytes = 0;
+        self.last_flush.store(self.removals() + 1, Ordering::Relaxed);
         self.removals.fetch_add(1, Ordering::Release);
     }
 
     /// Returns the number of scripts and the total size of their sources in bytes.
     pub fn scripts(&self) -> (usize, usize) {
         let contents = self.read();
-        (contents.scripts.len(), contents.scripts.values().map(|script| script.text.len()).sum())
+        (contents.scripts.len(), contents.source_bytes)
     }
 
     /// Returns a counter that increases whenever the libraries change.
@@ -235,62 +245,73 @@ impl Registry {
     /// Returns the current `libraries_version` and all libraries, sorted by name.
     pub fn libraries(&self) -> (u64, Vec<Arc<Library>>) {
         let contents = self.read();
-        (self.libraries_version(), contents.libraries.clone())
+        (self.libraries_version(), contents.catalogue.libraries().all().cloned().collect())
     }
 
-    /// Lets `change` modify a copy of the libraries, and commits the result at the wall clock time `time_us`. Nothing
-    /// changes if `change` fails. Returns the updates for other nodes.
-    pub fn change_libraries<E>(
+    pub(crate) fn with_libraries<T>(&self, read: impl FnOnce(&Libraries) -> T) -> T {
+        read(self.read().catalogue.libraries())
+    }
+
+    /// Returns the current `libraries_version`, and the names of the libraries that have changed since an earlier one,
+    /// if those are known.
+    pub(crate) fn changes_since(&self, earlier: u64) -> (u64, Option<Vec<Vec<u8>>>) {
+        let contents = self.read();
+        let (version, recent) = (self.libraries_version(), &contents.recent_changes);
+        let first = recent.len().checked_sub((version - earlier) as usize);
+        (version, first.map(|first| recent.range(first..).cloned().collect()))
+    }
+
+    /// Commits an edit at the wall clock time `time_us`, if `check` accepts the libraries before it. Returns the updates
+    /// for other nodes.
+    pub(crate) fn change_libraries<E>(
         &self,
         time_us: u64,
-        change: impl FnOnce(&mut Draft) -> Result<(), E>,
+        edit: &Edit<'_>,
+        check: impl FnOnce(&Libraries) -> Result<(), E>,
     ) -> Result<Vec<Bytes>, E> {
-        let mut all = self.write();
-        let before = all.libraries.clone();
-        let mut draft = Draft { libraries: before.clone(), flushes: false };
-        change(&mut draft)?;
-        let Draft { mut libraries, flushes } = draft;
-        libraries.sort_by(|a, b| a.name.cmp(&b.name));
-        let find = |among: &[Arc<Library>], name: &[u8]| {
-            let place = among.binary_search_by(|one| one.name[..].cmp(name));
-            place.ok().map(|place| Arc::clone(&among[place]))
-        };
+        let mut contents = self.write();
+        check(contents.catalogue.libraries())?;
         let mut updates = Vec::new();
-        let catalogue = &mut all.catalogue;
-        if flushes {
-            let at = catalogue.next(time_us, self.server);
-            catalogue.flush(at);
+        if edit.flushes {
+            let at = contents.catalogue.next(time_us, self.server);
+            contents.catalogue.flush(at);
+            self.publish_libraries(&mut contents, None);
             updates.push(ScriptUpdate::LibrariesFlushed { at }.to_bytes());
         }
-        for library in before.iter().filter(|it| !flushes && find(&libraries, &it.name).is_none()) {
-            let at = catalogue.next(time_us, self.server);
-            catalogue.record(&library.name, at, None);
-            updates.push(ScriptUpdate::LibraryDeleted { at, name: &library.name }.to_bytes());
+        if let Some(name) = edit.deleted {
+            let at = contents.catalogue.next(time_us, self.server);
+            self.record(&mut contents, name, at, None);
+            updates.push(ScriptUpdate::LibraryDeleted { at, name }.to_bytes());
         }
-        for library in &libraries {
-            let known = find(&before, &library.name).filter(|_| !flushes);
-            if !known.is_some_and(|known| Arc::ptr_eq(&known, library)) {
-                let at = catalogue.next(time_us, self.server);
-                catalogue.record(&library.name, at, Some(Arc::clone(library)));
-                updates.push(ScriptUpdate::Library { at, text: &library.text }.to_bytes());
-            }
+        for library in edit.added {
+            let at = contents.catalogue.next(time_us, self.server);
+            self.record(&mut contents, &library.name, at, Some(Arc::clone(library)));
+            updates.push(ScriptUpdate::Library { at, text: &library.text }.to_bytes());
         }
-        self.publish_libraries(&mut all);
         Ok(updates)
     }
 
     /// Records that another node has changed or deleted a library.
     pub fn receive_library(&self, name: &[u8], at: Stamp, library: Option<Arc<Library>>) {
-        let mut contents = self.write();
-        contents.catalogue.record(name, at, library);
-        self.publish_libraries(&mut contents);
+        self.record(&mut self.write(), name, at, library);
+    }
+
+    fn record(
+        &self,
+        contents: &mut Contents,
+        name: &[u8],
+        at: Stamp,
+        library: Option<Arc<Library>>,
+    ) {
+        let is_alone = contents.catalogue.record(name, at, library);
+        self.publish_libraries(contents, is_alone.then_some(name));
     }
 
     /// Records that another node has deleted all libraries.
     pub fn receive_flush(&self, at: Stamp) {
         let mut contents = self.write();
         contents.catalogue.flush(at);
-        self.publish_libraries(&mut contents);
+        self.publish_libraries(&mut contents, None);
     }
 
     /// Returns whether the catalogue remembers that this library was deleted.
@@ -303,9 +324,16 @@ impl Registry {
         self.read().catalogue.knows(name, at)
     }
 
-    /// Publishes the current catalogue to the lanes.
-    fn publish_libraries(&self, contents: &mut Contents) {
-        contents.libraries = contents.catalogue.libraries();
+    /// Tells the lanes that one library has changed, or that any may have.
+    fn publish_libraries(&self, contents: &mut Contents, changed: Option<&[u8]>) {
+        let recent = &mut contents.recent_changes;
+        match changed {
+            Some(name) => recent.push_back(name.to_vec()),
+            None => recent.clear(),
+        }
+        if recent.len() > RECENT_CHANGES_MAX {
+            recent.pop_front();
+        }
         self.libraries_version.fetch_add(1, Ordering::Release);
     }
 
@@ -318,7 +346,7 @@ impl Registry {
     pub fn forget_libraries(&self) {
         let mut contents = self.write();
         contents.catalogue = LibraryCatalogue::default();
-        self.publish_libraries(&mut contents);
+        self.publish_libraries(&mut contents, None);
     }
 
     /// Returns all libraries and scripts as updates, for a node that may have none of them.

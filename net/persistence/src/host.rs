@@ -118,7 +118,7 @@ impl Server {
 
     /// Whether a file has brought function libraries or classes to a standalone server.
     pub fn has_loaded_definitions(&self) -> bool {
-        !self.node.scripts().libraries().1.is_empty()
+        self.node.scripts().library_counts().libraries > 0
             || self.settings.live().classes != self.configured_classes
     }
 

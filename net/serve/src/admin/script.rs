@@ -47,7 +47,8 @@ fn kill_functions(_: &mut LaneState, _: ConnectionId, _: Args<'_>) -> Served {
 fn finish_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let shows_arguments = reads_all_keys(&mut state.clients.connections, answers.connection);
     let running = answers.by_lane.into_iter().filter_map(Answer::function);
-    let (libraries, functions) = state.shared.scripts.library_counts();
+    let counts = state.shared.scripts.library_counts();
+    let (libraries, functions) = (counts.libraries, counts.functions);
     reply.map(2);
     reply.bulk(b"running_script");
     match running.max_by_key(|function| function.milliseconds) {

@@ -79,9 +79,9 @@ pub const MEMORY: &[Metric] = metrics! {
     "number_of_cached_scripts" Gauge Count Process(|it| it.shared.scripts.scripts().0.into()),
         "Scripts in the script cache, which EVALSHA can run."
         => "redis_number_of_cached_scripts";
-    "number_of_functions" Gauge Count Process(|it| functions(it).into()), "Functions in all loaded libraries."
+    "number_of_functions" Gauge Count Process(|it| it.shared.scripts.library_counts().functions.into()), "Functions in all loaded libraries."
         => "redis_number_of_functions";
-    "number_of_libraries" Gauge Count Process(|it| it.shared.scripts.libraries().1.len().into()),
+    "number_of_libraries" Gauge Count Process(|it| it.shared.scripts.library_counts().libraries.into()),
         "Loaded function libraries."
         => "redis_number_of_libraries";
     "used_memory_vm_functions" Gauge Bytes Always("0"),
@@ -193,12 +193,6 @@ pub const MEMORY: &[Metric] = metrics! {
         "The part of `used_memory_rss` for code, stacks and the kernel's rings.";
 };
 
-fn functions(facts: &Facts<'_>) -> usize {
-    let (_, libraries) = facts.shared.scripts.libraries();
-    libraries.iter().map(|library| library.functions.len()).sum()
-}
-
 fn library_bytes(facts: &Facts<'_>) -> usize {
-    let (_, libraries) = facts.shared.scripts.libraries();
-    libraries.iter().map(|library| library.text.len()).sum()
+    facts.shared.scripts.library_counts().source_bytes
 }

@@ -3,7 +3,7 @@
 
 use super::Layout::{Single, Spread, Standalone};
 use super::Who::{Crowd, Me, Other};
-use super::{CLOSE, Row, Step, TICK, all, at_once, check, one};
+use super::{CLOSE, Row, Step, TICK, all, at_once, check, check_up_to, one};
 
 const CONNECTIONS: &[Step] = &[
     all(Crowd, "PING", "PONG"),
@@ -12,7 +12,7 @@ const CONNECTIONS: &[Step] = &[
     one(Other, "CLIENT UNBLOCK $ME", ":0"),
     one(Me, TICK, ""),
     one(Me, CLOSE, ""),
-    at_once(Crowd, CLOSE, ""),
+    all(Crowd, CLOSE, ""),
 ];
 
 #[test]
@@ -111,7 +111,7 @@ const TRACKED_KEYS: &[Step] = &[
 
 const PREFIXES: &[Step] = &[
     one(Me, "HELLO 3", "proto"),
-    at_once(Me, "CLIENT TRACKING ON BCAST [PREFIX k%:]", "+OK"),
+    all(Me, "CLIENT TRACKING ON BCAST PREFIX k%:", "+OK"),
     one(Other, "SET k1: v; SET a v; SET b v", "+OK"),
     one(Me, "CLIENT TRACKING ON BCAST PREFIX new", "invalidate *1 $3 k1:"),
     one(Other, "CLIENT TRACKING ON BCAST PREFIX k2:", "+OK"),
@@ -180,4 +180,66 @@ fn streams() {
         Row { name: "groups", layout: Standalone, steps: GROUPS },
         Row { name: "pending entries", layout: Standalone, steps: PENDING_ENTRIES },
     ]);
+}
+
+const SCRIPTS: &[Step] = &[
+    all(Me, "SCRIPT LOAD \"return %\"", "$40"),
+    all(Me, "EVAL \"return -%\" 0", ":-$N"),
+    one(Me, "SCRIPT LOAD \"return 0\"", "$40"),
+    // Each of these evicts a script.
+    one(Me, "EVAL \"return 'a'\" 0; EVAL \"return 'b'\" 0", "$1 b"),
+    one(Me, "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0", ":1"),
+    one(Other, "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0", ":1"),
+    one(Me, "INFO memory", "number_of_cached_scripts"),
+    one(Me, CLOSE, ""),
+    at_once(Me, "SCRIPT FLUSH; EVAL \"return 1\" 0", "+OK :1"),
+];
+
+const LIBRARIES: &[Step] = &[
+    all(
+        Me,
+        "FUNCTION LOAD \"#!lua name=l%\nredis.register_function('f%', function() return % end)\"",
+        "l$N",
+    ),
+    one(Other, "FCALL f1 0", ":1"),
+    all(Me, "FCALL f% 0", ":$N"),
+    one(
+        Me,
+        "FUNCTION LOAD \"#!lua name=new\nredis.register_function('g', function() return 0 end)\"",
+        "new",
+    ),
+    one(Me, "FCALL g 0; FCALL F1 1 a; FCALL f1 1 b", ":0 :1 :1"),
+    one(Me, "FUNCTION DELETE l2; FCALL f1 0", "+OK :1"),
+    one(Me, "FUNCTION STATS", "libraries_count :$N"),
+    one(Me, CLOSE, ""),
+    at_once(Me, "FUNCTION LIST; FUNCTION FLUSH", "+OK"),
+];
+
+const FUNCTIONS: &[Step] = &[
+    at_once(
+        Me,
+        "FUNCTION LOAD \"#!lua name=l\n[redis.register_function('f%', function() return % end)]\"",
+        "l",
+    ),
+    at_once(Me, "FCALL f1 1 a; FCALL f1 1 b", ":1 :1"),
+    one(Me, "FCALL f2 1 b; FCALL f$N 1 a", ":2 :$N"),
+    one(
+        Me,
+        "FUNCTION LOAD \"#!lua name=new\nredis.register_function('g', function() return 0 end)\"",
+        "new",
+    ),
+    one(Me, "FCALL g 0; FUNCTION DELETE new; FCALL f1 0", ":0 +OK :1"),
+];
+
+#[test]
+fn scripts() {
+    // A server has at most 10,000 libraries.
+    check_up_to(
+        900,
+        &[
+            Row { name: "scripts", layout: Standalone, steps: SCRIPTS },
+            Row { name: "libraries", layout: Standalone, steps: LIBRARIES },
+            Row { name: "functions", layout: Standalone, steps: FUNCTIONS },
+        ],
+    );
 }
