@@ -36,6 +36,13 @@ stage_epoll() {
     return $code
 }
 
+# stage_growth [N]: compares the work of the lanes beside N and 10 N of everything that clients accumulate.
+stage_growth() {
+    [ "$(uname -m)" = x86_64 ] || { unavailable "work is counted only on x86-64" && return; }
+    need valgrind:valgrind
+    RINGLANE_GROWTH=${1:-800} rust_tests "${workspace[@]}" --lib -- lane::turn::growth
+}
+
 stage_python() {
     echo "TEST_TURN=$TEST_TURN"
     install_for_python_tests || return 1

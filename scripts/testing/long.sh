@@ -128,6 +128,8 @@ run_seeded_tests() {
 # The simulators and the other seeded tests, with more seeds than CI gives them.
 stage_simulation() { simulate_new_seeds >&2 | run_seeded_tests; }
 
+stage_long_growth() { stage_growth 5000; }
+
 stage_long_chaos() {
     local code=0
     stage_chaos --minutes "$chaos_minutes" --nodes 3 --layout spread --journal --io epoll || code=1
