@@ -158,6 +158,8 @@ pub struct Lane {
     /// Handles for waking the HTTP threads that got replies through memory in this turn (`shortcuts.rs`).
     couriers: Vec<Arc<Courier>>,
     link_sends: LinkSends,
+    /// Subscribers with output for which earlier turns had no send left. They still count as dirty.
+    waiting_subscribers: VecDeque<ConnectionId>,
     /// Connections whose output waits for other lanes' replies, until the next tick at most.
     withheld: Vec<ConnectionId>,
     /// Connections of `withheld` that have been there for a tick.
@@ -225,6 +227,7 @@ impl Lane {
             dials: Dials::default(),
             couriers: Vec::new(),
             link_sends: LinkSends::default(),
+            waiting_subscribers: VecDeque::new(),
             withheld: Vec::new(),
             withheld_long: Vec::new(),
             released: Vec::new(),
@@ -756,6 +759,7 @@ impl Lane {
     /// Whether there are replies to send, or sends whose outcome is not known yet.
     fn has_replies(&self) -> bool {
         !self.state.clients.dirty.is_empty()
+            || !self.waiting_subscribers.is_empty()
             || self.held_sends.any()
             || self.tried.unsettled
             || self.tried.is_awaited
@@ -771,6 +775,10 @@ impl Lane {
         }
         let mut listeners = LISTENERS_PER_TURN_MAX;
         let mut dirty = std::mem::take(&mut self.state.clients.dirty);
+        if !self.waiting_subscribers.is_empty() {
+            let count = listeners.min(self.waiting_subscribers.len());
+            dirty.splice(..0, self.waiting_subscribers.drain(..count));
+        }
         dirty.retain(|id| {
             let Some(connection) = self.state.clients.connections.get(*id) else { return false };
             // The rest of its pipeline is about to be executed: one send will carry all of it.
@@ -782,7 +790,8 @@ impl Lane {
             }
             if connection.listening.is_some() {
                 if listeners == 0 {
-                    return true;
+                    self.waiting_subscribers.push_back(*id);
+                    return false;
                 }
                 listeners -= 1;
             }
