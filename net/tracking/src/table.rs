@@ -3,8 +3,8 @@
 //! may have a good part of the entries. Growing moves at most one segment, and cleared keys are freed in slices, so no
 //! number of keys can stall the lane.
 
-use std::collections::HashSet;
-use std::hash::{Hash, Hasher};
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use ringlane_base::LaneId;
 use ringlane_io::ring::ConnectionId;
@@ -36,20 +36,26 @@ pub struct Tracker {
 
 impl PartialEq for Tracker {
     fn eq(&self, other: &Self) -> bool {
-        (self.lane, self.connection, self.noloop) == (other.lane, other.connection, other.noloop)
+        self.cmp(other).is_eq()
     }
 }
 
-impl Hash for Tracker {
-    fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (self.lane, self.connection).hash(hasher);
+impl PartialOrd for Tracker {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Tracker {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.lane, self.connection, self.noloop).cmp(&(other.lane, other.connection, other.noloop))
     }
 }
 
 #[derive(Debug)]
 enum Trackers {
     Few(SmallVec<[Tracker; 1]>),
-    Many(HashSet<Tracker>),
+    Many(BTreeSet<Tracker>),
 }
 
 impl Trackers {
@@ -73,7 +79,7 @@ impl Trackers {
         }
     }
 
-    fn has_any(&self, gone: &HashSet<(LaneId, ConnectionId)>) -> bool {
+    fn has_any(&self, gone: &BTreeSet<(LaneId, ConnectionId)>) -> bool {
         let is_gone = |tracker: &Tracker| gone.contains(&(tracker.lane, tracker.connection));
         match self {
             Self::Few(few) => few.iter().any(is_gone),
@@ -82,16 +88,11 @@ impl Trackers {
     }
 
     /// Removes closed connections, and returns how many readers are left.
-    fn remove_closed(&mut self, gone: &HashSet<(LaneId, ConnectionId)>) -> usize {
+    fn remove_closed(&mut self, gone: &BTreeSet<(LaneId, ConnectionId)>) -> usize {
         let stays = |tracker: &Tracker| !gone.contains(&(tracker.lane, tracker.connection));
         match self {
             Self::Few(few) => few.retain(|tracker| stays(tracker)),
-            Self::Many(many) => {
-                many.retain(stays);
-                if many.len() < many.capacity() / 4 {
-                    many.shrink_to_fit();
-                }
-            }
+            Self::Many(many) => many.retain(stays),
         }
         self.len()
     }
@@ -135,10 +136,10 @@ pub struct Table {
     /// Tables that were cleared but have not been freed yet.
     deferred_free: Vec<Segmented<Entry>>,
     /// The closed connections that the current search removes. It has finished the keys before the cursor `searched`.
-    gone: HashSet<(LaneId, ConnectionId)>,
+    gone: BTreeSet<(LaneId, ConnectionId)>,
     searched: u64,
     /// The closed connections that the next search removes.
-    leaving: HashSet<(LaneId, ConnectionId)>,
+    leaving: BTreeSet<(LaneId, ConnectionId)>,
     /// How many entries were added for open connections, by `reads_of`, and for those that are `leaving`.
     reads: Vec<u32>,
     reads_of_leaving: usize,
@@ -197,8 +198,8 @@ impl Table {
         if !self.keys.is_empty() {
             self.deferred_free.push(std::mem::take(&mut self.keys));
             self.readers = 0;
-            self.gone = HashSet::new();
-            self.leaving = HashSet::new();
+            self.gone = BTreeSet::new();
+            self.leaving = BTreeSet::new();
         }
     }
 
@@ -235,7 +236,7 @@ impl Table {
         });
         found.retain(|key| self.remove_closed(&key.as_key()));
         if self.searched == 0 {
-            self.gone = HashSet::new();
+            self.gone = BTreeSet::new();
         }
         found
     }

@@ -9,8 +9,8 @@ use crate::execute::rights::log_denials;
 use crate::lane::state::LaneState;
 use crate::nodes::adapter::messages::on_signal;
 use crate::pubsub::losses;
-use crate::tracking::late_writes;
 use crate::pubsub::subscribing::on_acknowledged;
+use crate::tracking::late_writes;
 
 impl LaneState {
     pub fn on_notes(&mut self, from: LaneId, notes: Vec<Note>) {

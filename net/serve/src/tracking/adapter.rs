@@ -19,6 +19,9 @@ use crate::clients::connection::Phase;
 use crate::lane::state::{LaneClients, LaneState, LaneWatchers};
 use crate::wait::key_watchers::{KeyChanged, KeyWatchers, Watcher};
 
+/// An invalidation that causes a further send counts as so many more against its slice.
+const INVALIDATIONS_PER_SEND: usize = 3;
+
 /// Registers tracked keys with the lane's key watchers.
 struct Watch<'a>(&'a mut KeyWatchers, &'a mut Store);
 
@@ -181,7 +184,10 @@ impl LaneState {
         while let Some(output) = self.watchers.tracking.queue().pop(&mut budget) {
             match output {
                 Output::Invalidate(reader, invalidation) => {
-                    self.invalidate_client(reader, &invalidation)
+                    let before = self.clients.dirty.len();
+                    self.invalidate_client(reader, &invalidation);
+                    let sends = self.clients.dirty.len() - before;
+                    budget = budget.saturating_sub(sends * INVALIDATIONS_PER_SEND);
                 }
                 Output::Written(from, cost) => self.watchers.pubsub.flow().written(from, cost),
                 Output::Relayed(relay) => {

@@ -19,6 +19,8 @@ const CROWD_MAX: usize = 800;
 const ATTEMPTS: usize = 3;
 /// Smaller differences in the work of a step are ignored.
 const NOISE: u64 = 500;
+/// About the work of a slice of 100 µs. With 10 N, a turn may have a kind of slice that N does not need.
+const SLICE: u64 = 50_000;
 
 struct Row {
     name: &'static str,
@@ -92,7 +94,7 @@ impl Growth {
         let is_linear = many.total <= few.total * 16;
         match self {
             Self::Constant => many.total <= few.total + few.total / 4 + NOISE,
-            Self::Sliced => is_linear && many.largest_turn <= few.largest_turn * 5 / 2,
+            Self::Sliced => is_linear && many.largest_turn <= few.largest_turn * 5 / 2 + SLICE,
             Self::Unsliced => is_linear,
         }
     }
