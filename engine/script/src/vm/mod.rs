@@ -17,6 +17,7 @@ mod sandbox;
 mod stack;
 mod tables;
 
+use std::collections::BTreeSet;
 use std::ffi::CStr;
 use std::ptr;
 
@@ -60,8 +61,8 @@ pub struct Bridge {
     /// The arguments of the current command, which point into Lua's strings or into `numbers`.
     arguments: Vec<Argument>,
     numbers: Vec<u8>,
-    /// The functions registered so far, while a library is being loaded.
-    loading: Option<Vec<Registered>>,
+    /// The functions registered so far and their names, while a library is being loaded.
+    loading: Option<(Vec<Registered>, BTreeSet<Vec<u8>>)>,
     watch: Watch,
     random: u64,
     /// The most bytes of strings that a script may return, or pass to one library call.
@@ -490,7 +491,7 @@ impl Vm {
     /// # Errors
     /// The code has failed. No function stays registered.
     pub fn load_library(&mut self, function: Function) -> Result<Vec<Registered>, Failure> {
-        self.bridge.loading = Some(Vec::new());
+        self.bridge.loading = Some((Vec::new(), BTreeSet::new()));
         let mut job = Job {
             function,
             style: Style::Library,
@@ -502,7 +503,7 @@ impl Vm {
         };
         self.begin_watch(false);
         self.protected(self.bridge.references.runner, &mut job);
-        let registered = self.bridge.loading.take().unwrap_or_default();
+        let (registered, _) = self.bridge.loading.take().unwrap_or_default();
         let Some(failure) = job.failure else { return Ok(registered) };
         for function in registered {
             self.release(function.callback);

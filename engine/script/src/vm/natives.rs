@@ -692,7 +692,7 @@ unsafe fn read_registration(
     // SAFETY: the new entry is stored in the bridge before its fields are read, so no frame owns a value that must be
     // dropped if Lua raises an error.
     unsafe {
-        let loading = bridge.loading.as_mut().expect("asked by the caller");
+        let (loading, names) = bridge.loading.as_mut().expect("asked by the caller");
         loading.push(Registered {
             name: Vec::new(),
             description: None,
@@ -701,8 +701,7 @@ unsafe fn read_registration(
         });
         let outcome = read_fields(state, loading.last_mut().expect("just pushed"), by_position);
         let faulty = outcome.err().or_else(|| {
-            let (last, others) = loading.split_last().expect("just pushed");
-            let twice = others.iter().any(|other| other.name == last.name);
+            let twice = !names.insert(loading.last().expect("just pushed").name.clone());
             twice.then_some(&b"Function already exists in the library"[..])
         });
         match faulty {

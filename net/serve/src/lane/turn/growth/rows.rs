@@ -150,8 +150,8 @@ const CONSUMERS: &[Step] = &[
     one(Me, "XGROUP CREATECONSUMER a g new", ":1"),
     one(Me, "XADD a 1 f v; XREADGROUP GROUP g c1 STREAMS a >; XINFO GROUPS a", "consumers :$N"),
     one(Me, CLOSE, ""),
-    all(Me, "XPENDING a g; XINFO CONSUMERS a g; XINFO STREAM a FULL; COPY a {a}2", "new"),
-    all(Me, "XGROUP DESTROY a g; DEL {a}2", ":1 :1"),
+    all(Me, "XPENDING a g; XINFO STREAM a FULL; COPY a {a}2", "new"),
+    all(Me, "XINFO CONSUMERS a g; XGROUP DESTROY a g; DEL {a}2", ":1 :1"),
 ];
 
 const GROUPS: &[Step] = &[
@@ -184,7 +184,7 @@ fn streams() {
 
 const SCRIPTS: &[Step] = &[
     all(Me, "SCRIPT LOAD \"return %\"", "$40"),
-    all(Me, "EVAL \"return -%\" 0", ":-$N"),
+    all(Me, "EVAL \"return -%\" 0; EVAL \"return 0-%\" 0", ":-$N"),
     one(Me, "SCRIPT LOAD \"return 0\"", "$40"),
     // Each of these evicts a script.
     one(Me, "EVAL \"return 'a'\" 0; EVAL \"return 'b'\" 0", "$1 b"),
