@@ -17,6 +17,8 @@ const FILES_PER_HTTP_CONNECTION: u64 = 2;
 /// Connections of HTTP for which the reserve has room.
 const HTTP_CONNECTIONS_MIN: u64 = 8;
 
+/// TLS handshakes have this many descriptors of their own. Further ones use those that are meant for their clients.
+const FILES_FOR_HANDSHAKES: u64 = 1024;
 /// With fewer descriptors than this, no client could be served.
 const FILES_NEEDED: u64 = 16;
 const FILES_NEEDED_PER_LANE: u64 = 10;
@@ -37,7 +39,11 @@ pub fn raise(settings: &Settings, lanes: usize) -> Result<(), String> {
     let http = if has_http { settings.live().http.connections_max as u64 } else { 0 };
     // A client that is relayed in the layout `single` takes a second descriptor. Any cluster may change to that layout.
     let relays = settings.start().cluster.map_or(0, |_| settings.live().maxclients as u64);
-    let files = raise_one(Resource::Nofile, wanted + relays + http * FILES_PER_HTTP_CONNECTION);
+    let useful = wanted + relays + http * FILES_PER_HTTP_CONNECTION;
+    let files = raise_one(
+        Resource::Nofile,
+        useful + settings.tls().map_or(0, |_| ringlane_tls::FILES_WANTED),
+    );
     if files < wanted + relays
         && settings.start().cluster.is_some_and(|it| it.layout == Layout::Single.name())
     {
@@ -89,7 +95,7 @@ fn files_for_links(names: usize, lanes: usize) -> u64 {
 /// get at most a quarter of it, and further ones wait in the listen queue when descriptors run out.
 fn files_for_tls(addresses: usize, lanes: usize) -> u64 {
     let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    (addresses * (lanes + 1)) as u64 + (ringlane_tls::HANDSHAKES_MAX as u64).min(limit / 4)
+    (addresses * (lanes + 1)) as u64 + FILES_FOR_HANDSHAKES.min(limit / 4)
 }
 
 /// Lowers `http-connections-max` to what the limit of open files has room for.

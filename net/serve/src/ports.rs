@@ -251,10 +251,8 @@ fn pass_to_lane(
         server_name: accepted.server_name,
     };
     let lanes = Lanes::new(shared);
-    // If the lane's inbox is full, the connection closes.
-    let _ = lanes
-        .shared()
-        .post(lane.unwrap_or_else(|| lanes.emptiest()), Message::Tls(Box::new(client)));
+    let lane = lane.unwrap_or_else(|| lanes.emptiest());
+    lanes.shared().send_back(lane, Message::Tls(Box::new(client)));
 }
 
 fn port_of(listeners: &[Listener]) -> Option<u16> {

@@ -37,7 +37,7 @@ pub use cipher::{Cipher, Peer};
 pub use error::{LoadError, explain};
 pub use files::IdentityFiles;
 pub use handshakes::{
-    Accepted, HANDSHAKES_MAX, HandshakeCounts, Handshakes, Listening, TLS_REQUIRED, TlsStream,
+    Accepted, FILES_WANTED, HandshakeCounts, Handshakes, Listening, TLS_REQUIRED, TlsStream,
     is_client_hello,
 };
 pub use log::log_tls_at_plain_port;

@@ -1,89 +1,62 @@
-//! This module bounds the number of open handshakes. The one that has been silent longest makes room for a new one.
+//! This module bounds the number of connections in one stage of their handshakes. Further ones wait in their order of
+//! arrival, and while any waits, those that have overstayed a grace period must leave.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+/// The size of a stage.
+#[derive(Clone, Copy, Debug)]
+pub struct Stage {
+    pub places: usize,
+    /// How long a client may keep its place although others wait.
+    pub grace: Duration,
+}
 
 #[derive(Debug)]
 pub struct Admission {
-    room: Semaphore,
-    queue: Mutex<Queue>,
+    stage: Stage,
+    room: Arc<Semaphore>,
+    waiting: watch::Sender<usize>,
 }
 
-/// The eviction signals of the open handshakes, in the order in which their clients last sent something.
-#[derive(Debug, Default)]
-struct Queue {
-    signals: BTreeMap<u64, Arc<Notify>>,
-    last_position: u64,
-}
-
-/// The right to keep one handshake open.
-pub struct Permit {
-    admission: Arc<Admission>,
-    position: AtomicU64,
-    signal: Arc<Notify>,
-}
+/// Counts as one waiting connection until it is dropped.
+pub struct Demand<'a>(&'a Admission);
 
 impl Admission {
-    pub fn new(open_max: usize) -> Self {
-        Self { room: Semaphore::new(open_max), queue: Mutex::default() }
+    pub fn new(stage: Stage) -> Self {
+        Self { stage, room: Arc::new(Semaphore::new(stage.places)), waiting: watch::Sender::new(0) }
     }
 
-    /// If there is no room, this evicts a handshake and waits until its thread has closed it.
-    pub async fn admit(self: &Arc<Self>) -> Permit {
-        if let Ok(room) = self.room.try_acquire() {
-            room.forget();
-        } else {
-            self.evict();
-            self.room.acquire().await.expect("the semaphore is never closed").forget();
+    /// Waits for a place.
+    pub async fn admit(&self) -> OwnedSemaphorePermit {
+        if let Ok(place) = Arc::clone(&self.room).try_acquire_owned() {
+            return place;
         }
-        let signal = Arc::new(Notify::new());
-        let position = self.queue().push(Arc::clone(&signal)).into();
-        Permit { admission: Arc::clone(self), position, signal }
+        let _demand = self.demand();
+        Arc::clone(&self.room).acquire_owned().await.expect("the semaphore is never closed")
     }
 
-    pub fn evict(&self) {
-        if let Some((_, signal)) = self.queue().signals.pop_first() {
-            signal.notify_one();
-        }
+    pub fn demand(&self) -> Demand<'_> {
+        self.waiting.send_modify(|count| *count += 1);
+        Demand(self)
     }
 
-    pub fn room(&self) -> usize {
-        self.room.available_permits()
+    /// Completes when a connection that has just been admitted must make room.
+    pub async fn eviction(&self) {
+        tokio::time::sleep(self.stage.grace).await;
+        // This cannot fail, because `self` has the sender.
+        let _ = self.waiting.subscribe().wait_for(|count| *count > 0).await;
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn taken(&self) -> usize {
+        self.stage.places - self.room.available_permits()
     }
 }
 
-impl Queue {
-    fn push(&mut self, signal: Arc<Notify>) -> u64 {
-        self.last_position += 1;
-        self.signals.insert(self.last_position, signal);
-        self.last_position
-    }
-}
-
-impl Permit {
-    /// Records that the client has sent something.
-    pub fn renew(&self) {
-        let mut queue = self.admission.queue();
-        if let Some(signal) = queue.signals.remove(&self.position.load(Ordering::Relaxed)) {
-            self.position.store(queue.push(signal), Ordering::Relaxed);
-        }
-    }
-
-    pub async fn evicted(&self) {
-        self.signal.notified().await;
-    }
-}
-
-impl Drop for Permit {
+impl Drop for Demand<'_> {
     fn drop(&mut self) {
-        self.admission.queue().signals.remove(self.position.get_mut());
-        self.admission.room.add_permits(1);
+        self.0.waiting.send_modify(|count| *count -= 1);
     }
 }

@@ -5,18 +5,22 @@ use std::net::{self, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::UnixTime;
 use rustls::server::{AcceptedAlert, Acceptor};
 use rustls::{ServerConfig, ServerConnection};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::admission::Permit;
 use crate::{Certificates, Service, explain};
 
 /// The first byte of a handshake record.
 const HANDSHAKE_RECORD: u8 = 22;
+/// A record begins with its type (1), version (2) and length (2).
+const RECORD_HEADER_BYTES: usize = 5;
+/// A longer first record is not awaited in full. A hello with a post-quantum key takes about 2 KiB.
+const PEEKED_BYTES_MAX: usize = 4096;
 
 /// The error reply to a RESP client that connects without TLS.
 pub const TLS_REQUIRED: &str = "ERR this port requires TLS; connect with rediss:// or --tls";
@@ -73,7 +77,7 @@ pub enum Failure {
     TooLong(usize),
     #[error("it did not finish within {} s", .0.as_secs())]
     TimedOut(Duration),
-    #[error("too many handshakes are open, and it was silent longest")]
+    #[error("too many handshakes are open, and it kept others waiting")]
     Evicted,
 }
 
@@ -90,9 +94,8 @@ pub struct Session {
     certificate_name: Option<Box<[u8]>>,
 }
 
-pub struct Exchange<'a> {
+pub struct Exchange {
     socket: TcpStream,
-    permit: &'a Permit,
     first_byte: Option<u8>,
     received_bytes: usize,
     received_bytes_max: usize,
@@ -100,23 +103,49 @@ pub struct Exchange<'a> {
     unsent: Vec<u8>,
 }
 
-impl<'a> Exchange<'a> {
+impl Exchange {
     /// The socket must be non-blocking.
-    pub fn new(
-        socket: net::TcpStream,
-        permit: &'a Permit,
-        received_bytes_max: usize,
-    ) -> io::Result<Self> {
+    pub fn new(socket: net::TcpStream, received_bytes_max: usize) -> io::Result<Self> {
         socket.set_nodelay(true)?;
         let socket = TcpStream::from_std(socket)?;
         Ok(Self {
             socket,
-            permit,
             first_byte: None,
             received_bytes: 0,
             received_bytes_max,
             unsent: Vec::new(),
         })
+    }
+
+    /// Waits until the client's first record has arrived, or it is clear that none will. The bytes stay in the socket,
+    /// so a connection needs no buffers before `run`.
+    pub async fn await_hello(&self) -> io::Result<()> {
+        while !self.socket.ready(Interest::READABLE).await?.is_read_closed() {
+            match self.socket.try_io(Interest::READABLE, || self.peek_record()) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                // `run` finds out why the connection has ended.
+                Ok(()) | Err(_) => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with `WouldBlock` while the first record is incomplete.
+    fn peek_record(&self) -> io::Result<()> {
+        let mut buffer = [0; PEEKED_BYTES_MAX];
+        let (length, _) = recv(&self.socket, &mut buffer[..], RecvFlags::PEEK)?;
+        let needed = match buffer[..length] {
+            [HANDSHAKE_RECORD, 3, _, high, low, ..] => {
+                RECORD_HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]))
+            }
+            [HANDSHAKE_RECORD, ..] => RECORD_HEADER_BYTES,
+            _ => 0,
+        };
+        if length < needed.min(PEEKED_BYTES_MAX) {
+            Err(ErrorKind::WouldBlock.into())
+        } else {
+            Ok(())
+        }
     }
 
     pub async fn run(
@@ -210,17 +239,14 @@ impl<'a> Exchange<'a> {
                     )
                     .into());
                 }
-                Ok(_) => {
-                    self.permit.renew();
-                    return Ok(());
-                }
+                Ok(_) => return Ok(()),
                 Err(error) => return Err(error.into()),
             }
         }
     }
 }
 
-impl Read for Exchange<'_> {
+impl Read for Exchange {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let room = buffer.len().min(self.received_bytes_max - self.received_bytes);
         let length = self.socket.try_read(&mut buffer[..room])?;

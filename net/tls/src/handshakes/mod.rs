@@ -1,5 +1,10 @@
 //! This module runs the threads that accept connections at TLS ports. A handshake can take longer than a lane's turn
 //! may, so lanes get only finished connections. One thread accepts at each port, and all take turns at its handshakes.
+//!
+//! ```text
+//! listen queue ─▶ accepted: awaits the hello, and then its turn ─▶ exchanging: has buffers and keys ─▶ delivered
+//! ```
+//! A connection waits in its stage until the next has room. Time limits apply only while the server awaits the client.
 
 mod admission;
 mod exchange;
@@ -11,20 +16,30 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
 use rustls::HandshakeKind;
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::AbortHandle;
 
-use self::admission::{Admission, Permit};
+use self::admission::Admission;
+pub use self::admission::Stage;
 pub use self::exchange::{Accepted, TLS_REQUIRED, TlsStream, is_client_hello};
 use self::exchange::{Exchange, Failure};
 use crate::log::LimitedLog;
 use crate::{Certificates, Service};
 
-/// How many handshakes may be open at all ports together. Each holds a file descriptor.
-pub const HANDSHAKES_MAX: usize = 1024;
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+/// How many connections of all ports together may be accepted but not delivered. Each holds a file descriptor.
+const ACCEPTED_MAX: usize = 16_384;
+/// They take at most `1 / FILES_PART` of the limit of open files.
+const FILES_PART: u64 = 2;
+/// The limit of open files from which on all of them have room.
+pub const FILES_WANTED: u64 = FILES_PART * ACCEPTED_MAX as u64;
+/// How many of them may exchange keys at a time.
+const HANDSHAKES_MAX: usize = 4096;
+/// How long a client may take for its hello, and again for the rest of its handshake. A program that opens
+/// thousands of connections on one thread takes many seconds to return to the first.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(60);
 /// How much a client may send before its handshake is complete. One that sends more is disconnected.
 const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 
@@ -36,13 +51,18 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    pub open: usize,
+    pub accepted: Stage,
+    pub exchanging: Stage,
     pub time: Duration,
     pub bytes: usize,
 }
 
-pub const LIMITS: Limits =
-    Limits { open: HANDSHAKES_MAX, time: HANDSHAKE_TIME_MAX, bytes: HANDSHAKE_BYTES_MAX };
+pub const LIMITS: Limits = Limits {
+    accepted: Stage { places: ACCEPTED_MAX, grace: Duration::from_secs(5) },
+    exchanging: Stage { places: HANDSHAKES_MAX, grace: Duration::from_secs(30) },
+    time: HANDSHAKE_TIME_MAX,
+    bytes: HANDSHAKE_BYTES_MAX,
+};
 
 /// The handshakes so far, by their outcome. A connection that closes without sending anything is not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,7 +73,7 @@ pub struct HandshakeCounts {
     pub timed_out: u64,
     /// These were closed to make room for newer ones.
     pub evicted: u64,
-    /// These are in progress.
+    /// These are in progress, or wait for their turn.
     pub open: u64,
 }
 
@@ -81,7 +101,8 @@ struct Shared {
     limits: Limits,
     threads: Vec<Handle>,
     turn: AtomicUsize,
-    admission: Arc<Admission>,
+    accepted: Admission,
+    exchanging: Admission,
     counters: Counters,
 }
 
@@ -104,7 +125,10 @@ struct Port {
 impl Handshakes {
     /// Starts one thread for every eight lanes. They inherit the caller's CPU affinity and signal mask.
     pub fn start(certificates: Arc<Certificates>, lanes: usize) -> io::Result<Self> {
-        Self::with_limits(certificates, lanes, LIMITS)
+        let files =
+            getrlimit(Resource::Nofile).current.map_or(FILES_WANTED, |it| it.min(FILES_WANTED));
+        let accepted = Stage { places: files.div_ceil(FILES_PART) as usize, ..LIMITS.accepted };
+        Self::with_limits(certificates, lanes, Limits { accepted, ..LIMITS })
     }
 
     pub(crate) fn with_limits(
@@ -120,14 +144,15 @@ impl Handshakes {
             limits,
             threads,
             turn: AtomicUsize::new(0),
-            admission: Arc::new(Admission::new(limits.open)),
+            accepted: Admission::new(limits.accepted),
+            exchanging: Admission::new(limits.exchanging),
             counters: Counters::default(),
         };
         Ok(Self { shared: Arc::new(shared), _stops: stops })
     }
 
     /// Accepts connections until the result is dropped or the socket is shut down. `deliver` runs on a handshake
-    /// thread, and must not block.
+    /// thread, whose other handshakes wait while it blocks.
     pub fn listen(
         &self,
         listener: TcpListener,
@@ -147,7 +172,7 @@ impl Handshakes {
             failed: counters.failed.load(Ordering::Relaxed),
             timed_out: counters.timed_out.load(Ordering::Relaxed),
             evicted: counters.evicted.load(Ordering::Relaxed),
-            open: (self.shared.limits.open - self.shared.admission.room()) as u64,
+            open: self.shared.accepted.taken() as u64,
         }
     }
 }
@@ -165,6 +190,12 @@ fn start_thread(index: usize) -> io::Result<(Handle, oneshot::Sender<()>)> {
 }
 
 impl Shared {
+    /// Completes when a client has taken too long in the stage that it has just entered.
+    async fn interruption(&self, stage: &Admission) -> Failure {
+        let eviction = tokio::time::timeout(self.limits.time, stage.eviction()).await;
+        eviction.map_or(Failure::TimedOut(self.limits.time), |()| Failure::Evicted)
+    }
+
     fn next_thread(&self) -> &Handle {
         &self.threads[self.turn.fetch_add(1, Ordering::Relaxed) % self.threads.len()]
     }
@@ -186,10 +217,8 @@ impl Port {
             match listener.accept().await.and_then(|(socket, peer)| Ok((socket.into_std()?, peer)))
             {
                 Ok((socket, peer)) => {
-                    let permit = self.shared.admission.admit().await;
-                    self.shared.next_thread().spawn(Arc::clone(&self).serve(socket, peer, permit));
-                    // Open handshakes come first, so that a burst waits in the backlog and does not evict them.
-                    tokio::task::yield_now().await;
+                    let place = self.shared.accepted.admit().await;
+                    self.shared.next_thread().spawn(Arc::clone(&self).serve(socket, peer, place));
                 }
                 // The socket has been shut down.
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => return,
@@ -199,24 +228,44 @@ impl Port {
                         "cannot accept a connection at the TLS port {}: {error}",
                         self.number
                     ));
+                    let _demands = (self.shared.accepted.demand(), self.shared.exchanging.demand());
                     tokio::time::sleep(ACCEPT_PAUSE).await;
-                    self.shared.admission.evict();
                 }
             }
         }
     }
 
-    async fn serve(self: Arc<Self>, socket: TcpStream, peer: SocketAddr, permit: Permit) {
-        let Shared { certificates, limits, counters, .. } = &*self.shared;
-        let mut exchange = match Exchange::new(socket, &permit, limits.bytes) {
+    async fn serve(
+        self: Arc<Self>,
+        socket: TcpStream,
+        peer: SocketAddr,
+        _place: OwnedSemaphorePermit,
+    ) {
+        let exchange = match self.await_hello(socket).await {
             Ok(exchange) => exchange,
-            Err(error) => return self.record(peer, &error.into()),
+            Err(failure) => return self.record(peer, &failure),
         };
-        let mut interruption = std::pin::pin!(async {
-            let eviction = tokio::time::timeout(limits.time, permit.evicted()).await;
-            eviction.map_or(Failure::TimedOut(limits.time), |()| Failure::Evicted)
-        });
+        let _turn = self.shared.exchanging.admit().await;
+        // The box keeps the tasks of waiting connections small.
+        Box::pin(self.shake_hands(exchange, peer)).await;
+    }
+
+    async fn await_hello(&self, socket: TcpStream) -> Result<Exchange, Failure> {
+        let exchange = Exchange::new(socket, self.shared.limits.bytes)?;
+        tokio::select! {
+            biased;
+            arrived = exchange.await_hello() => arrived?,
+            failure = self.shared.interruption(&self.shared.accepted) => return Err(failure),
+        }
+        Ok(exchange)
+    }
+
+    async fn shake_hands(&self, mut exchange: Exchange, peer: SocketAddr) {
+        let Shared { certificates, exchanging, counters, .. } = &*self.shared;
+        let mut interruption = std::pin::pin!(self.shared.interruption(exchanging));
         let outcome = tokio::select! {
+            // A client that has answered is not at fault if this thread is late.
+            biased;
             outcome = exchange.run(certificates, self.service) => outcome,
             failure = &mut interruption => return self.record(peer, &failure),
         };

@@ -10,7 +10,7 @@ use rustls::{HandshakeKind, NamedGroup, StreamOwned};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::handshakes::{LIMITS, Limits};
+use crate::handshakes::{LIMITS, Limits, Stage};
 use crate::{Accepted, AuthClients, Cipher, HandshakeCounts, Handshakes, Listening, UserField};
 
 const PATIENT: Limits = Limits { time: PATIENCE, ..LIMITS };
@@ -150,13 +150,54 @@ fn a_handshake_is_bounded_in_time_and_bytes() {
 }
 
 #[test]
-fn the_handshake_that_was_silent_longest_makes_room() {
-    let port = Port::open(Service::Resp, Limits { open: 2, ..PATIENT });
-    let (mut older, silent, client) = (port.socket(), port.socket(), client(&port.ca, None));
-    port.wait_for(HandshakeCounts { open: 2, ..HandshakeCounts::default() });
-    older.write_all(&output(&mut begin(&client))).unwrap();
-    older.read_exact(&mut [0]).unwrap();
+fn handshakes_beyond_the_limits_wait_their_turn() {
+    let [accepted, exchanging] = [4, 2].map(|places| Stage { places, grace: PATIENCE });
+    let port = Port::open(Service::Resp, Limits { accepted, exchanging, ..PATIENT });
+    let client = client(&port.ca, None);
+    let mut streams = [(); 10].map(|()| StreamOwned::new(begin(&client), port.socket()));
+    for stream in &mut streams {
+        stream.sock.write_all(&output(&mut stream.conn)).unwrap();
+    }
+    port.wait_for(HandshakeCounts { open: 4, ..HandshakeCounts::default() });
+    std::thread::scope(|scope| {
+        for stream in &mut streams {
+            scope.spawn(|| stream.flush().unwrap());
+        }
+    });
+    port.wait_for(HandshakeCounts { full: 10, ..HandshakeCounts::default() });
+}
+
+#[test]
+fn a_connection_without_a_whole_hello_delays_no_handshake() {
+    let exchanging = Stage { places: 1, grace: PATIENCE };
+    let port = Port::open(Service::Resp, Limits { exchanging, ..PATIENT });
+    let client = client(&port.ca, None);
+    let hello = output(&mut begin(&client));
+    let [_silent, _short, mut longer] = [0, 1, 20].map(|length| {
+        let mut socket = port.socket();
+        socket.write_all(&hello[..length]).unwrap();
+        socket
+    });
     port.connect(&client);
-    assert_eq!(read_to_string(silent).unwrap(), "");
-    port.wait_for(HandshakeCounts { full: 1, evicted: 1, open: 1, ..HandshakeCounts::default() });
+    port.wait_for(HandshakeCounts { full: 1, open: 3, ..HandshakeCounts::default() });
+    longer.write_all(&hello[20..]).unwrap();
+    longer.read_exact(&mut [0]).unwrap();
+}
+
+#[test]
+fn a_client_that_overstays_makes_room_in_either_stage() {
+    let narrow = Stage { places: 1, grace: Duration::from_millis(20) };
+    for (limits, sends_hello) in [
+        (Limits { accepted: narrow, ..PATIENT }, false),
+        (Limits { exchanging: narrow, ..PATIENT }, true),
+    ] {
+        let port = Port::open(Service::Resp, limits);
+        let (mut stalled, client) = (port.socket(), client(&port.ca, None));
+        if sends_hello {
+            stalled.write_all(&output(&mut begin(&client))).unwrap();
+            stalled.read_exact(&mut [0]).unwrap();
+        }
+        port.connect(&client);
+        port.wait_for(HandshakeCounts { full: 1, evicted: 1, ..HandshakeCounts::default() });
+    }
 }
