@@ -14,6 +14,7 @@
 //! | `steady.rs` | the short path of writes to replicas that are in sync |
 //! | `outgoing.rs` | full syncs that this lane sends |
 //! | `shadow.rs` | full syncs that this lane receives while its old data stays in sync |
+//! | `long_groups.rs` | groups that a replica applies over many turns |
 //! | `stream/` | the layout `single`, in which all lanes of a node share one ordered stream |
 //! | `disk/` | what the journal and snapshots get of a node's changes |
 //! | `fresh/` | when a replica may answer a read |
@@ -27,6 +28,7 @@ pub mod disk;
 pub mod fresh;
 mod group;
 mod links;
+mod long_groups;
 mod losses;
 mod memory;
 mod outgoing;
@@ -52,10 +54,11 @@ use ringlane_cluster_core::lane::{Lane, LaneInput, LaneLimits, LaneOutputs, Ping
 use ringlane_cluster_core::replication::{BorrowedGroup, Output, Replica};
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{Member, Topology, Version};
-use ringlane_store::{Detail, Listener, Pacer, Role, Store, Supply};
+use ringlane_store::{Detail, GroupCursor, Listener, Pacer, Role, Store, Supply};
 
 use fresh::Rounds;
 use links::{LINK_BYTES_MAX, Links};
+use long_groups::{Due, LongGroups, Task};
 use losses::Losses;
 use memory::{Evictor, MemoryLinks, OneLane};
 use outgoing::{OutgoingSyncs, SyncJob};
@@ -71,6 +74,8 @@ pub struct Replicas {
     links: Links,
     outgoing: OutgoingSyncs,
     shadow: ShadowReplicas,
+    /// In `single`, the stream has them instead.
+    long_groups: LongGroups<Output<Group>>,
     memory: MemoryLinks,
     losses: Losses,
     rounds: Rounds,
@@ -141,6 +146,7 @@ impl Replicas {
             links: Links::default(),
             outgoing: OutgoingSyncs::default(),
             shadow: ShadowReplicas::default(),
+            long_groups: LongGroups::default(),
             memory: MemoryLinks::default(),
             losses: Losses::default(),
             rounds: Rounds::new(me.lane),
@@ -160,6 +166,7 @@ impl Replicas {
     /// many steps as a large one.
     pub fn set_slice_bytes(&mut self, bytes: usize) {
         self.outgoing.slice_bytes = bytes;
+        self.long_groups.set_slice_bytes(bytes);
     }
 
     /// Changes this lane's share of the replication logs of a node with so many lanes.
@@ -195,9 +202,9 @@ impl Replicas {
         self.lane.lag_ms(now)
     }
 
-    /// The memory of the changes that are kept for replicas, or are arriving in parts.
+    /// The memory of the changes that are kept for replicas, are arriving in parts, or wait to be applied.
     pub fn backlog_bytes(&self) -> usize {
-        self.lane.log_bytes() + self.links.part_bytes()
+        self.lane.log_bytes() + self.links.part_bytes() + self.long_groups.bytes()
     }
 
     /// The memory of full syncs: the slices on their way, and the shadow replicas.
@@ -235,6 +242,8 @@ impl Replicas {
                 self.do_one(shard, output, store, now, &mut Outputs::default());
             }
         }
+        self.long_groups.allow_all();
+        self.apply_long_groups(store, now, &mut Outputs::default());
         self.outgoing.keep(&|_| false, store);
         self.rounds.restart();
         (self.serves, self.ending, self.shadow, self.memory, self.out) = Default::default();
@@ -369,6 +378,12 @@ impl Replicas {
             self.act(store, now, outputs);
             outputs.more |= self.shadow.moves();
         }
+        if !self.long_groups.is_empty() {
+            self.long_groups.allow_turn();
+            self.apply_long_groups(store, now, outputs);
+            self.act(store, now, outputs);
+            outputs.more = true;
+        }
         self.advance_rounds(store, now, outputs);
         for (to, shard) in self.links.send_next_parts(store.now().steady, outputs) {
             self.lane.step(LaneInput::Gone { to, shard }, now, &mut self.out);
@@ -383,6 +398,7 @@ impl Replicas {
             && self.ending.is_empty()
             && self.outgoing.is_idle()
             && !self.shadow.is_needed()
+            && self.long_groups.is_empty()
             && self.links.is_calm()
             && self.rounds.is_calm(self.now)
             && self.memory.is_calm()
@@ -456,9 +472,9 @@ impl Replicas {
         self.lane.replicas()
     }
 
-    /// Whether a shadow replica of the shard is still moving into the main store.
+    /// Whether a shadow replica or a long group of the shard is still moving into the main store.
     pub fn is_moving(&self, shard: Shard) -> bool {
-        self.shadow.is_moving(shard)
+        self.shadow.is_moving(shard) || self.long_groups.holds(shard)
     }
 
     /// Whether a join, a seal, a report or WAITAOF waits for the journal to be synced.
@@ -510,9 +526,7 @@ impl Replicas {
             && let Some(shards) = self.losses.take(store, |shard| shard)
         {
             for shard in shards.iter() {
-                self.stats.misfits += 1;
-                self.rounds.withdraw(shard);
-                self.lane.step(LaneInput::Misfit { shard, shadow: false }, now, &mut self.out);
+                self.note_misfit(shard, false, now);
             }
         }
     }
@@ -554,7 +568,7 @@ impl Replicas {
         }
     }
 
-    /// Returns false if a group could not be applied.
+    /// Records an output, and carries it out unless it must wait. Returns false if a group could not be applied.
     fn do_one(
         &mut self,
         shard: Shard,
@@ -564,6 +578,56 @@ impl Replicas {
         outputs: &mut Outputs,
     ) -> bool {
         self.records.output(Some(shard), &output);
+        let must_wait = self.long_groups.holds(shard) && changes_store(&output);
+        let bytes =
+            if let Output::Apply { payload, .. } = &output { payload.bytes.len() } else { 0 };
+        let task = match output {
+            Output::Apply { payload, shadow: false, may_lack }
+                if self.long_groups.is_long(&payload) =>
+            {
+                let cursor = GroupCursor::of_shard(shard, &payload.bytes);
+                self.rounds.note_change(shard);
+                Task::Long { group: payload, cursor, may_lack }
+            }
+            // The journal gets a shadow replica as it moves, so the move cannot wait.
+            Output::Adopt if must_wait => {
+                self.long_groups.allow_all();
+                self.apply_long_groups(store, now, outputs);
+                return self.carry_out(shard, output, store, now, outputs);
+            }
+            output if must_wait => Task::Other(output),
+            output => return self.carry_out(shard, output, store, now, outputs),
+        };
+        self.rounds.withdraw(shard);
+        self.long_groups.push(shard, task, bytes, self.log_bytes_max);
+        outputs.more = true;
+        true
+    }
+
+    fn apply_long_groups(&mut self, store: &mut Store, now: Millis, outputs: &mut Outputs) {
+        while let Some((shard, due)) = self.long_groups.next(store) {
+            match due {
+                Due::Misfit => self.note_misfit(shard, false, now),
+                Due::Other(output) => _ = self.carry_out(shard, output, store, now, outputs),
+            }
+        }
+    }
+
+    fn note_misfit(&mut self, shard: Shard, shadow: bool, now: Millis) {
+        self.stats.misfits += 1;
+        self.rounds.withdraw(shard);
+        self.lane.step(LaneInput::Misfit { shard, shadow }, now, &mut self.out);
+    }
+
+    /// Returns false if a group could not be applied.
+    fn carry_out(
+        &mut self,
+        shard: Shard,
+        output: Output<Group>,
+        store: &mut Store,
+        now: Millis,
+        outputs: &mut Outputs,
+    ) -> bool {
         match output {
             Output::Serve { has_every_write } => {
                 self.ending.retain(|ending| *ending != shard);
@@ -588,9 +652,7 @@ impl Replicas {
                     store.follow(shard, &payload.bytes, payload.made_at)
                 };
                 if fits.is_err() && !may_lack {
-                    self.stats.misfits += 1;
-                    self.rounds.withdraw(shard);
-                    self.lane.step(LaneInput::Misfit { shard, shadow }, now, &mut self.out);
+                    self.note_misfit(shard, shadow, now);
                     return false;
                 }
             }

@@ -85,7 +85,10 @@ impl Replicas {
                     SteadyMessage::Append { mut append } => {
                         let (shard, group) = (append.position.shard, &mut append.group);
                         group.made_at = Millis(group.made_at.0.saturating_add_signed(ahead_ms));
-                        if !self.shadow.moves() && self.lane.take_append(&append) {
+                        if !self.shadow.moves()
+                            && !self.long_groups.holds(shard)
+                            && self.lane.take_append(&append)
+                        {
                             run.push((shard, append.group.bytes, append.group.made_at));
                             taken.insert(shard);
                         } else {
@@ -145,9 +148,7 @@ impl Replicas {
                 self.rounds.note_change(*shard);
             }
             for shard in store.follow_all(run).iter() {
-                self.rounds.withdraw(shard);
-                self.stats.misfits += 1;
-                self.lane.step(LaneInput::Misfit { shard, shadow: false }, now, &mut self.out);
+                self.note_misfit(shard, false, now);
             }
         }
         run.clear();

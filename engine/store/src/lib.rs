@@ -105,6 +105,7 @@ pub use test_disk::{DiskFaults, TestDisk};
 pub use pace::pacer::{HolderId, Lag, Pacer};
 pub use pace::{Demand, LAP, Laps, Ledger, Outlook, SpillState, Supply};
 pub use replication::full_sync::{SyncId, SyncProgress};
+pub use replication::long_group::{GroupCursor, is_mostly_long_strings};
 pub use replication::plain_strings::PlainStrings;
 pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;

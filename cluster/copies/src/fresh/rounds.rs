@@ -218,13 +218,16 @@ impl Replicas {
         let mut reached = Vec::new();
         if take(&mut self.rounds.wants_survey) {
             let complete = self.lane.replicas().filter(|(row, replica)| {
-                (replica.is_complete() || replica.takes_writes()) && !self.shadow.is_moving(*row)
+                (replica.is_complete() || replica.takes_writes()) && !self.is_moving(*row)
             });
             reached.extend(complete.map(|(row, _)| (row, Moment::COMPLETE)));
         }
         self.rounds.awaited.retain(|row, [oldest, newest]| {
             let is_usable = |it: &&Replica<Group>| {
-                it.is_complete() && it.row().epoch == oldest.1.epoch && !self.shadow.is_moving(*row)
+                it.is_complete()
+                    && it.row().epoch == oldest.1.epoch
+                    && !self.shadow.is_moving(*row)
+                    && !self.long_groups.holds(*row)
             };
             let Some(replica) = self.lane.replica(*row).filter(is_usable) else { return false };
             if has_reached(replica, newest.1) {

@@ -350,7 +350,9 @@ impl Stream {
             return self.copy_in_stream(store);
         };
         self.capture.flush(self.outgoing.term, Number::default(), replicas, store);
-        if let Some(slice) = self.read_disk_slice(store) {
+        if replicas.long_groups.is_empty()
+            && let Some(slice) = self.read_disk_slice(store)
+        {
             self.capture.pass_slice(slice, self.outgoing.term, replicas, store);
         }
     }
@@ -378,7 +380,7 @@ impl Stream {
     }
 
     fn read_disk_slice(&mut self, store: &mut Store) -> Option<Box<Slice>> {
-        let copy = self.capture.copy.as_mut()?;
+        let copy = self.capture.copy.as_mut().filter(|_| self.long_groups.is_empty())?;
         let (term, walk) = copy.walk.as_mut()?;
         // The first lane asks for as many slices of a passive store as there is room for.
         let Some(mut charge) = self.capture.disk_queue.charge_slice(store.is_passive()) else {

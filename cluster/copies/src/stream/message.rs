@@ -121,10 +121,19 @@ impl StreamMessage {
     pub fn bytes(&self) -> usize {
         match &self.body {
             Body::Item(_, item) => item.bytes(),
-            Body::ToLane(ToLane::Apply { positions, .. }) => {
-                size_of::<Self>() + positions.iter().map(Range::len).sum::<usize>()
-            }
-            Body::ToHub(_) | Body::ToLane(_) | Body::DiskSlice(_) => size_of::<Self>(),
+            Body::ToLane(message) => size_of::<Self>() + message.effect_bytes(),
+            Body::ToHub(_) | Body::DiskSlice(_) => size_of::<Self>(),
+        }
+    }
+}
+
+impl ToLane {
+    /// The length of the effects that the lane has to apply.
+    pub fn effect_bytes(&self) -> usize {
+        if let Self::Apply { positions, .. } = self {
+            positions.iter().map(Range::len).sum()
+        } else {
+            0
         }
     }
 }

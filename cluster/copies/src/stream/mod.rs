@@ -47,9 +47,10 @@ use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{Member, Topology};
-use ringlane_store::{Listener, Store};
+use ringlane_store::{GroupCursor, Listener, Store};
 
 use crate::Replicas;
+use crate::long_groups::{Due, LongGroups, Task};
 use capture::Capture;
 use eviction::SupplyReports;
 use hub::Hub;
@@ -73,6 +74,7 @@ pub struct Stream {
     /// The round of draining that this lane answers when it is idle.
     draining: Option<u64>,
     slices: SliceReader,
+    long_groups: LongGroups<ToLane>,
     supply_reports: SupplyReports,
     confirmed: Vec<(u64, bool)>,
     capture: Capture,
@@ -212,6 +214,7 @@ impl Stream {
             has_diverged: false,
             draining: None,
             slices: SliceReader::default(),
+            long_groups: LongGroups::default(),
             supply_reports: SupplyReports::default(),
             confirmed: Vec::new(),
             capture: Capture::default(),
@@ -221,6 +224,7 @@ impl Stream {
     /// See `Replicas::set_slice_bytes`.
     pub fn set_slice_bytes(&mut self, bytes: usize) {
         self.slices.slice_bytes = bytes;
+        self.long_groups.set_slice_bytes(bytes);
     }
 
     /// Whether this table gives the node another identity or the cluster another layout. The lane must then `receive`
@@ -238,6 +242,8 @@ impl Stream {
     pub fn read_table(&mut self, table: &Topology, context: &mut Context<'_>) {
         let me = context.replicas.lane.me();
         if self.ends_with(table, me) {
+            self.long_groups.allow_all();
+            self.apply_long_groups(context);
             self.stop(context.store);
             if self.outgoing.term.is_some() {
                 context.pacer.stop(context.store);
@@ -264,6 +270,7 @@ impl Stream {
         if self.recorder.take().is_some() {
             self.slices.end(|_| true, store);
             store.mark_effects_read(Listener::Replicas);
+            self.long_groups.clear();
             store.end_whole();
             self.has_diverged = false;
             (self.hub, self.is_open, self.draining, self.supply_reports) = Default::default();
@@ -323,6 +330,10 @@ impl Stream {
 
     /// Ends a turn, before any of its replies or messages leaves. See `Replicas::turn`.
     pub fn turn(&mut self, context: &mut Context<'_>) {
+        if self.is_applying() {
+            self.long_groups.allow_turn();
+            self.apply_long_groups(context);
+        }
         self.number_finished(context.store);
         self.read_slices(context.store);
         self.order_questions(context);
@@ -372,9 +383,15 @@ impl Stream {
     pub fn is_due(&self, store: &Store) -> bool {
         self.recorder.as_ref().is_some_and(|recorder| {
             recorder.has_finished()
+                || self.is_applying()
                 || store.has_unread_effects(Listener::Replicas)
                 || !(self.outgoing.local.is_empty() && self.outgoing.remote.is_empty())
         })
+    }
+
+    /// Whether the lane has received changes that are not in its store yet.
+    pub fn is_applying(&self) -> bool {
+        !self.long_groups.is_empty()
     }
 
     /// The size of the items that wait for an earlier number.
@@ -454,10 +471,43 @@ impl Stream {
                     hub.receive(message, context, &mut self.outgoing);
                 }
                 (Body::ToLane(message), _) if is_current => {
-                    self.handle_lane_message(message, context);
+                    self.handle_in_order(message, context);
                 }
                 (Body::ToHub(_) | Body::ToLane(_), _) => {}
             }
+        }
+    }
+
+    /// Handles a message now, unless it is a long group or must wait for one.
+    fn handle_in_order(&mut self, message: ToLane, context: &mut Context<'_>) {
+        let is_long =
+            matches!(&message, ToLane::Apply { group, .. } if self.long_groups.is_long(group));
+        if !is_long && self.long_groups.is_empty() {
+            return self.handle_lane_message(message, context);
+        }
+        let (bytes, replicas) = (message.effect_bytes(), &mut *context.replicas);
+        let task = match message {
+            ToLane::Apply { group, positions, may_lack } if is_long => {
+                replicas.heard += 1;
+                replicas.rounds.note_change(STREAM_ROW);
+                replicas.rounds.withdraw(STREAM_ROW);
+                Task::Long { group, cursor: GroupCursor::of_whole(positions), may_lack }
+            }
+            message => Task::Other(message),
+        };
+        self.long_groups.push(STREAM_ROW, task, bytes, replicas.log_bytes_max);
+    }
+
+    fn apply_long_groups(&mut self, context: &mut Context<'_>) {
+        while let Some((_, due)) = self.long_groups.next(context.store) {
+            match due {
+                Due::Misfit => self.diverge(context.replicas),
+                Due::Other(message) => self.handle_lane_message(message, context),
+            }
+        }
+        // The lane may have been declared fresh between two long groups.
+        if self.is_applying() {
+            context.replicas.rounds.withdraw(STREAM_ROW);
         }
     }
 

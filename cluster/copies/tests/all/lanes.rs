@@ -155,3 +155,42 @@ fn a_diverged_replica_is_promoted_if_there_is_no_other() {
     world.nodes[1].lane.check("GET {key}2", "\"text\"");
     assert_eq!(world.compare(&["key", "{key}2"]), 1);
 }
+
+#[test]
+fn a_long_group_takes_many_turns_and_later_changes_and_a_promotion_wait_for_it() {
+    let numbers = (0..600).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
+    let (mut world, shard) = (World::new(3), shard_of("key"));
+    world.upgrade();
+    world.change(shard, Step::Begin(world.member(0)));
+    world.change(shard, Step::Add(world.member(1)));
+    world.change(shard, Step::Add(world.member(2)));
+    world.settle();
+    world.nodes.iter_mut().for_each(|node| node.replicas.set_slice_bytes(32));
+    for (long, later) in [
+        ("RPUSH key $", "RPOP key"),
+        ("SORT key STORE key", "LSET key 598 last"),
+        ("SADD {key}set $ kept", "EXPIRE {key}set 1000"),
+        ("SREM {key}set $", "SADD {key}set 599"),
+        ("ZADD {key}sorted $", "ZPOPMAX {key}sorted"),
+        ("HSETEX {key}hash EX 1000 FIELDS 300 $", "HDEL {key}hash 598"),
+    ] {
+        let primary = world.primary(shard).unwrap();
+        let next = (primary + 1) % 3;
+        for line in [&long.replace('$', &numbers), later] {
+            world.nodes[primary].lane.run(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            world.turns(10);
+            world.turns(10);
+        }
+        world.change(shard, Step::Prefer(world.member(next)));
+        let mut turns = 0;
+        while world.nodes[next].replicas.is_moving(shard) {
+            assert!(!world.nodes[next].replicas.takes_writes(shard), "{long}");
+            world.turns(1);
+            turns += 1;
+        }
+        assert!(turns > 50, "{long} took {turns} turns");
+        world.settle();
+        assert!(world.nodes[next].replicas.takes_writes(shard), "{long}");
+        assert_eq!(world.compare(&["key", "{key}set", "{key}sorted", "{key}hash"]), 2, "{long}");
+    }
+}

@@ -92,7 +92,8 @@ impl Node {
 
     /// Returns true once for each new last group that all lanes have applied.
     pub fn has_applied_more(&mut self) -> bool {
-        let is_applied = self.lanes.iter().flat_map(|lane| &lane.inboxes).all(VecDeque::is_empty);
+        let is_applied = self.lanes.iter().flat_map(|lane| &lane.inboxes).all(VecDeque::is_empty)
+            && !self.lanes.iter().any(|lane| lane.stream.is_applying());
         is_applied && self.last().is_some_and(|last| self.checked.replace(last) != Some(last))
     }
 

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `record.rs` | the effects of encoded values and of scratch stores |
 //! | `follow.rs` | applying groups of effects |
+//! | `long_group.rs` | applying one group in slices |
 //! | `roles.rs` | promotion and demotion |
 //! | `replay.rs` | how a replica applies one effect |
 //! | `full_sync.rs` | how a whole shard is sent to a replica while it is in use |
@@ -14,6 +15,7 @@
 
 mod follow;
 pub mod full_sync;
+pub mod long_group;
 pub mod plain_strings;
 pub(crate) mod record;
 mod replay;
