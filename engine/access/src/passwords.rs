@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq};
 
 use crate::error::{Cause, check_limit};
-use crate::{INPUT_BYTES_MAX, PASSWORDS_MAX};
+use crate::{PASSWORD_BYTES_MAX, PASSWORDS_MAX};
 
 #[derive(Clone, Copy)]
 pub struct Hash([u128; 2]);
@@ -21,7 +21,7 @@ impl Hash {
 
     /// The hash of what a client has sent. None if that is too long to be a password.
     pub fn of_attempt(password: &[u8]) -> Option<Self> {
-        (password.len() <= INPUT_BYTES_MAX).then(|| Self::of(password))
+        (password.len() <= PASSWORD_BYTES_MAX).then(|| Self::of(password))
     }
 
     pub fn parse(digits: &[u8]) -> Result<Self, Cause> {

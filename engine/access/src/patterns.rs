@@ -84,6 +84,10 @@ impl Patterns {
         check_limit(self.list.len(), PATTERNS_MAX, "patterns")
     }
 
+    pub fn len(&self) -> usize {
+        self.list.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         !self.is_all && self.list.is_empty()
     }

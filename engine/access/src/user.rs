@@ -6,10 +6,11 @@ use std::fmt;
 use std::num::NonZeroU64;
 
 use crate::error::{Cause, RuleError, check_limit, shown};
+use crate::limits::{LEGACY_PATTERNS_MAX, LEGACY_PERMISSION_BYTES_MAX, LEGACY_SELECTORS_MAX};
 use crate::passwords::{Hash, Passwords};
 use crate::selector::{Selector, SelectorDescription};
 use crate::syntax::{self, Source};
-use crate::{NAME_BYTES_MAX, PERMISSION_BYTES_MAX, SELECTORS_MAX};
+use crate::{NAME_BYTES_MAX, PASSWORD_BYTES_MAX, PERMISSION_BYTES_MAX, SELECTORS_MAX};
 
 /// The name of the user that every table has.
 pub const DEFAULT_USER: &[u8] = b"default";
@@ -105,6 +106,13 @@ impl User {
 
     /// The oldest protocol of a cluster whose nodes can all read its rules.
     pub fn protocol(&self) -> u16 {
+        let mut patterns = self.selectors.iter().flat_map(|it| [&it.keys, &it.tags, &it.channels]);
+        if self.selectors.len() > 1 + LEGACY_SELECTORS_MAX
+            || patterns.any(|it| it.len() > LEGACY_PATTERNS_MAX)
+            || self.permissions().len() > LEGACY_PERMISSION_BYTES_MAX
+        {
+            return 6;
+        }
         if self.selectors.iter().all(|selector| selector.tags.is_empty()) { 3 } else { 4 }
     }
 
@@ -212,7 +220,10 @@ impl User {
             b"resetpass" => self.passwords = Passwords::default(),
             b"clearselectors" => self.selectors.truncate(1),
             b"reset" => *self = Self::new(&self.name, source)?.created_in(self.created_version),
-            [b'>', ..] => self.passwords.add(Hash::of(&rule[1..]))?,
+            [b'>', ..] => {
+                check_limit(rule.len() - 1, PASSWORD_BYTES_MAX, "bytes in a password")?;
+                self.passwords.add(Hash::of(&rule[1..]))?;
+            }
             [b'<', ..] => self.passwords.remove(Hash::of(&rule[1..]))?,
             [b'#', ..] => self.passwords.add(Hash::parse(&rule[1..])?)?,
             [b'!', ..] => self.passwords.remove(Hash::parse(&rule[1..])?)?,
@@ -225,12 +236,17 @@ impl User {
         Ok(())
     }
 
-    /// Computes the fields that follow from the others.
-    fn completed(mut self) -> Result<Self, Cause> {
+    fn permissions(&self) -> Vec<u8> {
         let mut permissions = self.selectors[0].rules();
         for selector in &self.selectors[1..] {
             permissions.extend([b" (", &selector.rules()[..], b")"].concat());
         }
+        permissions
+    }
+
+    /// Computes the fields that follow from the others.
+    fn completed(mut self) -> Result<Self, Cause> {
+        let permissions = self.permissions();
         check_limit(permissions.len(), PERMISSION_BYTES_MAX, "bytes in the permissions of a user")?;
         let mut login = self.flags().join(" ");
         for hash in self.passwords.describe() {

@@ -19,13 +19,15 @@ pub struct Users {
     by_id: Vec<Arc<User>>,
     /// The users of `by_id`, sorted by name.
     by_name: Vec<Arc<User>>,
+    /// The sum of `User::table_bytes`.
+    bytes: usize,
 }
 
 impl Default for Users {
     /// Version 0, in which `default` is unrestricted and needs no password.
     fn default() -> Self {
         let users = vec![Arc::new(User::initial())];
-        Self { version: 0, by_id: users.clone(), by_name: users }
+        Self { version: 0, bytes: users[0].table_bytes(), by_id: users.clone(), by_name: users }
     }
 }
 
@@ -117,6 +119,7 @@ impl Users {
         let mut next = self.clone().with_version(self.next_version());
         next.by_id.retain(|user| !deleted.contains(&user.id()));
         next.by_name.retain(|user| !deleted.contains(&user.id()));
+        next.bytes = next.iter().map(|user| user.table_bytes()).sum();
         Ok((next, deleted.len()))
     }
 
@@ -197,11 +200,12 @@ impl Users {
     pub(crate) fn insert(&mut self, user: Arc<User>) -> Result<(), Cause> {
         self.check_id(&user)?;
         if user.name() != DEFAULT_USER {
-            let others = self.by_id[1..].iter().filter(|other| other.id() != user.id());
-            let named = others.chain([&user]).map(|user| user.table_bytes());
-            check_limit(1 + named.clone().count(), USERS_MAX, "users")?;
+            let replaced = self.by_id(user.id());
+            check_limit(self.by_id.len() + usize::from(replaced.is_none()), USERS_MAX, "users")?;
+            let freed =
+                self.default_user().table_bytes() + replaced.map_or(0, |it| it.table_bytes());
             check_limit(
-                USER_BYTES_MAX + named.sum::<usize>(),
+                USER_BYTES_MAX + self.bytes - freed + user.table_bytes(),
                 TABLE_BYTES_MAX,
                 "bytes in all users",
             )?;
@@ -216,8 +220,12 @@ impl Users {
     }
 
     fn place(&mut self, user: Arc<User>) {
+        self.bytes += user.table_bytes();
         match self.id_position(user.id()) {
-            Ok(at) => self.by_id[at] = Arc::clone(&user),
+            Ok(at) => {
+                self.bytes -=
+                    std::mem::replace(&mut self.by_id[at], Arc::clone(&user)).table_bytes()
+            }
             Err(at) => self.by_id.insert(at, Arc::clone(&user)),
         }
         match self.name_position(user.name()) {

@@ -2,8 +2,8 @@
 
 use ringlane_access::{
     COMMAND_RULES_MAX, FILE_BYTES_MAX, FILE_ERRORS_MAX, INPUT_BYTES_MAX, MATCH_STEPS_MAX,
-    NAME_BYTES_MAX, PASSWORDS_MAX, PATTERNS_MAX, PERMISSION_BYTES_MAX, SELECTORS_MAX,
-    TABLE_BYTES_MAX, USERS_MAX, Users,
+    NAME_BYTES_MAX, PASSWORD_BYTES_MAX, PASSWORDS_MAX, PATTERNS_MAX, PERMISSION_BYTES_MAX,
+    SELECTORS_MAX, TABLE_BYTES_MAX, USERS_MAX, Users,
 };
 use ringlane_base::Database;
 
@@ -35,6 +35,7 @@ fn one_user_is_limited() {
     }
     assert_exceeds(set(&users, &"u".repeat(NAME_BYTES_MAX + 1), ""), NAME_BYTES_MAX);
     assert_exceeds(set(&users, "u", &"~".repeat(PERMISSION_BYTES_MAX)), PERMISSION_BYTES_MAX);
+    assert_exceeds(set(&users, "u", &">".repeat(PASSWORD_BYTES_MAX + 2)), PASSWORD_BYTES_MAX);
     assert_exceeds(set(&users, "u", &">".repeat(INPUT_BYTES_MAX)), INPUT_BYTES_MAX);
 }
 
@@ -43,8 +44,8 @@ fn tables_and_files_are_limited() {
     let full = load(&Users::default(), &numbered("user $\n", USERS_MAX - 1)).unwrap();
     assert_exceeds(set(&full, "another", ""), USERS_MAX);
     set(&full, "0", "on").unwrap();
-    let large = format!("user $ {}\n", "~".repeat(TABLE_BYTES_MAX / 32));
-    assert_exceeds(load(&full, &numbered(&large, 32)), TABLE_BYTES_MAX);
+    let large = format!("user $ {}\n", "~".repeat(TABLE_BYTES_MAX / 64));
+    assert_exceeds(load(&full, &numbered(&large, 64)), TABLE_BYTES_MAX);
     assert_exceeds(load(&full, &"\n".repeat(FILE_BYTES_MAX + 1)), FILE_BYTES_MAX);
     assert_eq!(
         load(&full, &"x\n".repeat(100)).unwrap_err().matches("should start").count(),
@@ -61,4 +62,14 @@ fn a_pattern_that_would_take_too_long_does_not_match() {
     assert!(!may_read("~*b ~*a", MATCH_STEPS_MAX / 2));
     assert!(may_read("~*b ~aa*", 2 * MATCH_STEPS_MAX));
     assert!(!may_read(&format!("~{}b", "*?".repeat(10_000)), 50_000));
+}
+
+#[test]
+fn a_user_that_older_nodes_cannot_read_needs_protocol_6() {
+    let protocol =
+        |rules: &str| set(&Users::default(), "u", rules).unwrap().get(b"u").unwrap().protocol();
+    for (rule, most) in [("(~$) ", 32), ("~$ ", 512), ("&$ ", 512)] {
+        assert_eq!([most, most + 1].map(|count| protocol(&numbered(rule, count))), [3, 6]);
+    }
+    assert_eq!([27, 28].map(|kibibytes| protocol(&"~".repeat(kibibytes << 10))), [3, 6]);
 }

@@ -12,9 +12,11 @@ use crate::offload::disk_jobs::DiskJob;
 
 /// The limit for the arguments of one change, in which each argument counts for one byte more than its length. A longer
 /// change is refused.
-const ARGUMENT_BYTES_MAX: usize = 256 << 10;
+const ARGUMENT_BYTES_MAX: usize = 2 * ringlane_access::INPUT_BYTES_MAX;
 /// A change with more bytes of arguments and existing rules is compiled off the lane.
 const ON_LANE_BYTES_MAX: usize = 2 << 10;
+/// So is any change of a table with more users, because the table is copied.
+const ON_LANE_USERS_MAX: usize = 1024;
 
 /// `ACL SETUSER username [rule ...]`
 pub fn set_user(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
@@ -68,6 +70,7 @@ fn commit(
     // The commands of a transaction do not wait for each other, so a change must queue behind earlier ones.
     if state.cluster.nodes.is_some()
         || bytes > ON_LANE_BYTES_MAX
+        || state.config.live.users.iter().len() > ON_LANE_USERS_MAX
         || state.tasks.disk_jobs.has_job_of(id)
     {
         let job = DiskJob::on_documents(move |shared, settings| {

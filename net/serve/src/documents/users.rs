@@ -30,6 +30,9 @@ const NEEDS_CLUSTER_PASSWORD: &str = "ERR Set cluster-password on every node bef
 const NEEDS_UPGRADE: &str = "TRYAGAIN Rules for tags need a cluster whose nodes all run this version or a later one: \
     see `ringlane cluster status`";
 
+const LONG_RULES_NEED_UPGRADE: &str = "TRYAGAIN So many rules need a cluster whose nodes all run this version or a later \
+    one: see `ringlane cluster status`";
+
 type Receipt = [u8; 8];
 
 /// It has no `Debug`, because it may hold passwords.
@@ -132,7 +135,8 @@ impl Edit for UsersEdit {
 /// A node disables a user whose rules it cannot read.
 fn check_protocol(users: &Users, table: &Topology) -> Result<(), String> {
     let needed = users.iter().map(|user| user.protocol()).max().unwrap_or_default();
-    if needed > 3 && !table.speaks(needed) { Err(NEEDS_UPGRADE.to_owned()) } else { Ok(()) }
+    let refusal = if needed < 6 { NEEDS_UPGRADE } else { LONG_RULES_NEED_UPGRADE };
+    if needed > 3 && !table.speaks(needed) { Err(refusal.to_owned()) } else { Ok(()) }
 }
 
 /// The log holds only hashes, and the node port needs a password itself.
