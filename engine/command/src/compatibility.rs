@@ -670,10 +670,6 @@ const DIFFERENT: &[(&str, &str)] = &[
         "keys",
         "The order of the results differs from Redis's. A user sees only the keys that it may read or write.",
     ),
-    (
-        "lcs",
-        "The maximum length of the strings is smaller ([limits.md](limits.md)). Redis limits the memory instead.",
-    ),
     ("lolwut", "VERSION without a number is accepted."),
     (
         "ltrim",

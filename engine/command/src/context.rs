@@ -75,12 +75,23 @@ impl<'a> Args<'a> {
     /// copy.
     #[inline]
     pub fn blob(&self, index: usize) -> Option<&'a Bytes> {
-        if self.blobs.is_empty() {
-            return None;
-        }
-        let slice = self.get(index)?;
-        self.blobs.iter().find(|blob| blob.as_ptr() == slice.as_ptr() && blob.len() == slice.len())
+        blob_of(self.get(index)?, self.blobs)
     }
+}
+
+/// Among more blobs than this, a short argument is not searched for, because a command may have millions of those.
+const SEARCHED_BLOBS_MAX: usize = 16;
+/// An argument counts as short below this length.
+const SEARCHED_BYTES_MIN: usize = 4 << 10;
+
+/// Returns the one of `blobs` that is the allocation of this argument.
+#[inline]
+pub fn blob_of<'a>(argument: &[u8], blobs: &'a [Bytes]) -> Option<&'a Bytes> {
+    if blobs.is_empty() || (blobs.len() > SEARCHED_BLOBS_MAX && argument.len() < SEARCHED_BYTES_MIN)
+    {
+        return None;
+    }
+    blobs.iter().find(|blob| std::ptr::eq(&raw const blob[..], argument))
 }
 
 impl std::ops::Index<usize> for Args<'_> {
@@ -129,7 +140,15 @@ pub struct HandlerLimits {
     pub elements_at_once_max: usize,
     /// The bytes of cold values that one command or transaction may hold on one lane.
     pub cold_bytes_max: usize,
+    /// The most results that a negative count may request from SRANDMEMBER, HRANDFIELD or ZRANDMEMBER.
+    pub picks_max: u32,
 }
+
+/// The bounds of `HandlerLimits::picks_max`.
+const PICKS_MIN: u32 = 1 << 20;
+const PICKS_MAX: u32 = 1 << 24;
+/// Between them, `maxmemory` must have this many bytes for each result, which takes about a quarter of that.
+const MEMORY_BYTES_PER_PICK: u64 = 256;
 
 /// The number of bytes that take about as long to copy or scan as one element takes to visit.
 const BYTES_PER_ELEMENT: usize = 1024;
@@ -137,6 +156,12 @@ const BYTES_PER_ELEMENT: usize = 1024;
 const STORED_BYTES_PER_ELEMENT: usize = 512;
 
 impl HandlerLimits {
+    /// Returns the `picks_max` that suits `maxmemory`. Each result takes memory, however small the collection is.
+    pub fn picks_within(maxmemory: Option<u64>) -> u32 {
+        let picks = maxmemory.unwrap_or(u64::MAX) / MEMORY_BYTES_PER_PICK;
+        picks.clamp(PICKS_MIN.into(), PICKS_MAX.into()) as u32
+    }
+
     /// Returns these limits without the offload threshold.
     #[must_use]
     pub fn unbounded(self) -> Self {
@@ -227,6 +252,7 @@ impl Default for HandlerLimits {
             databases: 16,
             hll_sparse_bytes_max,
             elements_at_once_max: usize::MAX,
+            picks_max: PICKS_MIN,
             cold_bytes_max: usize::MAX,
         }
     }

@@ -48,7 +48,7 @@ pub enum CommandError {
     OutOfMemory,
     /// The number of arguments is wrong. The field is the command's name in lower case.
     WrongArity(&'static str),
-    /// There are more than `spec::SERVER_ARGUMENTS_MAX` arguments. The field is the command's name in lower case.
+    /// There are more than `CommandSpec::arguments_max` arguments. The field is the command's name in lower case.
     TooManyArguments(&'static str),
     /// Not a failure: the command has found no data, and `Context::waiting` allows it to block. It runs again when one
     /// of its keys changes.
@@ -102,7 +102,8 @@ impl fmt::Display for CommandError {
                 return write!(formatter, "ERR wrong number of arguments for '{name}' command");
             }
             Self::TooManyArguments(name) => {
-                let most = crate::spec::SERVER_ARGUMENTS_MAX;
+                let most = crate::table::find(name.as_bytes())
+                    .map_or(crate::spec::SERVER_ARGUMENTS_MAX, crate::CommandSpec::arguments_max);
                 return write!(
                     formatter,
                     "ERR too many arguments for '{name}' command, which takes {most}"

@@ -59,7 +59,7 @@ mod several;
 /// as standalone.
 pub const REDIS_VERSION: &str = "8.2.0";
 
-pub use context::{Args, Context, HandlerLimits, RoutedKey, Waiting};
+pub use context::{Args, Context, HandlerLimits, RoutedKey, Waiting, blob_of};
 pub use counts::{CommandCounts, CommandStats};
 pub use durations::Durations;
 pub use error::{CommandError, Wait};

@@ -242,6 +242,8 @@ bitflags! {
         /// Modifies `DENYOOM`: outside transactions, the handler runs even if the store is full, and refuses the write
         /// itself.
         const CHECKS_MEMORY = 1 << 54;
+        /// A server command that takes a list of the client's own things, up to `LIST_ARGUMENTS_MAX` arguments.
+        const TAKES_LIST = 1 << 60;
     }
 }
 
@@ -393,6 +395,8 @@ pub const REDACTED: &[u8] = b"(redacted)";
 /// The maximum number of arguments of a connection or server command, including its name. Such a command processes all
 /// its arguments on the connection's lane, which stalls other clients.
 pub const SERVER_ARGUMENTS_MAX: usize = 1024;
+/// Replaces `SERVER_ARGUMENTS_MAX` for a command with `Flags::TAKES_LIST`.
+const LIST_ARGUMENTS_MAX: usize = 1 << 18;
 
 /// One row of the table, or one subcommand of a row.
 pub struct CommandSpec {
@@ -546,10 +550,20 @@ impl CommandSpec {
         if !enough || (self.keys == Keys::Pairs && count.is_multiple_of(2)) {
             return Err(CommandError::WrongArity(self.name));
         }
-        if count > SERVER_ARGUMENTS_MAX && self.is_server_command() {
+        if count > SERVER_ARGUMENTS_MAX && self.is_server_command() && count > self.arguments_max()
+        {
             return Err(CommandError::TooManyArguments(self.name));
         }
         Ok(())
+    }
+
+    /// The most arguments, if this is a server command.
+    pub(crate) fn arguments_max(&self) -> usize {
+        if self.flags.contains(Flags::TAKES_LIST) {
+            LIST_ARGUMENTS_MAX
+        } else {
+            SERVER_ARGUMENTS_MAX
+        }
     }
 
     /// Whether the command concerns connections or the server, rather than keys, channels or scripts.

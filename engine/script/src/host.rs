@@ -141,12 +141,8 @@ impl PausedScript {
 
 /// The most idle interpreters that a lane keeps besides its current one.
 const SPARES_MAX: usize = 1;
-/// The most scripts that may be paused on one lane. Each holds its own interpreter.
+/// The most scripts that may be paused on one lane. Each holds its own interpreter. Further scripts wait.
 pub const PAUSED_MAX: usize = 32;
-const TOO_MANY_PAUSED: &str =
-    "BUSY This lane is already running its limit of 32 scripts. Try again later.";
-const NO_ROOM_FOR_PAUSED: &str = "BUSY This lane is already running as many scripts as the limit on the \
-    process's memory mappings allows. Try again later.";
 
 static PAUSED_LIMIT: OnceLock<usize> = OnceLock::new();
 
@@ -179,6 +175,8 @@ pub struct LaneScripts {
     paused: Option<Box<PausedScript>>,
     /// The number of paused scripts, including those that the caller has taken.
     paused_count: usize,
+    /// See `set_has_queue`.
+    has_queue: bool,
     /// Whether an interpreter needs a garbage collection.
     has_garbage: bool,
     published: Vec<Published>,
@@ -229,6 +227,7 @@ impl LaneScripts {
             spares: Vec::new(),
             paused: None,
             paused_count: 0,
+            has_queue: false,
             has_garbage: false,
             published: Vec::new(),
             updates: None,
@@ -465,14 +464,24 @@ impl LaneScripts {
     }
 
     /// Takes the script that was just paused, after a command has returned `CommandError::Offload`. Returns `None` if
-    /// that command was not a script.
+    /// that command was not a script, or if it has not begun because it must wait for an interpreter.
     pub fn take_paused(&mut self) -> Option<Box<PausedScript>> {
         self.paused.take()
     }
 
-    /// Returns whether the paused scripts have reached half of their limit, so that new scripts may soon be refused.
+    /// Returns whether the paused scripts have reached half of their limit, so that new scripts may soon have to wait.
     pub fn is_crowded(&self) -> bool {
         self.paused_count >= paused_max() / 2
+    }
+
+    /// Returns whether one more script could be paused.
+    pub fn has_interpreter(&self) -> bool {
+        self.paused_count < paused_max()
+    }
+
+    /// Sets whether earlier scripts wait for an interpreter. New ones then leave half of the interpreters to them.
+    pub fn set_has_queue(&mut self, has_queue: bool) {
+        self.has_queue = has_queue;
     }
 
     /// Returns the number of paused scripts of this lane.
@@ -815,9 +824,8 @@ impl LaneScripts {
                 "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
             );
         }
-        if self.paused_count >= paused_max() {
-            let is_lowered = paused_max() < PAUSED_MAX;
-            return refuse(if is_lowered { NO_ROOM_FOR_PAUSED } else { TOO_MANY_PAUSED });
+        if !self.has_interpreter() || (self.has_queue && self.is_crowded()) {
+            return Err(CommandError::Offload);
         }
         Ok(())
     }

@@ -142,6 +142,12 @@ impl Watch {
         self.calls > 1 && self.wants_pause()
     }
 
+    /// Like `wants_pause`, for a script that is still getting its inputs. Its CPU time so far is not counted.
+    pub fn wants_pause_before_start(&mut self) -> bool {
+        self.begun_ns = None;
+        self.wants_pause()
+    }
+
     /// Returns whether the script has used up its slice, and should pause for other clients.
     pub fn wants_pause(&mut self) -> bool {
         if !self.pausable || self.limits.slice_ticks == 0 {

@@ -438,6 +438,12 @@ pub(crate) fn room_beside_lanes(memory: &NodeMemory, maxmemory: u64, policy: Pol
     limit.saturating_sub(taken).max(OWN_PARTS * own).saturating_sub(beside)
 }
 
+/// The part of the lanes' budget that their stores do not use.
+pub fn unused_bytes(memory: &NodeMemory) -> usize {
+    let used: usize = memory.lanes.iter().map(|line| line.store.load(Ordering::Relaxed)).sum();
+    memory.budget().saturating_sub(used)
+}
+
 /// What the buffers of a lane's clients may take, if it borrows what the other lanes leave of their `Parts::clients`.
 pub fn room_for_clients(memory: &NodeMemory, lane: LaneId) -> usize {
     let parts: usize = memory.lanes.iter().map(|line| line.budget() / Share::Clients.part()).sum();

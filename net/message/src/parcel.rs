@@ -11,7 +11,8 @@ use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::Epoch;
 use ringlane_command::cold::Reading;
 use ringlane_command::{
-    Args, CommandError, CommandSpec, FormedKeys, HandlerLimits, Keys, RoutedKey, Waiting, slow,
+    Args, CommandError, CommandSpec, FormedKeys, HandlerLimits, Keys, RoutedKey, Waiting, blob_of,
+    slow,
 };
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
@@ -330,8 +331,8 @@ impl Parcel {
     pub fn push(&mut self, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
         let first = self.args.len() as u32;
         for arg in args {
-            let place = match blobs.iter().find(|blob| blob.as_ptr() == arg.as_ptr()) {
-                Some(blob) if blob.len() == arg.len() && !arg.is_empty() => {
+            let place = match blob_of(arg, blobs) {
+                Some(blob) if !arg.is_empty() => {
                     self.blobs.push(blob.clone());
                     ArgumentAt::Blob(self.blobs.len() as u32 - 1)
                 }

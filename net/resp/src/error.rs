@@ -2,12 +2,16 @@
 //! because users search for them.
 
 /// A malformed request. The parser has dropped the current command. The caller replies `-ERR Protocol error: <this>`
-/// and closes the connection, because the start of the next command is unknown.
+/// and closes the connection, because the start of the next command is unknown. The exception is `TooManyArguments`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// The count after `*` is not a number, or exceeds `Limits::args_max`.
     #[error("invalid multibulk length")]
     InvalidMultibulkLength,
+    /// The count exceeds `ARGS_MAX`, although the command could be within the limit on bytes. The caller may go on with
+    /// the same input, and the parser then skips the command.
+    #[error("too many arguments: a command may have {}", crate::limits::ARGS_MAX)]
+    TooManyArguments,
     /// The length after `$` is not a number, is negative, or exceeds `Limits::bulk_bytes_max`.
     #[error("invalid bulk length")]
     InvalidBulkLength,

@@ -1,8 +1,10 @@
 //! Defines the limits on what one connection may send. Every length or count in a request is checked against one of
 //! them.
 
-/// The most arguments of a command, as in Redis before 7 (1024 * 1024).
-pub const ARGS_MAX: usize = 1_048_576;
+/// The most arguments of a command. A lane lists all of them in one turn, which must be over before a lease is.
+pub const ARGS_MAX: usize = 1 << 24;
+/// The most arguments that Redis before 7 and node protocols before 6 support.
+pub const LEGACY_ARGS_MAX: usize = 1 << 20;
 /// Redis's `PROTO_INLINE_MAX_SIZE`.
 pub const INLINE_BYTES_MAX: usize = 64 << 10;
 /// Redis's `client-query-buffer-limit`, by default.

@@ -77,7 +77,7 @@ pub enum Step {
     /// The input ends within a command. The caller drops `input[..consumed]` and calls again with
     /// the rest, which is unchanged and has more bytes appended.
     Incomplete { consumed: usize },
-    /// Input to skip that is not a command: a blank line, `*0` or `*-1`.
+    /// Input to skip that is not a command: a blank line, `*0`, `*-1`, or the end of a command with too many arguments.
     Empty { consumed: usize },
     /// The end of a command that `Parser::discard` has given up.
     Discarded { consumed: usize },
@@ -213,6 +213,8 @@ struct Spill {
     taken: usize,
     /// The command has been given up, so its arguments are skipped.
     discards: bool,
+    /// The command has been reported as an error already.
+    is_refused: bool,
 }
 
 /// One connection's parser.
@@ -263,6 +265,15 @@ impl Parser {
         Some(spill.growing.len() + self.progress.number as usize)
     }
 
+    /// The announced number of arguments of the command that is arriving, unless it is being discarded.
+    pub fn arriving_args(&self) -> usize {
+        if self.is_discarding() { 0 } else { self.args.len() + self.progress.remaining as usize }
+    }
+
+    fn is_discarding(&self) -> bool {
+        self.spill.as_ref().is_some_and(|spill| spill.discards)
+    }
+
     /// Lets `read` append up to the given number of bytes to the arriving large argument, whose capacity is first
     /// raised to `reserved`. The caller must have no unparsed input. Returns how many bytes were appended.
     pub fn fill_blob(
@@ -307,8 +318,10 @@ impl Parser {
     /// Gives up the unfinished command and frees its memory. Later calls of `parse` skip the rest of it, and end with
     /// `Step::Discarded`. Returns false if the parser is not within the arguments of a command, or skips them already.
     pub fn discard(&mut self) -> bool {
-        let (taken, discards) =
-            self.spill.as_ref().map_or((0, false), |it| (it.taken, it.discards));
+        if self.is_discarding() {
+            return false;
+        }
+        let taken = self.spill.as_ref().map_or(0, |it| it.taken);
         match self.progress.state {
             State::Start | State::Inline | State::Count => return false,
             State::Body => self.progress.state = State::Blob,
@@ -316,7 +329,7 @@ impl Parser {
         }
         self.args = Vec::new();
         self.spill = Some(Box::new(Spill { taken, discards: true, ..Spill::default() }));
-        !discards
+        true
     }
 
     /// Parses at most one command at the start of `input`. On `Step::Command` its arguments, its
@@ -417,8 +430,19 @@ impl Parser {
         let growing = std::mem::take(&mut run.growing);
         match outcome {
             Outcome::Empty => return Ok(Step::Empty { consumed: progress.position as usize }),
+            Outcome::TooManyArguments => {
+                let spill = Spill { discards: true, is_refused: true, ..Spill::default() };
+                (self.progress, self.spill) = (progress, Some(Box::new(spill)));
+                return Err(ProtocolError::TooManyArguments);
+            }
             Outcome::Finished if discards => {
-                return Ok(Step::Discarded { consumed: progress.position as usize });
+                let consumed = progress.position as usize;
+                let is_refused = spill.is_some_and(|spill| spill.is_refused);
+                return Ok(if is_refused {
+                    Step::Empty { consumed }
+                } else {
+                    Step::Discarded { consumed }
+                });
             }
             Outcome::Finished => {
                 // Swapping the vectors avoids copying a long list of arguments.
@@ -484,6 +508,7 @@ impl Spill {
 enum Outcome {
     Finished,
     Empty,
+    TooManyArguments,
     /// The input is used up.
     Suspended,
 }
@@ -516,6 +541,9 @@ impl Run<'_> {
                 State::Inline => return self.inline(progress, args),
                 State::Count => match self.count(progress)? {
                     Some(0) => return Ok(Outcome::Empty),
+                    Some(count) if count as usize > limits::ARGS_MAX => {
+                        return Ok(Outcome::TooManyArguments);
+                    }
                     Some(_) => true,
                     None => false,
                 },
@@ -578,7 +606,9 @@ impl Run<'_> {
             return Ok(None);
         }
         let count = if progress.negative { 0 } else { progress.number };
-        if count > self.limits.args_max as u64 {
+        let may_be_skipped = self.limits.args_max == limits::ARGS_MAX
+            && count <= (self.limits.command_bytes_max / ARG_BYTES_MIN) as u64;
+        if count > self.limits.args_max as u64 && !may_be_skipped {
             return Err(if self.limits.authenticated || count > limits::ARGS_MAX as u64 {
                 ProtocolError::InvalidMultibulkLength
             } else {

@@ -301,7 +301,7 @@ pub fn hrandfield(context: &mut Context<'_>) -> Result<(), CommandError> {
     if with_values && !(-RANDOM_MAX..=RANDOM_MAX).contains(&count) {
         return Err(CommandError::Fixed("ERR value is out of range"));
     }
-    let count = Count::of(count)?;
+    let count = Count::of(count, context.limits.picks_max)?;
     let now = context.store.now();
     let view = context.store.view::<Hash>(&key)?;
     if let Some(hash) = view {

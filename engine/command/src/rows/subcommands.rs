@@ -32,13 +32,13 @@ commands! { CLIENT;
         "ip:port | [TYPE type] [ID id ...] [USER name] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] \
          [MAXAGE seconds] [NAME name] [IDLE seconds] [FLAGS flags] [LIB-NAME name] [LIB-VER version] \
          [DB number] [CAPA capability] [IP ip]"
-        [ADMIN NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
+        [ADMIN NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING TAKES_LIST] [CONNECTION] [] []
         Connection "2.4.0" "O(N) in the connections" "Closes connections.";
     "client|list" AtLeast(2) Neither None Single => Serve(On::Client),
         "[TYPE type] [ID id ...] [USER name] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] \
          [MAXAGE seconds] [NAME name] [IDLE seconds] [FLAGS flags] [LIB-NAME name] [LIB-VER version] \
          [DB number] [CAPA capability] [IP ip]"
-        [ADMIN NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] [VARIES]
+        [ADMIN NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING TAKES_LIST] [CONNECTION] [] [VARIES]
         Connection "2.4.0" "O(N) in the connections" "Returns information about all connections.";
     "client|consistency" AtLeast(2) Neither None Single => Serve(On::Client), "[ASYNC | QUORUM | STRONG]"
         [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
@@ -77,7 +77,7 @@ commands! { CLIENT;
         Connection "5.0.0" "O(1)" "Unblocks a client that is waiting in a blocking command.";
     "client|tracking" AtLeast(3) Neither None Single => Serve(On::Client),
         "<ON | OFF> [REDIRECT id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]"
-        [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
+        [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING TAKES_LIST] [CONNECTION] [] []
         Connection "6.0.0" "O(1)" "Turns key tracking for client-side caching on or off.";
     "client|trackinginfo" Exactly(2) Neither None Single => Serve(On::Client), ""
         [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
@@ -190,7 +190,7 @@ commands! { HOTKEYS;
         needs ReadAllKeys;
     "hotkeys|start" AtLeast(2) Neither None Single => Serve(On::HotKeys),
         "METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot [slot ...]]"
-        [ADMIN NOSCRIPT] [] [] [SPECIAL_REQUEST]
+        [ADMIN NOSCRIPT TAKES_LIST] [] [] [SPECIAL_REQUEST]
         Server "8.6.0" "O(1)" "Starts tracking hot keys.",
         needs ReadAllKeys;
     "hotkeys|stop" Exactly(2) Neither None Single => Serve(On::HotKeys), ""
@@ -265,10 +265,10 @@ commands! { ACL;
         [NOSCRIPT LOADING STALE] [] [] []
         Server "6.0.0" "O(N) in the commands" "Lists the ACL categories, or the commands in one category.";
     "acl|deluser" AtLeast(3) Neither None Single => Serve(On::Acl), "username [username ...]"
-        [ADMIN NOSCRIPT LOADING STALE] [] [] [ALL_NODES SUCCEEDED]
+        [ADMIN NOSCRIPT LOADING STALE TAKES_LIST] [] [] [ALL_NODES SUCCEEDED]
         Server "6.0.0" "O(N) in the users" "Deletes users and closes their connections.", hides All;
     "acl|dryrun" AtLeast(4) Neither None Single => Serve(On::Acl), "username command [argument ...]"
-        [ADMIN NOSCRIPT LOADING STALE] [] [] []
+        [ADMIN NOSCRIPT LOADING STALE TAKES_LIST] [] [] []
         Server "7.0.0" "O(N) in the arguments" "Tells whether a user may run a command, without running it.", hides All;
     "acl|genpass" AtLeast(2) Neither None Single => Serve(On::Acl), "[bits]"
         [NOSCRIPT LOADING STALE] [] [] []
@@ -292,7 +292,7 @@ commands! { ACL;
         [ADMIN NOSCRIPT LOADING STALE] [] [] [ALL_NODES SUCCEEDED]
         Server "6.0.0" "O(N) in the users" "Writes all users to the ACL file.";
     "acl|setuser" AtLeast(3) Neither None Single => Serve(On::Acl), "username [rule [rule ...]]"
-        [ADMIN NOSCRIPT LOADING STALE] [] [] [ALL_NODES SUCCEEDED]
+        [ADMIN NOSCRIPT LOADING STALE TAKES_LIST] [] [] [ALL_NODES SUCCEEDED]
         Server "6.0.0" "O(N) in the rules" "Creates a user, or changes its rules.", hides All;
     "acl|users" Exactly(2) Neither None Single => Serve(On::Acl), ""
         [ADMIN NOSCRIPT LOADING STALE] [] [] []

@@ -15,10 +15,6 @@ use crate::{CommandError, Context, parse};
 /// An approximate upper bound on the bytes that a member needs besides its data.
 const MEMBER_OVERHEAD: usize = 32;
 
-/// The most results that a negative count may request from SRANDMEMBER, HRANDFIELD or ZRANDMEMBER. Each result takes
-/// memory, however small the collection is.
-pub(crate) const PICKS_MAX: u64 = 1 << 20;
-
 /// Estimates the most bytes by which a set grows when these members are added.
 pub(crate) fn growth(members: &[&[u8]]) -> usize {
     members.iter().map(|member| member.len() + MEMBER_OVERHEAD).sum()
@@ -199,7 +195,7 @@ pub fn srandmember(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     let count = match context.args.from(2) {
         [] => None,
-        [count] => Some(Count::of(parse::negatable(count)?)?),
+        [count] => Some(Count::of(parse::negatable(count)?, context.limits.picks_max)?),
         [..] => return Err(CommandError::Syntax),
     };
     let mut rng = context.store.fork_rng();
@@ -256,13 +252,13 @@ impl Count {
     /// Converts a count argument. A negative count allows repeats.
     ///
     /// # Errors
-    /// Fails if a negative count requests more than `PICKS_MAX` elements.
-    pub(crate) fn of(count: i64) -> Result<Self, CommandError> {
+    /// Fails if a negative count requests more than `picks_max` elements.
+    pub(crate) fn of(count: i64, picks_max: u32) -> Result<Self, CommandError> {
         if count >= 0 {
             return Ok(Self::Distinct(usize::try_from(count).unwrap_or(usize::MAX)));
         }
         match count.unsigned_abs() {
-            picks if picks <= PICKS_MAX => Ok(Self::WithRepeats(picks as usize)),
+            picks if picks <= u64::from(picks_max) => Ok(Self::WithRepeats(picks as usize)),
             _ => Err(CommandError::Fixed("ERR value is out of range")),
         }
     }

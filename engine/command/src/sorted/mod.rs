@@ -17,7 +17,6 @@ use ringlane_store::{
 use crate::hash::{notify_if_deleted, write_item};
 use crate::keys::keyspace::{ScanRequest, scan_cursor};
 use crate::parse::{self, is};
-use crate::set::PICKS_MAX;
 use crate::sorted::score::{Span, score};
 use crate::{Args, CommandError, Context, HandlerLimits, Reply};
 
@@ -438,7 +437,7 @@ pub fn zrandmember(context: &mut Context<'_>) -> Result<(), CommandError> {
         [word] if is(word, "withscores") => true,
         _ => return Err(CommandError::Syntax),
     };
-    if count < 0 && count.unsigned_abs() > PICKS_MAX || with_scores && count > i64::MAX / 2 {
+    if count < -i64::from(context.limits.picks_max) || with_scores && count > i64::MAX / 2 {
         return Err(CommandError::Fixed("ERR value is out of range"));
     }
     let Some(set) = context.store.view::<SortedSet>(&key)? else {

@@ -9,9 +9,11 @@ use crate::parse::{self, is};
 use crate::strings::with_bytes;
 use crate::{Args, CommandError, Context};
 
-/// The maximum length of each string. Two strings of this length take 4 million steps (rows times words per row), about
-/// 12 ms of CPU time, and 32 MiB for the rows. Redis limits only the memory that is needed.
-const BYTES_MAX: usize = 1 << 14;
+/// Strings of up to this length are always accepted. Two of them take 4 million steps (rows times words per row), about
+/// 12 ms of CPU time, and 32 MiB for the rows.
+const SHORT_BYTES_MAX: usize = 1 << 14;
+/// Longer ones are accepted as in Redis, whose matrix has cells of this size and must fit into `proto-max-bulk-len`.
+const CELL_BYTES: usize = 4;
 /// This many steps of the algorithm, each of which computes 64 cells, cost as much as returning one element.
 const STEPS_PER_ELEMENT: usize = 64;
 
@@ -58,7 +60,11 @@ pub fn lcs(context: &mut Context<'_>) -> Result<(), CommandError> {
     let a = text_of(context, 1)?;
     let b = text_of(context, 2)?;
     let options = LcsOptions::parse(context.args)?;
-    let (Some(a), Some(b)) = (a, b) else { return Err(TOO_LONG) };
+    let cells = (a.len() + 1).saturating_mul(b.len() + 1);
+    if a.len().max(b.len()) > SHORT_BYTES_MAX && cells > context.limits.value_bytes_max / CELL_BYTES
+    {
+        return Err(TOO_LONG);
+    }
     context.limits.claim(a.len() * b.len().div_ceil(WORD_BITS) / STEPS_PER_ELEMENT)?;
     let matrix = Matrix::compute(&a, &b, !options.length_only);
     if options.length_only {
@@ -92,14 +98,20 @@ pub fn lcs(context: &mut Context<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Returns a copy of a key's string, or None if it is too long. A missing key counts as an empty string.
-fn text_of(context: &mut Context<'_>, index: usize) -> Result<Option<Vec<u8>>, CommandError> {
+/// Returns a copy of a key's string. A missing key counts as an empty string.
+fn text_of(context: &mut Context<'_>, index: usize) -> Result<Vec<u8>, CommandError> {
     const NO_STRING: CommandError =
         CommandError::Fixed("ERR The specified keys must contain string values");
     let key = context.key(index);
-    let Some(value) = context.store.get(&key) else { return Ok(Some(Vec::new())) };
-    let copied = |bytes: &[u8]| (bytes.len() <= BYTES_MAX).then(|| bytes.to_vec());
-    with_bytes(value, copied).map_err(|_| NO_STRING)
+    let Some(value) = context.store.get(&key) else { return Ok(Vec::new()) };
+    let copied = |bytes: &[u8]| {
+        context.limits.claim(bytes.len() / STEPS_PER_ELEMENT)?;
+        if bytes.len() > SHORT_BYTES_MAX.max(context.limits.value_bytes_max / CELL_BYTES) {
+            return Err(TOO_LONG);
+        }
+        Ok(bytes.to_vec())
+    };
+    with_bytes(value, copied).map_err(|_| NO_STRING)?
 }
 
 struct Matrix {

@@ -311,6 +311,9 @@ fn longest_common_subsequence() {
         lane.run(&[b"SET", b"a", &vec![b'x'; bytes]]);
         lane.check("LCS a a LEN", answer);
     }
+    lane.run(&[b"SET", b"short", b"xyx"]);
+    lane.check("LCS a short LEN", ":2");
+    lane.check("LCS short a LEN", ":2");
 }
 
 #[test]

@@ -145,6 +145,20 @@ pub unsafe fn pause_after(bridge: *mut Bridge, instructions: usize) -> Option<Ab
     }
 }
 
+/// Pauses a script that is still getting its inputs, if its slice is used up. That work counts towards no limit.
+///
+/// # Safety
+/// The requirements of `fiber::pause` apply.
+#[cold]
+pub unsafe fn pause_before_start(bridge: *mut Bridge) {
+    // SAFETY: the caller guarantees that pausing is allowed. The bridge lives as long as its state.
+    unsafe {
+        if (*bridge).watch.wants_pause_before_start() {
+            fiber::pause(bridge, Pause::Time);
+        }
+    }
+}
+
 /// Calls `count_work` with the bridge from Lua's registry.
 ///
 /// # Safety

@@ -7,7 +7,36 @@ use std::ptr;
 
 use mlua_sys::{self as ffi, lua_State};
 
-use super::stack;
+use super::{alarm, stack};
+
+/// A script may be paused each time that this many keys or arguments have been passed to it.
+const TEXTS_PER_PAUSE: usize = 1024;
+
+/// A copy of so many keys and arguments that a script may be paused before it has them all.
+pub struct Copied {
+    bytes: Vec<u8>,
+    lengths: Vec<u32>,
+}
+
+impl Copied {
+    /// Returns None if the inputs are passed without a pause.
+    #[inline]
+    pub fn of(keys: &[&[u8]], arguments: &[&[u8]]) -> Option<Self> {
+        (keys.len().max(arguments.len()) > TEXTS_PER_PAUSE).then(|| {
+            let texts = keys.iter().chain(arguments);
+            let mut bytes = Vec::with_capacity(texts.clone().map(|text| text.len()).sum());
+            texts.clone().for_each(|text| bytes.extend_from_slice(text));
+            Self { bytes, lengths: texts.map(|text| text.len() as u32).collect() }
+        })
+    }
+
+    /// Returns the keys, and then the arguments.
+    pub fn texts(&self) -> Vec<&[u8]> {
+        let mut rest = &self.bytes[..];
+        let next = |length: &u32| rest.split_off(..*length as usize).expect("all were copied");
+        self.lengths.iter().map(next).collect()
+    }
+}
 
 /// The layout of a table in Lua 5.1's `lobject.h`. It lets `is_array` check cheaply that KEYS or ARGV can be reused.
 /// With Lua's API, that would take an iteration over the table.
@@ -138,11 +167,15 @@ pub unsafe fn push_strings(state: *mut lua_State, texts: &[&[u8]]) {
 }
 
 /// # Safety
-/// The call must be in Lua's protected mode, with a table on top of the stack and space for one value.
+/// The call must be in Lua's protected mode, with a table on top of the stack and space for one value. It must
+/// come from `runner`, and long inputs must be `Copied`.
 unsafe fn fill(state: *mut lua_State, texts: &[&[u8]]) {
     for (index, text) in texts.iter().enumerate() {
         // SAFETY: the table is directly below the pushed string.
         unsafe {
+            if index > 0 && index % TEXTS_PER_PAUSE == 0 {
+                alarm::pause_before_start(ptr::from_mut(super::bridge(state)));
+            }
             stack::push_bytes(state, text);
             ffi::lua_rawseti_(state, -2, index as i32 + 1);
         }

@@ -401,12 +401,16 @@ impl Vm {
         let bridge = ptr::from_mut(&mut *self.bridge);
         self.bridge.run = ptr::from_mut(run).cast::<Run<'static>>();
         // SAFETY: the state, `memory` and the bridge outlive the fiber. All other captures are moved to the fiber,
-        // because this frame no longer exists when a paused script resumes. Keys and arguments are read before the
-        // function begins, and so before it can pause. The frames between here and Lua own nothing while it runs,
-        // because a failure is stored only after it has ended.
+        // because this frame no longer exists when a paused script resumes. Keys and arguments are read or copied
+        // before the first pause. The frames between here and Lua own only that copy while it runs, which Lua's errors
+        // do not pass, because a failure is stored only after it has ended.
         let stop = unsafe {
             self.fibers.begin(move |yielder| {
                 (*bridge).yielder = yielder;
+                let copied = inputs::Copied::of(keys, arguments);
+                let texts = copied.as_ref().map(inputs::Copied::texts);
+                let (keys, arguments) =
+                    texts.as_ref().map_or((keys, arguments), |it| it.split_at(keys.len()));
                 let mut job =
                     Job { function, style, keys, arguments, failure: None, chunk: &[], name: c"" };
                 protected(state, runner, &mut job);

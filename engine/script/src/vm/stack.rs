@@ -15,7 +15,12 @@ pub const REPLY_DEPTH_MAX: usize = 1000;
 /// The maximum nesting depth that `cmsgpack` packs. Deeper values become nil, as in Redis.
 pub const PACK_DEPTH_MAX: usize = 16;
 /// The most values that a script may return, or pass to one library call.
-pub const ITEMS_MAX: usize = 1 << 20;
+pub const ITEMS_MAX: usize = 1 << 26;
+/// More values than this must really exist in Lua's memory. A few tables that contain each other could otherwise expand
+/// to gigabytes.
+const UNBACKED_ITEMS_MAX: usize = 1 << 20;
+/// A value in a table takes at least 16 bytes.
+const ITEMS_PER_KIBIBYTE: usize = 64;
 
 /// The field that marks an error table as a command's error, which the error statistics have already counted. Redis
 /// uses the same name.
@@ -336,7 +341,12 @@ impl Reader<'_> {
     /// `state` is live and in a protected call, `index` absolute and valid; no frame up to that
     /// call has anything to drop.
     pub unsafe fn read(&mut self, index: i32, depth: usize) -> Result<(), Unreadable> {
-        if self.tape.items.len() >= ITEMS_MAX || self.tape.bytes.len() > self.bytes_max {
+        // SAFETY: the state is live, and this only reads a counter.
+        let backed = || unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOUNT, 0) } as usize * ITEMS_PER_KIBIBYTE;
+        let items = self.tape.items.len();
+        if (items >= UNBACKED_ITEMS_MAX && items >= backed().min(ITEMS_MAX))
+            || self.tape.bytes.len() > self.bytes_max
+        {
             return self.refuse("too many or too large values");
         }
         let state = self.state;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use axum::http::StatusCode;
 use ringlane_command::{Access, CommandSpec, Flags, Run, ServeCommand, renames, table};
-use ringlane_resp::limits::ARGS_MAX;
+use ringlane_resp::limits::LEGACY_ARGS_MAX;
 use ringlane_resp::{Value, write_command};
 use ringlane_serve::Scope;
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
@@ -347,8 +347,10 @@ impl<'de> Deserialize<'de> for Words {
             fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Words, A::Error> {
                 let mut words = Words::default();
                 while let Some(word) = array.next_element::<&RawValue>()? {
-                    if words.ends.len() == ARGS_MAX {
-                        return Err(A::Error::custom(format!("more than {ARGS_MAX} arguments")));
+                    if words.ends.len() == LEGACY_ARGS_MAX {
+                        return Err(A::Error::custom(format!(
+                            "more than {LEGACY_ARGS_MAX} arguments"
+                        )));
                     }
                     match word.get().as_bytes() {
                         [b'"', ..] => {

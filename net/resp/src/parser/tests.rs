@@ -150,7 +150,7 @@ fn hostile_inputs_get_one_clear_error() {
         (b"*1\n", E::InvalidMultibulkLength),
         (b"*1\rx", E::InvalidMultibulkLength),
         (b"*1-\r\n", E::InvalidMultibulkLength),
-        (b"*1048577\r\n", E::InvalidMultibulkLength),
+        (b"*200000000\r\n", E::InvalidMultibulkLength),
         (b"*2147483648\r\n", E::InvalidMultibulkLength),
         (b"*18446744073709551617\r\n", E::InvalidMultibulkLength),
         (b"*99999999999999999999999999999999", E::TooBigMultibulkCount),
@@ -204,7 +204,7 @@ fn a_client_without_password_has_small_bounds() {
     let ten = [b"*10\r\n".as_slice(), &word.repeat(10)].concat();
     check(limits, &ten, &[&[b"x".as_slice(); 10]], None);
     check(limits, b"*11\r\n", &[], Some(E::UnauthenticatedMultibulkLength));
-    check(limits, b"*9999999\r\n", &[], Some(E::InvalidMultibulkLength));
+    check(limits, b"*99999999\r\n", &[], Some(E::InvalidMultibulkLength));
     check(limits, b"a b c d e f g h i j k\r\n", &[], Some(E::UnauthenticatedMultibulkLength));
     let longest = vec![b'v'; 16 << 10];
     let input = [b"*1\r\n$16384\r\n", &longest[..], b"\r\n"].concat();
@@ -515,4 +515,23 @@ fn a_command_that_is_discarded_at_any_byte_keeps_no_memory_and_spares_the_next()
         let step = parser.parse(&all[from..], &limits, &mut args, &mut blobs);
         assert_eq!(step, Ok(Step::Command { consumed: all.len() - from }));
     }
+}
+
+#[test]
+fn a_command_with_too_many_arguments_is_refused_at_once_and_then_skipped() {
+    let (limits, most) = (Limits::authenticated(1000), crate::limits::ARGS_MAX);
+    let parse = |parser: &mut Parser, input: &str| {
+        parser.parse(input.as_bytes(), &limits, &mut Vec::new(), &mut Vec::new())
+    };
+    let mut parser = Parser::new();
+    assert_eq!(parse(&mut parser, &format!("*{most}\r\n")), Ok(Step::Incomplete { consumed: 0 }));
+    assert_eq!((parser.arriving_args(), parser.pending_bytes()), (most, 0));
+
+    let (mut parser, input) = (Parser::new(), format!("*{}\r\n$1\r\na\r\n", most + 1));
+    assert_eq!(parse(&mut parser, &input), Err(ProtocolError::TooManyArguments));
+    assert_eq!(parse(&mut parser, &input), Ok(Step::Incomplete { consumed: input.len() }));
+    assert!(!parser.discard() && parser.progress.remaining as usize == most);
+    parser.progress.remaining = 1;
+    assert_eq!(parse(&mut parser, "$1\r\nz\r\nPING\r\n"), Ok(Step::Empty { consumed: 7 }));
+    assert!(parser.is_idle());
 }

@@ -48,7 +48,9 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
 ];
 
 /// Keys that one `CLUSTER GETKEYSINSLOT` returns at most.
-const SLOT_KEYS_MAX: usize = 4096;
+const SLOT_KEYS_MAX: usize = 1 << 20;
+/// For a restricted user, it examines at least this many keys.
+const EXAMINED_KEYS_MIN: usize = 4096;
 const DISABLED: &str = "ERR This instance has cluster support disabled";
 const INVALID_SLOT: &str = "ERR Invalid slot";
 const NOT_JOINED: &str =
@@ -251,12 +253,14 @@ pub fn slot_length(state: &LaneState, slot: Slot) -> u64 {
 }
 
 /// Some keys of a slot on this lane; none if it is another lane's.
-/// A restricted user gets those among the first `SLOT_KEYS_MAX` that it may see.
+/// A restricted user gets those among the examined keys that it may see.
 pub fn slot_keys(state: &LaneState, slot: Slot, max: usize, user: Option<UserId>) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
     if state.owns(slot) {
-        let (rights, looks) =
-            (carried_user(state, state.lane, user), user.map_or(max, |_| SLOT_KEYS_MAX));
+        let (rights, looks) = (
+            carried_user(state, state.lane, user),
+            user.map_or(max, |_| max.max(EXAMINED_KEYS_MIN)),
+        );
         state.store.slot_keys(slot, looks, &mut |database, key| {
             if keys.len() < max
                 && (user.is_none() || rights.as_ref().is_ok_and(|it| it.may_see(key, database)))

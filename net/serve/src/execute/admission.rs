@@ -26,7 +26,7 @@ use crate::execute::policies::apply_policies;
 use crate::execute::refusals::forbidden;
 use crate::execute::replica_reads::{self, Placement};
 use crate::execute::role_check::check_role;
-use crate::execute::{cold, disk_checks, stale_reads};
+use crate::execute::{cold, disk_checks, oversized, stale_reads};
 use crate::lane::state::LaneState;
 use crate::nodes::role::Role;
 use crate::pubsub::backpressure;
@@ -140,6 +140,8 @@ pub(super) fn check_refusals(
             => check_port(state, call);
         // OOM
         call.spec.flags.contains(Flags::DENYOOM) => check_memory(state, call, in_transaction);
+        // Too many keys at once
+        call.args.len() > oversized::CLUSTER_KEYS_MAX => oversized::check_keys(state, call);
         // NOREPLICAS, and the limits of classes
         true => apply_policies(state, call, in_transaction, options);
     }

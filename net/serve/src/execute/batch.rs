@@ -23,6 +23,9 @@ const FEW_ARGS: usize = 8;
 /// commands.
 const BATCH_ARGS_MAX: Threshold = Threshold::new(384, 16);
 
+/// A longer list of arguments is freed after its batch.
+const KEPT_ARGS_MAX: usize = 16 << 10;
+
 /// The maximum number of consecutive calls of one command that are timed together. Reading the clock costs a tenth of a
 /// GET.
 pub(super) const TIMED_GROUP_MAX: usize = 8;
@@ -250,6 +253,9 @@ impl Batch {
         self.commands.clear();
         self.sources.clear();
         self.args.clear();
+        if self.args.capacity() > KEPT_ARGS_MAX {
+            self.args = Vec::new();
+        }
         self.blobs.clear();
         self.keys.clear();
         self.asked = Asked::default();

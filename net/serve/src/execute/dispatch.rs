@@ -40,7 +40,7 @@ use crate::execute::forwarded::{self, InParcel};
 use crate::execute::overtaking::{has_several_slots, may_be_overtaken};
 use crate::execute::plain::BatchRun;
 use crate::execute::records;
-use crate::execute::refusals::refuse_discarded;
+use crate::execute::refusals::{refuse_discarded, reject};
 use crate::execute::repeated_reads;
 use crate::execute::replica_reads;
 use crate::execute::run::{run_here, run_part};
@@ -133,6 +133,9 @@ impl LaneState {
                 run.forget();
             }
             Action::Unresolved => self.refuse_unresolved(command.connection, args),
+            Action::Malformed(error @ ProtocolError::TooManyArguments) => {
+                reject(self, command.connection, None, CommandError::Text(format!("ERR {error}")));
+            }
             Action::Malformed(error) => self.refuse_malformed(command.connection, error),
             Action::Discarded => refuse_discarded(self, command.connection),
         }

@@ -21,7 +21,7 @@ mod forwarded;
 pub mod gather;
 pub mod lookahead;
 pub mod openings;
-mod oversized;
+pub mod oversized;
 mod overtaking;
 pub mod pause;
 pub mod plain;

@@ -79,7 +79,7 @@ impl LaneState {
             from += step.as_ref().map_or(0, |step| step.consumed());
             let action = match step {
                 Ok(Step::Incomplete { .. }) => {
-                    discard_if_oversized(self, &mut parser);
+                    discard_if_oversized(self, &mut parser, input.len() - from);
                     starved = true;
                     break;
                 }

@@ -42,7 +42,7 @@ pub(super) fn refuse_discarded(state: &mut LaneState, id: ConnectionId) {
 
 /// Refuses a request that could not be resolved to a command. If the client is in a transaction, the transaction is
 /// aborted too.
-fn reject(
+pub(super) fn reject(
     state: &mut LaneState,
     id: ConnectionId,
     named: Option<&CommandSpec>,

@@ -48,6 +48,7 @@ use crate::cold::writers::Writers;
 use crate::disk::state::LaneDisk;
 use crate::documents::waits::DocumentWaits;
 use crate::execute::openings::Openings;
+use crate::execute::oversized::args_max;
 use crate::lane::command_time::CommandTime;
 use crate::lane::light_load::LightLoad;
 use crate::memory::connections::{ClientMemory, Intake};
@@ -62,6 +63,7 @@ use crate::nodes::state::Nodes;
 use crate::offload::disk_jobs::DiskJobs;
 use crate::offload::offloads::Offloads;
 use crate::offload::prefaulter::Prefaulter;
+use crate::offload::script_queue::ScriptQueue;
 use crate::pubsub::backpressure::Backpressure;
 use crate::regions::state::LaneRegions;
 use crate::shared::lag::LaneLag;
@@ -202,6 +204,7 @@ pub(crate) struct LaneTasks {
     pub bulk_commands: BulkCommands,
     /// Commands that are offloaded because they would block the lane for too long.
     pub offloads: Offloads,
+    pub script_queue: ScriptQueue,
     /// Work on the whole keyspace, done in slices.
     pub jobs: VecDeque<crate::offload::job::Job>,
     /// Work that waits for a disk.
@@ -406,6 +409,7 @@ impl LaneState {
             tasks: LaneTasks {
                 coordinators: Coordinators::default(),
                 bulk_commands: BulkCommands::default(),
+                script_queue: ScriptQueue::default(),
                 offloads: Offloads::new(None),
                 disk_jobs: DiskJobs::new(None),
                 locks,
@@ -531,9 +535,11 @@ impl LaneState {
                 replicas.set_log_bytes_max(log_bytes_max(maxmemory, lanes), lanes as u16);
             }
             self.config.limits = limits_of(&self.config.live);
+            self.config.limits.args_max = args_max(self.cluster.nodes.as_deref());
             self.config.handler_limits = HandlerLimits {
                 value_bytes_max: self.config.live.proto_max_bulk_bytes,
                 databases: if is_spread { 1 } else { self.config.live.databases },
+                picks_max: HandlerLimits::picks_within(self.config.live.maxmemory),
                 hll_sparse_bytes_max: self.config.live.hll_sparse_max_bytes,
                 cold_bytes_max: cold_bytes_max(
                     self.config.live.maxmemory,

@@ -147,7 +147,7 @@ impl LaneState {
     }
 
     /// Advances a command until it has to wait or has finished.
-    fn advance_coordinator(&mut self, index: u32) {
+    pub fn advance_coordinator(&mut self, index: u32) {
         // A transaction may contain PUBLISH. To keep messages in order, the commands that wait for its keys on this
         // lane resume only after it has published.
         let defers = self.tasks.coordinators.under_way.get(index).serves

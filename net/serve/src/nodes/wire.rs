@@ -19,6 +19,7 @@ use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_message::waits::{LeaseEvent, LeaseOrder, Unblock, WatchId};
 use ringlane_metrics::names::{self, SentName};
 use ringlane_resp::Version;
+use ringlane_resp::limits::{ARGS_MAX, LEGACY_ARGS_MAX};
 use ringlane_store::AccessOptions;
 use smallvec::SmallVec;
 
@@ -260,7 +261,9 @@ const HAS_USER: u32 = 1 << 30;
 const AT_REPLICA: u32 = 1 << 29;
 /// The count itself has this many bits. The next eight hold the request's depth, which is 0 before protocol 5.
 const COUNT_BITS: u32 = 21;
-const _: () = assert!(ringlane_resp::limits::ARGS_MAX < 1 << COUNT_BITS);
+/// Under protocol 6, this count means that the real one follows.
+const LONG_COUNT: u32 = (1 << COUNT_BITS) - 1;
+const _: () = assert!(LEGACY_ARGS_MAX < LONG_COUNT as usize);
 
 /// The options that travel with a request.
 #[derive(Clone, Copy)]
@@ -321,7 +324,11 @@ fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: 
     let has_user = if request.user().is_some() { HAS_USER } else { 0 };
     let at_replica = if request.at_replica.is_some() { AT_REPLICA } else { 0 };
     let depth = u32::from(request.depth) << COUNT_BITS;
-    ((request.arguments() as u32 + 1) | depth | imports | has_user | at_replica).write(out);
+    let words = request.arguments() as u32 + 1;
+    (words.min(LONG_COUNT) | depth | imports | has_user | at_replica).write(out);
+    if words >= LONG_COUNT {
+        words.write(out);
+    }
     if let Some(user) = request.user() {
         user.get().write(out);
     }
@@ -425,13 +432,17 @@ fn read_request<'a>(
     let epoch = Wire::read(from)?;
     let mut words: SmallVec<[&[u8]; 8]> = SmallVec::new();
     let word_count = u32::read(from)?;
+    let length = match word_count & LONG_COUNT {
+        LONG_COUNT => count(from, ARGS_MAX)?,
+        short => short as usize,
+    };
     let user = match word_count & HAS_USER {
         0 => None,
         _ => Some(UserId::new(u64::read(from)?).ok_or(Malformed::Meaningless)?),
     };
     let at_replica =
         (word_count & AT_REPLICA != 0).then(|| u8::read(from).map(FloorAge)).transpose()?;
-    for _ in 0..word_count & ((1 << COUNT_BITS) - 1) {
+    for _ in 0..length {
         words.push(from.bytes(WORD_BYTES_MAX)?);
     }
     let version = if flags.has(RequestFlags::RESP3) { Version::Resp3 } else { Version::Resp2 };
@@ -700,6 +711,17 @@ mod tests {
             words.iter().map(|word| word.to_vec()).collect()
         };
         parcel.requests.iter().map(words).collect()
+    }
+
+    #[test]
+    fn a_word_count_that_exceeds_its_bits_follows_them() {
+        let mut words: Vec<&[u8]> = vec![b""; LONG_COUNT as usize];
+        words[0] = b"RPUSH";
+        let mut frame = Vec::new();
+        write_requests(0, &parcel(&[&words, &[b"dbsize"]]), None, &mut frame);
+        let Ok(Frame::Requests(parcel)) = read(&frame, SEED) else { panic!("no requests") };
+        assert!(parcel.requests.iter().map(Request::arguments).eq([words.len() - 1, 0]));
+        assert_eq!(depth_of(parcel.requests[0].return_to), 0);
     }
 
     #[test]

@@ -38,6 +38,8 @@ enum Slice {
     Fetches,
     /// The script's call waits for replies from the lanes.
     Asks,
+    /// The next command is a script, and no interpreter is free.
+    LacksInterpreter,
     /// The next command goes to the helpers.
     CheckedOut(Box<Order>),
     /// The script accesses keys of other lanes, or needs the permit.
@@ -76,6 +78,7 @@ impl LaneState {
         let index = self.tasks.offloads.under_way.reserve();
         let slice = match offload.origin {
             _ if offload.script.is_some() => self.after_pause(index, &mut offload),
+            Origin::Request if offload.commands.has_script() => Slice::LacksInterpreter,
             Origin::Request => Slice::CheckedOut(self.check_out(index, &mut offload)),
             Origin::Rest { .. } | Origin::RemoteTransaction(_) => Slice::More,
         };
@@ -107,6 +110,10 @@ impl LaneState {
                 self.tasks.offloads.due.push_back(index);
             }
             Slice::Asks => self.tasks.offloads.under_way.put(index, offload),
+            Slice::LacksInterpreter => {
+                self.tasks.offloads.under_way.put(index, offload);
+                self.tasks.script_queue.push(CommandOwner::Offload(index), &mut self.tasks.scripts);
+            }
             Slice::Fetches => {
                 self.storage
                     .fetches
@@ -125,7 +132,7 @@ impl LaneState {
     }
 
     /// Runs the next commands on this lane.
-    fn run_slice(&mut self, index: u32, mut offload: Box<Offload>) {
+    pub(super) fn run_slice(&mut self, index: u32, mut offload: Box<Offload>) {
         self.metrics.stats.transaction_slices += u64::from(!offload.is_request());
         let writer = offload.commands.writer(offload.from);
         // EXEC has already checked the memory limit for the whole transaction.
@@ -203,6 +210,7 @@ impl LaneState {
                         offload.script = Some(ScriptOffload::new(paused));
                         return self.after_pause(index, offload);
                     }
+                    None if request.spec.runs_script() => return Slice::LacksInterpreter,
                     None => return Slice::CheckedOut(self.check_out(index, offload)),
                 },
             }

@@ -14,4 +14,5 @@ pub mod job;
 pub mod jobs;
 pub mod offloads;
 pub mod prefaulter;
+pub mod script_queue;
 pub mod scripts;

@@ -828,13 +828,15 @@ fn commands_of_very_many_arguments() {
             (&["CONFIG", "GET"], "config|get"),
             (&["LATENCY", "RESET"], "latency|reset"),
             (&["LATENCY", "HISTOGRAM"], "latency|histogram"),
-            (&["CLIENT", "LIST", "ID"], "client|list"),
             (&["INFO"], "info"),
         ] {
             let refusal =
                 format!("-ERR too many arguments for '{name}' command, which takes 1024\r\n");
             assert_eq!(call(many(words, "1", 1024)), refusal);
         }
+        assert_eq!(call(many(&["CLIENT", "LIST", "ID"], "999999", 2000)), "$0\r\n\r\n");
+        let refusal = "-ERR too many arguments for 'client|list' command, which takes 262144\r\n";
+        assert_eq!(call(many(&["CLIENT", "LIST", "ID"], "1", 1 << 18)), refusal);
         let all = call(many(&["COMMAND", "DOCS"], "", 0));
         call(many(&["MULTI"], "", 0));
         call(many(&["COMMAND", "DOCS"], "", 0));

@@ -45,6 +45,7 @@ use crate::nodes::adapter::revoked::review_sent;
 use crate::nodes::adapter::{leaving, repeat_unconfirmed_reads};
 use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
+use crate::offload::script_queue;
 use crate::pubsub::{backpressure, subscribing};
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
@@ -300,6 +301,9 @@ activities! {
             slice |lane| { bulk_replies::resume(&mut lane.state); lane.state.work_on_bulk_commands() };
         "held_slots" within SLICE_US "microseconds",
             due |lane| lane.state.tasks.offloads.is_due(), slice |lane| lane.state.work_on_offloads();
+        "waiting_scripts" within SLICE_US "microseconds",
+            due |lane| lane.state.tasks.script_queue.is_due(&lane.state.tasks.scripts),
+            slice |lane| script_queue::begin_next(&mut lane.state);
         "several_lanes" within SLICE_US "microseconds",
             due |lane| lane.state.tasks.coordinators.is_due(), slice |lane| lane.state.work_on_coordinators();
         "curve" within REFERENCES_PER_SLICE "references",

@@ -330,11 +330,14 @@ impl LaneState {
     /// Defers the current command. A script waits for its next slice, or for the command that it has called. Any other
     /// command is offloaded.
     fn leave_scratch(&mut self, index: u32, coordinator: &mut Coordinator, scratch: &mut Scratch) {
-        let Some(script) = &mut scratch.script else {
-            return self.offload_from_scratch(index, coordinator, scratch);
-        };
         let own = coordinator.commands.requests[scratch.position];
         let whose = CommandOwner::Coordinator(index);
+        let Some(script) = &mut scratch.script else {
+            if own.spec.runs_script() {
+                return self.tasks.script_queue.push(whose, &mut self.tasks.scripts);
+            }
+            return self.offload_from_scratch(index, coordinator, scratch);
+        };
         if self.ask_for_script(whose, script) {
             return;
         }

@@ -19,6 +19,7 @@ use ringlane_store::Store;
 use crate::access::check;
 use crate::clients::connection::Phase;
 use crate::documents::barrier;
+use crate::execute::oversized::args_max;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
 use crate::nodes::adapter::lag::exchange_lag;
 use crate::nodes::adapter::messages::with_broadcast;
@@ -122,6 +123,7 @@ impl LaneState {
             nodes.table.adopt(Arc::clone(&new), peers, &mut self.exchange.mailer, nodes.now);
         let has_new_layout = has_single && (is_new_identity || old_layout != Some(new_layout));
         adopt_write_policy(&nodes.table, &mut self.store);
+        self.config.limits.args_max = args_max(Some(nodes));
         // They also replace those that a journal has left.
         self.store.set_classes(&self.storage.caching.catalog().decoded().classes);
         if has_new_layout {
