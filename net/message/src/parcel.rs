@@ -29,6 +29,9 @@ const KEEP_BYTES_MAX: usize = 64 << 10;
 /// Request vectors with a larger capacity are freed instead of reused when a parcel is cleared.
 const KEEP_REQUESTS_MAX: usize = 1024;
 
+/// Memory for more arguments than this is allocated at once, because growing would copy them several times.
+const FEW_ARGUMENTS_MAX: usize = 1024;
+
 /// The destination of a reply on the requesting lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReturnTo {
@@ -330,6 +333,9 @@ impl Parcel {
     #[inline]
     pub fn push(&mut self, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
         let first = self.args.len() as u32;
+        if args.len() > FEW_ARGUMENTS_MAX {
+            self.args.reserve(args.len());
+        }
         for arg in args {
             let place = match blob_of(arg, blobs) {
                 Some(blob) if !arg.is_empty() => {
@@ -356,7 +362,10 @@ impl Parcel {
 
     /// Appends a request's name and arguments to `slices`.
     pub fn slices<'a>(&'a self, request: &Request, slices: &mut impl Extend<&'a [u8]>) {
-        // The items are added individually, because `SmallVec::extend` is slow for a chained iterator.
+        if request.arguments() > FEW_ARGUMENTS_MAX {
+            return slices.extend(self.words(request));
+        }
+        // A few items are added individually, because `SmallVec::extend` is slow for a chained iterator.
         self.words(request).for_each(|word| slices.extend([word]));
     }
 
@@ -413,7 +422,11 @@ impl Parcel {
         visit: &mut dyn FnMut(Database, &[u8]),
     ) {
         let mut slices = Slices::new();
-        self.slices(request, &mut slices);
+        if request.spec.keys == Keys::First && request.spec.second_database.is_none() {
+            slices.extend([*request.name, self.argument(request, 0)]);
+        } else {
+            self.slices(request, &mut slices);
+        }
         let args = Args::new(&slices, &self.blobs);
         request.spec.visit_keys(args, request.database, databases, visit);
     }

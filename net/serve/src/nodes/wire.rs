@@ -433,7 +433,11 @@ fn read_request<'a>(
     let mut words: SmallVec<[&[u8]; 8]> = SmallVec::new();
     let word_count = u32::read(from)?;
     let length = match word_count & LONG_COUNT {
-        LONG_COUNT => count(from, ARGS_MAX)?,
+        LONG_COUNT => {
+            let length = count(from, ARGS_MAX.min(from.left() / size_of::<u32>()))?;
+            words.reserve_exact(length);
+            length
+        }
         short => short as usize,
     };
     let user = match word_count & HAS_USER {
