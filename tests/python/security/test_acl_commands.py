@@ -162,7 +162,7 @@ def test_large_changes_keep_their_order_and_have_a_limit(server):
     with Session(server.port) as admin:
         assert admin.transaction(f"ACL SETUSER large on {patterns}", "ACL SETUSER large off") == ["OK"] * 2
         assert admin.user("large")["keys"] == patterns and "off" in admin.user("large")["flags"]
-        assert "at most 262144 bytes" in admin("ACL SETUSER large", ">" * (256 << 10))
+        assert "at most 2097152 bytes" in admin("ACL SETUSER large", ">" * (2 << 20))
 
 
 def test_a_user_that_deletes_itself_gets_the_reply(server):
