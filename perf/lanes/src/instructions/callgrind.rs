@@ -20,6 +20,8 @@ pub fn run(arguments: &[&str], profile: &Path) -> Result<u64> {
         .arg(format!("--callgrind-out-file={}", profile.display()))
         .arg(env::current_exe()?)
         .args(arguments)
+        // When jemalloc returns pages depends on the real clock, and decides which reallocations have to copy.
+        .env("_RJEM_MALLOC_CONF", "background_thread:false,dirty_decay_ms:-1")
         .output()
         .context("starting valgrind, which must be installed")?;
     let log = String::from_utf8_lossy(&output.stderr);
