@@ -198,6 +198,7 @@ impl FullSync {
         let mut buffer = PlainBuffer::default();
 
         let (mut long, mut names_bytes) = (Vec::new(), self.names_bytes);
+        let mut has_flushed_keys = false;
         while group.len() < *bytes_max
             && names_bytes < NAMES_BYTES_CROWDED
             && let Some(found) = store.pass_entry(slot, &mut walk.cursor)
@@ -225,8 +226,12 @@ impl FullSync {
                         write_metadata(store, key, entry, group);
                     }
                 }
-                None => {} // Its database has been flushed.
+                None => has_flushed_keys = true,
             }
+        }
+        if has_flushed_keys {
+            // They take time but no bytes, so nothing else would end the part.
+            *bytes_max = 0;
         }
         let next = match store.peek_entry(slot, &mut walk.cursor) {
             Some(_) => Some(walk.cursor),

@@ -283,6 +283,27 @@ fn a_shard_may_be_dropped_and_filled_again_during_its_copy() {
 }
 
 #[test]
+fn a_part_passes_at_most_one_segment_of_flushed_keys() {
+    const KEYS: usize = 10_000;
+    let [mut source, mut target] = [(); 2].map(|()| store());
+    for number in 0..KEYS {
+        let name = format!("{{a}}{number}");
+        let key = Key { database: Database((number % 100 == 0).into()), ..key(&name) };
+        source.set(&key, NewValue::Integer(1), Expiry::Never).unwrap();
+    }
+    source.flush(Some(Database(0)));
+    let id = source.begin_sync(shard());
+    let parts = (1..PARTS_MAX).find(|_| {
+        let (copied, group) = source.next_sync_part(id, 1 << 20);
+        target.replay_encoded(&group[GROUP_HEAD_BYTES..], 0).unwrap();
+        copied == SyncProgress::All
+    });
+    assert!(parts > Some(KEYS / 2048), "{parts:?}");
+    assert_eq!(target.len(Database(1)), KEYS / 100);
+    assert_eq!(contents(&source), contents(&target));
+}
+
+#[test]
 fn eviction_bits_stay_with_their_keys() {
     let [mut source, mut at_once, mut one_by_one] = [(); 3].map(|()| store());
     let names: Vec<String> = (0..100).map(|it| format!("{{a}}{it}")).collect();
