@@ -22,11 +22,12 @@ use crate::direct_calls::LaneStores;
 use crate::flags::{self, ScriptFlags};
 use crate::isolation::Isolation;
 use crate::named::declares_all_keys;
+use crate::published::{Published, Unsent};
 use crate::registry::{Kept, Registry, Script, mentions_publish, sha1_hex};
 use crate::rights::Rights;
 use crate::run::{
-    CallMetricsOptions, HeavyCall, KeyScope, Listeners, Published, READ_ONLY_REPLICA, ReadKey, Run,
-    RunState, StoreKind, Watcher,
+    CallMetricsOptions, HeavyCall, KeyScope, Listeners, READ_ONLY_REPLICA, ReadKey, Run, RunState,
+    StoreKind, Watcher,
 };
 use crate::tape::Tape;
 use crate::undeclared_keys::{AllFree, Needs, OnScratch, Permission, SlotAccess, Touched};
@@ -179,7 +180,7 @@ pub struct LaneScripts {
     has_queue: bool,
     /// Whether an interpreter needs a garbage collection.
     has_garbage: bool,
-    published: Vec<Published>,
+    published: Unsent,
     /// The updates to send to other nodes, or `None` outside a cluster.
     updates: Option<Vec<Bytes>>,
     /// Whether a library change that is already applied succeeds instead of failing. See `set_repeats`.
@@ -229,7 +230,7 @@ impl LaneScripts {
             paused_count: 0,
             has_queue: false,
             has_garbage: false,
-            published: Vec::new(),
+            published: Unsent::default(),
             updates: None,
             repeats: false,
             reads: HashSet::new(),
@@ -402,7 +403,7 @@ impl LaneScripts {
 
     /// Takes the messages that scripts have published, which the caller must send.
     pub fn take_published(&mut self) -> Vec<Published> {
-        std::mem::take(&mut self.published)
+        self.published.take()
     }
 
     /// Returns statistics of the commands that scripts have called, indexed by command id.

@@ -10,6 +10,7 @@
 //! | `named.rs` | the static check that a script declares all its keys |
 //! | `undeclared_keys.rs` | what a script with undeclared keys needs before a command can run |
 //! | `run.rs` | the rules for the commands that a script calls |
+//! | `published.rs` | the messages that wait for the end of the turn |
 //! | `rights.rs` | the check of those commands against a restricted user |
 //! | `isolation.rs` | keeps apart what different users leave in an interpreter |
 //! | `no_writes.rs` | the check for the `no-writes` flag before a script runs |
@@ -25,6 +26,7 @@
 mod allowance;
 pub mod codec;
 pub mod host;
+mod published;
 pub mod registry;
 pub mod run;
 pub mod tape;
@@ -52,11 +54,11 @@ pub use host::{LaneScripts, PAUSED_MAX, PausedScript, ScriptLimits, limit_paused
 pub use isolation::IDLE_USERS_MAX;
 pub use library::dump as dump_libraries;
 pub use no_writes::writes_nothing;
+pub use published::Published;
 pub use registry::{Registry, sha1_hex};
 pub use rights::{DENIALS_MAX, Rights, check_formed_keys};
 pub use run::{
-    CallMetricsOptions, HeavyCall, Listeners, PUBLISHED_MAX, Published, READS_MAX, StoreKind,
-    Watcher, call_offloaded,
+    CallMetricsOptions, HeavyCall, Listeners, READS_MAX, StoreKind, Watcher, call_offloaded,
 };
 pub use tape::Tape;
 pub use undeclared_keys::{AllFree, Needs, OnScratch, SlotAccess};

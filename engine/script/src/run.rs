@@ -22,6 +22,7 @@ use smallvec::SmallVec;
 
 use crate::direct_calls::{DirectCall, LaneStores};
 use crate::listing::Listing;
+use crate::published::{Published, Unsent};
 use crate::rights::Rights;
 use crate::tape::Tape;
 use crate::undeclared_keys::{Needs, OnScratch, Permission, SlotAccess, Touched};
@@ -54,18 +55,9 @@ pub struct KeyScope {
     pub touched: Touched,
 }
 
-/// A message that a script has published.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Published {
-    pub channel: Bytes,
-    pub payload: Bytes,
-    /// Whether the message came from SPUBLISH.
-    pub sharded: bool,
-}
-
 /// The subscribers of channels.
 pub trait Listeners {
-    /// Returns the number of subscribers that would receive a message, as far as this lane knows.
+    /// Returns the number of subscribers on this node that would receive a message.
     fn count(&self, channel: &[u8], sharded: bool) -> u32;
 
     /// Whether any client uses CLIENT TRACKING, so that the keys which scripts read must be recorded.
@@ -98,9 +90,6 @@ impl Default for CallMetricsOptions {
         Self { latencies: false, slow_ticks: u64::MAX, slow_max: 0 }
     }
 }
-
-/// The most messages that scripts may publish in one turn of a lane.
-pub const PUBLISHED_MAX: usize = 1 << 20;
 
 /// The most entries in `RunState::calls`. If the script restarts, calls beyond these cannot be subtracted from the
 /// command statistics, and so are counted twice.
@@ -168,7 +157,7 @@ pub type ReadKey = (Database, Bytes);
 pub struct Run<'a> {
     pub store: &'a mut Store,
     pub limits: HandlerLimits,
-    pub published: &'a mut Vec<Published>,
+    pub published: &'a mut Unsent,
     pub listeners: Option<&'a dyn Listeners>,
     pub watcher: Option<&'a dyn Watcher>,
     /// Statistics of the commands that scripts have called, indexed by command id.
@@ -489,25 +478,6 @@ impl Run<'_> {
         }
     }
 
-    /// Queues a message, which is sent when the script has ended.
-    fn publish(
-        &mut self,
-        channel: &[u8],
-        payload: &[u8],
-        sharded: bool,
-    ) -> Result<(), CommandError> {
-        if self.published.len() >= PUBLISHED_MAX {
-            return Err(CommandError::Fixed("ERR too many messages published by scripts"));
-        }
-        let channel = Bytes::copy_from_slice(channel);
-        self.published.push(Published {
-            channel,
-            payload: Bytes::copy_from_slice(payload),
-            sharded,
-        });
-        Ok(())
-    }
-
     /// Runs one of the few server commands that scripts may call.
     fn serve(
         &mut self,
@@ -530,7 +500,11 @@ impl Run<'_> {
             }
             (ServeCommand::Publish | ServeCommand::Spublish, [channel, payload]) => {
                 let sharded = command == ServeCommand::Spublish;
-                self.publish(channel, payload, sharded)?;
+                self.published.push(Published {
+                    channel: Bytes::copy_from_slice(channel),
+                    payload: Bytes::copy_from_slice(payload),
+                    sharded,
+                })?;
                 let count = self.listeners.map_or(0, |them| them.count(channel, sharded));
                 reply.integer(i64::from(count));
             }

@@ -36,6 +36,9 @@ use crate::offload::offloads::{Ordered, give_back};
 use crate::offload::scripts::ScriptOffload;
 use crate::wait::attempt::{Attempt, run_waiting};
 
+/// A transaction holds back this many messages of its scripts, to keep them in order with its PUBLISH commands.
+const HELD_MESSAGES_MAX: usize = 10_000;
+
 /// The factor by which SORT with BY or GET patterns may exceed the element limit for offloading, since it reads, sorts
 /// and replies in separate turns. A SORT that locks only some slots (`NARROW_KEYS_MAX`) then never has to hold them
 /// while it waits for a busy helper thread. One that locks all slots finds all helpers idle.
@@ -167,7 +170,7 @@ impl LaneState {
             if coordinator.holds_messages {
                 let published = self.tasks.scripts.take_published().into_iter();
                 coordinator.published.extend(published.map(|it| (scratch.position, it)));
-                if coordinator.published.len() >= ringlane_script::PUBLISHED_MAX {
+                if coordinator.published.len() >= HELD_MESSAGES_MAX {
                     // These messages overtake the transaction's own PUBLISH commands, so that they do not pile up.
                     coordinator.published.drain(..).for_each(|(_, it)| self.publish_for_script(it));
                 }
