@@ -561,9 +561,8 @@ const SINGLE: &str = "With the default `advertise`, the main port refuses it, so
 const NO_SNAPSHOT: &str = "With keys in several slots, it is not atomic in the layout `spread`, or with more than 256 keys \
      ([limits.md](limits.md#atomicity)).";
 const SCRIPTS: &str = "While a script runs, other clients are served or wait for its slots, instead of getting BUSY. A script that \
-     has not written is aborted after `script-time-limit`. TIME advances while it runs. PUBLISH \
-     counts only the subscribers that the script's lane knows of, which for a channel in another lane's slot are \
-     the pattern subscribers. A script cannot call SLOWLOG, CLUSTER, ACL, MODULE, or MEMORY other \
+     has not written is aborted after `script-time-limit`. TIME advances while it runs. \
+     A script cannot call SLOWLOG, CLUSTER, ACL, MODULE, or MEMORY other \
      than MEMORY USAGE. `os.clock` is not available. In the layout `spread`, or with `script-allow-undeclared-keys no`, a \
      script may use only the keys in KEYS and other keys of their slots.";
 const FLUSHES: &str = "SYNC and ASYNC behave alike: the keys disappear at once, and their memory is freed incrementally. A tracking \
@@ -707,7 +706,7 @@ const DIFFERENT: &[(&str, &str)] = &[
     ("psubscribe", LISTENERS),
     (
         "publish",
-        "In a script, it counts only the subscribers that the script's lane knows of, and the message is sent \
+        "In a script, the message is sent \
          after the script ends. In the layout `spread`, it counts only the subscribers on this node.",
     ),
     ("randomkey", OWN_KEYS),

@@ -53,6 +53,7 @@ pub use channel_set::ChannelSet;
 pub use confirmations::{Acknowledgement, Confirmation, Departure};
 pub use deliver::{DELIVERIES_PER_SLICE, Encoded, Sink};
 pub use notices::ROUTED_NOTICES_MAX;
+pub use registry::Registries;
 pub use request::Request;
 pub use state::PubSub;
 pub use subscriptions::Subscriptions;

@@ -1,9 +1,9 @@
 //! Counts subscribers by lane, for the names that this lane must know: channels whose home or sequencer it is, all
 //! patterns, and the channels of keyspace notifications. It does not know individual connections.
 
-use std::cell::{Cell, Ref, RefCell, RefMut};
-use std::sync::Arc;
+use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use ringlane_base::LaneId;
 use ringlane_message::lane_counts::LaneCounts;
@@ -12,6 +12,7 @@ use ringlane_script::Listeners;
 use smallvec::SmallVec;
 
 use crate::names::Names;
+use crate::placement::Placement;
 
 /// The subscribers of one name.
 #[derive(Debug, Default)]
@@ -49,9 +50,28 @@ pub struct Registry {
     foreign: usize,
 }
 
-/// A registry that a lane shares with the scripts that run on it.
+/// The registries of all lanes. Only its own lane changes a registry, and it holds the lock for one name at a time.
+#[derive(Clone)]
+pub struct Registries(Arc<[LaneRegistry]>);
+
+#[derive(Default)]
+#[repr(align(128))]
+struct LaneRegistry(RwLock<Registry>);
+
+impl Registries {
+    pub fn new(lanes: usize) -> Self {
+        Self((0..lanes).map(|_| LaneRegistry::default()).collect())
+    }
+
+    fn read(&self, lane: LaneId) -> RwLockReadGuard<'_, Registry> {
+        self.0[lane.index()].0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A lane's access to the registries, which it shares with the scripts that run on it.
 pub struct SharedRegistry {
-    registry: RefCell<Registry>,
+    lane: LaneId,
+    registries: Registries,
     /// The number of clients on all lanes that use client-side caching.
     trackings: Arc<AtomicUsize>,
     /// The client of the running command uses it too. It may be connected to another node.
@@ -59,8 +79,8 @@ pub struct SharedRegistry {
 }
 
 impl SharedRegistry {
-    pub fn new(trackings: Arc<AtomicUsize>) -> Self {
-        Self { registry: RefCell::default(), trackings, is_tracked: Cell::new(false) }
+    pub fn new(lane: LaneId, registries: Registries, trackings: Arc<AtomicUsize>) -> Self {
+        Self { lane, registries, trackings, is_tracked: Cell::new(false) }
     }
 
     #[inline]
@@ -68,20 +88,25 @@ impl SharedRegistry {
         self.is_tracked.set(is_tracked);
     }
 
-    pub fn borrow(&self) -> Ref<'_, Registry> {
-        self.registry.borrow()
+    pub fn borrow(&self) -> RwLockReadGuard<'_, Registry> {
+        self.registries.read(self.lane)
     }
 
-    pub fn borrow_mut(&self) -> RefMut<'_, Registry> {
-        self.registry.borrow_mut()
+    pub fn borrow_mut(&self) -> RwLockWriteGuard<'_, Registry> {
+        self.registries.0[self.lane.index()].0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Finds the subscribers of any channel, in the registry of its home lane.
+    pub fn route_at_home(&self, kind: Kind, channel: &[u8]) -> Route {
+        let home = Placement::new(self.registries.0.len()).home_of(channel);
+        self.registries.read(home).route(kind, channel)
     }
 }
 
-/// Gives scripts the number of subscribers, as far as this lane knows it.
 impl Listeners for SharedRegistry {
     fn count(&self, channel: &[u8], sharded: bool) -> u32 {
         let kind = if sharded { Kind::Shard } else { Kind::Channel };
-        self.borrow().route(kind, channel).receivers
+        self.route_at_home(kind, channel).receivers
     }
 
     fn has_tracking_clients(&self) -> bool {

@@ -3,10 +3,9 @@
 
 mod subscribing;
 
-use std::cell::Ref;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, RwLockReadGuard};
 
 use ringlane_base::{Database, LaneId};
 use ringlane_message::backlog::End;
@@ -22,7 +21,7 @@ use crate::deliver::{Completed, Delivery, Sink};
 use crate::notices::{self, ROUTED_NOTICES_MAX};
 use crate::placement::Placement;
 use crate::queues::{QueueWait, Queues, SharedQueues};
-use crate::registry::{Registry, SharedRegistry};
+use crate::registry::{Registries, Registry, SharedRegistry};
 use crate::subscribers::Subscribers;
 
 /// The pub/sub state of one lane.
@@ -49,13 +48,18 @@ impl PubSub {
     }
 
     /// `trackings` counts the clients of all lanes that use client-side caching.
-    pub fn new(lane: LaneId, queues: Arc<SharedQueues>, trackings: Arc<AtomicUsize>) -> Self {
+    pub fn new(
+        lane: LaneId,
+        queues: Arc<SharedQueues>,
+        registries: Registries,
+        trackings: Arc<AtomicUsize>,
+    ) -> Self {
         let queues = Queues::new(lane, queues);
         let lanes = queues.lanes().len();
         Self {
             lane,
             placement: Placement::new(lanes),
-            registry: Rc::new(SharedRegistry::new(trackings)),
+            registry: Rc::new(SharedRegistry::new(lane, registries, trackings)),
             subscribers: Subscribers::default(),
             connections: 0,
             agenda: Agenda::default(),
@@ -71,7 +75,7 @@ impl PubSub {
         self.registry.clone()
     }
 
-    pub fn registry(&self) -> Ref<'_, Registry> {
+    pub fn registry(&self) -> RwLockReadGuard<'_, Registry> {
         self.registry.borrow()
     }
 
@@ -159,9 +163,11 @@ impl PubSub {
     }
 
     /// Begins a wait if a client's message would join a full queue.
-    pub fn wait_of_message(&self, _kind: Kind, _channel: &[u8]) -> Option<QueueWait> {
+    pub fn wait_of_message(&self, kind: Kind, channel: &[u8]) -> Option<QueueWait> {
         let at_links = self.queues.wait_at([self.lane], Source::Links);
-        at_links.or_else(|| self.queues.wait_for(&[Source::Clients]))
+        at_links.or_else(|| {
+            self.queues.wait_at(self.registry.route_at_home(kind, channel).lanes, Source::Clients)
+        })
     }
 
     /// Begins a wait if a notification about this key could join a full queue.
@@ -189,16 +195,22 @@ impl PubSub {
         self.fan_out(message, Delivery::write_soon, mailer, sink)
     }
 
-    /// Sends its sequencer a message for whose number of receivers nobody waits.
-    pub fn announce(&mut self, message: Message, mailer: &mut Mailer, sink: &mut impl Sink) {
+    /// Sends its sequencer a message for whose number of receivers nobody waits. Returns false if it is dropped.
+    pub fn announce(
+        &mut self,
+        message: Message,
+        mailer: &mut Mailer,
+        sink: &mut impl Sink,
+    ) -> bool {
         let sequencer = self.sequencer_of(&message);
         if self.queues.overflows(sequencer, message.source) {
             self.queues.lose_everywhere(&message.channels());
             sink.count_dropped(1);
-        } else {
-            self.queues.add(sequencer, message.source, message.cost());
-            mailer.post_note(sequencer, Note::Announce(message));
+            return false;
         }
+        self.queues.add(sequencer, message.source, message.cost());
+        mailer.post_note(sequencer, Note::Announce(message));
+        true
     }
 
     pub fn on_announce(&mut self, message: &Message, mailer: &mut Mailer, sink: &mut impl Sink) {
@@ -316,10 +328,13 @@ mod tests {
     const PLACE: u32 = 9;
 
     fn lanes() -> [(PubSub, Mailer); 2] {
-        let queues = SharedQueues::new(2);
-        [0, 1]
-            .map(LaneId)
-            .map(|it| (PubSub::new(it, queues.clone(), Arc::default()), Mailer::new(it, 2)))
+        let (queues, registries) = (SharedQueues::new(2), Registries::new(2));
+        [0, 1].map(LaneId).map(|it| {
+            (
+                PubSub::new(it, queues.clone(), registries.clone(), Arc::default()),
+                Mailer::new(it, 2),
+            )
+        })
     }
 
     /// Subscribes to the channel `b`, whose home and sequencer are both lane 0.

@@ -355,8 +355,8 @@ impl LaneState {
                 spills_all: settings.start().test_values.cold,
             });
         }
-        let pubsub =
-            PubSub::new(lane, Arc::clone(&shared.message_queues), shared.tracking.clients());
+        let (queues, registries) = (Arc::clone(&shared.message_queues), shared.registries.clone());
+        let pubsub = PubSub::new(lane, queues, registries, shared.tracking.clients());
         let mut scripts = scripts_of(&shared, &pubsub);
         let locks = Locks::default();
         let slot_access = Rc::new(LaneSlotAccess::new(lane, locks.held(), Arc::clone(&shared)));

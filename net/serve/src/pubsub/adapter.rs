@@ -149,8 +149,7 @@ impl LaneState {
         let sequencer = self.watchers.pubsub.sequencer_of(&message);
         if is_published_at_once(self, sequencer, 0) {
             self.with_pubsub(|pubsub, mailer, sink| pubsub.publish(&message, mailer, sink));
-        } else {
-            self.with_pubsub(|pubsub, mailer, sink| pubsub.announce(message, mailer, sink));
+        } else if self.with_pubsub(|pubsub, mailer, sink| pubsub.announce(message, mailer, sink)) {
             self.exchange.mailer.post_relay(sequencer, &self.shared.relays);
         }
     }

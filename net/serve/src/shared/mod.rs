@@ -8,6 +8,7 @@
 //! disk thread once a turn. In a region, it locks the queues of its sessions. It locks the queue of the cold files when
 //! it has jobs, and the dictionaries when it has samples or one is new. A guest locks the lane that it borrows, and so
 //! does that lane when it wakes up. A lane that drops a published message locks the list of its receiver's losses.
+//! A message takes a read lock on a lane's registry of subscribers, and a subscription takes the write lock.
 //! Each tick locks the state of `CLIENT PAUSE`.
 
 pub mod alerts;

@@ -18,6 +18,7 @@ use ringlane_message::sequence::Counter;
 use ringlane_metrics::hotkeys::Session;
 use ringlane_metrics::slot_costs::SlotCosts;
 use ringlane_persistence::SharedDisk;
+use ringlane_pubsub::Registries;
 use ringlane_pubsub::monitor::MonitorCounts;
 use ringlane_pubsub::queues::SharedQueues;
 use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, Store};
@@ -151,6 +152,8 @@ pub struct Shared {
     pub relays: Relays,
     pub monitors: MonitorCounts,
     pub message_queues: Arc<SharedQueues>,
+    /// The numbers of subscribers, by channel and lane.
+    pub registries: Registries,
     /// What HOTKEYS counts; None before START and after RESET. Locked by that command alone.
     pub hotkeys: Mutex<Option<Session>>,
     /// The requests and the CPU time of each slot.
@@ -204,6 +207,7 @@ impl Shared {
             disk: SharedDisk::new(lane_ids.len()),
             monitors: MonitorCounts::new(lane_ids.len()),
             message_queues: SharedQueues::new(lane_ids.len()),
+            registries: Registries::new(lane_ids.len()),
             class_bytes: Mutex::new(vec![Default::default(); lane_ids.len()]),
             hash_seed,
             started,

@@ -35,6 +35,27 @@ fn on_each_number_of_lanes(test: fn(&Running)) {
 }
 
 #[test]
+fn a_script_counts_the_subscribers_of_all_lanes() {
+    on_each_number_of_lanes(|server| {
+        let mut listeners = [(); 4].map(|()| server.client());
+        let commands = ["SUBSCRIBE", "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"];
+        for (listener, command) in listeners.iter_mut().zip(commands) {
+            for channel in CHANNELS {
+                listener.call(&[command, channel]);
+            }
+        }
+        let script =
+            "return {redis.call('publish', ARGV[1], 1), redis.call('spublish', ARGV[1], 1)}";
+        let mut client = server.client();
+        for key in CHANNELS {
+            for channel in CHANNELS {
+                assert_eq!(client.call(&["EVAL", script, "1", key, channel]), "*2\r\n:3\r\n:1\r\n");
+            }
+        }
+    });
+}
+
+#[test]
 fn messages_reach_every_listener_once_a_name() {
     on_each_number_of_lanes(|server| {
         let mut listeners: Vec<Client> = (0..5).map(|_| server.client()).collect();

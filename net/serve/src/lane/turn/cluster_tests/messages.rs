@@ -104,6 +104,9 @@ fn a_client_waits_for_a_stalled_lane_and_nothing_is_lost() {
                 );
             }
         }
+        if (owner, node) == (near, 0) && subscription != "MONITOR" {
+            assert_eq!(world.ask(reader, "PUBLISH unheard 1"), ":0");
+        }
         resume(&mut world);
         assert_eq!(world.read_replies(publisher).pop().as_deref(), Some("done"));
         assert_eq!(numbers(&mut world, subscriber), Vec::from_iter(0..MESSAGES));
