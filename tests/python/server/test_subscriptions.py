@@ -40,7 +40,7 @@ class Subscriber:
 @contextlib.contextmanager
 def serving(**settings):
     with (
-        Server(**settings) as server,
+        Server(**{"maxmemory": "2gb"} | settings) as server,
         redis.Redis(port=server.port) as client,
         contextlib.closing(Subscriber(server.port)) as subscriber,
     ):
@@ -76,14 +76,6 @@ def test_confirmations_wait_for_their_client_instead_of_passing_its_output_limit
         assert all(subscriber.read()[1] == name for name in channels)
         assert subscriber.read() == [b"pong", b""]
         assert sorted(client.pubsub_channels()) == sorted(channels)
-
-
-def test_pipelined_commands_share_their_round_trips_between_lanes():
-    commands = [[word, name] for name in names(1000) for word in (b"PSUBSCRIBE", b"PUNSUBSCRIBE")]
-    with serving(lanes=2) as (_, client, subscriber):
-        subscriber.send(*commands)
-        assert [subscriber.read()[2] for _ in commands] == [1, 0] * 1000
-        assert client.info("lanes")["parcels_received"] < len(commands)
 
 
 @pytest.mark.parametrize("lanes", [1, 3])
@@ -151,3 +143,13 @@ def test_long_names_work_up_to_their_limits():
         for command in [b"SUBSCRIBE", name * 16 + b"x"], [b"PSUBSCRIBE", b"*" + name[: 64 * 1024 + 1]]:
             subscriber.send(command)
             assert b"exceeds the maximum allowed size" in subscriber.read()
+
+
+def test_one_command_tracks_thousands_of_prefixes():
+    prefixes = [word for name in names(5000) for word in (b"PREFIX", name + b":")]
+    with serving(lanes=2) as (_, client, subscriber):
+        subscriber.send([b"CLIENT", b"TRACKING", b"ON", b"BCAST", *prefixes])
+        assert subscriber.read() == b"+OK"
+        assert client.info("stats")["tracking_total_prefixes"] == 5000
+        subscriber.close()
+        until(lambda: client.info("stats")["tracking_total_prefixes"] == 0)

@@ -219,3 +219,11 @@ fn encode(commands: &str) -> Vec<u8> {
     }
     bytes
 }
+
+#[test]
+fn pipelined_subscription_commands_share_their_round_trips_between_lanes() {
+    let mut bench = Bench::new(Layout::Standalone, 1000);
+    bench.run(&super::all(Who::Me, "PSUBSCRIBE p%; PUNSUBSCRIBE p%", "p$N :0"));
+    let round_trips = bench.nodes.nodes[0].lanes[0].state.metrics.stats.parcels_received;
+    assert!(round_trips < 200, "{round_trips} round trips for 2,000 commands");
+}
