@@ -239,8 +239,8 @@ impl InFlight {
     }
 
     /// Names to the peer each request and transaction that it owes to a client that has left.
-    fn send_abandoned(&self, abandoned: &Abandoned, out: &mut Vec<u8>) {
-        for id in self.requests.owed() {
+    fn send_abandoned(&mut self, abandoned: &Abandoned, out: &mut Vec<u8>) {
+        for id in self.requests.owed_perhaps_to(abandoned.connection) {
             if self.requests.return_to(id).is_some_and(|return_to| abandoned.includes(return_to)) {
                 frame_message(&PeerMessage::Abandoned(id), out);
             }

@@ -1,7 +1,7 @@
 //! This file keeps the requests that were sent to one peer until they are answered. A request that the peer returns, or
 //! that is lost with the link, is taken from here to be sent again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ringlane_base::Millis;
 use ringlane_command::Flags;
@@ -28,12 +28,22 @@ struct Waiting {
     sent_at: Millis,
 }
 
+impl Waiting {
+    /// The positions of the unanswered requests that do not block.
+    fn unblocked_positions(&self) -> impl Iterator<Item = u8> {
+        let owed = (0u8..).zip(&self.parcel.requests).filter(|(at, _)| self.owed >> at & 1 == 1);
+        owed.filter(|(_, it)| !it.spec.flags.contains(Flags::BLOCKING)).map(|(at, _)| at)
+    }
+}
+
 #[derive(Default)]
 pub struct Sent {
     /// There are usually so few that a search takes less time than a hash.
     parcels: BTreeMap<u32, Waiting>,
     /// Each client's command that may be blocked at the peer.
     blocked: HashMap<ConnectionId, RequestId>,
+    /// The parcels that may be owed a reply to a command that does not block.
+    active: BTreeSet<u32>,
     last: u32,
 }
 
@@ -51,6 +61,9 @@ impl Sent {
             }
         }
         let waiting = Waiting { parcel, owed, sent_at: now };
+        if waiting.unblocked_positions().next().is_some() {
+            self.active.insert(self.last);
+        }
         self.parcels.insert(self.last, waiting);
         (self.last, &self.parcels[&self.last].parcel)
     }
@@ -91,8 +104,27 @@ impl Sent {
             self.blocked.remove(&connection);
         }
         waiting.owed &= !bit;
-        let completed = if waiting.owed == 0 { self.parcels.remove(&id.parcel) } else { None };
+        let completed = if waiting.owed == 0 {
+            self.active.remove(&id.parcel);
+            self.parcels.remove(&id.parcel)
+        } else {
+            None
+        };
         Some((return_to, completed.map(|waiting| waiting.parcel)))
+    }
+
+    /// Returns the unanswered requests that may be a client's. It does not visit the blocked commands of others.
+    pub fn owed_perhaps_to(&mut self, client: ConnectionId) -> Vec<RequestId> {
+        let mut ids = Vec::new();
+        self.active.retain(|&parcel| {
+            let before = ids.len();
+            let positions =
+                self.parcels.get(&parcel).into_iter().flat_map(Waiting::unblocked_positions);
+            ids.extend(positions.map(|position| RequestId { parcel, position }));
+            ids.len() > before
+        });
+        ids.extend(self.blocked.get(&client).copied());
+        ids
     }
 
     /// Takes back a request that will not be answered, in a parcel of its own.

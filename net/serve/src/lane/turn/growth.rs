@@ -8,6 +8,7 @@
 mod bench;
 mod counter;
 mod rows;
+mod waiting;
 
 use bench::{Bench, Work};
 

@@ -390,6 +390,8 @@ impl LaneState {
             return;
         }
         self.watchers.blocked.note_departed(self.lane, Departed::Connection(id));
+        // No transaction runs beside a blocked command, so a crowd of blocked clients leaves without a search.
+        let is_blocked = self.clients.connections.get(id).is_some_and(|it| it.blocked.is_some());
         let abandoned = Abandoned {
             connection: id,
             gathers: self
@@ -397,7 +399,11 @@ impl LaneState {
                 .gathers
                 .numbers_of(|it| work::client_of(it.to) == Some(id))
                 .collect(),
-            remote_transaction: self.tasks.coordinators.number_of_client(id),
+            remote_transaction: if is_blocked {
+                None
+            } else {
+                self.tasks.coordinators.number_of_client(id)
+            },
         };
         let peers = self.cluster.nodes.iter().flat_map(|it| it.transport.peers().attended());
         let owing = peers.filter(|(_, peer)| peer.is_owed());

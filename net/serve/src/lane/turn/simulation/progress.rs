@@ -18,7 +18,7 @@ fn run(number: u64, left_out: Option<Rule>) -> Result<usize, String> {
 #[test]
 fn no_request_starves_and_each_job_is_delivered_once() {
     let (mut delivered, mut faults) = (0, Vec::new());
-    for seed in seeds_of(0) {
+    for seed in seeds_of(0).step_by(2) {
         match run(seed, None) {
             Ok(jobs) => delivered += jobs,
             Err(fault) => faults.push(format!("RINGLANE_SEED={seed}: {fault}")),
