@@ -14,7 +14,6 @@ pub type WatchedKey = (Database, Slot, u64);
 pub struct Watched {
     keys: Option<Box<Segmented<WatchedKey>>>,
     slots: Vec<Slot>,
-    name_bytes: usize,
 }
 
 impl Watched {
@@ -25,11 +24,6 @@ impl Watched {
 
     pub fn len(&self) -> usize {
         self.keys.as_ref().map_or(0, |keys| keys.len())
-    }
-
-    /// The total length of the keys.
-    pub fn name_bytes(&self) -> usize {
-        self.name_bytes
     }
 
     pub fn keys(&self) -> impl Iterator<Item = WatchedKey> {
@@ -46,7 +40,6 @@ impl Watched {
             (self.keys.get_or_insert_default(), (key.database, key.slot, key.hash.0));
         if keys.find(key.hash.0, |it| *it == watched).is_none() {
             keys.insert(key.hash.0, watched, |it| it.2);
-            self.name_bytes += key.bytes.len();
         }
         if let Err(at) = self.slots.binary_search(&key.slot) {
             self.slots.insert(at, key.slot);

@@ -6,7 +6,7 @@ import pytest
 import redis
 from support.cluster import until
 from support.nodes import PASSWORD, Cluster
-from support.server import PATIENCE_SECONDS, Server
+from support.server import PATIENCE_SECONDS, Server, status_bytes
 
 WATCHED_KEYS_MAX = 1 << 20
 
@@ -52,6 +52,17 @@ def test_a_write_aborts_the_transactions_of_all_who_watch_its_key():
         last.send_packed_command([b"SET key0 1\r\nMULTI\r\nEXEC\r\n"])
         assert [last.read_response() for _ in range(3)] == [b"OK", b"OK", None]
         assert not any(map(commits, clients))
+
+
+def test_watched_keys_keep_to_maxmemory():
+    with Server(maxmemory="128mb") as server, connect(server.port) as client:
+        with pytest.raises(redis.OutOfMemoryError):
+            watch(client, 100_000, "k" * 2000, each=500)
+        assert status_bytes(server.process.pid, "VmHWM") < 128 << 20
+        described = client.client_info()
+        assert described["tot-mem"] > 4000 * int(described["watch"]) > 0
+        assert commits(client)
+        watch(client, 500, "k" * 2000)
 
 
 @pytest.mark.long

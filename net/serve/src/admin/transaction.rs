@@ -13,6 +13,10 @@ use crate::execute::served::{Served, Step, ok};
 use crate::lane::state::LaneState;
 use crate::multi::queue::Transaction;
 use crate::multi::recheck::recheck;
+use crate::wait::marks::bytes_to_watch;
+
+/// A client may always watch keys that take so much memory, so that its transactions can free some on a full server.
+const FREE_WATCH_BYTES_MAX: usize = 16 << 10;
 
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
@@ -87,6 +91,15 @@ pub fn watch(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     if state.cluster.is_spread && slots.clone().zip(slots.skip(1)).any(|(one, next)| one != next) {
         state.metrics.stats.cross_slots += 1;
         return Err(CommandError::Fixed(CROSS_SLOT_ON_MAIN_PORT));
+    }
+    let bytes: usize = args.from(1).iter().map(|key| bytes_to_watch(key)).sum();
+    let is_large = connection.watch_bytes + bytes > FREE_WATCH_BYTES_MAX;
+    if is_large && !state.clients.client_memory.has_room_for(bytes) {
+        return Err(CommandError::OutOfMemory);
+    }
+    connection.watch_bytes += bytes;
+    if is_large {
+        state.clients.client_memory.count(connection);
     }
     state.begin_watching(id, args.from(1));
     Ok(Step::Done)

@@ -114,6 +114,8 @@ pub struct Connection {
     pub cancelled: bool,
     /// Bytes of the connection's buffers, as last counted.
     pub counted: Footprint,
+    /// The memory of its watched keys on all lanes, including those that a long WATCH has yet to send.
+    pub watch_bytes: usize,
     /// Client buffer memory was scarce when the connection was last counted, so only little output may be pending.
     pub is_memory_constrained: bool,
     pub window: Window,
@@ -184,6 +186,7 @@ impl Connection {
             lists: Lists::default(),
             receiving: false,
             cancelled: false,
+            watch_bytes: 0,
             counted: Footprint::default(),
             is_memory_constrained: false,
             window: Window::UNLIMITED,
@@ -446,6 +449,7 @@ impl Connection {
             + self.socket.as_ref().map_or(0, Socket::memory_bytes)
             + self.session.translator.as_ref().map_or(0, |it| it.memory_bytes())
             + self.upstream.as_ref().map_or(0, |it| it.buffer_bytes())
+            + self.watch_bytes
             + self.transaction.as_ref().map_or(0, |it| it.bytes());
         Footprint { owned, checked_out: self.buffers().map(ReplyBuffer::blob_bytes).sum() }
     }

@@ -38,6 +38,11 @@ impl ClientMemory {
         self.sum.owned > self.queue_limit
     }
 
+    /// Whether `is_full` would be false after adding `bytes`.
+    pub fn has_room_for(&self, bytes: usize) -> bool {
+        self.sum.owned + bytes <= self.queue_limit
+    }
+
     /// Whether the connections' buffers have a limit.
     #[inline]
     pub fn is_bounded(&self) -> bool {

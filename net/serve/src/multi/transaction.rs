@@ -38,7 +38,7 @@ use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
 use crate::pubsub::commands::{message_of, published_kind};
 use crate::wait::long_watch::{KEYS_PER_ROUND, LongWatch, Round};
-use crate::wait::marks::Watches;
+use crate::wait::marks::{Watches, bytes_to_watch};
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "ERR Transaction is too long: it exceeds transaction-commands-max or \
@@ -709,11 +709,15 @@ impl LaneState {
         id: ConnectionId,
         keys: impl Iterator<Item = Box<[u8]>>,
     ) -> KeysByLane {
-        let (session, mut requests) =
-            (&mut self.clients.connections.running(id).session, KeysByLane::new());
+        let connection = self.clients.connections.running(id);
+        let (session, mut requests) = (&mut connection.session, KeysByLane::new());
         for bytes in keys {
             let key = self.store.key(session.database, &bytes);
+            let before = session.watched.len();
             session.watched.add(&key);
+            if session.watched.len() == before {
+                connection.watch_bytes -= bytes_to_watch(&bytes);
+            }
             let lane = self.cluster.owners.lane_of(key.slot);
             if lane == LaneId::NOBODY {
                 // The key counts as changed, so EXEC will fail. It has no owner now, and its next owner will not know
@@ -817,10 +821,11 @@ fn take_watched(
     watches: &mut Watches,
     id: ConnectionId,
 ) -> (Option<WatchId>, Watched) {
-    let session = connections.get(id).map(|connection| &mut connection.session);
-    let Some(session) = session.filter(|it| !it.watched.is_empty()) else {
+    let Some(connection) = connections.get(id).filter(|it| !it.session.watched.is_empty()) else {
         return Default::default();
     };
+    connection.watch_bytes = 0;
+    let session = &mut connection.session;
     let watch = WatchId { client: session.id, round: session.watch_round };
     session.watch_round += 1;
     session.watch_touched = false;

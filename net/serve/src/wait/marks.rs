@@ -16,6 +16,12 @@ pub const MARKS_PER_SLICE: Threshold = Threshold::new(128, 2);
 
 const FIRST_ID: WatchId = WatchId { client: 0, round: 0 };
 
+/// Estimates the memory that watching a key takes in the session, here and in `KeyWatchers`.
+pub fn bytes_to_watch(key: &[u8]) -> usize {
+    const TABLE_BYTES: usize = 352;
+    TABLE_BYTES + 2 * key.len()
+}
+
 /// A client's lane and connection.
 pub type Client = (LaneId, ConnectionId);
 
