@@ -4,6 +4,7 @@ import contextlib
 
 import pytest
 import redis
+
 from support.cluster import until
 from support.nodes import PASSWORD, Cluster
 from support.server import PATIENCE_SECONDS, Server, status_bytes

@@ -100,7 +100,7 @@ fn blocked_readers() {
 }
 
 const WATCHED_KEYS: &[Step] = &[
-    all(Other, "SET {b}% x EX 1000", "OK"),
+    one(Other, "SET {b}1 x EX 1000", "OK"),
     all(Me, "WATCH {b}%", "OK"),
     one(Me, "WATCH {b}new", "OK"),
     one(Other, "WATCH {b}1; UNWATCH", "OK"),
