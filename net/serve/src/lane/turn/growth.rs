@@ -137,18 +137,19 @@ impl Row {
 
 /// Runs the rows of the calling test.
 fn check(rows: &[Row]) {
-    check_up_to(usize::MAX, rows);
+    check_within(1..=usize::MAX, rows);
 }
 
-/// Like `check`, with an N of at most `count_max`.
-fn check_up_to(count_max: usize, rows: &[Row]) {
+/// Like `check`, with the nearest N in `counts`.
+fn check_within(counts: std::ops::RangeInclusive<usize>, rows: &[Row]) {
     let wanted = std::env::var("RINGLANE_ROW").unwrap_or_default();
     let rows = rows.iter().filter(|row| row.name.contains(&wanted));
     let Ok(count) = std::env::var("RINGLANE_GROWTH") else {
         return rows.for_each(|row| drop(row.run(UNCOUNTED)));
     };
     if counter::is_counting() {
-        let count = count_max.min(count.parse().expect("RINGLANE_GROWTH is a number"));
+        let count: usize = count.parse().expect("RINGLANE_GROWTH is a number");
+        let count = count.clamp(*counts.start(), *counts.end());
         let growing: Vec<String> = rows.flat_map(|row| row.growing_steps(count)).collect();
         assert!(growing.is_empty(), "these steps grow too fast: {growing:#?}");
     } else if rows.count() > 0 {

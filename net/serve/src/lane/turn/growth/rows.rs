@@ -3,7 +3,7 @@
 
 use super::Layout::{Single, Spread, Standalone};
 use super::Who::{Crowd, Me, Other};
-use super::{CLOSE, Row, Step, TICK, all, at_once, check, check_up_to, one};
+use super::{CLOSE, Row, Step, TICK, all, at_once, check, check_within, one};
 
 const CONNECTIONS: &[Step] = &[
     all(Crowd, "PING", "PONG"),
@@ -122,7 +122,7 @@ const PREFIXES: &[Step] = &[
 ];
 
 const TRACKING_CLIENTS: &[Step] = &[
-    all(Crowd, "HELLO 3; CLIENT TRACKING ON; GET a; GET k%", "+OK"),
+    all(Crowd, "HELLO 3; CLIENT TRACKING ON; GET a", "+OK"),
     one(Me, "HELLO 3; CLIENT TRACKING ON; GET a", "+OK"),
     one(Other, "CLIENT TRACKING ON REDIRECT $ME; SET k1 v", "+OK +OK"),
     one(Me, CLOSE, ""),
@@ -135,9 +135,15 @@ const TRACKING_CLIENTS: &[Step] = &[
 ];
 
 #[test]
+fn tracked_keys() {
+    // The largest turns split segments of the tables, which fewer keys do not fill.
+    let row = Row { name: "tracked keys", layout: Standalone, steps: TRACKED_KEYS };
+    check_within(5000..=usize::MAX, &[row]);
+}
+
+#[test]
 fn tracking() {
     check(&[
-        Row { name: "tracked keys", layout: Standalone, steps: TRACKED_KEYS },
         Row { name: "prefixes", layout: Standalone, steps: PREFIXES },
         Row { name: "tracking clients", layout: Standalone, steps: TRACKING_CLIENTS },
     ]);
@@ -234,8 +240,8 @@ const FUNCTIONS: &[Step] = &[
 #[test]
 fn scripts() {
     // A server has at most 10,000 libraries.
-    check_up_to(
-        900,
+    check_within(
+        1..=900,
         &[
             Row { name: "scripts", layout: Standalone, steps: SCRIPTS },
             Row { name: "libraries", layout: Standalone, steps: LIBRARIES },

@@ -2,7 +2,7 @@
 
 use super::Layout::{Single, Spread, Standalone};
 use super::Who::{Crowd, Me, Other};
-use super::{CLOSE, Row, Step, TICK, all, at_once, check, check_up_to, one};
+use super::{CLOSE, Row, Step, TICK, all, at_once, check, check_within, one};
 
 /// This N fills the slices of blocked commands and watches.
 const COUNT_MAX: usize = 200;
@@ -73,8 +73,8 @@ const ALL_SERVED: &[Step] = &[
 
 #[test]
 fn blocked_pops() {
-    check_up_to(
-        COUNT_MAX,
+    check_within(
+        1..=COUNT_MAX,
         &[
             Row { name: "blocked on one list", layout: Standalone, steps: ONE_LIST },
             Row { name: "blocked on lists of their own", layout: Standalone, steps: OWN_LISTS },
@@ -87,8 +87,8 @@ fn blocked_pops() {
 
 #[test]
 fn blocked_readers() {
-    check_up_to(
-        COUNT_MAX,
+    check_within(
+        1..=COUNT_MAX,
         &[
             Row { name: "blocked until later entries", layout: Standalone, steps: LATER_ENTRIES },
             Row { name: "blocked in one group", layout: Single, steps: ONE_GROUP },
@@ -128,8 +128,8 @@ fn watched_keys() {
 
 #[test]
 fn watching_clients() {
-    check_up_to(
-        COUNT_MAX,
+    check_within(
+        1..=COUNT_MAX,
         &[Row { name: "watching clients", layout: Standalone, steps: WATCHING_CLIENTS }],
     );
 }
