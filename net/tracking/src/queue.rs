@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use indexmap::IndexSet;
 use ringlane_base::LaneId;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::backlog::{Backlog, End};
@@ -46,7 +45,7 @@ enum Entry {
 /// This lane's tracking clients, and the invalidations for them in order of arrival.
 #[derive(Default)]
 pub struct Queue {
-    clients: IndexSet<ConnectionId>,
+    clients: BTreeSet<ConnectionId>,
     /// The BCAST clients, by prefix. A client counts twice if it has added a prefix again that is yet to be removed.
     by_prefix: BTreeMap<Bytes, BTreeMap<ConnectionId, u32>>,
     entries: Backlog<Entry>,
@@ -64,10 +63,7 @@ impl Queue {
     }
 
     pub(crate) fn remove_client(&mut self, id: ConnectionId, prefixes: &BTreeSet<Bytes>) {
-        self.clients.swap_remove(&id);
-        if self.clients.is_empty() {
-            self.clients.shrink_to_fit();
-        }
+        self.clients.remove(&id);
         self.remove_prefixes(id, prefixes);
     }
 
