@@ -224,7 +224,7 @@ impl Users {
         match self.id_position(user.id()) {
             Ok(at) => {
                 self.bytes -=
-                    std::mem::replace(&mut self.by_id[at], Arc::clone(&user)).table_bytes()
+                    std::mem::replace(&mut self.by_id[at], Arc::clone(&user)).table_bytes();
             }
             Err(at) => self.by_id.insert(at, Arc::clone(&user)),
         }

@@ -35,9 +35,10 @@ mod tests {
         let names = ["", "a", "aa", "aab", "ab", "aba", "abb", "b", "ba"];
         for subset in 0..1_u32 << names.len() {
             let chosen = (0..).zip(names).filter(|(bit, _)| subset >> bit & 1 == 1);
-            let map: BTreeMap<Bytes, ()> = chosen.map(|(_, it)| (Bytes::from(it), ())).collect();
+            let map: BTreeMap<Bytes, u32> =
+                chosen.map(|(bit, it)| (Bytes::from(it), bit)).collect();
             for name in names.map(str::as_bytes) {
-                let scanned = map.iter().rev().filter(|(key, ())| name.starts_with(key));
+                let scanned = map.iter().rev().filter(|(key, _)| name.starts_with(key));
                 assert!(prefixes_of(&map, name).eq(scanned), "{map:?} {name:?}");
             }
         }

@@ -392,6 +392,10 @@ impl Parser {
     }
 
     /// Implements `parse_rest`. After an error, `found` may hold a part of the command.
+    #[allow(
+        clippy::too_many_lines,
+        reason = "each outcome needs most of the state that was taken out"
+    )]
     fn advance(
         &mut self,
         input: &[u8],

@@ -153,6 +153,7 @@ fn invalid<T>(reason: impl Into<String>) -> Result<T, Invalid> {
 impl Kind {
     /// Reads `text`. `before` is the value that stands: buffer limits change only the classes named,
     /// and renames add up.
+    #[allow(clippy::too_many_lines, reason = "it has one arm for each kind")]
     pub fn parse(
         self,
         text: &str,

@@ -100,7 +100,7 @@ impl Value<'_> {
             (Self::Pairs, [Self::KeyTable]) => return Some(Self::KeyIterator),
             (Self::Register, [others @ .., Self::Callback] | others) => escape_all(others)?,
             (Self::Call, _) => {
-                escape_all(arguments).filter(|()| has_only_declared_keys(arguments))?
+                escape_all(arguments).filter(|()| has_only_declared_keys(arguments))?;
             }
             _ => self.escape().and(escape_all(arguments))?,
         }

@@ -4,6 +4,7 @@
 use crate::support::Lane;
 
 /// Each `$` and the letter after it stand for one of that letter's alternatives. The first ends the recursion.
+#[allow(clippy::too_many_lines, reason = "it is a table")]
 fn alternatives(letter: char) -> &'static [&'static str] {
     match letter {
         'S' => &[

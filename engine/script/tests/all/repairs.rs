@@ -260,7 +260,7 @@ fn stored_functions_load_although_their_names_differ_only_in_case() {
     for policy in ["APPEND", "REPLACE", "FLUSH"] {
         assert_eq!(from_dump.run(&[b"FUNCTION", b"RESTORE", &dump, policy.as_bytes()]), "+OK");
     }
-    for mut lane in [from_file, from_dump] {
+    for lane in [&mut from_file, &mut from_dump] {
         assert_eq!(lane.run(&[b"FUNCTION", b"LOAD", b"REPLACE", &sources[0]]), "\"one\"");
         for (name, library) in [("job", "\"one\""), ("JOB", "\"two\""), ("Job", "\"two\"")] {
             assert_eq!(lane.run_line(&format!("FCALL {name} 0")), library);

@@ -122,6 +122,7 @@ impl LaneState {
     }
 
     /// Answers a question that a lane has put to all, this one included.
+    #[allow(clippy::too_many_lines, reason = "it has one arm for each question")]
     pub fn answer_question(&mut self, question: &Question) -> Answer {
         if question.searches_connections() && self.shared.census.has_moves() {
             return Answer::AskAgain(Box::new(question.clone()));

@@ -13,6 +13,7 @@ use crate::pubsub::subscribing::on_acknowledged;
 use crate::tracking::late_writes;
 
 impl LaneState {
+    #[allow(clippy::too_many_lines, reason = "it has one arm for each note")]
     pub fn on_notes(&mut self, from: LaneId, notes: Vec<Note>) {
         losses::disconnect(self);
         for note in notes {
@@ -77,7 +78,7 @@ impl LaneState {
                 Note::Denied(id, rights) => log_denials(self, Some(id), &rights),
                 Note::LateWrite(id, place) => late_writes::stop_writer(self, from, id, place),
                 Note::Overtaken(id, place, is_overtaken) => {
-                    self.watchers.late_writes.on_answer((from, id, place), is_overtaken)
+                    self.watchers.late_writes.on_answer((from, id, place), is_overtaken);
                 }
                 Note::Wake => {}
                 Note::MessagesLost(channels) => losses::on_messages_lost(self, channels),

@@ -553,17 +553,7 @@ impl LaneState {
                     .filter(|_| self.tasks.offloads.has_helpers())
                     .unwrap_or(usize::MAX),
             };
-            self.tasks.scripts.set_limits(ScriptLimits {
-                time: TimeLimits {
-                    cpu_ns: self.config.live.script_time_ms * NS_PER_MS,
-                    instructions: self.config.live.script_instructions,
-                    slice_ticks: self.config.slice_ticks(),
-                },
-                memory_bytes_max: self.config.live.script_memory_bytes,
-                may_borrow: !self.config.live.is_script_memory_strict,
-                undeclared: self.config.live.script_allow_undeclared_keys
-                    && !self.cluster.is_spread,
-            });
+            self.tasks.scripts.set_limits(self.config.script_limits(is_spread));
             self.store.set_pack_limits(self.config.live.pack_limits);
             self.store.set_cold_memory(lane_memory(&self.config.live, self.shared.lanes()));
             self.store.set_cold_read_timeout(self.config.live.cold_read_timeout_ms.into());
@@ -785,6 +775,19 @@ impl LaneClients {
 }
 
 impl LaneConfig {
+    fn script_limits(&self, is_spread: bool) -> ScriptLimits {
+        ScriptLimits {
+            time: TimeLimits {
+                cpu_ns: self.live.script_time_ms * NS_PER_MS,
+                instructions: self.live.script_instructions,
+                slice_ticks: self.slice_ticks(),
+            },
+            memory_bytes_max: self.live.script_memory_bytes,
+            may_borrow: !self.live.is_script_memory_strict,
+            undeclared: self.live.script_allow_undeclared_keys && !is_spread,
+        }
+    }
+
     /// `SLICE_US` in clock ticks.
     pub fn slice_ticks(&self) -> u64 {
         SLICE_US * self.ticks_per_us

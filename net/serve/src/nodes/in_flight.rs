@@ -363,6 +363,7 @@ impl InFlight {
     }
 
     /// Takes any other message of the peer with the number `from`. Returns None if the lane has nothing to do.
+    #[allow(clippy::too_many_lines, reason = "it has one arm for each message")]
     pub fn receive(&mut self, from: LaneId, message: PeerMessage) -> Option<Received> {
         Some(Received::Message(match message {
             PeerMessage::Late(id) => LaneMessage::Late(self.requests.return_to(id)?),

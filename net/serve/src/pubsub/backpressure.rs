@@ -221,9 +221,9 @@ fn wait_of_call(state: &LaneState, connection: &Connection, call: &Call<'_>) -> 
     }
     match &connection.transaction {
         Some(_) if connection.queues(spec) => None,
-        Some(queued) if spec.flags.contains(Flags::RUNS_QUEUED) => {
-            queued.writing().find_map(|(spec, words)| {
-                wait_of(state, spec, Args::new(&words, &[]), Target::Several, queued.database)
+        Some(transaction) if spec.flags.contains(Flags::RUNS_QUEUED) => {
+            transaction.writing().find_map(|(spec, words)| {
+                wait_of(state, spec, Args::new(&words, &[]), Target::Several, transaction.database)
             })
         }
         // The command that WITH wraps has not been looked up yet.

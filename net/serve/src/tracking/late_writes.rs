@@ -63,7 +63,7 @@ pub fn note(state: &mut LaneState, from: LaneId, parcel: &Parcel) {
         return;
     }
     let LaneState { watchers, store, shared, .. } = state;
-    let (stage, writer) =
+    let (awaited, writer) =
         (Stage::AwaitedUntil(store.now().steady.plus(LATE_WRITE_MS_MAX)), parcel.writer(from));
     for request in parcel.requests.iter().filter(|it| it.spec.may_replicate()) {
         let place = match request.return_to {
@@ -84,7 +84,7 @@ pub fn note(state: &mut LaneState, from: LaneId, parcel: &Parcel) {
                     writer,
                     place,
                     relay,
-                    stage,
+                    stage: awaited,
                 });
             } else {
                 watchers.invalidate_early(store, &key, writer);

@@ -484,16 +484,16 @@ fn a_reader_that_may_claim_waits_though_very_much_is_pending() {
 
 /// Blocks a client for each of `commands` in turn, sends `writes` at once, and returns the clients' replies.
 fn replies_after(server: &Running, commands: &[&str], writes: &str) -> Vec<String> {
-    let (mut writer, mut waiting) = (server.client(), Vec::new());
-    writer.say("FLUSHALL");
+    let (mut producer, mut waiting) = (server.client(), Vec::new());
+    producer.say("FLUSHALL");
     for command in commands {
         let mut client = server.client();
         client.send(format!("{command}\r\n").as_bytes());
         waiting.push(client);
-        until_blocked(&mut writer, waiting.len());
+        until_blocked(&mut producer, waiting.len());
     }
-    writer.send(format!("{}\r\n", writes.replace(';', "\r\n")).as_bytes());
-    writes.split(';').for_each(|_| drop(writer.reply()));
+    producer.send(format!("{}\r\n", writes.replace(';', "\r\n")).as_bytes());
+    writes.split(';').for_each(|_| drop(producer.reply()));
     waiting.iter_mut().map(Client::reply).collect()
 }
 

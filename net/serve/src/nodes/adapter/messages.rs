@@ -25,7 +25,7 @@ pub fn on_signal(state: &mut LaneState, from: LaneId, signal: Signal) {
             backpressure::answer_mark(state, from);
         }
         Signal::Passed => {
-            with_broadcast(state, |broadcast, parts| broadcast.on_passed(from, parts))
+            with_broadcast(state, |broadcast, parts| broadcast.on_passed(from, parts));
         }
         Signal::Pause(load) => state.watchers.backpressure.pause(from, load),
         Signal::Resume(load) => state.watchers.backpressure.resume(from, load),

@@ -109,7 +109,7 @@ fn a_client_waits_for_a_stalled_lane_and_nothing_is_lost() {
         }
         resume(&mut world);
         assert_eq!(world.read_replies(publisher).pop().as_deref(), Some("done"));
-        assert_eq!(numbers(&mut world, subscriber), Vec::from_iter(0..MESSAGES));
+        assert_eq!(numbers(&mut world, subscriber), (0..MESSAGES).collect::<Vec<_>>());
         assert!(world.nodes.lanes().all(|it| it.state.watchers.pubsub.bytes_under_way() == 0));
     }
 }
@@ -121,7 +121,7 @@ fn a_bulk_command_waits_between_slices_and_unheard_writes_go_on() {
     let (tags, writer) = (["a", "b"].map(|it| world.key_at(at, it)), world.client(at));
     world.stalled.push(member(0, 2));
     let pairs = (0..MESSAGES).map(|it| format!("{{{}}}#{it}#{} v", tags[it % 2], padding()));
-    assert_eq!(world.ask(writer, &format!("MSET {}", Vec::from_iter(pairs).join(" "))), "");
+    assert_eq!(world.ask(writer, &format!("MSET {}", pairs.collect::<Vec<_>>().join(" "))), "");
     client_after(&mut world, at, &format!("SET {} v", tags[0]));
     resume(&mut world);
     assert_eq!(world.read_replies(writer), ["+OK"]);
@@ -177,7 +177,7 @@ fn a_burst_of_notifications_arrives_in_order_and_before_a_later_message() {
     notify(&mut world, member(0, 1), (0..count).map(|it| format!("#{it}#")));
     client_after(&mut world, member(0, 1), &format!("PUBLISH news #{count}#"));
     for subscriber in subscribers {
-        assert_eq!(numbers(&mut world, subscriber), Vec::from_iter(0..=count));
+        assert_eq!(numbers(&mut world, subscriber), (0..=count).collect::<Vec<_>>());
     }
 }
 
