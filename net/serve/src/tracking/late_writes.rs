@@ -63,9 +63,11 @@ pub fn note(state: &mut LaneState, from: LaneId, parcel: &Parcel) {
         return;
     }
     let LaneState { watchers, store, shared, .. } = state;
-    let (awaited, writer) =
-        (Stage::AwaitedUntil(store.now().steady.plus(LATE_WRITE_MS_MAX)), parcel.writer(from));
+    let awaited = Stage::AwaitedUntil(store.now().steady.plus(LATE_WRITE_MS_MAX));
     for request in parcel.requests.iter().filter(|it| it.spec.may_replicate()) {
+        // An early invalidation also stands for the writes of others that come first, so it must not be placed like that of
+        // the client's own write.
+        let writer = request.mark.filter(|it| it.noloop).map(|it| (from, it.connection));
         let place = match request.return_to {
             ReturnTo::Place { connection, sequence } => Some((from, connection, sequence)),
             ReturnTo::Part { .. } | ReturnTo::Slice { .. } => None,

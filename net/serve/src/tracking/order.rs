@@ -31,7 +31,8 @@ pub fn begin_command(state: &mut LaneState, call: &Call<'_>) {
             || (target == Target::Slices && spec.merge == Merge::Ordered && !is_queued);
         if target == Target::Slices || spec.runs_script() {
             usage.add_any_key();
-        } else {
+        }
+        if target != Target::Slices {
             usage.add_keys(spec.keys_of(args).filter_map(|at| args.get(at)));
         }
         if !is_in_transaction || is_exec {

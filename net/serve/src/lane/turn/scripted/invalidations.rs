@@ -118,3 +118,17 @@ fn a_message_does_not_stay_behind_a_blocked_command() {
     server.unlock(1);
     assert_eq!(server.received(READER), "_ message news m");
 }
+
+#[test]
+fn waiting_scripts_of_the_reader_do_not_delay_the_invalidation_of_another_write() {
+    let mut server = with_reader("");
+    let read = r#"EVAL "return redis.call('GET', KEYS[1])" 1 @1"#;
+    server.call(READER, read);
+    server.lock(1);
+    server.call(WRITER, "SET @1 v");
+    server.pass(LATE_WRITE_MS_MAX);
+    server.call(READER, &format!("{read}; {read}"));
+    server.pass(LATE_WRITE_MS_MAX);
+    server.unlock(1);
+    assert_eq!(server.received(READER), "invalidate @1 v v");
+}
