@@ -122,12 +122,14 @@ def test_a_misplaced_password_is_not_shown(line, named):
         assert "hunter2" not in error + log + server.logged()
 
 
-def test_only_4096_keys_of_a_slot_are_examined_for_a_restricted_user():
+def test_the_count_limits_the_keys_of_a_slot_that_are_examined_for_a_restricted_user():
     with Server("--user", "app on >pw ~own* +@all") as server, Session(server.port) as admin:
         admin("MSET", *(word for it in range(4096) for word in (f"own{{a}}{it}", 1, f"other{{a}}{it}", 1)))
         with Session(server.port, "app", "pw") as app:
-            keys = app("CLUSTER GETKEYSINSLOT", redis.crc.key_slot(b"a"), 10000)
+            keys = app("CLUSTER GETKEYSINSLOT", redis.crc.key_slot(b"a"), 4096)
+            every = app("CLUSTER GETKEYSINSLOT", redis.crc.key_slot(b"a"), 10000)
         assert 0 < len(keys) < 4096 and all(key.startswith("own") for key in keys)
+        assert sorted(every) == sorted(f"own{{a}}{it}" for it in range(4096))
 
 
 def test_users_come_from_the_command_line(server):
