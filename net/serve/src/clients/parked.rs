@@ -30,7 +30,7 @@ use ringlane_io::ring::ConnectionId;
 
 use crate::clients::connection::{Connection, Connections};
 use crate::nodes::reads::FreshnessWait;
-use crate::pubsub::backpressure::RoomWait;
+use crate::pubsub::waits::RoomWait;
 use crate::shared::starting::Missing;
 
 /// Why a connection is parked. Several reasons can hold at once.

@@ -74,7 +74,8 @@ fn read_orders(state: &mut LaneState) {
     (disk.is_active, disk.is_replica) = (true, is_importing || live.replica_of.is_some());
     if before.ending_snapshot != orders.ending_snapshot {
         let settling = Settling::until(store.now().steady.plus(SNAPSHOT_SETTLING_MS_MAX));
-        disk.settling = orders.ending_snapshot.map(|_| (settling, Progress::More));
+        disk.settling = orders.ending_snapshot.map(|_| settling);
+        disk.is_settling_due = disk.settling.is_some();
     }
     if before.saved != orders.saved {
         disk.changes.at_save = disk.changes.at_snapshot;
@@ -137,7 +138,7 @@ pub fn is_due(state: &LaneState) -> bool {
     state.storage.disk.is_active
         && (has_progressed(state)
             || state.cluster.stream.is_due(&state.store)
-            || matches!(state.storage.disk.settling, Some((_, Progress::More)))
+            || state.storage.disk.is_settling_due
             || is_task_due(state))
 }
 
@@ -177,16 +178,17 @@ pub fn pass_changes(state: &mut LaneState) {
 #[cold]
 fn settle_for_snapshot(state: &mut LaneState) {
     let disk = &mut state.storage.disk;
-    let Some(((mut wait, _), copy)) = disk.settling.take().zip(disk.orders.ending_snapshot) else {
+    let Some((mut wait, copy)) = disk.settling.take().zip(disk.orders.ending_snapshot) else {
         return;
     };
     let progress = settling::advance(state, &mut wait, Purpose::Snapshot);
+    state.storage.disk.is_settling_due = progress == Progress::More;
     if progress == Progress::Done {
         let position = (!wait.has_timed_out).then(|| position(state));
         state.shared.disk.status().settled.push(Settled { copy, position });
         state.shared.disk.wake_thread();
     } else {
-        state.storage.disk.settling = Some((wait, progress));
+        state.storage.disk.settling = Some(wait);
     }
 }
 

@@ -10,7 +10,6 @@ use ringlane_message::ask::Settling;
 use ringlane_persistence::{Orders, Position, Promise, SharedDisk, Stage};
 use ringlane_session::DataUse;
 
-use crate::clients::settling::Progress;
 use crate::disk::waits::DiskWaits;
 
 /// Writes are refused instead of delayed once the backlog of the disk thread has been full for this long.
@@ -48,7 +47,9 @@ pub struct LaneDisk {
     /// The server is loading, and `Shared::cannot_forward`.
     pub(super) answers_loading: bool,
     /// The wait for earlier writes, from `Orders::ending_snapshot` until the lane has reported its outcome.
-    pub(super) settling: Option<(Settling, Progress)>,
+    pub(super) settling: Option<Settling>,
+    /// That wait has more connections to look at.
+    pub(super) is_settling_due: bool,
     /// The server is shutting down, and no further write can be acknowledged to a client of this lane.
     pub(super) has_last_write: bool,
     /// Since when the backlog has been full, and whether that is too long.

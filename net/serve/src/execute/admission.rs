@@ -29,7 +29,6 @@ use crate::execute::role_check::check_role;
 use crate::execute::{cold, disk_checks, oversized, stale_reads};
 use crate::lane::state::LaneState;
 use crate::nodes::role::Role;
-use crate::pubsub::backpressure;
 
 /// Runs a table of checks. Each row is `condition => check;`, and the first check that fails decides. The rows expand
 /// to straight-line code, so a row that does not apply costs only its condition.
@@ -90,7 +89,7 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
         // `Reason::Replies`
         !is_queued => keep_order(state, call);
         // `Reason::Messages`
-        state.watchers.backpressure.is_on() => backpressure::park(state, call);
+        state.watchers.backpressure.is_on() => state.park_for_messages(call);
         // Waits until the connection has moved to another lane.
         matches!(call.spec.run, Run::Serve(_)) && state.light_load.gathers() => disperse(state, call);
     }

@@ -51,7 +51,6 @@ use crate::execute::visit::Visit;
 use crate::lane::state::{LaneClients, LaneExchange, LaneState, LaneTasks};
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
-use crate::tracking;
 use crate::wait::lease_tasks::LeaseTask;
 
 impl LaneState {
@@ -149,7 +148,7 @@ impl LaneState {
         let connection = self.clients.connections.running(id);
         let is_queued = connection.queues(spec);
         if connection.replies.orders_invalidations() {
-            tracking::order::begin_command(self, call);
+            self.note_unsent(call);
         }
         if !spec.flags.contains(Flags::PLAIN) {
             run.forget();

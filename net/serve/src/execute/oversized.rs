@@ -5,12 +5,11 @@ use std::sync::Once;
 use ringlane_command::{CommandError, Run};
 use ringlane_memory::controller;
 use ringlane_resp::Parser;
-use ringlane_resp::limits::{ARGS_MAX, LEGACY_ARGS_MAX};
+use ringlane_resp::limits::LEGACY_ARGS_MAX;
 use ringlane_store::Policy;
 
 use crate::execute::call::{Call, Target};
 use crate::lane::state::LaneState;
-use crate::nodes::state::Nodes;
 
 /// The maximum number of copies of a value that a cluster node holds while it forwards, stores and replicates it.
 const VALUE_COPIES_MAX: u64 = 5;
@@ -44,11 +43,6 @@ pub fn check_keys(state: &LaneState, call: &Call<'_>) -> Result<(), CommandError
     } else {
         Ok(())
     }
-}
-
-/// Returns the most arguments of a command that every node can read.
-pub fn args_max(nodes: Option<&Nodes>) -> usize {
-    if nodes.is_none_or(|it| it.speaks(6)) { ARGS_MAX } else { LEGACY_ARGS_MAX }
 }
 
 /// Skips the rest of an unfinished command that announces too long an argument, or more arguments than the memory has

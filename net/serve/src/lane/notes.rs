@@ -81,7 +81,7 @@ impl LaneState {
                     self.watchers.late_writes.on_answer((from, id, place), is_overtaken);
                 }
                 Note::Wake => {}
-                Note::MessagesLost(channels) => losses::on_messages_lost(self, channels),
+                Note::MessagesLost(channels) => self.on_messages_lost(channels),
                 Note::RedirectBroken { of } => self.clients.break_redirect(of),
             }
         }

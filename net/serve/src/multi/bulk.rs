@@ -38,7 +38,6 @@ use crate::multi::bulk_commands::{BulkCommand, SLICE_BYTES_MAX, Stage, Survey, s
 use crate::multi::bulk_replies::has_piece;
 use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::coordinator::slots;
-use crate::pubsub::backpressure::hold_bulk_command;
 use crate::shared::state::full_classes;
 
 /// The number of keys in the first slice. Later slices are sized to take about `SLICE_US`.
@@ -140,7 +139,7 @@ impl LaneState {
             }
         }
         if !std::mem::take(&mut bulk.has_waited_for_room)
-            && hold_bulk_command(self, index, bulk.spec)
+            && self.hold_bulk_command(index, bulk.spec)
         {
             return self.tasks.bulk_commands.under_way.put(index, bulk);
         }

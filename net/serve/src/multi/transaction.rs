@@ -36,7 +36,6 @@ use crate::multi::queue::{Lanes, Transaction};
 use crate::nodes::wire;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
-use crate::pubsub::commands::{message_of, published_kind};
 use crate::wait::long_watch::{KEYS_PER_ROUND, LongWatch, Round};
 use crate::wait::marks::{Watches, bytes_to_watch};
 
@@ -599,15 +598,10 @@ impl LaneState {
             while let Some((_, message)) = published.next_if(|(of, _)| *of == position) {
                 self.publish_for_script(message.clone());
             }
-            if let Some(kind) = published_kind(request.spec).filter(|_| !coordinator.touched) {
+            if !coordinator.touched {
                 let mut slices = Slices::new();
                 coordinator.commands.slices(request, &mut slices);
-                if let Ok(message) =
-                    message_of(kind, Args::new(&slices, &coordinator.commands.blobs))
-                {
-                    self.publish_notices();
-                    self.publish_unanswered(message);
-                }
+                self.publish_queued(request.spec, Args::new(&slices, &coordinator.commands.blobs));
             }
         }
     }

@@ -10,6 +10,7 @@ use ringlane_cluster_core::settings::Copies;
 use ringlane_cluster_core::{Epoch, Member, NodeId, Topology};
 use ringlane_codec::Totals;
 use ringlane_io::ring::ConnectionId;
+use ringlane_resp::limits::{ARGS_MAX, LEGACY_ARGS_MAX};
 use ringlane_store::{Store, Supply};
 
 use crate::held_output::HeldOutput;
@@ -69,6 +70,11 @@ pub struct Counts {
     pub unknown: u64,
     pub links_lost: u64,
     pub links_made: u64,
+}
+
+/// Returns the most arguments of a command that every node can read.
+pub fn args_max(nodes: Option<&Nodes>) -> usize {
+    if nodes.is_none_or(|it| it.speaks(6)) { ARGS_MAX } else { LEGACY_ARGS_MAX }
 }
 
 impl Nodes {

@@ -73,7 +73,7 @@ impl LaneState {
         self.hold_touched(&mut offload);
         self.notify_key_changes_of(offload.commands.writer(offload.from));
         if offload.is_request() && offload.waits.is_none() {
-            crate::tracking::late_writes::note(self, offload.from, &offload.commands);
+            self.note_late_writes(offload.from, &offload.commands);
         }
         let index = self.tasks.offloads.under_way.reserve();
         let slice = match offload.origin {
@@ -519,4 +519,23 @@ impl LaneTasks {
         let index = self.offloads.under_way.insert(offload);
         self.offloads.due.push_back(index);
     }
+}
+
+/// Runs the first slice of the oldest waiting script, if an interpreter is free.
+pub fn begin_queued_script(state: &mut LaneState) {
+    if !state.tasks.script_queue.is_due(&state.tasks.scripts) {
+        return;
+    }
+    state.tasks.scripts.set_has_queue(false);
+    match state.tasks.script_queue.0.pop_front().expect("one is due") {
+        CommandOwner::Offload(index) => {
+            let mut offload = state.tasks.offloads.under_way.take(index);
+            if offload.is_request() {
+                offload.now = state.store.now();
+            }
+            state.run_slice(index, offload);
+        }
+        CommandOwner::Coordinator(index) => state.advance_coordinator(index),
+    }
+    state.tasks.scripts.set_has_queue(!state.tasks.script_queue.0.is_empty());
 }

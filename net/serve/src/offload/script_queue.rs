@@ -7,11 +7,9 @@ use std::collections::VecDeque;
 use ringlane_message::returns::CommandOwner;
 use ringlane_script::LaneScripts;
 
-use crate::lane::state::LaneState;
-
 /// The waiting scripts, oldest first. Each offloaded command and each coordinator has at most one.
 #[derive(Default)]
-pub struct ScriptQueue(VecDeque<CommandOwner>);
+pub struct ScriptQueue(pub(super) VecDeque<CommandOwner>);
 
 impl ScriptQueue {
     pub fn push(&mut self, whose: CommandOwner, scripts: &mut LaneScripts) {
@@ -23,23 +21,4 @@ impl ScriptQueue {
     pub fn is_due(&self, scripts: &LaneScripts) -> bool {
         !self.0.is_empty() && scripts.has_interpreter()
     }
-}
-
-/// Runs the first slice of the oldest waiting script, if an interpreter is free.
-pub fn begin_next(state: &mut LaneState) {
-    if !state.tasks.script_queue.is_due(&state.tasks.scripts) {
-        return;
-    }
-    state.tasks.scripts.set_has_queue(false);
-    match state.tasks.script_queue.0.pop_front().expect("one is due") {
-        CommandOwner::Offload(index) => {
-            let mut offload = state.tasks.offloads.under_way.take(index);
-            if offload.is_request() {
-                offload.now = state.store.now();
-            }
-            state.run_slice(index, offload);
-        }
-        CommandOwner::Coordinator(index) => state.advance_coordinator(index),
-    }
-    state.tasks.scripts.set_has_queue(!state.tasks.script_queue.0.is_empty());
 }

@@ -5,7 +5,6 @@
 use ringlane_base::{Database, LaneId};
 use ringlane_command::{Args, CommandSpec, Flags, Keys, Run, ServeCommand};
 use ringlane_message::notes::{Load, Note, Signal, Source};
-use ringlane_pubsub::queues::QueueWait;
 use ringlane_session::DataUse;
 use ringlane_store::NoticeClasses;
 
@@ -15,73 +14,7 @@ use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::lane::state::{LaneState, LaneWatchers};
 use crate::pubsub::commands::published_kind;
 use crate::pubsub::losses;
-
-/// What a command waits for.
-#[derive(Clone, Copy)]
-pub enum RoomWait {
-    Queue(QueueWait),
-    /// The end of the pause with this number, for which a lane of another node has asked.
-    Peer(u64),
-}
-
-#[derive(Default)]
-pub struct Backpressure {
-    /// Something may have to wait in this turn. No wait begins without it.
-    is_on: bool,
-    /// The value of `Queues::openings` at the last review of the waits, or None if a review is due anyway.
-    reviewed: Option<usize>,
-    bulk_commands: Vec<(u32, RoomWait)>,
-    /// The signals that peers get once there is room, at most one of each kind for a peer.
-    owed: Vec<(LaneId, Signal, QueueWait)>,
-    /// The peers that take no more of a load at present, each with the number of that pause.
-    pauses: Vec<(LaneId, Load, u64)>,
-    pauses_begun: u64,
-}
-
-impl Backpressure {
-    #[inline(always)]
-    pub fn is_on(&self) -> bool {
-        self.is_on
-    }
-
-    pub fn pause(&mut self, peer: LaneId, load: Load) {
-        self.resume(peer, load);
-        self.pauses_begun += 1;
-        self.pauses.push((peer, load, self.pauses_begun));
-        self.is_on = true;
-    }
-
-    pub fn resume(&mut self, peer: LaneId, load: Load) {
-        self.pauses.retain(|it| (it.0, it.1) != (peer, load));
-        self.reviewed = None;
-    }
-
-    pub fn owes_signal(&self, peer: LaneId) -> bool {
-        self.owed.iter().any(|it| it.0 == peer)
-    }
-
-    pub fn on_peer_lost(&mut self, peer: LaneId) {
-        self.owed.retain(|it| it.0 != peer);
-        self.pauses.retain(|it| it.0 != peer);
-        self.reviewed = None;
-    }
-
-    /// Returns false if the peer is owed that signal already.
-    fn owe(&mut self, peer: LaneId, signal: Signal, wait: QueueWait) -> bool {
-        let is_new = !self.owed.iter().any(|it| (it.0, it.1) == (peer, signal));
-        self.owed.extend(is_new.then_some((peer, signal, wait)));
-        is_new
-    }
-
-    fn wait_for_peer(&self, target: Target, load: Load) -> Option<RoomWait> {
-        let is_target = |peer| match target {
-            Target::Here => false,
-            Target::Lane(lane) => lane == peer,
-            Target::Several | Target::Slices => true,
-        };
-        self.pauses.iter().find(|it| it.1 == load && is_target(it.0)).map(|it| RoomWait::Peer(it.2))
-    }
-}
+use crate::pubsub::waits::{Backpressure, RoomWait};
 
 #[inline]
 pub fn is_due(LaneWatchers { backpressure, pubsub, .. }: &LaneWatchers) -> bool {
@@ -137,29 +70,6 @@ fn end_waits(state: &mut LaneState) {
     }
 }
 
-/// Parks the connection if its command may add to a full queue.
-#[cold]
-pub fn park(state: &mut LaneState, call: &Call<'_>) -> Admission {
-    let connection = state.clients.connections.at(call.connection.index as usize);
-    let wait = connection
-        .filter(|it| it.session.authenticated && !it.has_waited_for_room)
-        .and_then(|it| wait_of_call(state, it, call));
-    let connection = state.clients.connections.running(call.connection);
-    connection.has_waited_for_room = wait.is_some();
-    let Some(wait) = wait else { return Ok(()) };
-    state.clients.parked.park(connection, Wait::Messages(wait));
-    Err(Stop::Parked)
-}
-
-/// Returns true if the next slice of a bulk command has to wait. The command is then scheduled again later.
-#[inline]
-pub fn hold_bulk_command(state: &mut LaneState, index: u32, spec: &CommandSpec) -> bool {
-    let may_wait = state.watchers.backpressure.is_on && may_notify(state, spec);
-    let wait = may_wait.then(|| wait_of_load(state, Target::Slices, Load::Writes)).flatten();
-    state.watchers.backpressure.bulk_commands.extend(wait.map(|wait| (index, wait)));
-    wait.is_some()
-}
-
 pub fn does_expiry_wait(LaneWatchers { backpressure, pubsub, .. }: &LaneWatchers) -> bool {
     backpressure.is_on && pubsub.queues().wait_for(&[Source::Expiry]).is_some()
 }
@@ -173,31 +83,6 @@ pub fn do_links_wait(state: &LaneState) -> bool {
     state.watchers.backpressure.is_on
         && !has_signals(state)
         && state.watchers.pubsub.queues().wait_for(SOURCES).is_some()
-}
-
-/// Lets a peer send more messages, now or once there is room.
-pub fn answer_mark(state: &mut LaneState, peer: LaneId) {
-    let LaneWatchers { backpressure, pubsub, .. } = &mut state.watchers;
-    if backpressure.is_on
-        && let Some(wait) = pubsub.queues().wait_for(&[Source::Clients])
-    {
-        backpressure.owe(peer, Signal::Passed, wait);
-    } else {
-        state.exchange.mailer.post_note(peer, Note::Signal(Signal::Passed));
-    }
-}
-
-/// Asks a peer that has sent requests to hold back those that may add to a full queue.
-#[cold]
-pub fn pause_peer(state: &mut LaneState, peer: LaneId) {
-    for load in [Load::Scripts, Load::Writes] {
-        if has_signals(state)
-            && let Some(wait) = state.watchers.pubsub.queues().wait_for(sources_of(load))
-            && state.watchers.backpressure.owe(peer, Signal::Resume(load), wait)
-        {
-            state.exchange.mailer.post_note(peer, Note::Signal(Signal::Pause(load)));
-        }
-    }
 }
 
 fn has_signals(state: &LaneState) -> bool {
@@ -274,5 +159,55 @@ fn may_notify(state: &LaneState, spec: &CommandSpec) -> bool {
         DataUse::None => false,
         DataUse::Reads => state.store.is_noticed(NoticeClasses::KEY_MISS),
         DataUse::Writes => true,
+    }
+}
+
+impl LaneState {
+    /// Parks the connection if its command may add to a full queue.
+    #[cold]
+    pub fn park_for_messages(&mut self, call: &Call<'_>) -> Admission {
+        let connection = self.clients.connections.at(call.connection.index as usize);
+        let wait = connection
+            .filter(|it| it.session.authenticated && !it.has_waited_for_room)
+            .and_then(|it| wait_of_call(self, it, call));
+        let connection = self.clients.connections.running(call.connection);
+        connection.has_waited_for_room = wait.is_some();
+        let Some(wait) = wait else { return Ok(()) };
+        self.clients.parked.park(connection, Wait::Messages(wait));
+        Err(Stop::Parked)
+    }
+
+    /// Returns true if the next slice of a bulk command has to wait. The command is then scheduled again later.
+    #[inline]
+    pub fn hold_bulk_command(&mut self, index: u32, spec: &CommandSpec) -> bool {
+        let may_wait = self.watchers.backpressure.is_on && may_notify(self, spec);
+        let wait = may_wait.then(|| wait_of_load(self, Target::Slices, Load::Writes)).flatten();
+        self.watchers.backpressure.bulk_commands.extend(wait.map(|wait| (index, wait)));
+        wait.is_some()
+    }
+
+    /// Lets a peer send more messages, now or once there is room.
+    pub fn answer_mark(&mut self, peer: LaneId) {
+        let LaneWatchers { backpressure, pubsub, .. } = &mut self.watchers;
+        if backpressure.is_on
+            && let Some(wait) = pubsub.queues().wait_for(&[Source::Clients])
+        {
+            backpressure.owe(peer, Signal::Passed, wait);
+        } else {
+            self.exchange.mailer.post_note(peer, Note::Signal(Signal::Passed));
+        }
+    }
+
+    /// Asks a peer that has sent requests to hold back those that may add to a full queue.
+    #[cold]
+    pub fn pause_peer(&mut self, peer: LaneId) {
+        for load in [Load::Scripts, Load::Writes] {
+            if has_signals(self)
+                && let Some(wait) = self.watchers.pubsub.queues().wait_for(sources_of(load))
+                && self.watchers.backpressure.owe(peer, Signal::Resume(load), wait)
+            {
+                self.exchange.mailer.post_note(peer, Note::Signal(Signal::Pause(load)));
+            }
+        }
     }
 }

@@ -116,16 +116,6 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
     Ok(Step::Done)
 }
 
-/// Returns the kind of channel to which a command publishes, if it does.
-pub fn published_kind(spec: &CommandSpec) -> Option<Kind> {
-    let is_sharded = matches!(spec.run, Run::Serve(ServeCommand::Spublish));
-    spec.flags.contains(Flags::PUBLISHES).then_some(if is_sharded {
-        Kind::Shard
-    } else {
-        Kind::Channel
-    })
-}
-
 pub fn message_of(kind: Kind, args: Args<'_>) -> Result<Message, CommandError> {
     let channel = args.get(1).expect("arity was checked");
     check_name(kind, channel)?;
@@ -269,5 +259,25 @@ fn write_counts<N: AsRef<[u8]>>(names: &[N], counts: Vec<u64>, reply: &mut RespR
     for (name, count) in names.iter().zip(counts) {
         reply.bulk(name.as_ref());
         reply.integer(count as i64);
+    }
+}
+
+/// Returns the kind of channel to which a command publishes, if it does.
+pub fn published_kind(spec: &CommandSpec) -> Option<Kind> {
+    let is_sharded = matches!(spec.run, Run::Serve(ServeCommand::Spublish));
+    spec.flags.contains(Flags::PUBLISHES).then_some(if is_sharded {
+        Kind::Shard
+    } else {
+        Kind::Channel
+    })
+}
+
+impl LaneState {
+    /// Publishes the message of a transaction's command, if it has one, without a reply.
+    pub fn publish_queued(&mut self, spec: &CommandSpec, args: Args<'_>) {
+        if let Some(Ok(message)) = published_kind(spec).map(|kind| message_of(kind, args)) {
+            self.publish_notices();
+            self.publish_unanswered(message);
+        }
     }
 }

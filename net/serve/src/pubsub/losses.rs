@@ -8,15 +8,6 @@ use ringlane_pubsub::queues::Losses;
 
 use crate::lane::state::LaneState;
 
-/// Tells all lanes that messages of another node are lost. Without `channels`, they may have had any channel.
-pub fn on_messages_lost(state: &mut LaneState, channels: Option<Channels>) {
-    let all = |kind| Channels { kind, name: Bytes::new(), is_prefix: true };
-    for lost in channels.map_or_else(|| vec![all(Kind::Channel), all(Kind::Shard)], |it| vec![it]) {
-        state.watchers.pubsub.queues_mut().lose_everywhere(&lost);
-    }
-    disconnect(state);
-}
-
 /// Applies this lane's losses. It must run before any later message is written.
 #[inline]
 pub fn disconnect(state: &mut LaneState) {
@@ -48,5 +39,18 @@ fn apply(state: &mut LaneState, mut losses: Losses) {
             closed,
             "Closed subscribers or monitors that may have missed messages, because a queue overflowed or a link to another node failed."
         );
+    }
+}
+
+impl LaneState {
+    /// Tells all lanes that messages of another node are lost. Without `channels`, they may have had any channel.
+    pub fn on_messages_lost(&mut self, channels: Option<Channels>) {
+        let all = |kind| Channels { kind, name: Bytes::new(), is_prefix: true };
+        for lost in
+            channels.map_or_else(|| vec![all(Kind::Channel), all(Kind::Shard)], |it| vec![it])
+        {
+            self.watchers.pubsub.queues_mut().lose_everywhere(&lost);
+        }
+        disconnect(self);
     }
 }

@@ -7,3 +7,4 @@ pub mod backpressure;
 pub mod commands;
 pub mod losses;
 pub mod subscribing;
+pub mod waits;

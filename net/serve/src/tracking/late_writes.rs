@@ -2,98 +2,20 @@
 //! go ahead. The output of tracking clients waits for such a write for a moment. Then the writer's connection is stopped.
 //! If it has begun a later command, the key is invalidated in advance, which is safe because reads wait behind the write.
 
-use ringlane_base::{LaneId, Millis};
+use ringlane_base::LaneId;
 use ringlane_command::Args;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::exec_options::Slices;
-use ringlane_message::notes::{Note, Writer};
+use ringlane_message::notes::Note;
 use ringlane_message::parcel::{Parcel, ReturnTo};
-use ringlane_message::relays::Relay;
-use ringlane_store::OwnedKey;
 
 use crate::lane::state::LaneState;
+use crate::tracking::waits::{LateWrite, Stage};
 
 /// How long the output of tracking clients waits for a write.
 pub const LATE_WRITE_MS_MAX: u64 = 2;
 /// The most keys that are awaited on a lane. Further ones are invalidated in advance at once.
 pub const LATE_KEYS_MAX: usize = 256;
-
-/// A writer's lane and connection, and the number of the write's reply.
-type Place = (LaneId, ConnectionId, u32);
-
-#[derive(Default)]
-pub struct LateWrites(Vec<LateWrite>);
-
-struct LateWrite {
-    key: OwnedKey,
-    writer: Writer,
-    /// None for one part of a command, whose other parts have gone ahead.
-    place: Option<Place>,
-    /// It holds the output back.
-    relay: Relay,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy)]
-enum Stage {
-    AwaitedUntil(Millis),
-    Asked,
-    Answered { is_overtaken: bool },
-}
-
-impl LateWrites {
-    #[inline]
-    pub fn any(&self) -> bool {
-        !self.0.is_empty()
-    }
-
-    pub fn on_answer(&mut self, place: Place, is_overtaken: bool) {
-        for write in self.0.iter_mut().filter(|it| it.place == Some(place)) {
-            write.stage = Stage::Answered { is_overtaken };
-        }
-    }
-}
-
-/// Notes that the requests of a parcel from the lane `from` will finish later than the commands behind them.
-pub fn note(state: &mut LaneState, from: LaneId, parcel: &Parcel) {
-    if !state.shared.tracking.any()
-        || state.cluster.is_spread
-        || from.index() >= state.shared.lanes()
-    {
-        return;
-    }
-    let LaneState { watchers, store, shared, .. } = state;
-    let awaited = Stage::AwaitedUntil(store.now().steady.plus(LATE_WRITE_MS_MAX));
-    for request in parcel.requests.iter().filter(|it| it.spec.may_replicate()) {
-        // An early invalidation also stands for the writes of others that come first, so it must not be placed like that of
-        // the client's own write.
-        let writer = request.mark.filter(|it| it.noloop).map(|it| (from, it.connection));
-        let place = match request.return_to {
-            ReturnTo::Place { connection, sequence } => Some((from, connection, sequence)),
-            ReturnTo::Part { .. } | ReturnTo::Slice { .. } => None,
-        };
-        let mut words = Slices::new();
-        parcel.slices(request, &mut words);
-        for at in request.spec.keys_of(Args::new(&words, &[])) {
-            let key = store.key(request.database, words[at]);
-            if !watchers.tracking.is_tracked(&key) {
-                continue;
-            }
-            if watchers.late_writes.0.len() < LATE_KEYS_MAX {
-                let relay = shared.relays.begin();
-                watchers.late_writes.0.push(LateWrite {
-                    key: key.into(),
-                    writer,
-                    place,
-                    relay,
-                    stage: awaited,
-                });
-            } else {
-                watchers.invalidate_early(store, &key, writer);
-            }
-        }
-    }
-}
 
 /// Takes the next step for each late write.
 #[cold]
@@ -140,4 +62,47 @@ fn stop(state: &mut LaneState, id: ConnectionId, place: u32) -> bool {
     let Some(connection) = state.clients.connections.get(id) else { return true };
     connection.replies.is_owed(place)
         && !(connection.replies.is_last(place) && connection.await_replies())
+}
+
+impl LaneState {
+    /// Notes that the requests of a parcel from the lane `from` will finish later than the commands behind them.
+    pub fn note_late_writes(&mut self, from: LaneId, parcel: &Parcel) {
+        if !self.shared.tracking.any()
+            || self.cluster.is_spread
+            || from.index() >= self.shared.lanes()
+        {
+            return;
+        }
+        let LaneState { watchers, store, shared, .. } = self;
+        let awaited = Stage::AwaitedUntil(store.now().steady.plus(LATE_WRITE_MS_MAX));
+        for request in parcel.requests.iter().filter(|it| it.spec.may_replicate()) {
+            // An early invalidation also stands for the writes of others that come first, so it must not be placed like that of
+            // the client's own write.
+            let writer = request.mark.filter(|it| it.noloop).map(|it| (from, it.connection));
+            let place = match request.return_to {
+                ReturnTo::Place { connection, sequence } => Some((from, connection, sequence)),
+                ReturnTo::Part { .. } | ReturnTo::Slice { .. } => None,
+            };
+            let mut words = Slices::new();
+            parcel.slices(request, &mut words);
+            for at in request.spec.keys_of(Args::new(&words, &[])) {
+                let key = store.key(request.database, words[at]);
+                if !watchers.tracking.is_tracked(&key) {
+                    continue;
+                }
+                if watchers.late_writes.0.len() < LATE_KEYS_MAX {
+                    let relay = shared.relays.begin();
+                    watchers.late_writes.0.push(LateWrite {
+                        key: key.into(),
+                        writer,
+                        place,
+                        relay,
+                        stage: awaited,
+                    });
+                } else {
+                    watchers.invalidate_early(store, &key, writer);
+                }
+            }
+        }
+    }
 }

@@ -5,3 +5,4 @@ mod adapter;
 pub mod commands;
 pub mod late_writes;
 pub mod order;
+pub mod waits;

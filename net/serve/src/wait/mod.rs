@@ -24,4 +24,5 @@ mod retry;
 pub mod revoked;
 pub mod unstored;
 pub mod wake_order;
+pub mod wakes;
 pub mod watch;

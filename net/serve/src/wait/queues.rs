@@ -19,7 +19,7 @@ use crate::nodes::wire::id_of;
 use crate::wait::key_queues::{KeyQueues, Position};
 use crate::wait::lease_tasks::LeaseTasks;
 use crate::wait::map::Map;
-use crate::wait::wake_order::Wakes;
+use crate::wait::wakes::Wakes;
 
 /// The number of low bits in a `Number` that identify the lane that issued it.
 const LANE_BITS: u32 = 10;
@@ -151,7 +151,7 @@ pub struct Blocked {
     pub(super) coordinated: BTreeMap<Number, Coordinated>,
     /// The commands that this lane runs or coordinates, by the lane and the place to which their replies go.
     places: Map<(LaneId, ReturnTo), Number>,
-    pub wakes: Wakes,
+    pub(super) wakes: Wakes,
     /// Unblock requests for commands that were still waiting for a locked slot, and so had not blocked yet.
     pub(super) ended_early: HashMap<(LaneId, ReturnTo), Unblock>,
     /// The connections of this lane whose blocked commands are being interrupted. `cancel::repeat` repeats the request
@@ -174,6 +174,11 @@ pub struct Blocked {
 }
 
 impl Blocked {
+    #[inline]
+    pub fn wakes(&self) -> &Wakes {
+        &self.wakes
+    }
+
     pub fn lease_tasks(&mut self) -> &mut LeaseTasks {
         &mut self.lease_tasks
     }

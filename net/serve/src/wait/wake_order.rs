@@ -3,9 +3,6 @@
 //! at once if it can. Otherwise it is *called*: it queues for its slots like any other command (`retry`), and the key
 //! looks again after its attempt.
 
-use std::collections::{HashMap, VecDeque};
-
-use ringlane_base::Slot;
 use ringlane_command::blocking::Met;
 use ringlane_hooks::threshold::Threshold;
 use ringlane_message::moment::Moment;
@@ -14,71 +11,12 @@ use ringlane_store::OwnedKey;
 
 use crate::lane::state::LaneState;
 use crate::wait::key_queues::Position;
-use crate::wait::map::Map;
+use crate::wait::wakes::Wake;
 
 /// A key serves this many commands at a time. Its slot is then set aside until it continues in another turn.
 pub const WOKEN_PER_SLICE: Threshold = Threshold::new(64, 3);
 /// This many checks of conditions count as much as serving one command.
 const CHECKS_PER_COMMAND: usize = 8;
-
-/// The pass of an awake key over its queue.
-#[derive(Default)]
-struct Wake {
-    next: Position,
-    /// Commands with greater numbers wait for the next pass, so that each pass ends.
-    newest: Number,
-    /// When the key was written. It is None until the writer has released the slot.
-    written: Option<Moment>,
-    /// The latest change during this pass, which makes another pass follow.
-    rewritten: Option<Moment>,
-    /// The key is listed in `Wakes::deferred`.
-    is_deferred: bool,
-    has_reservation: bool,
-}
-
-/// The awake keys of a lane, and the steps that they still have to take.
-#[derive(Default)]
-pub struct Wakes {
-    keys: Map<OwnedKey, Wake>,
-    /// The keys that look again before the next waiter of a slot resumes.
-    due: VecDeque<OwnedKey>,
-    /// The keys that wait for their slots to be free.
-    deferred: HashMap<Slot, Vec<OwnedKey>>,
-    /// The slots that are set aside for a key that has used up its slice.
-    paused: VecDeque<Slot>,
-    /// The reservations to end. That waits until their waiters can resume, or a new request would overtake them.
-    unreserved: Vec<Slot>,
-    /// The called commands of this lane that need no sequence number.
-    pub(super) calls: VecDeque<Number>,
-}
-
-impl Wakes {
-    #[inline]
-    pub fn is_due(&self) -> bool {
-        self.due.len() | self.paused.len() | self.unreserved.len() | self.calls.len() != 0
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.keys.is_empty()
-    }
-
-    pub(super) fn has(&self, key: &OwnedKey) -> bool {
-        !self.is_empty() && self.keys.get(key).is_some()
-    }
-
-    pub(super) fn written(&self, key: &OwnedKey) -> Option<Moment> {
-        self.keys.get(key)?.written
-    }
-
-    /// Has these keys look again if they are awake, because one of their commands has tried or left.
-    pub(super) fn review(&mut self, keys: &[OwnedKey]) {
-        for key in keys {
-            if self.has(key) {
-                self.due.push_back(key.clone());
-            }
-        }
-    }
-}
 
 /// Why a key has stopped serving commands.
 enum Stop {

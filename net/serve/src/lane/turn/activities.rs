@@ -43,9 +43,9 @@ use crate::multi::bulk_replies;
 use crate::multi::coordinator::grants::{GRANTED_KEYS_MAX, send_grants};
 use crate::nodes::adapter::revoked::review_sent;
 use crate::nodes::adapter::{leaving, repeat_unconfirmed_reads};
+use crate::offload::commands::begin_queued_script;
 use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
-use crate::offload::script_queue;
 use crate::pubsub::{backpressure, subscribing};
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
@@ -163,8 +163,8 @@ activities! {
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve,
             guest Lane::serve_as_guest;
-        "blocked" within (WOKEN_PER_SLICE.usual()) "commands", due |lane| lane.state.watchers.blocked.wakes.is_due(),
-            slice |lane| if lane.state.watchers.blocked.wakes.is_due() { lane.state.work_on_wakes() };
+        "blocked" within (WOKEN_PER_SLICE.usual()) "commands", due |lane| lane.state.watchers.blocked.wakes().is_due(),
+            slice |lane| if lane.state.watchers.blocked.wakes().is_due() { lane.state.work_on_wakes() };
         "locks" within 1 "check",
             due |lane| lane.state.tasks.locks.has_freed(),
             slice |lane| if lane.state.tasks.locks.has_freed() { lane.state.resume_lock_waiters() };
@@ -303,7 +303,7 @@ activities! {
             due |lane| lane.state.tasks.offloads.is_due(), slice |lane| lane.state.work_on_offloads();
         "waiting_scripts" within SLICE_US "microseconds",
             due |lane| lane.state.tasks.script_queue.is_due(&lane.state.tasks.scripts),
-            slice |lane| script_queue::begin_next(&mut lane.state);
+            slice |lane| begin_queued_script(&mut lane.state);
         "several_lanes" within SLICE_US "microseconds",
             due |lane| lane.state.tasks.coordinators.is_due(), slice |lane| lane.state.work_on_coordinators();
         "curve" within REFERENCES_PER_SLICE "references",

@@ -321,7 +321,7 @@ pub fn leaked_state(lane: &Lane) -> Option<&'static str> {
         (has_running_commands(lane), "commands stay under way"),
         (state.watchers.blocked.commands() > 0, "commands stay blocked"),
         (state.watchers.blocked.keys() > 0, "keys stay awaited"),
-        (!state.watchers.blocked.wakes.is_empty(), "keys stay awake"),
+        (!state.watchers.blocked.wakes().is_empty(), "keys stay awake"),
         (state.watchers.watches.keys() > 0, "keys stay watched"),
         (!state.watchers.pubsub.subscribers().is_empty(), "subscriptions stay"),
         (state.clients.intake.bytes() > 0, "input stays counted"),

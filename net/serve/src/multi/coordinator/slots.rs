@@ -288,7 +288,7 @@ impl LaneState {
         {
             match &mut waiter {
                 Waiter::Request(from, parcel) => {
-                    crate::tracking::late_writes::note(self, *from, parcel);
+                    self.note_late_writes(*from, parcel);
                     parcel.has_waited = true;
                     if self.exchange.mailer.is_ordered()
                         && matches!(parcel.requests[0].return_to, ReturnTo::Part { .. })

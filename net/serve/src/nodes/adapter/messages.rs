@@ -5,7 +5,6 @@ use ringlane_message::notes::{Message, Signal};
 
 use crate::lane::state::LaneState;
 use crate::nodes::broadcast::{Broadcast, Parts};
-use crate::pubsub::backpressure;
 
 /// Sends a message that was published on this node to the others. In the layout `single` all subscribers are on the
 /// primary.
@@ -22,7 +21,7 @@ pub fn on_signal(state: &mut LaneState, from: LaneId, signal: Signal) {
             if is_idle {
                 with_broadcast(state, |broadcast, _| broadcast.on_sender_idle(from));
             }
-            backpressure::answer_mark(state, from);
+            state.answer_mark(from);
         }
         Signal::Passed => {
             with_broadcast(state, |broadcast, parts| broadcast.on_passed(from, parts));

@@ -23,7 +23,6 @@ use crate::nodes::peers::Peer;
 use crate::nodes::users;
 use crate::nodes::wire::id_of;
 use crate::nodes::work::Work;
-use crate::pubsub::backpressure;
 use crate::wait::lease_tasks::{LeaseTask, clients_of};
 use crate::wait::queues::Departed;
 
@@ -102,7 +101,7 @@ impl LaneState {
         match received {
             Received::Message(message) => {
                 if self.watchers.backpressure.is_on() {
-                    backpressure::pause_peer(self, from);
+                    self.pause_peer(from);
                 }
                 return Ok(Some(message));
             }

@@ -19,7 +19,6 @@ use ringlane_store::Store;
 use crate::access::check;
 use crate::clients::connection::Phase;
 use crate::documents::barrier;
-use crate::execute::oversized::args_max;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
 use crate::nodes::adapter::lag::exchange_lag;
 use crate::nodes::adapter::messages::with_broadcast;
@@ -29,10 +28,10 @@ use crate::nodes::everywhere::{self, Withdrawn};
 use crate::nodes::outputs::Output;
 use crate::nodes::replication::Parts;
 use crate::nodes::routing::Router;
+use crate::nodes::state::args_max;
 use crate::nodes::table::Table;
 use crate::nodes::work::{self, Work};
 use crate::nodes::{held, replication};
-use crate::pubsub::losses;
 use crate::shared::directory;
 use crate::shared::state::Shared;
 use crate::wait::queues::Departed;
@@ -132,7 +131,7 @@ impl LaneState {
         with_broadcast(self, Broadcast::follow_table);
         if is_new_identity && old_layout.is_some() && !has_single {
             // The other nodes forget what the former identity has missed.
-            losses::on_messages_lost(self, None);
+            self.on_messages_lost(None);
         }
         if replicates {
             replicate_by(self, new, is_new_identity, has_new_layout);
