@@ -34,6 +34,20 @@ pub struct Event {
     pub reply: Option<(u64, Value)>,
 }
 
+impl Event {
+    /// Leaves a BLPOP only the key from which it has taken. Its choice depends on the order of writes to different keys.
+    pub fn narrow_pop(&mut self) {
+        if let Request::Single(Call::Command(words)) = &mut self.request
+            && &*words[0] == "BLPOP"
+            && let Some((_, Value::Array(reply))) = &self.reply
+            && let Some(Value::Bulk(taken)) = reply.first()
+            && let Some(key) = words.iter().find(|it| it.as_bytes() == &taken[..])
+        {
+            *words = vec![words[0].clone(), key.clone(), "0".into()];
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Guarantee {
     /// Every request is atomic, except bulk commands, which are one step for each key.

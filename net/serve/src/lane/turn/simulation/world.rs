@@ -205,6 +205,7 @@ impl World {
                 self.add_replica_states(&mut events)?;
                 // The replica follows the stream, whose order may differ from that of the blocks, so check only the
                 // order for each key.
+                events.iter_mut().for_each(history::Event::narrow_pop);
                 after = history::check(&model, &events, Guarantee::ByKey, &[])?;
             }
             history::describe(&events).hash(&mut trace);
