@@ -30,11 +30,20 @@ pub fn begin_turn(state: &mut LaneState) -> bool {
         && review(state)
 }
 
+/// Runs at the end of a turn, and wakes the lanes for which it has made room or lost messages.
+#[inline]
+pub fn end_turn(state: &mut LaneState) {
+    for lane in state.watchers.pubsub.queues_mut().take_lanes_to_wake() {
+        // The lane may be about to sleep, so it is woken in any case. Other senders then need not wake it again.
+        state.shared.lines[lane.index()].doze.take_sleeper();
+        state.shared.wake(lane);
+    }
+}
+
 #[cold]
 fn review(state: &mut LaneState) -> bool {
     losses::disconnect(state);
-    let queues = state.watchers.pubsub.queues_mut();
-    queues.take_lanes_to_wake().for_each(|lane| state.shared.wake(lane));
+    let queues = state.watchers.pubsub.queues();
     queues.await_opening();
     let openings = queues.openings();
     let has_changed = state.watchers.backpressure.reviewed.replace(openings) != Some(openings);

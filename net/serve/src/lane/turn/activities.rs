@@ -227,6 +227,7 @@ activities! {
             due |lane| !lane.couriers.is_empty(), slice Lane::wake_couriers;
         "connections" within CLOSED_PER_TURN "closing connections",
             due Lane::has_changing_connections, slice Lane::close_connections, guest skip;
+        "room" within 1 "wake-up per lane", due never, slice |lane| backpressure::end_turn(&mut lane.state);
         // A guest skips this, and instead inherits the lane's list of sleeping lanes to run or wake.
         "sleepers" within VISITS_US_MAX "microseconds", due |lane| lane.state.light_load.owes() && !lane.is_lent(),
             slice |lane| if lane.state.light_load.owes() { lane.visit_sleepers() }, guest skip;
