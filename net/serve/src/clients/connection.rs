@@ -137,8 +137,8 @@ pub struct Connection {
     pub leaving_for: Option<ringlane_base::LaneId>,
     /// When the output passed the soft limit, by the steady clock; None while it is below.
     pub above_soft_since_ms: Option<u64>,
-    /// The value of `Session::bytes_in` when the last send completed.
-    bytes_in_at_last_send: u64,
+    /// The part of `Session::bytes_in` that completed sends have made up for.
+    answered_bytes_in: u64,
     /// The bytes of large values that arrived from other lanes when the output was already full. Local commands would
     /// have been paused instead, so `client-output-buffer-limit` ignores these bytes as long as the client keeps
     /// reading.
@@ -199,7 +199,7 @@ impl Connection {
             blocked: None,
             leaving_for: None,
             above_soft_since_ms: None,
-            bytes_in_at_last_send: 0,
+            answered_bytes_in: 0,
             early_bytes: 0,
             stall: None,
             listening: None,
@@ -466,8 +466,8 @@ impl Connection {
         }
     }
 
-    /// Returns the amount of pending output at which commands pause. The limit grows by each byte received since the
-    /// last completed send. Replies that are no longer than their commands therefore never pause a client that is not
+    /// Returns the amount of pending output at which commands pause. The limit grows by each received byte that no
+    /// send has made up for. Replies that are no longer than their commands therefore never pause a client that is not
     /// reading, and longer ones take no more memory than the buffered commands would. Once the input backlog is full,
     /// there is no limit, and commands run until `client-output-buffer-limit` closes the connection.
     #[inline]
@@ -477,7 +477,7 @@ impl Connection {
         } else if self.input.is_backlog_full() {
             usize::MAX
         } else {
-            OUTPUT_PAUSE_BYTES.get() + (self.session.bytes_in - self.bytes_in_at_last_send) as usize
+            OUTPUT_PAUSE_BYTES.get() + (self.session.bytes_in - self.answered_bytes_in) as usize
         }
     }
 
@@ -641,7 +641,9 @@ impl Connection {
     /// short (`frugal`).
     pub fn clear_pending_send(&mut self, frugal: bool) {
         let keep_bytes_max = if frugal { 0 } else { KEEP_BYTES_MAX };
-        self.bytes_in_at_last_send = self.session.bytes_in;
+        let (sent, pending) = (self.pending_send.sent, self.replies.len() + self.input.len());
+        let (received, answered) = (self.session.bytes_in, self.answered_bytes_in + sent as u64);
+        self.answered_bytes_in = answered.clamp(received.saturating_sub(pending as u64), received);
         self.pending_send.clear(keep_bytes_max);
         self.early_bytes = self.early_bytes.min(self.replies.len());
         self.replies.release_beyond(keep_bytes_max);
@@ -807,6 +809,20 @@ mod tests {
         assert!(connection.footprint().owned > 0, "the next replies would need them again");
         connection.clear_pending_send(true);
         assert_eq!(connection.footprint().owned, 0);
+    }
+
+    #[test]
+    fn a_completed_send_does_not_pause_a_client_whose_replies_are_short() {
+        let (mut connection, reply) = (connection(), vec![b'x'; 2 * OUTPUT_PAUSE_BYTES.get()]);
+        connection.session.bytes_in = 2 * reply.len() as u64;
+        write(&mut connection, &reply);
+        assert!(connection.load_pending_send());
+        write(&mut connection, &reply);
+        connection.pending_send.sent = reply.len();
+        connection.clear_pending_send(false);
+        assert!(!connection.waits_for_client_read());
+        write(&mut connection, &reply);
+        assert!(connection.waits_for_client_read());
     }
 
     #[test]
