@@ -905,6 +905,11 @@ impl Lane {
             // A blocked client that shut down its write side counts as disconnected.
             return cancel::close_blocked(&mut self.state, id);
         }
+        if connection.input.ended && connection.parked.has(Reason::Pause) {
+            // So does a paused one. Its command might otherwise pop an element that nobody receives.
+            leases::release(&mut self.state, id);
+            return self.state.drain(id);
+        }
         if connection.input.ended {
             // The client has half-closed the connection, which ends once all its commands have been answered.
             let unread = self.has_arrivals_of(id);

@@ -1,5 +1,6 @@
 //! CLIENT PAUSE, CLIENT KILL, shutdowns, snapshots and moves meet commands that have begun.
 
+use std::net::Shutdown;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
@@ -153,4 +154,21 @@ fn a_connection_without_replies_moves_without_a_tick() {
     assert!(
         server.node.lanes[0].state.clients.connections.iter().all(|it| it.leaving_for.is_none())
     );
+}
+
+#[test]
+fn the_paused_command_of_a_client_that_has_left_does_not_run() {
+    for (pop, has_waited) in [("LPOP @1", true), ("LPOP @1", false), ("BLPOP @1 0", true)] {
+        let mut server = Scripted::with_clients(&[0, 2]);
+        assert_eq!(server.call(ADMIN, "RPUSH @1 job; CLIENT PAUSE 1000 WRITE"), ":1 +OK");
+        server.send(WRITER, &format!("PING; {pop}"));
+        if has_waited {
+            server.run(ALL);
+        }
+        server.clients[WRITER].shutdown(Shutdown::Write).unwrap();
+        server.run(ALL);
+        assert_eq!(server.received(WRITER), "+PONG closed", "{pop}");
+        server.call(ADMIN, "CLIENT UNPAUSE");
+        assert_eq!(server.call(ADMIN, "LLEN @1"), ":1", "{pop}");
+    }
 }
