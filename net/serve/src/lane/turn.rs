@@ -311,7 +311,8 @@ impl Lane {
         let (expired, evicted) = self.state.gone();
         // A key must not expire until the blocks from before its deadline have run.
         let now = self.state.exchange.command_time.get(self.state.store.now());
-        let waits = backpressure::does_expiry_wait(&self.state.watchers);
+        let waits = self.state.clients.pause.is_some()
+            || backpressure::does_expiry_wait(&self.state.watchers);
         let work = if waits { Store::work_without_expiry } else { Store::work };
         self.store_is_due = self
             .state

@@ -172,3 +172,17 @@ fn the_paused_command_of_a_client_that_has_left_does_not_run() {
         assert_eq!(server.call(ADMIN, "LLEN @1"), ":1", "{pop}");
     }
 }
+
+#[test]
+fn background_expiry_waits_for_the_end_of_a_pause() {
+    let mut server = Scripted::with_clients(&[0, 2]);
+    let keys = |server: &Scripted| server.node.lanes[1].state.store.total_len();
+    assert_eq!(server.call(ADMIN, "SET @1 v PX 1000; CLIENT PAUSE 60000 WRITE"), "+OK +OK");
+    server.pass(5000);
+    server.pass(5000);
+    assert_eq!(keys(&server), 1);
+    server.call(ADMIN, "CLIENT UNPAUSE");
+    server.pass(5000);
+    server.pass(5000);
+    assert_eq!(keys(&server), 0);
+}
