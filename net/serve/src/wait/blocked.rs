@@ -33,7 +33,8 @@ const ENDED_EARLY_MAX: usize = 4096;
 /// With this many blocked commands, further reads do not wait for leases or origins.
 const FILL_WAITERS_MAX: usize = 65_536;
 
-/// A command that waits for a lock or a lease is postponed by this time while the lane does not serve its key.
+/// A command that waits for a lock or a lease is postponed by this time while the lane does not serve its key. One
+/// that waits for a lock is also postponed during CLIENT PAUSE, because taking the lock is a write.
 const POSTPONED_MS: u64 = 20;
 
 /// The outcome of an attempt.
@@ -229,14 +230,15 @@ impl LaneState {
         let original = narrowed.map(|narrowed| std::mem::replace(&mut parcel, narrowed));
         let is_served =
             self.cluster.role_check.admits_all() && keys.iter().all(|key| self.owns(key.slot));
+        let flags = parcel.requests[0].spec.flags;
         let tried = if is_expired {
             self.attempt(from, parcel, Attempt::Last)
-        } else if !is_served
-            && parcel.requests[0].spec.flags.intersects(Flags::QUORUM | Flags::AWAITS_FILL)
+        } else if (!is_served && flags.intersects(Flags::QUORUM | Flags::AWAITS_FILL))
+            || (self.clients.pause.is_some() && flags.contains(Flags::QUORUM))
         {
             let again = Some(self.store.now().steady.plus(POSTPONED_MS));
             Tried::Waits(parcel, Box::new(Wait { again, ..Wait::default() }))
-        } else if parcel.requests[0].spec.flags.contains(Flags::AWAITS_FILL)
+        } else if flags.contains(Flags::AWAITS_FILL)
             && (self.watchers.blocked.has_departed(from, parcel.requests[0].return_to)
                 || has_outwaited_lease(&self.store, &parcel, since))
         {
@@ -259,7 +261,10 @@ impl LaneState {
         let now = self.store.now().steady;
         for _ in 0..ENDED_PER_SLICE {
             let blocked = &mut self.watchers.blocked;
-            if let Some(key) = blocked.queues.take_alarm(&self.store) {
+            // An alarm lets a consumer claim idle entries, which is a write.
+            if self.clients.pause.is_none()
+                && let Some(key) = blocked.queues.take_alarm(&self.store)
+            {
                 self.serve_blocked(&key);
             } else if blocked.timeouts.first().is_some_and(|(at, _)| *at <= now)
                 && let Some((_, number)) = blocked.timeouts.pop_first()

@@ -186,3 +186,16 @@ fn background_expiry_waits_for_the_end_of_a_pause() {
     server.pass(5000);
     assert_eq!(keys(&server), 0);
 }
+
+#[test]
+fn a_waiting_client_gets_its_lock_only_after_a_pause() {
+    let mut server = Scripted::with_clients(&[0, 2]);
+    server.call(ADMIN, "LOCK @1 1000");
+    assert_eq!(server.call(WRITER, "LOCK @1 60000 WAIT 9000"), "");
+    assert_eq!(server.call(ADMIN, "CLIENT PAUSE 60000 WRITE"), "+OK");
+    server.pass(2000);
+    assert_eq!(server.call(ADMIN, "EXISTS @1"), ":0");
+    server.call(ADMIN, "CLIENT UNPAUSE");
+    server.pass(100);
+    assert_eq!(server.call(ADMIN, "EXISTS @1"), ":1");
+}
