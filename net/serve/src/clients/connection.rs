@@ -97,6 +97,8 @@ pub struct Connection {
     pub awaits_last_save: bool,
     /// CLIENT KILL closes the connection once the commands that it has begun are finished.
     pub is_killed: bool,
+    /// Set once a closed connection is kept only for the replies to its writes; see `settling::linger`.
+    pub lingers_until: Option<Millis>,
     pub caller: Option<flume::Sender<ReplyBuffer>>,
     pub session: Session,
     /// Commands queued since MULTI, until EXEC, DISCARD or RESET.
@@ -175,6 +177,7 @@ impl Connection {
             socket,
             awaits_last_save: false,
             is_killed: false,
+            lingers_until: None,
             caller: None,
             session,
             transaction: None,

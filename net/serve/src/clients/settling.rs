@@ -4,15 +4,18 @@
 //! They cannot be cancelled instead, because a later command of their pipeline may have run. The caller must already keep
 //! further writes from beginning (`docs/decisions/settling.md`).
 
+use ringlane_base::Millis;
 use ringlane_command::{Flags, Run, ServeCommand};
 use ringlane_message::ask::Settling;
 
-use crate::clients::connection::{Connection, Phase};
+use crate::clients::connection::Connection;
 use crate::clients::parked::Reason;
 use crate::lane::state::LaneState;
 
 /// The most connections that one call of `advance` looks at.
 const SETTLED_PER_SLICE: usize = 256;
+/// The longest time for which a closed connection is kept. After that, nothing waits for its writes any more.
+pub const LINGERING_MS_MAX: u64 = 60_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -48,8 +51,12 @@ pub fn advance(state: &mut LaneState, settling: &mut Settling, purpose: Purpose)
                 return Progress::Waits;
             }
             settling.has_timed_out |= is_busy;
-            if purpose == Purpose::Kill || (is_busy && purpose == Purpose::Shutdown) {
+            if purpose == Purpose::Kill {
                 state.close(id);
+            } else if is_busy && purpose == Purpose::Shutdown {
+                state.close(id);
+                state.clients.connections.running(id).lingers_until = Some(settling.deadline);
+                state.clients.closing.push(id);
             }
         }
         settling.next = index + 1;
@@ -57,11 +64,25 @@ pub fn advance(state: &mut LaneState, settling: &mut Settling, purpose: Purpose)
     if settling.next < places { Progress::More } else { Progress::Done }
 }
 
+/// Returns true if a closed connection has to stay in its lane's table, because only its replies show when its writes
+/// have finished. Its socket is closed at once. It does not stay while the memory of its buffers is needed.
+pub fn linger(connection: &mut Connection, now: Millis) -> bool {
+    let until = connection.lingers_until.unwrap_or(now.plus(LINGERING_MS_MAX));
+    let lingers = now < until
+        && !connection.awaits_last_save
+        && !connection.is_memory_constrained
+        && may_be_writing(connection, Purpose::Kill);
+    if lingers {
+        (connection.lingers_until, connection.socket) = (Some(until), None);
+    }
+    lingers
+}
+
 /// Whether an unanswered command of the connection may be a write that has to be awaited. Only the last command is known,
 /// so all earlier ones count as writes.
 pub fn may_be_writing(connection: &Connection, purpose: Purpose) -> bool {
     // The long polls of another region may take minutes.
-    if connection.phase == Phase::Closing || connection.session.has_pulled {
+    if connection.session.has_pulled {
         return false;
     }
     let is_last_harmless = || {

@@ -167,7 +167,9 @@ impl LaneState {
             let caller_has_gone =
                 connection.caller.as_ref().is_some_and(flume::Sender::is_disconnected);
             let drains = connection.phase == Phase::Draining;
-            if caller_has_gone
+            if connection.lingers_until.is_some() {
+                self.clients.closing.push(id);
+            } else if caller_has_gone
                 || (drains && (idle_ms > DRAINING_MS_MAX || is_long_polling(connection)))
             {
                 self.close(id);

@@ -66,7 +66,7 @@ use crate::clients::connection::{Lists, Phase};
 use crate::clients::dials::Dials;
 use crate::clients::parked::{Reason, Wait};
 use crate::clients::replies::SendState;
-use crate::clients::role_port;
+use crate::clients::{role_port, settling};
 use crate::disk::waits::HeldSend;
 use crate::documents::barrier;
 use crate::execute::batch::Batch;
@@ -817,7 +817,7 @@ impl Lane {
         }
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         if connection.phase == Phase::Closing {
-            return;
+            return self.state.clients.closing.extend(connection.lingers_until.map(|_| id));
         }
         if connection.output_len() > SMALL_BYTES {
             self.state.clients.client_memory.count(connection);
@@ -969,8 +969,13 @@ impl Lane {
         self.state.stop_pushes(id);
         leases::release(&mut self.state, id);
         self.state.leave_transaction(id);
-        let Some(connection) = self.state.clients.connections.remove(id) else { return };
         self.ring.forget_socket(id);
+        let (now, connections) =
+            (self.state.store.now().steady, &mut self.state.clients.connections);
+        if connections.get(id).is_some_and(|it| settling::linger(it, now)) {
+            return;
+        }
+        let Some(connection) = connections.remove(id) else { return };
         self.state.clients.forget_input(&connection);
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.connections.fetch_sub(1, Ordering::Relaxed);

@@ -564,9 +564,13 @@ impl LaneState {
             stats.transactions_touched += u64::from(coordinator.touched);
             stats.transactions_executed += u64::from(!coordinator.touched);
         }
-        let Some(connection) = self.clients.connections.get(id) else {
+        let connection = self.clients.connections.get(id);
+        let Some(connection) = connection.filter(|it| it.lingers_until.is_none()) else {
             // The client has disconnected, so the commands about its connection are skipped.
-            return self.publish_without_client(&coordinator);
+            self.publish_without_client(&coordinator);
+            let nothing = ReplyBuffer::default();
+            self.fill_place(id, sequence, &nothing, nothing.whole());
+            return self.lift_barrier(id);
         };
         let commands = &coordinator.commands.requests;
         let mut out = ReplyBuffer::default();

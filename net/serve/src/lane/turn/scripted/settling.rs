@@ -8,6 +8,7 @@ use ringlane_persistence::{Orders, Stage};
 
 use super::{ALL, Scripted};
 use crate::admin::client::SETTLING_MS_MAX;
+use crate::clients::settling::LINGERING_MS_MAX;
 use crate::disk::adapter::SNAPSHOT_SETTLING_MS_MAX;
 use crate::lane::light_load::{LightLoad, Mode};
 use crate::lane::turn::shutdown::SHUTDOWN_SETTLING_MS_MAX;
@@ -23,6 +24,16 @@ fn with_waiting(commands: &str) -> Scripted {
     server.lock(1);
     server.call(WRITER, commands);
     server
+}
+
+/// Closes the writer's connection as a reset by its client does.
+fn reset_writer(server: &mut Scripted) {
+    let state = &mut server.node.lanes[0].state;
+    let id = state.clients.connections.iter().next().unwrap().id;
+    state.note_client_left(id);
+    state.close(id);
+    server.run(ALL);
+    assert!(server.received(WRITER).ends_with("closed"));
 }
 
 fn order(server: &mut Scripted, change: impl FnOnce(&mut Orders)) {
@@ -198,4 +209,39 @@ fn a_waiting_client_gets_its_lock_only_after_a_pause() {
     server.call(ADMIN, "CLIENT UNPAUSE");
     server.pass(100);
     assert_eq!(server.call(ADMIN, "EXISTS @1"), ":1");
+}
+
+#[test]
+fn a_pause_waits_for_the_writes_of_a_connection_that_was_reset() {
+    for write in
+        ["SET @1 v", "SET @1 v; BLPOP @2 0", "MSET @0 v @1 v", "MULTI; SET @1 v; EXEC", UNDECLARED]
+    {
+        let mut server = with_waiting(write);
+        reset_writer(&mut server);
+        assert_eq!(server.call(ADMIN, "CLIENT PAUSE 1000 WRITE"), "", "{write}");
+        server.unlock(1);
+        assert_eq!(server.received(ADMIN), "+OK", "{write}");
+        assert!(server.node.lanes[0].state.clients.connections.is_empty(), "{write}");
+    }
+}
+
+#[test]
+fn a_snapshot_waits_for_the_pipeline_of_a_connection_that_was_reset() {
+    let mut server = with_waiting("SET @1 v; SET @0 v");
+    let settled = |server: &Scripted| {
+        server.node.shared.disk.status().settled.iter().filter_map(|it| it.position).count()
+    };
+    reset_writer(&mut server);
+    order(&mut server, |it| (it.capture.records, it.ending_snapshot) = (true, Some(1)));
+    assert_eq!(settled(&server), 2);
+    server.unlock(1);
+    assert_eq!(settled(&server), 3);
+}
+
+#[test]
+fn a_closed_connection_is_not_kept_for_ever() {
+    let mut server = with_waiting("SET @1 v");
+    reset_writer(&mut server);
+    server.pass(LINGERING_MS_MAX);
+    assert!(server.node.lanes[0].state.clients.connections.is_empty());
 }
