@@ -24,8 +24,9 @@ impl LaneState {
         connection.replies.with_unsent(|unsent| {
             let usage = unsent.usage();
             usage.reads |= spec.access == Access::Read || spec.runs_script();
-            usage.flushes |=
-                spec.merge == Merge::SpreadOk || self.tasks.allows_undeclared_keys(spec, args);
+            // A script does not count, although it may flush. The flush may be another client's, which has to precede
+            // the script's reply, and it is repeated behind that reply in any case.
+            usage.flushes |= spec.merge == Merge::SpreadOk;
             // In RESP2, a client reads pushes only while it is subscribed.
             usage.is_floor |= is_resp2
                 || matches!(spec.run, Run::Serve(ServeCommand::Hello))

@@ -132,3 +132,14 @@ fn waiting_scripts_of_the_reader_do_not_delay_the_invalidation_of_another_write(
     server.unlock(1);
     assert_eq!(server.received(READER), "invalidate @1 v v");
 }
+
+#[test]
+fn a_flush_precedes_the_reply_of_a_script_with_undeclared_keys() {
+    let mut server = with_reader("");
+    server.lock(2);
+    server.call(READER, r#"EVAL "redis.call('GET', ARGV[1]) return 7" 1 @2 @2"#);
+    server.node.lanes[1].state.watchers.tracking.databases_changed();
+    server.run(ALL);
+    server.unlock(2);
+    assert_eq!(server.received(READER), "invalidate _ :7 invalidate _");
+}
