@@ -6,9 +6,9 @@
 const STEPS_PER_TIME_CHECK: usize = 10_000;
 /// A match that takes at most this many steps needs no dry run.
 const UNCHECKED_STEPS_MAX: usize = 100_000;
-/// A match is refused if it takes more than this many steps, plus `STEPS_PER_BYTE_MAX` for each byte searched. This
-/// many steps block the lane for about 100 ms in Lua's own matcher, which cannot be paused.
-const STEPS_MAX: usize = 1 << 25;
+/// A match is refused if Lua has to repeat more than this many steps, plus `STEPS_PER_BYTE_MAX` for each byte searched.
+/// This many steps block the lane for about 400 ms in Lua's own matcher, which cannot be paused.
+const STEPS_MAX: usize = 1 << 27;
 const STEPS_PER_BYTE_MAX: usize = 16;
 
 /// The maximum recursion depth, as in Lua 5.2 and later.
@@ -39,17 +39,20 @@ pub enum Use {
 }
 
 /// Simulates a match from offset `start`. `check_time` is called every 10,000 steps, and can abort it.
+///
+/// Returns the offset at which Lua has to begin. With `Use::First`, that skips the attempts that fail, which are most of
+/// the work for a pattern such as `(.*)x`. Otherwise it is `start`.
 pub fn dry_run<Why>(
     subject: &[u8],
     pattern: &[u8],
     start: usize,
     what: Use,
     check_time: &mut dyn FnMut() -> Option<Why>,
-) -> Result<(), Refusal<Why>> {
-    let start = start.min(subject.len());
-    if is_cheap(subject.len() - start, pattern, what) {
-        return Ok(());
+) -> Result<usize, Refusal<Why>> {
+    if is_cheap(subject.len().saturating_sub(start), pattern, what) {
+        return Ok(start);
     }
+    let from = start.min(subject.len());
     // Lua 5.1 ends a pattern at the first zero byte.
     let end = pattern.iter().position(|byte| *byte == 0).unwrap_or(pattern.len());
     let mut matcher = Matcher {
@@ -58,11 +61,12 @@ pub fn dry_run<Why>(
         captures: [Capture { start: 0, length: Length::Open }; CAPTURES_MAX],
         level: 0,
         steps: 0,
-        left: STEPS_MAX + STEPS_PER_BYTE_MAX * (subject.len() - start),
+        left: STEPS_MAX + STEPS_PER_BYTE_MAX * (subject.len() - from),
+        lua_start: start,
         check_time,
     };
-    match matcher.dry_run(start, what) {
-        Ok(()) | Err(Stop::Malformed) => Ok(()),
+    match matcher.dry_run(from, what) {
+        Ok(()) | Err(Stop::Malformed) => Ok(matcher.lua_start),
         Err(Stop::Complex) => Err(Refusal::TooComplex),
         Err(Stop::Aborted(why)) => Err(Refusal::Stopped(why)),
     }
@@ -108,6 +112,8 @@ struct Matcher<'a, Why> {
     steps: usize,
     /// The remaining budget of steps.
     left: usize,
+    /// The offset of the first attempt that Lua has to repeat.
+    lua_start: usize,
     check_time: &'a mut dyn FnMut() -> Option<Why>,
 }
 
@@ -120,8 +126,11 @@ impl<Why> Matcher<'_, Why> {
             Use::Replace(matches_max) => (true, matches_max),
         };
         let anchored = first && self.pattern.first() == Some(&b'^');
-        let (mut at, mut matches) = (start, 0);
+        let (mut at, mut matches, budget) = (start, 0, self.left);
         while matches < matches_max && at <= self.subject.len() {
+            if what == Use::First && at > start {
+                (self.lua_start, self.left) = (at, budget);
+            }
             self.level = 0;
             let end = self.run(at, usize::from(anchored), 0)?;
             matches += usize::from(end.is_some());
@@ -398,7 +407,17 @@ mod tests {
             checks += 1;
             (checks == 10).then_some(())
         };
-        dry_run(subject.as_bytes(), pattern.as_bytes(), 0, what, check_time)
+        dry_run(subject.as_bytes(), pattern.as_bytes(), 0, what, check_time).map(|_| ())
+    }
+
+    #[test]
+    fn failed_attempts_are_neither_limited_nor_left_to_lua() {
+        // Each byte that is tested against this set costs more than a hundred steps.
+        let pattern = format!("[a{}]*$", "b".repeat(100));
+        let text = "a".repeat(2000) + "/b";
+        let run = |what| dry_run::<()>(text.as_bytes(), pattern.as_bytes(), 0, what, &mut || None);
+        assert_eq!(run(Use::First), Ok(2001));
+        assert_eq!(run(Use::Each), Err(Refusal::TooComplex));
     }
 
     #[test]

@@ -104,7 +104,16 @@ unsafe fn guarded(state: *mut lua_State, start: usize, what: Use) -> i32 {
         // The subject and the pattern stay on Lua's stack while the script is paused.
         let check_time = &mut || alarm::pause_after(bridge, INSTRUCTIONS_PER_TIME_CHECK as usize);
         match dry_run(text(state, 1), text(state, 2), start, what, check_time) {
-            Ok(()) => {}
+            // Lua's own function has to report a position that is not a number.
+            Ok(later)
+                if later > start
+                    && (ffi::lua_isnoneornil(state, 3) != 0
+                        || ffi::lua_isnumber(state, 3) != 0) =>
+            {
+                ffi::lua_settop(state, 2);
+                ffi::lua_pushnumber(state, (later + 1) as f64);
+            }
+            Ok(_) => {}
             Err(Refusal::TooComplex) => {
                 return ffi::luaL_error(state, c"pattern too complex".as_ptr());
             }

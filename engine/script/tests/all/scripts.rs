@@ -494,7 +494,7 @@ fn patterns_neither_run_for_ever_nor_end_the_stack() {
     for call in ["find(s,'.-.-b')", "match(s,'a*a*a*b')", "gsub(s,'a-a-b','')"] {
         let said = eval_without_sha1(
             &mut lane,
-            &format!("local s = string.rep('a',5000) return string.{call}"),
+            &format!("local s = string.rep('a',20000) return string.{call}"),
         );
         assert!(said.contains("pattern too complex"), "{call}: {said}");
     }
@@ -502,6 +502,10 @@ fn patterns_neither_run_for_ever_nor_end_the_stack() {
     lane.check("return #(string.rep('ab ',5000000):gsub('%s*b%s*',''))", ":5000000");
     for (script, expected) in [
         ("return {('a=1, b=2'):find('(%w)=(%d)', 3)}", "*[:6 :8 \"b\" \"2\"]"),
+        ("return {(('a'):rep(500)..'/bc'):find('([^/]*)$')}", "*[:502 :503 \"bc\"]"),
+        ("return (('a'):rep(500)..'/bc'):match('()[^/]*$', -400)", ":502"),
+        ("return ('a'):rep(500):match('(.*)error') or 7", ":7"),
+        ("return ('a'):rep(5000):match('(.*)error') or 7", ":7"),
         ("return {('a.b'):find('.', 1, true)}", "*[:2 :2]"),
         ("return ('  trim '):match('^%s*(.-)%s*$')", "\"trim\""),
         ("return (('hello'):gsub('l', {l='L'}, 1))", "\"heLlo\""),
