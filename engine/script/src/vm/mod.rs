@@ -644,6 +644,9 @@ unsafe extern "C-unwind" fn runner(state: *mut lua_State) -> i32 {
         let handler = ffi::lua_gettop(state);
         if job.style == Style::Script {
             references.inputs.set(state, [job.keys, job.arguments]);
+        } else {
+            // Code from `loadstring` sees the globals, which still hold the inputs of the last script.
+            references.inputs.forget(state);
         }
         ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, job.function.0);
         let mut count = 0;

@@ -873,3 +873,14 @@ fn a_script_that_has_written_borrows_more_memory_but_not_without_end() {
         assert_eq!(registry.allowance.lent(), 0);
     }
 }
+
+#[test]
+fn a_function_does_not_see_the_inputs_of_the_last_script() {
+    let mut lane = Lane::new();
+    let library = "#!lua name=peek\n\
+        redis.register_function('peek', function() return loadstring('return ARGV[1]')() end)";
+    assert_eq!(lane.run(&[b"FUNCTION", b"LOAD", library.as_bytes()]), "\"peek\"");
+    assert_eq!(lane.run(&[b"EVAL", b"return #ARGV", b"0", b"secret"]), ":1");
+    let said = lane.run_line("FCALL peek 0");
+    assert!(said.starts_with('-') && !said.contains("secret"), "{said}");
+}
