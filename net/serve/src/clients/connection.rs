@@ -135,6 +135,8 @@ pub struct Connection {
     pub leases: HeldLeases,
     /// Set while a blocking command is in progress: the sequence number of its reply, and the lane on which it waits.
     pub blocked: Option<(u32, ringlane_base::LaneId)>,
+    /// The last CLIENT UNBLOCK of this connection, with the sequence number of the reply that it was meant for.
+    pub unblocked: Option<(u32, ringlane_message::waits::Unblock)>,
     /// The lane that takes over this connection once its receive has ended.
     pub leaving_for: Option<ringlane_base::LaneId>,
     /// When the output passed the soft limit, by the steady clock; None while it is below.
@@ -200,6 +202,7 @@ impl Connection {
             late_reads: LateReads::default(),
             leases: HeldLeases::default(),
             blocked: None,
+            unblocked: None,
             leaving_for: None,
             above_soft_since_ms: None,
             answered_bytes_in: 0,

@@ -73,7 +73,15 @@ impl LaneState {
     /// Ends the client's blocked command. Returns false if the client is on another lane or is not blocked.
     pub fn unblock_client(&mut self, client: u64, how: Unblock) -> bool {
         let id = self.watchers.blocked.clients.get(&client).copied();
-        id.is_some_and(|id| self.unblock_connection(id, how))
+        let Some(connection) = id.and_then(|id| self.clients.connections.get(id)) else {
+            return false;
+        };
+        let id = connection.id;
+        if connection.requested_ending().is_none() {
+            self.watchers.blocked.unblocking.push(id);
+        }
+        connection.unblocked = connection.blocked.map(|(place, _)| (place, how));
+        self.unblock_connection(id, how)
     }
 
     /// Runs a blocking command from another lane's parcel or from a local client. Returns true if it is offloaded

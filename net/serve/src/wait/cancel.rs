@@ -40,6 +40,12 @@ impl LaneState {
 }
 
 impl Connection {
+    /// How CLIENT UNBLOCK has asked the present blocked command to end, if it has.
+    pub(super) fn requested_ending(&self) -> Option<Unblock> {
+        let ((place, _), (meant, how)) = (self.blocked?, self.unblocked?);
+        (place == meant).then_some(how)
+    }
+
     /// Returns the replacement for an UNBLOCKED error that `interrupt_blocked` has caused: an empty reply if the
     /// connection is closing, or else the error for the rights that its user has lost.
     #[cold]
@@ -56,13 +62,18 @@ impl Connection {
     }
 }
 
-/// Repeats `interrupt_blocked` on each tick, because a request to unblock misses a command that is in transit between
-/// two nodes.
+/// Repeats `interrupt_blocked` and CLIENT UNBLOCK on each tick, because a request to unblock misses a command that still
+/// waits for its slots or is in transit between two nodes.
 pub fn repeat(state: &mut LaneState) {
     for id in std::mem::take(&mut state.watchers.blocked.unblocking) {
-        let connection = state.clients.connections.get(id);
-        if connection.is_some_and(|it| is_cancelled(it) || it.session.blocked_refusal().is_some()) {
+        let Some(connection) = state.clients.connections.get(id) else { continue };
+        if is_cancelled(connection) || connection.session.blocked_refusal().is_some() {
             state.interrupt_blocked(id);
+        } else if connection.phase == Phase::Open
+            && let Some(how) = connection.requested_ending()
+        {
+            state.unblock_connection(id, how);
+            state.watchers.blocked.unblocking.push(id);
         }
     }
 }

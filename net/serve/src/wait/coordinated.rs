@@ -31,8 +31,9 @@ impl LaneState {
             it.phase != Phase::Closing
                 && it.blocked.is_some_and(|(place, _)| place == coordinator.sequence)
         });
-        let mut ending =
-            connection.map_or(Some(Unblock::Gone), |it| is_cancelled(it).then_some(Unblock::Error));
+        let mut ending = connection.map_or(Some(Unblock::Gone), |it| {
+            is_cancelled(it).then_some(Unblock::Error).or(it.requested_ending())
+        });
         // The command is put back before its slots are freed, because a key may then call it at once.
         if let Some(command) = self.watchers.blocked.coordinated.get_mut(&number) {
             let is_over = command.times.is_over(self.store.now().steady);

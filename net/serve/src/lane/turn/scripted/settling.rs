@@ -245,3 +245,22 @@ fn a_closed_connection_is_not_kept_for_ever() {
     server.pass(LINGERING_MS_MAX);
     assert!(server.node.lanes[0].state.clients.connections.is_empty());
 }
+
+#[test]
+fn an_unblock_ends_a_command_that_has_not_reached_its_keys() {
+    for pop in ["BLPOP @1 0", "BLPOP @1 @2 0", "BLMOVE @0 @1 LEFT LEFT 0"] {
+        for how in ["TIMEOUT", "ERROR"] {
+            let mut server = Scripted::with_clients(&[0, 2]);
+            let id = server.call(WRITER, "CLIENT ID");
+            server.lock(1);
+            assert_eq!(server.call(WRITER, &format!("{pop}; PING; {pop}; PING")), "");
+            assert_eq!(server.call(ADMIN, &format!("CLIENT UNBLOCK {} {how}", &id[1..])), ":1");
+            server.unlock(1);
+            server.pass(1);
+            server.pass(1);
+            let received = server.received(WRITER);
+            assert_eq!(received.matches("+PONG").count(), 1, "{pop}, {how}: {received}");
+            assert_eq!(received.starts_with("-UNBLOCKED"), how == "ERROR", "{pop}");
+        }
+    }
+}
