@@ -219,7 +219,8 @@ impl HandlerLimits {
     }
 
     /// Like `claim`, but also counts the actual `lengths` of the visited elements, since one of many short elements may
-    /// be long. The lengths are summed only if the collection's total size, `bytes`, exceeds the threshold.
+    /// be long. The lengths are summed only if the collection's total size, `bytes`, exceeds the threshold, so no
+    /// element may occur twice.
     ///
     /// # Errors
     /// See `claim`.
@@ -240,6 +241,21 @@ impl HandlerLimits {
             self.claim_bytes(sum)?;
         }
         Ok(())
+    }
+
+    /// Like `claim_each`, for `picks` elements that may repeat, so that each of them may be nearly as long as the whole
+    /// collection.
+    ///
+    /// # Errors
+    /// See `claim`.
+    #[inline]
+    pub fn claim_picks(
+        &self,
+        picks: usize,
+        bytes: usize,
+        lengths: impl IntoIterator<Item = usize>,
+    ) -> Result<(), CommandError> {
+        self.claim_each(0, bytes.saturating_mul(picks), lengths)
     }
 }
 

@@ -2,10 +2,10 @@
 //! HGETDEL.
 
 use ringlane_base::{Due, Now};
+use ringlane_store::NoticeClasses;
 use ringlane_store::types::{Edit, Hash, HashView};
-use ringlane_store::{Key, NoticeClasses};
 
-use crate::hash::{claim_values, growth, notify_if_deleted, write_or_null};
+use crate::hash::{claim_values, growth, notify_if_deleted, write_or_null, write_values};
 use crate::keys::expiry::ExpireFlags;
 use crate::options::{TimeUnit, due};
 use crate::parse::{self, is};
@@ -263,20 +263,6 @@ pub fn hgetdel(context: &mut Context<'_>) -> Result<(), CommandError> {
     if removed > 0 {
         context.notify(NoticeClasses::HASH, "hdel", &key);
         notify_if_deleted(context, &key);
-    }
-    Ok(())
-}
-
-fn write_values(
-    context: &mut Context<'_>,
-    key: &Key<'_>,
-    fields: &[&[u8]],
-) -> Result<(), CommandError> {
-    let view = context.store.view::<Hash>(key)?;
-    claim_values(context.limits, view, fields)?;
-    context.reply.array(fields.len());
-    for field in fields {
-        write_or_null(context.reply, view.and_then(|hash| hash.get(field)));
     }
     Ok(())
 }

@@ -104,12 +104,33 @@ pub fn hget(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `HMGET key field [field …]`
 pub fn hmget(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    let view = context.store.view::<Hash>(&key)?;
     let fields = context.args.from(2);
-    claim_values(context.limits, view, fields)?;
+    write_values(context, &key, fields)
+}
+
+/// Replies with the values of these fields, which may repeat.
+#[inline]
+fn write_values(
+    context: &mut Context<'_>,
+    key: &Key<'_>,
+    fields: &[&[u8]],
+) -> Result<(), CommandError> {
+    let view = context.store.view::<Hash>(key)?;
+    let bytes = view.map_or(0, HashView::bytes);
+    let values = fields.iter().map(|field| view.and_then(|hash| hash.get(field)));
+    if context.limits.claim_bytes(bytes.saturating_mul(fields.len())).is_ok() {
+        context.reply.array(fields.len());
+        for value in values {
+            write_or_null(context.reply, value);
+        }
+        return Ok(());
+    }
+    // The reply may be long. The values are kept while they are measured, so that no field is looked up twice.
+    let values: Vec<_> = values.collect();
+    context.limits.claim_picks(fields.len(), bytes, values.iter().flatten().map(Item::len))?;
     context.reply.array(fields.len());
-    for field in fields {
-        write_or_null(context.reply, view.and_then(|hash| hash.get(field)));
+    for value in values {
+        write_or_null(context.reply, value);
     }
     Ok(())
 }
@@ -136,7 +157,7 @@ pub(crate) fn claim_values(
 ) -> Result<(), CommandError> {
     let Some(hash) = view else { return Ok(()) };
     let values = fields.iter().filter_map(|field| hash.get(field));
-    limits.claim_each(0, hash.bytes(), values.map(|value| value.len()))
+    limits.claim_picks(fields.len(), hash.bytes(), values.map(|value| value.len()))
 }
 
 /// Returns `CommandError::Offload` if reading the whole hash is too much work for one turn.
@@ -329,7 +350,7 @@ fn claim_shown(
         field.len() + if with_values { value.len() } else { 0 }
     };
     let lengths = shown.iter().map(length);
-    limits.claim_each(0, view.map_or(0, HashView::bytes), lengths)
+    limits.claim_picks(shown.len(), view.map_or(0, HashView::bytes), lengths)
 }
 
 /// Returns `count` random fields, which may repeat. The result is empty if the hash has no live field.

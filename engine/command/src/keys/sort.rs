@@ -217,6 +217,11 @@ fn run(context: &mut Context<'_>, writes: bool) -> Result<(), CommandError> {
     let answers = lookups.elements().len().saturating_mul(options.get.len().max(1));
     context.limits.claim(answers)?;
     context.limits.claim_bytes(lookups.found_bytes())?;
+    let copies = options.get.iter().filter(|pattern| **pattern == b"#").count();
+    if copies > 1 {
+        let bytes: usize = lookups.elements().iter().map(<[u8]>::len).sum();
+        context.limits.claim_bytes(bytes.saturating_mul(copies))?;
+    }
     let (elements, found) = lookups.take();
     let answers = Answers { options: &options, elements: &elements, found: &found };
     if let Some(at) = options.store {

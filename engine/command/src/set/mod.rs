@@ -222,7 +222,7 @@ pub fn srandmember(context: &mut Context<'_>) -> Result<(), CommandError> {
         Some(Count::WithRepeats(count)) => (0..count).map(|_| pick()).collect(),
         Some(Count::Distinct(count)) => choose(set, count, &mut rng),
     };
-    context.limits.claim_each(0, set.bytes(), chosen.iter().map(Item::len))?;
+    context.limits.claim_picks(chosen.len(), set.bytes(), chosen.iter().map(Item::len))?;
     reply.array(chosen.len());
     for member in chosen {
         write_item(reply, member);

@@ -449,7 +449,12 @@ pub fn zrandmember(context: &mut Context<'_>) -> Result<(), CommandError> {
     context.limits.claim(visits.saturating_mul(2))?;
     let chosen = choose(set.len(), count, &mut rng);
     let at = |rank: usize| set.at(rank).expect("the rank is below the count");
-    claim_members(context.limits, 0, set, chosen.iter().map(|rank| at(*rank)))?;
+    let lengths = chosen.iter().map(|rank| at(*rank).0.len());
+    if count < 0 {
+        context.limits.claim_picks(chosen.len(), set.bytes(), lengths)?;
+    } else {
+        context.limits.claim_each(0, set.bytes(), lengths)?;
+    }
     write_members(context.reply, chosen.into_iter().map(at), with_scores);
     Ok(())
 }

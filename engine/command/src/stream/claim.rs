@@ -6,7 +6,9 @@ use ringlane_store::{Edit, Key, NoticeClasses};
 
 use crate::parse::{self, is};
 use crate::stream::group::{find_group, no_key_or_group};
-use crate::stream::{claim_bytes_of, id, interval_start, release, write_entry, write_id};
+use crate::stream::{
+    claim_bytes_of, entry_bytes, id, interval_start, release, write_entry, write_id,
+};
 use crate::{Args, CommandError, Context, Reply};
 
 /// The most pending entries that XAUTOCLAIM scans, as a multiple of COUNT.
@@ -148,7 +150,7 @@ pub fn xclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
     if let (Some(stream), false) = (context.store.peek_collection::<Stream>(&key)?, options.just_id)
     {
         let entries = ids.iter().filter_map(|id| stream.get(*id));
-        claim_bytes_of(context.limits, stream, entries)?;
+        context.limits.claim_picks(ids.len(), stream.bytes(), entries.map(entry_bytes))?;
     }
     let reply = &mut *context.reply;
     let new = context.store.edit::<Stream, _>(&key, 0, |stream| {

@@ -272,8 +272,12 @@ pub(crate) fn claim_bytes_of<'a>(
     stream: StreamView<'_>,
     entries: impl Iterator<Item = StreamEntry<'a>>,
 ) -> Result<(), CommandError> {
-    let parts = entries.flat_map(StreamEntry::fields);
-    limits.claim_each(0, stream.bytes(), parts.map(|(name, value)| name.len() + value.len()))
+    limits.claim_each(0, stream.bytes(), entries.map(entry_bytes))
+}
+
+/// Returns the total length of an entry's names and values.
+pub(crate) fn entry_bytes(entry: StreamEntry<'_>) -> usize {
+    entry.fields().map(|(name, value)| name.len() + value.len()).sum()
 }
 
 /// Writes an array of up to `count` entries, and returns its length.

@@ -160,13 +160,14 @@ pub fn xread(context: &mut Context<'_>) -> Result<(), CommandError> {
     if served.is_empty() {
         return block_or_reply_null(context, options.block, Wait::default(), &made_absolute);
     }
+    let limits = limits_of_each(context.limits, served.len());
     for (index, after) in &served {
         let key = context.key(*index);
         let stream =
             context.store.peek_collection::<Stream>(&key)?.expect("its existence was checked");
         let from = after.next().expect("a greater id exists");
         let entries = stream.range(from, StreamId::MAX);
-        claim_entries(context.limits, stream, entries, limit(options.count))?;
+        claim_entries(limits, stream, entries, limit(options.count))?;
     }
     context.reply.parts(served.len());
     for (index, after) in served {
@@ -259,12 +260,13 @@ pub fn xreadgroup(context: &mut Context<'_>) -> Result<(), CommandError> {
             idle.push(options.first + index);
         }
     }
+    let limits = limits_of_each(context.limits, served.len());
     for (index, from) in &served {
         let key = context.key(*index);
         let stream =
             context.store.peek_collection::<Stream>(&key)?.expect("its existence was checked");
         let known = stream.group(group).expect("its existence was checked");
-        claim_reading(context.limits, stream, known, consumer, *from, &options)?;
+        claim_reading(limits, stream, known, consumer, *from, &options)?;
     }
     let waits =
         served.is_empty() && options.block != Block::No && context.waiting == Waiting::Allowed;
@@ -380,6 +382,17 @@ fn see_consumer(
         }
     }
     Ok(())
+}
+
+/// Returns the limits for each of the streams that one command reads, which may all be the same stream.
+fn limits_of_each(limits: HandlerLimits, streams: usize) -> HandlerLimits {
+    /// Together, the streams may do this many times the work of one, because they seldom have equal shares of it.
+    const WHOLE_SHARES_MAX: usize = 4;
+    if streams <= WHOLE_SHARES_MAX || limits.elements_at_once_max == usize::MAX {
+        return limits;
+    }
+    let elements_at_once_max = limits.elements_at_once_max / streams.div_ceil(WHOLE_SHARES_MAX);
+    HandlerLimits { elements_at_once_max, ..limits }
 }
 
 /// Returns `CommandError::Offload` if this read of XREADGROUP is too much work for one turn.

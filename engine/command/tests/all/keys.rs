@@ -384,3 +384,39 @@ fn many_names_do_not_hold_a_lane() {
     let refusal = lane.refusal(&with(b"CONFIG GET", 5000, b"a*"));
     assert_eq!(refusal, Some(CommandError::TooManyArguments("config|get")));
 }
+
+#[test]
+fn a_reply_that_repeats_a_long_element_is_offloaded() {
+    let mut lane = Lane::default();
+    let long = "x".repeat(100_000);
+    for command in ["HSET h f @", "SADD s @", "ZADD z 1 @", "XADD x 1-1 f @"] {
+        assert!(!lane.say(&command.replace('@', &long)).starts_with('-'), "{command}");
+    }
+    lane.check("XGROUP CREATE x g 0", "+OK");
+    lane.say("XREADGROUP GROUP g c STREAMS x >");
+    lane.limits.elements_at_once_max = 1024;
+    for (times, expected) in [(2, None), (50, Some(CommandError::Offload))] {
+        let fields = " f".repeat(times);
+        for command in [
+            format!("HMGET h{fields}"),
+            format!("HGETEX h FIELDS {times}{fields}"),
+            format!("HGETEX h EX 100 FIELDS {times}{fields}"),
+            format!("HRANDFIELD h -{times} WITHVALUES"),
+            format!("SRANDMEMBER s -{times}"),
+            format!("ZRANDMEMBER z -{times}"),
+            format!("SORT s ALPHA{}", " GET #".repeat(times)),
+            format!("XCLAIM x g c 0{}", " 1-1".repeat(times)),
+            format!("XREAD STREAMS{}{}", " x".repeat(times), " 0".repeat(times)),
+            format!("XREADGROUP GROUP g c STREAMS{}{}", " x".repeat(times), " 0".repeat(times)),
+        ] {
+            let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+            assert_eq!(lane.refusal(&words), expected, "{command}");
+        }
+    }
+    // Short replies from the same hash stay on the lane.
+    lane.check("HSET h short v", ":1");
+    lane.check(
+        &format!("HMGET h{}", " short no".repeat(25)),
+        &format!("[{}]", ["\"v\" nil"; 25].join(" ")),
+    );
+}

@@ -84,7 +84,7 @@ impl std::fmt::Display for StreamId {
 }
 
 /// A packed block of consecutive entries.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Block {
     bytes: Vec<u8>,
     count: u32,
@@ -95,6 +95,19 @@ struct Block {
     listpack_bytes: u32,
     /// The greatest id ever added to the block.
     last: StreamId,
+}
+
+impl Clone for Block {
+    fn clone(&self) -> Self {
+        Self { bytes: clone_with_capacity(&self.bytes), ..*self }
+    }
+}
+
+/// Copies a vector with its spare capacity. A stream counts that capacity, and its clone inherits the count.
+pub(super) fn clone_with_capacity<T: Clone>(items: &Vec<T>) -> Vec<T> {
+    let mut copy = Vec::with_capacity(items.capacity());
+    copy.extend_from_slice(items);
+    copy
 }
 
 impl Block {

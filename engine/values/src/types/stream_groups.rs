@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlane_base::Millis;
 
-use super::stream::{Stream, StreamId, StreamLog, StreamView, group_key_bytes, id_node_bytes};
+use super::stream::{
+    Stream, StreamId, StreamLog, StreamView, clone_with_capacity, group_key_bytes, id_node_bytes,
+};
 use super::{Edit, StreamChange, heap_bytes};
 use crate::memory::relocation::Defragging;
 
@@ -16,7 +18,7 @@ const PENDING_BYTES: usize =
     id_node_bytes(size_of::<Pending>()) + id_node_bytes(size_of::<Millis>()) + id_node_bytes(0);
 
 /// A consumer group of a stream.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Group {
     /// The last delivered id.
     pub last: StreamId,
@@ -32,6 +34,18 @@ pub struct Group {
     /// The first of the numbers that can be reused.
     free: Option<u32>,
     bytes: usize,
+}
+
+impl Clone for Group {
+    fn clone(&self) -> Self {
+        Self {
+            pending: self.pending.clone(),
+            by_age: self.by_age.clone(),
+            consumers: self.consumers.clone(),
+            names: clone_with_capacity(&self.names),
+            ..*self
+        }
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -277,3 +277,27 @@ fn ids_have_neighbours_except_at_the_ends() {
     assert_eq!(StreamId::MIN.previous(), None);
     assert_eq!(id(3, 4).to_string(), "3-4");
 }
+
+#[test]
+fn a_clone_counts_the_memory_that_it_has() {
+    let grow = |subject: &mut Subject, numbers: std::ops::Range<u64>| {
+        for ms in numbers {
+            let fields: [&[u8]; 2] = [b"name", b"a value of some length"];
+            subject.edit(|stream| {
+                stream.append(StreamId { ms, seq: 0 }, &fields);
+                stream.set_group(b"group", StreamId::MIN, None);
+                stream.set_consumer(b"group", &ms.to_le_bytes(), Millis(5), None);
+            });
+        }
+    };
+    let mut original = Subject::new(PackLimits::default());
+    let mut copy = Subject::new(PackLimits::default());
+    grow(&mut original, 1..6);
+    copy.stream = original.stream.clone();
+    grow(&mut copy, 6..300);
+    grow(&mut original, 6..300);
+    assert_eq!(copy.stream.as_view().bytes(), original.stream.as_view().bytes());
+    let (log, mut units) = (copy.stream.log_mut(), u32::MAX);
+    assert!(log.free_some(&mut units));
+    assert_eq!(log.bytes, 0);
+}
