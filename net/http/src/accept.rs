@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
+use crate::long_requests::Client;
 use crate::problem::CONTENT;
 use crate::routes::Routes;
 use crate::sender::Peer;
@@ -130,7 +131,7 @@ impl Acceptor {
     }
 }
 
-/// Serves one connection until it closes, or until `ends` changes.
+/// Serves one connection until it closes or is dismissed as stalled, or until `ends` changes.
 async fn serve(
     routes: Arc<Routes>,
     stream: Box<dyn Socket>,
@@ -149,15 +150,18 @@ async fn serve(
         .keep_alive_interval(time)
         .keep_alive_timeout(PING_TIME);
     let stream = TokioIo::new(Watched::new(stream, peer.address, time));
+    let client = Client::new(peer.address);
+    let requester = Arc::clone(&client);
     let service = service_fn(move |request| {
-        let (routes, peer) = (Arc::clone(&routes), peer.clone());
-        async move { Ok::<_, Infallible>(routes.answer(peer, request).await) }
+        let (routes, peer, client) = (Arc::clone(&routes), peer.clone(), Arc::clone(&requester));
+        async move { Ok::<_, Infallible>(client.serve(routes.answer(peer, request)).await) }
     });
     let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
     // Errors are caused by the peer, which has disconnected or does not speak HTTP.
     tokio::select! {
         biased;
         _ = connection.as_mut() => {}
+        () = client.dismissed() => {}
         _ = ends.changed() => {
             connection.as_mut().graceful_shutdown();
             let _ = connection.await;

@@ -2,18 +2,19 @@
 //! reservation until it has been sent.
 
 use std::convert::Infallible;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::Body;
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt;
-use tokio::time::timeout;
 
+use crate::long_requests::{Ticket, within};
 use crate::memory::Hold;
 use crate::problem::Problem;
 use crate::state::State;
@@ -48,35 +49,53 @@ pub async fn read(state: &State, head: &HeaderMap, body: Body) -> Result<(Bytes,
     if told.is_some_and(|told| told > longest) {
         return Err(too_long());
     }
-    let mut hold = Hold::nothing(&state.memory);
+    let mut hold = Hold::for_upload(&state.memory);
     let whole = async {
-        let (mut body, mut bytes) = (body, BytesMut::new());
+        let (mut body, mut bytes) = (body, Vec::new());
         while let Some(frame) = body.frame().await {
             let cut = |_| Problem::bad("the body is incomplete");
             let Ok(piece) = frame.map_err(cut)?.into_data() else { continue };
-            if bytes.len() + piece.len() > longest {
+            let needed = bytes.len() + piece.len();
+            if needed > longest {
                 return Err(too_long());
             }
-            hold.wait_for_room().await?;
-            bytes.reserve(piece.len());
-            hold.grow_to(bytes.capacity())?;
+            let ample = (2 * bytes.capacity()).min(told.unwrap_or(longest)).max(needed);
+            hold.reserve(&mut bytes, needed..=ample).await?;
             bytes.extend_from_slice(&piece);
+            if let Some(ticket) = hold.ticket() {
+                ticket.awaits_client();
+            }
         }
-        Ok(bytes.freeze())
+        Ok(Bytes::from(bytes))
     };
     let time = state.time_limit();
-    let late = |_| {
+    let late = || {
         let text = format!("the body did not arrive within http-timeout ({} s)", time.as_secs());
         Problem::new(StatusCode::REQUEST_TIMEOUT, text)
     };
-    let bytes = timeout(time, whole).await.map_err(late)??;
+    let bytes = within(time, pin!(whole)).await.ok_or_else(late)??;
+    if let Some(ticket) = hold.ticket() {
+        ticket.awaits_server();
+    }
     Ok((bytes, hold))
 }
 
 /// A response body that is sent in chunks.
 pub struct ChunkedBody {
     rest: Bytes,
+    ticket: Option<Arc<Ticket>>,
+}
+
+/// The owner of a response's bytes. Any chunk that has not been sent keeps all of them, and so their reservation.
+struct Held {
+    bytes: Vec<u8>,
     _hold: Hold,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl ChunkedBody {
@@ -84,7 +103,16 @@ impl ChunkedBody {
     /// Other requests hold too much memory.
     pub fn body(bytes: Vec<u8>, mut hold: Hold) -> Result<Body, Problem> {
         hold.grow_to(bytes.capacity())?;
-        Ok(Body::new(Self { rest: Bytes::from(bytes), _hold: hold }))
+        let ticket = hold.ticket().cloned();
+        let body = Self { rest: Bytes::from_owner(Held { bytes, _hold: hold }), ticket };
+        body.note_progress();
+        Ok(Body::new(body))
+    }
+
+    fn note_progress(&self) {
+        if let Some(ticket) = &self.ticket {
+            ticket.awaits_client();
+        }
     }
 }
 
@@ -96,6 +124,7 @@ impl http_body::Body for ChunkedBody {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        self.note_progress();
         let length = self.rest.len().min(PIECE_BYTES);
         let piece = self.rest.split_to(length);
         Poll::Ready((length > 0).then(|| Ok(Frame::data(piece))))

@@ -23,6 +23,7 @@
 //! | `observe/` | metrics, their history and alerts |
 //! | `pool/` | connections to the lanes, with batches of commands and their replies |
 //! | `body.rs`, `memory.rs` | bodies and their shared memory limit |
+//! | `long_requests.rs` | the wait of long bodies for the node's budget for clients |
 //! | `unread.rs` | the bodies of requests that were answered before they were read |
 //! | `conditions.rs`, `fields.rs` | entity tags and preconditions; header fields that are lists |
 //! | `compression.rs` | which responses are compressed |
@@ -42,6 +43,7 @@ mod guard;
 mod health;
 mod listen;
 mod live;
+mod long_requests;
 mod memory;
 mod observe;
 #[cfg(test)]

@@ -35,8 +35,7 @@ impl State {
     pub fn new(settings: Arc<Settings>, lanes: Lanes, cluster: Option<ClusterStatus>) -> Self {
         let numbers = lanes.http_numbers();
         let live = Arc::new(LiveCache::new(Arc::clone(&settings)));
-        let memory =
-            Arc::new(Memory::new(Arc::clone(&live), Arc::clone(&numbers), lanes.account()));
+        let memory = Arc::new(Memory::new(Arc::clone(&live), &lanes));
         Self {
             pool: Pool::new(Arc::clone(&live), lanes.clone(), Arc::clone(&memory)),
             cluster,
@@ -53,8 +52,9 @@ impl State {
     /// The state of another lane's thread.
     pub fn for_lane(&self, lane: LaneId) -> Self {
         let own = Self::new(Arc::clone(&self.settings), self.lanes.clone(), self.cluster.clone());
-        let pool = self.pool.for_lane(lane, Arc::clone(&own.live), Arc::clone(&own.memory));
-        Self { pool, observed: Arc::clone(&self.observed), ..own }
+        let memory = Arc::new(self.memory.for_thread(Arc::clone(&own.live)));
+        let pool = self.pool.for_lane(lane, Arc::clone(&own.live), Arc::clone(&memory));
+        Self { pool, memory, observed: Arc::clone(&self.observed), ..own }
     }
 
     pub fn live(&self) -> Arc<Live> {

@@ -122,7 +122,7 @@ def test_memory_is_limited_across_threads(server, client):
     webs = connections(server)
     upload = webs[1].connection.sock
     upload.sendall(b"PUT /cache/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 900000\r\n\r\n")
-    client.set("large", b"x" * 400_000)
+    client.set("large", b"x" * 600_000)
 
     def holds_much():
         if client.info("everything")["http_held_bytes"] > 500_000:

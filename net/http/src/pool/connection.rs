@@ -3,6 +3,7 @@
 
 use std::future::poll_fn;
 use std::io::ErrorKind;
+use std::ops::RangeInclusive;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -167,7 +168,10 @@ impl LaneConnection {
                 end = ReplyEnd::new();
                 continue;
             }
-            hold.wait_for_room().await?;
+            if !self.input.is_empty() {
+                let capacity = capacity_for(&self.input, begin);
+                hold.reserve(&mut self.input, capacity).await?;
+            }
             if !poll_fn(|context| self.poll_input(context, &mut request, &mut hold)).await? {
                 break;
             }
@@ -203,9 +207,30 @@ impl LaneConnection {
                 Found::Nothing => return Poll::Pending,
             }
         }
-        self.input.reserve(if self.input.is_empty() { FIRST_READ_BYTES } else { READ_BYTES });
+        // `read` makes the room for all but the first read.
+        if self.input.is_empty() {
+            self.input.reserve(FIRST_READ_BYTES);
+        }
         hold.grow_to(self.input.capacity())?;
         let read = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(context));
         Poll::Ready(Ok(read.is_ok_and(|bytes| bytes > 0)))
     }
+}
+
+/// Returns the least capacity with which the incomplete reply at `begin` can be read further, and a capacity to grow to.
+/// A string gets all its room at once, so that it waits for memory before it is read and not halfway.
+fn capacity_for(input: &[u8], begin: usize) -> RangeInclusive<usize> {
+    let length = input.len();
+    match string_reply_bytes(&input[begin..]) {
+        Some(bytes) => begin + bytes..=begin + bytes + begin.max(FIRST_READ_BYTES),
+        None => length + 1..=length + length.max(READ_BYTES),
+    }
+}
+
+/// Returns the whole length of a reply that is a string, if its first line has arrived.
+fn string_reply_bytes(reply: &[u8]) -> Option<usize> {
+    let rest = reply.strip_prefix(b"$")?;
+    let digits = &rest[..rest.iter().position(|byte| *byte == b'\r')?];
+    let bytes: usize = std::str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(digits.len() + bytes + "$\r\n\r\n".len())
 }

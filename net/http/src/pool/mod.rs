@@ -10,6 +10,7 @@ mod idle;
 pub mod reads;
 
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::http::HeaderValue;
@@ -18,13 +19,13 @@ use ringlane_base::LaneId;
 use ringlane_resp::Value;
 use ringlane_serve::{Courier, Lanes};
 use ringlane_settings::LiveSettings;
-use tokio::time::timeout;
 
 pub use answers::Answers;
 pub use batch::{Batch, Words, may_change};
 pub use connection::LaneConnection;
 
 use crate::live::LiveCache;
+use crate::long_requests::within;
 use crate::memory::Memory;
 use crate::problem::Problem;
 use crate::sender::Sender;
@@ -72,7 +73,7 @@ impl Pool {
     pub async fn ask(&self, batch: &Batch) -> Result<Answers, Problem> {
         let live = self.live.get();
         let time = time_limit(&live.http);
-        let asking = async {
+        let asking = pin!(async {
             let result = self.ask_untimed(batch, &live).await;
             let is_answered = result.as_ref().is_ok_and(|it| it.count() == batch.commands());
             if !is_answered && self.lanes.are_in_cluster() && !self.lanes.serve_on() {
@@ -80,8 +81,8 @@ impl Pool {
                 pending::<()>().await;
             }
             result
-        };
-        timeout(time, asking).await.unwrap_or_else(|_| Err(connection::too_late(time)))
+        });
+        within(time, asking).await.unwrap_or_else(|| Err(connection::too_late(time)))
     }
 
     async fn ask_untimed(&self, batch: &Batch, live: &LiveSettings) -> Result<Answers, Problem> {
@@ -177,7 +178,7 @@ impl Pool {
         answers.success(1)
     }
 
-    /// Limits exchanges with the lanes to `http-timeout`.
+    /// Limits exchanges with the lanes to `http-timeout`, apart from their wait for memory.
     ///
     /// # Errors
     /// They failed or took too long.
@@ -186,7 +187,7 @@ impl Pool {
         exchanges: impl Future<Output = Result<T, Problem>>,
     ) -> Result<T, Problem> {
         let time = time_limit(&self.live.get().http);
-        timeout(time, exchanges).await.unwrap_or_else(|_| Err(connection::too_late(time)))
+        within(time, pin!(exchanges)).await.unwrap_or_else(|| Err(connection::too_late(time)))
     }
 
     /// Opens a new connection outside the pool.
