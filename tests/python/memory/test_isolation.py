@@ -1,0 +1,239 @@
+"""No kind of client can empty or stall a full cache, or take it beyond `maxmemory`.
+
+A cell of the matrix is named PLACE-DEMAND-TRANSPORT, as in `-k spread-get_popular-resp`. With `-s`, it prints its figures."""
+
+import contextlib
+import itertools
+import time
+
+import pytest
+
+from support import cold
+from support.cluster import free_port, until
+from support.demanding import (
+    DEMANDS,
+    LARGE,
+    POPULAR,
+    POPULAR_TAG,
+    PREFIX,
+    STRINGS,
+    Bystander,
+    Resp,
+    pressing,
+    store_values,
+    transaction,
+)
+from support.deployment import Caller
+from support.full_cache import MB, NOISE, PEAK_MAX, fill, reset_peak, settled_keys, write
+from support.memory_load import encode
+from support.nodes import PASSWORD, Cluster, connect
+from support.server import Server, lanes, peak_bytes
+from support.single import roles
+
+LIMIT = 200 * MB
+KEYS_LEFT_MIN = 0.85
+# Stalled clients are disconnected after this time while others wait, and the log then has these words.
+STALL_SECONDS, STALL_WORDS = 10, "waited for memory"
+ATTEMPTS_MAX = 3
+
+TOPOLOGIES = {
+    "one_lane": {"lanes": 1},
+    "many_lanes": {"lanes": 16},
+    "single": {"layout": "single"},
+    "spread": {"layout": "spread"},
+    "cold": cold.COLD | {"maxmemory": LIMIT, "maxmemory_policy": "allkeys-lru"},
+    "compressed": {"compresses": True},
+    "zstd_nodes": {"layout": "spread", "compresses": True},
+}
+# The other places are named after their topologies.
+AT_REPLICA = "replica"
+
+STRING_READS = "get_popular get_distinct pipelined_large pipelined_4kb mget_burst unread_large unread_mgets"
+STRING_DEMANDS = f"{STRING_READS} set_burst half_sets"
+HTTP_DEMANDS = "get_popular mget_burst set_burst unread_large unread_mgets half_sets subscribers monitors"
+# Each row stands for all combinations of its places, its demands and its transport.
+MATRIX = [
+    ("one_lane many_lanes single replica spread", " ".join(DEMANDS), "resp"),
+    ("many_lanes", "get_popular pipelined_large set_burst unread_large half_sets subscribers", "tls"),
+    ("spread", "get_distinct pipelined_scripts whole_transactions unread_4kb trackers monitors", "tls"),
+    ("many_lanes spread", STRING_DEMANDS, "memcached"),
+    ("many_lanes spread", HTTP_DEMANDS, "http"),
+    ("replica", "get_popular half_sets", "memcached"),
+    ("replica", "get_popular half_sets", "http"),
+    ("cold compressed", f"{STRING_READS} pipelined_scripts", "resp"),
+    ("cold compressed", "get_distinct", "memcached"),
+    ("cold compressed", "get_distinct", "http"),
+    ("compressed", "set_burst", "resp"),
+    ("zstd_nodes", "get_popular pipelined_large mget_burst set_burst unread_large", "resp"),
+]
+IN_CI = {
+    "many_lanes-pipelined_scripts-resp",
+    "many_lanes-subscribers-resp",
+    "many_lanes-unread_large-tls",
+    "many_lanes-half_sets-http",
+    "many_lanes-hgetall_burst-resp",
+    "many_lanes-set_burst-memcached",
+    "compressed-get_distinct-resp",
+    "spread-get_popular-resp",
+}
+
+
+def cells():
+    """The cells of a topology follow each other, so that it is started once."""
+    by_topology = {name: [] for name in TOPOLOGIES}
+    for places, demands, transport in MATRIX:
+        for place, demand in itertools.product(places.split(), demands.split()):
+            name, topology = f"{place}-{demand}-{transport}", "single" if place == AT_REPLICA else place
+            marks = [] if name in IN_CI else [pytest.mark.long]
+            cell = pytest.param(topology, place, DEMANDS[demand], transport, id=name, marks=marks)
+            by_topology[topology].append(cell)
+    found = list(itertools.chain(*by_topology.values()))
+    assert IN_CI <= {cell.id for cell in found}
+    return found
+
+
+class Cache:
+    """Running servers. The first is a primary, and in the layout `spread` it does not own the popular value."""
+
+    def __init__(self, stack, directory, identity, layout=None, compresses=False, **settings):
+        settings = {"maxmemory": LIMIT, "tls": identity, "memcached_port": 0} | settings
+        if layout:
+            cluster = stack.enter_context(Cluster(directory, layout=layout, tls_cluster="no", **settings))
+            cluster.start_all()
+            owns_popular = lambda port: POPULAR_TAG in cluster.keys_of(port, 1)
+            ports = roles(cluster) if layout == "single" else sorted(cluster.ports, key=owns_popular)
+            self.servers = [cluster.servers[port] for port in ports]
+        else:
+            server = Server(port=free_port(), requirepass=PASSWORD, **settings)
+            self.servers = [stack.enter_context(server)]
+        self.client = stack.enter_context(connect(self.servers[0].port))
+        self.compresses, self.is_cold = compresses, "cold_size" in settings
+        self.fillers = (("SET", f"filler:{number}", NOISE[:4000]) for number in itertools.count())
+        # A class that is not evicted is not spilled either.
+        if not self.is_cold:
+            options = ["evict", "no", "compression", "yes" if compresses else "no"]
+            self.client.execute_command("CLASS", "SET", "held", PREFIX, *options)
+            store_values(self.client)
+
+    def refill(self):
+        """Returns the number of keys."""
+        self.client.config_resetstat()
+        if self.is_cold:
+            return self.refill_with_cold_values()
+        if self.compresses:
+            until(lambda: self.compressed_keys() >= len(STRINGS))
+        return fill(self.client, self.fillers)
+
+    def refill_with_cold_values(self):
+        """Reads bring values back into memory, and only the oldest are spilled, so this begins anew."""
+        self.client.flushall()
+        store_values(self.client)
+        for _ in range(5 * LIMIT // 4 // MB):
+            write(self.client, self.fillers, MB)
+            cold.wait_for_disk(self.client)
+        assert self.client.exists(*STRINGS) == len(STRINGS)
+        return settled_keys(self.client)
+
+    def compressed_keys(self):
+        total = 0
+        for server in self.servers:
+            with Caller(server.port) as call:
+                total += call("CLASS STATS held")["held"]["compressed_keys"]
+        return total
+
+    def stalls_logged(self):
+        return sum(server.logged().count(STALL_WORDS) for server in self.servers)
+
+
+@pytest.fixture(scope="module")
+def cache(request, tmp_path_factory, identity):
+    with contextlib.ExitStack() as stack:
+        yield Cache(stack, tmp_path_factory.mktemp("nodes"), identity, **TOPOLOGIES[request.param])
+
+
+def check_cell(cache, server, demand, transport, identity):
+    """Returns whether the bystander was served before any stalled client had run out of time."""
+    if demand.prepare:
+        demand.prepare(cache.client)
+    before, stalls = cache.refill(), cache.stalls_logged()
+    for it in cache.servers:
+        reset_peak(it)
+    with Bystander(server.port) as bystander, pressing(server, demand, transport, identity):
+        bystander.read_every_key()
+        # Listeners are disconnected at once, and clients that read have finished.
+        is_conclusive = demand.reads or demand.produce or cache.stalls_logged() == stalls
+    left = settled_keys(cache.client) / before
+    peak, allowed = max(map(peak_bytes, cache.servers)) / LIMIT, PEAK_MAX + demand.megabytes * MB / LIMIT
+    print(f"the peak was {peak:.3f} (at most {allowed:.3f}), and {left:.1%} of {before} keys are left")
+    assert peak <= allowed
+    assert left >= KEYS_LEFT_MIN
+    return is_conclusive
+
+
+@pytest.mark.parametrize(
+    ("cache", "place", "demand", "transport"), cells(), indirect=["cache"], scope="module"
+)
+def test_a_full_cache_withstands(cache, place, demand, transport, identity):
+    server = cache.servers[place == AT_REPLICA]
+    # A machine that stands still for STALL_SECONDS looks like a server that makes the bystander wait, but not every time.
+    attempts = (check_cell(cache, server, demand, transport, identity) for _ in range(ATTEMPTS_MAX))
+    assert any(attempts), "the bystander was served only after stalled clients had been disconnected"
+    if cache.is_cold:
+        assert cold.stats(cache.client)["cold_hits"] > 0
+
+
+def test_gathered_transactions_share_the_memory_of_all_lanes():
+    with contextlib.ExitStack() as stack:
+        server = stack.enter_context(Server(lanes=16, maxmemory="256mb", requirepass=PASSWORD))
+        client = stack.enter_context(connect(server.port))
+        connections = [stack.enter_context(Resp(server.port)) for _ in range(16)]
+
+        def have_gathered():
+            for connection in connections:
+                connection.ask((b"PING\r\n", b"+PONG\r\n"))
+            return max(lane["connections"] for lane in lanes(client)) >= len(connections)
+
+        until(have_gathered)
+        # A connection cannot move after MULTI, and all transactions are queued before one runs.
+        transactions = [transaction(Resp, number) for number in range(len(connections))]
+        for step in (slice(1), slice(1, -1), slice(-1, None)):
+            for connection, exchanges in zip(connections, transactions, strict=True):
+                connection.ask(*exchanges[step])
+
+
+@pytest.mark.long
+def test_stalled_clients_are_disconnected_but_not_slow_readers_or_idle_workers(tmp_path, identity):
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity)
+        (server,) = cache.servers
+        cache.refill()
+        workers = [stack.enter_context(Resp(server.port)) for _ in range(100)]
+        for worker in workers:
+            worker.socket.sendall(b"BLPOP held:jobs 0\r\n")
+        until(lambda: cache.client.info("clients")["blocked_clients"] == len(workers))
+
+        # The slow reader is older than the stalled clients, and holds more than any of them.
+        reader, received = stack.enter_context(Resp(server.port)), bytearray()
+        script = b"local value = redis.call('GET', KEYS[1]) return string.rep(value, 8)"
+        reader.socket.sendall(encode(b"EVAL", script, b"1", POPULAR))
+        assert reader.input.readline() == b"$8000000\r\n"
+        expected = LARGE[POPULAR] * 8 + b"\r\n"
+
+        began = time.monotonic()
+        with pressing(server, DEMANDS["half_sets"]) as stalled:
+
+            def is_one_disconnected():
+                received.extend(reader.input.read(min(8 << 10, len(expected) - len(received))))
+                return not all(connection.is_open() for connection in stalled)
+
+            until(is_one_disconnected)
+            # The server's clock is coarse.
+            assert time.monotonic() - began > STALL_SECONDS - 1
+            until(cache.stalls_logged)
+            received.extend(reader.input.read(len(expected) - len(received)))
+        is_whole = received == expected
+        assert is_whole
+
+        cache.client.rpush("held:jobs", *["job"] * len(workers))
+        for worker in workers:
+            worker.expect(encode(b"held:jobs", b"job"))
