@@ -417,7 +417,12 @@ fn a_script_that_reads_very_many_keys_makes_its_client_forget_all() {
         let mut reader = tracking(server, "");
         let script = "for i = 1, 20000 do redis.call('get', KEYS[1] .. i) end return 'read'";
         for key in ["{a}", "{b}"] {
-            assert_eq!(reader.call(&["EVAL", script, "1", key]), "$4\r\nread\r\n");
+            let mut reply = reader.call(&["EVAL", script, "1", key]);
+            // The invalidation may also precede the reply, like that of another client's flush.
+            while reply == ALL_INVALID {
+                reply = reader.reply();
+            }
+            assert_eq!(reply, "$4\r\nread\r\n");
             assert_eq!(reader.reply(), ALL_INVALID);
             assert_no_push(&mut reader);
         }
