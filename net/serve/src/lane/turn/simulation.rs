@@ -192,7 +192,11 @@ fn shared_reads_match_the_model_unless_they_pass_a_write() {
     for seed in seeds_of(0).map(reading) {
         run(seed, None).unwrap_or_else(|fault| panic!("RINGLANE_SEED={seed}: {fault}"));
     }
-    assert_order_breaks(Rule::WriteEndsSharing, reading);
+    claims::assert_race_needs(
+        Rule::WriteEndsSharing,
+        World::write_between_shared_reads,
+        history::NO_ORDER,
+    );
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! These races are too rare for random moves, so their moves are written out. Each needs a world with the keys of
 //! `contention`. It fails if the replies fit no order, or if the replica ends with other values than the primary.
 
-use ringlane_base::Slot;
+use ringlane_base::{Database, KeyHash, Slot};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
 use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
 use ringlane_message::slots::Release;
+use ringlane_store::Key;
 
 use super::{World, command};
 use crate::lane::turn::simulation::client::Client;
@@ -160,6 +161,25 @@ impl World {
         self.run_until_idle()?;
         self.send_at_last(transaction(["APPEND {b}s0 1", "PUBLISH foo 1"]))?;
         self.send_from(0, transaction(["APPEND {b}s0 2", "PUBLISH foo 2"]))?;
+        self.check_history()
+    }
+
+    /// One pipeline reads a hot key of another lane twice, writes it, and reads it again.
+    pub fn write_between_shared_reads(mut self) -> Result<(), String> {
+        self.send("SET {a}s0 old")?;
+        self.run_until_idle()?;
+        // A jump of the clock may split the pipeline, so there are several.
+        for number in 0..12 {
+            let (state, bytes) = (self.state(FIRST), b"{a}s0");
+            let hash = KeyHash::of(state.store.hash_seed(), bytes);
+            let key = Key { bytes, slot: Slot::of(bytes), hash, database: Database(0) };
+            state.storage.caching.hot_copies().shared.add(&key);
+            for line in ["GET {a}s0", "GET {a}s0", &format!("SET {{a}}s0 new{number}")] {
+                self.clients[0].queue(command(line));
+            }
+            self.send_from(0, command("GET {a}s0"))?;
+            self.run_until_idle()?;
+        }
         self.check_history()
     }
 
