@@ -11,6 +11,7 @@ kills=${TEST_KILLS:-$((30 * soak))}
 client_tests=(clients/test_client_recovery.py)
 restart_tests=(persistence migration)
 memory_tests=(memory/test_memory_limit.py)
+isolation_tests=(memory/test_isolation.py)
 footprint_tests=(memory/test_{{lane,save,restart,buffer}_memory,pages,address_space}.py)
 region_tests=(regions cluster/test_{scaling,zones,copies}.py)
 value_tests=(values)
@@ -185,7 +186,7 @@ stage_restarts() {
 
 stage_features() {
     local others=("${client_tests[@]}" "${restart_tests[@]}" "${memory_tests[@]}" "${footprint_tests[@]}")
-    others+=("${region_tests[@]}" "${value_tests[@]}" "${memcached_tests[@]}")
+    others+=("${region_tests[@]}" "${value_tests[@]}" "${memcached_tests[@]}" "${isolation_tests[@]}")
     install_redis_py_suite && long_python_tests "${others[@]/#/--ignore=}"
 }
 
@@ -194,6 +195,8 @@ long_memory_tests() { RINGLANE_BINARY=$target/release/ringlane with_python_clien
 
 # Seeded loads and faults against maxmemory.
 stage_memory() { RINGLANE_SEEDS=${RINGLANE_SEEDS:-$((12 * soak))} long_memory_tests "${memory_tests[@]}"; }
+
+stage_isolation() { long_memory_tests "${isolation_tests[@]}"; }
 
 # The memory that lanes, buffers, saves, restarts and compressed pages take.
 stage_footprint() {

@@ -352,10 +352,11 @@ fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
 /// The modules of the server, lowest first. A file may import from its own module and from those before it. Each
 /// module has two layers. Files of the lower layer define a part of a lane's state and do not know the lane.
 /// `LANE_STATE` assembles those parts, and files of the upper layer work on it.
-const STATE_MODULES: [&str; 19] = [
+const STATE_MODULES: [&str; 20] = [
     "io",
     "metrics",
     "shared",
+    "replies",
     "cold",
     "access",
     "documents",

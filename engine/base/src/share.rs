@@ -29,8 +29,6 @@ shares! {
     Clients 4,
     /// The buffers into which the kernel receives.
     ReceiveBuffers 32,
-    /// The replies that other lanes and nodes owe.
-    Replies 32,
     /// The buffers of the links to other nodes.
     Links 32,
     /// The changes that are kept for replicas.

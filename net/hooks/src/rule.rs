@@ -99,5 +99,9 @@ ringlane_base::planted_rules! {
         CancelBeforeClosing,
         /// An origin ignores a write with a lower version than its own. The origin follows this rule, not the server.
         OriginComparesVersions,
+        /// One connection at a time may exceed the client budget.
+        OldestMayExceedBudget,
+        /// A command that does not commute with a deferred request lets that run first.
+        DeferredKeepsOrder,
     }
 }

@@ -110,6 +110,12 @@ impl ReplyBuffer {
         self.blobs.iter().filter(|(_, blob)| blob.is_unique()).map(|(_, blob)| blob.len()).sum()
     }
 
+    /// Like `unshared_blob_bytes`, with the pieces of long replies, which share their memory only with each other.
+    pub fn private_blob_bytes(&self) -> usize {
+        let private = self.blobs.iter().filter(|(_, it)| it.len() == PIECE_BYTES || it.is_unique());
+        private.map(|(_, blob)| blob.len()).sum()
+    }
+
     /// Bytes of a stretch, large values included.
     #[inline]
     pub fn len_of(&self, stretch: Stretch) -> usize {

@@ -51,10 +51,12 @@ impl HeldSlots {
         SlotSet::of_words(|word| self.locked.0[word].get())
     }
 
-    /// Returns the lowest locked slot.
+    /// Returns the lowest slot that is locked or set aside.
     pub fn first(&self) -> Option<Slot> {
-        let (word, bits) = self.locked.0.iter().enumerate().find(|(_, bits)| bits.get() != 0)?;
-        Slot::new((word * 64) as u16 + bits.get().trailing_zeros() as u16)
+        let words =
+            self.locked.0.iter().zip(&self.occupied.0).map(|(one, other)| one.get() | other.get());
+        let (word, bits) = words.enumerate().find(|(_, bits)| *bits != 0)?;
+        Slot::new((word * 64) as u16 + bits.trailing_zeros() as u16)
     }
 
     /// Records that a script may have used undeclared keys, and so used a slot out of the order in which commands

@@ -21,6 +21,6 @@ mod slot_acquire;
 pub use claims::CLAIMANTS_MAX;
 pub use groups::{by_lane, slots_by_lane};
 pub use held::HeldSlots;
-pub use locks::{Locks, Resumed, Slots, Waiter};
+pub use locks::{Locks, Resumed, Slots, Stamp, Waiter};
 pub use permit::{Holding, Permit};
 pub use slot_acquire::{Next, SlotAcquire};

@@ -14,7 +14,7 @@ use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::moment::{Moment, Moments};
-use ringlane_message::parcel::Parcel;
+use ringlane_message::parcel::{Parcel, ReturnTo};
 use ringlane_message::slots::keys::Listed;
 use ringlane_message::slots::{Ask, LockRequest, SlotSet};
 use ringlane_message::waits::{Number, QueueId, WatchRequest};
@@ -56,6 +56,13 @@ pub struct Resumed {
     pub moment: Moment,
 }
 
+/// When a waiter arrived.
+#[derive(Clone, Copy)]
+pub struct Stamp {
+    late_takes: u64,
+    moment: Moment,
+}
+
 /// A waiter's position in the order of arrival.
 type Arrival = u64;
 
@@ -64,8 +71,7 @@ struct Waiting {
     slots: Slots,
     /// The number of `slots` that are not yet set aside for this waiter. It resumes when this reaches 0.
     missing: usize,
-    late_takes: u64,
-    moment: Moment,
+    stamp: Stamp,
 }
 
 /// How a waiter treats a slot that is reserved for blocked commands (see `Reservation`).
@@ -142,6 +148,9 @@ pub struct Locks {
     /// The slots of `report_when_free`, before and after they have become free.
     reported: Box<SlotSet>,
     reopened: Vec<Slot>,
+    /// The slots that are set aside for deferred requests, and those of them that have been released or asked for.
+    deferred: Box<SlotSet>,
+    stirred: Vec<Slot>,
     /// The lane's source of moments. A waiter keeps the moment of its arrival.
     pub moments: Moments,
 }
@@ -296,6 +305,7 @@ impl Locks {
             if self.are_free(&request.slots) {
                 return Some(request);
             }
+            request.slots.iter().for_each(|slot| self.stir(*slot));
             self.looking.push_back((from, request));
             return None;
         }
@@ -371,6 +381,7 @@ impl Locks {
             self.kept_slots -= 1;
             self.held.note_late_take();
         }
+        self.stir(slot);
         self.hand_over(slot);
     }
 
@@ -439,6 +450,7 @@ impl Locks {
     /// Has `next_reopened` return a slot that is not free now as soon as it is, before its next waiter resumes.
     pub fn report_when_free(&mut self, slot: Slot) {
         self.reported.add(slot);
+        self.stir(slot);
     }
 
     #[inline]
@@ -464,6 +476,7 @@ impl Locks {
                 continue;
             }
             missing += 1;
+            self.stir(slot);
             let conduct = conduct_at(slot);
             self.queues.entry(slot).or_default().push_back((self.arrivals, conduct));
             match conduct {
@@ -476,11 +489,8 @@ impl Locks {
         }
         assert!(missing > 0, "nothing waits for free slots alone");
         let request = if let Waiter::Request(_, it) = &waiter { it.requests.first() } else { None };
-        let moment = self.moments.issue(request.map(|it| it.return_to));
-        self.waiting.insert(
-            self.arrivals,
-            Waiting { waiter, slots, missing, late_takes: self.late_takes(), moment },
-        );
+        let stamp = self.stamp(request.map(|it| it.return_to));
+        self.waiting.insert(self.arrivals, Waiting { waiter, slots, missing, stamp });
     }
 
     /// Sets a free slot aside, so that everything else waits for it, or ends that.
@@ -605,14 +615,86 @@ impl Locks {
     }
 
     fn resume(&mut self, arrival: Arrival) -> Option<Resumed> {
-        let Waiting { waiter, slots, late_takes, moment, .. } = self.waiting.remove(&arrival)?;
+        let Waiting { waiter, slots, stamp, .. } = self.waiting.remove(&arrival)?;
         if let Waiter::Lock(_, request) = &waiter {
             self.grant(request);
         }
         for slot in slots {
             self.set_occupied(slot, false);
         }
-        Some(Resumed { waiter, has_met_permit: late_takes != self.late_takes(), moment })
+        Some(self.resume_with(waiter, stamp))
+    }
+
+    /// Notes the arrival of a waiter, which may be a request with this address.
+    pub fn stamp(&mut self, return_to: Option<ReturnTo>) -> Stamp {
+        Stamp { late_takes: self.late_takes(), moment: self.moments.issue(return_to) }
+    }
+
+    pub fn resume_with(&self, waiter: Waiter, Stamp { late_takes, moment }: Stamp) -> Resumed {
+        Resumed { waiter, has_met_permit: late_takes != self.late_takes(), moment }
+    }
+}
+
+/// Slots whose first requests are deferred because their replies are long. The lane keeps those requests, and has to run
+/// them once the slot `is_wanted`.
+impl Locks {
+    /// Sets a free slot aside.
+    pub fn set_aside(&mut self, slot: Slot) {
+        self.deferred.add(slot);
+        self.set_occupied(slot, true);
+        self.stir(slot);
+    }
+
+    pub fn end_set_aside(&mut self, slot: Slot) {
+        self.deferred.remove(slot);
+        self.set_occupied(slot, false);
+    }
+
+    #[inline]
+    pub fn is_set_aside(&self, slot: Slot) -> bool {
+        self.deferred.contains(slot)
+    }
+
+    pub fn is_wanted(&self, slot: Slot) -> bool {
+        self.queues.contains_key(&slot)
+            || self.reported.contains(slot)
+            || self.looking.iter().any(|(_, request)| request.slots.contains(&slot))
+    }
+
+    #[inline]
+    fn stir(&mut self, slot: Slot) {
+        if self.deferred.contains(slot) {
+            self.stirred.push(slot);
+        }
+    }
+
+    #[inline]
+    pub fn has_stirred(&self) -> bool {
+        !self.stirred.is_empty()
+    }
+
+    /// Returns a slot that is set aside, and may be wanted or no longer locked.
+    pub fn next_stirred(&mut self) -> Option<Slot> {
+        self.stirred.pop()
+    }
+
+    /// Returns the slot's first waiter, if that is a request for this slot alone.
+    pub fn first_request(&self, slot: Slot) -> Option<&Parcel> {
+        let Waiting { waiter, slots, .. } = &self.waiting[&self.queues.get(&slot)?.front()?.0];
+        if let (Waiter::Request(_, parcel), 1) = (waiter, slots.len()) {
+            Some(parcel)
+        } else {
+            None
+        }
+    }
+
+    /// Takes the request that `first_request` has returned.
+    pub fn take_first_request(&mut self, slot: Slot) -> Option<(LaneId, Box<Parcel>, Stamp)> {
+        let (arrival, _) = *self.queues.get(&slot)?.front()?;
+        self.leave_queue(slot, arrival);
+        let Waiting { waiter, stamp, .. } = self.waiting.remove(&arrival)?;
+        let Waiter::Request(from, parcel) = waiter else { unreachable!("it is a request") };
+        Some((from, parcel, stamp))
     }
 }
 

@@ -27,6 +27,11 @@ pub struct Permit {
 }
 
 impl Permit {
+    #[inline]
+    pub fn is_taken(&self) -> bool {
+        self.state.load(Ordering::Relaxed) != FREE
+    }
+
     /// Takes the permit if it is free. Returns whether it succeeded.
     #[inline]
     pub fn try_take(&self) -> bool {

@@ -303,9 +303,11 @@ pub fn set_limit(memory: &NodeMemory, limit: Option<u64>) {
     if std::mem::replace(&mut *current, limit) == limit {
         return;
     }
-    match limit.map(bytes) {
-        Some(limit) => share_rest(memory, limit, resident_bytes().unwrap_or(0), false),
-        None => memory.lanes.iter().for_each(|line| line.set_budget(0)),
+    if let Some(limit) = limit.map(bytes) {
+        share_rest(memory, limit, resident_bytes().unwrap_or(0), false);
+    } else {
+        memory.lanes.iter().for_each(|line| line.set_budget(0));
+        memory.client_budget().fit(usize::MAX, 0);
     }
 }
 
@@ -330,6 +332,7 @@ fn share_rest(memory: &NodeMemory, limit: usize, resident: usize, is_disk_busy: 
     let beside = beside_lanes(memory, resident);
     memory.beside_lanes.store(beside, Ordering::Relaxed);
     let pool = pool(memory, limit, beside, is_disk_busy);
+    memory.client_budget().fit(pool, store_bytes(memory));
     for (pool, factor) in memory.pools.iter().zip(MEMORY_FACTORS) {
         let limit = (limit as f64 * factor) as usize;
         pool.store(self::pool(memory, limit, beside, false), Ordering::Relaxed);
@@ -337,6 +340,10 @@ fn share_rest(memory: &NodeMemory, limit: usize, resident: usize, is_disk_busy: 
     for (line, budget) in memory.lanes.iter().zip(fair_shares(pool, &used)) {
         line.set_budget(budget.max(1));
     }
+}
+
+fn store_bytes(memory: &NodeMemory) -> usize {
+    memory.lanes.iter().map(|line| line.store.load(Ordering::Relaxed)).sum()
 }
 
 fn beside_lanes(memory: &NodeMemory, resident: usize) -> usize {
@@ -386,12 +393,9 @@ fn promised(empty: &Empty, limit: usize, beside: usize) -> usize {
 pub struct Parts {
     /// Bytes that the store may take.
     pub store: usize,
-    /// Bytes that the connections' buffers may take before connections make do with less ...
+    /// Bytes that the connections' buffers may take before connections make do with less.
     pub clients: usize,
-    /// ... and before transactions take no further command: there is no room for more, even if the
-    /// store gave up everything it can.
-    pub queues: usize,
-    /// Bytes that commands may take while they arrive, before further ones wait.
+    /// Bytes that commands may take while they arrive, before the lane reads one buffer at a time.
     pub input: usize,
 }
 
@@ -406,14 +410,13 @@ pub fn split_budget(budget: usize, used: usize, buffers: usize, policy: Policy) 
         clients
     };
     let store = budget.saturating_sub(buffers).max(least);
-    Parts { store, clients, queues: budget - least, input }
+    Parts { store, clients, input }
 }
 
 /// The longest argument for which room can be made while it arrives: what is free, or what the stores can give up.
 pub fn room_for_argument(memory: &NodeMemory) -> usize {
-    let used: usize = memory.lanes.iter().map(|line| line.store.load(Ordering::Relaxed)).sum();
     let budget = memory.budget();
-    budget - used.min(budget / LANES_PART_MIN)
+    budget - store_bytes(memory).min(budget / LANES_PART_MIN)
 }
 
 /// How much the memory outside the lanes may grow, if the stores give up what they can. It may use half of the margin.
@@ -438,10 +441,15 @@ pub(crate) fn room_beside_lanes(memory: &NodeMemory, maxmemory: u64, policy: Pol
     limit.saturating_sub(taken).max(OWN_PARTS * own).saturating_sub(beside)
 }
 
+/// The most that the transactions and watches of a lane's clients may take, wherever the connections have gathered.
+pub fn room_for_queues(memory: &NodeMemory) -> usize {
+    let budget = memory.budget();
+    if budget == 0 { usize::MAX } else { budget - budget / LANES_PART_MIN }
+}
+
 /// The part of the lanes' budget that their stores do not use.
 pub fn unused_bytes(memory: &NodeMemory) -> usize {
-    let used: usize = memory.lanes.iter().map(|line| line.store.load(Ordering::Relaxed)).sum();
-    memory.budget().saturating_sub(used)
+    memory.budget().saturating_sub(store_bytes(memory))
 }
 
 /// What the buffers of a lane's clients may take, if it borrows what the other lanes leave of their `Parts::clients`.
@@ -578,7 +586,7 @@ mod tests {
     #[test]
     fn buffers_come_off_the_stores_part_down_to_a_quarter() {
         let split = |used, buffers, policy| split_budget(6400, used, buffers, policy);
-        let parts = |store, input| Parts { store, clients: 1600, queues: 4800, input };
+        let parts = |store, input| Parts { store, clients: 1600, input };
         for policy in [Policy::Adaptive, Policy::AllkeysLru] {
             assert_eq!(split(0, 0, policy), parts(6400, 1600));
             assert_eq!(split(6000, 400, policy), parts(6000, 1600));

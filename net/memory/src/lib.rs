@@ -9,13 +9,14 @@
 //! | `credit.rs` | a lane's reservations from that account |
 //! | `reservation.rs` | the room for memory that cannot be evicted |
 //! | `throttle.rs` | when a cluster node's lane holds back the requests of other lanes and nodes too |
-//! | `transit.rs` | the replies that other lanes owe |
+//! | `client_budget.rs` | what all clients together may make the node hold |
 //!
 //! Memory that is resident outside the lanes is subtracted first, and the lanes share the rest. Whatever a lane or a helper
 //! thread allocates is reserved from the account. Without room, the commands of clients wait, but replies, evictions,
 //! replication and heartbeats never do.
 
 mod account;
+mod client_budget;
 pub mod controller;
 mod credit;
 mod headroom;
@@ -23,11 +24,10 @@ mod overdraft;
 mod reservation;
 mod shared;
 mod throttle;
-mod transit;
 
 pub use account::{Account, Grant, Standing};
+pub use client_budget::{ClientBudget, SHORT_BYTES, STALL_MS_MAX};
 pub use credit::Credit;
 pub use reservation::Reservation;
 pub use shared::{LaneMemory, NodeMemory};
 pub use throttle::{Reason, Throttle};
-pub use transit::{Transit, UNSAMPLED_BYTES_MAX};

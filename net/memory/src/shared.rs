@@ -7,12 +7,14 @@ use ringlane_base::LaneId;
 use ringlane_store::{MEMORY_FACTORS, Memory};
 
 use crate::account::Account;
+use crate::client_budget::ClientBudget;
 
 /// The memory of a node.
 #[derive(Default)]
 pub struct NodeMemory {
     pub(crate) lanes: Box<[LaneMemory]>,
     account: Arc<Account>,
+    client_budget: Arc<ClientBudget>,
     /// The limit in bytes from which the lanes' budgets were computed.
     limit: Mutex<Option<u64>>,
     /// Whether gaps between small allocations take so much memory that lanes should move elements
@@ -57,6 +59,11 @@ impl NodeMemory {
     #[inline]
     pub fn account(&self) -> &Arc<Account> {
         &self.account
+    }
+
+    #[inline]
+    pub fn client_budget(&self) -> &Arc<ClientBudget> {
+        &self.client_budget
     }
 
     #[inline]

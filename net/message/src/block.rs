@@ -6,7 +6,7 @@
 //! ```text
 //! header    | tag 1 | flags 1 | database 1 | 0 1 | command 2 | messages before it 2 | connection or gather 8 |
 //!           and, before requests, | user 8 | epoch 8 |
-//! request   | tag 1 | 0 1 | slot 2 | place or part 4 | hash 8 | length 4 | for each argument: length 2, bytes |
+//! request   | tag 1 | depth 1 | slot 2 | place or part 4 | hash 8 | length 4 | for each argument: length 2, bytes |
 //! answer    | tag 1 | large values 3 | place or part 4 | length 4 | the encoded reply |
 //! ```
 //! A header applies to all records up to the next header. The keys that an MGET has on one lane therefore share one, and so
@@ -143,7 +143,7 @@ impl Header {
         };
         let mut request =
             Request::unnamed(self.return_to(record.number), spec, Some(record.key), options);
-        request.epoch = Epoch(self.epoch);
+        (request.epoch, request.depth) = (Epoch(self.epoch), record.depth);
         if self.has(IS_PART) {
             request.client = (self.recipient >> 32) as u16;
         }
@@ -171,6 +171,7 @@ impl Header {
 struct RequestRecord<'a> {
     /// The reply's position among its connection's replies, or the request's index among the parts of a command.
     number: u32,
+    depth: u8,
     key: RoutedKey,
     words: &'a [u8],
 }
@@ -342,6 +343,7 @@ impl Block {
         let length = u32::from_le_bytes(part(&fixed, 16)) as usize;
         RequestRecord {
             number: u32::from_le_bytes(part(&fixed, 4)),
+            depth: fixed[1],
             key: RoutedKey::new(1, slot, KeyHash(u64::from_le_bytes(part(&fixed, 8)))),
             words: &self.records.bytes[at + REQUEST_BYTES..][..length],
         }
@@ -437,7 +439,7 @@ impl OpenBlock {
         let RoutedKey { slot, hash, .. } = request.routed.expect("a simple request has a key");
         let length = args.iter().fold(2 + name.len(), |sum, arg| sum + 2 + arg.len());
         let mut fixed = [0; REQUEST_BYTES];
-        fixed[0] = REQUEST;
+        (fixed[0], fixed[1]) = (REQUEST, request.depth);
         fixed[2..4].copy_from_slice(&slot.number().to_le_bytes());
         fixed[4..8].copy_from_slice(&number.to_le_bytes());
         fixed[8..16].copy_from_slice(&hash.0.to_le_bytes());

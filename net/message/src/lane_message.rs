@@ -162,10 +162,11 @@ pub enum LaneMessage {
     },
     /// A client of the sender waits until replicas have its writes to the receiver's shards.
     Await(Box<Await>),
-    /// Fetches or declines a long reply that a lane of another node holds back until the client has room for it.
-    FetchReply {
-        parcel: u32,
-        position: u8,
+    /// The reply for this address exceeds its allowance, and waits at the sender.
+    Offer(Box<(ReturnTo, Offer)>),
+    /// Fetches or declines an offered reply.
+    Fetch {
+        ticket: ReturnTo,
         is_wanted: bool,
     },
     /// Cancels an `Await`, because its client has stopped waiting.
@@ -217,6 +218,15 @@ pub enum LaneMessage {
     Notes(Vec<Note>),
     /// Data or a control message of a lane channel, between the lane that uses the channel and its carrier.
     Carried(Box<Carried>),
+}
+
+/// A reply that waits at its owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offer {
+    pub owner: LaneId,
+    /// The address by which the owner knows the request.
+    pub ticket: ReturnTo,
+    pub bytes: usize,
 }
 
 impl LaneMessage {

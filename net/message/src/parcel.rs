@@ -68,6 +68,8 @@ pub fn client_id(lane: LaneId, connection: ConnectionId) -> ClientId {
 const CARRIES_USER: u8 = 1;
 /// See `ExecOptions::is_read_only`. Only the layout `single` has it, so it is not sent to other nodes.
 const READ_ONLY: u8 = 2;
+/// The request's client has left. Only the lane that runs it knows that.
+const UNWANTED: u8 = 4;
 
 /// A command that is sent to another lane, or stored to run later.
 #[derive(Clone, Copy)]
@@ -90,14 +92,13 @@ pub struct Request {
     pub mark: Option<Mark>,
     /// See `ExecOptions::sender`. It is sent to another node only if it is also the request's `user`.
     pub sender: Option<UserId>,
-    /// The bits `CARRIES_USER` and `READ_ONLY`.
+    /// The bits `CARRIES_USER`, `READ_ONLY` and `UNWANTED`.
     restrictions: u8,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
     /// The `client_tag` of the request's connection. It is sent to other nodes only while some class uses leases.
     pub client: u16,
-    /// The number of replies that the client must receive before this one. Another node uses it to hold back a long
-    /// reply.
+    /// The higher this is, the shorter a reply has to be for its owner to send it without a fetch. 0 allows any length.
     pub depth: u8,
 }
 
@@ -174,7 +175,17 @@ impl Request {
     pub fn set_user(&mut self, user: Option<UserId>) {
         self.sender = user.or(self.sender);
         self.restrictions =
-            (self.restrictions & READ_ONLY) | (u8::from(user.is_some()) * CARRIES_USER);
+            (self.restrictions & !CARRIES_USER) | (u8::from(user.is_some()) * CARRIES_USER);
+    }
+
+    /// Notes that the request has to run, but that nobody reads its reply.
+    pub fn set_unwanted(&mut self) {
+        self.restrictions |= UNWANTED;
+    }
+
+    #[inline]
+    pub fn is_unwanted(&self) -> bool {
+        self.restrictions & UNWANTED != 0
     }
 
     /// Returns the request with `connection` as its client.
@@ -300,6 +311,8 @@ pub struct Parcel {
     pub is_fetched: bool,
     /// Whether the parcel's single request has waited, and must be checked again before it runs.
     pub has_waited: bool,
+    /// Whether the parcel's single request may run although its slot is set aside for deferred requests.
+    pub has_turn: bool,
     /// The total size of the cold values that the transaction's writes have read.
     pub cold_bytes: usize,
     /// If a transaction is split across lanes, an estimate of this lane's part of the replies so far. It counts against
@@ -475,7 +488,7 @@ impl Parcel {
     pub fn clear(&mut self) {
         (self.held_since, self.left_ms, self.required_acks, self.now) = (None, None, None, None);
         (self.cold_bytes, self.earlier_reply_bytes) = (0, 0);
-        (self.has_waited, self.is_fetched) = (false, false);
+        (self.has_waited, self.is_fetched, self.has_turn) = (false, false, false);
         self.clear_requests();
         self.replies.clear();
         self.answers.clear();

@@ -20,6 +20,7 @@ use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::shortcut::Courier;
 use ringlane_io::socket::Socket;
 use ringlane_memory::Account;
+use ringlane_memory::ClientBudget;
 use ringlane_memory::controller::resident_bytes;
 use ringlane_metrics::process::CpuTime;
 use ringlane_metrics::report::LaneReport;
@@ -203,6 +204,11 @@ impl Lanes {
     /// The account from which other threads reserve the memory that they take for clients.
     pub fn account(&self) -> Arc<Account> {
         Arc::clone(self.0.memory.account())
+    }
+
+    /// The budget in which other threads count that memory.
+    pub fn client_budget(&self) -> Arc<ClientBudget> {
+        Arc::clone(self.0.memory.client_budget())
     }
 
     /// Where the threads for HTTP count what they do.

@@ -37,6 +37,8 @@ pub struct Trackings {
     table: Table,
     /// This lane's share of the limit on tracked keys.
     keys_max: usize,
+    /// This lane's share of the memory for tracked keys.
+    bytes_max: usize,
     prefixes: Prefixes,
     ended_prefixes: Vec<EndedPrefixes>,
     outgoing: Outgoing,
@@ -78,6 +80,7 @@ impl Trackings {
             lanes,
             table: Table::default(),
             keys_max: 0,
+            bytes_max: usize::MAX,
             prefixes: Prefixes::default(),
             ended_prefixes: Vec::new(),
             outgoing: Outgoing::new(lane, lanes),
@@ -95,6 +98,11 @@ impl Trackings {
         let share =
             |max: usize| max / self.lanes + usize::from(self.lane.index() < max % self.lanes);
         self.keys_max = keys_max.map_or(usize::MAX, share);
+    }
+
+    /// Sets the node's limit on the memory of tracked keys.
+    pub fn set_bytes_max(&mut self, bytes: usize) {
+        self.bytes_max = bytes / self.lanes;
     }
 
     /// Returns the queue of invalidations for this lane's clients.
@@ -442,6 +450,7 @@ impl Trackings {
             || !self.ended_prefixes.is_empty()
             || self.table.has_slices()
             || self.table.keys() > self.keys_max
+            || self.table.memory_bytes() > self.bytes_max
             || self.is_unused(counts)
     }
 
@@ -476,7 +485,8 @@ impl Trackings {
     fn evict(&mut self, max: u64, random: &mut fastrand::Rng, watch: &mut impl KeyWatch) -> u64 {
         let mut evicted = 0;
         while evicted < max
-            && self.table.keys() > self.keys_max
+            && (self.table.keys() > self.keys_max
+                || (evicted < KEYS_PER_SLICE.into() && self.table.memory_bytes() > self.bytes_max))
             && let Some(key) = self.table.any_key(random)
         {
             self.notify_readers(&key.as_key(), None, watch);
@@ -594,6 +604,16 @@ mod tests {
             assert!(!trackings.has_work());
             assert_eq!([trackings.keys(), watched.keys.len()], [usize::from(in_group); 2]);
         }
+    }
+
+    #[test]
+    fn keys_are_invalidated_when_they_take_too_much_memory() {
+        let (mut trackings, mut watched) = having_read(&[]);
+        trackings.set_bytes_max(25_000 * trackings.lanes);
+        for name in ["a", "b", "c"].map(|it| it.repeat(5000)) {
+            trackings.remember(&key(name.as_bytes()), READER, &mut random(), &mut watched);
+        }
+        assert_eq!((trackings.keys(), watched.keys.len()), (2, 2));
     }
 
     #[test]

@@ -18,6 +18,9 @@ const FEW_MAX: usize = 16;
 /// How many keys one slice searches for closed connections, or frees after `clear`. Each takes about 400 ns.
 pub const KEYS_PER_SLICE: u32 = 256;
 
+/// The memory of a key's entries, here and among the lane's watched keys, with the spare room of their tables.
+const ENTRY_BYTES: usize = 240;
+
 /// A search begins once closed connections may have this part of all entries, so it costs no more than their reads did.
 const CLOSED_PART: usize = 8;
 /// The number of counters in `Table::reads`. Connections that share one only cause earlier searches.
@@ -132,6 +135,7 @@ impl Entry {
 #[derive(Default)]
 pub struct Table {
     keys: Segmented<Entry>,
+    key_bytes: usize,
     readers: usize,
     /// Tables that were cleared but have not been freed yet.
     deferred_free: Vec<Segmented<Entry>>,
@@ -146,6 +150,12 @@ pub struct Table {
 }
 
 impl Table {
+    /// Returns about the memory of the keys and their readers. The lane keeps a second copy of each key to watch it.
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        2 * self.key_bytes + self.keys.len() * ENTRY_BYTES + self.readers * size_of::<Tracker>()
+    }
+
     pub fn contains(&self, key: &Key<'_>) -> bool {
         !self.keys.is_empty() && self.keys.find(key.hash.0, |entry| entry.is_of(key)).is_some()
     }
@@ -154,6 +164,9 @@ impl Table {
         let make = || Entry { key: (*key).into(), trackers: Trackers::Few(SmallVec::new()) };
         let (entry, _) =
             self.keys.find_or_insert(key.hash.0, |entry| entry.is_of(key), make, Entry::hash);
+        if entry.trackers.len() == 0 {
+            self.key_bytes += key.bytes.len();
+        }
         if entry.trackers.add(tracker) {
             self.readers += 1;
             let reads = self.reads_of(tracker.lane, tracker.connection);
@@ -185,6 +198,7 @@ impl Table {
         let entry = self.keys.remove(key.hash.0, |entry| entry.is_of(key), Entry::hash)?;
         let trackers = entry.trackers.into_vec();
         self.readers -= trackers.len();
+        self.key_bytes -= key.bytes.len();
         Some(trackers)
     }
 
@@ -197,7 +211,7 @@ impl Table {
     pub fn clear(&mut self) {
         if !self.keys.is_empty() {
             self.deferred_free.push(std::mem::take(&mut self.keys));
-            self.readers = 0;
+            (self.readers, self.key_bytes) = (0, 0);
             self.gone = BTreeSet::new();
             self.leaving = BTreeSet::new();
         }
@@ -251,6 +265,7 @@ impl Table {
         let left = entry.trackers.remove_closed(&self.gone);
         self.readers -= before - left;
         if left == 0 {
+            self.key_bytes -= key.bytes.len();
             self.keys.remove(key.hash.0, |entry| entry.is_of(key), Entry::hash);
         }
         left == 0

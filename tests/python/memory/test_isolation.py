@@ -31,6 +31,7 @@ from support.server import Server, lanes, peak_bytes
 from support.single import roles
 
 LIMIT = 200 * MB
+FILLER_BYTES = 4000
 KEYS_LEFT_MIN = 0.85
 # Stalled clients are disconnected after this time while others wait, and the log then has these words.
 STALL_SECONDS, STALL_WORDS = 10, "waited for memory"
@@ -67,13 +68,12 @@ MATRIX = [
     ("zstd_nodes", "get_popular pipelined_large mget_burst set_burst unread_large", "resp"),
 ]
 IN_CI = {
-    "many_lanes-pipelined_scripts-resp",
-    "many_lanes-subscribers-resp",
-    "many_lanes-unread_large-tls",
-    "many_lanes-half_sets-http",
+    "one_lane-pipelined_scripts-resp",
+    "one_lane-half_sets-resp",
     "many_lanes-hgetall_burst-resp",
-    "many_lanes-set_burst-memcached",
-    "compressed-get_distinct-resp",
+    "many_lanes-unread_large-tls",
+    "many_lanes-get_popular-memcached",
+    "many_lanes-get_popular-http",
     "spread-get_popular-resp",
 }
 
@@ -108,7 +108,7 @@ class Cache:
             self.servers = [stack.enter_context(server)]
         self.client = stack.enter_context(connect(self.servers[0].port))
         self.compresses, self.is_cold = compresses, "cold_size" in settings
-        self.fillers = (("SET", f"filler:{number}", NOISE[:4000]) for number in itertools.count())
+        self.fillers = (("SET", f"filler:{number}", NOISE[:FILLER_BYTES]) for number in itertools.count())
         # A class that is not evicted is not spilled either.
         if not self.is_cold:
             options = ["evict", "no", "compression", "yes" if compresses else "no"]
@@ -163,10 +163,12 @@ def check_cell(cache, server, demand, transport, identity):
         # Listeners are disconnected at once, and clients that read have finished.
         is_conclusive = demand.reads or demand.produce or cache.stalls_logged() == stalls
     left = settled_keys(cache.client) / before
-    peak, allowed = max(map(peak_bytes, cache.servers)) / LIMIT, PEAK_MAX + demand.megabytes * MB / LIMIT
+    # The oldest client may exceed the budget.
+    exempt = demand.megabytes * MB
+    peak, allowed = max(map(peak_bytes, cache.servers)) / LIMIT, PEAK_MAX + exempt / LIMIT
     print(f"the peak was {peak:.3f} (at most {allowed:.3f}), and {left:.1%} of {before} keys are left")
     assert peak <= allowed
-    assert left >= KEYS_LEFT_MIN
+    assert left >= KEYS_LEFT_MIN - exempt / (before * FILLER_BYTES)
     return is_conclusive
 
 

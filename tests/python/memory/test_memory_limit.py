@@ -278,12 +278,15 @@ def test_pipelines_that_read_large_collections_late_stay_within_the_limit(has_re
             connection.sendall(encode(b"AUTH", PASSWORD.encode()) + b"".join(reads) + encode(b"QUIT"))
         until(lambda: breakdown(server.port)["clients"] >= 8 * MEGABYTE)
 
-        def count_replies(connection):
+        def read_all(connection):
             with connection.makefile("rb") as replies:
-                return len(re.findall(rb"^\*(?:0|16000)\r", replies.read(), re.MULTILINE))
+                return replies.read()
 
-        with concurrent.futures.ThreadPoolExecutor(clients if has_read_little else 1) as readers:
-            assert set(readers.map(count_replies, sockets)) == {len(reads)}
+        # A connection that stays unread while another waits for memory would be disconnected.
+        with concurrent.futures.ThreadPoolExecutor(clients) as readers:
+            outputs = list(readers.map(read_all, sockets))
+        counts = {output.count(b"\n*0\r") + output.count(b"\n*16000\r") for output in outputs}
+        assert counts == {len(reads)}
         assert peak_bytes(server) <= PEAK_MAX * limit
         assert has_read_little or client.dbsize() >= keys / 2
 

@@ -24,3 +24,10 @@ def test_no_key_is_evicted_for_what_a_script_borrows():
         client.mset(dict.fromkeys(range(7000), bytes(10_000)))
         assert client.eval(WRITE + HOLD, 0, 400) == 400
         assert client.info()["evicted_keys"] == 0
+
+
+def test_a_script_that_writes_beyond_maxmemory_finishes():
+    """Its keys cannot be evicted before it ends, so waiting for memory would be in vain."""
+    script = "for n = 1, 200000 do redis.call('SET', '{tag}' .. n, ARGV[1]) end return 1"
+    with Server(lanes=4, maxmemory="96mb") as server, redis.Redis(port=server.port) as client:
+        assert client.eval(script, 0, bytes(1000)) == 1

@@ -11,6 +11,7 @@ use crate::execute::call::Target;
 use crate::execute::refusals::{CROSS_SLOT, CROSS_SLOT_ON_MAIN_PORT};
 use crate::execute::served::{Served, Step, ok};
 use crate::lane::state::LaneState;
+use crate::memory::client_memory::has_room_to_queue;
 use crate::multi::queue::Transaction;
 use crate::multi::recheck::recheck;
 use crate::wait::marks::bytes_to_watch;
@@ -94,9 +95,10 @@ pub fn watch(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     }
     let bytes: usize = args.from(1).iter().map(|key| bytes_to_watch(key)).sum();
     let is_large = connection.watch_bytes + bytes > FREE_WATCH_BYTES_MAX;
-    if is_large && !state.clients.client_memory.has_room_for(bytes) {
+    if is_large && !has_room_to_queue(state, bytes) {
         return Err(CommandError::OutOfMemory);
     }
+    let connection = state.clients.connections.running(id);
     connection.watch_bytes += bytes;
     if is_large {
         state.clients.client_memory.count(connection);

@@ -21,24 +21,28 @@ use ringlane_tracking::Tracking;
 
 use crate::caching::policy::LateReads;
 use crate::clients::input::{BACKLOG_BYTES_MAX, INPUT_PAUSE_BYTES, Input};
-use crate::clients::long_reads::LongReads;
 use crate::clients::parked::{Reason, Reasons};
 use crate::clients::replies::{PendingSend, Replies, SendState};
 use crate::clients::upstream::Upstream;
-use crate::cold::replies::Window;
 use crate::multi::queue::Transaction;
+use crate::replies::allowance::UNASKED_BYTES_MAX;
+use crate::replies::offers::Offered;
 use crate::wait::held_leases::HeldLeases;
 
 /// The maximum number of outstanding replies of a connection. At this limit, its input is no longer executed.
 pub const PLACES_MAX: Threshold = Threshold::new(4096, 6);
-/// The limit on the estimated size of the outstanding replies, assuming that each is as long as the last one. It
-/// applies only if at least `PLACES_MIN` are outstanding.
-const OWED_BYTES_MAX: usize = 2 << 20;
-const PLACES_MIN: usize = 16;
+/// A connection may await this many replies, however long the last one was.
+const PLACES_MIN: usize = 4;
+/// The long arguments of a connection that may be on their way to other lanes, where they can no longer wait.
+const FORWARDED_BYTES_MAX: usize = 4 << 20;
+/// The same for imports and long writes while the cold file or compression sets their pace.
+const IMPORT_BYTES_MAX: usize = 128 << 10;
 /// The reply length that is assumed until the first reply arrives.
-const FIRST_REPLY_BYTES: usize = 2 << 10;
+const FIRST_REPLY_BYTES: usize = 512;
 /// The amount of pending output at which a connection's commands pause; see `output_pause_bytes`.
 const OUTPUT_PAUSE_BYTES: Threshold = Threshold::new(1 << 20, 200);
+/// Replaces `OUTPUT_PAUSE_BYTES` while the client budget is tight.
+const TIGHT_OUTPUT_PAUSE_BYTES: usize = 64 << 10;
 /// Replaces `OUTPUT_PAUSE_BYTES` while client buffers take much of `maxmemory`. The newest reply is not counted, so it
 /// may have any length.
 pub const CONSTRAINED_OUTPUT_PAUSE_BYTES: usize = 4 << 10;
@@ -80,11 +84,11 @@ bitflags::bitflags! {
     }
 }
 
-/// The start of a period in which a client has read no output: the steady time, and `Session::bytes_out` at that time.
+/// The start of a period in which a client has kept the server waiting: the steady time, and the bytes that had passed.
 #[derive(Clone, Copy)]
 struct Stall {
     since_ms: u64,
-    bytes_out: u64,
+    progress: u64,
 }
 
 /// One client's connection.
@@ -120,8 +124,17 @@ pub struct Connection {
     pub watch_bytes: usize,
     /// Client buffer memory was scarce when the connection was last counted, so only little output may be pending.
     pub is_memory_constrained: bool,
-    pub window: Window,
-    pub long_reads: LongReads,
+    /// The bytes with which the connection counts in the client budget.
+    pub budgeted_bytes: usize,
+    /// The bytes of pushes in the output.
+    pub pushed_bytes: usize,
+    /// Set while some of its replies wait at their owners, or have been fetched from there.
+    pub offered: Option<Box<Offered>>,
+    /// The lane awaits so many replies that this connection may await only one.
+    pub is_crowded_out: bool,
+    pub is_budget_tight: bool,
+    /// The replies that may be outstanding after an import. It grows with each reply.
+    import_window: u16,
     /// The length of the last reply that came from another lane.
     pub reply_bytes: usize,
     /// Bytes of large arguments that were sent to other lanes since the last time when no reply was
@@ -147,7 +160,7 @@ pub struct Connection {
     /// have been paused instead, so `client-output-buffer-limit` ignores these bytes as long as the client keeps
     /// reading.
     pub early_bytes: usize,
-    /// Set while the client is not reading its output, which may be a deadlock; see `stalled_ms`.
+    /// Set while the client keeps the server waiting; see `stalled_ms`.
     stall: Option<Stall>,
     /// Channels and patterns that the client is subscribed to.
     pub listening: Option<Box<Subscriptions>>,
@@ -194,8 +207,12 @@ impl Connection {
             watch_bytes: 0,
             counted: Footprint::default(),
             is_memory_constrained: false,
-            window: Window::UNLIMITED,
-            long_reads: LongReads::default(),
+            budgeted_bytes: 0,
+            pushed_bytes: 0,
+            offered: None,
+            is_crowded_out: false,
+            is_budget_tight: false,
+            import_window: u16::MAX,
             reply_bytes: FIRST_REPLY_BYTES,
             forwarded: 0,
             busy_slots: 0,
@@ -353,7 +370,7 @@ impl Connection {
         // Keep reading until the backlog is full: most clients write a whole pipeline before they read any reply, and
         // only a read detects that a blocked client has disconnected.
         let waits_for_client =
-            self.output_len() >= OUTPUT_PAUSE_BYTES.get() || self.blocked.is_some();
+            self.output_len() >= self.output_bytes_max() || self.blocked.is_some();
         if waits_for_client
             && !self.is_memory_constrained
             && rule::holds(Rule::ReadBesideUnreadReplies)
@@ -370,15 +387,37 @@ impl Connection {
         self.is_memory_constrained && self.input_is_full()
     }
 
-    /// Returns how many milliseconds the client has read nothing while the connection lacks memory or has
-    /// `early_bytes`.
+    /// Whether the client has begun a command or a transaction that has not run.
+    pub fn is_within_request(&self) -> bool {
+        self.input.arriving > 0
+            || self.transaction.is_some()
+            || self.session.translator.as_ref().is_some_and(|it| it.waiting_bytes() > 0)
+    }
+
+    /// Returns for how many milliseconds the client has read none of its replies, or has sent no more of its request. The
+    /// time counts from the first call that has found that.
     pub fn stalled_ms(&mut self, now_ms: u64) -> u64 {
-        let is_stalled = self.pending_send.send_state == SendState::Waiting
-            && (self.lacks_memory() || self.early_bytes > 0);
-        let bytes_out = self.session.bytes_out;
-        let since = self.stall.filter(|stall| stall.bytes_out == bytes_out);
-        self.stall = is_stalled.then(|| since.unwrap_or(Stall { since_ms: now_ms, bytes_out }));
+        let is_for_client =
+            self.is_within_request() && self.is_answered() && self.parked == Reasons::default();
+        let progress = if self.pending_send.send_state == SendState::Waiting {
+            // A send completes only when much of the socket's buffer is free, which takes a slow reader long.
+            let queued = self.socket.as_ref().filter(|it| !it.is_channel()).map_or(0, unsent_bytes);
+            Some(self.session.bytes_out.wrapping_sub(queued))
+        } else {
+            is_for_client.then_some(self.session.bytes_in)
+        };
+        let known = self.stall.filter(|stall| Some(stall.progress) == progress);
+        self.stall = known.or(progress.map(|progress| Stall { since_ms: now_ms, progress }));
         self.stall.map_or(0, |stall| now_ms.saturating_sub(stall.since_ms))
+    }
+
+    /// Whether the last call of `stalled_ms` has found a stall that began before this time.
+    pub fn has_stalled_before(&self, ms: u64) -> bool {
+        self.stall.is_some_and(|stall| stall.since_ms < ms)
+    }
+
+    pub fn forget_stall(&mut self) {
+        self.stall = None;
     }
 
     /// Whether the client has sent bytes that have not been read from the socket.
@@ -402,6 +441,7 @@ impl Connection {
         let passed =
             self.blocked.map(|(place, _)| place).or_else(|| self.listening.as_ref()?.place());
         self.replies.push(message, passed);
+        self.pushed_bytes += message.len();
     }
 
     /// Whether the confirmations so far leave the client with a subscription.
@@ -425,9 +465,9 @@ impl Connection {
         self.replies.output.len() + self.pending_send.waiting()
     }
 
-    /// Whether the client has to read before more replies are fetched from other nodes. A completed send ends this.
+    /// Whether the client has to read before more replies are fetched. A completed send ends this.
     pub fn is_backed_up(&self) -> bool {
-        self.sendable_len() >= self.output_pause_bytes().max(OUTPUT_PAUSE_BYTES.get())
+        self.sendable_len() >= self.output_pause_bytes().max(self.output_bytes_max())
             || (self.is_memory_constrained && self.pending_send.send_state == SendState::Waiting)
     }
 
@@ -460,6 +500,22 @@ impl Connection {
         Footprint { owned, checked_out: self.buffers().map(ReplyBuffer::blob_bytes).sum() }
     }
 
+    /// Returns the memory that the connection has been counted with, without the values that it shares with a store. Replies
+    /// that have been fetched count before they arrive, and twice, because they are copied on their way.
+    #[inline]
+    pub fn private_bytes(&self) -> usize {
+        let Footprint { owned, checked_out } = self.counted;
+        let values = if checked_out == 0 {
+            0
+        } else {
+            self.buffers().map(ReplyBuffer::private_blob_bytes).sum()
+        };
+        owned
+            + values
+            + self.forwarded
+            + self.offered.as_ref().map_or(0, |it| 2 * it.fetched_bytes())
+    }
+
     /// Frees spare capacity of the input buffer if the buffer is empty, or if it is less than half full and commands
     /// are paused until the client reads.
     pub fn release_spare_input(&mut self) {
@@ -483,7 +539,16 @@ impl Connection {
         } else if self.input.is_backlog_full() {
             usize::MAX
         } else {
-            OUTPUT_PAUSE_BYTES.get() + (self.session.bytes_in - self.answered_bytes_in) as usize
+            self.output_bytes_max() + (self.session.bytes_in - self.answered_bytes_in) as usize
+        }
+    }
+
+    #[inline]
+    fn output_bytes_max(&self) -> usize {
+        if self.is_budget_tight {
+            TIGHT_OUTPUT_PAUSE_BYTES.min(OUTPUT_PAUSE_BYTES.get())
+        } else {
+            OUTPUT_PAUSE_BYTES.get()
         }
     }
 
@@ -513,37 +578,41 @@ impl Connection {
         !self.input.is_empty() && self.replies.places_in_transit() == 0 && self.lacks_places()
     }
 
-    /// Starts to limit the outstanding replies once values may need a fetch, because they are cold or long and
-    /// compressed.
+    /// Returns how many replies the connection may await. It follows the last reply, so that a steady pipeline stays within
+    /// its allowances. That only saves offers: a reply that is longer after all waits at its owner.
     #[inline]
-    pub fn begin_window(&mut self, may_fetch: bool) {
-        if may_fetch && self.window == Window::UNLIMITED && !self.session.has_pulled {
-            self.window = Window::FIRST;
+    pub fn window(&self) -> usize {
+        // A client that has sent `REGION PULL` is another region, which limits its own requests and needs all of them to be
+        // outstanding at once.
+        if self.session.has_pulled {
+            usize::MAX
+        } else if self.is_crowded_out
+            || self.forwarded >= FORWARDED_BYTES_MAX
+            || self.offered.as_ref().is_some_and(|it| it.first().is_some())
+        {
+            1
+        } else {
+            (UNASKED_BYTES_MAX / self.reply_bytes.max(1))
+                .max(PLACES_MIN)
+                .min(self.import_window.into())
         }
     }
 
     #[inline]
     pub fn has_full_window(&self) -> bool {
         let places = self.replies.places_in_transit();
-        // A client that has sent `REGION PULL` is exempt. It is another region, which limits its own requests and needs
-        // all of them to be outstanding at once.
-        let is_owed_much = || {
-            places.saturating_mul(self.reply_bytes) >= OWED_BYTES_MAX && !self.session.has_pulled
-        };
-        self.window.is_filled_by(places)
-            || self.window.is_outgrown_by(self.replies.places_waiting())
-            || (places >= PLACES_MIN && is_owed_much())
-            || self.long_reads.last_place().is_some_and(|place| self.replies.is_owed(place))
+        places > 0 && places >= self.window()
     }
 
-    /// Records that the last command was a read whose reply may be long (see `LongReads`). Returns whether the next
-    /// command must wait for its reply.
-    pub fn note_long_read(&mut self) -> bool {
-        let place = self.replies.next_place().wrapping_sub(1);
-        if self.replies.is_owed(place) {
-            self.long_reads.note_sent(place);
-        }
-        self.long_reads.last_place() == Some(place)
+    /// Shrinks the window for an import or a long write of this many bytes.
+    pub fn note_import(&mut self, bytes: usize) {
+        let fitting = u16::try_from(IMPORT_BYTES_MAX.div_ceil(bytes.max(1))).unwrap_or(u16::MAX);
+        self.import_window = self.import_window.min(fitting);
+    }
+
+    #[inline]
+    pub fn note_reply(&mut self, bytes: usize) {
+        (self.reply_bytes, self.import_window) = (bytes, self.import_window.saturating_add(1));
     }
 
     /// Whether nothing ties the connection to its lane.
@@ -652,6 +721,7 @@ impl Connection {
         self.answered_bytes_in = answered.clamp(received.saturating_sub(pending as u64), received);
         self.pending_send.clear(keep_bytes_max);
         self.early_bytes = self.early_bytes.min(self.replies.len());
+        self.pushed_bytes = self.pushed_bytes.min(self.replies.len());
         self.replies.release_beyond(keep_bytes_max);
         self.release_records(keep_bytes_max);
     }
@@ -674,6 +744,14 @@ impl Connection {
         self.pending_send = PendingSend::default();
         held
     }
+}
+
+/// Returns the bytes that the kernel has taken for a socket, and that the peer has not acknowledged.
+fn unsent_bytes(socket: &Socket) -> u64 {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: this request writes one integer, and leaves it alone if it fails.
+    unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    u64::try_from(bytes).unwrap_or(0)
 }
 
 /// The table of a lane's connections. The generation of an entry increases each time the entry is reused.

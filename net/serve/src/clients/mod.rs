@@ -4,7 +4,6 @@ pub mod connection;
 pub mod description;
 pub mod dials;
 pub mod input;
-pub mod long_reads;
 pub mod parked;
 pub mod replies;
 pub mod role_check;

@@ -11,6 +11,7 @@
 //! | the input of a connection | the client to read, or fewer outstanding replies | `Connection::has_reply_backpressure` |
 //! | | earlier pushes | `lane/turn/push_barrier.rs` |
 //! | a request that has begun | a locked slot | `net/locks` |
+//! | | room for its long reply | `replies/deferred.rs` |
 //! | | room for its notifications, if it has very many keys | `pubsub/backpressure.rs` |
 //! | | a cold or long compressed value | `cold/queues.rs` |
 //! | | a primary for its shard, in the layout `spread` | `nodes/held.rs` |
@@ -57,9 +58,9 @@ pub enum Reason {
     FreshReplica,
     /// CLIENT PAUSE holds its next command. `execute/pause.rs` unparks it, at the latest after the timeout of the pause.
     Pause,
-    /// It is not read, because commands that are still arriving have used up their share of `maxmemory`.
-    /// `memory/intake.rs` then reads one connection at a time, for at most `TURN_MS_MAX` each.
-    Intake,
+    /// It is not read and fetches no long reply, because the client budget is spent. `memory/waiting.rs` unparks it when
+    /// there is room, or when its turn for the overdraft has come.
+    Budget,
     /// It is not read until the lane can reserve memory from the node's account again. `lane/turn/sources.rs` unparks
     /// it. There is no deadline.
     MemoryCredit,
@@ -98,7 +99,7 @@ impl Reasons {
         Reason::Messages,
         Reason::Primary,
         Reason::Pause,
-        Reason::Intake,
+        Reason::Budget,
         Reason::Command,
     ]);
 
@@ -167,7 +168,7 @@ pub enum Wait {
     Primary(PrimaryWait),
     FreshReplica(FreshnessWait),
     Pause,
-    Intake,
+    Budget,
     MemoryCredit,
 }
 
@@ -181,7 +182,7 @@ impl Wait {
             Self::Primary(_) => Reason::Primary,
             Self::FreshReplica(_) => Reason::FreshReplica,
             Self::Pause => Reason::Pause,
-            Self::Intake => Reason::Intake,
+            Self::Budget => Reason::Budget,
             Self::MemoryCredit => Reason::MemoryCredit,
         }
     }
@@ -217,6 +218,16 @@ impl Parked {
     #[inline]
     pub fn count(&self, reason: Reason) -> usize {
         self.0[reason as usize].len()
+    }
+
+    /// Returns the connection that has waited longest.
+    pub fn first(&self, reason: Reason) -> Option<ConnectionId> {
+        self.0[reason as usize].front().map(|(id, _)| *id)
+    }
+
+    /// Takes the first connection out of a queue. It stays parked until `put_back` continues its wait.
+    pub fn skip_first(&mut self, reason: Reason) {
+        self.0[reason as usize].pop_front();
     }
 
     /// Unparks the connection that has waited longest.

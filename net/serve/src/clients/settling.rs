@@ -11,6 +11,7 @@ use ringlane_message::ask::Settling;
 use crate::clients::connection::Connection;
 use crate::clients::parked::Reason;
 use crate::lane::state::LaneState;
+use crate::replies::fetch;
 
 /// The most connections that one call of `advance` looks at.
 const SETTLED_PER_SLICE: usize = 256;
@@ -48,6 +49,7 @@ pub fn advance(state: &mut LaneState, settling: &mut Settling, purpose: Purpose)
             let (_, until) = *settling.awaited.insert(known.unwrap_or((id, replies.next_place())));
             let is_busy = replies.is_owed_before(until) && may_be_writing(connection, purpose);
             if is_busy && state.store.now().steady < settling.deadline {
+                fetch::hurry(&mut state.clients, id);
                 return Progress::Waits;
             }
             settling.has_timed_out |= is_busy;

@@ -87,11 +87,24 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
         state.storage.disk.is_ending_snapshot() && !is_queued
             => disk_checks::write_in_turn(state.clients.connections.running(call.connection), call.spec);
         // `Reason::Replies`
+        state.budget.is_node_full && call.spec.flags.contains(Flags::DENYOOM) => await_freed_memory(state, call);
+        // `Reason::Replies`
         !is_queued => keep_order(state, call);
         // `Reason::Messages`
         state.watchers.backpressure.is_on() => state.park_for_messages(call);
         // Waits until the connection has moved to another lane.
         matches!(call.spec.run, Run::Serve(_)) && state.light_load.gathers() => disperse(state, call);
+    }
+}
+
+/// Keeps a write from being refused before its connection's earlier commands have run, because they may make room.
+#[cold]
+fn await_freed_memory(state: &mut LaneState, call: &Call<'_>) -> Admission {
+    let connection = state.clients.connections.running(call.connection);
+    if connection.replies.places_in_transit() > 0 && connection.await_replies() {
+        Err(Stop::Parked)
+    } else {
+        Ok(())
     }
 }
 

@@ -147,12 +147,6 @@ impl Batch {
         is_full(self.room, &self.commands, &self.args)
     }
 
-    /// Limits the next batch to requesting about `values_max` values. An MGET requests one value per argument.
-    #[inline]
-    pub fn limit(&mut self, values_max: usize) {
-        self.room.args = values_max.saturating_mul(2).clamp(1, BATCH_ARGS_MAX.get());
-    }
-
     /// Sizes the next batch to run within `most` clock ticks, given that this one took `taken`. A batch that exceeds
     /// its time budget stops early, and its remaining commands have to be planned again, which is wasted work.
     pub fn fit(&mut self, taken: u64, most: u64) {

@@ -6,6 +6,7 @@
 //! is always the older.
 
 use ringlane_base::LaneId;
+use ringlane_command::Keys;
 use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
 use ringlane_command::{Args, Flags, Merge};
 use ringlane_hooks::rule::{self, Rule};
@@ -23,11 +24,15 @@ use crate::clients::connection::Connection;
 use crate::clients::parked::{Parked, Wait};
 use crate::cold::fetches::{Fetcher, Fetches};
 use crate::cold::queues::{First, Queued};
-use crate::cold::replies::{Window, parts_exceed};
+use crate::cold::replies::parts_exceed;
 use crate::cold::writers::{Write, Writers};
+use crate::execute::alone::leaves_parcel;
 use crate::execute::call::{Admission, Call, Dispatched, Stop};
+use crate::execute::dispatch::depth_of;
+use crate::execute::overtaking::has_several_slots;
 use crate::lane::state::{LaneState, LaneTasks};
 use crate::nodes::work::{self, Work};
+use crate::replies::owner;
 
 /// Whether a command needs values that must first be read from disk or decompressed.
 #[inline(never)]
@@ -55,8 +60,19 @@ fn enqueue(
     args: Args<'_>,
     left_ms: Option<u64>,
 ) {
-    let mut parcel = state.exchange.mailer.fresh();
-    parcel.push(*request, args.from(1), args.blobs());
+    if owner::may_defer(state, id.from, request)
+        && owner::is_repeatable(request.spec)
+        && !leaves_parcel(&state.store, request, args)
+    {
+        let bytes = request.reading(args, state.config.handler_limits).cold_bytes(&mut state.store);
+        if state.tasks.deferred.exceeds(bytes, request.depth) {
+            return owner::defer(state, id.from, request, args, bytes);
+        }
+    }
+    // The requests behind it in this queue could pass it if it were deferred later.
+    let (mut parcel, mut request) = (state.exchange.mailer.fresh(), *request);
+    request.depth = 0;
+    parcel.push(request, args.from(1), args.blobs());
     parcel.left_ms = left_ms;
     state.storage.fetches.enqueue(id, parcel, &mut state.store, state.config.handler_limits);
 }
@@ -76,9 +92,11 @@ pub(super) fn queue_call(
     if !must_queue(state, id, &reading) {
         return None;
     }
+    let depth = if has_several_slots(spec, args) { 0 } else { depth_of(state, connection, 1) };
     let sequence = state.clients.connections.running(connection).replies.reserve_place();
-    let request = Request::new(ReturnTo::Place { connection, sequence }, spec, routed, options)
+    let mut request = Request::new(ReturnTo::Place { connection, sequence }, spec, routed, options)
         .named(&args[0]);
+    request.depth = depth;
     enqueue(state, id, &request, args, None);
     if spec.merge.is_by_key() {
         // Later commands cannot overtake it: they join the same queue, or wait for its locks if it is then offloaded.
@@ -162,7 +180,7 @@ fn is_held_up(
 ) -> bool {
     let Some(parcel) = fetches.queues().first(id) else { return false };
     let request = &parcel.requests[0];
-    let locked = tasks.locks.any().then(|| {
+    let locked = (tasks.locks.any() && !passes_deferred(tasks, request)).then(|| {
         let mut words = Slices::new();
         parcel.slices(request, &mut words);
         tasks.held_slot_of(request.spec, &words)
@@ -178,12 +196,20 @@ fn is_held_up(
     true
 }
 
+/// Whether only deferred requests close the slot of a queued request. They are younger, or commute with it.
+fn passes_deferred(tasks: &LaneTasks, request: &Request) -> bool {
+    let has_one_key = request.spec.keys == Keys::First || request.arguments() == 1;
+    let slot = request.routed.filter(|_| has_one_key).map(|key| key.slot);
+    slot.is_some_and(|slot| tasks.locks.is_set_aside(slot) && !tasks.locks.holds(slot))
+}
+
 fn run(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
     // This replica has lost a cold value, so the read is handed back for rerouting. The primary still has the value.
     if parcel.requests[0].at_replica.is_some() && state.store.has_lost_shards() {
         return state.turn_away(from, Work::Request(parcel));
     }
     (parcel.is_fetched, parcel.has_waited) = (true, true);
+    parcel.has_turn = passes_deferred(&state.tasks, &parcel.requests[0]);
     state.run_parcel(from, parcel);
 }
 
@@ -205,11 +231,6 @@ pub(super) fn park_write(
     store: &Store,
     call: &Call<'_>,
 ) -> Admission {
-    if call.spec.flags.contains(Flags::LONG_POLL) {
-        // This is another region pulling changes. It limits its own requests and needs all of them open at once, so the
-        // limit on outstanding replies is lifted.
-        connection.window = Window::UNLIMITED;
-    }
     let write = match &connection.transaction {
         Some(queued) if call.spec.flags.contains(Flags::RUNS_QUEUED) => {
             queued.needs_memory().then(|| Write { bytes: queued.bytes(), is_import: false })
@@ -223,7 +244,7 @@ pub(super) fn park_write(
         return Err(Stop::Parked);
     }
     if let Some(write) = write.filter(|it| it.is_paced(store)) {
-        connection.window.note_import(write.bytes);
+        connection.note_import(write.bytes);
     }
     Ok(())
 }

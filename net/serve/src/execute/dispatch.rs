@@ -22,15 +22,14 @@ use ringlane_resp::ProtocolError;
 use ringlane_session::relayed_session::restore_sender;
 use ringlane_session::reply::RespReply;
 use ringlane_session::{ReplyMode, Session};
-use ringlane_store::{ClassUses, KEY_BYTES_MAX, Store};
+use ringlane_store::{ClassUses, KEY_BYTES_MAX};
 
 use crate::access::{login, waiting};
 use crate::caching::policy::{is_scattered, may_take_lease, writes_through};
 use crate::clients::connection::{Connection, Phase};
-use crate::clients::long_reads::LongReads;
 use crate::clients::parked::Reason;
 use crate::execute::admission::{check_refusals, check_waits, route_to_replica};
-use crate::execute::alone::run_alone;
+use crate::execute::alone::{leaves_parcel, run_alone};
 use crate::execute::batch::{Action, ArgumentBuffer, Batch};
 use crate::execute::call::{Admission, BulkCall, Call, Dispatched, Stop, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
@@ -51,6 +50,7 @@ use crate::execute::visit::Visit;
 use crate::lane::state::{LaneClients, LaneExchange, LaneState, LaneTasks};
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
+use crate::replies::owner;
 use crate::wait::lease_tasks::LeaseTask;
 
 impl LaneState {
@@ -171,11 +171,6 @@ impl LaneState {
             }
             if dispatched.is_counted_now(target) {
                 self.observe(id, spec, ticks, args.from(0));
-            }
-            if LongReads::includes(spec)
-                && let Some(connection) = self.clients.connections.get(id)
-            {
-                connection.note_long_read();
             }
         }
         if let Dispatched::Bulk(begun) = dispatched {
@@ -318,14 +313,16 @@ impl LaneState {
     }
 
     /// Handles a command on this lane's keys like a forwarded request, because another command has locked one of its
-    /// slots, or because the command itself may wait.
+    /// slots, or because the command itself may wait or be deferred.
     #[cold]
     fn execute_here_later(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         if formed_keys(call) == FormedKeys::Any {
             return self.execute_under_locks(call, options);
         }
+        let depth = depth_of(self, call.connection, 1);
         let connection = self.clients.connections.running(call.connection);
-        let alone = alone(connection, call, options);
+        let mut alone = alone(connection, call, options);
+        alone.requests[0].depth = depth;
         self.park_or_run(Waiter::Request(self.lane, alone));
         if call.spec.flags.contains(Flags::BLOCKING) {
             Dispatched::Done
@@ -354,6 +351,7 @@ impl LaneState {
         if in_parts && has_several_slots(spec, args) {
             return self.forward_in_parts(call, options);
         }
+        let depth = depth_of(self, id, 1);
         let connection = self.clients.connections.running(id);
         let return_to =
             ReturnTo::Place { connection: id, sequence: connection.replies.reserve_place() };
@@ -367,7 +365,8 @@ impl LaneState {
             .sum();
         connection.forwarded += bytes;
         self.clients.intake.forward(bytes);
-        let request = Request::new(return_to, spec, routed, options).named(&args[0]);
+        let mut request = Request::new(return_to, spec, routed, options).named(&args[0]);
+        request.depth = depth;
         self.request(lane, request, args.from(1), args.blobs());
     }
 
@@ -500,6 +499,7 @@ impl LaneState {
         let (first, merge) =
             if let Keys::From(first) = spec.keys { (first, Merge::Sum) } else { (1, spec.merge) };
         let keys = args.len() - first;
+        let depth = depth_of(self, id, keys);
         let to = self.clients.reserve(id, false);
         let gather = self.exchange.begin_gather(to, merge, options.version, keys);
         repeated_reads::keep(self, gather, call, options);
@@ -512,7 +512,7 @@ impl LaneState {
             let holder = options
                 .at_replica
                 .and_then(|age| self.cluster.replica_reads.nearest(key_of.slot, age));
-            request.at_replica = holder.and(options.at_replica);
+            (request.at_replica, request.depth) = (holder.and(options.at_replica), depth);
             let lane = holder.unwrap_or_else(|| self.cluster.owners.lane_of(key_of.slot));
             if lane == self.lane {
                 self.exchange.mailer.request(lane, request, words, &[]);
@@ -725,8 +725,18 @@ impl LaneState {
         replies: &mut ReplyBuffer,
         ticks: &mut u64,
     ) -> Outcome {
-        let Request { spec, routed, return_to, .. } = *request;
         let visit = Visit::of(from, request, args, self.config.handler_limits);
+        self.run_visit(visit, request, replies, ticks)
+    }
+
+    fn run_visit(
+        &mut self,
+        visit: Visit<'_>,
+        request: &Request,
+        replies: &mut ReplyBuffer,
+        ticks: &mut u64,
+    ) -> Outcome {
+        let (Request { spec, routed, return_to, .. }, Visit { from, args, .. }) = (*request, visit);
         // `key_watchers` is on hold while a transaction runs, and the commands of a transaction must not block.
         let waiting =
             if self.watchers.key_watchers.is_held() { Waiting::Never } else { Waiting::Later };
@@ -810,12 +820,14 @@ impl LaneState {
     /// command.
     #[inline]
     pub fn on_reply(&mut self, return_to: ReturnTo, replies: &ReplyBuffer, stretch: Stretch) {
-        let bytes = replies.len_of(stretch);
-        self.budget.transit.note_reply(bytes);
+        self.clients.client_memory.note_reply();
+        if !self.clients.offers.is_empty() {
+            self.clients.offers.remove(return_to);
+        }
         if self.budget.credit.is_closed() {
             // A short command may get a long reply from another lane, so that reply counts towards the lane's memory
             // use too.
-            self.budget.credit.note_short_commands(bytes);
+            self.budget.credit.note_short_commands(replies.len_of(stretch));
         }
         match return_to {
             ReturnTo::Place { connection, sequence } => {
@@ -949,7 +961,11 @@ fn run_or_defer(
         return answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
     }
     let holds = matches!(request.return_to, ReturnTo::Slice { holds: true, .. });
-    if state.tasks.locks.any() && !holds && state.tasks.touches_held_slot(request.spec, args) {
+    if state.tasks.locks.any()
+        && !holds
+        && !parcel.has_turn
+        && state.tasks.touches_held_slot(request.spec, args)
+    {
         state.park_copy(from, request, args);
         return state.announce_late_reply(from, request.return_to);
     }
@@ -959,23 +975,42 @@ fn run_or_defer(
     if leaves_parcel(&state.store, request, args) {
         run_alone(state, from, request, args, parcel.left_ms);
         *ticks = clock::ticks();
-    } else if state.run_request(from, request, args, replies, ticks) != Outcome::Offload {
+        return;
+    }
+    let may_defer = owner::may_defer(state, from, request);
+    if may_defer
+        && let Some(bytes) =
+            owner::long_script_bytes(state, request, args.get(1).unwrap_or_default())
+    {
+        return owner::defer(state, from, request, args, bytes);
+    }
+    let mut visit = Visit::of(from, request, args, state.config.handler_limits);
+    if may_defer && owner::is_repeatable(request.spec) {
+        visit.depth = request.depth;
+    }
+    if state.run_visit(visit, request, replies, ticks) != Outcome::Offload {
         answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
+        if request.is_unwanted() {
+            owner::drop_reply(request, replies, answers);
+        }
+    } else if let Some(bytes) = state.tasks.deferred.take_discarded() {
+        owner::defer(state, from, request, args, bytes);
     } else if request.spec.flags.contains(Flags::AWAITS_FILL) {
         run_alone(state, from, request, args, parcel.left_ms);
+    } else if may_defer && let Some(bytes) = owner::offloaded_bytes(state, request) {
+        owner::defer(state, from, request, args, bytes);
     } else {
         state.begin_offload(Offload::of_request(from, Parcel::of_one(*request, args), None));
         state.announce_late_reply(from, request.return_to);
     }
 }
 
-/// Whether a request runs separately from its parcel, because its reply may be delayed.
+/// Returns the depth for the requests of a connection's next command.
 #[inline]
-fn leaves_parcel(store: &Store, request: &Request, args: Args<'_>) -> bool {
-    request.spec.merge == Merge::SpreadJoin
-        || request.spec.flags.intersects(Flags::BLOCKING | Flags::JOB | Flags::LONG_POLL)
-        || request.level != Level::Async
-        || writes_through(store.classes(), request.spec, args, request.database)
+pub(super) fn depth_of(state: &mut LaneState, id: ConnectionId, requests: usize) -> u8 {
+    let depths =
+        state.clients.client_memory.depths(state.exchange.mailer.requests_made(), requests);
+    depths.behind(state.clients.connections.running(id).replies.places_waiting())
 }
 
 /// Whether the command publishes a message, which may be batched with the preceding messages.
@@ -1020,6 +1055,7 @@ fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> 
         || options.level != Level::Async
         || writes_through(state.store.classes(), spec, args, options.database)
         || (LaneChecks::of(state).has_locks && state.tasks.touches_held_slot(spec, args))
+        || (state.clients.client_memory.is_spent() && may_be_long(call))
     {
         state.execute_here_later(call, options)
     } else if state.store.encodes_values()
@@ -1028,11 +1064,21 @@ fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> 
         queued
     } else if state.execute_here(call, options) != Outcome::Offload {
         Dispatched::Done
-    } else if spec.flags.contains(Flags::AWAITS_FILL) {
+    } else if spec.flags.contains(Flags::AWAITS_FILL)
+        || (state.tasks.offloads.len() > 0 && !spec.runs_script() && may_be_long(call))
+    {
         state.execute_here_later(call, options)
     } else {
         state.execute_offloaded(call, options)
     }
+}
+
+/// Whether a command on this lane's keys may have to be deferred for the length of its reply.
+fn may_be_long(call: &Call<'_>) -> bool {
+    call.spec.runs_script()
+        || (call.routed.is_some()
+            && owner::is_repeatable(call.spec)
+            && formed_keys(call) == FormedKeys::None)
 }
 
 /// Begins a command that runs in slices. Its connection waits.

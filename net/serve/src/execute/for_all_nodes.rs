@@ -20,7 +20,8 @@ impl LaneState {
             self.clients.connections.get(id).map(|connection| connection.session.port_kind);
         let to = self.clients.reserve(id, true);
         let mut reply = ReplyBuffer::default();
-        let visit = Visit { from: self.lane, spec, args, options, counted: Counted::Error };
+        let visit =
+            Visit { depth: 0, from: self.lane, spec, args, options, counted: Counted::Error };
         self.visit_store(&visit, &mut reply, &mut 0, |store, host, out| {
             host.scripts.set_repeats(port_kind == Some(PortKind::Lane));
             let ran = run_here(store, spec, args, None, &options, Some(host), out);

@@ -18,6 +18,7 @@ use crate::execute::checks::LaneChecks;
 use crate::execute::run::{run_here, run_key};
 use crate::execute::visit::Visit;
 use crate::lane::state::{LaneCluster, LaneConfig, LaneExchange, LaneMetrics, LaneState};
+use crate::replies::owner;
 
 /// An ordered source of requests from one lane, which also collects their replies.
 pub(super) trait Requests<'a> {
@@ -115,7 +116,8 @@ fn is_same_group(one: &Request, other: &Request) -> bool {
     std::ptr::eq(one.spec, other.spec) && is_part(one) == is_part(other)
 }
 
-/// Runs a request and writes its answer. Returns false if the handler has asked to run elsewhere or later.
+/// Runs a request and writes its answer. Returns false if the handler has asked to run elsewhere or later, or if its
+/// reply exceeds the allowance.
 #[inline(always)]
 fn run_one<'a>(
     state: &mut LaneState,
@@ -129,6 +131,7 @@ fn run_one<'a>(
         exchange: LaneExchange { mailer, .. },
         cluster: LaneCluster { is_spread, .. },
         metrics: LaneMetrics { stats, .. },
+        tasks,
         store,
         ..
     } = state;
@@ -137,7 +140,8 @@ fn run_one<'a>(
     let options = ExecOptions { waiting, client, ..request.options(*handler_limits) };
     store.set_access_options(options.access_options);
     requests.answer(mailer, return_to, |out| {
-        let start = out.bytes.len();
+        let mark = out.mark();
+        let start = mark.bytes_before();
         let outcome = if is_part(request) {
             // Outside the layout `spread`, the command passed the memory check before it was split, so its parts are
             // not refused.
@@ -150,6 +154,11 @@ fn run_one<'a>(
         };
         if outcome == Outcome::Failed {
             stats.failed(spec.id, &out.bytes[start..]);
+        } else if tasks.deferred.exceeds(out.bytes.len() - start, request.depth)
+            && owner::is_repeatable(spec)
+        {
+            owner::discard_reply(store, out, mark);
+            return false;
         }
         outcome != Outcome::Offload
     })

@@ -8,7 +8,7 @@
 //! keys. The fast paths in `execute/plain.rs` and `execute/forwarded.rs` do the same for a run of single-key commands.
 
 mod admission;
-mod alone;
+pub mod alone;
 pub mod batch;
 pub mod call;
 mod checks;

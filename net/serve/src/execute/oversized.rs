@@ -110,7 +110,7 @@ fn warn_once(bytes: usize, limit: u64) {
     WARNING.call_once(|| {
         tracing::warn!(
             "A value of {bytes} bytes was refused with OOM, because maxmemory now leaves room for about {limit} \
-             bytes in one value, and possibly less over HTTP. Raise maxmemory or split the value. Further such \
+             bytes in one value, and about a third of that over HTTP. Raise maxmemory or split the value. Further such \
              refusals are not logged."
         );
     });

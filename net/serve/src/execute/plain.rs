@@ -27,7 +27,6 @@ use crate::caching::hot_copies::{HotCopies, Read};
 use crate::caching::policy::{bit_of, class_level, overtakes_read, writes_through};
 use crate::caching::shared_reads::Sharing;
 use crate::clients::connection::{Connection, Phase};
-use crate::clients::long_reads::LongReads;
 use crate::clients::role_port;
 use crate::cold::fetches::Fetches;
 use crate::cold::writers::Write;
@@ -45,6 +44,8 @@ use crate::memory::connections::SMALL_BYTES;
 use crate::metrics::stats::LaneStats;
 use crate::nodes::role::Role;
 use crate::nodes::state::Nodes;
+use crate::replies::allowance::Depths;
+use crate::replies::owner;
 use crate::shared::state::Shared;
 use crate::wait::key_watchers::KeyWatchers;
 
@@ -186,6 +187,7 @@ impl LaneState {
     /// Runs one client's consecutive plain commands from position `from`. Returns their number, which is 0 if the first
     /// needs the general path.
     #[inline(never)]
+    #[allow(clippy::too_many_lines, reason = "it is the loop of the fast path")]
     fn run_plain_for_client(
         &mut self,
         run: &mut BatchRun<'_>,
@@ -199,6 +201,7 @@ impl LaneState {
         let (keeps_latency, lenders) = (self.config.live.latency_tracking, lenders(self, options));
         let Self { clients, cluster, store, .. } = self;
         let Some(connection) = clients.connections.get(id) else { return 0 };
+        let depths = clients.client_memory.depths(self.exchange.mailer.requests_made(), 1);
         clients.client_memory.tell(connection);
         let router = concerns(&connection.session, &cluster.role_check, cluster.nodes.is_some())
             .then(|| Router::new(&mut cluster.replica_reads, self.lane, &cluster.role_check));
@@ -218,6 +221,10 @@ impl LaneState {
             lenders: if router.is_none() { lenders } else { 0 },
             has_checks: has_checks(store.classes(), connection),
             output_max: output_max_of(&clients.client_memory, connection),
+            reply_bytes_max: clients.client_memory.reply_bytes_max(),
+            window: connection.window(),
+            depths,
+            is_node_full: self.budget.is_node_full,
             router,
             store,
             connection,
@@ -348,7 +355,7 @@ impl ColdChecks {
             return true;
         }
         let (Target::Here, Some(&RoutedKey { slot, hash, .. })) = (target, routed) else {
-            return connection.has_full_window();
+            return false;
         };
         store.spill_all();
         let key = Key { bytes: words[1], slot, hash, database: connection.session.database };
@@ -385,6 +392,12 @@ struct Client<'a> {
     input: &'a [u8],
     /// The output length at which the fast path stops, so that the client's memory is accounted for.
     output_max: usize,
+    /// A read whose reply copies more than this needs the general path, which defers it.
+    reply_bytes_max: usize,
+    /// The number of outstanding replies at which the fast path stops.
+    window: usize,
+    depths: Depths,
+    is_node_full: bool,
     /// The lane's cluster state, if the layout is `spread`.
     spread: Option<&'a Nodes>,
 }
@@ -392,13 +405,17 @@ struct Client<'a> {
 impl<'a> Client<'a> {
     /// Runs or forwards the leading commands that belong to this client and are calls of the command `spec`.
     #[inline(always)]
+    #[allow(clippy::too_many_lines, reason = "it is the loop of the fast path")]
     fn run_group(
         &mut self,
         spec: &'static CommandSpec,
         commands: &[Planned],
         room: &mut ArgumentBuffer<'a>,
     ) -> GroupResult {
-        let (mut here, is_long_read) = (0, LongReads::includes(spec));
+        if self.is_node_full && spec.flags.contains(Flags::DENYOOM) {
+            return GroupResult { done: 0, here: 0, end: End::NeedsGeneralPath };
+        }
+        let mut here = 0;
         for (done, command) in commands.iter().enumerate() {
             let Self { store, connection, options, .. } = self;
             let before = |end| GroupResult { done, here, end };
@@ -423,9 +440,9 @@ impl<'a> Client<'a> {
                     Placement::Usual => {}
                     Placement::Replica(Target::Lane(lane), age) => {
                         let options = ExecOptions { at_replica: Some(age), ..**options };
-                        let command = RoutedCommand { spec, routed: *routed };
+                        let command = RoutedCommand { spec, routed: *routed, depths: self.depths };
                         forward(self.mailer, connection, lane, None, command, &options, words);
-                        if is_long_read && connection.note_long_read() {
+                        if connection.replies.places_waiting() >= self.window {
                             return behind(here);
                         }
                         continue;
@@ -446,7 +463,7 @@ impl<'a> Client<'a> {
                 {
                     here |= u64::from(self.copy_or_forward(lane, spec, *routed, words)) << done;
                     let has_enough = here > 0 && self.connection.replies.len() >= self.output_max;
-                    if has_enough || (is_long_read && self.connection.note_long_read()) {
+                    if has_enough || self.connection.replies.places_waiting() >= self.window {
                         return behind(here);
                     }
                     continue;
@@ -460,6 +477,13 @@ impl<'a> Client<'a> {
             let out = connection.replies.reply_target();
             let mark = out.mark();
             match run_here(store, spec, Args::new(words, &[]), *routed, options, None, out) {
+                Outcome::Fine
+                    if out.bytes.len() - mark.bytes_before() > self.reply_bytes_max
+                        && owner::is_repeatable(spec) =>
+                {
+                    owner::discard_reply(store, out, mark);
+                    return before(End::NeedsGeneralPath);
+                }
                 Outcome::Fine => {}
                 Outcome::Failed => self.stats.failed(spec.id, &out.bytes[mark.bytes_before()..]),
                 Outcome::Offload => return before(End::NeedsGeneralPath),
@@ -521,7 +545,7 @@ impl<'a> Client<'a> {
             self.connection,
             lane,
             self.spread,
-            RoutedCommand { spec, routed },
+            RoutedCommand { spec, routed, depths: self.depths },
             self.options,
             words,
         );
@@ -613,6 +637,7 @@ fn lenders(state: &LaneState, options: &ExecOptions) -> usize {
 struct RoutedCommand {
     spec: &'static CommandSpec,
     routed: Option<RoutedKey>,
+    depths: Depths,
 }
 
 /// Puts a command into the mailer for a lane, and reserves a place for its reply.
@@ -622,13 +647,13 @@ fn forward(
     connection: &mut Connection,
     lane: LaneId,
     spread: Option<&Nodes>,
-    RoutedCommand { spec, routed }: RoutedCommand,
+    RoutedCommand { spec, routed, depths }: RoutedCommand,
     options: &ExecOptions,
     words: &[&[u8]],
 ) {
     connection.busy_slots =
         busy_slots(connection) | routed.map_or(u64::MAX, |key| bit_of(key.slot));
-    let depth = u8::try_from(connection.replies.places_waiting()).unwrap_or(u8::MAX);
+    let depth = depths.behind(connection.replies.places_waiting());
     let sequence = connection.replies.reserve_place();
     let return_to = ReturnTo::Place { connection: connection.id, sequence };
     let mut request = Request::unnamed(return_to, spec, routed, *options);

@@ -48,7 +48,6 @@ impl LaneState {
         // Planning executes nothing, so these conditions stay valid for the whole source.
         let connection = self.clients.connections.get(id).filter(|it| it.may_execute());
         let Some(connection) = connection else { return };
-        connection.begin_window(self.store.may_fetch());
         let reads_replicas = self.cluster.is_spread && connection.session.reader.is_active();
         let authenticated = connection.session.authenticated;
         let limits = if authenticated { self.config.limits } else { Limits::unauthenticated() };
@@ -324,6 +323,7 @@ impl LaneState {
                         || self.storage.disk.restricts()
                         || self.cluster.lag.do_writes_wait()
                         || self.watchers.backpressure.is_on()
+                        || self.budget.is_node_full
                         || self.store.encodes_values()
                         || self.store.classes().uses(ClassUses::FILLS)));
         }
@@ -392,7 +392,7 @@ impl LaneState {
                 }
             }
             self.clients.count_input(source.connection);
-            self.clients.park_if_intake_is_full(source.connection, ring);
+            self.clients.park_if_over_budget(source.connection, ring);
         }
         batch.clear();
     }

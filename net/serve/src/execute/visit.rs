@@ -22,6 +22,7 @@ use crate::execute::rights::{carried_user, report_denials};
 use crate::execute::run::{Host, run_here};
 use crate::lane::state::LaneState;
 use crate::offload::offloads::give_back;
+use crate::replies::owner;
 
 /// One command, with the details that the lane's bookkeeping needs.
 #[derive(Clone, Copy)]
@@ -32,6 +33,8 @@ pub struct Visit<'a> {
     pub args: Args<'a>,
     pub options: ExecOptions,
     pub counted: Counted<'a>,
+    /// The depth whose allowance the copied part of the reply must keep to, or else be discarded. 0 allows any length.
+    pub depth: u8,
 }
 
 impl<'a> Visit<'a> {
@@ -39,7 +42,7 @@ impl<'a> Visit<'a> {
     #[inline]
     pub fn of(from: LaneId, request: &'a Request, args: Args<'a>, limits: HandlerLimits) -> Self {
         let options = request.options(limits);
-        Self { from, spec: request.spec, args, options, counted: Counted::Whole(request) }
+        Self { from, spec: request.spec, args, options, counted: Counted::Whole(request), depth: 0 }
     }
 }
 
@@ -49,7 +52,8 @@ impl LaneState {
     #[inline]
     pub fn execute_here(&mut self, call: &Call<'_>, options: ExecOptions) -> Outcome {
         let Call { connection: id, spec, routed, args, .. } = *call;
-        let visit = Visit { from: self.lane, spec, args, options, counted: Counted::Error };
+        let visit =
+            Visit { from: self.lane, spec, args, options, counted: Counted::Error, depth: 0 };
         self.enter(&visit);
         let user = carried_user(self, self.lane, options.user);
         let connection = self.clients.connections.running(id);
@@ -75,8 +79,12 @@ impl LaneState {
             }
         }
         self.metrics.stats.slot_sampler().note_unsplit();
+        let script_reply_bytes = spec.runs_script().then(|| out.len_since(from));
         connection.replies.answer_written(from);
         connection.mark_dirty(&mut self.clients.dirty);
+        if let Some(bytes) = script_reply_bytes {
+            owner::note_script_reply(self, &args[1], bytes);
+        }
         if options.user.is_some() {
             report_denials(self, self.lane, Some(id));
         }
@@ -100,7 +108,13 @@ impl LaneState {
         self.enter(visit);
         let from = out.mark();
         let user = carried_user(self, visit.from, visit.options.user);
-        let ran = run(&mut self.store, &mut Host { scripts: &mut self.tasks.scripts, user }, out);
+        let mut ran =
+            run(&mut self.store, &mut Host { scripts: &mut self.tasks.scripts, user }, out);
+        if self.tasks.deferred.exceeds(out.bytes.len() - from.bytes_before(), visit.depth) {
+            self.tasks.deferred.note_discarded(out.len_since(from));
+            owner::discard_reply(&mut self.store, out, from);
+            ran = Outcome::Offload;
+        }
         let begun = std::mem::replace(ticks, clock::ticks());
         self.end_visit(visit, ran, out, from, ticks.wrapping_sub(begun));
         ran
@@ -139,6 +153,9 @@ impl LaneState {
         match visit.counted {
             Counted::Whole(request) => {
                 let args = visit.args.from(0);
+                if visit.spec.runs_script() {
+                    owner::note_script_reply(self, args[1], out.len_since(from));
+                }
                 self.observe_request(visit.from, request, ticks, args, Some((out, from)));
             }
             Counted::Error => {}

@@ -8,6 +8,8 @@ use ringlane_io::address::Address;
 use ringlane_io::listeners::{self, PortKind};
 use ringlane_io::ring::{ConnectionId, Ring};
 use ringlane_io::socket::Socket;
+use ringlane_memory::SHORT_BYTES;
+use ringlane_memory::STALL_MS_MAX;
 use ringlane_session::Session;
 use ringlane_settings::LiveSettings;
 use tracing::{debug, warn};
@@ -18,7 +20,10 @@ use crate::clients::connection::{
     Connection, Connections, Phase, UNAUTHENTICATED_OUTPUT_BYTES_MAX,
 };
 use crate::clients::parked::Reason;
+use crate::clients::parked::Wait;
+use crate::clients::replies::SendState;
 use crate::lane::state::{LaneClients, LaneState};
+use crate::memory::connections::SMALL_BYTES;
 
 /// The number of connections that each tick checks for idleness.
 pub const IDLE_CHECKS_PER_TICK: usize = 256;
@@ -26,9 +31,9 @@ pub const IDLE_CHECKS_PER_TICK: usize = 256;
 pub const BUFFERS_KEPT_MS: u64 = 1000;
 /// The longest time that a draining connection may wait for its last replies to be sent.
 const DRAINING_MS_MAX: u64 = 10_000;
-/// How long a client may leave its replies unread while the server has also stopped reading from it. After that, the
-/// two may be deadlocked.
-pub const STALL_MS_MAX: u64 = 10_000;
+/// A client that reads nothing for this long is disconnected if its replies wait at their owners, because they keep slots
+/// set aside and old values alive.
+const UNREAD_OFFERS_MS_MAX: u64 = 60_000;
 
 const PROTECTED: &str = "-DENIED Ringlane is running in protected mode because no password is set. \
     In this mode connections are only accepted from the loopback interface. To accept others: set \
@@ -46,7 +51,12 @@ fn is_long_polling(connection: &Connection) -> bool {
 /// Returns the earliest time on the steady (monotonic) clock at which `check_idle` may have to close a connection that
 /// stays silent. 0 means at any tick, and `u64::MAX` never.
 pub fn idle_deadline_ms(connection: &Connection, timeout_seconds: Option<u32>) -> u64 {
-    if connection.has_nothing_pending() && !connection.parked.has_other_than(Reason::Primary) {
+    let holds_transaction =
+        connection.transaction.is_some() && connection.private_bytes() > SHORT_BYTES;
+    if connection.has_nothing_pending()
+        && !connection.parked.has_other_than(Reason::Primary)
+        && !holds_transaction
+    {
         let is_exempt = connection.is_restricted() || connection.session.is_own_import;
         let seconds = timeout_seconds.filter(|_| !is_exempt);
         return seconds.map_or(u64::MAX, |it| connection.session.active_ms + u64::from(it) * 1000);
@@ -176,7 +186,7 @@ impl LaneState {
             } else if is_overdue(&mut self.clients.connections, &self.config.live, id, idle_ms) {
                 self.metrics.stats.timeouts += 1;
                 self.close(id);
-            } else if self.is_deadlocked(id, now) || self.output_limit_reached(id) {
+            } else if self.has_stalled_too_long(id, now) || self.output_limit_reached(id) {
                 self.close(id);
             } else if idle_ms > kept_ms
                 && let Some(connection) = self.clients.connections.get(id)
@@ -194,27 +204,48 @@ impl LaneState {
         if until == places { 0 } else { until }
     }
 
-    /// Whether a client keeps writing without reading, although there is no memory for more of its input or replies.
-    /// This is counted and logged. Once any client has stalled for `STALL_MS_MAX`, its `early_bytes` (large replies
-    /// from other lanes) are no longer exempt from the output limit.
-    fn is_deadlocked(&mut self, id: ConnectionId, now_ms: u64) -> bool {
-        let Some(connection) = self.clients.connections.get(id) else { return false };
-        if connection.stalled_ms(now_ms) <= STALL_MS_MAX {
+    /// Follows a client that keeps the server waiting, and returns whether it has to be closed. That is counted and logged.
+    /// Once it has stalled for `STALL_MS_MAX`, its `early_bytes` are no longer exempt from the output limit.
+    fn has_stalled_too_long(&mut self, id: ConnectionId, now_ms: u64) -> bool {
+        let LaneClients { connections, client_memory, parked, .. } = &mut self.clients;
+        let Some(connection) = connections.get(id).filter(|it| it.phase == Phase::Open) else {
+            return false;
+        };
+        if connection.counted.total() <= SMALL_BYTES
+            && connection.offered.is_none()
+            && connection.budgeted_bytes == 0
+        {
+            connection.forget_stall();
+            return false;
+        }
+        // The store may have dropped values that the replies shared with it.
+        client_memory.count(connection);
+        let stalled_ms = connection.stalled_ms(now_ms);
+        // The client may not read before it has written all its commands.
+        let is_deadlocked = connection.pending_send.send_state == SendState::Waiting
+            && connection.lacks_memory()
+            && connection.has_unread_input();
+        if is_deadlocked
+            && client_memory.must_wait(connection)
+            && stalled_ms > client_memory.unread_wait_ms(connection)
+        {
+            parked.park_once(connection, Wait::Budget);
+        }
+        if stalled_ms <= STALL_MS_MAX {
             return false;
         }
         connection.early_bytes = 0;
-        let is_deadlocked = connection.phase == Phase::Open
-            && connection.lacks_memory()
-            && connection.has_unread_input();
-        if is_deadlocked {
-            self.metrics.stats.output_limit_closed += 1;
-            warn!(
-                peer = %connection.session.client(),
-                "Closed a client that kept sending commands without reading its replies while client \
-                 buffers took a quarter of maxmemory. Use shorter pipelines or raise maxmemory."
-            );
-        }
-        is_deadlocked
+        let reason = if is_deadlocked && !connection.parked.has(Reason::Budget) {
+            "kept sending commands without reading its replies while client buffers took a quarter of maxmemory. Use \
+                 shorter pipelines or raise maxmemory"
+        } else if connection.offered.is_some() && stalled_ms > UNREAD_OFFERS_MS_MAX {
+            "read nothing for a minute while long replies waited for it"
+        } else {
+            return false;
+        };
+        self.metrics.stats.output_limit_closed += 1;
+        warn!(peer = %connection.session.client(), "Closed a client that {reason}.");
+        true
     }
 
     /// Publishes this lane's key count and, without `maxmemory`, its memory usage for the other lanes.

@@ -19,7 +19,7 @@ use ringlane_io::clock;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_locks::Locks;
-use ringlane_memory::{Credit, Throttle, Transit};
+use ringlane_memory::{Credit, Throttle};
 use ringlane_message::gather::Gathers;
 use ringlane_message::mailer::Mailer;
 use ringlane_message::parcel::Parcel;
@@ -66,6 +66,8 @@ use crate::offload::prefaulter::Prefaulter;
 use crate::offload::script_queue::ScriptQueue;
 use crate::pubsub::waits::Backpressure;
 use crate::regions::state::LaneRegions;
+use crate::replies::deferred::Deferred;
+use crate::replies::offers::Offers;
 use crate::shared::lag::LaneLag;
 use crate::shared::pause::PauseMode;
 use crate::shared::state::Shared;
@@ -166,10 +168,11 @@ pub(crate) struct LaneClients {
     pub unpaused: usize,
     /// A cache of the first bytes of recent commands, which speeds up their parsing and lookup.
     pub openings: Openings,
-    /// Counts and limits the memory of commands that are still arriving.
+    /// Counts the memory of commands that are still arriving.
     pub intake: Intake,
     /// Memory of the connections' buffers.
     pub client_memory: ClientMemory,
+    pub offers: Offers,
 }
 
 /// The requests and answers on their way between this lane and others.
@@ -198,6 +201,7 @@ pub(crate) struct LaneExchange {
 /// The commands that take more than one step, and the slots that they hold.
 pub(crate) struct LaneTasks {
     pub locks: Locks,
+    pub deferred: Deferred,
     /// Slots held by other commands, as scripts see them.
     slot_access: Rc<LaneSlotAccess>,
     pub coordinators: Coordinators,
@@ -262,10 +266,9 @@ pub(crate) struct LaneBudget {
     pub pacer: ringlane_store::Pacer,
     /// The version of the node's ledger (the record of all lanes' memory) that `pacer` has last seen.
     pub ledger_version: u64,
-    /// Whether this lane of a standalone server refuses writes until it or another lane frees memory.
-    pub needs_room: bool,
+    /// Whether some lane of the node refuses writes. It changes only between batches.
+    pub is_node_full: bool,
     pub credit: Credit,
-    pub transit: Transit,
     pub throttle: Throttle,
     /// The memory of the ring's receive buffers, trunks and channels at the last tick.
     pub ring_bytes: Breakdown,
@@ -382,7 +385,8 @@ impl LaneState {
             clients: LaneClients {
                 logins: Logins::new(lane),
                 intake: Intake::default(),
-                client_memory: ClientMemory::default(),
+                client_memory: ClientMemory::new(Arc::clone(shared.memory.client_budget())),
+                offers: Offers::default(),
                 connections: Connections::default(),
                 parked: Parked::default(),
                 openings: Openings::default(),
@@ -413,6 +417,7 @@ impl LaneState {
                 offloads: Offloads::new(None),
                 disk_jobs: DiskJobs::new(None),
                 locks,
+                deferred: Deferred::default(),
                 scripts,
                 slot_access,
                 jobs: VecDeque::new(),
@@ -454,10 +459,9 @@ impl LaneState {
                 limits_set: None,
                 pacer: ringlane_store::Pacer::default(),
                 ledger_version: 0,
-                needs_room: false,
+                is_node_full: false,
                 store_share: None,
                 credit: Credit::default(),
-                transit: Transit::default(),
                 throttle: Throttle::default(),
                 ring_bytes: Breakdown::default(),
                 prefaulter: None,
@@ -665,6 +669,7 @@ impl LaneState {
             if let Some(speaks_for) = &connection.session.speaks_for {
                 speaks_for.mark_closed();
             }
+            self.clients.client_memory.count(connection);
             self.clients.closing.push(id);
             self.unblock_connection(id, ringlane_message::waits::Unblock::Gone);
             self.stop_pushes(id);
@@ -712,11 +717,15 @@ impl LaneState {
             connection.replies.release_pushes(blocked);
         }
         connection.note_answered();
-        connection.window.note_reply(reply, stretch);
-        connection.reply_bytes = reply.len_of(stretch);
-        connection.long_reads.note_reply(connection.reply_bytes);
+        connection.note_reply(reply.len_of(stretch));
+        if connection.offered.is_some() {
+            connection.offered.take_if(|it| it.note_complete(sequence));
+            self.clients.client_memory.count(connection);
+            self.clients.offers.review(id);
+        }
         if connection.forwarded > 0 && connection.replies.places_waiting() == 0 {
             self.clients.intake.answered(std::mem::take(&mut connection.forwarded));
+            self.clients.client_memory.count(connection);
         }
         let waits_for_room = !connection.input.is_empty();
         connection.mark_dirty(&mut self.clients.dirty);

@@ -79,6 +79,7 @@ use crate::metrics::stats::TURN_US_MAX;
 use crate::multi::coordinator::slots;
 use crate::nodes::work::Work;
 use crate::pubsub::backpressure;
+use crate::replies::{fetch, owner};
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::inbox::Message;
 use crate::shared::state::{Rung, Running};
@@ -455,7 +456,7 @@ impl Lane {
     fn enforce_memory_limit(&mut self) {
         self.store_is_due |= self.state.apply_budget();
         budget::throttle(&mut self.state);
-        self.state.budget.transit.end_turn(self.state.exchange.mailer.requests_made());
+        self.state.clients.client_memory.end_turn(self.state.exchange.mailer.requests_made());
         self.state.budget.request_prefault(&mut self.state.metrics.stats, &mut self.state.store);
     }
 
@@ -685,6 +686,7 @@ impl Lane {
     }
 
     /// Handles a message from a lane of this node or of another node.
+    #[allow(clippy::too_many_lines, reason = "it has one arm for each kind of message")]
     fn handle_message(&mut self, Envelope { from, message }: Envelope) {
         match message {
             LaneMessage::Requests(parcel) => self.state.run_requests(from, parcel, 0, true),
@@ -751,9 +753,11 @@ impl Lane {
                 barrier::on_await(&mut self.state, from, gather, document, version);
             }
             LaneMessage::Carried(carried) => self.on_carried(*carried),
-            LaneMessage::ScriptUpdate(_) | LaneMessage::FetchReply { .. } => {
-                unreachable!("these are sent only to other nodes")
+            LaneMessage::Offer(offer) => fetch::on_offer(&mut self.state, offer.0, offer.1),
+            LaneMessage::Fetch { ticket, is_wanted } => {
+                owner::on_fetch(&mut self.state, from, ticket, is_wanted);
             }
+            LaneMessage::ScriptUpdate(_) => unreachable!("it is sent only to other nodes"),
         }
     }
 
@@ -865,7 +869,6 @@ impl Lane {
     /// Resumes receiving on unpaused connections, hands over those that move to another lane, and closes those that are
     /// marked for closing.
     fn close_connections(&mut self) {
-        self.state.clients.unpark_for_intake(&self.state.store);
         let mut resume = std::mem::take(&mut self.state.clients.resume);
         if resume.len() > 1 {
             // When receive buffers are scarce, the first receive to be armed gets them, so start with the connection
@@ -926,7 +929,7 @@ impl Lane {
             }
             return;
         }
-        if connection.input_is_full() || connection.parked.has(Reason::Intake) {
+        if connection.input_is_full() || connection.parked.has(Reason::Budget) {
             // The receive may have ended without this flag being set. Set it, so that receiving resumes after the next
             // batch.
             connection.parked.add(Reason::InputFull);
@@ -967,6 +970,7 @@ impl Lane {
             return;
         }
         self.state.stop_pushes(id);
+        fetch::fetch_for(&mut self.state, id);
         leases::release(&mut self.state, id);
         self.state.leave_transaction(id);
         self.ring.forget_socket(id);

@@ -6,12 +6,12 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ringlane_base::{Database, LaneId, Shard, Share, Slot};
+use ringlane_base::{LaneId, Shard, Share, Slot};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_memory::controller::{self, CLIENTS_PART_ABOVE, Parts, split_budget};
-use ringlane_memory::{Reason, Standing, UNSAMPLED_BYTES_MAX};
+use ringlane_memory::{Reason, Standing};
 use ringlane_resp::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES};
 use ringlane_settings::LiveSettings;
 use ringlane_store::{Budget, Ledger, Limits, thread_allocated};
@@ -29,9 +29,12 @@ const CLAIM_PART: usize = 16;
 /// The number of entries that the eviction hands may pass in one turn.
 pub const EVICTION_UNITS: u32 = 1000;
 
-/// Requests do not wait for memory while a script holds at least this many of the node's slots. Its keys cannot be
-/// evicted before it ends, and other writers soon wait for its slots anyway.
+/// Requests do not wait for memory while a script holds at least this many of the node's slots, or all keys that are left.
+/// Its keys cannot be evicted before it ends, and other writers soon wait for its slots anyway.
 const SCRIPT_SLOTS_MIN: usize = 512;
+
+/// The keys that clients track may take the free memory, or else one part in this many of `maxmemory`.
+const TRACKING_PART: usize = 16;
 
 /// The pool of a node without `maxmemory`.
 const NO_LIMIT: usize = usize::MAX / 8;
@@ -42,25 +45,20 @@ pub fn tick(state: &mut LaneState) {
         config: LaneConfig { live, .. },
         exchange: LaneExchange { mailer, .. },
         cluster: LaneCluster { nodes, .. },
-        budget: LaneBudget { transit, .. },
-        store,
+        clients: LaneClients { client_memory, .. },
+        watchers,
         shared,
         ..
     } = state;
     let bytes_of =
         |it: Share| live.maxmemory.map_or(usize::MAX, |limit| it.of(limit) / shared.lanes());
     mailer.trim_pools();
-    let memory = store.memory();
-    let key_bytes = memory.slab_live - memory.tables + memory.blobs;
-    let mean_key_bytes = key_bytes.checked_div(store.total_len()).unwrap_or(0);
-    if mean_key_bytes > UNSAMPLED_BYTES_MAX
-        && let Some(name) = store.random_key_where(Database(0), 0, &|_| true)
-    {
-        let shape = store.peek_shape(&store.key(Database(0), &name));
-        transit.note_sample(shape.and_then(|it| it.text_len).unwrap_or(0));
-    }
-    // A reply exists twice for a moment: in its block, and in the buffer of its client.
-    transit.tick(mailer.requests_made(), bytes_of(Share::Replies) / 2, mean_key_bytes);
+    let for_tracking = live.maxmemory.map_or(usize::MAX, |limit| limit as usize / TRACKING_PART);
+    watchers.tracking.set_bytes_max(for_tracking.max(client_memory.budget().limit()));
+    let lines = shared.lines.iter();
+    client_memory
+        .allowances
+        .tick(lines.filter(|it| it.connections.load(Ordering::Relaxed) > 0).count());
     if let Some(nodes) = nodes {
         nodes.all_links_mut().trim(bytes_of(Share::Links));
     }
@@ -75,10 +73,9 @@ pub fn throttle(state: &mut LaneState) {
     let lags = do_replicas_lag(state);
     let reason = is_overdrawn.then_some(Reason::Memory).or(lags.then_some(Reason::Replicas));
     state.budget.pacer.set_held(state.budget.throttle.holds(reason, state.store.now().steady));
-    state
-        .budget
-        .pacer
-        .set_waived(state.tasks.locks.kept_slots() * state.shared.lanes() >= SCRIPT_SLOTS_MIN);
+    let is_in_vain = state.shared.permit.is_taken() && !state.store.has_unpinned_keys();
+    let holds_many = state.tasks.locks.kept_slots() * state.shared.lanes() >= SCRIPT_SLOTS_MIN;
+    state.budget.pacer.set_waived(is_in_vain || holds_many);
 }
 
 #[inline]
@@ -105,9 +102,11 @@ impl LaneState {
     /// so that a write is not refused for memory that an earlier command has freed.
     #[inline]
     pub fn apply_freed_memory(&mut self) -> bool {
-        self.budget.needs_room
-            && self.shared.ledger_version.load(Ordering::Acquire) != self.budget.ledger_version
-            && self.apply_budget()
+        let has_changed =
+            self.shared.ledger_version.load(Ordering::Acquire) != self.budget.ledger_version;
+        let wants_upkeep = has_changed && self.store.refuses_writes() && self.apply_budget();
+        self.budget.is_node_full = self.shared.memory.is_full();
+        wants_upkeep
     }
 
     /// `apply_budget` while `moving` bytes are on their way from the buffers into the store, of which another lane has
@@ -187,10 +186,10 @@ impl LaneState {
     /// Tells the other lanes whether this one refuses writes.
     #[inline]
     fn publish_fullness(&mut self, is_shared: bool) {
-        let is_full = self.is_full()
-            || (self.cluster.stream.is_on() && !self.budget.pacer.refused().is_empty());
-        self.budget.needs_room = is_full && is_shared && self.cluster.nodes.is_none();
-        if !self.budget.needs_room {
+        let has_full_replica =
+            self.cluster.stream.is_on() && !self.budget.pacer.refused().is_empty();
+        let is_full = has_full_replica || self.is_full();
+        if !is_full || !is_shared || has_full_replica {
             self.shared.memory.set_full(self.lane, is_full);
         } else if !self.shared.memory.lane(self.lane).is_full() {
             // Another lane may have just freed memory. It has then woken this one, which will check again.
@@ -210,10 +209,10 @@ impl LaneState {
 
     /// Gives the buffers their parts of the budget, and returns that of the store.
     fn limit_buffers(&mut self, parts: Option<Parts>) -> Option<usize> {
-        self.clients.intake.set_limit(parts.map_or(usize::MAX, |parts| parts.input));
-        let (clients, queues) =
-            parts.map_or((usize::MAX, usize::MAX), |it| (it.clients, it.queues));
-        self.clients.client_memory.set_limits(clients, queues);
+        let budget = self.clients.client_memory.budget().limit();
+        self.clients.intake.set_limit(parts.map_or(usize::MAX, |parts| parts.input.min(budget)));
+        self.clients.intake.note_clients(self.shared.clients.load(Ordering::Relaxed), budget);
+        self.clients.client_memory.set_limit(parts.map_or(usize::MAX, |parts| parts.clients));
         let tight = self.clients.intake.is_tight()
             || self.budget.credit.is_closed()
             || self.clients.is_crowded();
@@ -249,7 +248,7 @@ impl LaneState {
         pacer.settle(store, &mut ledger, lane.index(), pool, buffers, supplies);
         *ledger_version = ledger.version();
         shared.ledger_version.store(*ledger_version, Ordering::Release);
-        if nodes.is_none() && has_gained_room(&ledger, before, room_before) {
+        if has_gained_room(&ledger, before, room_before) {
             // A client may send its next write before the other lanes have woken and found that out themselves.
             shared.lanes_except(*lane).for_each(|other| shared.memory.set_full(other, false));
         }

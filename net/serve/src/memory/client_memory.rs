@@ -1,14 +1,15 @@
-//! This module limits the buffers of a lane's connections, which hold waiting input and unread replies. If they take
-//! much of `maxmemory`, connections use smaller buffers. If they exceed `maxmemory-clients`, connections are closed.
-//! `intake` bounds commands that are still arriving, and `client-output-buffer-limit` bounds the output of one
-//! connection.
+//! This module disconnects clients for their memory: beyond `maxmemory-clients`, and when waiting cannot keep them within
+//! the client budget. `client-output-buffer-limit` bounds the output of one connection (`lane/clients.rs`).
 
 use ringlane_command::CommandError;
 use ringlane_io::ring::ConnectionId;
-use ringlane_memory::Reservation;
+use ringlane_memory::SHORT_BYTES;
+use ringlane_memory::{Reservation, STALL_MS_MAX, controller};
 use tracing::warn;
 
 use crate::clients::connection::{Connection, Phase};
+use crate::clients::parked::Reason;
+use crate::clients::replies::SendState;
 use crate::lane::state::{LaneClients, LaneState};
 use crate::memory::connections::SMALL_BYTES;
 
@@ -16,6 +17,15 @@ use crate::memory::connections::SMALL_BYTES;
 pub const CLIENTS_LOOKED_AT: usize = 4096;
 /// A connection may always have subscriptions or prefixes of so many bytes, so that clients work with a full server.
 const UNRESERVED_BYTES_MAX: usize = 16 << 10;
+
+/// Pushes may exceed the client budget by one part in this many, so that waiting clients alone cost no subscriber.
+const PUSHES_PART: usize = 8;
+
+/// Whether the transactions and watches of this lane's clients may take so many more bytes.
+pub fn has_room_to_queue(state: &LaneState, bytes: usize) -> bool {
+    state.clients.client_memory.sum().owned + bytes
+        <= controller::room_for_queues(&state.shared.memory)
+}
 
 /// Reserves a part of `maxmemory` for more subscriptions or prefixes of a connection, which has `held_bytes` of them.
 pub fn reserve_for_client(
@@ -44,35 +54,90 @@ impl LaneState {
         }
         let own = self.clients.client_memory.sum().total();
         let mut excess = (all - bound).min(own) as u128 * own as u128 / all as u128;
-        let evictable = |it: &&Connection| it.phase != Phase::Closing && !it.session.no_evict;
-        let from = self.clients.client_memory.next_look;
-        let until = from + CLIENTS_LOOKED_AT;
-        self.clients.client_memory.next_look =
-            if until < self.clients.connections.places() { until } else { 0 };
-        let mut largest: Vec<(usize, ConnectionId)> = (from..until
-            .min(self.clients.connections.places()))
-            .filter_map(|place| self.clients.connections.at(place))
-            .filter(evictable)
-            .map(|connection| (connection.counted.total(), connection.id))
-            .filter(|(bytes, _)| *bytes > 0)
-            .collect();
-        largest.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        for (bytes, id) in largest {
+        for (bytes, id) in self.clients.largest(|it| !it.session.no_evict && it.counted.total() > 0)
+        {
             if excess == 0 {
                 break;
             }
             excess = excess.saturating_sub(bytes as u128);
-            self.metrics.stats.clients_evicted += 1;
-            if let Some(connection) = self.clients.connections.get(id) {
-                let peer = connection.session.client();
-                warn!(%peer, bytes, "closed a client because client buffers exceed maxmemory-clients");
-            }
-            self.close(id);
+            self.disconnect_for_memory(id, "client buffers exceed maxmemory-clients");
         }
+    }
+
+    /// While others wait for memory, closes the connections that have stalled for `STALL_MS_MAX`, the largest first.
+    pub fn disconnect_stalled_clients(&mut self) {
+        let (now, memory) = (self.store.now().steady.0, &self.clients.client_memory);
+        if !memory.budget().is_awaited() {
+            return;
+        }
+        let (overdraft, since) = (memory.overdraft(), now.saturating_sub(STALL_MS_MAX));
+        let is_stalled = |it: &Connection| {
+            // An HTTP thread leaves a reply unread while its own client waits for memory.
+            (it.budgeted_bytes > 0 || overdraft == Some(it.id))
+                && it.has_stalled_before(since)
+                && it.session.speaks_for.is_none()
+        };
+        for (_, id) in self.clients.largest(is_stalled) {
+            if self.clients.client_memory.is_spent()
+                && self.clients.connections.running(id).stalled_ms(now) > STALL_MS_MAX
+            {
+                self.disconnect_for_memory(
+                    id,
+                    "it has made no progress for ten seconds while other clients waited for memory",
+                );
+            }
+        }
+    }
+
+    /// Nothing waits for the socket of a subscriber, a monitor or a tracking client. Beyond the client budget, those whose
+    /// sockets are full are closed, the largest first, unless one can have the overdraft.
+    pub fn disconnect_lagging_listeners(&mut self) {
+        let is_exceeded = |state: &Self| {
+            let budget = state.clients.client_memory.budget();
+            budget.used().saturating_sub(budget.limit()) > budget.limit() / PUSHES_PART
+        };
+        if !is_exceeded(self) || !(self.watchers.has_push_clients() || self.watchers.monitors.any())
+        {
+            return;
+        }
+        let lags = |it: &Connection| {
+            it.budgeted_bytes > 0
+                && it.pushed_bytes > SHORT_BYTES
+                && it.pending_send.send_state == SendState::Waiting
+        };
+        for (_, id) in self.clients.largest(lags) {
+            if is_exceeded(self)
+                && !self.clients.client_memory.begin_overdraft(self.clients.connections.running(id))
+            {
+                self.disconnect_for_memory(id, "it does not keep up with its messages, and clients have used up their part of maxmemory");
+            }
+        }
+    }
+
+    fn disconnect_for_memory(&mut self, id: ConnectionId, reason: &str) {
+        let connection = self.clients.connections.running(id);
+        let (peer, bytes) = (connection.session.client(), connection.counted.total());
+        warn!(%peer, bytes, "closed a client because {reason}");
+        self.metrics.stats.clients_evicted += 1;
+        self.close(id);
     }
 }
 
 impl LaneClients {
+    /// Returns the chosen connections among the next `CLIENTS_LOOKED_AT`, with their bytes, the largest first.
+    fn largest(&mut self, is_chosen: impl Fn(&Connection) -> bool) -> Vec<(usize, ConnectionId)> {
+        let (from, places) = (self.client_memory.next_look, self.connections.places());
+        let until = from + CLIENTS_LOOKED_AT;
+        self.client_memory.next_look = if until < places { until } else { 0 };
+        let mut largest: Vec<(usize, ConnectionId)> = (from..until.min(places))
+            .filter_map(|place| self.connections.at(place))
+            .filter(|it| it.phase != Phase::Closing && is_chosen(it))
+            .map(|connection| (connection.counted.total(), connection.id))
+            .collect();
+        largest.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+        largest
+    }
+
     /// Decides after each command of a batch whether the connection's next command must wait. It waits if the client
     /// has enough unread output, or if buffers take too much memory and this connection has its share of it. Replies
     /// can be long, so their memory is counted during the batch, to within a few kilobytes per connection.
@@ -99,8 +164,15 @@ impl LaneClients {
         let frugal = self.client_memory.is_frugal();
         let Some(connection) = self.connections.get(id) else { return };
         connection.clear_pending_send(frugal);
-        if connection.counted.total() > SMALL_BYTES {
-            self.client_memory.count(connection);
+        self.client_memory.note_progress(connection, true);
+        if connection.offered.is_some() {
+            self.offers.review(id);
+        }
+        if connection.counted.total() > SMALL_BYTES
+            || connection.budgeted_bytes > 0
+            || connection.parked.has(Reason::Budget)
+        {
+            self.recount(id);
         }
     }
 }

@@ -1,46 +1,83 @@
-//! This module accounts for the memory of a lane's connections in two totals, each with a limit: buffers
-//! (`ClientMemory`), and commands that are still arriving (`Intake`).
+//! This module counts the memory of a lane's connections: all their buffers, for the lane and for the node's client budget
+//! (`ClientMemory`), and the commands that are still arriving (`Intake`).
 
-use ringlane_io::ring::ConnectionId;
+use std::sync::Arc;
 
-use crate::clients::connection::{Connection, Footprint};
+use ringlane_io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES, TICK_MS};
+use ringlane_memory::{ClientBudget, SHORT_BYTES, STALL_MS_MAX};
+
+use crate::clients::connection::{Connection, Footprint, Phase};
+use crate::clients::replies::SendState;
+use crate::replies::allowance::{Allowances, Depths};
 
 /// Output up to this size is not counted before it is sent. A connection whose footprint is at most this size is not
 /// recounted after a send.
 pub const SMALL_BYTES: usize = 4 << 10;
+/// The bytes that a connection may receive before it can be paused again. The kernel takes up to 32 buffers from a
+/// socket at once.
+pub(super) const NEXT_BYTES: usize = 32 * RECEIVE_BUFFER_BYTES;
+
+/// An unread pipeline that holds most of the client budget asks for the overdraft at once. If several share the budget,
+/// their clients are probably stuck, and keys are evicted for them only after this time.
+const SHARED_STALL_MS: u64 = STALL_MS_MAX / 2;
 
 /// The memory of a lane's connections.
-#[derive(Debug, Default)]
 pub struct ClientMemory {
     sum: Footprint,
     limit: usize,
-    /// See `is_full`.
-    queue_limit: usize,
+    budget: Arc<ClientBudget>,
+    /// `SHORT_BYTES` and `SHARED_STALL_MS`. Only simulations change them.
+    short_bytes: usize,
+    shared_stall_ms: u64,
+    pub(super) allowances: Allowances,
+    overdraft: Option<Overdraft>,
+    /// The lane is in the budget's queue of lanes with waiting connections.
+    pub(super) is_in_queue: bool,
+    /// A connection has grown in the budget during this turn.
+    pub(super) has_grown: bool,
     /// The connection index at which the next search for the largest connections begins.
     pub(super) next_look: usize,
 }
 
+/// The connection of this lane that may exceed the client budget.
+#[derive(Clone, Copy)]
+struct Overdraft {
+    id: ConnectionId,
+    /// Its command, transaction or unread pipeline has ended. It takes no more, and keeps the overdraft until its memory
+    /// is free.
+    is_used_up: bool,
+    /// `Session::commands` when it got the overdraft.
+    commands: u64,
+    /// Its memory when it got the overdraft.
+    bytes: usize,
+    /// `Session::bytes_in`, and the steady time since which it has not changed.
+    silence: Option<(u64, u64)>,
+}
+
 impl ClientMemory {
+    pub fn new(budget: Arc<ClientBudget>) -> Self {
+        Self {
+            sum: Footprint::default(),
+            limit: 0,
+            budget,
+            short_bytes: SHORT_BYTES,
+            shared_stall_ms: SHARED_STALL_MS,
+            allowances: Allowances::default(),
+            overdraft: None,
+            is_in_queue: false,
+            has_grown: false,
+            next_look: 0,
+        }
+    }
+
     pub fn sum(&self) -> Footprint {
         self.sum
     }
 
-    /// Sets two limits in bytes. Above the first, connections with much pending output wait for
-    /// their clients to read; above the second, transactions take no further command.
-    pub fn set_limits(&mut self, bytes: usize, queue_bytes: usize) {
+    /// Sets the bytes above which connections with much pending output wait for their clients to read, even the one with
+    /// the overdraft. Values that are shared with a store count too.
+    pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
-        self.queue_limit = queue_bytes;
-    }
-
-    /// Whether so little is left of `maxmemory`, even if everything were evicted, that no more may
-    /// be queued.
-    pub fn is_full(&self) -> bool {
-        self.sum.owned > self.queue_limit
-    }
-
-    /// Whether `is_full` would be false after adding `bytes`.
-    pub fn has_room_for(&self, bytes: usize) -> bool {
-        self.sum.owned + bytes <= self.queue_limit
     }
 
     /// Whether the connections' buffers have a limit.
@@ -52,7 +89,7 @@ impl ClientMemory {
     /// Whether buffers are given back as soon as they are empty.
     #[inline]
     pub fn is_frugal(&self) -> bool {
-        self.sum.total() > self.limit / 2
+        self.sum.total() > self.limit / 2 || self.budget.is_tight()
     }
 
     /// Whether connections with much pending output wait for their clients to read.
@@ -64,35 +101,186 @@ impl ClientMemory {
     /// Updates the totals with a connection's current footprint, and sets its `is_memory_constrained`.
     #[inline]
     pub fn count(&mut self, connection: &mut Connection) {
-        let now = connection.footprint();
+        // The buffers of a closing connection are about to be freed, so nobody has to make room for them.
+        let is_closing = connection.phase == Phase::Closing;
+        let now = if is_closing { Footprint::default() } else { connection.footprint() };
         let before = std::mem::replace(&mut connection.counted, now);
         self.sum.owned = self.sum.owned - before.owned + now.owned;
         self.sum.checked_out = self.sum.checked_out - before.checked_out + now.checked_out;
+        let bytes = connection.private_bytes();
+        let is_exempt = is_closing || self.is_short(bytes) || self.has_overdraft(connection.id);
+        let bytes = if is_exempt { 0 } else { bytes };
+        let before = std::mem::replace(&mut connection.budgeted_bytes, bytes);
+        self.budget.change(before, bytes);
+        self.has_grown |= bytes > before;
         self.tell(connection);
     }
 
     /// Tells a connection whether buffer memory is short, in which case it uses smaller buffers.
     #[inline]
     pub fn tell(&self, connection: &mut Connection) {
-        connection.is_memory_constrained = self.is_over();
+        connection.is_memory_constrained = self.is_over() || self.must_wait(connection);
+        connection.is_budget_tight = self.budget.is_tight() && !self.has_overdraft(connection.id);
+        connection.is_crowded_out = self.allowances.is_crowded_for(connection.reply_bytes);
     }
 
     /// Removes a closed connection from the totals.
     pub fn forget(&mut self, connection: &Connection) {
         self.sum.owned -= connection.counted.owned;
         self.sum.checked_out -= connection.counted.checked_out;
+        self.budget.change(connection.budgeted_bytes, 0);
     }
 }
 
-/// The one connection that may exceed the limit of `Intake`. Times are in milliseconds on the steady clock.
-pub(super) struct Admitted {
-    pub(super) id: ConnectionId,
-    pub(super) since: u64,
-    /// When it last made progress, and how many bytes it had received by then.
-    pub(super) seen: u64,
-    pub(super) brought: usize,
-    /// Whether one of its commands is complete. Later bytes wait for another turn.
-    pub(super) done: bool,
+/// The node's client budget.
+impl ClientMemory {
+    #[inline]
+    pub fn budget(&self) -> &ClientBudget {
+        &self.budget
+    }
+
+    #[inline]
+    pub fn is_spent(&self) -> bool {
+        self.budget.is_spent()
+    }
+
+    #[inline]
+    pub fn is_short(&self, bytes: usize) -> bool {
+        bytes <= self.short_bytes
+    }
+
+    /// Whether the connection with the overdraft could do without it, if it holds so many bytes.
+    pub fn would_fit(&self, bytes: usize) -> bool {
+        self.is_short(bytes) || self.budget.used().saturating_add(bytes) < self.budget.limit()
+    }
+
+    /// Whether a connection uses the budget, and may take no more memory now.
+    #[inline]
+    pub fn must_wait(&self, connection: &Connection) -> bool {
+        match self.overdraft.filter(|it| it.id == connection.id) {
+            Some(overdraft) => overdraft.is_used_up,
+            None => connection.budgeted_bytes > 0 && self.is_spent(),
+        }
+    }
+
+    /// Whether a connection has to wait before it gets a long reply.
+    pub fn lacks_room_for(&self, id: ConnectionId) -> bool {
+        self.overdraft.filter(|it| it.id == id).map_or(self.is_spent(), |it| it.is_used_up)
+    }
+
+    /// Returns the length from which a reply that the lane copies for its own client has to wait for the budget.
+    #[inline]
+    pub fn reply_bytes_max(&self) -> usize {
+        if self.is_spent() { self.short_bytes } else { usize::MAX }
+    }
+
+    /// Returns the depths for commands that make so many `requests` each, after the lane has made `sent` in all.
+    #[inline]
+    pub fn depths(&mut self, sent: u64, requests: usize) -> Depths {
+        self.allowances.set_sent(sent);
+        self.allowances.depths(requests, self.is_spent())
+    }
+
+    /// Counts a reply from another lane.
+    #[inline]
+    pub fn note_reply(&mut self) {
+        self.allowances.note_reply();
+    }
+
+    /// Takes the room that the budget has left for replies, after the lane has made `sent` requests in all.
+    #[inline]
+    pub fn end_turn(&mut self, sent: u64) {
+        self.allowances.end_turn(sent, self.budget.room_in_flight());
+    }
+
+    #[cfg(test)]
+    pub fn lower_limits(&mut self, short_bytes: usize) {
+        (self.short_bytes, self.shared_stall_ms) = (short_bytes, 0);
+    }
+
+    /// Returns how long a client that writes without reading waits before it asks for the overdraft.
+    pub fn unread_wait_ms(&self, connection: &Connection) -> u64 {
+        let holds_most = connection.budgeted_bytes > self.budget.used() / 4 * 3;
+        if holds_most { 0 } else { self.shared_stall_ms }
+    }
+
+    #[inline]
+    pub fn overdraft(&self) -> Option<ConnectionId> {
+        self.overdraft.map(|it| it.id)
+    }
+
+    #[inline]
+    pub fn has_overdraft(&self, id: ConnectionId) -> bool {
+        self.overdraft() == Some(id)
+    }
+
+    pub fn is_overdraft_used_up(&self) -> bool {
+        self.overdraft.is_some_and(|it| it.is_used_up)
+    }
+
+    /// Gives a connection the overdraft, and returns false if another has it.
+    pub fn begin_overdraft(&mut self, connection: &mut Connection) -> bool {
+        let is_taken = self.budget.take_overdraft();
+        if is_taken {
+            self.overdraft = Some(Overdraft {
+                id: connection.id,
+                is_used_up: false,
+                commands: connection.session.commands,
+                bytes: connection.private_bytes(),
+                silence: None,
+            });
+            connection.forget_stall();
+            self.count(connection);
+        }
+        is_taken
+    }
+
+    /// Uses up the overdraft once its connection has no output left, and has run a command or `has_sent` a reply.
+    #[inline]
+    pub fn note_progress(&mut self, connection: &Connection, has_sent: bool) {
+        if let Some(overdraft) = self.overdraft.as_mut().filter(|it| it.id == connection.id) {
+            let has_run = connection.session.commands != overdraft.commands
+                && connection.output_len() <= SMALL_BYTES
+                && connection.pending_send.send_state != SendState::Waiting;
+            overdraft.is_used_up |= connection.transaction.is_none()
+                && (has_run || (has_sent && connection.input.parser.is_idle()));
+        }
+    }
+
+    pub fn renew_overdraft(&mut self, connection: &mut Connection) {
+        self.overdraft.iter_mut().for_each(|it| it.is_used_up = false);
+        self.tell(connection);
+    }
+
+    /// Whether the connection with the overdraft has sent nothing for too long while others wait. Its program may be
+    /// blocked in a write to one of those, or its command may wait behind one of theirs.
+    pub fn is_abandoned(&mut self, connection: &Connection, now_ms: u64) -> bool {
+        let Some(overdraft) = self.overdraft.as_mut() else { return false };
+        let received = connection.session.bytes_in;
+        overdraft.silence.take_if(|(bytes, _)| *bytes != received);
+        let (_, since_ms) = *overdraft.silence.get_or_insert((received, now_ms));
+        // A connection that has been finishing long commands will probably finish this one, so it lengthens no wait.
+        let bytes = connection.private_bytes();
+        let is_trusted = received.saturating_sub(bytes as u64)
+            > connection.session.commands.saturating_mul(SHORT_BYTES as u64);
+        let silence_ms_max = if is_trusted { 0 } else { self.budget.silence_ms_max() };
+        let is_abandoned = self.budget.is_awaited()
+            && now_ms.saturating_sub(since_ms) >= silence_ms_max.clamp(TICK_MS, 2 * STALL_MS_MAX);
+        if is_abandoned && !is_trusted {
+            self.budget.note_abandoned(bytes.saturating_sub(overdraft.bytes));
+        }
+        is_abandoned
+    }
+
+    pub fn end_overdraft(&mut self, connection: Option<&mut Connection>) {
+        if self.overdraft.take().is_some_and(|it| it.is_used_up) {
+            self.budget.note_finished();
+        }
+        if let Some(connection) = connection {
+            self.count(connection);
+        }
+        self.budget.return_overdraft();
+    }
 }
 
 /// The commands of a lane that are still arriving.
@@ -104,7 +292,8 @@ pub struct Intake {
     /// The bytes that have left `forwarded` since `take_answered` was last called.
     pub(super) answered: usize,
     pub(super) limit: usize,
-    pub(super) admitted: Option<Admitted>,
+    /// The connections of all lanes together could receive more at once than the client budget allows.
+    pub(super) is_node_crowded: bool,
     /// The index of the connection that was last checked for a command to discard.
     pub(super) next_check: usize,
 }
@@ -115,9 +304,14 @@ impl Intake {
         self.bytes
     }
 
-    /// Sets the number of bytes above which connections wait.
+    /// Sets the number of bytes that the lane's connections may receive before the client budget has counted them.
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
+    }
+
+    /// Takes the number of the node's connections, and the limit of its client budget.
+    pub fn note_clients(&mut self, connections: usize, budget_bytes: usize) {
+        self.is_node_crowded = connections.saturating_mul(NEXT_BYTES) > budget_bytes;
     }
 
     /// Counts a connection whose unfinished commands took `before` bytes and take `after` now.
@@ -156,9 +350,5 @@ impl Intake {
     /// Bytes on their way to other lanes.
     pub fn forwarded(&self) -> usize {
         self.forwarded
-    }
-
-    pub(super) fn is_admitted(&self, id: ConnectionId) -> bool {
-        self.admitted.as_ref().is_some_and(|admitted| admitted.id == id && !admitted.done)
     }
 }

@@ -1,26 +1,13 @@
-//! This module bounds the memory of commands that are still arriving: those that are incomplete, that wait to run, or
-//! whose large arguments are on their way to other lanes. When these exceed their share of `maxmemory`, only one
-//! connection at a time is read from, so that thousands of partial values cannot exhaust the memory. Every connection
-//! gets its turn, however large its value. Commands are refused here only when the node's account is exhausted.
+//! This module counts the commands that are still arriving, and reads one buffer at a time while more could overrun the
+//! client budget. Commands are refused here only when the node's account is exhausted.
 
 use ringlane_io::ring::{Brings, ConnectionId, RECEIVE_BUFFER_BYTES, Ring};
 use ringlane_resp::BLOB_BYTES_MIN;
-use ringlane_store::Store;
 
-use crate::clients::connection::{Connection, Phase};
-use crate::clients::parked::{Reason, Wait};
+use crate::clients::connection::Connection;
 use crate::lane::state::{LaneClients, LaneState};
-use crate::memory::connections::{Admitted, SMALL_BYTES};
+use crate::memory::connections::{NEXT_BYTES, SMALL_BYTES};
 
-/// While others wait, the one connection that may exceed the limit must receive this many bytes per `WINDOW_MS`.
-const PROGRESS_BYTES: usize = 64 << 10;
-/// The time in which the admitted connection must make progress, so that a slow client cannot block the rest.
-const WINDOW_MS: u64 = 100;
-/// The longest time for which one connection stays admitted while others wait.
-const TURN_MS_MAX: u64 = 2000;
-/// The bytes that a connection may receive before it can be paused again. The kernel takes up to 32 buffers from a
-/// socket at once.
-const NEXT_BYTES: usize = 32 * RECEIVE_BUFFER_BYTES;
 /// After this many consecutive receives that did not fill a buffer, a connection is assumed to send little.
 const CALM_RECEIVES: u8 = 16;
 
@@ -66,7 +53,7 @@ impl LaneClients {
         }
         if now == 0 && connection.input.arriving == 0 {
             // The connection may have queued or freed much memory without a reply that would have caused a recount.
-            if connection.counted.total() > SMALL_BYTES {
+            if connection.counted.total() + connection.forwarded > SMALL_BYTES {
                 self.client_memory.count(connection);
             }
             return;
@@ -74,9 +61,7 @@ impl LaneClients {
         self.client_memory.count(connection);
         let before = std::mem::replace(&mut connection.input.arriving, now);
         self.intake.changed(before, now);
-        if let Some(admitted) = &mut self.intake.admitted {
-            admitted.done |= admitted.id == id && now < before;
-        }
+        self.client_memory.note_progress(connection, false);
         let owed = connection.replies.places_waiting() > 0;
         let forwarded = if owed { 0 } else { std::mem::take(&mut connection.forwarded) };
         self.intake.answered(forwarded);
@@ -89,9 +74,10 @@ impl LaneClients {
         self.intake.answered(connection.forwarded);
     }
 
-    /// Whether the lane's connections together could receive more at once than the limit allows.
+    /// Whether the connections of the lane or of the node together could receive more at once than the limit allows.
     pub fn is_crowded(&self) -> bool {
-        self.connections.len().saturating_mul(NEXT_BYTES) > self.intake.limit
+        self.intake.is_node_crowded
+            || self.connections.len().saturating_mul(NEXT_BYTES) > self.intake.limit
     }
 
     /// Starts a connection's receive: multishot normally, or for a single buffer while memory is short. If memory could
@@ -105,7 +91,7 @@ impl LaneClients {
         let might_be_much = crowded && connection.input.short_receives < CALM_RECEIVES;
         let is_single = connection.input.single_receives > 0;
         connection.input.single_receives -= u8::from(is_single);
-        if is_single || might_be_much || self.intake.is_tight() || self.client_memory.is_over() {
+        if is_single || might_be_much || self.intake.is_tight() || self.client_memory.is_frugal() {
             ring.receive_one(id, socket, brings);
         } else {
             ring.receive(id, socket, brings);
@@ -125,75 +111,5 @@ impl LaneClients {
         if was_calm && more && self.is_crowded() {
             ring.cancel_receive(id);
         }
-    }
-
-    /// Stops reading from a connection with waiting input, if arriving commands have passed the
-    /// limit and it is not this connection's turn.
-    #[inline]
-    pub fn park_if_intake_is_full(&mut self, id: ConnectionId, ring: &mut Ring) {
-        if self.intake.bytes <= self.intake.limit || self.intake.is_admitted(id) {
-            return;
-        }
-        let Some(connection) = self.connections.get(id) else { return };
-        // A connection whose unexecuted input is full is paused anyway; it needs no place in this queue.
-        if connection.parked.has(Reason::Intake)
-            || connection.input.arriving == 0
-            || connection.input_is_full()
-        {
-            return;
-        }
-        self.parked.park(connection, Wait::Intake);
-        connection.parked.add(Reason::InputFull);
-        if connection.receiving {
-            ring.cancel_receive(id);
-        }
-    }
-
-    /// Returns whether another connection may be admitted to exceed the limit now.
-    fn next_is_due(&mut self, now: u64) -> bool {
-        if self.intake.forwarded > self.intake.limit {
-            // Forwarded arguments are freed when the other lanes reply, which does not depend on any client.
-            return false;
-        }
-        let Some(admitted) = &mut self.intake.admitted else { return true };
-        let Some(connection) = self.connections.get(admitted.id) else { return true };
-        let rests = connection.phase != Phase::Open || connection.input_is_full();
-        if admitted.done || connection.input.arriving == 0 || rests {
-            return true;
-        }
-        if connection.input.arriving >= admitted.brought + PROGRESS_BYTES {
-            admitted.seen = now;
-            admitted.brought = connection.input.arriving;
-        }
-        now.saturating_sub(admitted.seen) >= WINDOW_MS
-            || now.saturating_sub(admitted.since) >= TURN_MS_MAX
-    }
-
-    /// Resumes the connections that now fit within the limit, or whose turn has come.
-    pub fn unpark_for_intake(&mut self, store: &Store) {
-        let now = store.now().steady.0;
-        let mut room = self.intake.limit.saturating_sub(self.intake.bytes);
-        while self.parked.count(Reason::Intake) > 0 {
-            let is_full = room < NEXT_BYTES;
-            if is_full && !self.next_is_due(now) {
-                return;
-            }
-            let Some(id) = self.parked.unpark_next(Reason::Intake, &mut self.connections) else {
-                return;
-            };
-            let Some(connection) = self.connections.get(id) else { continue };
-            self.resume.push(id);
-            if connection.input_is_full() {
-                continue; // It is not read from anyway, so its turn would be lost.
-            }
-            if is_full {
-                let brought = connection.input.arriving;
-                self.intake.admitted =
-                    Some(Admitted { id, since: now, seen: now, brought, done: false });
-                return;
-            }
-            room -= NEXT_BYTES;
-        }
-        self.intake.admitted = None;
     }
 }

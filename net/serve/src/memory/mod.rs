@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `budget.rs` | the limit of a lane's store, which makes it evict |
 //! | `connections.rs`, `client_memory.rs`, `intake.rs` | the buffers of clients, and commands that are still arriving |
+//! | `waiting.rs` | the connections that wait for the client budget |
 //! | `figures.rs`, `breakdown.rs` | what INFO and MEMORY STATS show |
 //! | `trainer.rs` | the thread that trains the dictionaries for compression |
 
@@ -14,3 +15,4 @@ pub mod connections;
 pub mod figures;
 pub mod intake;
 pub mod trainer;
+pub mod waiting;

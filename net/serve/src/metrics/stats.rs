@@ -114,6 +114,8 @@ pub struct Counters {
     pub commands_offloaded: u64,
     /// Commands that found the helpers' queue full and waited at their lane first.
     pub offload_waits: u64,
+    /// Requests that waited at this lane because their replies exceeded the allowance.
+    pub requests_deferred: u64,
     /// Slices of transactions that were too long for one turn.
     pub transaction_slices: u64,
     /// How often a command of very many slots gave back those that it had, since others were not

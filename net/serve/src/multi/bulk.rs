@@ -355,9 +355,12 @@ impl LaneState {
         }
         bulk.take_parts();
         if bulk.next < bulk.keys() && !bulk.merged.is_refused() {
-            // The reply is sent in pieces sooner if values may be cold or compressed, because they may expand to far
-            // more than fits into memory.
-            if has_piece(&bulk.reply, bulk.is_streamed || self.store.encodes_values())
+            // The reply is sent in pieces sooner if clients are short of memory, or if values may be cold or compressed,
+            // because those may expand to far more than fits into memory.
+            let is_eager = bulk.is_streamed
+                || self.store.encodes_values()
+                || self.clients.client_memory.is_frugal();
+            if has_piece(&bulk.reply, is_eager)
                 && let Some(connection) =
                     self.clients.connections.get(bulk.connection).filter(|it| it.socket.is_some())
             {

@@ -395,7 +395,7 @@ impl LaneState {
         };
         if here {
             let counted = coordinator.counted(&request);
-            let visit = Visit { from: self.lane, spec, args, options, counted };
+            let visit = Visit { depth: 0, from: self.lane, spec, args, options, counted };
             let from = coordinator.replies.mark();
             let out = &mut coordinator.replies;
             self.visit_store(&visit, out, &mut clock::ticks(), |store, host, out| {

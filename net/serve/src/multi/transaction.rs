@@ -14,6 +14,7 @@ use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_locks::Waiter;
+use ringlane_memory::controller;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::gather::{Gather, Kind, Recipient};
 use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
@@ -65,7 +66,10 @@ impl LaneState {
         let transaction = connection.transaction.as_mut().expect("checked by the caller");
         if !transaction.spoiled {
             let bytes: usize = args.from(1).iter().map(|arg| arg.len()).sum();
-            if self.clients.client_memory.is_full() && transaction.bytes() + bytes > SMALL_BYTES {
+            if transaction.bytes() + bytes > SMALL_BYTES
+                && self.clients.client_memory.sum().owned
+                    > controller::room_for_queues(&self.shared.memory)
+            {
                 transaction.spoil();
                 self.metrics.stats.rejected(spec.id);
                 return self.refuse(id, &CommandError::OutOfMemory);

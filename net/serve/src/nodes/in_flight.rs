@@ -12,6 +12,7 @@ use ringlane_base::{Database, LaneId, Millis};
 use ringlane_cluster_core::documents::Document;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
+use ringlane_message::lane_message::Offer;
 use ringlane_message::lane_message::{Abandoned, LaneMessage, RemoteTransaction};
 use ringlane_message::mailer::Mailer;
 use ringlane_message::notes::{Message, Note, Source};
@@ -19,14 +20,16 @@ use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_message::waits::{LeaseNote, Unblock, WatchId, WatchRequest};
 
 use crate::nodes::blocking;
+use crate::nodes::kept_replies::KeptReplies;
 use crate::nodes::link::write_frame;
 use crate::nodes::notes::PeerNote;
-use crate::nodes::offers::{KeptReplies, Offer};
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::sent::{RequestId, Sent};
 use crate::nodes::users::carries_user;
+use crate::nodes::wire::address_of;
 use crate::nodes::wire::{self, Ended, PeerMessage, Word, Words, id_of};
 use crate::nodes::work::{self, Work};
+use crate::replies::allowance::UNASKED_BYTES_MAX;
 
 /// A watching client of another node has that node's client id. The peer's number is stored above this many bits.
 const WATCHER_BITS: u32 = 48;
@@ -38,8 +41,8 @@ pub enum Received {
     /// A client of the peer's node has published this.
     Publish(Message),
     Note(PeerNote),
-    /// The peer keeps the reply for this address, which is None if the request has been withdrawn.
-    Offer(Offer, Option<ReturnTo>),
+    /// The peer offers the reply to a request that has been withdrawn.
+    UnwantedOffer(Offer),
     /// The peer has fetched this reply.
     Fetched(Box<Parcel>),
     /// The version of the users that the following requests need.
@@ -72,7 +75,7 @@ pub struct InFlight {
     waits: BTreeSet<u32>,
     /// The version of this lane's users.
     users_version: u64,
-    /// Requests name their clients, which may hold leases.
+    /// Requests name their clients, which may hold leases or have deferred requests.
     names_clients: bool,
     /// The peer's node is about to stop, and runs nothing that it has not answered.
     is_leaving: bool,
@@ -198,7 +201,7 @@ impl InFlight {
                 });
             }
             LaneMessage::Answers(mut parcel) => {
-                if parcel.replies.has_blobs() {
+                if parcel.replies.len() * usize::from(u8::MAX) > UNASKED_BYTES_MAX {
                     self.kept.get_or_insert_default().keep_long(&mut parcel, |id, bytes| {
                         frame_message(&PeerMessage::Offer { id, bytes: bytes as u32 }, out);
                     });
@@ -262,8 +265,12 @@ impl InFlight {
             LaneMessage::RemoteTransactionNotHome(transaction, returned) => {
                 PeerMessage::RemoteTransactionNotHome { number: transaction.coordinator, returned }
             }
-            LaneMessage::FetchReply { parcel, position, is_wanted } => {
-                PeerMessage::Fetch { id: RequestId { parcel, position }, is_wanted }
+            LaneMessage::Offer(offer) => {
+                let bytes = u32::try_from(offer.1.bytes).unwrap_or(u32::MAX);
+                PeerMessage::Offer { id: id_of(offer.0), bytes }
+            }
+            LaneMessage::Fetch { ticket, is_wanted } => {
+                PeerMessage::Fetch { id: id_of(ticket), is_wanted }
             }
             LaneMessage::Late(return_to) => PeerMessage::Late(id_of(return_to)),
             LaneMessage::Lease(note) => match *note {
@@ -369,7 +376,10 @@ impl InFlight {
             PeerMessage::Late(id) => LaneMessage::Late(self.requests.return_to(id)?),
             PeerMessage::Offer { id, bytes } => return Some(self.receive_offer(from, id, bytes)),
             PeerMessage::Fetch { id, is_wanted } => {
-                return self.kept.as_mut()?.take(id, is_wanted).map(Received::Fetched);
+                match self.kept.as_mut().and_then(|kept| kept.take(id, is_wanted)) {
+                    Some(reply) => return Some(Received::Fetched(reply)),
+                    None => LaneMessage::Fetch { ticket: address_of(id), is_wanted },
+                }
             }
             PeerMessage::LeaseEvent(id, event) => {
                 LaneMessage::Lease(Box::new(LeaseNote::Event(self.requests.return_to(id)?, event)))
@@ -449,9 +459,13 @@ impl InFlight {
         }
     }
 
-    fn receive_offer(&mut self, peer: LaneId, id: RequestId, bytes: u32) -> Received {
+    fn receive_offer(&mut self, owner: LaneId, id: RequestId, bytes: u32) -> Received {
         self.offered.get_or_insert_default().ids.insert(id);
-        Received::Offer(Offer { peer, id, bytes: bytes as usize }, self.requests.return_to(id))
+        let offer = Offer { owner, ticket: address_of(id), bytes: (bytes as usize).max(1) };
+        match self.requests.return_to(id) {
+            Some(to) => Received::Message(LaneMessage::Offer(Box::new((to, offer)))),
+            None => Received::UnwantedOffer(offer),
+        }
     }
 
     /// Gives up all responses because the peer is lost, and returns what takes their place.

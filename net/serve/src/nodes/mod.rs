@@ -30,7 +30,7 @@
 //! | `broadcast.rs` | published messages, and the nodes that may have missed some |
 //! | `in_flight.rs` | the responses that one peer owes, and what happens if it is lost |
 //! | `sent.rs` | the unanswered requests among those |
-//! | `offers.rs` | long replies that stay at their owner until the client has room |
+//! | `kept_replies.rs` | long replies that stay at their owner until the client has room |
 //! | `link.rs` | the buffers and the life cycle of each connection |
 //! | `channel.rs` | what a request link has instead of a socket if it runs over a shared link |
 //! | `transport/channels.rs` | opens and closes these channels |
@@ -66,9 +66,10 @@ mod everywhere;
 mod fixtures;
 pub mod held;
 mod in_flight;
+mod kept_replies;
 pub mod link;
 mod notes;
-mod offers;
+
 pub mod outputs;
 mod peers;
 pub mod reads;

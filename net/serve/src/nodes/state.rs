@@ -18,7 +18,6 @@ use crate::nodes::broadcast::Broadcast;
 use crate::nodes::everywhere;
 use crate::nodes::held::{HELD_MS_MAX, HeldWork};
 use crate::nodes::link::{Due, Links};
-use crate::nodes::offers::Offers;
 use crate::nodes::replica_waits::ReplicaWaits;
 use crate::nodes::replica_waits::clients::ClientWaits;
 use crate::nodes::replication::{Parts, Replication};
@@ -40,7 +39,6 @@ pub struct Nodes {
     pub(super) table: Table,
     pub(super) transport: Transport,
     pub(super) held: HeldWork,
-    pub(super) offers: Offers,
     pub(super) replication: Replication,
     pub(super) pending_replies: PendingReplies,
     /// The output that waits for all replicas, and that which waits for a majority.
@@ -84,7 +82,6 @@ impl Nodes {
             table: Table::new(lane),
             transport: Transport::new(lane, lanes),
             held: HeldWork::default(),
-            offers: Offers::default(),
             replication: Replication::default(),
             pending_replies: PendingReplies::default(),
             unconfirmed: Default::default(),

@@ -125,7 +125,8 @@ pub enum PeerMessage {
     /// This and the next message are sent only for the clients that `write_clients` has named.
     LeaseEvent(RequestId, LeaseEvent),
     LeaseOrder(LeaseOrder),
-    /// The request has run, and the sender keeps its reply of this length. Only a request with a depth gets an offer.
+    /// The sender keeps the request's reply of this length. From protocol 6 on, the request may not have run yet. Only a
+    /// request with a depth gets an offer.
     Offer {
         id: RequestId,
         bytes: u32,
@@ -350,7 +351,7 @@ pub fn write_requests(number: u32, parcel: &Parcel, left_ms: Option<u64>, out: &
     parcel.requests.iter().for_each(|request| write_request(parcel, request, left_ms, out));
 }
 
-/// Appends the client of each request to what `write_requests` has written. Only under protocol 4.
+/// Appends the client of each request to what `write_requests` has written. Only from protocol 4 on.
 pub fn write_clients(parcel: &Parcel, out: &mut Vec<u8>) {
     parcel.requests.iter().for_each(|request| request.client.write(out));
 }
@@ -368,6 +369,12 @@ fn return_to(id: RequestId, flags: RequestFlags, depth: u8) -> ReturnTo {
 /// Returns an address whose reply is sent without an offer.
 pub fn address_of(id: RequestId) -> ReturnTo {
     return_to(id, RequestFlags(0), 0)
+}
+
+/// Returns the address with which the reply to a peer's request is sent without an offer.
+pub fn without_depth(address: ReturnTo) -> ReturnTo {
+    let is_part = matches!(address, ReturnTo::Part { .. });
+    return_to(id_of(address), RequestFlags(if is_part { RequestFlags::PART } else { 0 }), 0)
 }
 
 /// Returns the depth of the peer's request that a reply with this address belongs to.
@@ -484,6 +491,7 @@ fn read_request<'a>(
     let depth = if waits { 0 } else { (word_count >> COUNT_BITS) as u8 };
     let mut request = Request::new(return_to(id, flags, depth), spec, routed, options);
     (request.name, request.epoch, request.client) = (name, epoch, ClientId::NOBODY.number);
+    request.depth = depth;
     parcel.push(request, &words[1..], &[]);
     Ok(())
 }

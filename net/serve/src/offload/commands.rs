@@ -24,6 +24,7 @@ use crate::multi::one_slot::exceeds_reply_limit;
 use crate::offload::helpers::{Order, Surroundings};
 use crate::offload::offloads::{Offload, Ordered, Origin};
 use crate::offload::scripts::ScriptOffload;
+use crate::replies::owner;
 
 const CHANGED: CommandError =
     CommandError::Fixed("ERR the script was replaced while its transaction began");
@@ -488,8 +489,11 @@ impl LaneState {
         }
         match origin {
             Origin::Request => {
-                commands.clear_requests();
                 (commands.replies, commands.answers) = (replies, answers);
+                if let Some(request) = commands.requests.first().filter(|it| it.is_unwanted()) {
+                    owner::drop_reply(request, &mut commands.replies, &mut commands.answers);
+                }
+                commands.clear_requests();
                 self.deliver(from, commands);
             }
             Origin::Rest { connection, sequence } => {

@@ -265,6 +265,7 @@ impl LaneState {
         let is_leaving = version == Version::Resp2
             && connection.listening.as_ref().is_some_and(|it| it.may_end());
         if connection.replies.orders_invalidations() && !is_leaving {
+            let before = connection.replies.len();
             connection.replies.with_unsent(|unsent| {
                 // Nothing may wait behind a blocked command alone.
                 if !is_blocked && (is_own || (keys.is_none() && unsent.has_flush())) {
@@ -275,6 +276,7 @@ impl LaneState {
                     unsent.add(version, keys);
                 }
             });
+            connection.pushed_bytes += connection.replies.len().saturating_sub(before);
         } else {
             connection.push(&encode_invalidation(version, keys));
         }

@@ -38,6 +38,7 @@ use crate::lane::state::SLICE_US;
 use crate::memory::budget::{self, EVICTION_UNITS};
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
 use crate::memory::trainer;
+use crate::memory::waiting::{self, ADMITTED_PER_TURN_MAX};
 use crate::multi::bulk::SLICE_KEYS_MAX;
 use crate::multi::bulk_replies;
 use crate::multi::coordinator::grants::{GRANTED_KEYS_MAX, send_grants};
@@ -49,6 +50,7 @@ use crate::offload::jobs::JOB_UNITS;
 use crate::pubsub::{backpressure, subscribing};
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
+use crate::replies::{fetch, owner};
 use crate::tracking::late_writes::{self, LATE_KEYS_MAX};
 use crate::wait::blocked::ENDED_PER_SLICE;
 use crate::wait::cancel;
@@ -163,6 +165,8 @@ activities! {
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve,
             guest Lane::serve_as_guest;
+        "deferred" within SLICE_US "microseconds", due |lane| owner::is_due(&lane.state),
+            slice |lane| if owner::is_due(&lane.state) { owner::work(&mut lane.state) }, guest skip;
         "blocked" within (WOKEN_PER_SLICE.usual()) "commands", due |lane| lane.state.watchers.blocked.wakes().is_due(),
             slice |lane| if lane.state.watchers.blocked.wakes().is_due() { lane.state.work_on_wakes() };
         "locks" within 1 "check",
@@ -213,6 +217,8 @@ activities! {
             slice |lane| if lane.state.store.end_compression_turn() { trainer::wake(&lane.state.shared) };
         // This runs before blocks are sent, because their recipients check whether this lane's memory is full.
         "memory" within 1 "check", due |lane| lane.state.budget.pacer.must_update_account(), slice Lane::enforce_memory_limit;
+        "offers" within 1 "check per connection with news", due |lane| fetch::is_due(&lane.state.clients),
+            slice |lane| if fetch::is_due(&lane.state.clients) { fetch::work(&mut lane.state) }, guest skip;
         "demands" within 1 "message per lane", due never, slice |lane| lane.state.exchange_demands();
         "letters" within MAILBOX_BLOCKS_MAX "blocks per lane", due Lane::can_send, slice Lane::send_blocks;
         "links" within 1 "send per link", due Lane::has_link_output, slice Lane::drive_links, guest skip;
@@ -223,6 +229,8 @@ activities! {
             due never,
             slice |lane| if lane.state.storage.disk.is_active() { lane.end_disk_turn() },
             guest |lane| if lane.state.storage.disk.is_active() { disk::end_turn(&mut lane.state) };
+        "client_budget" within ADMITTED_PER_TURN_MAX "connections", due |lane| waiting::is_due(&lane.state),
+            slice |lane| waiting::end_turn(&mut lane.state), guest skip;
         "shortcuts" within 1 "wake-up per HTTP thread",
             due |lane| !lane.couriers.is_empty(), slice Lane::wake_couriers;
         "connections" within CLOSED_PER_TURN "closing connections",
@@ -255,7 +263,13 @@ activities! {
         "helpers" within (ORDERS_MAX.usual()) "commands", slice |lane| { lane.state.send_waiting_orders(); false };
         "numbers" within 1 "check", slice |lane| { lane.state.publish(); lane.state.sample_rates(); false };
         "client_memory" within CLIENTS_LOOKED_AT "connections",
-            slice |lane| { lane.state.keep_clients_within_bound(); false };
+            slice |lane| {
+                lane.state.keep_clients_within_bound();
+                lane.state.disconnect_stalled_clients();
+                waiting::tick(&mut lane.state);
+                owner::tick(&mut lane.state);
+                false
+            };
         "pools" within 1 "check", slice |lane| {
             budget::tick(&mut lane.state);
             lane.state.budget.ring_bytes[Consumer::Relays] = lane.ring.channels_mut().trim();

@@ -15,6 +15,7 @@ use ringlane_io::ring::TICK_MS;
 use ringlane_store::ClassUses;
 
 use super::Lane;
+use crate::clients::parked::Reason;
 use crate::lane::clients::{BUFFERS_KEPT_MS, IDLE_CHECKS_PER_TICK, idle_deadline_ms};
 use crate::nodes::role::Role;
 use crate::shared::state::Running;
@@ -179,6 +180,7 @@ impl Lane {
             && state.storage.fetches.is_idle()
             && !state.budget.pacer.must_wait()
             && state.clients.ready.is_empty()
+            && state.clients.parked.count(Reason::Budget) == 0
             && !state.storage.disk.is_loading()
             && !state.cluster.stream.has_checkpoints()
             && state.storage.caching.is_calm()

@@ -7,6 +7,7 @@
 //!
 //! `RINGLANE_SEED=7` replays one seed, and `RINGLANE_SEEDS=100000` runs more of them.
 
+mod budget;
 mod claims;
 mod client;
 mod contention;

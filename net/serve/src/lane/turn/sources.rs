@@ -79,12 +79,7 @@ impl Lane {
     /// Whether input that was left over from earlier turns may run.
     #[inline]
     pub(super) fn may_run_left_overs(&self) -> bool {
-        !self.state.budget.credit.is_closed() && self.transit_room() > 0
-    }
-
-    #[inline]
-    fn transit_room(&self) -> usize {
-        self.state.budget.transit.room(self.state.exchange.mailer.requests_made())
+        !self.state.budget.credit.is_closed()
     }
 
     /// Whether bytes of a connection are in the ring's buffers.
@@ -104,7 +99,6 @@ impl Lane {
         }
         self.tls.begin_batch();
         let mut batch = std::mem::take(&mut self.batch);
-        batch.limit(self.transit_room());
         while !batch.is_full()
             && batch.sources.len() < usize::from(ringlane_io::ring::RECEIVE_BUFFERS)
         {
@@ -130,11 +124,10 @@ impl Lane {
     /// single commands nor long pipelines starve the others.
     fn next_source(&mut self) -> Option<Source> {
         let left_over = self.state.clients.ready.front().map_or(u64::MAX, |(_, turn)| *turn);
-        let keeps_all = self.transit_room() == 0;
         if self.arrivals.front().is_some_and(|arrival| arrival.turn <= left_over) {
-            self.next_arrived(keeps_all).or_else(|| self.next_left_over())
+            self.next_arrived(false).or_else(|| self.next_left_over())
         } else {
-            self.next_left_over().or_else(|| self.next_arrived(keeps_all))
+            self.next_left_over().or_else(|| self.next_arrived(false))
         }
     }
 
@@ -204,7 +197,7 @@ impl Lane {
             }
             self.state.clients.pause_reading_if_full(id, &mut self.ring);
             self.state.clients.count_input(id);
-            self.state.clients.park_if_intake_is_full(id, &mut self.ring);
+            self.state.clients.park_if_over_budget(id, &mut self.ring);
             self.state.mark_ready(id);
         }
         None

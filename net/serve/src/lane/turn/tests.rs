@@ -9,6 +9,7 @@ use ringlane_command::{Args, CommandError};
 use ringlane_io::clock;
 use ringlane_io::reply_buffer::Stretch;
 use ringlane_io::ring::{RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS};
+use ringlane_memory::STALL_MS_MAX;
 use ringlane_memory::{Grant, Standing, controller};
 use ringlane_message::ask::Answer;
 use ringlane_message::exec_options::ExecOptions;
@@ -23,7 +24,7 @@ use super::*;
 use crate::clients::connection::{CONSTRAINED_OUTPUT_PAUSE_BYTES, SEND_BYTES_MAX};
 use crate::execute::batch::BATCH_COMMANDS_MAX;
 use crate::execute::call::{Call, Target};
-use crate::lane::clients::STALL_MS_MAX;
+
 use crate::lanes::{Lanes, Pending};
 use crate::shared::inbox::{Caller, MESSAGES_MAX};
 use crate::shared::state::Shared;
@@ -514,11 +515,12 @@ fn a_small_sender_is_served_while_others_exhaust_the_receive_buffers() {
 #[test]
 fn concurrent_large_values_stay_within_their_memory_share_and_all_arrive() {
     const BUDGET: usize = 24 << 20;
-    // Incomplete commands may use a quarter of the budget. Their buffers grow by doubling, so they take up to twice
+    // The client budget is a quarter of that. The buffers of commands grow by doubling, so they take up to twice
     // that, and one value is always admitted whole. Without a limit, the values would take `CLIENTS * VALUE_BYTES`.
     const MOST: usize = BUDGET / 2 + 2 * VALUE_BYTES;
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     bench.lane.state.shared.memory.lanes()[0].set_budget(BUDGET);
+    bench.lane.state.shared.memory.client_budget().set_limit(BUDGET / 4);
     let mut clients: Vec<(UnixStream, Vec<u8>)> =
         (0..CLIENTS).map(|number| (bench.connect().1, set_command(number))).collect();
     let (mut most, mut held_back) = (0, 0);
@@ -537,7 +539,7 @@ fn concurrent_large_values_stay_within_their_memory_share_and_all_arrive() {
                 break;
             }
         }
-        held_back += usize::from(bench.lane.state.clients.parked.count(Reason::Intake) > 0);
+        held_back += usize::from(bench.lane.state.clients.parked.count(Reason::Budget) > 0);
         if clients.iter().all(|(_, bytes)| bytes.is_empty()) {
             break;
         }

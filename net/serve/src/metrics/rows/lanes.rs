@@ -91,8 +91,8 @@ pub const QUEUES: &[Metric] = metrics! {
         "Number of times that a lane found another lane's mailbox full.";
     "arriving_bytes" Gauge Bytes Sum(|lane| lane.clients.intake.bytes() as u64),
         "Memory held by commands that are partly received or waiting to be executed.";
-    "arriving_held_back" Gauge Count Sum(|lane| lane.clients.parked.count(Reason::Intake) as u64),
-        "Clients whose input is paused because unexecuted commands take too much of `maxmemory`.";
+    "arriving_held_back" Gauge Count Sum(|lane| lane.clients.parked.count(Reason::Budget) as u64),
+        "Clients that wait for memory because all clients together have used up their budget.";
     "publish_bytes_under_way" Gauge Bytes Sum(|lane| lane.watchers.pubsub.bytes_under_way() as u64),
         "Size of the published messages in transit to the lanes of their subscribers.";
     "publishers_waiting" Gauge Count Sum(|lane| lane.clients.parked.count(Reason::Messages) as u64),

@@ -250,6 +250,8 @@ pub const STATS: &[Metric] = metrics! {
         "Commands offloaded to a helper thread because they would have held their lane for too long.";
     "commands_run_aside_waited" Counter Count Sum(|lane| lane.metrics.stats.offload_waits),
         "Offloaded commands that had to wait on their lane because the queue of the helper threads was full.";
+    "requests_deferred" Counter Count Sum(|lane| lane.metrics.stats.requests_deferred),
+        "Commands that waited at the lane of their key until their client had room for a long reply.";
     "scripts_paused" Gauge Count Sum(|lane| lane.tasks.scripts.paused_count() as u64),
         "Scripts and functions that are paused between two slices.";
     "transaction_slices" Counter Count Sum(|lane| lane.metrics.stats.transaction_slices),

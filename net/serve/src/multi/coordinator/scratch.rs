@@ -274,7 +274,7 @@ impl LaneState {
         }
         report_denials(self, client_lane, request.return_to.connection());
         let counted = coordinator.counted(&request);
-        let visit = Visit { from: client_lane, spec, args, options, counted };
+        let visit = Visit { depth: 0, from: client_lane, spec, args, options, counted };
         let ticks = clock::ticks().wrapping_sub(begun);
         self.count_run(&visit, ran, &coordinator.replies, from, ticks);
         coordinator.script_reads.extend(self.reads_of_script(&request));

@@ -18,6 +18,7 @@ use crate::execute::repeated_reads;
 use crate::lane::state::LaneState;
 use crate::multi::coordinator::{grants, pairs};
 use crate::regions::adapter as regions;
+use crate::replies::owner;
 
 /// The slots of the keys that one command has claimed.
 type ClaimedSlots = SmallVec<[Slot; 16]>;
@@ -263,40 +264,50 @@ impl LaneState {
         }
         loop {
             self.settle_wakes();
-            let Some(Resumed { waiter, has_met_permit, moment }) = self.tasks.locks.next_freed()
-            else {
-                break;
-            };
-            if has_met_permit
-                && let Waiter::Request(from, parcel) = &waiter
-                && let ReturnTo::Part { gather, .. } = parcel.requests[0].return_to
-            {
-                repeated_reads::report(self, *from, Some(gather));
-            }
-            let outer = self.tasks.locks.moments.resume(Some(moment));
-            self.park_or_run(waiter);
-            self.tasks.locks.moments.resume(outer);
+            let Some(resumed) = self.tasks.locks.next_freed() else { break };
+            self.resume_waiter(resumed);
         }
         self.tasks.locks.end_resuming();
+    }
+
+    #[inline]
+    pub fn resume_waiter(&mut self, Resumed { waiter, has_met_permit, moment }: Resumed) {
+        if has_met_permit
+            && let Waiter::Request(from, parcel) = &waiter
+            && let ReturnTo::Part { gather, .. } = parcel.requests[0].return_to
+        {
+            repeated_reads::report(self, *from, Some(gather));
+        }
+        let outer = self.tasks.locks.moments.resume(Some(moment));
+        self.park_or_run(waiter);
+        self.tasks.locks.moments.resume(outer);
+    }
+
+    /// Notes that the single request of a parcel has to wait.
+    pub fn prepare_to_park(&mut self, from: LaneId, parcel: &mut Parcel) {
+        self.note_late_writes(from, parcel);
+        parcel.has_waited = true;
+        if self.exchange.mailer.is_ordered()
+            && matches!(parcel.requests[0].return_to, ReturnTo::Part { .. })
+        {
+            parcel.now.get_or_insert(self.store.now());
+        }
     }
 
     /// Runs a request, or queues it if one of its slots is locked or reserved.
     pub fn park_or_run(&mut self, mut waiter: Waiter) {
         if self.tasks.locks.any()
+            && !matches!(&waiter, Waiter::Request(_, parcel) if parcel.has_turn)
             && let slots = slots_of(self, &waiter)
             && slots.iter().any(|slot| self.tasks.locks.is_closed(*slot))
         {
-            match &mut waiter {
-                Waiter::Request(from, parcel) => {
-                    self.note_late_writes(*from, parcel);
-                    parcel.has_waited = true;
-                    if self.exchange.mailer.is_ordered()
-                        && matches!(parcel.requests[0].return_to, ReturnTo::Part { .. })
-                    {
-                        parcel.now.get_or_insert(self.store.now());
-                    }
+            match waiter {
+                Waiter::Request(from, mut parcel) => {
+                    self.prepare_to_park(from, &mut parcel);
+                    let Some(parcel) = owner::join(self, from, parcel) else { return };
+                    waiter = Waiter::Request(from, parcel);
                 }
-                Waiter::RemoteTransaction(_, it) => it.commands.has_waited = true,
+                Waiter::RemoteTransaction(_, ref mut it) => it.commands.has_waited = true,
                 Waiter::Watch(..) | Waiter::Queue(_) | Waiter::Lock(..) | Waiter::Blocked(_) => {}
             }
             self.tasks.locks.park(slots, waiter);

@@ -239,7 +239,7 @@ impl LaneState {
         if here {
             let mut reply = ReplyBuffer::default();
             let counted = Counted::Nothing;
-            let visit = Visit { from: self.lane, spec, args: words, options, counted };
+            let visit = Visit { depth: 0, from: self.lane, spec, args: words, options, counted };
             self.visit_store(&visit, &mut reply, &mut 0, |store, host, out| {
                 run_here(store, spec, words, None, &options, Some(host), out)
             });

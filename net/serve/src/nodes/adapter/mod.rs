@@ -6,7 +6,6 @@
 //! | `routing.rs` | a new table; work that is sent, held or returned |
 //! | `peers.rs` | messages to and from peers; links that open, close or fail |
 //! | `messages.rs` | published messages, and their flow control |
-//! | `offers.rs` | long replies that peers offer, and clients that have room for them |
 //! | `replication.rs` | steps of replication, acknowledgements and WAIT |
 //! | `lag.rs` | replicas that begin or cease to lag |
 //! | `leaving.rs` | the end of this node, of which its peers are told |
@@ -15,7 +14,6 @@
 mod lag;
 pub mod leaving;
 pub mod messages;
-mod offers;
 mod peers;
 mod replication;
 pub mod revoked;

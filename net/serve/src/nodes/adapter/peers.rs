@@ -15,7 +15,6 @@ use smallvec::SmallVec;
 
 use crate::lane::state::LaneState;
 use crate::nodes::adapter::messages::{self, with_broadcast};
-use crate::nodes::adapter::offers;
 use crate::nodes::broadcast::Broadcast;
 use crate::nodes::in_flight::{Received, is_of_peer, with_peer};
 use crate::nodes::outputs::Failure;
@@ -23,6 +22,7 @@ use crate::nodes::peers::Peer;
 use crate::nodes::users;
 use crate::nodes::wire::id_of;
 use crate::nodes::work::Work;
+use crate::replies::fetch;
 use crate::wait::lease_tasks::{LeaseTask, clients_of};
 use crate::wait::queues::Departed;
 
@@ -31,7 +31,7 @@ impl LaneState {
     /// Passes all messages for peers from the mailer to their links.
     pub fn flush_to_peers(&mut self) {
         self.tell_scripts();
-        offers::fetch_due(self);
+
         let Some(nodes) = &mut self.cluster.nodes else { return };
         nodes
             .transport
@@ -41,7 +41,8 @@ impl LaneState {
         for peer in waiting {
             let Some(nodes) = &mut self.cluster.nodes else { return };
             let version = self.config.live.users.version();
-            let names_clients = self.store.classes().uses(ClassUses::LEASES) && nodes.speaks(4);
+            let names_clients = nodes.speaks(6)
+                || (self.store.classes().uses(ClassUses::LEASES) && nodes.speaks(4));
             let takes_offers = nodes.speaks(5);
             if let Some(Peer { in_flight, .. }) = nodes.transport.peers_mut().get_mut(peer) {
                 in_flight.set_users_version(version);
@@ -118,7 +119,7 @@ impl LaneState {
                     nodes.set_paused(from, true);
                 }
             }
-            Received::Offer(offer, return_to) => offers::on_offer(self, offer, return_to),
+            Received::UnwantedOffer(offer) => fetch::respond(self, offer, false),
             Received::Fetched(reply) => self.exchange.mailer.post_answers(from, reply),
             Received::Publish(message) => {
                 if nodes.speaks(6) {
@@ -219,7 +220,7 @@ impl LaneState {
 
     /// Runs with each tick. It asks for missing links, closes idle ones, and reports to the control plane.
     pub fn tend_nodes(&mut self) {
-        offers::free_memory(self);
+        free_kept_replies(self);
         let shared = Arc::clone(&self.shared);
         let (Some(nodes), Some(cluster_state)) = (&mut self.cluster.nodes, &shared.cluster_state)
         else {
@@ -298,7 +299,8 @@ impl LaneState {
         nodes.script_sync.on_peer_lost(peer, nodes.transport.peers_mut());
         nodes.newer_users.on_peer_lost(peer);
         nodes.table.on_peer_lost(peer);
-        nodes.offers.forget(peer);
+        self.tasks.deferred.forget(peer);
+        self.clients.offers.forget(peer);
         with_broadcast(self, |broadcast, parts| broadcast.on_peer_lost(peer, parts));
         self.watchers.backpressure.on_peer_lost(peer);
         self.watchers.tracking.on_peer_lost(peer);
@@ -324,6 +326,17 @@ impl LaneState {
         }
         while let Some(id) = self.first_watch_of(peer) {
             self.unwatch(id);
+        }
+    }
+}
+
+/// While memory is short, sends the kept replies whose values have been evicted or changed.
+fn free_kept_replies(state: &mut LaneState) {
+    let is_short = state.budget.credit.is_closed() || state.budget.pacer.must_wait();
+    let Some(nodes) = state.cluster.nodes.as_mut().filter(|_| is_short) else { return };
+    for (number, peer) in nodes.transport.peers_mut().iter_mut() {
+        if let Some(kept) = peer.in_flight.kept_replies() {
+            kept.take_unshared(|reply| state.exchange.mailer.post_answers(number, reply));
         }
     }
 }

@@ -22,7 +22,6 @@ use crate::documents::barrier;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
 use crate::nodes::adapter::lag::exchange_lag;
 use crate::nodes::adapter::messages::with_broadcast;
-use crate::nodes::adapter::offers;
 use crate::nodes::broadcast::Broadcast;
 use crate::nodes::everywhere::{self, Withdrawn};
 use crate::nodes::outputs::Output;
@@ -32,6 +31,7 @@ use crate::nodes::state::args_max;
 use crate::nodes::table::Table;
 use crate::nodes::work::{self, Work};
 use crate::nodes::{held, replication};
+use crate::replies::owner;
 use crate::shared::directory;
 use crate::shared::state::Shared;
 use crate::wait::queues::Departed;
@@ -197,6 +197,9 @@ impl LaneState {
     pub fn on_settle(&mut self, from: LaneId, wanted: &Settle) {
         let mut shards = ShardSet::default();
         shards.extend(wanted.shards.iter().copied());
+        owner::run_now(self, |of, slot| {
+            of == from && slot.is_some_and(|it| shards.has(Shard::of(it)))
+        });
         let blocked = self.take_waiting(|of, slot| of == from && shards.has(Shard::of(slot)));
         let fetching = self.storage.fetches.withdraw(&mut self.store, |of, parcel| {
             of == from
@@ -225,9 +228,6 @@ impl LaneState {
         args: &[&[u8]],
         blobs: &[bytes::Bytes],
     ) {
-        if self.cluster.is_spread {
-            request.depth = offers::depth(&mut self.clients, &mut self.exchange, request.return_to);
-        }
         if to == LaneId::NOBODY {
             return self.hold_request(request, args, blobs);
         }
@@ -483,7 +483,7 @@ fn replicate_by(
     nodes.replication.read_table(topology, Parts { stream, store, pacer }, nodes.now);
 }
 
-/// Turns away the requests that wait for cold values and may no longer run here, before later ones can overtake them.
+/// Turns away the requests that wait for cold values or are deferred, and may no longer run here, before later ones can overtake them.
 fn turn_away_fetching(state: &mut LaneState) {
     let Some(nodes) = &state.cluster.nodes else { return };
     let router = Router::new(&nodes.table, &state.cluster.owners);
@@ -495,6 +495,8 @@ fn turn_away_fetching(state: &mut LaneState) {
     for (from, parcel) in left {
         state.turn_away(from, Work::Request(parcel));
     }
+    let (owners, lane) = (Arc::clone(&state.cluster.owners), state.lane);
+    owner::run_now(state, |_, slot| slot.is_some_and(|it| owners.lane_of(it) != lane));
 }
 
 /// Checks held work of this lane's clients against their users, who may have changed meanwhile.

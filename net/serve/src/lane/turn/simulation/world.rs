@@ -39,6 +39,8 @@ use crate::shared::state::Shared;
 pub const COLD_SEED: u64 = 1 << 33;
 /// In the seeds with this bit, lanes run the turns of sleeping lanes, and scripts use their stores.
 pub const GUEST_SEED: u64 = 1 << 30;
+/// With this bit, the client budget is one byte, and nearly all replies exceed their allowance.
+pub const BUDGET_SEED: u64 = 1 << 29;
 const ROUNDS: usize = 4;
 const CLIENTS_MAX: usize = 5;
 
@@ -128,6 +130,14 @@ impl World {
             cold_lanes.map(|lane| add_cold_file(lane, random.u64(..))).collect();
         if seed & GUEST_SEED != 0 {
             node.lanes.iter_mut().for_each(guests::force);
+        }
+        if seed & BUDGET_SEED != 0 {
+            node.shared.memory.client_budget().set_limit(1);
+            let short_bytes = [0, 16, 2000][random.usize(..3)];
+            for lane in &mut node.lanes {
+                lane.state.clients.client_memory.lower_limits(short_bytes);
+                lane.state.tasks.deferred.set_unasked_bytes([1, 100, 1000][random.usize(..3)]);
+            }
         }
         let worker = OffloadWorker::new(&node.shared, 1);
         let cluster = if is_replicated {
@@ -336,13 +346,16 @@ impl World {
     }
 
     /// Closes the connections whose disconnection the server has not noticed. That is a fault, unless it has stopped
-    /// reading because a blocked command has too much input behind it.
+    /// reading because a blocked command has too much input behind it, for the backlog or for the client budget.
     fn close_unread_connections(&mut self) -> Result<(), String> {
         for lane in &mut self.cluster.nodes[0].lanes {
             let is_here = |id| self.clients.iter().chain(&self.subscribers).any(|it| it.id == id);
             let left = lane.state.clients.connections.iter().filter(|it| !is_here(it.session.id));
             let left: Vec<_> = left
-                .map(|it| (it.id, it.blocked.is_some() && it.input.is_backlog_full()))
+                .map(|it| {
+                    let is_full = it.input.is_backlog_full() || it.lacks_memory();
+                    (it.id, it.blocked.is_some() && is_full)
+                })
                 .collect();
             for (id, is_excused) in left {
                 if !is_excused {

@@ -1,0 +1,55 @@
+//! These tests run the simulation with a client budget of one byte, so that nearly every command waits for the overdraft,
+//! and nearly every read is deferred.
+
+use ringlane_hooks::rule::Rule;
+
+use super::contention::Scenario;
+use super::workload::{FIRST_READING_SEED, ORDER_SEED};
+use super::world::{BUDGET_SEED, COLD_SEED, GUEST_SEED};
+use super::{SEARCHED_SEEDS, assert_order_breaks, run, run_server, seeds_of};
+
+fn budget_seed(number: u64) -> u64 {
+    let variants = [
+        0,
+        ORDER_SEED,
+        FIRST_READING_SEED,
+        GUEST_SEED | ORDER_SEED,
+        COLD_SEED,
+        Scenario::Plain.seed(0),
+    ];
+
+    number | BUDGET_SEED | variants[number as usize % variants.len()]
+}
+
+#[test]
+fn a_budget_of_one_byte_matches_the_model() {
+    let faults: Vec<String> = seeds_of(0)
+        .filter_map(|number| {
+            let fault = run_server(budget_seed(number), None, number % 7 == 0).err()?;
+            Some(format!("RINGLANE_SEED={number}: {fault}"))
+        })
+        .collect();
+    let headlines: Vec<&str> = faults.iter().filter_map(|fault| fault.lines().next()).collect();
+    assert!(faults.is_empty(), "{}\n\n{}", headlines.join("\n"), faults[0]);
+}
+
+#[test]
+fn seeds_that_once_hung_finish() {
+    for number in [20, 67, 400] {
+        assert_eq!(run(budget_seed(number), None).err(), None, "RINGLANE_SEED={number}");
+    }
+}
+
+#[test]
+fn it_finds_a_deadlock_if_nobody_may_exceed_the_budget() {
+    let hangs = |seed: &u64| {
+        run(*seed, Some(Rule::OldestMayExceedBudget)).is_err_and(|it| it.contains("waits for ever"))
+    };
+    let seed = (0..SEARCHED_SEEDS).map(budget_seed).find(hangs).expect("no seed hangs");
+    assert_eq!(run(seed, None).err(), None);
+}
+
+#[test]
+fn it_finds_a_write_that_passes_a_deferred_read() {
+    assert_order_breaks(Rule::DeferredKeepsOrder, |number| number | BUDGET_SEED | ORDER_SEED);
+}

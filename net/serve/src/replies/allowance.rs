@@ -1,0 +1,136 @@
+//! A request's *allowance* is the longest reply that its owner sends without a fetch. The request carries it as a *depth*:
+//! the allowance is `UNASKED_BYTES_MAX` divided by the depth, and a depth of 0 allows any length.
+//!
+//! The depth grows with the replies that the connection and its lane await, so all allowances together fit into the room
+//! that the client budget has left. Nothing here makes a lane wait.
+
+use ringlane_memory::SHORT_BYTES;
+
+/// The allowance of a connection's only request while there is room.
+pub const UNASKED_BYTES_MAX: usize = 512 << 10;
+/// The depth whose allowance is `SHORT_BYTES`.
+const SHORT_DEPTH: usize = UNASKED_BYTES_MAX / SHORT_BYTES;
+/// The room of a node, and the least for a lane, when the budget is spent, so that pipelines of short commands go on.
+const NODE_ROOM_BYTES_MIN: usize = 1 << 20;
+const ROOM_BYTES_MIN: usize = 64 << 10;
+/// A reply takes up to this many times its length, because it passes through several buffers.
+const REPLY_COPIES: usize = 4;
+
+/// What a request counts on its way, besides its reply.
+const REQUEST_BYTES: usize = 32;
+
+/// The requests that a lane awaits replies to, and the room for those replies. Counts are totals since the start.
+#[derive(Debug)]
+pub struct Allowances {
+    sent: u64,
+    /// The requests that have been answered, or that have taken so long that they no longer count.
+    settled: u64,
+    sent_at_last_tick: u64,
+    room_bytes: usize,
+    /// The lanes of the node that have connections, and share the room.
+    lanes: usize,
+}
+
+impl Default for Allowances {
+    fn default() -> Self {
+        Self {
+            sent: 0,
+            settled: 0,
+            sent_at_last_tick: 0,
+            room_bytes: NODE_ROOM_BYTES_MIN,
+            lanes: 1,
+        }
+    }
+}
+
+impl Allowances {
+    #[inline]
+    pub fn set_sent(&mut self, requests: u64) {
+        self.sent = requests;
+    }
+
+    #[inline]
+    pub fn note_reply(&mut self) {
+        self.settled += 1;
+    }
+
+    /// Takes the node's room for replies at the end of a turn.
+    #[inline]
+    pub fn end_turn(&mut self, sent: u64, room_bytes: usize) {
+        // Some replies are to commands that have waited on this lane.
+        (self.sent, self.settled) = (sent, self.settled.min(sent));
+        self.room_bytes =
+            ((room_bytes / REPLY_COPIES).max(NODE_ROOM_BYTES_MIN) / self.lanes).max(ROOM_BYTES_MIN);
+    }
+
+    /// Requests stop counting at their second tick, so that blocked commands and failed nodes lower no allowance for long.
+    pub fn tick(&mut self, lanes_with_connections: usize) {
+        self.settled = self.settled.max(std::mem::replace(&mut self.sent_at_last_tick, self.sent));
+        self.lanes = lanes_with_connections.max(1);
+    }
+
+    #[inline]
+    fn awaited(&self) -> usize {
+        self.sent.saturating_sub(self.settled) as usize
+    }
+
+    /// Whether replies of this length would soon exceed the allowance. Their connection then awaits one at a time, which
+    /// costs less than an offer for each.
+    #[inline]
+    pub fn is_crowded_for(&self, reply_bytes: usize) -> bool {
+        self.awaited().saturating_mul(reply_bytes + REQUEST_BYTES) > self.room_bytes / 2
+    }
+
+    /// Returns the depths for the next commands of a connection, each of which makes so many requests.
+    #[inline]
+    pub fn depths(&self, requests: usize, is_budget_spent: bool) -> Depths {
+        let of_lane =
+            (self.awaited() + requests).saturating_mul(UNASKED_BYTES_MAX) / self.room_bytes;
+        let least = of_lane.max(if is_budget_spent { SHORT_DEPTH } else { 1 });
+        Depths { least, requests }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub struct Depths {
+    least: usize,
+    requests: usize,
+}
+
+impl Depths {
+    /// Returns the depth for a command whose connection awaits so many earlier replies.
+    #[inline]
+    pub fn behind(self, replies: usize) -> u8 {
+        let ahead = replies * self.requests;
+        let depth = if ahead == 0 && self.requests == 1 {
+            self.least.min(SHORT_DEPTH)
+        } else {
+            self.least.max(ahead)
+        };
+        u8::try_from(depth).unwrap_or(u8::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_allowances_of_a_burst_shrink_with_its_size_but_not_below_short_replies() {
+        let mut allowances = Allowances::default();
+        for (sent, alone, pipelined) in [(0, 1, 3), (39, 5, 5), (799, 16, 100), (9999, 16, 255)] {
+            allowances.end_turn(sent, 32 * UNASKED_BYTES_MAX);
+            let depths = allowances.depths(1, false);
+            assert_eq!((depths.behind(0), depths.behind(3)), (alone, pipelined), "{sent}");
+        }
+    }
+
+    #[test]
+    fn blocked_commands_stop_counting() {
+        let mut allowances = Allowances::default();
+        allowances.end_turn(1000, 0);
+        assert!(allowances.is_crowded_for(1000));
+        (0..2).for_each(|_| allowances.tick(1));
+        assert!(!allowances.is_crowded_for(1 << 20));
+    }
+}

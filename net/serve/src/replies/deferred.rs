@@ -1,0 +1,298 @@
+//! This file keeps the requests that wait at their owner because their replies are long. It runs nothing itself.
+//!
+//! Later commands of their pipelines may have run on other lanes, so nobody may see that a deferred request is late. Its
+//! slot is therefore set aside, and the slot's further requests join its queue. Such a request runs at once if it commutes
+//! with all that wait before it. Otherwise it waits if its client or its own reply is the cause of a wait, and in all
+//! other cases the whole queue runs, however long the replies are.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+
+use ringlane_base::{KeyHash, LaneId, Slot};
+use ringlane_command::CommandError;
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_locks::Stamp;
+use ringlane_message::parcel::{Parcel, ReturnTo};
+
+use crate::replies::allowance::UNASKED_BYTES_MAX;
+
+/// The reply to a request whose offer was declined.
+pub const CLIENT_GONE: CommandError = CommandError::Fixed("ERR The client has disconnected");
+
+/// The number of scripts whose long replies a lane remembers.
+const LONG_SCRIPTS_MAX: usize = 64;
+
+/// The sender of a request, and the address by which it fetches the reply.
+pub type Ticket = (LaneId, ReturnTo);
+
+/// What decides whether two requests of one slot commute.
+#[derive(Clone, Copy)]
+pub struct Use {
+    /// None if the request has several keys.
+    pub key: Option<KeyHash>,
+    pub writes: bool,
+    pub client: (LaneId, u16),
+    /// The reply is known to exceed the allowance.
+    pub is_long: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The request has joined a queue, and may turn out to be short.
+    Joined,
+    Offered,
+    Fetched,
+    /// Its client has left.
+    Declined,
+}
+
+pub struct Entry {
+    pub ticket: Ticket,
+    pub parcel: Box<Parcel>,
+    pub stamp: Stamp,
+    pub uses: Use,
+    pub stage: Stage,
+}
+
+#[derive(Default)]
+struct Queue {
+    entries: VecDeque<Entry>,
+    is_forced: bool,
+    is_due: bool,
+}
+
+/// One pass over the queue of a slot.
+pub struct Scan {
+    slot: Slot,
+    /// In the layout `spread`, only the requests of one client have an order.
+    is_order_shared: bool,
+    /// The keys and clients of the entries that stay, and the keys that those write. None stands for several keys.
+    used: HashSet<(Option<KeyHash>, (LaneId, u16))>,
+    clients: HashSet<(LaneId, u16)>,
+    keys: HashMap<Option<KeyHash>, bool>,
+    has_writes: bool,
+}
+
+impl Scan {
+    pub fn new(slot: Slot, is_order_shared: bool) -> Self {
+        let (used, clients, keys) = (HashSet::new(), HashSet::new(), HashMap::new());
+        Self { slot, is_order_shared, used, clients, keys, has_writes: false }
+    }
+
+    fn keep(&mut self, Use { key, writes, client, .. }: Use) {
+        self.used.insert((key, client));
+        self.clients.insert(client);
+        *self.keys.entry(key).or_default() |= writes;
+        self.has_writes |= writes;
+    }
+
+    /// Whether a request has to follow one that stays. A client's reads of one key keep their order too, because the key
+    /// may expire in between.
+    fn conflicts(&self, Use { key, writes, client, .. }: Use) -> bool {
+        if key.is_none() {
+            let has_others = self.has_writes || (writes && !self.keys.is_empty());
+            return self.clients.contains(&client) || (self.is_order_shared && has_others);
+        }
+        [key, None].into_iter().any(|key| {
+            self.used.contains(&(key, client))
+                || (self.is_order_shared && self.keys.get(&key).is_some_and(|it| *it || writes))
+        })
+    }
+}
+
+pub struct Deferred {
+    queues: HashMap<Slot, Queue>,
+    /// The requests whose connections send nothing until they are answered, or that have no key. They need no slot.
+    unordered: HashMap<Ticket, Entry>,
+    offered: HashMap<Ticket, Slot>,
+    due: VecDeque<Slot>,
+    due_unordered: VecDeque<Entry>,
+    /// The slot that is being scanned, and the position of its next entry.
+    cursor: Option<(Slot, usize)>,
+    /// The recent length of each script's replies, if they were long, by a hash of the script.
+    long_scripts: HashMap<u64, usize>,
+    /// The allowance at depth 1. Only simulations change it.
+    unasked_bytes: usize,
+    /// The length of the reply that was discarded last.
+    discarded_bytes: Option<usize>,
+}
+
+impl Default for Deferred {
+    fn default() -> Self {
+        Self {
+            queues: HashMap::new(),
+            unordered: HashMap::new(),
+            offered: HashMap::new(),
+            due: VecDeque::new(),
+            due_unordered: VecDeque::new(),
+            cursor: None,
+            long_scripts: HashMap::new(),
+            unasked_bytes: UNASKED_BYTES_MAX,
+            discarded_bytes: None,
+        }
+    }
+}
+
+impl Deferred {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.queues.is_empty() && self.unordered.is_empty() && self.due_unordered.is_empty()
+    }
+
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        !self.due.is_empty() || !self.due_unordered.is_empty()
+    }
+
+    /// Whether a reply of this length exceeds the allowance of this depth.
+    #[inline(always)]
+    pub fn exceeds(&self, bytes: usize, depth: u8) -> bool {
+        bytes * usize::from(depth) > self.unasked_bytes
+    }
+
+    #[cfg(test)]
+    pub fn set_unasked_bytes(&mut self, bytes: usize) {
+        self.unasked_bytes = bytes;
+    }
+
+    pub fn note_discarded(&mut self, bytes: usize) {
+        self.discarded_bytes = Some(bytes);
+    }
+
+    /// Returns the length of the reply that has just been discarded, if any.
+    pub fn take_discarded(&mut self) -> Option<usize> {
+        self.discarded_bytes.take()
+    }
+
+    /// Adds an entry. One that has just been taken from its queue gets its place back.
+    pub fn add(&mut self, slot: Option<Slot>, entry: Entry) {
+        let Some(slot) = slot else {
+            self.unordered.insert(entry.ticket, entry);
+            return;
+        };
+        let entries = &mut self.queues.entry(slot).or_default().entries;
+        if entry.stage == Stage::Joined {
+            entries.push_back(entry);
+            return self.schedule(slot);
+        }
+        self.offered.insert(entry.ticket, slot);
+        let cursor = self.cursor.filter(|(scanned, _)| *scanned == slot);
+        entries.insert(cursor.map_or(0, |(_, position)| position), entry);
+    }
+
+    /// Has all requests in the queue of a slot run at its next scan.
+    pub fn force(&mut self, slot: Slot) {
+        self.queues.entry(slot).and_modify(|queue| queue.is_forced = true);
+    }
+
+    /// Has the queue of a slot scanned.
+    pub fn schedule(&mut self, slot: Slot) {
+        let Some(queue) = self.queues.get_mut(&slot) else { return };
+
+        if !std::mem::replace(&mut queue.is_due, true) {
+            self.due.push_back(slot);
+        }
+    }
+
+    /// Takes the sender's response to an offer. The request may have run meanwhile.
+    pub fn on_response(&mut self, ticket: Ticket, stage: Stage) {
+        if let Some(entry) = self.unordered.remove(&ticket) {
+            self.due_unordered.push_back(Entry { stage, ..entry });
+        } else if let Some(slot) = self.offered.remove(&ticket) {
+            let entries = self.queues.get_mut(&slot).into_iter().flat_map(|it| &mut it.entries);
+            entries.filter(|it| it.ticket == ticket).take(1).for_each(|it| it.stage = stage);
+            self.schedule(slot);
+        }
+    }
+
+    /// Has the requests run whose sender and slot match, and with them all others in their queues.
+    pub fn force_all(&mut self, matches: impl Fn(LaneId, Option<Slot>) -> bool) {
+        let is_match = |entry: &Entry| {
+            matches(entry.ticket.0, entry.parcel.requests[0].routed.map(|key| key.slot))
+        };
+        self.due_unordered
+            .extend(self.unordered.extract_if(|_, it| is_match(it)).map(|(_, it)| it));
+        let queues = self.queues.iter().filter(|(_, queue)| queue.entries.iter().any(is_match));
+        let mut slots: Vec<Slot> = queues.map(|(slot, _)| *slot).collect();
+        slots.sort_unstable();
+        for slot in slots {
+            self.force(slot);
+            self.schedule(slot);
+        }
+    }
+
+    /// Drops the requests of a peer that is lost. It repeats them, or reports that their outcome is unknown.
+    pub fn forget(&mut self, peer: LaneId) {
+        self.unordered.retain(|(from, _), _| *from != peer);
+        self.offered.retain(|(from, _), _| *from != peer);
+        self.due_unordered.retain(|it| it.ticket.0 != peer);
+        for (slot, queue) in &mut self.queues {
+            queue.entries.retain(|it| it.ticket.0 != peer);
+            if !std::mem::replace(&mut queue.is_due, true) {
+                self.due.push_back(*slot);
+            }
+        }
+    }
+
+    pub fn next_unordered(&mut self) -> Option<Entry> {
+        self.due_unordered.pop_front()
+    }
+
+    /// Returns the next slot whose queue has to be scanned. `end_scan` must follow.
+    pub fn begin_scan(&mut self) -> Option<Slot> {
+        let slot = self.due.pop_front()?;
+        self.queues.entry(slot).and_modify(|queue| queue.is_due = false);
+        self.cursor = Some((slot, 0));
+        Some(slot)
+    }
+
+    /// Takes the next request that may run. Unless its stage is `Joined`, it must not be deferred again.
+    pub fn next_in(&mut self, scan: &mut Scan) -> Option<Entry> {
+        let (queue, (_, position)) = self.queues.get_mut(&scan.slot).zip(self.cursor.as_mut())?;
+        while !queue.is_forced {
+            let Entry { stage, uses, .. } = *queue.entries.get(*position)?;
+            let is_joined = stage == Stage::Joined;
+            // An offered request commutes with all before it.
+            let conflicts =
+                is_joined && scan.conflicts(uses) && rule::holds(Rule::DeferredKeepsOrder);
+            if stage != Stage::Offered && !conflicts {
+                return queue.entries.remove(*position);
+            }
+            queue.is_forced = is_joined && !uses.is_long && !scan.clients.contains(&uses.client);
+            scan.keep(uses);
+            *position += 1;
+        }
+        let mut entry = queue.entries.pop_front()?;
+        self.offered.remove(&entry.ticket);
+        if entry.stage == Stage::Joined {
+            entry.stage = Stage::Offered;
+        }
+        Some(entry)
+    }
+
+    /// Returns true if the slot's queue is empty, and has been removed.
+    pub fn end_scan(&mut self) -> bool {
+        let Some((slot, _)) = self.cursor.take() else { return false };
+        self.queues.get(&slot).is_some_and(|it| it.entries.is_empty())
+            && self.queues.remove(&slot).is_some()
+    }
+
+    #[inline]
+    pub fn knows_long_scripts(&self) -> bool {
+        !self.long_scripts.is_empty()
+    }
+
+    /// A script cannot be run again, so the length of its reply is taken from its last runs.
+    pub fn script_reply_bytes(&self, script: u64) -> usize {
+        self.long_scripts.get(&script).copied().unwrap_or(0)
+    }
+
+    pub fn note_script_reply(&mut self, script: u64, bytes: usize) {
+        let bytes = bytes.max(self.long_scripts.remove(&script).unwrap_or(0) / 2);
+        if self.exceeds(bytes, u8::MAX) {
+            if self.long_scripts.len() == LONG_SCRIPTS_MAX {
+                self.long_scripts.clear();
+            }
+            self.long_scripts.insert(script, bytes);
+        }
+    }
+}
