@@ -247,7 +247,7 @@ impl LaneState {
             let again = Some(self.store.now().steady.plus(POSTPONED_MS));
             Tried::Waits(parcel, Box::new(Wait { again, ..Wait::default() }))
         } else if flags.contains(Flags::AWAITS_FILL)
-            && (self.watchers.blocked.has_departed(from, parcel.requests[0].return_to)
+            && (self.watchers.blocked.has_departed(from, &parcel.requests[0], number)
                 || has_outwaited_lease(&self.store, &parcel, since))
         {
             self.attempt(from, parcel, Attempt::Last)

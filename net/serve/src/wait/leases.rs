@@ -71,6 +71,7 @@ pub fn on_note(state: &mut LaneState, from: LaneId, note: LeaseNote) {
         LeaseNote::Event(ReturnTo::Part { .. } | ReturnTo::Slice { .. }, _) => {}
         LeaseNote::Order(LeaseOrder::StopWaiting(number)) => end_wait(state, from, number),
         LeaseNote::Order(LeaseOrder::Release { client }) => {
+            state.watchers.blocked.note_released(client_id(client));
             let task =
                 LeaseTask::Release(client_id(client)..=client_id(client), state.store.clock());
             state.watchers.blocked.lease_tasks.push(task);

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 
-use ringlane_base::{LaneId, Millis, Slot};
+use ringlane_base::{ClientId, LaneId, Millis, Slot};
 use ringlane_command::Wait;
 use ringlane_command::blocking::Condition;
 use ringlane_command::{CommandSpec, Keys};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::parcel::{Parcel, ReturnTo};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_message::waits::{Number, Unblock};
 use ringlane_store::{OwnedKey, Stamp};
 
@@ -159,6 +159,9 @@ pub struct Blocked {
     pub(super) unblocking: Vec<ConnectionId>,
     /// The clients that have disconnected while their reads may still wait here. Those reads take no leases.
     departed: HashSet<(LaneId, Departed)>,
+    /// The clients whose leases have been released, each with the newest command that was waiting then. A later one is
+    /// from the next connection with that number.
+    released: BTreeMap<ClientId, Number>,
     /// The queue of each key.
     pub(super) queues: KeyQueues,
     /// The next timeout or scheduled retry of each command, in time order.
@@ -201,11 +204,20 @@ impl Blocked {
         self.departed.insert((from, departed));
     }
 
-    pub(super) fn has_departed(&self, from: LaneId, return_to: ReturnTo) -> bool {
-        let ReturnTo::Place { connection, .. } = return_to else { return false };
-        [Departed::Connection(connection), Departed::Request(id_of(return_to))]
-            .into_iter()
-            .any(|it| self.departed.contains(&(from, it)))
+    /// Records that a client has left, even if its last reads had not begun when its input ended.
+    pub(super) fn note_released(&mut self, client: ClientId) {
+        if self.waiters.is_empty() || self.released.len() == DEPARTED_MAX {
+            self.released.clear();
+        }
+        self.released.insert(client, self.newest());
+    }
+
+    pub(super) fn has_departed(&self, from: LaneId, request: &Request, number: Number) -> bool {
+        let ReturnTo::Place { connection, .. } = request.return_to else { return false };
+        self.released.get(&request.client_at(from)).is_some_and(|newest| number <= *newest)
+            || [Departed::Connection(connection), Departed::Request(id_of(request.return_to))]
+                .into_iter()
+                .any(|it| self.departed.contains(&(from, it)))
     }
 
     /// Returns the next command that has not been checked against the users of this `Logins::epoch`.

@@ -1,6 +1,8 @@
 """Tests the rules for the holder of a plain GET's lease. The keys are on all lanes, and the leases outlast the tests."""
 
 import itertools
+import os
+import signal
 
 import pytest
 import redis
@@ -43,6 +45,25 @@ def test_a_lease_ends_when_its_holder_disconnects(deployment, call, keys):
         waiter("SET", key, "new")
     assert {last.read() for _ in keys} == {"new"}
     assert set(call.each("PTTL @", keys)) == {-1}
+
+
+def test_a_get_that_arrives_with_its_holders_departure_takes_no_lease(standalone):
+    process, last = standalone.servers[0].process, standalone.connect()
+    last("CLASS SET pages page: lease 1h")
+    for key in (f"page:{number}" for number in range(12)):
+        holder, waiter = standalone.connect(), standalone.connect()
+        assert holder("GET", key) is None and waiter("PING") == "PONG"
+        # The server finds both GETs and the end of the holder's input at once.
+        process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+        holder.send(f"GET {key}")
+        holder.connection.disconnect()
+        waiter.send(f"GET {key}")
+        process.send_signal(signal.SIGCONT)
+        assert waiter.read() is None
+        last.send(f"GET {key}")
+        waiter("SET", key, "new")
+        assert last.read() == "new"
 
 
 def test_a_waiting_pipeline_is_answered_when_the_holder_disconnects(deployment, call, keys):
