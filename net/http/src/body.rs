@@ -13,6 +13,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt;
+use ringlane_serve::SHORT_BYTES;
 
 use crate::long_requests::{Ticket, within};
 use crate::memory::Hold;
@@ -52,6 +53,12 @@ pub async fn read(state: &State, head: &HeaderMap, body: Body) -> Result<(Bytes,
     let mut hold = Hold::for_upload(&state.memory);
     let whole = async {
         let (mut body, mut bytes) = (body, Vec::new());
+        // A long body waits before it is read, because the connection's own buffer grows with the first pieces.
+        if let Some(told) = told.filter(|told| *told > SHORT_BYTES) {
+            let first = told.min(PIECE_BYTES);
+            hold.reserve(&mut bytes, first..=first).await?;
+            hold.ticket().into_iter().for_each(|ticket| ticket.awaits_client());
+        }
         while let Some(frame) = body.frame().await {
             let cut = |_| Problem::bad("the body is incomplete");
             let Ok(piece) = frame.map_err(cut)?.into_data() else { continue };

@@ -54,9 +54,10 @@ impl Hold {
         Self { memory: Arc::clone(memory), bytes: 0, copies: 1, ticket: None }
     }
 
-    /// Like `nothing`, for the body of a request. The budget also covers its copy in the commands for the lanes.
+    /// Like `nothing`, for the body of a request. The budget also covers its copies in the connection's buffer and in the
+    /// commands for the lanes.
     pub fn for_upload(memory: &Arc<Memory>) -> Self {
-        Self { memory: Arc::clone(memory), bytes: 0, copies: 2, ticket: None }
+        Self { memory: Arc::clone(memory), bytes: 0, copies: 3, ticket: None }
     }
 
     pub fn ticket(&self) -> Option<&Arc<Ticket>> {

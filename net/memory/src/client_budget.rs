@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlane_base::LaneId;
+use ringlane_io::ring::TICK_MS;
 
 /// A client that holds no more than this is not counted, and never waits for the budget.
 pub const SHORT_BYTES: usize = 32 << 10;
@@ -15,7 +16,9 @@ pub const STALL_MS_MAX: u64 = 10_000;
 
 /// Clients may displace one part in this many of the lanes' memory. The buffers of the kernel's receives and of links, the
 /// overdraft and the replies that cross the limit have to fit into the rest of a tenth.
-const DISPLACED_PART: usize = 32;
+const DISPLACED_PART: usize = 64;
+/// Free memory is left for those too, up to one part in this many.
+const RESERVE_PART: usize = 16;
 const BUDGET_BYTES_MIN: usize = 2 << 20;
 /// The budget is tight when clients use more than one part in this many.
 const TIGHT_PART: usize = 4;
@@ -24,7 +27,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 128 << 20;
 
 /// While others wait, a connection with the overdraft may pause within a command for this long. The time doubles with each
 /// `ABANDONED_STEP_BYTES` that such pauses have left in the budget, so clients that stop for good add only a few steps.
-const SILENCE_MS_MIN: u64 = 40;
+const SILENCE_MS_MIN: u64 = TICK_MS;
 const ABANDONED_STEP_BYTES: usize = 256 << 10;
 
 const NO_LANE: u32 = u32::MAX;
@@ -72,7 +75,7 @@ impl ClientBudget {
     pub(crate) fn fit(&self, pool: usize, stores: usize) {
         let floor = (pool / DISPLACED_PART).max(BUDGET_BYTES_MIN);
         self.floor.store(floor, Ordering::Relaxed);
-        let free = pool.saturating_sub(stores.saturating_add(2 * floor));
+        let free = pool.saturating_sub(stores.saturating_add((pool / RESERVE_PART).max(2 * floor)));
         self.set_limit(if self.is_tight() { free.min(self.limit()) } else { free }.max(floor));
     }
 
@@ -163,7 +166,7 @@ impl ClientBudget {
 
     /// Only the lane with the overdraft calls this and `note_finished`.
     pub fn note_abandoned(&self, bytes: usize) {
-        self.abandoned.fetch_add(bytes.min(2 * ABANDONED_STEP_BYTES), Ordering::Relaxed);
+        self.abandoned.fetch_add(bytes.min(4 * ABANDONED_STEP_BYTES), Ordering::Relaxed);
     }
 
     pub fn note_finished(&self) {
@@ -194,7 +197,7 @@ mod tests {
     fn clients_may_use_the_free_memory_or_else_a_small_part() {
         let budget = ClientBudget::default();
         for (pool, stores, limit) in
-            [(320, 0, 300), (320, 100, 200), (320, 305, 10), (320, 400, 10), (8, 8, 2)]
+            [(320, 0, 300), (320, 100, 200), (320, 305, 5), (320, 400, 5), (8, 8, 2)]
         {
             budget.fit(pool * MB, stores * MB);
             assert_eq!(budget.limit(), limit * MB, "{stores} of {pool} MB");
@@ -207,7 +210,7 @@ mod tests {
         budget.fit(320 * MB, 320 * MB);
         budget.change(0, 10 * MB);
         budget.fit(320 * MB, 250 * MB);
-        assert_eq!(budget.limit(), 10 * MB);
+        assert_eq!(budget.limit(), 5 * MB);
         budget.change(10 * MB, 0);
         budget.fit(320 * MB, 250 * MB);
         assert_eq!(budget.limit(), 50 * MB);
@@ -216,7 +219,7 @@ mod tests {
     #[test]
     fn clients_that_stop_for_good_pass_the_overdraft_on_only_a_few_times() {
         let budget = ClientBudget::default();
-        (0..4).for_each(|_| budget.note_abandoned(MB));
+        (0..2).for_each(|_| budget.note_abandoned(MB));
         assert!(budget.silence_ms_max() > STALL_MS_MAX);
         (0..4).for_each(|_| budget.note_finished());
         assert_eq!(budget.silence_ms_max(), SILENCE_MS_MIN);

@@ -39,6 +39,8 @@ pub struct Delivery {
     run: Vec<Message>,
     run_bytes: usize,
     queue: Backlog<Queued>,
+    /// All messages wait in the queue, where each is held once however many subscribers it has.
+    pub(crate) is_paused: bool,
 }
 
 /// A queue entry that is complete, like all entries before it.
@@ -82,7 +84,8 @@ impl Delivery {
         sink: &mut impl Sink,
     ) -> bool {
         self.end_run(to, sink);
-        if self.has_queue() || to.receivers(message) > DELIVERIES_PER_SLICE.get() {
+        if self.is_paused || self.has_queue() || to.receivers(message) > DELIVERIES_PER_SLICE.get()
+        {
             return false;
         }
         write_all(std::slice::from_ref(message), to, sink);
@@ -99,7 +102,7 @@ impl Delivery {
     ) -> bool {
         // A client that is subscribed to a channel and to a matching pattern must get each message twice before the
         // next one, which rules out runs.
-        if to.patterns() > 0 || self.has_queue() {
+        if to.patterns() > 0 || self.is_paused || self.has_queue() {
             return self.write_now(message, to, sink);
         }
         if !self.fits_run(message) {

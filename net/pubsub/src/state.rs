@@ -139,7 +139,12 @@ impl PubSub {
     /// Whether `deliver_next` has work.
     #[inline]
     pub fn has_work(&self) -> bool {
-        self.delivery.has_queue()
+        self.delivery.has_queue() && !self.delivery.is_paused
+    }
+
+    /// Sets whether messages wait instead of being written. Their publishers wait too once a queue is full.
+    pub fn set_paused(&mut self, is_paused: bool) {
+        self.delivery.is_paused = is_paused;
     }
 
     /// Returns the current end of the delivery queue, for the push barrier.
@@ -148,9 +153,10 @@ impl PubSub {
         self.delivery.end()
     }
 
+    /// Replies do not wait for paused messages, because the push barrier also holds clients that are not subscribed.
     #[inline]
     pub fn has_passed(&self, end: End) -> bool {
-        self.delivery.has_passed(end)
+        self.delivery.has_passed(end) || self.delivery.is_paused
     }
 }
 

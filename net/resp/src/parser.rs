@@ -258,6 +258,13 @@ impl Parser {
         self.args.capacity() * size_of::<Arg>() + spilled
     }
 
+    /// The bytes by which the memory of the arriving large argument will grow next.
+    #[inline]
+    pub fn next_growth_bytes(&self) -> usize {
+        let capacity = self.spill.as_ref().map_or(0, |spill| spill.growing.capacity());
+        self.arriving_blob_bytes().map_or(0, |it| it.saturating_sub(capacity).min(capacity))
+    }
+
     /// The announced length of the large argument that is arriving, unless it is being discarded.
     pub fn arriving_blob_bytes(&self) -> Option<usize> {
         let spill =

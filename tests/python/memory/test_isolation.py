@@ -5,6 +5,7 @@ A cell of the matrix is named PLACE-DEMAND-TRANSPORT, as in `-k spread-get_popul
 import contextlib
 import itertools
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -13,6 +14,7 @@ from support.cluster import free_port, until
 from support.demanding import (
     DEMANDS,
     LARGE,
+    NOTE,
     POPULAR,
     POPULAR_TAG,
     PREFIX,
@@ -239,3 +241,32 @@ def test_stalled_clients_are_disconnected_but_not_slow_readers_or_idle_workers(t
         cache.client.rpush("held:jobs", *["job"] * len(workers))
         for worker in workers:
             worker.expect(encode(b"held:jobs", b"job"))
+
+
+def count_until_closed(connection, wanted_bytes):
+    """Reads more slowly than the server writes."""
+    received = 0
+    with contextlib.suppress(ConnectionError):
+        while received < wanted_bytes and (piece := connection.input.read1(32 << 10)):
+            received += len(piece)
+            time.sleep(0.001)
+    return received
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("topology", ["one_lane", "many_lanes", "spread"])
+def test_a_burst_of_messages_waits_for_subscribers_that_read(tmp_path, identity, topology):
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, **TOPOLOGIES[topology])
+        before, burst_bytes = cache.refill(), len(encode(b"message", b"news", NOTE)) * 20_000
+        subscribers = [stack.enter_context(Resp(cache.servers[-1].port)) for _ in range(8)]
+        for subscriber in subscribers:
+            subscriber.ask(Resp.subscribe)
+        with ThreadPoolExecutor(len(subscribers)) as pool:
+            received = pool.map(count_until_closed, subscribers, itertools.repeat(burst_bytes))
+            publisher = stack.enter_context(Resp(cache.servers[0].port))
+            for _ in range(200):
+                publisher.socket.sendall(encode(b"PUBLISH", b"news", NOTE) * 100)
+                assert all(publisher.input.readline().startswith(b":") for _ in range(100))
+            assert set(received) == {burst_bytes}
+        assert settled_keys(cache.client) >= KEYS_LEFT_MIN * before

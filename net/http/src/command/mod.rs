@@ -62,9 +62,12 @@ async fn run(state: &State, head: &HeaderMap, words: &Words) -> Result<Response,
     let answers = state.pool.ask(&batch).await?;
     match format {
         Format::Json(spelling) => {
-            let mut text = Vec::new();
-            json::write_result(&mut text, &answers.success(1)?, spelling);
-            respond(JSON, text, answers.hold)
+            // The JSON is about as long as the reply, so it takes over the reply's memory.
+            let value = answers.success(1)?;
+            let (mut text, hold) = answers.into_resp(1)?;
+            text.clear();
+            json::write_result(&mut text, &value, spelling);
+            respond(JSON, text, hold)
         }
         Format::Resp2 => {
             let (reply, hold) = answers.into_resp(1)?;

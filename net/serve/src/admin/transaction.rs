@@ -5,13 +5,13 @@ use ringlane_base::Slot;
 use ringlane_command::{Args, CommandError};
 use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::ConnectionId;
+use ringlane_memory::SHORT_BYTES;
 use ringlane_session::WATCHED_KEYS_MAX;
 
 use crate::execute::call::Target;
 use crate::execute::refusals::{CROSS_SLOT, CROSS_SLOT_ON_MAIN_PORT};
 use crate::execute::served::{Served, Step, ok};
 use crate::lane::state::LaneState;
-use crate::memory::client_memory::has_room_to_queue;
 use crate::multi::queue::Transaction;
 use crate::multi::recheck::recheck;
 use crate::wait::marks::bytes_to_watch;
@@ -75,7 +75,11 @@ pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
             "EXECABORT Transaction discarded because of: {error}"
         )));
     }
+    let bytes = transaction.bytes();
     state.run_transaction(id, *transaction);
+    if bytes > SHORT_BYTES {
+        state.clients.note_forwarded(id, bytes);
+    }
     Ok(Step::Done)
 }
 
@@ -95,7 +99,7 @@ pub fn watch(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     }
     let bytes: usize = args.from(1).iter().map(|key| bytes_to_watch(key)).sum();
     let is_large = connection.watch_bytes + bytes > FREE_WATCH_BYTES_MAX;
-    if is_large && !has_room_to_queue(state, bytes) {
+    if is_large && !state.clients.client_memory.has_room_to_queue(&state.shared.memory, bytes) {
         return Err(CommandError::OutOfMemory);
     }
     let connection = state.clients.connections.running(id);

@@ -13,6 +13,7 @@ use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::{ConnectionId, GENERATION_MASK, RECEIVE_BUFFER_BYTES};
 use ringlane_io::socket::{Socket, Tls};
+use ringlane_memory::SHORT_BYTES;
 use ringlane_message::lane_message::Migrant;
 use ringlane_metrics::names::command_name;
 use ringlane_pubsub::Subscriptions;
@@ -137,8 +138,7 @@ pub struct Connection {
     import_window: u16,
     /// The length of the last reply that came from another lane.
     pub reply_bytes: usize,
-    /// Bytes of large arguments that were sent to other lanes since the last time when no reply was
-    /// owed.
+    /// Bytes of large arguments and transactions that were sent to other lanes since the last time when no reply was owed.
     pub forwarded: usize,
     /// While replies are outstanding, a bit for each slot, modulo 64, that their commands may use. Reads of these slots
     /// bypass hot copies.
@@ -444,6 +444,14 @@ impl Connection {
         self.pushed_bytes += message.len();
     }
 
+    /// Whether its socket is full, and the pushes that wait for it count in the client budget.
+    #[inline]
+    pub fn lags_behind_pushes(&self) -> bool {
+        self.budgeted_bytes > 0
+            && self.pushed_bytes > SHORT_BYTES
+            && self.pending_send.send_state == SendState::Waiting
+    }
+
     /// Whether the confirmations so far leave the client with a subscription.
     pub fn is_subscribed(&self) -> bool {
         self.listening.as_ref().is_some_and(|it| it.is_subscribed())
@@ -501,7 +509,8 @@ impl Connection {
     }
 
     /// Returns the memory that the connection has been counted with, without the values that it shares with a store. Replies
-    /// that have been fetched count before they arrive, and twice, because they are copied on their way.
+    /// that have been fetched count before they arrive, and twice, because they are copied on their way. So does the next
+    /// growth of a long argument, because the receive that causes it is under way before the connection can wait.
     #[inline]
     pub fn private_bytes(&self) -> usize {
         let Footprint { owned, checked_out } = self.counted;
@@ -513,6 +522,7 @@ impl Connection {
         owned
             + values
             + self.forwarded
+            + self.input.parser.next_growth_bytes()
             + self.offered.as_ref().map_or(0, |it| 2 * it.fetched_bytes())
     }
 

@@ -282,10 +282,13 @@ impl Replies {
             self.places.pop_front();
             self.first_place = self.first_place.wrapping_add(1);
         }
-        if self.places.is_empty() {
+        // A pipeline may always await some reply, and must not keep the copies of those that have left.
+        if self.places.is_empty()
+            || (self.places.len() == self.owed as usize && self.behind_group.is_none())
+        {
             self.held.clear();
-            self.late = false;
         }
+        self.late &= !self.places.is_empty();
     }
 
     /// Like `fill_place` for a whole buffer, which is taken without copying if no reply precedes it.

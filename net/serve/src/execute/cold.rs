@@ -60,11 +60,18 @@ fn enqueue(
     args: Args<'_>,
     left_ms: Option<u64>,
 ) {
+    let runs_script = request.spec.runs_script();
     if owner::may_defer(state, id.from, request)
-        && owner::is_repeatable(request.spec)
+        && (owner::is_repeatable(request.spec) || runs_script)
         && !leaves_parcel(&state.store, request, args)
     {
-        let bytes = request.reading(args, state.config.handler_limits).cold_bytes(&mut state.store);
+        let mut bytes =
+            request.reading(args, state.config.handler_limits).cold_bytes(&mut state.store);
+        if runs_script {
+            // Until it has run, a script is expected to return the values that it needs.
+            bytes = owner::long_script_bytes(state, request, &args[1]).unwrap_or(0).max(bytes);
+            owner::note_script_reply(state, &args[1], bytes);
+        }
         if state.tasks.deferred.exceeds(bytes, request.depth) {
             return owner::defer(state, id.from, request, args, bytes);
         }
@@ -180,7 +187,7 @@ fn is_held_up(
 ) -> bool {
     let Some(parcel) = fetches.queues().first(id) else { return false };
     let request = &parcel.requests[0];
-    let locked = (tasks.locks.any() && !passes_deferred(tasks, request)).then(|| {
+    let locked = (tasks.locks.any() && !passes_deferred(tasks, parcel)).then(|| {
         let mut words = Slices::new();
         parcel.slices(request, &mut words);
         tasks.held_slot_of(request.spec, &words)
@@ -197,8 +204,11 @@ fn is_held_up(
 }
 
 /// Whether only deferred requests close the slot of a queued request. They are younger, or commute with it.
-fn passes_deferred(tasks: &LaneTasks, request: &Request) -> bool {
-    let has_one_key = request.spec.keys == Keys::First || request.arguments() == 1;
+fn passes_deferred(tasks: &LaneTasks, parcel: &Parcel) -> bool {
+    let request = &parcel.requests[0];
+    let has_one_key = request.spec.keys == Keys::First
+        || request.arguments() == 1
+        || (request.spec.runs_script() && parcel.argument(request, 1) == b"1");
     let slot = request.routed.filter(|_| has_one_key).map(|key| key.slot);
     slot.is_some_and(|slot| tasks.locks.is_set_aside(slot) && !tasks.locks.holds(slot))
 }
@@ -209,7 +219,7 @@ fn run(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
         return state.turn_away(from, Work::Request(parcel));
     }
     (parcel.is_fetched, parcel.has_waited) = (true, true);
-    parcel.has_turn = passes_deferred(&state.tasks, &parcel.requests[0]);
+    parcel.has_turn = passes_deferred(&state.tasks, &parcel);
     state.run_parcel(from, parcel);
 }
 

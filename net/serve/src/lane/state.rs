@@ -723,12 +723,11 @@ impl LaneState {
             self.clients.client_memory.count(connection);
             self.clients.offers.review(id);
         }
-        if connection.forwarded > 0 && connection.replies.places_waiting() == 0 {
-            self.clients.intake.answered(std::mem::take(&mut connection.forwarded));
-            self.clients.client_memory.count(connection);
-        }
         let waits_for_room = !connection.input.is_empty();
         connection.mark_dirty(&mut self.clients.dirty);
+        if connection.forwarded > 0 {
+            self.clients.settle_forwarded(id);
+        }
         if waited {
             self.end_blocking(id, sequence);
         }

@@ -3,13 +3,11 @@
 
 use ringlane_command::CommandError;
 use ringlane_io::ring::ConnectionId;
-use ringlane_memory::SHORT_BYTES;
-use ringlane_memory::{Reservation, STALL_MS_MAX, controller};
+use ringlane_memory::{Reservation, STALL_MS_MAX};
 use tracing::warn;
 
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::parked::Reason;
-use crate::clients::replies::SendState;
 use crate::lane::state::{LaneClients, LaneState};
 use crate::memory::connections::SMALL_BYTES;
 
@@ -17,15 +15,6 @@ use crate::memory::connections::SMALL_BYTES;
 pub const CLIENTS_LOOKED_AT: usize = 4096;
 /// A connection may always have subscriptions or prefixes of so many bytes, so that clients work with a full server.
 const UNRESERVED_BYTES_MAX: usize = 16 << 10;
-
-/// Pushes may exceed the client budget by one part in this many, so that waiting clients alone cost no subscriber.
-const PUSHES_PART: usize = 8;
-
-/// Whether the transactions and watches of this lane's clients may take so many more bytes.
-pub fn has_room_to_queue(state: &LaneState, bytes: usize) -> bool {
-    state.clients.client_memory.sum().owned + bytes
-        <= controller::room_for_queues(&state.shared.memory)
-}
 
 /// Reserves a part of `maxmemory` for more subscriptions or prefixes of a connection, which has `held_bytes` of them.
 pub fn reserve_for_client(
@@ -89,32 +78,7 @@ impl LaneState {
         }
     }
 
-    /// Nothing waits for the socket of a subscriber, a monitor or a tracking client. Beyond the client budget, those whose
-    /// sockets are full are closed, the largest first, unless one can have the overdraft.
-    pub fn disconnect_lagging_listeners(&mut self) {
-        let is_exceeded = |state: &Self| {
-            let budget = state.clients.client_memory.budget();
-            budget.used().saturating_sub(budget.limit()) > budget.limit() / PUSHES_PART
-        };
-        if !is_exceeded(self) || !(self.watchers.has_push_clients() || self.watchers.monitors.any())
-        {
-            return;
-        }
-        let lags = |it: &Connection| {
-            it.budgeted_bytes > 0
-                && it.pushed_bytes > SHORT_BYTES
-                && it.pending_send.send_state == SendState::Waiting
-        };
-        for (_, id) in self.clients.largest(lags) {
-            if is_exceeded(self)
-                && !self.clients.client_memory.begin_overdraft(self.clients.connections.running(id))
-            {
-                self.disconnect_for_memory(id, "it does not keep up with its messages, and clients have used up their part of maxmemory");
-            }
-        }
-    }
-
-    fn disconnect_for_memory(&mut self, id: ConnectionId, reason: &str) {
+    pub(super) fn disconnect_for_memory(&mut self, id: ConnectionId, reason: &str) {
         let connection = self.clients.connections.running(id);
         let (peer, bytes) = (connection.session.client(), connection.counted.total());
         warn!(%peer, bytes, "closed a client because {reason}");
@@ -125,7 +89,10 @@ impl LaneState {
 
 impl LaneClients {
     /// Returns the chosen connections among the next `CLIENTS_LOOKED_AT`, with their bytes, the largest first.
-    fn largest(&mut self, is_chosen: impl Fn(&Connection) -> bool) -> Vec<(usize, ConnectionId)> {
+    pub(super) fn largest(
+        &mut self,
+        is_chosen: impl Fn(&Connection) -> bool,
+    ) -> Vec<(usize, ConnectionId)> {
         let (from, places) = (self.client_memory.next_look, self.connections.places());
         let until = from + CLIENTS_LOOKED_AT;
         self.client_memory.next_look = if until < places { until } else { 0 };

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use ringlane_io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES, TICK_MS};
-use ringlane_memory::{ClientBudget, SHORT_BYTES, STALL_MS_MAX};
+use ringlane_memory::{ClientBudget, NodeMemory, SHORT_BYTES, STALL_MS_MAX, controller};
 
 use crate::clients::connection::{Connection, Footprint, Phase};
 use crate::clients::replies::SendState;
+use crate::memory::catch_up::CatchUp;
 use crate::replies::allowance::{Allowances, Depths};
 
 /// Output up to this size is not counted before it is sent. A connection whose footprint is at most this size is not
@@ -35,6 +36,7 @@ pub struct ClientMemory {
     pub(super) is_in_queue: bool,
     /// A connection has grown in the budget during this turn.
     pub(super) has_grown: bool,
+    pub(super) catch_up: CatchUp,
     /// The connection index at which the next search for the largest connections begins.
     pub(super) next_look: usize,
 }
@@ -66,6 +68,7 @@ impl ClientMemory {
             overdraft: None,
             is_in_queue: false,
             has_grown: false,
+            catch_up: CatchUp::default(),
             next_look: 0,
         }
     }
@@ -78,6 +81,11 @@ impl ClientMemory {
     /// the overdraft. Values that are shared with a store count too.
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
+    }
+
+    /// Whether the transactions and watches of this lane's clients may take so many more bytes.
+    pub fn has_room_to_queue(&self, memory: &NodeMemory, bytes: usize) -> bool {
+        self.sum.owned + bytes <= controller::room_for_queues(memory)
     }
 
     /// Whether the connections' buffers have a limit.

@@ -67,6 +67,29 @@ impl LaneClients {
         self.intake.answered(forwarded);
     }
 
+    /// Keeps counting the bytes of a command that has left its connection, until no reply is owed.
+    #[inline]
+    pub fn note_forwarded(&mut self, id: ConnectionId, bytes: usize) {
+        if let Some(connection) =
+            self.connections.get(id).filter(|it| it.replies.places_waiting() > 0)
+        {
+            connection.forwarded += bytes;
+            self.intake.forward(bytes);
+        }
+    }
+
+    /// Stops counting those bytes if no reply is owed.
+    #[inline]
+    pub fn settle_forwarded(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get(id)
+            && connection.forwarded > 0
+            && connection.replies.places_waiting() == 0
+        {
+            self.intake.answered(std::mem::take(&mut connection.forwarded));
+            self.client_memory.count(connection);
+        }
+    }
+
     /// Stops counting a connection that leaves this lane.
     pub fn forget_input(&mut self, connection: &Connection) {
         self.client_memory.forget(connection);

@@ -8,6 +8,7 @@ use crate::clients::connection::{Connection, Phase};
 use crate::clients::parked::{Reason, Wait};
 use crate::clients::replies::SendState;
 use crate::lane::state::{LaneClients, LaneState};
+use crate::memory::listeners;
 use crate::replies::fetch;
 
 /// The most connections that stop waiting in one turn.
@@ -113,6 +114,7 @@ pub fn tick(state: &mut LaneState) {
 pub fn end_turn(state: &mut LaneState) {
     let memory = &state.clients.client_memory;
     if memory.has_grown
+        || memory.catch_up.is_on()
         || memory.overdraft().is_some()
         || memory.budget().is_awaited()
         || state.clients.parked.count(Reason::Budget) > 0
@@ -125,8 +127,9 @@ pub fn end_turn(state: &mut LaneState) {
 fn review(state: &mut LaneState) {
     if std::mem::take(&mut state.clients.client_memory.has_grown) {
         state.keep_clients_within_bound();
-        state.disconnect_lagging_listeners();
+        listeners::restrain(state);
     }
+    listeners::review_wait(state);
     let clients = &mut state.clients;
     if let Some(id) = clients.client_memory.overdraft()
         && !clients.needs_overdraft(id, state.store.now().steady.0)

@@ -14,7 +14,6 @@ use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_locks::Waiter;
-use ringlane_memory::controller;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::gather::{Gather, Kind, Recipient};
 use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
@@ -67,8 +66,7 @@ impl LaneState {
         if !transaction.spoiled {
             let bytes: usize = args.from(1).iter().map(|arg| arg.len()).sum();
             if transaction.bytes() + bytes > SMALL_BYTES
-                && self.clients.client_memory.sum().owned
-                    > controller::room_for_queues(&self.shared.memory)
+                && !self.clients.client_memory.has_room_to_queue(&self.shared.memory, 0)
             {
                 transaction.spoil();
                 self.metrics.stats.rejected(spec.id);
@@ -586,6 +584,7 @@ impl LaneState {
             if coordinator.serves {
                 connection.parked.remove(Reason::Command);
                 self.deliver_in_pieces(&coordinator, &out.bytes);
+                self.clients.settle_forwarded(id);
                 return self.lift_barrier(id);
             }
         }
