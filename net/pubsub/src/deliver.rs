@@ -11,7 +11,7 @@ use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::backlog::{Backlog, End};
 use ringlane_message::notes::{Burst, Kind, Message, Source};
-use ringlane_resp::Version;
+use ringlane_resp::{BLOB_BYTES_MIN, Version};
 use ringlane_session::reply::RespReply;
 
 use crate::notices;
@@ -21,6 +21,8 @@ use crate::subscribers::Subscribers;
 pub const DELIVERIES_PER_SLICE: Threshold = Threshold::new(1024, 2).with_salt(31);
 /// Finding the subscribers of a queued message and encoding it takes as long as this many deliveries.
 const DELIVERIES_PER_MESSAGE: usize = 4;
+/// Copying so many bytes counts as one more delivery, which also bounds the memory that a slice takes.
+const DELIVERY_BYTES: usize = 128;
 const RUN_MESSAGES_MAX: usize = 64;
 /// A run ends after this many bytes of channel names and payloads, because each subscriber gets all of it at once.
 const RUN_BYTES_MAX: usize = 8 << 10;
@@ -199,6 +201,8 @@ impl Sliced {
     /// Writes the message to as many subscribers as the budget allows. Returns true when none are left.
     fn write(&mut self, budget: &mut usize, to: &Subscribers, sink: &mut impl Sink) -> bool {
         let message = &self.message;
+        let copied_bytes = Some(message.payload.len()).filter(|it| *it < BLOB_BYTES_MIN);
+        let cost = 1 + copied_bytes.unwrap_or(0) / DELIVERY_BYTES;
         let targets = self.targets.get_or_insert_with(|| {
             to.matching(message).map(|(pattern, _)| (pattern.cloned(), None)).collect()
         });
@@ -212,7 +216,7 @@ impl Sliced {
                 if *budget == 0 {
                     return false;
                 }
-                *budget -= 1;
+                *budget = budget.saturating_sub(cost);
                 sink.write(id, &mut encoded);
                 *last = Some(id);
             }

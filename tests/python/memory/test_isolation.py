@@ -3,6 +3,7 @@
 A cell of the matrix is named PLACE-DEMAND-TRANSPORT, as in `-k spread-get_popular-resp`. With `-s`, it prints its figures."""
 
 import contextlib
+import dataclasses
 import itertools
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -38,6 +39,8 @@ KEYS_LEFT_MIN = 0.85
 # Stalled clients are disconnected after this time while others wait, and the log then has these words.
 STALL_SECONDS, STALL_WORDS = 10, "waited for memory"
 ATTEMPTS_MAX = 3
+# A cluster node keeps the room that a burst has needed free for this long.
+HEADROOM_SECONDS = 8
 
 TOPOLOGIES = {
     "one_lane": {"lanes": 1},
@@ -153,8 +156,9 @@ def cache(request, tmp_path_factory, identity):
         yield Cache(stack, tmp_path_factory.mktemp("nodes"), identity, **TOPOLOGIES[request.param])
 
 
-def check_cell(cache, server, demand, transport, identity):
-    """Returns whether the bystander was served before any stalled client had run out of time."""
+def press(cache, server, demand, transport, identity):
+    """Returns the part of the keys that is left, and whether the bystander was served before any stalled client had run
+    out of time."""
     if demand.prepare:
         demand.prepare(cache.client)
     before, stalls = cache.refill(), cache.stalls_logged()
@@ -162,15 +166,23 @@ def check_cell(cache, server, demand, transport, identity):
         reset_peak(it)
     with Bystander(server.port) as bystander, pressing(server, demand, transport, identity):
         bystander.read_every_key()
-        # Listeners are disconnected at once, and clients that read have finished.
+        # Listeners are disconnected sooner, and clients that read have finished.
         is_conclusive = demand.reads or demand.produce or cache.stalls_logged() == stalls
     left = settled_keys(cache.client) / before
     # The oldest client may exceed the budget.
-    exempt = demand.megabytes * MB
-    peak, allowed = max(map(peak_bytes, cache.servers)) / LIMIT, PEAK_MAX + exempt / LIMIT
+    peak, allowed = max(map(peak_bytes, cache.servers)) / LIMIT, PEAK_MAX + demand.megabytes * MB / LIMIT
     print(f"the peak was {peak:.3f} (at most {allowed:.3f}), and {left:.1%} of {before} keys are left")
     assert peak <= allowed
-    assert left >= KEYS_LEFT_MIN - exempt / (before * FILLER_BYTES)
+    return left, is_conclusive
+
+
+def check_cell(cache, server, demand, transport, identity):
+    left, is_conclusive = press(cache, server, demand, transport, identity)
+    if left < KEYS_LEFT_MIN:
+        # The keys that the oldest client displaces do not count, so this measures what one client costs.
+        time.sleep(HEADROOM_SECONDS)
+        left_by_one, _ = press(cache, server, dataclasses.replace(demand, clients=1), transport, identity)
+        assert left + (1 - left_by_one) >= KEYS_LEFT_MIN
     return is_conclusive
 
 

@@ -127,6 +127,8 @@ pub struct Connection {
     pub is_memory_constrained: bool,
     /// The bytes with which the connection counts in the client budget.
     pub budgeted_bytes: usize,
+    /// The long values in its replies may have been decompressed or read from a cold file, so no store shares them.
+    pub are_values_copies: bool,
     /// The bytes of pushes in the output.
     pub pushed_bytes: usize,
     /// Set while some of its replies wait at their owners, or have been fetched from there.
@@ -208,6 +210,7 @@ impl Connection {
             counted: Footprint::default(),
             is_memory_constrained: false,
             budgeted_bytes: 0,
+            are_values_copies: false,
             pushed_bytes: 0,
             offered: None,
             is_crowded_out: false,
@@ -364,7 +367,7 @@ impl Connection {
                 return true;
             }
         }
-        if self.is_memory_constrained && self.waits_for_client_read() {
+        if self.is_memory_constrained && (self.waits_for_client_read() || self.upstream.is_some()) {
             return !self.input.is_empty();
         }
         // Keep reading until the backlog is full: most clients write a whole pipeline before they read any reply, and
@@ -387,11 +390,19 @@ impl Connection {
         self.is_memory_constrained && self.input_is_full()
     }
 
-    /// Whether the client has begun a command or a transaction that has not run.
+    /// Whether the client has begun a command or a transaction that has not run. For a relayed client, only the primary
+    /// knows that.
     pub fn is_within_request(&self) -> bool {
-        self.input.arriving > 0
-            || self.transaction.is_some()
-            || self.session.translator.as_ref().is_some_and(|it| it.waiting_bytes() > 0)
+        self.upstream.is_none()
+            && (self.input.arriving > 0
+                || self.transaction.is_some()
+                || self.session.translator.as_ref().is_some_and(|it| it.waiting_bytes() > 0))
+    }
+
+    /// Whether input of the client is about to be relayed.
+    pub fn awaits_relay(&self) -> bool {
+        self.parked.has(Reason::Primary)
+            || self.upstream.as_ref().is_some_and(|it| !it.wants_input() || !self.input.is_empty())
     }
 
     /// Returns for how many milliseconds the client has read none of its replies, or has sent no more of its request. The
@@ -514,8 +525,8 @@ impl Connection {
     #[inline]
     pub fn private_bytes(&self) -> usize {
         let Footprint { owned, checked_out } = self.counted;
-        let values = if checked_out == 0 {
-            0
+        let values = if checked_out == 0 || self.are_values_copies {
+            checked_out
         } else {
             self.buffers().map(ReplyBuffer::private_blob_bytes).sum()
         };

@@ -48,8 +48,10 @@ pub fn tick(state: &mut LaneState) {
         clients: LaneClients { client_memory, .. },
         watchers,
         shared,
+        store,
         ..
     } = state;
+    client_memory.are_values_copies = store.encodes_values();
     let bytes_of =
         |it: Share| live.maxmemory.map_or(usize::MAX, |limit| it.of(limit) / shared.lanes());
     mailer.trim_pools();

@@ -37,6 +37,8 @@ pub struct ClientMemory {
     /// A connection has grown in the budget during this turn.
     pub(super) has_grown: bool,
     pub(super) catch_up: CatchUp,
+    /// See `Connection::are_values_copies`.
+    pub(super) are_values_copies: bool,
     /// The connection index at which the next search for the largest connections begins.
     pub(super) next_look: usize,
 }
@@ -69,6 +71,7 @@ impl ClientMemory {
             is_in_queue: false,
             has_grown: false,
             catch_up: CatchUp::default(),
+            are_values_copies: false,
             next_look: 0,
         }
     }
@@ -115,6 +118,7 @@ impl ClientMemory {
         let before = std::mem::replace(&mut connection.counted, now);
         self.sum.owned = self.sum.owned - before.owned + now.owned;
         self.sum.checked_out = self.sum.checked_out - before.checked_out + now.checked_out;
+        connection.are_values_copies = self.are_values_copies;
         let bytes = connection.private_bytes();
         let is_exempt = is_closing || self.is_short(bytes) || self.has_overdraft(connection.id);
         let bytes = if is_exempt { 0 } else { bytes };

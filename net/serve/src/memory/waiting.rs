@@ -76,7 +76,7 @@ impl LaneClients {
         !self.client_memory.would_fit(bytes)
             && (is_fetching
                 || connection.sendable_len() > 0
-                || ((is_receiving || is_forwarding)
+                || ((is_receiving || is_forwarding || connection.awaits_relay())
                     && !self.client_memory.is_abandoned(connection, now_ms)))
     }
 }
