@@ -2,6 +2,7 @@
 //! others wait. A request has one place in the queue for all its bodies, so that it never waits for itself.
 //!
 //! The oldest request always proceeds. So do the others of its connection, because the streams of HTTP/2 share a window.
+//! Once the oldest has stalled, so does one request at a time that has come later.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, HashSet};
@@ -10,7 +11,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringlane_serve::{ClientBudget, STALL_MS_MAX};
+use ringlane_serve::{ClientBudget, SPARE_AFTER_MS, STALL_MS_MAX};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -91,6 +92,10 @@ struct Queue {
     /// The requests, in the order in which their first body became long.
     entries: BTreeMap<u64, Entry>,
     next_number: u64,
+    /// The last number at the time when an oldest request was first found stalled.
+    last_before_stall: Option<u64>,
+    /// The later request that may exceed the budget too, while it is in the queue.
+    spare: Option<u64>,
     /// A task is running `LongRequests::watch`.
     is_watched: bool,
 }
@@ -110,6 +115,18 @@ impl Queue {
     fn is_first(&self, number: u64) -> bool {
         let client = &self.entries[&number].client;
         self.entries.values().next().is_some_and(|first| Arc::ptr_eq(&first.client, client))
+    }
+
+    /// Whether a request may exceed the budget beside the oldest, because that has stalled.
+    fn takes_spare(&mut self, number: u64, now: Instant) -> bool {
+        let oldest = self.entries.values().next().map(|it| it.awaits);
+        if matches!(oldest, Some(Awaits::Client(since)) if now >= since + Duration::from_millis(SPARE_AFTER_MS))
+        {
+            self.last_before_stall.get_or_insert(self.next_number);
+        }
+        self.spare.take_if(|it| !self.entries.contains_key(it));
+        self.last_before_stall.is_some_and(|last| number > last)
+            && *self.spare.get_or_insert(number) == number
     }
 
     /// Returns the clients to disconnect. `is_awaited`: a client of a lane waits for memory.
@@ -171,7 +188,7 @@ impl LongRequests {
             let stalled = {
                 let mut queue = self.queue();
                 if queue.entries.is_empty() {
-                    queue.is_watched = false;
+                    (queue.is_watched, queue.last_before_stall) = (false, None);
                     return;
                 }
                 queue.stalled(Instant::now(), self.budget.is_awaited())
@@ -204,7 +221,7 @@ impl Ticket {
         let mut since = Instant::now();
         loop {
             let departure = self.requests.departure.notified();
-            if !self.requests.budget.is_spent() || self.requests.queue().is_first(self.number) {
+            if !self.requests.budget.is_spent() || self.may_exceed(since) {
                 break;
             }
             self.set(Awaits::Budget);
@@ -216,6 +233,11 @@ impl Ticket {
             let _ = CURRENT.try_with(|current| current.waited.set(current.waited.get() + waited));
         }
         self.awaits_server();
+    }
+
+    fn may_exceed(&self, now: Instant) -> bool {
+        let mut queue = self.requests.queue();
+        queue.is_first(self.number) || queue.takes_spare(self.number, now)
     }
 
     /// From now on, it is up to the client to send or read more.
@@ -258,6 +280,19 @@ mod tests {
         assert_eq!(numbers.map(|number| queue.is_first(number)), [true, false, true]);
         queue.entries.remove(&numbers[0]);
         assert!(queue.is_first(numbers[1]) && !queue.is_first(numbers[2]));
+    }
+
+    #[test]
+    fn one_later_request_at_a_time_passes_a_stalled_one() {
+        let ((mut queue, numbers), start) = (three_requests(), Instant::now());
+        let late = start + Duration::from_millis(SPARE_AFTER_MS);
+        queue.entry(numbers[0]).awaits = Awaits::Client(start);
+        assert!(!queue.takes_spare(numbers[1], late));
+        let later =
+            [3, 4].map(|port| queue.push(Client::new(SocketAddr::from(([127, 0, 0, 1], port)))));
+        assert_eq!(later.map(|it| queue.takes_spare(it, late)), [true, false]);
+        queue.entries.remove(&later[0]);
+        assert!(queue.takes_spare(later[1], late));
     }
 
     #[test]

@@ -273,6 +273,22 @@ impl ReplyBuffer {
         !self.blobs.is_empty()
     }
 
+    /// Turns all bytes into large values without copying them, so that other buffers can share them.
+    pub fn freeze(&mut self) {
+        let Self { bytes, blobs, .. } = std::mem::take(self);
+        let (bytes, mut from) = (Bytes::from(bytes), 0);
+        for (offset, blob) in blobs.into_iter().chain([(bytes.len(), Bytes::new())]) {
+            for piece in [bytes.slice(from..offset), blob].into_iter().filter(|it| !it.is_empty()) {
+                self.push_blob(piece);
+            }
+            from = offset;
+        }
+    }
+
+    pub fn has_same_blobs(&self, other: &Self) -> bool {
+        self.blobs == other.blobs
+    }
+
     /// Fills `pieces` with the I/O vectors for the bytes from `skip` on: at most `pieces_max` vectors, with at most
     /// `bytes_max` bytes in total.
     pub fn pieces(

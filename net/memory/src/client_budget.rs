@@ -1,18 +1,27 @@
 //! The client budget bounds what all clients together make a node hold (`docs/decisions/client-budget.md`). Whoever holds
 //! memory for a client counts it here, and makes that client wait while the budget is spent. One connection at a time has
-//! the *overdraft*: its memory does not count, so it can finish whatever the others hold.
+//! the *overdraft*: its memory does not count, so it can finish whatever the others hold. A *spare* overdraft keeps a
+//! slow or stalled one from holding up all the others.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlane_base::LaneId;
 use ringlane_io::ring::TICK_MS;
 
+use crate::equal_outputs::EqualOutputs;
+
 /// A client that holds no more than this is not counted, and never waits for the budget.
 pub const SHORT_BYTES: usize = 32 << 10;
 /// While others wait for memory, a client that has kept the server waiting for this long is disconnected.
 pub const STALL_MS_MAX: u64 = 10_000;
+
+/// The same for a client that has already waited that long for memory, and then sends no more of its command. A client that
+/// waits cannot be judged, so a crowd of stalled ones would otherwise take ten seconds each.
+pub const LATE_STALL_MS_MAX: u64 = 2000;
+/// If the client with the overdraft keeps the server waiting for this long, the spare overdraft becomes available.
+pub const SPARE_AFTER_MS: u64 = 200;
 
 /// Clients may displace one part in this many of the lanes' memory. The buffers of the kernel's receives and of links, the
 /// overdraft and the replies that cross the limit have to fit into the rest of a tenth.
@@ -40,6 +49,10 @@ pub struct ClientBudget {
     /// What connections have received with the overdraft before they paused. Each finished overdraft halves it.
     abandoned: AtomicUsize,
     queue: Mutex<Queue>,
+    equal_outputs: EqualOutputs,
+    /// The steady time at which a connection with the overdraft was first found stalled. It is reset when nobody waits.
+    stalled_at_ms: AtomicU64,
+    is_spare_taken: AtomicBool,
 
     /// The length of `Queue::lanes`, and its first lane while the overdraft is free.
     waiting_lanes: AtomicUsize,
@@ -61,6 +74,9 @@ impl Default for ClientBudget {
             floor: AtomicUsize::new(usize::MAX),
             abandoned: AtomicUsize::new(0),
             queue: Mutex::default(),
+            equal_outputs: EqualOutputs::default(),
+            stalled_at_ms: AtomicU64::new(u64::MAX),
+            is_spare_taken: AtomicBool::new(false),
 
             waiting_lanes: AtomicUsize::new(0),
             next_lane: AtomicU32::new(NO_LANE),
@@ -77,6 +93,11 @@ impl ClientBudget {
         self.floor.store(floor, Ordering::Relaxed);
         let free = pool.saturating_sub(stores.saturating_add((pool / RESERVE_PART).max(2 * floor)));
         self.set_limit(if self.is_tight() { free.min(self.limit()) } else { free }.max(floor));
+        self.equal_outputs.forget_old();
+    }
+
+    pub fn equal_outputs(&self) -> &EqualOutputs {
+        &self.equal_outputs
     }
 
     pub fn set_limit(&self, bytes: usize) {
@@ -158,13 +179,34 @@ impl ClientBudget {
         self.change_queue(|queue| queue.is_overdraft_taken = false);
     }
 
+    pub fn note_stalled_overdraft(&self, now_ms: u64) {
+        self.stalled_at_ms.fetch_min(now_ms, Ordering::Relaxed);
+    }
+
+    /// If the spare overdraft is free, returns the time after which a client must have begun to wait to get it. Those that
+    /// came with a stalled client have probably stalled too.
+    pub fn spare_is_for(&self) -> Option<u64> {
+        (!self.is_spare_taken.load(Ordering::Relaxed))
+            .then(|| self.stalled_at_ms.load(Ordering::Relaxed))
+    }
+
+    /// Takes the spare overdraft, and returns false if it is taken.
+    pub fn take_spare(&self) -> bool {
+        !self.is_spare_taken.swap(true, Ordering::SeqCst)
+    }
+
+    /// Returns the lanes that may be waiting for it.
+    pub fn return_spare(&self) -> Vec<LaneId> {
+        self.is_spare_taken.store(false, Ordering::SeqCst);
+        self.lock().lanes.iter().copied().collect()
+    }
+
     /// Returns how long the connection with the overdraft may send nothing before it has to pass it on.
     pub fn silence_ms_max(&self) -> u64 {
         let steps = self.abandoned.load(Ordering::Relaxed) / ABANDONED_STEP_BYTES;
         SILENCE_MS_MIN << steps.min(u16::BITS as usize)
     }
 
-    /// Only the lane with the overdraft calls this and `note_finished`.
     pub fn note_abandoned(&self, bytes: usize) {
         self.abandoned.fetch_add(bytes.min(4 * ABANDONED_STEP_BYTES), Ordering::Relaxed);
     }
@@ -179,6 +221,9 @@ impl ClientBudget {
         let next = queue.lanes.front().filter(|_| !queue.is_overdraft_taken);
         self.next_lane.store(next.map_or(NO_LANE, |lane| lane.0.into()), Ordering::SeqCst);
         self.waiting_lanes.store(queue.lanes.len(), Ordering::SeqCst);
+        if queue.lanes.is_empty() {
+            self.stalled_at_ms.store(u64::MAX, Ordering::Relaxed);
+        }
         result
     }
 

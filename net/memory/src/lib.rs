@@ -10,6 +10,7 @@
 //! | `reservation.rs` | the room for memory that cannot be evicted |
 //! | `throttle.rs` | when a cluster node's lane holds back the requests of other lanes and nodes too |
 //! | `client_budget.rs` | what all clients together may make the node hold |
+//! | `equal_outputs.rs` | one copy of a long reply for all clients that get it |
 //!
 //! Memory that is resident outside the lanes is subtracted first, and the lanes share the rest. Whatever a lane or a helper
 //! thread allocates is reserved from the account. Without room, the commands of clients wait, but replies, evictions,
@@ -19,6 +20,7 @@ mod account;
 mod client_budget;
 pub mod controller;
 mod credit;
+mod equal_outputs;
 mod headroom;
 mod overdraft;
 mod reservation;
@@ -26,8 +28,11 @@ mod shared;
 mod throttle;
 
 pub use account::{Account, Grant, Standing};
-pub use client_budget::{ClientBudget, SHORT_BYTES, STALL_MS_MAX};
+pub use client_budget::{
+    ClientBudget, LATE_STALL_MS_MAX, SHORT_BYTES, SPARE_AFTER_MS, STALL_MS_MAX,
+};
 pub use credit::Credit;
+pub use equal_outputs::EqualOutputs;
 pub use reservation::Reservation;
 pub use shared::{LaneMemory, NodeMemory};
 pub use throttle::{Reason, Throttle};

@@ -61,7 +61,9 @@ pub use nodes::wire::read_frame;
 pub use ringlane_command::REDIS_VERSION;
 pub use ringlane_io::listeners::listen;
 pub use ringlane_io::shortcut::{Courier, Found, Shortcut};
-pub use ringlane_memory::{Account, ClientBudget, SHORT_BYTES, STALL_MS_MAX, Standing};
+pub use ringlane_memory::{
+    Account, ClientBudget, SHORT_BYTES, SPARE_AFTER_MS, STALL_MS_MAX, Standing,
+};
 pub use ringlane_metrics::process::{Allocator, AllocatorUsage, set_allocator};
 pub use ringlane_persistence::{Adoption, ImportLink, ImportStatus};
 pub use ringlane_script::vm::STACK_BYTES as SCRIPT_STACK_BYTES;

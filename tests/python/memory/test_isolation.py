@@ -14,6 +14,7 @@ from support import cold
 from support.cluster import free_port, until
 from support.demanding import (
     DEMANDS,
+    HASH,
     LARGE,
     NOTE,
     POPULAR,
@@ -38,6 +39,8 @@ FILLER_BYTES = 4000
 KEYS_LEFT_MIN = 0.85
 # Stalled clients are disconnected after this time while others wait, and the log then has these words.
 STALL_SECONDS, STALL_WORDS = 10, "waited for memory"
+# They are disconnected in any case after this time if replies wait at their owners.
+UNREAD_SECONDS = 60
 ATTEMPTS_MAX = 3
 # A cluster node keeps the room that a burst has needed free for this long.
 HEADROOM_SECONDS = 8
@@ -253,6 +256,50 @@ def test_stalled_clients_are_disconnected_but_not_slow_readers_or_idle_workers(t
         cache.client.rpush("held:jobs", *["job"] * len(workers))
         for worker in workers:
             worker.expect(encode(b"held:jobs", b"job"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("transport", ["resp", "http"])
+def test_long_commands_pass_a_crowd_of_stalled_clients(tmp_path, identity, transport):
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, lanes=4)
+        (server,) = cache.servers
+        cache.refill()
+        with pressing(server, DEMANDS["half_sets"], transport) as stalled:
+            time.sleep(2)
+            with pressing(server, dataclasses.replace(DEMANDS["set_burst"], clients=4), transport):
+                assert sum(connection.is_open() for connection in stalled) > len(stalled) // 2
+
+
+@pytest.mark.long
+def test_one_entry_wakes_many_readers_without_a_copy_for_each(tmp_path, identity):
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, lanes=4)
+        before, value = cache.refill(), LARGE[POPULAR]
+        readers = [stack.enter_context(Resp(cache.servers[0].port)) for _ in range(100)]
+        for reader in readers:
+            reader.socket.sendall(b"XREAD BLOCK 0 STREAMS held:log $\r\n")
+        until(lambda: cache.client.info("clients")["blocked_clients"] == len(readers))
+        cache.client.xadd("held:log", {"field": value}, id="1-1")
+        for reader in readers:
+            head = b"*1\r\n*2\r\n$8\r\nheld:log\r\n*1\r\n*2\r\n$3\r\n1-1\r\n"
+            reader.expect(head + encode(b"field", value))
+        assert settled_keys(cache.client) >= KEYS_LEFT_MIN * before
+
+
+@pytest.mark.long
+def test_a_client_that_leaves_its_replies_at_their_owners_is_disconnected():
+    with Server(lanes=4, requirepass=PASSWORD) as server, connect(server.port) as client:
+        store_values(client)
+        keys = [b"held:hash:%d" % number for number in range(8)]
+        for key in keys:
+            client.copy(HASH, key)
+        with Resp(server.port) as deaf:
+            deaf.socket.sendall(b"".join(encode(b"HGETALL", key) for key in keys))
+            until(lambda: client.info("everything")["requests_deferred"])
+            time.sleep(UNREAD_SECONDS)
+            until(lambda: "read nothing for a minute" in server.logged())
+        assert client.delete(*keys) == len(keys)
 
 
 def count_until_closed(connection, wanted_bytes):

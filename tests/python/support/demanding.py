@@ -259,6 +259,16 @@ def transaction(_, number):
     return [(b"MULTI\r\n", OK), *queued, (b"EXEC\r\n", b"*1000\r\n" + OK * 1000)]
 
 
+def hash_beside_writes(_, number):
+    """A write makes the reads run that wait at the owner."""
+    return [HGETALL if number % 10 else (encode(b"HSET", HASH, b"000", FIELDS[b"000"]), b":0\r\n")]
+
+
+def scripts_beside_reads(protocol, number):
+    """A read must not overtake a script that waits at the owner."""
+    return scripts(protocol, number) if number % 4 else gets(LARGE, 8)(protocol, number)
+
+
 def messages():
     return itertools.repeat(("PUBLISH", "news", NOTE))
 
@@ -290,6 +300,8 @@ DEMANDS = {
     "get_popular": Demand(200, lambda protocol, _: [protocol.get(POPULAR)], 1),
     "get_distinct": Demand(200, gets(LARGE, 1), 1),
     "hgetall_burst": Demand(200, lambda *_: [HGETALL], 1),
+    "contended_hash": Demand(200, hash_beside_writes, 1),
+    "contended_scripts": Demand(32, scripts_beside_reads, 8),
     "set_burst": Demand(100, sets, 1),
     "pipelined_large": Demand(24, gets(LARGE, 8), 8),
     "pipelined_4kb": Demand(32, gets(SHORT, 1000), 4),

@@ -85,6 +85,18 @@ bitflags::bitflags! {
     }
 }
 
+/// A script that is deferred in a pipeline would have to run as soon as any other client reads its key. A connection therefore
+/// waits for each script that may have a long reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptPace {
+    /// The connection has not sent a script yet.
+    First,
+    /// The script that is being dispatched is awaited.
+    Awaited,
+    /// A script is awaited if the last reply was long.
+    ByLastReply,
+}
+
 /// The start of a period in which a client has kept the server waiting: the steady time, and the bytes that had passed.
 #[derive(Clone, Copy)]
 struct Stall {
@@ -129,6 +141,10 @@ pub struct Connection {
     pub budgeted_bytes: usize,
     /// The long values in its replies may have been decompressed or read from a cold file, so no store shares them.
     pub are_values_copies: bool,
+    /// When a tick first found it waiting for the budget, by the steady clock. It is reset once it has nothing pending.
+    pub waits_since_ms: Option<u64>,
+    /// Whether its scripts are sent to their lanes alone, without later commands behind them.
+    pub script_pace: ScriptPace,
     /// The bytes of pushes in the output.
     pub pushed_bytes: usize,
     /// Set while some of its replies wait at their owners, or have been fetched from there.
@@ -211,6 +227,8 @@ impl Connection {
             is_memory_constrained: false,
             budgeted_bytes: 0,
             are_values_copies: false,
+            waits_since_ms: None,
+            script_pace: ScriptPace::First,
             pushed_bytes: 0,
             offered: None,
             is_crowded_out: false,
@@ -401,15 +419,23 @@ impl Connection {
 
     /// Whether input of the client is about to be relayed.
     pub fn awaits_relay(&self) -> bool {
-        self.parked.has(Reason::Primary)
-            || self.upstream.as_ref().is_some_and(|it| !it.wants_input() || !self.input.is_empty())
+        match &self.upstream {
+            Some(upstream) => !upstream.wants_input() || !self.input.is_empty(),
+            None => self.parked.has(Reason::Primary),
+        }
     }
 
     /// Returns for how many milliseconds the client has read none of its replies, or has sent no more of its request. The
     /// time counts from the first call that has found that.
     pub fn stalled_ms(&mut self, now_ms: u64) -> u64 {
-        let is_for_client =
-            self.is_within_request() && self.is_answered() && self.parked == Reasons::default();
+        // A client that waits for the budget is judged only if the server has read all that it has sent.
+        let is_for_client = self.is_within_request()
+            && self.is_answered()
+            && (self.parked == Reasons::default()
+                || (self.parked.has(Reason::Budget)
+                    && !self.parked.stops_commands()
+                    && !self.is_on_channel()
+                    && !self.has_unread_input()));
         let progress = if self.pending_send.send_state == SendState::Waiting {
             // A send completes only when much of the socket's buffer is free, which takes a slow reader long.
             let queued = self.socket.as_ref().filter(|it| !it.is_channel()).map_or(0, unsent_bytes);
@@ -525,7 +551,8 @@ impl Connection {
     #[inline]
     pub fn private_bytes(&self) -> usize {
         let Footprint { owned, checked_out } = self.counted;
-        let values = if checked_out == 0 || self.are_values_copies {
+        let values = if checked_out == 0 || self.are_values_copies || self.pending_send.is_original
+        {
             checked_out
         } else {
             self.buffers().map(ReplyBuffer::private_blob_bytes).sum()
@@ -623,6 +650,16 @@ impl Connection {
     pub fn has_full_window(&self) -> bool {
         let places = self.replies.places_in_transit();
         places > 0 && places >= self.window()
+    }
+
+    /// Returns whether the script that is about to be dispatched is awaited.
+    #[inline]
+    pub fn begin_script(&mut self) -> bool {
+        let is_awaited = self.script_pace == ScriptPace::First || self.reply_bytes > SHORT_BYTES;
+        if is_awaited {
+            self.script_pace = ScriptPace::Awaited;
+        }
+        is_awaited
     }
 
     /// Shrinks the window for an import or a long write of this many bytes.
@@ -914,6 +951,34 @@ mod tests {
         assert!(connection.footprint().owned > 0, "the next replies would need them again");
         connection.clear_pending_send(true);
         assert_eq!(connection.footprint().owned, 0);
+    }
+
+    #[test]
+    fn a_pipeline_that_always_awaits_a_reply_keeps_none_that_has_left() {
+        let (mut connection, mut reply) = (connection(), ReplyBuffer::default());
+        let places = [0; 3].map(|_| connection.replies.reserve_place());
+        reply.bytes.resize(1000, b'x');
+        for place in [places[1], places[0]] {
+            connection.replies.fill_place(place, &reply, reply.whole());
+        }
+        assert_eq!(connection.output_len(), 2000);
+    }
+
+    #[test]
+    fn the_window_follows_the_last_reply_and_narrows_for_imports() {
+        let mut connection = connection();
+        for (reply_bytes, window) in
+            [(UNASKED_BYTES_MAX / 100, 100), (UNASKED_BYTES_MAX, PLACES_MIN)]
+        {
+            connection.note_reply(reply_bytes);
+            assert_eq!(connection.window(), window);
+        }
+        connection.note_import(IMPORT_BYTES_MAX);
+        assert_eq!(connection.window(), 1);
+        connection.note_reply(1);
+        assert_eq!(connection.window(), 2);
+        connection.forwarded = FORWARDED_BYTES_MAX;
+        assert_eq!(connection.window(), 1);
     }
 
     #[test]

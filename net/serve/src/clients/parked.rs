@@ -225,6 +225,18 @@ impl Parked {
         self.0[reason as usize].front().map(|(id, _)| *id)
     }
 
+    /// Returns up to `count` connections from the end of a queue, in their order.
+    pub fn latest(&self, reason: Reason, count: usize) -> impl Iterator<Item = ConnectionId> {
+        let queue = &self.0[reason as usize];
+        queue.range(queue.len().saturating_sub(count)..).map(|(id, _)| *id)
+    }
+
+    /// Takes a connection out of a queue. The search begins at the end.
+    pub fn forget(&mut self, reason: Reason, id: ConnectionId) {
+        let queue = &mut self.0[reason as usize];
+        queue.iter().rposition(|(other, _)| *other == id).and_then(|at| queue.remove(at));
+    }
+
     /// Takes the first connection out of a queue. It stays parked until `put_back` continues its wait.
     pub fn skip_first(&mut self, reason: Reason) {
         self.0[reason as usize].pop_front();

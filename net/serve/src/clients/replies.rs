@@ -496,6 +496,8 @@ pub enum SendState {
 #[derive(Default)]
 pub struct PendingSend {
     pub buffer: ReplyBuffer,
+    /// The outputs of other connections may refer to this buffer's memory.
+    pub is_original: bool,
     /// Bytes that the kernel has taken.
     pub sent: usize,
     pub send_state: SendState,
@@ -523,7 +525,7 @@ impl PendingSend {
     /// Resets the completed send. Its buffer is reused, unless it is larger than `keep_bytes_max`.
     pub fn clear(&mut self, keep_bytes_max: usize) {
         self.buffer.clear();
-        self.sent = 0;
+        (self.sent, self.is_original) = (0, false);
         self.header = None;
         if self.buffer.bytes.capacity() > keep_bytes_max {
             self.buffer = ReplyBuffer::default();

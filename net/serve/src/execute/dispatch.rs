@@ -26,7 +26,7 @@ use ringlane_store::{ClassUses, KEY_BYTES_MAX};
 
 use crate::access::{login, waiting};
 use crate::caching::policy::{is_scattered, may_take_lease, writes_through};
-use crate::clients::connection::{Connection, Phase};
+use crate::clients::connection::{Connection, Phase, ScriptPace};
 use crate::clients::parked::Reason;
 use crate::execute::admission::{check_refusals, check_waits, route_to_replica};
 use crate::execute::alone::{leaves_parcel, run_alone};
@@ -50,6 +50,7 @@ use crate::execute::visit::Visit;
 use crate::lane::state::{LaneClients, LaneExchange, LaneState, LaneTasks};
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
+use crate::replies::allowance::AWAITED_DEPTH;
 use crate::replies::owner;
 use crate::wait::lease_tasks::LeaseTask;
 
@@ -153,6 +154,8 @@ impl LaneState {
         if !spec.flags.contains(Flags::PLAIN) {
             run.forget();
         }
+        let is_awaited =
+            spec.runs_script() && !is_queued && self.clients.connections.running(id).begin_script();
         let dispatched = self.execute(call);
         let ticks = run.end_command();
         let is_deferred = matches!(dispatched, Dispatched::Deferred);
@@ -164,7 +167,10 @@ impl LaneState {
             run.unfinished.cut_behind(command);
         }
         if !is_queued {
-            if may_be_overtaken(&self.tasks, spec, target, is_deferred, args)
+            if is_awaited {
+                self.clients.connections.running(id).script_pace = ScriptPace::ByLastReply;
+            }
+            if (is_awaited || may_be_overtaken(&self.tasks, spec, target, is_deferred, args))
                 && self.clients.connections.get(id).is_some_and(Connection::await_replies)
             {
                 run.unfinished.cut_behind(command);
@@ -1010,7 +1016,11 @@ fn run_or_defer(
 pub(super) fn depth_of(state: &mut LaneState, id: ConnectionId, requests: usize) -> u8 {
     let depths =
         state.clients.client_memory.depths(state.exchange.mailer.requests_made(), requests);
-    depths.behind(state.clients.connections.running(id).replies.places_waiting())
+    let connection = state.clients.connections.running(id);
+    if connection.script_pace == ScriptPace::Awaited {
+        return AWAITED_DEPTH;
+    }
+    depths.behind(connection.replies.places_waiting())
 }
 
 /// Whether the command publishes a message, which may be batched with the preceding messages.

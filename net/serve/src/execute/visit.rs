@@ -83,6 +83,7 @@ impl LaneState {
         connection.replies.answer_written(from);
         connection.mark_dirty(&mut self.clients.dirty);
         if let Some(bytes) = script_reply_bytes {
+            connection.reply_bytes = bytes;
             owner::note_script_reply(self, &args[1], bytes);
         }
         if options.user.is_some() {

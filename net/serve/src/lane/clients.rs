@@ -211,6 +211,11 @@ impl LaneState {
         let Some(connection) = connections.get(id).filter(|it| it.phase == Phase::Open) else {
             return false;
         };
+        if connection.parked.has(Reason::Budget) {
+            connection.waits_since_ms.get_or_insert(now_ms);
+        } else if connection.has_nothing_pending() && connection.transaction.is_none() {
+            connection.waits_since_ms = None;
+        }
         if connection.counted.total() <= SMALL_BYTES
             && connection.offered.is_none()
             && connection.budgeted_bytes == 0

@@ -834,6 +834,9 @@ impl Lane {
             return;
         }
         if connection.load_pending_send() {
+            if connection.budgeted_bytes > 0 {
+                self.state.clients.client_memory.share_output(connection);
+            }
             self.launch_after_invalidations(id);
         } else if connection.pending_send.send_state == SendState::Given {
             self.state.answer_caller(id);

@@ -3,13 +3,13 @@
 
 use ringlane_command::CommandError;
 use ringlane_io::ring::ConnectionId;
-use ringlane_memory::{Reservation, STALL_MS_MAX};
+use ringlane_memory::{LATE_STALL_MS_MAX, Reservation, STALL_MS_MAX};
 use tracing::warn;
 
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::parked::Reason;
 use crate::lane::state::{LaneClients, LaneState};
-use crate::memory::connections::SMALL_BYTES;
+use crate::memory::connections::{SMALL_BYTES, Which};
 
 /// The number of connections that are sampled at once to find the largest.
 pub const CLIENTS_LOOKED_AT: usize = 4096;
@@ -59,16 +59,26 @@ impl LaneState {
         if !memory.budget().is_awaited() {
             return;
         }
-        let (overdraft, since) = (memory.overdraft(), now.saturating_sub(STALL_MS_MAX));
+        let overdrafts = [Which::Main, Which::Spare].map(|it| memory.overdraft(it));
+        let stall_ms_max = |it: &Connection| {
+            let has_waited =
+                it.waits_since_ms.is_some_and(|since| now.saturating_sub(since) > STALL_MS_MAX);
+            if has_waited && overdrafts.contains(&Some(it.id)) && it.sendable_len() == 0 {
+                LATE_STALL_MS_MAX
+            } else {
+                STALL_MS_MAX
+            }
+        };
         let is_stalled = |it: &Connection| {
             // An HTTP thread leaves a reply unread while its own client waits for memory.
-            (it.budgeted_bytes > 0 || overdraft == Some(it.id))
-                && it.has_stalled_before(since)
+            (it.budgeted_bytes > 0 || overdrafts.contains(&Some(it.id)))
+                && it.has_stalled_before(now.saturating_sub(stall_ms_max(it)))
                 && it.session.speaks_for.is_none()
         };
         for (_, id) in self.clients.largest(is_stalled) {
-            if self.clients.client_memory.is_spent()
-                && self.clients.connections.running(id).stalled_ms(now) > STALL_MS_MAX
+            let connection = self.clients.connections.running(id);
+            if connection.stalled_ms(now) > stall_ms_max(connection)
+                && self.clients.client_memory.is_spent()
             {
                 self.disconnect_for_memory(
                     id,
@@ -134,6 +144,11 @@ impl LaneClients {
         self.client_memory.note_progress(connection, true);
         if connection.offered.is_some() {
             self.offers.review(id);
+        } else if connection.waits_since_ms.is_some()
+            && connection.has_nothing_pending()
+            && connection.transaction.is_none()
+        {
+            connection.waits_since_ms = None;
         }
         if connection.counted.total() > SMALL_BYTES
             || connection.budgeted_bytes > 0

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ringlane_base::LaneId;
 use ringlane_io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES, TICK_MS};
 use ringlane_memory::{ClientBudget, NodeMemory, SHORT_BYTES, STALL_MS_MAX, controller};
 
@@ -31,7 +32,8 @@ pub struct ClientMemory {
     short_bytes: usize,
     shared_stall_ms: u64,
     pub(super) allowances: Allowances,
-    overdraft: Option<Overdraft>,
+    /// The node's overdraft and its spare one, if connections of this lane have them.
+    overdrafts: [Option<Overdraft>; 2],
     /// The lane is in the budget's queue of lanes with waiting connections.
     pub(super) is_in_queue: bool,
     /// A connection has grown in the budget during this turn.
@@ -43,7 +45,14 @@ pub struct ClientMemory {
     pub(super) next_look: usize,
 }
 
-/// The connection of this lane that may exceed the client budget.
+/// The two overdrafts of a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Which {
+    Main,
+    Spare,
+}
+
+/// A connection of this lane that may exceed the client budget.
 #[derive(Clone, Copy)]
 struct Overdraft {
     id: ConnectionId,
@@ -67,7 +76,7 @@ impl ClientMemory {
             short_bytes: SHORT_BYTES,
             shared_stall_ms: SHARED_STALL_MS,
             allowances: Allowances::default(),
-            overdraft: None,
+            overdrafts: [None; 2],
             is_in_queue: false,
             has_grown: false,
             catch_up: CatchUp::default(),
@@ -166,10 +175,21 @@ impl ClientMemory {
         self.is_short(bytes) || self.budget.used().saturating_add(bytes) < self.budget.limit()
     }
 
+    /// Lets the long output that a connection is about to send share its memory with equal ones. Pushes are left alone,
+    /// because invalidations may still be merged into them.
+    #[cold]
+    pub fn share_output(&mut self, connection: &mut Connection) {
+        if self.budget.is_tight() && !connection.is_bound() {
+            let send = &mut connection.pending_send;
+            send.is_original = self.budget.equal_outputs().share(&mut send.buffer);
+            self.count(connection);
+        }
+    }
+
     /// Whether a connection uses the budget, and may take no more memory now.
     #[inline]
     pub fn must_wait(&self, connection: &Connection) -> bool {
-        match self.overdraft.filter(|it| it.id == connection.id) {
+        match self.overdraft_of(connection.id) {
             Some(overdraft) => overdraft.is_used_up,
             None => connection.budgeted_bytes > 0 && self.is_spent(),
         }
@@ -177,7 +197,7 @@ impl ClientMemory {
 
     /// Whether a connection has to wait before it gets a long reply.
     pub fn lacks_room_for(&self, id: ConnectionId) -> bool {
-        self.overdraft.filter(|it| it.id == id).map_or(self.is_spent(), |it| it.is_used_up)
+        self.overdraft_of(id).map_or(self.is_spent(), |it| it.is_used_up)
     }
 
     /// Returns the length from which a reply that the lane copies for its own client has to wait for the budget.
@@ -217,24 +237,43 @@ impl ClientMemory {
     }
 
     #[inline]
-    pub fn overdraft(&self) -> Option<ConnectionId> {
-        self.overdraft.map(|it| it.id)
+    pub fn overdraft(&self, which: Which) -> Option<ConnectionId> {
+        self.overdrafts[which as usize].map(|it| it.id)
+    }
+
+    #[inline]
+    pub fn has_any_overdraft(&self) -> bool {
+        self.overdrafts[0].is_some() | self.overdrafts[1].is_some()
+    }
+
+    #[inline]
+    fn overdraft_of(&self, id: ConnectionId) -> Option<&Overdraft> {
+        self.has_any_overdraft().then(|| self.overdrafts.iter().flatten().find(|it| it.id == id))?
+    }
+
+    #[inline]
+    fn overdraft_of_mut(&mut self, id: ConnectionId) -> Option<&mut Overdraft> {
+        self.overdrafts.iter_mut().flatten().find(|it| it.id == id)
     }
 
     #[inline]
     pub fn has_overdraft(&self, id: ConnectionId) -> bool {
-        self.overdraft() == Some(id)
+        self.overdraft_of(id).is_some()
     }
 
-    pub fn is_overdraft_used_up(&self) -> bool {
-        self.overdraft.is_some_and(|it| it.is_used_up)
+    pub fn is_overdraft_used_up(&self, id: ConnectionId) -> bool {
+        self.overdraft_of(id).is_some_and(|it| it.is_used_up)
     }
 
-    /// Gives a connection the overdraft, and returns false if another has it.
-    pub fn begin_overdraft(&mut self, connection: &mut Connection) -> bool {
-        let is_taken = self.budget.take_overdraft();
+    /// Gives a connection an overdraft, and returns false if another has it.
+    pub fn begin_overdraft(&mut self, connection: &mut Connection, which: Which) -> bool {
+        let is_taken = !self.has_overdraft(connection.id)
+            && match which {
+                Which::Main => self.budget.take_overdraft(),
+                Which::Spare => self.budget.take_spare(),
+            };
         if is_taken {
-            self.overdraft = Some(Overdraft {
+            self.overdrafts[which as usize] = Some(Overdraft {
                 id: connection.id,
                 is_used_up: false,
                 commands: connection.session.commands,
@@ -250,7 +289,7 @@ impl ClientMemory {
     /// Uses up the overdraft once its connection has no output left, and has run a command or `has_sent` a reply.
     #[inline]
     pub fn note_progress(&mut self, connection: &Connection, has_sent: bool) {
-        if let Some(overdraft) = self.overdraft.as_mut().filter(|it| it.id == connection.id) {
+        if let Some(overdraft) = self.overdraft_of_mut(connection.id) {
             let has_run = connection.session.commands != overdraft.commands
                 && connection.output_len() <= SMALL_BYTES
                 && connection.pending_send.send_state != SendState::Waiting;
@@ -260,38 +299,49 @@ impl ClientMemory {
     }
 
     pub fn renew_overdraft(&mut self, connection: &mut Connection) {
-        self.overdraft.iter_mut().for_each(|it| it.is_used_up = false);
+        self.overdraft_of_mut(connection.id).into_iter().for_each(|it| it.is_used_up = false);
         self.tell(connection);
     }
 
     /// Whether the connection with the overdraft has sent nothing for too long while others wait. Its program may be
     /// blocked in a write to one of those, or its command may wait behind one of theirs.
     pub fn is_abandoned(&mut self, connection: &Connection, now_ms: u64) -> bool {
-        let Some(overdraft) = self.overdraft.as_mut() else { return false };
+        let Some(overdraft) = self.overdraft_of_mut(connection.id) else { return false };
         let received = connection.session.bytes_in;
         overdraft.silence.take_if(|(bytes, _)| *bytes != received);
         let (_, since_ms) = *overdraft.silence.get_or_insert((received, now_ms));
         // A connection that has been finishing long commands will probably finish this one, so it lengthens no wait.
-        let bytes = connection.private_bytes();
+        let (bytes, first_bytes) = (connection.private_bytes(), overdraft.bytes);
         let is_trusted = received.saturating_sub(bytes as u64)
             > connection.session.commands.saturating_mul(SHORT_BYTES as u64);
         let silence_ms_max = if is_trusted { 0 } else { self.budget.silence_ms_max() };
         let is_abandoned = self.budget.is_awaited()
             && now_ms.saturating_sub(since_ms) >= silence_ms_max.clamp(TICK_MS, 2 * STALL_MS_MAX);
         if is_abandoned && !is_trusted {
-            self.budget.note_abandoned(bytes.saturating_sub(overdraft.bytes));
+            self.budget.note_abandoned(bytes.saturating_sub(first_bytes));
         }
         is_abandoned
     }
 
-    pub fn end_overdraft(&mut self, connection: Option<&mut Connection>) {
-        if self.overdraft.take().is_some_and(|it| it.is_used_up) {
+    /// Returns the lanes that have to be woken.
+    pub fn end_overdraft(
+        &mut self,
+        connection: Option<&mut Connection>,
+        which: Which,
+    ) -> Vec<LaneId> {
+        if self.overdrafts[which as usize].take().is_some_and(|it| it.is_used_up)
+            && which == Which::Main
+        {
             self.budget.note_finished();
         }
         if let Some(connection) = connection {
             self.count(connection);
         }
+        if which == Which::Spare {
+            return self.budget.return_spare();
+        }
         self.budget.return_overdraft();
+        Vec::new()
     }
 }
 

@@ -5,6 +5,7 @@
 use crate::clients::connection::Connection;
 use crate::lane::state::{LaneClients, LaneState};
 use crate::memory::catch_up::CATCH_UP_MS_MAX;
+use crate::memory::connections::Which;
 
 /// Pushes may exceed the client budget by one part in this many, so that waiting clients alone cost no subscriber.
 const PUSHES_PART: usize = 8;
@@ -33,7 +34,10 @@ pub fn restrain(state: &mut LaneState) {
         |it: &Connection| it.lags_behind_pushes() && !(is_paused && is_reading(it, now));
     for (_, id) in state.clients.largest(is_in_the_way) {
         if is_exceeded(state)
-            && !state.clients.client_memory.begin_overdraft(state.clients.connections.running(id))
+            && !state
+                .clients
+                .client_memory
+                .begin_overdraft(state.clients.connections.running(id), Which::Main)
         {
             state.disconnect_for_memory(
                 id,

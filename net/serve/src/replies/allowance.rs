@@ -10,6 +10,8 @@ use ringlane_memory::SHORT_BYTES;
 pub const UNASKED_BYTES_MAX: usize = 512 << 10;
 /// The depth whose allowance is `SHORT_BYTES`.
 const SHORT_DEPTH: usize = UNASKED_BYTES_MAX / SHORT_BYTES;
+/// The depth of a script whose connection sends nothing else until it is answered. No other request has this depth.
+pub const AWAITED_DEPTH: u8 = SHORT_DEPTH as u8 + 1;
 /// The room of a node, and the least for a lane, when the budget is spent, so that pipelines of short commands go on.
 const NODE_ROOM_BYTES_MIN: usize = 1 << 20;
 const ROOM_BYTES_MIN: usize = 64 << 10;
@@ -107,7 +109,8 @@ impl Depths {
         } else {
             self.least.max(ahead)
         };
-        u8::try_from(depth).unwrap_or(u8::MAX)
+        let depth = u8::try_from(depth).unwrap_or(u8::MAX);
+        depth + u8::from(depth == AWAITED_DEPTH)
     }
 }
 

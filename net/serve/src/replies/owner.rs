@@ -18,7 +18,7 @@ use ringlane_store::{Reads, Store};
 use crate::execute::alone::leaves_parcel;
 use crate::lane::state::LaneState;
 use crate::nodes::wire::{address_of, id_of, without_depth};
-use crate::replies::allowance::UNASKED_BYTES_MAX;
+use crate::replies::allowance::{AWAITED_DEPTH, UNASKED_BYTES_MAX};
 use crate::replies::deferred::{CLIENT_GONE, Entry, Scan, Stage, Ticket, Use};
 use crate::replies::fetch;
 use crate::shared::cluster_state::SharedClusterState;
@@ -101,7 +101,7 @@ pub fn offloaded_bytes(state: &LaneState, request: &Request) -> Option<usize> {
 #[cold]
 pub fn defer(state: &mut LaneState, from: LaneId, request: &Request, args: Args<'_>, bytes: usize) {
     let mut parcel = Parcel::of_one(*request, args);
-    let slot = queue_slot(state, &parcel);
+    let slot = queue_slot(state, &parcel).filter(|_| request.depth != AWAITED_DEPTH);
     state.prepare_to_park(from, &mut parcel);
     let stamp = state.tasks.locks.stamp(Some(request.return_to));
     let entry = entry(state, from, parcel, stamp, Stage::Offered);

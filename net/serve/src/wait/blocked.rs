@@ -4,7 +4,7 @@
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::blocking::conditions;
 use ringlane_command::{Args, CommandError, Flags, Wait};
-use ringlane_io::reply_buffer::Stretch;
+use ringlane_io::reply_buffer::{Mark, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::lane_message::LaneMessage;
@@ -161,6 +161,13 @@ impl LaneState {
                         note,
                         &mut self.exchange.mailer,
                     );
+                }
+                // One write can wake many readers, and their replies cannot wait for their clients.
+                if attempt == Attempt::Again
+                    && !request.spec.may_replicate()
+                    && start == Mark::default()
+                {
+                    self.clients.client_memory.budget().equal_outputs().share(&mut parcel.replies);
                 }
                 let to = parcel.replies.mark();
                 parcel.answers.push((request.return_to, Stretch { from: start, to }));

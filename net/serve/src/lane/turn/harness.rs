@@ -327,7 +327,7 @@ pub fn leaked_state(lane: &Lane) -> Option<&'static str> {
         (!state.tasks.deferred.is_empty(), "requests stay deferred"),
         (!state.clients.offers.is_empty(), "offers stay open"),
         (state.clients.client_memory.budget().used() > 0, "the client budget stays used"),
-        (state.clients.client_memory.overdraft().is_some(), "the overdraft stays taken"),
+        (state.clients.client_memory.has_any_overdraft(), "the overdraft stays taken"),
         (state.clients.intake.bytes() > 0, "input stays counted"),
         (state.clients.client_memory.sum().total() > 0, "buffers stay counted"),
     ];

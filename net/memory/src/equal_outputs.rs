@@ -1,0 +1,112 @@
+//! Connections whose long outputs are equal share one copy. That bounds the memory of a popular reply which is built for
+//! each client and cannot wait, such as that of a transaction (`docs/decisions/client-budget.md`).
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use ringlane_io::reply_buffer::ReplyBuffer;
+
+use crate::client_budget::SHORT_BYTES;
+
+/// The number of recent lengths that a node remembers.
+const LENGTHS_MAX: usize = 4;
+/// A longer output is not compared, because that would exceed a turn.
+const OUTPUT_BYTES_MAX: usize = 8 << 20;
+/// An output is kept for this long, because nobody counts it once its connection has sent it.
+const AGE_MAX: Duration = Duration::from_millis(500);
+
+/// The lengths of a node's latest long outputs. A length that has occurred again has its latest output.
+#[derive(Default)]
+pub struct EqualOutputs(Mutex<VecDeque<Recent>>);
+
+struct Recent {
+    length: usize,
+    output: Option<Arc<ReplyBuffer>>,
+    at: Instant,
+}
+
+impl EqualOutputs {
+    /// Replaces an output with a reference to an equal one, if there is one. Returns true if later outputs may refer to
+    /// this one instead. Its connection then has to count all of it.
+    pub fn share(&self, output: &mut ReplyBuffer) -> bool {
+        let length = output.len();
+        if length > OUTPUT_BYTES_MAX
+            || output.bytes.len() + output.private_blob_bytes() <= SHORT_BYTES
+        {
+            return false;
+        }
+        let known = self.lock().iter().find(|it| it.length == length).map(|it| it.output.clone());
+        let Some(latest) = known else {
+            self.remember(length, None);
+            return false;
+        };
+        output.freeze();
+        let equal = latest.filter(|it| it.has_same_blobs(output));
+        let mut references = ReplyBuffer::default();
+        let source = equal.as_deref().unwrap_or(output);
+        references.append(source, source.whole());
+        let own = std::mem::replace(output, references);
+        if equal.is_none() {
+            self.remember(length, Some(Arc::new(own)));
+        }
+        equal.is_none()
+    }
+
+    pub(crate) fn forget_old(&self) {
+        self.lock().retain(|it| it.at.elapsed() < AGE_MAX);
+    }
+
+    fn remember(&self, length: usize, output: Option<Arc<ReplyBuffer>>) {
+        let mut recent = self.lock();
+        recent.retain(|it| it.length != length);
+        recent.truncate(LENGTHS_MAX - 1);
+        recent.push_front(Recent { length, output, at: Instant::now() });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Recent>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn output(byte: u8, length: usize) -> ReplyBuffer {
+        let mut output = ReplyBuffer::default();
+        output.bytes.resize(length, byte);
+        output.push_blob(vec![b'+'; 10].into());
+        output.bytes.push(byte);
+        output
+    }
+
+    #[test]
+    fn only_equal_outputs_share_their_memory() {
+        let outputs = EqualOutputs::default();
+        let mut kept = Vec::new();
+        for (byte, is_original) in [(1, false), (1, true), (1, false), (2, true), (2, false)] {
+            let (mut it, mut expected) = (output(byte, SHORT_BYTES), output(byte, SHORT_BYTES));
+            assert_eq!(outputs.share(&mut it), is_original);
+            assert_eq!(it.bytes.is_empty(), !kept.is_empty());
+            it.freeze();
+            expected.freeze();
+            assert!(it.has_same_blobs(&expected) && it.len() == expected.len());
+            kept.push(it);
+        }
+    }
+
+    #[test]
+    fn outputs_beyond_the_limits_are_left_alone() {
+        let outputs = EqualOutputs::default();
+        let many = (0..=LENGTHS_MAX).map(|more| SHORT_BYTES + more);
+        for length in [100, 100, OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX]
+            .into_iter()
+            .chain(many.clone())
+            .chain(many)
+        {
+            let mut it = output(1, length);
+            assert!(!outputs.share(&mut it) && it.bytes.len() == length + 1);
+        }
+    }
+}
