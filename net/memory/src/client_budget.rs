@@ -53,7 +53,6 @@ pub struct ClientBudget {
     /// The steady time at which a connection with the overdraft was first found stalled. It is reset when nobody waits.
     stalled_at_ms: AtomicU64,
     is_spare_taken: AtomicBool,
-
     /// The length of `Queue::lanes`, and its first lane while the overdraft is free.
     waiting_lanes: AtomicUsize,
     next_lane: AtomicU32,
@@ -77,7 +76,6 @@ impl Default for ClientBudget {
             equal_outputs: EqualOutputs::default(),
             stalled_at_ms: AtomicU64::new(u64::MAX),
             is_spare_taken: AtomicBool::new(false),
-
             waiting_lanes: AtomicUsize::new(0),
             next_lane: AtomicU32::new(NO_LANE),
         }

@@ -258,6 +258,11 @@ impl Parser {
         self.args.capacity() * size_of::<Arg>() + spilled
     }
 
+    /// The bytes of an unfinished command that the parser has consumed.
+    pub fn taken_bytes(&self) -> usize {
+        self.spill.as_ref().map_or(0, |spill| spill.taken)
+    }
+
     /// The bytes by which the memory of the arriving large argument will grow next.
     #[inline]
     pub fn next_growth_bytes(&self) -> usize {

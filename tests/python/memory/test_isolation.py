@@ -272,6 +272,27 @@ def test_long_commands_pass_a_crowd_of_stalled_clients(tmp_path, identity, trans
 
 
 @pytest.mark.long
+def test_writers_of_large_values_that_stall_are_disconnected(tmp_path, identity):
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, lanes=4)
+        (server,) = cache.servers
+        cache.refill()
+        request, _ = exchange = Resp.set(POPULAR)
+        writers = [stack.enter_context(Resp(server.port)) for _ in range(16)]
+        for writer in writers:
+            writer.ask(exchange)
+        for writer in writers:
+            writer.socket.sendall(request[:700_000])
+
+        def is_one_disconnected():
+            with pressing(server, dataclasses.replace(DEMANDS["set_burst"], clients=16)):
+                return not all(writer.is_open() for writer in writers)
+
+        until(is_one_disconnected)
+        until(cache.stalls_logged)
+
+
+@pytest.mark.long
 def test_one_entry_wakes_many_readers_without_a_copy_for_each(tmp_path, identity):
     with contextlib.ExitStack() as stack:
         cache = Cache(stack, tmp_path, identity, lanes=4)

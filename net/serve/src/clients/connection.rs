@@ -417,6 +417,14 @@ impl Connection {
                 || self.session.translator.as_ref().is_some_and(|it| it.waiting_bytes() > 0))
     }
 
+    /// Whether the commands that the client has finished were long on average.
+    pub fn has_sent_long_commands(&self) -> bool {
+        let queued = self.transaction.as_ref().map_or(0, |it| it.bytes());
+        let unfinished = self.input.parser.taken_bytes() + self.input.len() + queued;
+        self.session.bytes_in.saturating_sub(unfinished as u64)
+            > self.session.commands.max(1).saturating_mul(SHORT_BYTES as u64)
+    }
+
     /// Whether input of the client is about to be relayed.
     pub fn awaits_relay(&self) -> bool {
         match &self.upstream {
@@ -428,14 +436,8 @@ impl Connection {
     /// Returns for how many milliseconds the client has read none of its replies, or has sent no more of its request. The
     /// time counts from the first call that has found that.
     pub fn stalled_ms(&mut self, now_ms: u64) -> u64 {
-        // A client that waits for the budget is judged only if the server has read all that it has sent.
-        let is_for_client = self.is_within_request()
-            && self.is_answered()
-            && (self.parked == Reasons::default()
-                || (self.parked.has(Reason::Budget)
-                    && !self.parked.stops_commands()
-                    && !self.is_on_channel()
-                    && !self.has_unread_input()));
+        let is_for_client =
+            self.is_within_request() && self.is_answered() && self.parked == Reasons::default();
         let progress = if self.pending_send.send_state == SendState::Waiting {
             // A send completes only when much of the socket's buffer is free, which takes a slow reader long.
             let queued = self.socket.as_ref().filter(|it| !it.is_channel()).map_or(0, unsent_bytes);
@@ -451,6 +453,12 @@ impl Connection {
     /// Whether the last call of `stalled_ms` has found a stall that began before this time.
     pub fn has_stalled_before(&self, ms: u64) -> bool {
         self.stall.is_some_and(|stall| stall.since_ms < ms)
+    }
+
+    /// Whether `stalled_ms` has found the client silent within a request, and it has sent nothing since.
+    pub fn is_silent(&self) -> bool {
+        self.pending_send.send_state != SendState::Waiting
+            && self.stall.is_some_and(|stall| stall.progress == self.session.bytes_in)
     }
 
     pub fn forget_stall(&mut self) {

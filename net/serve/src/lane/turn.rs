@@ -768,7 +768,13 @@ impl Lane {
             || self.held_sends.any()
             || self.tried.unsettled
             || self.tried.is_awaited
+            || self.may_free_awaited_memory()
             || self.tls.has_queued_sends()
+    }
+
+    /// Whether a send may have freed the memory or the overdraft for which other clients wait.
+    fn may_free_awaited_memory(&self) -> bool {
+        !self.tried.connections.is_empty() && self.state.clients.client_memory.budget().is_awaited()
     }
 
     /// Sends replies, with one send for each connection. Only a limited number of subscribers are served in a turn,

@@ -312,8 +312,7 @@ impl ClientMemory {
         let (_, since_ms) = *overdraft.silence.get_or_insert((received, now_ms));
         // A connection that has been finishing long commands will probably finish this one, so it lengthens no wait.
         let (bytes, first_bytes) = (connection.private_bytes(), overdraft.bytes);
-        let is_trusted = received.saturating_sub(bytes as u64)
-            > connection.session.commands.saturating_mul(SHORT_BYTES as u64);
+        let is_trusted = connection.has_sent_long_commands();
         let silence_ms_max = if is_trusted { 0 } else { self.budget.silence_ms_max() };
         let is_abandoned = self.budget.is_awaited()
             && now_ms.saturating_sub(since_ms) >= silence_ms_max.clamp(TICK_MS, 2 * STALL_MS_MAX);

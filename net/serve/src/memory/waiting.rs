@@ -29,11 +29,12 @@ impl LaneClients {
             return;
         }
         let Some(connection) = self.connections.get(id) else { return };
-        // A connection whose input is full is paused anyway, and must not hold a place in the queue. An HTTP thread
-        // has already waited for the budget.
+        // A connection whose input is full is paused anyway, and a silent one has nothing to be read. Neither may hold a
+        // place in the queue. An HTTP thread has already waited for the budget.
         if !self.client_memory.must_wait(connection)
             || !(connection.is_within_request() || connection.forwarded > 0)
             || connection.input_is_full()
+            || connection.is_silent()
             || connection.session.speaks_for.is_some()
         {
             return;

@@ -18,10 +18,11 @@ pub(super) struct Tried {
     pub(super) is_awaited: bool,
 }
 
-/// Whether a command, a relay, a move or the end of the connection must learn at once that a send has succeeded.
+/// Whether a command, a fetch, a relay, a move or the end of the connection must learn at once that a send has succeeded.
 #[inline]
 pub(super) fn awaits_send(connection: &Connection) -> bool {
     !connection.input.is_empty()
+        || connection.offered.is_some()
         || connection.phase == Phase::Draining
         || connection.has_paused_upstream()
         || connection.leaving_for.is_some()
