@@ -43,6 +43,8 @@ pub struct RemoteTransaction {
     pub is_unknown: bool,
     /// Nothing has run, because a lane of the same node had no memory left.
     pub is_refused: bool,
+    /// Nothing has run, because a reply of about this length would exceed the allowance.
+    pub offered_bytes: Option<usize>,
     /// The index of this share, if the transaction is split across lanes. Such a transaction already holds all its
     /// slots.
     pub share: Option<usize>,
@@ -76,6 +78,7 @@ impl RemoteTransaction {
             touched: false,
             is_unknown: false,
             is_refused: false,
+            offered_bytes: None,
             share: None,
         }
     }

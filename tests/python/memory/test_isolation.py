@@ -15,6 +15,7 @@ from support.cluster import free_port, until
 from support.demanding import (
     DEMANDS,
     HASH,
+    HGETALL,
     LARGE,
     NOTE,
     POPULAR,
@@ -83,6 +84,7 @@ IN_CI = {
     "many_lanes-get_popular-memcached",
     "many_lanes-get_popular-http",
     "spread-get_popular-resp",
+    "spread-transaction_hashes-resp",
 }
 
 
@@ -218,6 +220,31 @@ def test_gathered_transactions_share_the_memory_of_all_lanes():
         for step in (slice(1), slice(1, -1), slice(-1, None)):
             for connection, exchanges in zip(connections, transactions, strict=True):
                 connection.ask(*exchanges[step])
+
+
+@pytest.mark.parametrize("topology", ["many_lanes", pytest.param("spread", marks=pytest.mark.long)])
+def test_transactions_that_wait_for_room_run_once(tmp_path, identity, topology):
+    counter, count = b"held:{key:0}:counter", 100
+    request = b"MULTI\r\n" + HGETALL[0] + encode(b"INCR", counter) + b"PING\r\nEXEC\r\n"
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, **TOPOLOGIES[topology])
+        cache.refill()
+        connections = [stack.enter_context(Resp(cache.servers[0].port)) for _ in range(count)]
+        for connection in connections:
+            connection.socket.sendall(request)
+
+        def read_number(connection):
+            connection.expect(b"+OK\r\n" + b"+QUEUED\r\n" * 3 + b"*3\r\n")
+            connection.expect(HGETALL[1])
+            number = int(connection.input.readline()[1:])
+            connection.expect(b"+PONG\r\n")
+            return number
+
+        with ThreadPoolExecutor(count) as pool:
+            assert sorted(pool.map(read_number, connections)) == list(range(1, count + 1))
+        infos = [stack.enter_context(connect(it.port)).info("everything") for it in cache.servers]
+        assert sum(info["requests_deferred"] for info in infos) > 0
+        assert sum(info.get("cmdstat_hgetall", {}).get("calls", 0) for info in infos) == count
 
 
 @pytest.mark.long

@@ -259,6 +259,13 @@ def transaction(_, number):
     return [(b"MULTI\r\n", OK), *queued, (b"EXEC\r\n", b"*1000\r\n" + OK * 1000)]
 
 
+def reading_transaction(exchange):
+    request, reply = exchange
+    queued = b"+QUEUED\r\n"
+    begin = [(b"MULTI\r\n", OK), (request, queued), (encode(b"PERSIST", HASH), queued)]
+    return lambda *_: [*begin, (b"EXEC\r\n", b"*2\r\n"), (b"", reply), (b"", b":0\r\n")]
+
+
 def hash_beside_writes(_, number):
     """A write makes the reads run that wait at the owner."""
     return [HGETALL if number % 10 else (encode(b"HSET", HASH, b"000", FIELDS[b"000"]), b":0\r\n")]
@@ -310,6 +317,9 @@ DEMANDS = {
     "mget_burst": Demand(50, mgets, 4),
     "pop_burst": Demand(QUEUES, pops, 1, prepare=store_jobs),
     "whole_transactions": Demand(20, transaction, 4),
+    "transaction_gets": Demand(200, reading_transaction(Resp.get(POPULAR)), 1),
+    "transaction_hashes": Demand(200, reading_transaction(HGETALL), 1),
+    "unread_transactions": Demand(200, reading_transaction(HGETALL), 1, reads=False),
     "unread_large": Demand(50, gets(LARGE, 8), 8, reads=False),
     "unread_4kb": Demand(50, gets(SHORT, 1000), 4, reads=False),
     "unread_hashes": Demand(50, lambda *_: [HGETALL] * 8, 8, reads=False),

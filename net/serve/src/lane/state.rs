@@ -54,6 +54,7 @@ use crate::memory::connections::{ClientMemory, Intake};
 use crate::metrics::stats::LaneStats;
 use crate::multi::bulk_commands::BulkCommands;
 use crate::multi::coordinator::coordinators::Coordinators;
+use crate::multi::offered::OfferedTransactions;
 use crate::multi::slot_access::LaneSlotAccess;
 use crate::nodes::reads::ReplicaReads;
 use crate::nodes::replication::log_bytes_max;
@@ -202,6 +203,7 @@ pub(crate) struct LaneExchange {
 pub(crate) struct LaneTasks {
     pub locks: Locks,
     pub deferred: Deferred,
+    pub offered_transactions: OfferedTransactions,
     /// Slots held by other commands, as scripts see them.
     slot_access: Rc<LaneSlotAccess>,
     pub coordinators: Coordinators,
@@ -418,6 +420,7 @@ impl LaneState {
                 disk_jobs: DiskJobs::new(None),
                 locks,
                 deferred: Deferred::default(),
+                offered_transactions: OfferedTransactions::default(),
                 scripts,
                 slot_access,
                 jobs: VecDeque::new(),

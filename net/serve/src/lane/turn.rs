@@ -713,7 +713,9 @@ impl Lane {
             LaneMessage::LookUp(asked) => self.state.on_look_up(from, asked),
             LaneMessage::LookedUp(asked) => self.state.on_looked_up(from, asked),
             LaneMessage::RemoteTransaction(sent) => self.state.on_remote_transaction(from, sent),
-            LaneMessage::RemoteTransactionDone(done) => self.state.remote_transaction_done(*done),
+            LaneMessage::RemoteTransactionDone(done) => {
+                self.state.remote_transaction_done(from, *done);
+            }
             LaneMessage::NotHome(parcel, returned) => {
                 self.state.on_not_home(Work::Request(parcel), returned);
             }

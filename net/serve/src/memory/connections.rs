@@ -213,6 +213,17 @@ impl ClientMemory {
         self.allowances.depths(requests, self.is_spent())
     }
 
+    /// Returns the depth for a transaction, which is one of so many `unanswered` ones. One that exceeds its allowance runs
+    /// twice, so it gets none while there is ample room.
+    #[inline]
+    pub fn transaction_depth(&self, unanswered: usize) -> u8 {
+        if self.budget.is_tight() || (unanswered > 1 && self.is_bounded()) {
+            self.allowances.transaction_depth(unanswered, self.is_spent())
+        } else {
+            0
+        }
+    }
+
     /// Counts a reply from another lane.
     #[inline]
     pub fn note_reply(&mut self) {

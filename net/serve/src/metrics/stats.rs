@@ -231,6 +231,12 @@ impl LaneStats {
         self.commands[usize::from(spec.id)].count(count, ticks, keeps_latency);
     }
 
+    /// Takes back the call of a command that will run again.
+    #[cold]
+    pub fn uncount(&mut self, spec: &CommandSpec) {
+        self.commands[usize::from(spec.id)].counts.calls -= 1;
+    }
+
     /// Adds time that a command has taken which is counted elsewhere.
     #[inline]
     pub fn add_time(&mut self, spec: &CommandSpec, ticks: u64) {

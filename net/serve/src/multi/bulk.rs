@@ -17,7 +17,7 @@ use ringlane_io::clock;
 use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_locks::{Next, SlotAcquire, slots_by_lane};
-use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
+use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::merge::Merged;
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_message::slots::keys::KeyList;
@@ -485,12 +485,5 @@ fn pack(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>, mut parts
     bulk.stage = Stage::Waiting;
     state.tasks.bulk_commands.under_way.put(index, bulk);
     let transaction = Box::new(RemoteTransaction::new(coordinator, None, parts));
-    let lane = state.cluster.owners.lane_of(slot);
-    if state.may_begin_at(lane) {
-        state.on_remote_transaction(lane, transaction);
-    } else if state.cluster.is_spread {
-        state.send_remote_transaction(lane, transaction);
-    } else {
-        state.exchange.mailer.post(lane, LaneMessage::RemoteTransaction(transaction));
-    }
+    state.send_to_owner(state.cluster.owners.lane_of(slot), transaction);
 }

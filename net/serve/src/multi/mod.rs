@@ -11,6 +11,7 @@ mod bulk_check;
 pub mod bulk_commands;
 pub mod bulk_replies;
 pub mod coordinator;
+pub mod offered;
 pub mod one_slot;
 pub mod queue;
 pub mod recheck;

@@ -31,17 +31,28 @@ use crate::execute::refusals::CROSS_SLOT_ON_MAIN_PORT;
 use crate::lane::state::LaneState;
 use crate::memory::connections::SMALL_BYTES;
 use crate::multi::coordinator::coordinators::{Coordinator, Heavy};
+use crate::multi::offered::{self, Allowance};
 use crate::multi::one_slot::{check_classes, exceeds_reply_limit};
 use crate::multi::queue::{Lanes, Transaction};
 use crate::nodes::wire;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
+use crate::replies::owner::is_repeatable;
 use crate::wait::long_watch::{KEYS_PER_ROUND, LongWatch, Round};
 use crate::wait::marks::{Watches, bytes_to_watch};
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "ERR Transaction is too long: it exceeds transaction-commands-max or \
     transaction-bytes-max";
+
+/// How far the commands of a transaction have run.
+enum Ran {
+    All,
+    /// The command at this position needs a cold value, or more time than is left.
+    Before(usize),
+    /// Only reads have run, and their replies do not fit into this allowance.
+    Beyond(Allowance),
+}
 
 /// Returns the EXECABORT error for an EXEC that is refused because of `error`.
 pub(super) fn discarded(error: &CommandError) -> CommandError {
@@ -157,7 +168,7 @@ impl LaneState {
         let has_undeclared_keys =
             transaction.scripts && self.tasks.any_allows_undeclared_keys(&transaction.commands);
         let in_place = in_place && !has_undeclared_keys && self.may_begin_at(self.lane);
-        if in_place && !self.tasks.locks.any() && !transaction.serves && !transaction.is_heavy() {
+        if in_place && self.may_run_in_place(&transaction) {
             if watch.is_some_and(|watch| self.unwatch(watch)) {
                 self.metrics.stats.transactions_touched += 1;
                 return self.clients.reply(id, |reply| reply.null_array());
@@ -192,13 +203,35 @@ impl LaneState {
         {
             return self.lock_and_run(coordinator, &watched, lane_alone);
         }
-        let commands = std::mem::take(&mut coordinator.commands);
+        let remote_transaction = Box::new(self.begin_remote_transaction(coordinator));
+        self.send_to_owner(lane, remote_transaction);
+    }
+
+    /// Whether a transaction on this lane's keys needs no coordinator. A spent client budget may make it wait.
+    #[inline]
+    fn may_run_in_place(&self, transaction: &Transaction) -> bool {
+        !(self.tasks.locks.any()
+            || transaction.serves
+            || transaction.is_heavy()
+            || self.clients.client_memory.is_spent())
+    }
+
+    fn begin_remote_transaction(&mut self, mut coordinator: Coordinator) -> RemoteTransaction {
+        let (watch, commands) = (coordinator.watch, std::mem::take(&mut coordinator.commands));
         let coordinator = self.tasks.coordinators.under_way.insert(coordinator);
-        let remote_transaction = Box::new(RemoteTransaction::new(coordinator, watch, commands));
+        let mut transaction = RemoteTransaction::new(coordinator, watch, commands);
+        offered::limit(self, &mut transaction);
+        transaction
+    }
+
+    /// Sends a transaction to the lane that owns all its keys, or begins it at once if that is this one.
+    pub fn send_to_owner(&mut self, lane: LaneId, transaction: Box<RemoteTransaction>) {
         if self.may_begin_at(lane) {
-            self.on_remote_transaction(lane, remote_transaction);
+            self.on_remote_transaction(lane, transaction);
+        } else if self.cluster.is_spread {
+            self.send_remote_transaction(lane, transaction);
         } else {
-            self.exchange.mailer.post(lane, LaneMessage::RemoteTransaction(remote_transaction));
+            self.exchange.mailer.post(lane, LaneMessage::RemoteTransaction(transaction));
         }
     }
 
@@ -226,8 +259,7 @@ impl LaneState {
             return self.clients.reply(id, |reply| reply.null_array());
         }
         let lane = slot.map_or(self.lane, |slot| self.cluster.owners.lane_of(slot));
-        let is_light = !transaction.serves && !transaction.is_heavy() && level == Level::Async;
-        if lane == self.lane && is_light && !self.tasks.locks.any() {
+        if lane == self.lane && level == Level::Async && self.may_run_in_place(&transaction) {
             if watch.is_some_and(|watch| self.unwatch(watch)) {
                 self.metrics.stats.transactions_touched += 1;
                 return self.clients.reply(id, |reply| reply.null_array());
@@ -243,9 +275,7 @@ impl LaneState {
         coordinator.is_transaction = true;
         coordinator.serves = transaction.serves;
         coordinator.watch = watch;
-        let commands = std::mem::take(&mut coordinator.commands);
-        let coordinator = self.tasks.coordinators.under_way.insert(coordinator);
-        let remote_transaction = Box::new(RemoteTransaction::new(coordinator, watch, commands));
+        let remote_transaction = Box::new(self.begin_remote_transaction(coordinator));
         if lane == self.lane {
             self.on_remote_transaction(lane, remote_transaction);
         } else {
@@ -435,8 +465,14 @@ impl LaneState {
     ) {
         let writer = remote_transaction.commands.writer(from);
         let ended = self.visit_as_one(writer, true, |state| {
-            let Some(next) = state.run_some(from, &mut remote_transaction.commands) else {
-                return Some(remote_transaction);
+            let next = match state.run_some(from, &mut remote_transaction.commands) {
+                Ran::All => return Some(remote_transaction),
+                Ran::Before(next) => next,
+                Ran::Beyond(allowance) => {
+                    let bytes = allowance.take_back(state, &mut remote_transaction.commands);
+                    remote_transaction.offered_bytes = Some(bytes);
+                    return Some(remote_transaction);
+                }
             };
             // Its slots are held before any watcher is notified of the changes so far.
             state.begin_offload(
@@ -449,14 +485,14 @@ impl LaneState {
         }
     }
 
-    /// Runs a parcel's data commands until one needs a cold value, or more time than is left. Returns that command's
-    /// position.
-    fn run_some(&mut self, from: LaneId, commands: &mut Parcel) -> Option<usize> {
+    /// Runs a parcel's data commands as far as is possible at once.
+    fn run_some(&mut self, from: LaneId, commands: &mut Parcel) -> Ran {
+        let mut allowance = Allowance::of(self, from, commands);
         let mut replies = std::mem::take(&mut commands.replies);
         let mut answers = std::mem::take(&mut commands.answers);
         let mut ticks = clock::ticks();
         let begun = ticks;
-        let mut left = None;
+        let mut ran = Ran::All;
         for (position, request) in commands.requests.iter().enumerate() {
             if matches!(request.spec.run, Run::Serve(_)) {
                 continue;
@@ -472,17 +508,24 @@ impl LaneState {
                         &mut self.store,
                         &request.reading(args, self.config.handler_limits),
                     ))
-                || self.run_request(from, request, args, &mut replies, &mut ticks)
-                    == Outcome::Offload
             {
-                left = Some(position);
+                ran = Ran::Before(position);
+                break;
+            }
+            allowance = allowance.filter(|_| is_repeatable(request.spec));
+            if self.run_request(from, request, args, &mut replies, &mut ticks) == Outcome::Offload {
+                ran = allowance.map_or(Ran::Before(position), Ran::Beyond);
                 break;
             }
             answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
+            if let Some(allowance) = allowance.filter(|it| it.is_exceeded(self, &replies)) {
+                ran = Ran::Beyond(allowance);
+                break;
+            }
         }
         commands.replies = replies;
         commands.answers = answers;
-        left
+        ran
     }
 
     /// Sends a transaction back to its client's lane, with its replies if it has run.
@@ -492,6 +535,7 @@ impl LaneState {
         remote_transaction: Box<RemoteTransaction>,
     ) {
         if !remote_transaction.touched
+            && remote_transaction.offered_bytes.is_none()
             && let Some(required_acks) = strictest_acks(&remote_transaction.commands)
         {
             return self.hold_remote_transaction(from, required_acks, remote_transaction);
@@ -505,14 +549,21 @@ impl LaneState {
         remote_transaction: Box<RemoteTransaction>,
     ) {
         if from == self.lane {
-            self.remote_transaction_done(*remote_transaction);
+            self.remote_transaction_done(from, *remote_transaction);
         } else {
             self.exchange.mailer.post(from, LaneMessage::RemoteTransactionDone(remote_transaction));
         }
     }
 
     /// Handles a transaction that the lane of its keys has returned, with its replies if it has run.
-    pub fn remote_transaction_done(&mut self, remote_transaction: RemoteTransaction) {
+    pub fn remote_transaction_done(
+        &mut self,
+        owner: LaneId,
+        mut remote_transaction: RemoteTransaction,
+    ) {
+        if let Some(bytes) = remote_transaction.offered_bytes.take() {
+            return offered::on_offer(self, owner, remote_transaction, bytes);
+        }
         if let Some(share) = remote_transaction.share {
             return self.on_share(share, remote_transaction);
         }
@@ -535,7 +586,9 @@ impl LaneState {
         coordinator.replies = std::mem::take(&mut coordinator.commands.replies);
         let answers = std::mem::take(&mut coordinator.commands.answers);
         coordinator.stretches = answers.into_iter().map(|(_, stretch)| stretch).collect();
+        let (connection, sequence) = (coordinator.connection, coordinator.sequence);
         self.answer_coordinator(coordinator);
+        offered::end_offer(self, connection, sequence);
     }
 
     /// Answers a transaction with an error, because the lane of its keys has provided no replies.
@@ -549,6 +602,7 @@ impl LaneState {
             return self.tasks.bulk_commands.on_outcome(index, Err(error));
         }
         let (connection, sequence) = (coordinator.connection, coordinator.sequence);
+        offered::end_offer(self, connection, sequence);
         let Some(client) = self.clients.connections.get(connection) else { return };
         let mut out = ReplyBuffer::default();
         RespReply::new(&mut out, client.session.version).error_line(error);

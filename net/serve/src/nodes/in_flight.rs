@@ -217,9 +217,13 @@ impl InFlight {
                 });
                 self.transactions.insert(transaction.coordinator, transaction);
             }
-            LaneMessage::RemoteTransactionDone(transaction) => {
-                write_frame(out, |out| wire::write_remote_transaction_done(&transaction, out));
-            }
+            LaneMessage::RemoteTransactionDone(done) => match done.offered_bytes {
+                Some(bytes) => {
+                    let (number, bytes) = (done.coordinator, bytes.try_into().unwrap_or(u32::MAX));
+                    frame_message(&PeerMessage::RemoteTransactionOffer { number, bytes }, out);
+                }
+                None => write_frame(out, |out| wire::write_remote_transaction_done(&done, out)),
+            },
             LaneMessage::Notes(notes) => {
                 for note in notes {
                     let Note::Announce(Message { kind, channel, payload, .. }) = note else {
@@ -392,6 +396,11 @@ impl InFlight {
             }
             PeerMessage::RemoteTransactionNotHome { number, returned } => {
                 LaneMessage::RemoteTransactionNotHome(self.transactions.remove(&number)?, returned)
+            }
+            PeerMessage::RemoteTransactionOffer { number, bytes } => {
+                let mut transaction = self.transactions.remove(&number)?;
+                transaction.offered_bytes = Some((bytes as usize).max(1));
+                LaneMessage::RemoteTransactionDone(transaction)
             }
             PeerMessage::Unblock { id, how } => {
                 let connection = ConnectionId { index: id.parcel, generation: 0 };

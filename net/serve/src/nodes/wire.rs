@@ -136,6 +136,12 @@ pub enum PeerMessage {
         id: RequestId,
         is_wanted: bool,
     },
+    /// Nothing of the transaction has run, because a reply of about this length would exceed its allowance. This
+    /// requires protocol 6.
+    RemoteTransactionOffer {
+        number: u32,
+        bytes: u32,
+    },
 }
 
 /// A byte string from a client.
@@ -216,6 +222,7 @@ choices! {
         22 LeavingSeen
         23 Offer { id, bytes }
         24 Fetch { id, is_wanted }
+        25 RemoteTransactionOffer { number, bytes }
         80 LeaseEvent(id, update)
         81 LeaseOrder(order)
         48 Note(note)
@@ -882,6 +889,7 @@ mod tests {
                 PeerMessage::Fetch { id: RequestId { parcel: 1, position: 2 }, is_wanted: true },
                 "18010000000201",
             ),
+            (PeerMessage::RemoteTransactionOffer { number: 1, bytes: 2 }, "190100000002000000"),
             (PeerMessage::LeaseOrder(LeaseOrder::Release { client: 1 }), "51010100"),
         ] {
             let written: Vec<String> =

@@ -83,6 +83,12 @@ impl Allowances {
         self.awaited().saturating_mul(reply_bytes + REQUEST_BYTES) > self.room_bytes / 2
     }
 
+    /// Returns the depth for a transaction, which is one of so many `unanswered` ones.
+    #[inline]
+    pub fn transaction_depth(&self, unanswered: usize, is_budget_spent: bool) -> u8 {
+        self.depths(unanswered, is_budget_spent).least.min(SHORT_DEPTH) as u8
+    }
+
     /// Returns the depths for the next commands of a connection, each of which makes so many requests.
     #[inline]
     pub fn depths(&self, requests: usize, is_budget_spent: bool) -> Depths {

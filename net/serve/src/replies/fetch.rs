@@ -27,7 +27,7 @@ pub fn on_offer(state: &mut LaneState, return_to: ReturnTo, offer: Offer) {
     let Some((id, sequence)) = destination else { return respond(state, offer, true) };
     let LaneClients { connections, offers, dirty, .. } = &mut state.clients;
     let Some(connection) = connections.get(id).filter(|it| it.phase != Phase::Closing) else {
-        return respond(state, offer, false);
+        return respond_for(state, return_to, offer, false);
     };
     offers.add(return_to, offer);
     offers.review(id);
@@ -68,12 +68,12 @@ pub fn work(state: &mut LaneState) {
 
 /// Fetches the replies for which a client has room, or declines all of them if it is closing.
 pub fn fetch_for(state: &mut LaneState, id: ConnectionId) {
-    while let Some((offer, is_wanted)) = take_next(&mut state.clients, id) {
-        respond(state, offer, is_wanted);
+    while let Some((return_to, offer, is_wanted)) = take_next(&mut state.clients, id) {
+        respond_for(state, return_to, offer, is_wanted);
     }
 }
 
-fn take_next(clients: &mut LaneClients, id: ConnectionId) -> Option<(Offer, bool)> {
+fn take_next(clients: &mut LaneClients, id: ConnectionId) -> Option<(ReturnTo, Offer, bool)> {
     let LaneClients { connections, offers, client_memory, parked, .. } = clients;
     let connection = connections.get(id)?;
     let offered = connection.offered.as_mut()?;
@@ -87,7 +87,7 @@ fn take_next(clients: &mut LaneClients, id: ConnectionId) -> Option<(Offer, bool
     if connection.phase == Phase::Closing {
         offered.take_first(0);
         offers.remove(return_to);
-        return Some((offer, false));
+        return Some((return_to, offer, false));
     }
     let (is_urgent, is_queued) = (offered.is_urgent, offered.is_queued);
     let bytes = offered.fetched_bytes() + offer.bytes + connection.output_len();
@@ -118,7 +118,13 @@ fn take_next(clients: &mut LaneClients, id: ConnectionId) -> Option<(Offer, bool
     offered.take_first(offer.bytes);
     offers.note_fetched(return_to);
     client_memory.count(connection);
-    Some((offer, true))
+    Some((return_to, offer, true))
+}
+
+fn respond_for(state: &mut LaneState, return_to: ReturnTo, offer: Offer, is_wanted: bool) {
+    if !state.tasks.offered_transactions.on_response(return_to, is_wanted) {
+        respond(state, offer, is_wanted);
+    }
 }
 
 pub fn respond(state: &mut LaneState, Offer { owner, ticket, .. }: Offer, is_wanted: bool) {

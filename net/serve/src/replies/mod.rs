@@ -15,7 +15,8 @@
 //! | `deferred.rs`, `owner.rs` | the requests that wait at their owner, and how the lane runs them |
 //! | `offers.rs`, `fetch.rs` | the offers for a lane's clients, and when the lane fetches them |
 //!
-//! `nodes/kept_replies.rs` keeps the long replies for other nodes whose requests have already run.
+//! `nodes/kept_replies.rs` keeps the long replies for other nodes whose requests have already run, and
+//! `multi/offered.rs` the transactions that wait for room.
 
 pub mod allowance;
 pub mod deferred;

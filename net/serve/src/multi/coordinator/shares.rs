@@ -158,13 +158,8 @@ impl LaneState {
             commands.earlier_reply_bytes = coordinator.replies.len() / lanes;
             let (lane, commands) = (*lane, std::mem::take(commands));
             let remote_transaction = RemoteTransaction {
-                is_unknown: false,
-                is_refused: false,
-                coordinator: index,
-                commands,
-                watch: None,
-                touched: false,
                 share: Some(share),
+                ..RemoteTransaction::new(index, None, commands)
             };
             if lane == self.lane {
                 self.on_remote_transaction(lane, Box::new(remote_transaction));
