@@ -50,7 +50,7 @@ pub struct ClientBudget {
     abandoned: AtomicUsize,
     queue: Mutex<Queue>,
     equal_outputs: EqualOutputs,
-    /// The steady time at which a connection with the overdraft was first found stalled. It is reset when nobody waits.
+    /// The earliest time of `note_stalled_overdraft`, by the steady clock. It is reset when nobody waits.
     stalled_at_ms: AtomicU64,
     is_spare_taken: AtomicBool,
     /// The length of `Queue::lanes`, and its first lane while the overdraft is free.
@@ -125,6 +125,12 @@ impl ClientBudget {
         self.used() >= self.limit()
     }
 
+    /// Whether the node has no free memory for clients beyond what a full one gives them.
+    #[inline]
+    pub fn is_at_floor(&self) -> bool {
+        self.limit() <= self.floor.load(Ordering::Relaxed)
+    }
+
     /// While the budget is *tight*, clients keep less output and no spare buffers. That leaves room for the replies that are on
     /// their way.
     #[inline]
@@ -177,8 +183,9 @@ impl ClientBudget {
         self.change_queue(|queue| queue.is_overdraft_taken = false);
     }
 
-    pub fn note_stalled_overdraft(&self, now_ms: u64) {
-        self.stalled_at_ms.fetch_min(now_ms, Ordering::Relaxed);
+    /// Offers the spare overdraft to the clients that begin to wait after this time.
+    pub fn note_stalled_overdraft(&self, after_ms: u64) {
+        self.stalled_at_ms.fetch_min(after_ms, Ordering::Relaxed);
     }
 
     /// If the spare overdraft is free, returns the time after which a client must have begun to wait to get it. Those that

@@ -5,6 +5,7 @@ A cell of the matrix is named PLACE-DEMAND-TRANSPORT, as in `-k spread-get_popul
 import contextlib
 import dataclasses
 import itertools
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -14,6 +15,7 @@ from support import cold
 from support.cluster import free_port, until
 from support.demanding import (
     DEMANDS,
+    GET_AND_CHANGE,
     HASH,
     HGETALL,
     LARGE,
@@ -24,6 +26,7 @@ from support.demanding import (
     STRINGS,
     Bystander,
     Resp,
+    in_transaction,
     pressing,
     store_values,
     transaction,
@@ -245,6 +248,24 @@ def test_transactions_that_wait_for_room_run_once(tmp_path, identity, topology):
         infos = [stack.enter_context(connect(it.port)).info("everything") for it in cache.servers]
         assert sum(info["requests_deferred"] for info in infos) > 0
         assert sum(info.get("cmdstat_hgetall", {}).get("calls", 0) for info in infos) == count
+
+
+def test_clients_that_close_their_sending_side_get_all_replies(tmp_path, identity):
+    exchanges = in_transaction(*GET_AND_CHANGE) * 10
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, lanes=1)
+        cache.refill()
+        connections = [stack.enter_context(Resp(cache.servers[0].port)) for _ in range(50)]
+
+        def converse(connection):
+            connection.send(exchanges)
+            connection.socket.shutdown(socket.SHUT_WR)
+            for _, reply in exchanges:
+                connection.expect(reply)
+            return connection.input.read()
+
+        with ThreadPoolExecutor(len(connections)) as pool:
+            assert set(pool.map(converse, connections)) == {b""}
 
 
 @pytest.mark.long

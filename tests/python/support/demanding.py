@@ -223,6 +223,9 @@ def skip_hello(replies):
 HGETALL = encode(b"HGETALL", HASH), expect_hash
 HGET = encode(b"HGET", WIDE_HASH, b"field"), Resp.get(POPULAR)[1]
 TRACK = b"HELLO 3\r\nCLIENT TRACKING ON BCAST PREFIX held:note\r\n", skip_hello
+PERSIST = encode(b"PERSIST", HASH), b":0\r\n"
+# The write changes no byte, but the value can no longer be shared with earlier replies.
+GET_AND_CHANGE = Resp.get(POPULAR), (encode(b"SETRANGE", POPULAR, b"0", LARGE[POPULAR][:1]), b":1000000\r\n")
 ECHO = encode(b"ECHO", JOB), bulk(JOB)
 
 
@@ -259,11 +262,10 @@ def transaction(_, number):
     return [(b"MULTI\r\n", OK), *queued, (b"EXEC\r\n", b"*1000\r\n" + OK * 1000)]
 
 
-def reading_transaction(exchange):
-    request, reply = exchange
-    queued = b"+QUEUED\r\n"
-    begin = [(b"MULTI\r\n", OK), (request, queued), (encode(b"PERSIST", HASH), queued)]
-    return lambda *_: [*begin, (b"EXEC\r\n", b"*2\r\n"), (b"", reply), (b"", b":0\r\n")]
+def in_transaction(*exchanges):
+    queued = [(request, b"+QUEUED\r\n") for request, _ in exchanges]
+    replies = [(b"", reply) for _, reply in exchanges]
+    return [(b"MULTI\r\n", OK), *queued, (b"EXEC\r\n", b"*%d\r\n" % len(exchanges)), *replies]
 
 
 def hash_beside_writes(_, number):
@@ -317,9 +319,9 @@ DEMANDS = {
     "mget_burst": Demand(50, mgets, 4),
     "pop_burst": Demand(QUEUES, pops, 1, prepare=store_jobs),
     "whole_transactions": Demand(20, transaction, 4),
-    "transaction_gets": Demand(200, reading_transaction(Resp.get(POPULAR)), 1),
-    "transaction_hashes": Demand(200, reading_transaction(HGETALL), 1),
-    "unread_transactions": Demand(200, reading_transaction(HGETALL), 1, reads=False),
+    "transaction_gets": Demand(200, lambda *_: in_transaction(*GET_AND_CHANGE), 1),
+    "transaction_hashes": Demand(200, lambda *_: in_transaction(HGETALL, PERSIST), 1),
+    "unread_transactions": Demand(200, lambda *_: in_transaction(HGETALL, PERSIST), 1, reads=False),
     "unread_large": Demand(50, gets(LARGE, 8), 8, reads=False),
     "unread_4kb": Demand(50, gets(SHORT, 1000), 4, reads=False),
     "unread_hashes": Demand(50, lambda *_: [HGETALL] * 8, 8, reads=False),

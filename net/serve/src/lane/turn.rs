@@ -927,6 +927,10 @@ impl Lane {
         }
         if connection.input.ended {
             // The client has half-closed the connection, which ends once all its commands have been answered.
+            if connection.input.unseen() > 0 && connection.may_execute() {
+                // Its commands were paused, and nothing has noticed yet that they may go on.
+                self.state.mark_ready(id);
+            }
             let unread = self.has_arrivals_of(id);
             let Some(connection) = self.state.clients.connections.get(id) else { return };
             if !unread

@@ -217,7 +217,8 @@ impl ClientMemory {
     /// twice, so it gets none while there is ample room.
     #[inline]
     pub fn transaction_depth(&self, unanswered: usize) -> u8 {
-        if self.budget.is_tight() || (unanswered > 1 && self.is_bounded()) {
+        let may_run_short = self.is_bounded() && (unanswered > 1 || self.budget.is_at_floor());
+        if may_run_short || self.budget.is_tight() {
             self.allowances.transaction_depth(unanswered, self.is_spent())
         } else {
             0

@@ -81,8 +81,8 @@ pub fn limit(state: &LaneState, transaction: &mut RemoteTransaction) {
 #[derive(Clone, Copy)]
 pub struct Allowance {
     depth: u8,
-    /// Values that the replies share with the store are copied for another node.
-    is_for_peer: bool,
+    /// Values that the replies share with the store count too, because a link or a write may copy them.
+    counts_shared: bool,
     reads_before: Reads,
 }
 
@@ -92,14 +92,14 @@ impl Allowance {
         let first = wire::on_data(commands).next()?;
         owner::may_defer(state, from, first).then(|| Self {
             depth: first.depth,
-            is_for_peer: from.index() >= state.shared.lanes(),
+            counts_shared: from.index() >= state.shared.lanes() || !work::only_reads(commands),
             reads_before: state.store.reads(),
         })
     }
 
     #[inline]
     pub fn is_exceeded(self, state: &LaneState, replies: &ReplyBuffer) -> bool {
-        let bytes = if self.is_for_peer { replies.len() } else { replies.bytes.len() };
+        let bytes = if self.counts_shared { replies.len() } else { replies.bytes.len() };
         state.tasks.deferred.exceeds(bytes, self.depth)
     }
 
