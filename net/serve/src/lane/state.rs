@@ -54,7 +54,6 @@ use crate::memory::connections::{ClientMemory, Intake};
 use crate::metrics::stats::LaneStats;
 use crate::multi::bulk_commands::BulkCommands;
 use crate::multi::coordinator::coordinators::Coordinators;
-use crate::multi::offered::OfferedTransactions;
 use crate::multi::slot_access::LaneSlotAccess;
 use crate::nodes::reads::ReplicaReads;
 use crate::nodes::replication::log_bytes_max;
@@ -69,6 +68,7 @@ use crate::pubsub::waits::Backpressure;
 use crate::regions::state::LaneRegions;
 use crate::replies::deferred::Deferred;
 use crate::replies::offers::Offers;
+use crate::replies::returned::ReturnedTransactions;
 use crate::shared::lag::LaneLag;
 use crate::shared::pause::PauseMode;
 use crate::shared::state::Shared;
@@ -203,7 +203,7 @@ pub(crate) struct LaneExchange {
 pub(crate) struct LaneTasks {
     pub locks: Locks,
     pub deferred: Deferred,
-    pub offered_transactions: OfferedTransactions,
+    pub returned_transactions: ReturnedTransactions,
     /// Slots held by other commands, as scripts see them.
     slot_access: Rc<LaneSlotAccess>,
     pub coordinators: Coordinators,
@@ -420,7 +420,7 @@ impl LaneState {
                 disk_jobs: DiskJobs::new(None),
                 locks,
                 deferred: Deferred::default(),
-                offered_transactions: OfferedTransactions::default(),
+                returned_transactions: ReturnedTransactions::default(),
                 scripts,
                 slot_access,
                 jobs: VecDeque::new(),

@@ -4,10 +4,8 @@
 //! them and returns the transaction with an offer. It then waits at its client's lane, and a fetch sends it again. Its
 //! connection runs nothing behind it, so no slot has to be set aside.
 
-use std::collections::{HashMap, VecDeque};
-
 use ringlane_base::LaneId;
-use ringlane_command::Run;
+use ringlane_io::clock;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::lane_message::{Offer, RemoteTransaction};
@@ -18,50 +16,8 @@ use crate::lane::state::LaneState;
 use crate::nodes::{wire, work};
 use crate::replies::allowance::UNASKED_BYTES_MAX;
 use crate::replies::deferred::CLIENT_GONE;
+use crate::replies::returned::{Returned, set_depth};
 use crate::replies::{fetch, owner};
-
-/// The transactions of a lane's clients that their owners have returned with an offer.
-#[derive(Default)]
-pub struct OfferedTransactions {
-    /// These are found by the addresses of their replies.
-    waiting: HashMap<ReturnTo, Returned>,
-    /// These are about to be sent again.
-    due: VecDeque<Returned>,
-}
-
-struct Returned {
-    owner: LaneId,
-    transaction: Box<RemoteTransaction>,
-    is_wanted: bool,
-}
-
-impl OfferedTransactions {
-    #[inline]
-    pub fn is_due(&self) -> bool {
-        !self.due.is_empty()
-    }
-
-    /// Handles the response to an offer, and returns false if that was not for a transaction.
-    pub fn on_response(&mut self, return_to: ReturnTo, is_wanted: bool) -> bool {
-        let Some(mut returned) = self.waiting.remove(&return_to) else { return false };
-        set_depth(&mut returned.transaction.commands, 0);
-        self.due.push_back(Returned { is_wanted, ..returned });
-        true
-    }
-
-    /// Sends the transactions of a lost peer again. Their next owner may make another offer.
-    pub fn on_peer_lost(&mut self, peer: LaneId) {
-        self.due.extend(self.waiting.extract_if(|_, it| it.owner == peer).map(|(_, it)| it));
-    }
-}
-
-fn set_depth(commands: &mut Parcel, depth: u8) {
-    if let Some(first) =
-        commands.requests.iter_mut().find(|it| matches!(it.spec.run, Run::Store(_)))
-    {
-        first.depth = depth;
-    }
-}
 
 /// Gives a transaction an allowance if it begins with a read. A watch and the tracking of reads cannot be repeated.
 #[inline]
@@ -132,16 +88,29 @@ pub fn on_offer(
     let coordinator = state.tasks.coordinators.under_way.get(transaction.coordinator);
     let ticket =
         ReturnTo::Place { connection: coordinator.connection, sequence: coordinator.sequence };
-    let returned = Returned { owner, transaction: Box::new(transaction), is_wanted: true };
-    state.tasks.offered_transactions.waiting.insert(ticket, returned);
+    state.tasks.returned_transactions.add(ticket, owner, Box::new(transaction));
     fetch::on_offer(state, ticket, Offer { owner, ticket, bytes });
 }
 
-/// Sends one transaction again. That of a client which has left still runs if it has an effect.
+#[inline]
+pub fn is_due(state: &LaneState) -> bool {
+    state.tasks.returned_transactions.is_due()
+}
+
+/// Sends the transactions that are due again, for one slice.
 #[cold]
-pub fn send_next(state: &mut LaneState) {
-    let Some(returned) = state.tasks.offered_transactions.due.pop_front() else { return };
-    let Returned { owner, transaction, is_wanted } = returned;
+pub fn work(state: &mut LaneState) {
+    let begun = clock::ticks();
+    while let Some(returned) = state.tasks.returned_transactions.next_due() {
+        send_again(state, returned);
+        if clock::ticks().wrapping_sub(begun) > state.config.slice_ticks() {
+            return;
+        }
+    }
+}
+
+/// Sends a transaction again. That of a client which has left still runs if it has an effect.
+fn send_again(state: &mut LaneState, Returned { owner, transaction, is_wanted }: Returned) {
     let serves = state.tasks.coordinators.under_way.get(transaction.coordinator).serves;
     if !is_wanted && !serves && work::only_reads(&transaction.commands) {
         return state.fail_remote_transaction(&transaction, &CLIENT_GONE);

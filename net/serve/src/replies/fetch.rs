@@ -122,7 +122,7 @@ fn take_next(clients: &mut LaneClients, id: ConnectionId) -> Option<(ReturnTo, O
 }
 
 fn respond_for(state: &mut LaneState, return_to: ReturnTo, offer: Offer, is_wanted: bool) {
-    if !state.tasks.offered_transactions.on_response(return_to, is_wanted) {
+    if !state.tasks.returned_transactions.on_response(return_to, is_wanted) {
         respond(state, offer, is_wanted);
     }
 }

@@ -14,12 +14,13 @@
 //! | `allowance.rs` | how long a reply may be without a fetch |
 //! | `deferred.rs`, `owner.rs` | the requests that wait at their owner, and how the lane runs them |
 //! | `offers.rs`, `fetch.rs` | the offers for a lane's clients, and when the lane fetches them |
+//! | `returned.rs` | the transactions that wait at their client's lane instead |
 //!
-//! `nodes/kept_replies.rs` keeps the long replies for other nodes whose requests have already run, and
-//! `multi/offered.rs` the transactions that wait for room.
+//! `nodes/kept_replies.rs` keeps the long replies for other nodes whose requests have already run.
 
 pub mod allowance;
 pub mod deferred;
 pub mod fetch;
 pub mod offers;
 pub mod owner;
+pub mod returned;

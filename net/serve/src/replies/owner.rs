@@ -17,7 +17,6 @@ use ringlane_store::{Reads, Store};
 
 use crate::execute::alone::leaves_parcel;
 use crate::lane::state::LaneState;
-use crate::multi::offered;
 use crate::nodes::wire::{address_of, id_of, without_depth};
 use crate::replies::allowance::{AWAITED_DEPTH, UNASKED_BYTES_MAX};
 use crate::replies::deferred::{CLIENT_GONE, Entry, Scan, Stage, Ticket, Use};
@@ -223,9 +222,7 @@ pub fn tick(state: &mut LaneState) {
 
 #[inline]
 pub fn is_due(state: &LaneState) -> bool {
-    state.tasks.deferred.is_due()
-        || state.tasks.locks.has_stirred()
-        || state.tasks.offered_transactions.is_due()
+    state.tasks.deferred.is_due() || state.tasks.locks.has_stirred()
 }
 
 /// Runs the requests that are due, for one slice.
@@ -236,12 +233,6 @@ pub fn work(state: &mut LaneState) {
         |state: &LaneState| clock::ticks().wrapping_sub(begun) <= state.config.slice_ticks();
     while let Some(slot) = state.tasks.locks.next_stirred() {
         state.tasks.deferred.schedule(slot);
-    }
-    while state.tasks.offered_transactions.is_due() {
-        offered::send_next(state);
-        if !has_time(state) {
-            return;
-        }
     }
     while let Some(entry) = state.tasks.deferred.next_unordered() {
         run(state, entry, false);

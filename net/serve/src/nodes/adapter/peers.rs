@@ -300,7 +300,7 @@ impl LaneState {
         nodes.newer_users.on_peer_lost(peer);
         nodes.table.on_peer_lost(peer);
         self.tasks.deferred.forget(peer);
-        self.tasks.offered_transactions.on_peer_lost(peer);
+        self.tasks.returned_transactions.on_peer_lost(peer);
         self.clients.offers.forget(peer);
         with_broadcast(self, |broadcast, parts| broadcast.on_peer_lost(peer, parts));
         self.watchers.backpressure.on_peer_lost(peer);
