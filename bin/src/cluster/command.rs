@@ -24,6 +24,10 @@ const BOOTSTRAP_MAX: Duration = Duration::from_secs(30);
 /// How long a change waits for the election of a Raft leader.
 const LEADER_MAX: Duration = Duration::from_secs(15);
 
+/// How long `remove` waits for the lease of a node that may have exited, and for that of one which shuts down.
+const LEASE_MAX: Duration = Duration::from_secs(4);
+const STOPPING_MAX: Duration = Duration::from_secs(70);
+
 /// Clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
@@ -249,19 +253,28 @@ impl Asking {
         Ok(status)
     }
 
-    /// Removes a node from the cluster. A running node that still holds shards is refused until it has been drained.
+    /// Removes a node from the cluster. A running node that still holds shards is refused until it has been drained. A
+    /// node counts as running until its lease has ended, so one that has just exited is waited for.
     fn remove(&self, text: &str) -> Result<Status, String> {
-        let status = self.status_of_leader()?;
-        let node = find(&status, text)?;
-        let needed = node.has_to_give().max(node.alone);
-        if node.lives == Some(true) && needed > 0 {
-            return Err(format!(
-                "{} is running and still holds {needed} shards: move them first with `ringlane cluster \
-                 drain {text}`",
-                node.address
-            ));
+        let mut began = None;
+        loop {
+            let status = self.status_of_leader()?;
+            let node = find(&status, text)?;
+            let needed = node.has_to_give().max(node.alone);
+            if node.lives != Some(true) || needed == 0 {
+                return self.ask(Question::Remove { node: node.node.clone() });
+            }
+            if began.get_or_insert_with(Instant::now).elapsed()
+                >= if node.stopping { STOPPING_MAX } else { LEASE_MAX }
+            {
+                return Err(format!(
+                    "{} is running and still holds {needed} shards: move them first with `ringlane cluster \
+                     drain {text}`",
+                    node.address
+                ));
+            }
+            thread::sleep(POLL_INTERVAL);
         }
-        self.ask(Question::Remove { node: node.node.clone() })
     }
 }
 

@@ -20,9 +20,11 @@ use super::settings::{NodeSettings, derived_hash_seed};
 /// How often the progress of a handover is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a node that shuts down waits to be replaced as a Raft voter. It cannot tell whether the nodes that could
-/// replace it are running.
+/// How long a node that shuts down waits to be replaced as a Raft voter, unless the nodes that stay need its vote.
 const VOTE_MAX: Duration = Duration::from_secs(2);
+
+/// How often it then asks them. A stalled node can look like one that has exited for a shorter time than this.
+const VOTE_AGAIN: Duration = Duration::from_millis(200);
 
 /// How long it then waits until the lanes of other nodes know that it stops. Only a node that hangs takes so long.
 const LEAVE_MAX: Duration = Duration::from_secs(2);
@@ -215,10 +217,31 @@ impl Node {
             }
             thread::sleep(POLL_INTERVAL);
         }
-        self.leadership.step_down();
-        wait_until(deadline.min(Instant::now() + VOTE_MAX), || !self.leadership.has_spare_vote());
+        self.pass_on_vote(deadline);
         wait_until(deadline.min(Instant::now() + LEAVE_MAX), || self.lanes.leave());
         true
+    }
+
+    fn pass_on_vote(&self, deadline: Instant) {
+        let is_passed_on = || !self.leadership.has_spare_vote();
+        self.leadership.step_down();
+        wait_until(deadline.min(Instant::now() + VOTE_MAX), is_passed_on);
+        let mut was_needed = true;
+        while !is_passed_on() {
+            let is_needed = self.leadership.is_vote_needed();
+            if !std::mem::replace(&mut was_needed, is_needed) && !is_needed {
+                return;
+            }
+            if Instant::now() >= deadline {
+                return tracing::warn!(
+                    "shutdown-timeout expired before another node took this one's vote: if the cluster now lacks a \
+                     majority, start this node again"
+                );
+            }
+            // It may have been elected meanwhile.
+            self.leadership.step_down();
+            wait_until(deadline.min(Instant::now() + VOTE_AGAIN), is_passed_on);
+        }
     }
 
     /// Returns why the control plane failed, or which data is lost when the node exits.

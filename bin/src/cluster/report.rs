@@ -266,15 +266,29 @@ fn problems(status: &Status) -> Vec<String> {
         return vec![stale.unwrap_or_else(|| NO_LEADER.to_owned())];
     }
     let expected = status.nodes.iter().filter(|node| node.is_expected());
-    let nodes = expected.filter_map(|NodeStatus { address, lives, .. }| match lives {
-        Some(false) => Some(format!("{address} is down.")),
-        None if status.is_from_leader() => {
-            Some(format!("The state of {address} is not known yet."))
-        }
-        Some(true) | None => None,
-    });
+    let nodes =
+        expected.filter_map(|NodeStatus { node, address, lives, slow_ms, .. }| match lives {
+            Some(false) if has_successor(status, address) => {
+                Some(format!("{address} runs under a new id, and its former node {node} is down."))
+            }
+            Some(false) => Some(format!("{address} is down.")),
+            Some(true) => slow_ms
+                .map(|ms| format!("{address} is slow, and other nodes wait up to {ms} ms for it.")),
+            None if status.is_from_leader() => {
+                Some(format!("The state of {address} is not known yet."))
+            }
+            None => None,
+        });
     let lags = status.nodes.iter().filter_map(|node| {
-        Some(format!("A replica is {} ms behind {}.", node.excessive_lag_ms()?, node.address))
+        let place = match &node.lagging_replicas[..] {
+            [] => String::new(),
+            addresses => format!(" It is on {}.", addresses.join(" and ")),
+        };
+        Some(format!(
+            "A replica is {} ms behind {}.{place}",
+            node.excessive_lag_ms()?,
+            node.address
+        ))
     });
     let loading = status.nodes.iter().filter(|node| node.loading);
     let nodes =
@@ -298,6 +312,11 @@ fn problems(status: &Status) -> Vec<String> {
     let leader = (!status.is_from_leader()).then(|| SILENT_LEADER.to_owned());
     let causes = leader.into_iter().chain(nodes).chain(links).chain(journals);
     causes.chain(shards).chain(lags).chain(stale_reads(status)).chain(alerts).collect()
+}
+
+/// Whether a running node has the address of one that is down, as after the loss of its directory.
+fn has_successor(status: &Status, address: &str) -> bool {
+    status.nodes.iter().any(|it| it.address == address && it.lives == Some(true))
 }
 
 /// Says what a node without a lease still answers.
@@ -372,6 +391,7 @@ fn state(status: &Status, node: &NodeStatus) -> &'static str {
         (StandingStatus::Removed, _) => "removed",
         (_, Some(false)) => "down",
         _ if node.loading => "loading",
+        (StandingStatus::Serves, _) if node.slow_ms.is_some() => "slow",
         (StandingStatus::Drains, _) if node.has_to_give() > 0 => "draining",
         // It waits for another node that can take its replicas.
         (StandingStatus::Drains, _) if node.keeps > 0 => "waiting",
@@ -432,6 +452,22 @@ mod tests {
         loading.nodes[0].loading = true;
         assert_eq!(summary(&loading), "DEGRADED: cache3:6379 is loading its journal.");
         assert_eq!(state(&loading, &loading.nodes[0]), "loading");
+        let mut slow = status(healthy, Some(true));
+        (slow.nodes[0].slow_ms, slow.nodes[0].lag_ms) = (Some(400), Some(1500));
+        slow.nodes[0].lagging_replicas = vec!["cache1:6379".to_owned()];
+        assert_eq!(
+            summary(&slow),
+            "DEGRADED: cache3:6379 is slow, and other nodes wait up to 400 ms for it. A replica is 1500 ms behind \
+             cache3:6379. It is on cache1:6379."
+        );
+        let mut replaced = status(healthy, Some(true));
+        let former =
+            NodeStatus { node: "0f".to_owned(), lives: Some(false), ..replaced.nodes[0].clone() };
+        replaced.nodes.push(former);
+        assert_eq!(
+            summary(&replaced),
+            "DEGRADED: cache3:6379 runs under a new id, and its former node 0f is down."
+        );
         let from_follower = Status { answered_by: "02".to_owned(), ..status(healthy, Some(true)) };
         assert_eq!(summary(&from_follower), format!("DEGRADED: {SILENT_LEADER}"));
     }

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ringlane_cluster_control::capacity::gauge::Goal;
 use ringlane_cluster_control::{
-    CommonSettings, FailureTimeout, Layout, LiveOptions, ScalingOptions, TlsPolicy, Topology,
-    USERS_BYTES_MAX, UsersChange, Zone,
+    CommonSettings, FailureTimeout, Layout, LeaderOptions, LiveOptions, ScalingOptions, TlsPolicy,
+    Topology, USERS_BYTES_MAX, UsersChange, Zone,
 };
 use ringlane_settings::{
     Catalog, LiveSettings, OriginKind, OriginSettings, Secret, Settings, Sources,
@@ -21,7 +21,13 @@ use super::unapplied::Unapplied;
 use crate::machine;
 
 /// The settings that should be the same on all nodes, besides the origins.
-const COMMON_SETTINGS: [&[u8]; 3] = [b"maxmemory-policy", b"cold-size", b"evict-on-shutdown"];
+const COMMON_SETTINGS: [&[u8]; 5] = [
+    b"maxmemory-policy",
+    b"cold-size",
+    b"evict-on-shutdown",
+    b"relieve-slow-nodes",
+    b"abandon-shards-after",
+];
 
 #[derive(Debug)]
 pub struct NodeSettings {
@@ -105,8 +111,13 @@ impl LiveOptions for NodeSettings {
         CommonSettings::new(common)
     }
 
-    fn evicts_on_shutdown(&self) -> bool {
-        self.settings.live().evicts_on_shutdown
+    fn leader_options(&self) -> LeaderOptions {
+        let live = self.settings.live();
+        LeaderOptions {
+            evicts_on_shutdown: live.evicts_on_shutdown,
+            relieves_slow_nodes: live.relieves_slow_nodes,
+            abandon_after_seconds: live.abandon_shards_after_seconds,
+        }
     }
 
     fn zone(&self) -> Zone {

@@ -10,9 +10,12 @@ use super::survey::{Node, Survey};
 use crate::cluster::report;
 
 /// If these differ between nodes, the cluster behaves differently after a failover, or depending on the node.
-const SAME_ON_ALL_NODES: [&str; 17] = [
+const SAME_ON_ALL_NODES: [&str; 20] = [
     "maxmemory-policy",
     "evict-on-shutdown",
+    "relieve-slow-nodes",
+    "abandon-shards-after",
+    "primary-timeout",
     "appendonly",
     "appendfsync",
     "save",
@@ -71,6 +74,8 @@ fn check_status(status: &Status, differing: &[&str], survey: &Survey, findings: 
     if health != Health::Ok {
         let remedy = if status.nodes.iter().any(|node| node.lives == Some(false)) {
             "Start the nodes that are down, and follow ringlane cluster status (docs/cluster.md#status)."
+        } else if status.nodes.iter().any(|node| node.slow_ms.is_some()) {
+            "Give the slow node more CPU time, or replace it (docs/cluster.md#slow-nodes)."
         } else {
             "Make sure that all nodes run and reach each other. If they have just started, check again after ringlane \
              cluster status --wait."

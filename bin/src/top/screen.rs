@@ -286,8 +286,12 @@ fn cluster(now: &Info) -> Vec<String> {
         return Vec::new();
     }
     let field = |name: &str| count(now.number(name));
+    let absent = match now.number("cluster_nodes_missing") + now.number("cluster_links_broken") {
+        0.0 => String::new(),
+        nodes => format!(" ({} down or joining)", count(nodes)),
+    };
     vec![format!(
-        "cluster of {} nodes: {} primary shards here; {} without a primary, {} under-replicated, {} syncing or moving",
+        "cluster of {} nodes{absent}: {} primary shards here; {} without a primary, {} under-replicated, {} syncing or moving",
         field("cluster_nodes"),
         field("cluster_shards_led"),
         field("cluster_shards_without_primary"),

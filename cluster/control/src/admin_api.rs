@@ -211,7 +211,7 @@ pub struct ZoneStatus {
 #[serde(rename_all = "UPPERCASE")]
 pub enum Health {
     Ok,
-    /// Every key is served, but a replica, a node, a link or a journal is missing, a node is loading, a replica or an
+    /// Every key is served, but a replica, a node, a link or a journal is missing, a node is loading or slow, a replica or an
     /// origin does not keep up, or the state of a node is unknown.
     Degraded,
     /// Some or all keys are not served.
@@ -248,6 +248,7 @@ impl From<NodeMemory> for MemoryStatus {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent fields of the JSON")]
 pub struct NodeStatus {
     pub node: String,
     /// The address of its main port.
@@ -259,6 +260,8 @@ pub struct NodeStatus {
     pub lives: Option<bool>,
     /// It runs and is loading its journal. Only the Raft leader knows that.
     pub loading: bool,
+    /// It has said that it shuts down, and its lease has not ended yet. Only the Raft leader knows that.
+    pub stopping: bool,
     pub votes: bool,
     pub starts: u32,
     pub lanes: u16,
@@ -281,6 +284,12 @@ pub struct NodeStatus {
     pub load: Option<LoadStatus>,
     /// The age of its oldest write that an in-sync replica has not acknowledged, or None if that is unknown.
     pub lag_ms: Option<u64>,
+    /// The addresses of the nodes whose replicas are far behind its primaries.
+    pub lagging_replicas: Vec<String>,
+    /// How long other nodes wait for it, if it is slow. Only the Raft leader knows this and the next field.
+    pub slow_ms: Option<u64>,
+    /// Other nodes have its primaries, because it is or has lately been slow.
+    pub relieved: bool,
     /// Only the Raft leader knows this of other nodes.
     pub origins: OriginsStatus,
 }
@@ -306,7 +315,7 @@ pub struct ShardsStatus {
     pub moving: usize,
     /// How many have no primary that is known to run.
     pub down: usize,
-    /// How many have lost their keys since `Question::ClearLosses`.
+    /// How many have lost their keys or gone back in time since `Question::ClearLosses`.
     pub lost: usize,
 }
 
@@ -336,7 +345,10 @@ impl Status {
         } else if whole < total
             || !self.is_from_leader()
             || self.nodes.iter().any(|node| is_missing(node) || node.loading)
-            || self.nodes.iter().any(|node| node.excessive_lag_ms().is_some())
+            || self
+                .nodes
+                .iter()
+                .any(|node| node.excessive_lag_ms().is_some() || node.slow_ms.is_some())
             || !self.broken_links.is_empty()
             || !self.nodes_without_journal.is_empty()
             || self.alerts.iter().any(|alert| alert.degrades)

@@ -57,6 +57,7 @@ pub use disk::{DiskError, directory};
 pub use live::{LiveOptions, PlainOptions, ScalingOptions, TlsPolicy};
 pub use ringlane_cluster_core::Layout;
 pub use ringlane_cluster_core::capacity;
+pub use ringlane_cluster_core::control::LeaderOptions;
 pub use ringlane_cluster_core::referral::{Endpoint, Referral};
 pub use ringlane_cluster_core::settings::{Copies, FailureTimeout};
 pub use ringlane_cluster_core::topology::{Address, FailoverPorts, Topology};
@@ -160,6 +161,8 @@ pub(crate) enum Order {
     SuccessorsAnswer(oneshot::Sender<bool>),
     /// Asks whether this node has a vote that another node could take.
     HasSpareVote(oneshot::Sender<bool>),
+    /// Asks whether the nodes that stay depend on that vote being passed on.
+    IsVoteNeeded(oneshot::Sender<bool>),
     /// Asks whether every other node is shutting down or has exited.
     AllOthersStop(oneshot::Sender<bool>),
     /// Counts the shards whose only remaining replica is on this node.
@@ -194,6 +197,13 @@ impl Leadership {
     pub fn has_spare_vote(&self) -> bool {
         let (answer, answered) = oneshot::channel();
         self.0.blocking_send(Order::HasSpareVote(answer)).is_ok()
+            && answered.blocking_recv().unwrap_or(false)
+    }
+
+    /// Whether the nodes that stay could take this node's vote, or would lack a majority without it. Each is asked directly.
+    pub fn is_vote_needed(&self) -> bool {
+        let (answer, answered) = oneshot::channel();
+        self.0.blocking_send(Order::IsVoteNeeded(answer)).is_ok()
             && answered.blocking_recv().unwrap_or(false)
     }
 

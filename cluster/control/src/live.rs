@@ -4,6 +4,7 @@ use std::fmt::{self, Debug};
 use std::sync::Arc;
 
 use ringlane_cluster_core::capacity::gauge::Goal;
+use ringlane_cluster_core::control::LeaderOptions;
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::users::UsersChange;
 use ringlane_cluster_core::zones::Zone;
@@ -58,9 +59,8 @@ pub trait LiveOptions: Debug + Send + Sync {
         CommonSettings::default()
     }
 
-    /// The setting `evict-on-shutdown`.
-    fn evicts_on_shutdown(&self) -> bool {
-        true
+    fn leader_options(&self) -> LeaderOptions {
+        LeaderOptions::default()
     }
 
     fn zone(&self) -> Zone {

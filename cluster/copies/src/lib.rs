@@ -48,6 +48,7 @@ use std::collections::VecDeque;
 
 use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_cluster_core::batch::{Batch, ReplicationMessage};
+use ringlane_cluster_core::behind::Behind;
 use ringlane_cluster_core::durable::ReplicaState;
 use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::lane::{Lane, LaneInput, LaneLimits, LaneOutputs, Ping};
@@ -195,6 +196,21 @@ impl Replicas {
     #[inline]
     pub fn is_lagging(&self) -> bool {
         self.lane.is_lagging()
+    }
+
+    /// See `Lane::lagging_rows`.
+    pub fn lagging_rows(&self) -> &ShardSet {
+        self.lane.lagging_rows()
+    }
+
+    /// The replicas that are far behind this lane's primaries.
+    pub fn behind(&self, now: Millis) -> Behind {
+        self.lane.behind(now)
+    }
+
+    /// See `Lane::waits`.
+    pub fn waits(&self, now: Millis) -> impl Iterator<Item = (Member, u64)> {
+        self.lane.waits(now)
     }
 
     /// See `Lane::lag_ms`.
@@ -369,6 +385,7 @@ impl Replicas {
         outputs.more |= self.lane.has_more();
         self.act(store, now, outputs);
         if !self.outgoing.is_idle() {
+            self.outgoing.follow_links(|member| self.lane.works(member));
             self.send_slices(store, now, outputs);
         }
         if self.shadow.is_needed() {

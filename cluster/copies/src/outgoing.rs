@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use ringlane_base::Shard;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::replication::{Read, SyncNumber};
+use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_store::{Role, Store, SyncId, SyncProgress, begin_group_in};
 
 use crate::group::Group;
@@ -47,11 +48,18 @@ pub struct OutgoingSyncs {
     begun: Vec<(SyncJob, SyncId)>,
     /// The syncs that need their next slice, in the order in which they get it.
     wanted: VecDeque<Wanted>,
+    /// The receivers of begun syncs that do not answer. Like those without memory, they hold up no others.
+    silent: Vec<Member>,
 }
 
 impl Default for OutgoingSyncs {
     fn default() -> Self {
-        Self { slice_bytes: SLICE_BYTES, begun: Vec::new(), wanted: VecDeque::new() }
+        Self {
+            slice_bytes: SLICE_BYTES,
+            begun: Vec::new(),
+            wanted: VecDeque::new(),
+            silent: Vec::new(),
+        }
     }
 }
 
@@ -82,6 +90,12 @@ impl OutgoingSyncs {
         });
     }
 
+    pub fn follow_links(&mut self, works: impl Fn(Member) -> bool) {
+        self.silent.clear();
+        let silent = self.begun.iter().map(|(job, _)| job.to).filter(|to| !works(*to));
+        self.silent.extend(silent.filter(|_| holds(Rule::EndSyncsToDeadNodes)));
+    }
+
     /// Whether a slice can be read.
     pub fn is_due(&self, store: &Store, memory: &MemoryLinks) -> bool {
         self.next(store, memory).is_some()
@@ -89,7 +103,8 @@ impl OutgoingSyncs {
 
     fn next(&self, store: &Store, memory: &MemoryLinks) -> Option<usize> {
         // A shard that rests is about to be handed over, and its new primary will send the sync.
-        let moving = self.begun.iter().filter(|(job, _)| memory.accepts_syncs(job.to)).count();
+        let moves = |to| memory.accepts_syncs(to) && !self.silent.contains(&to);
+        let moving = self.begun.iter().filter(|(job, _)| moves(job.to)).count();
         let has_turn = moving < SYNCS_MAX && self.begun.len() < BEGUN_MAX;
         let begins = |job: &SyncJob| has_turn && store.role(job.shard) == Role::Own;
         let can_read = |job: &SyncJob| {

@@ -1,6 +1,7 @@
 //! Implements the consistency levels: how many replicas must have what a command wrote or read before the client gets
 //! its reply.
 
+use ringlane_base::Millis;
 use ringlane_cluster_core::replication::{GroupId, ReadMark, Replica};
 use ringlane_cluster_core::{Epoch, Shard};
 use ringlane_store::Store;
@@ -59,6 +60,17 @@ impl Replicas {
     /// Whether the shard has as many in-sync replicas as `quorum` and `strong` require.
     pub fn has_enough_in_sync(&self, shard: Shard) -> bool {
         self.replica(shard).is_some_and(Replica::has_enough_in_sync)
+    }
+
+    /// Whether the shard's replicas have all been silent for as long as a reply would wait for them.
+    pub fn has_only_silent_replicas(&self, shard: Shard, now: Millis) -> bool {
+        self.lane.has_only_silent_replicas(shard, ACK_MS_MAX, now)
+    }
+
+    /// Whether a majority of the shard's replicas has all its changes.
+    pub fn is_on_majority(&self, shard: Shard) -> bool {
+        self.replica(shard)
+            .is_some_and(|it| it.last().is_some_and(|last| it.quorum() >= last.number))
     }
 
     /// Starts waiting for what a command has just written or read. Returns `None` if this lane is not the primary.

@@ -22,7 +22,9 @@ use crate::settings::Copies;
 use crate::topology::{RowChange, Standing, Topology};
 use crate::zone_limits::ZoneLimits;
 use crate::zones;
+pub use restart::RETURN_MS_MAX;
 use restart::Restart;
+pub(crate) use restart::may_return;
 
 /// After a node has been without a lease for this long, its replicas are rebuilt on other nodes.
 pub const REPLACE_MS: u64 = 10_000;
@@ -36,8 +38,12 @@ pub const TAKES_MAX: usize = 128;
 pub struct Obstacles {
     /// How many replicas fit on each node that cannot evict.
     pub replicas_max: BTreeMap<NodeId, usize>,
-    /// Set under `evict-on-shutdown no`. While a node shuts down, it says how many more replicas fit on each.
+    /// Set under `evict-on-shutdown no`. While a node shuts down or `may_return`, it says how many more replicas fit on each.
     pub room_at_shutdown: Option<BTreeMap<NodeId, usize>>,
+    /// The slow nodes that should have no primaries.
+    pub relieved: BTreeSet<NodeId>,
+    /// The dead nodes for which no shard waits any longer.
+    pub abandoned: BTreeSet<NodeId>,
     pub broken_links: BTreeSet<(NodeId, NodeId)>,
     /// A node that is down may return with its shards, so they are not abandoned.
     pub has_journals: bool,
@@ -117,8 +123,9 @@ impl Planner {
     ) -> Vec<RowChange> {
         self.recovery.follow(table, grants);
         let recovery = &self.recovery;
-        let mut hosts = hosts(table, grants);
+        let mut hosts = hosts(table, grants, obstacles, self.uncopied_node());
         self.restart = Restart::follow(self.restart, &hosts, table, recovery, grants, obstacles);
+        hosts.retain(|it| !is_replaced(it.node, grants) || self.uncopied_node() == Some(it.node));
         if self.uncopied_node().is_none() {
             hosts = without_scaled_down(hosts, table, grants);
         }
@@ -146,14 +153,23 @@ impl Planner {
         self.steps(table, grants, obstacles)
     }
 
-    fn uncopied_node(&self) -> Option<NodeId> {
+    /// The node that is away, and whose replicas are not being copied to others.
+    pub(crate) fn uncopied_node(&self) -> Option<NodeId> {
         self.restart?.uncopied_node()
     }
 
-    /// The primary that each shard should have while some hosts are shutting down, down or loading.
-    fn stand_ins(&self, table: &Topology, grants: &Grants) -> BTreeMap<Shard, Member> {
-        let is_present =
-            |it: &Host| stays_up(it.node, grants) && !self.recovery.is_loading(it.node);
+    /// The primary that each shard should have while some hosts are shutting down, down, loading or slow.
+    fn stand_ins(
+        &self,
+        table: &Topology,
+        grants: &Grants,
+        obstacles: &Obstacles,
+    ) -> BTreeMap<Shard, Member> {
+        let is_present = |it: &Host| {
+            stays_up(it.node, grants)
+                && !self.recovery.is_loading(it.node)
+                && !obstacles.relieved.contains(&it.node)
+        };
         let present: Vec<Host> = self.hosts.iter().map(|it| it.0).filter(is_present).collect();
         if table.is_single() || present.len() == self.hosts.len() {
             return BTreeMap::new();
@@ -181,7 +197,7 @@ impl Planner {
             }
         }
         let (lost_zone, stand_ins) =
-            (lost_one_of_two_zones(table, grants), self.stand_ins(table, grants));
+            (lost_one_of_two_zones(table, grants), self.stand_ins(table, grants, obstacles));
         let mut changes = Vec::new();
         // Only so many replicas sync at a time, so the shards that are closest to being lost come first.
         let mut rows: Vec<_> = table.rows().zip(&self.wanted).collect();
@@ -201,12 +217,14 @@ impl Planner {
                     obstacles.replicas_max.get(&node).is_none_or(|it| count(node).all < *it)
                         || self.recovery.lane_with(node, shard).is_some()
                 },
-                be_primary: &|node| grants.may_be_primary(node) == Some(true),
+                be_primary: &|node| {
+                    grants.may_be_primary(node) == Some(true) && !obstacles.relieved.contains(&node)
+                },
             };
             let stand_in = stand_ins.get(&shard).copied().filter(|_| has_source(row));
             let recovery = &self.recovery;
             let shard = Placing { shard, row, wanted, table, may, recovery, lost_zone, stand_in };
-            let released = self.restart.and_then(|it| it.release(row, table));
+            let released = self.restart.and_then(|it| it.release(row, table, grants));
             let step = released.or_else(|| shard.step(&self.hosts, grants, obstacles));
             let Some(step) = step.filter(|step| all_known || !matches!(step, Step::Prefer(_)))
             else {
@@ -261,14 +279,23 @@ fn stays_up(node: NodeId, grants: &Grants) -> bool {
 }
 
 /// The nodes that may hold replicas.
-fn hosts(table: &Topology, grants: &Grants) -> Vec<Host> {
+fn hosts(
+    table: &Topology,
+    grants: &Grants,
+    obstacles: &Obstacles,
+    awaited: Option<NodeId>,
+) -> Vec<Host> {
+    let is_expected = |node| {
+        !is_replaced(node, grants)
+            || (obstacles.room_at_shutdown.is_some() && may_return(node, awaited, table, grants))
+    };
     let zones = Vec::from_iter(table.zones());
     let zone_of = |node| {
         zones.binary_search(&table.zone_of(node)?).ok().filter(|_| holds(Rule::ReplicasAcrossZones))
     };
     table
         .nodes()
-        .filter(|(node, facts)| facts.standing == Standing::Serves && !is_replaced(*node, grants))
+        .filter(|(node, facts)| facts.standing == Standing::Serves && is_expected(*node))
         .map(|(node, facts)| Host { node, weight: facts.weight, zone: zone_of(node) })
         .collect()
 }
@@ -402,7 +429,7 @@ impl Placing<'_> {
             let mut ready = wanted.iter().filter(|(node, _)| (may.begin)(*node));
             ready.find_map(|place| self.member(*place))
         };
-        if !obstacles.has_journals && self.is_abandoned(grants) {
+        if !obstacles.has_journals && self.is_abandoned(grants, obstacles) {
             return first_ready().map(Step::Abandon);
         }
         if table.is_orphaned(row) {
@@ -421,9 +448,15 @@ impl Placing<'_> {
         if let Some(place) = self.new_replica(hosts) {
             return self.member(place).map(Step::Add);
         }
-        // Assignments of earlier starts are obsolete.
-        let gone =
-            |assignment: &&Assignment| !assignment.in_sync && table.is_gone(assignment.member);
+        // Assignments of earlier starts are obsolete. So is a full sync to a node that has been replaced, and it would keep
+        // its primary from beginning others.
+        let is_obsolete = |member: Member| {
+            table.is_gone(member)
+                || (is_replaced(member.node, grants)
+                    && wanted.iter().all(|place| place.0 != member.node)
+                    && holds(Rule::EndSyncsToDeadNodes))
+        };
+        let gone = |assignment: &&Assignment| !assignment.in_sync && is_obsolete(assignment.member);
         if let Some(assignment) = row.assignments.iter().find(gone) {
             return Some(Step::Leave(assignment.member));
         }
@@ -446,12 +479,14 @@ impl Placing<'_> {
         self.finish_move(primary, grants, is_reached)
     }
 
-    /// With `copies 1`, a shard does not wait for a node that stays down.
-    fn is_abandoned(&self, grants: &Grants) -> bool {
+    /// With `copies 1` or `abandon-shards-after`, a shard does not wait for nodes that stay down.
+    fn is_abandoned(&self, grants: &Grants, obstacles: &Obstacles) -> bool {
         let Self { row, table, .. } = self;
-        let is_replaced = |member: Member| is_replaced(member.node, grants);
-        table.copies() == Copies::ONE
-            && trusts_deaths(grants)
+        let is_replaced = |Member { node, .. }| {
+            is_replaced(node, grants)
+                && (table.copies() == Copies::ONE || obstacles.abandoned.contains(&node))
+        };
+        trusts_deaths(grants)
             && row.in_sync().any(is_replaced)
             && row.in_sync().all(|member| is_replaced(member) || table.is_gone(member))
     }

@@ -9,6 +9,7 @@ use ringlane_base::Millis;
 
 use crate::address::FailoverPorts;
 use crate::balance::Obstacles;
+use crate::behind::Behind;
 use crate::census::Census;
 use crate::classes::ClassesChange;
 use crate::documents::DocumentChange;
@@ -16,11 +17,14 @@ use crate::durable::{Inventory, LaneInventories, Loading, Recovery};
 use crate::hot_shards::{Cost, Meter, Traffic};
 use crate::ids::{Epoch, Member, NodeId, Shard, Start};
 use crate::layout::Layout;
+pub use crate::leader::LeaderOptions;
 use crate::leader::{AGAIN_MS, Leader};
 use crate::lease::{Answer, Grants, LeaseHolder, LogIndex, Question, Round};
 use crate::replication::GroupId;
 use crate::rules::{Rule, holds};
 use crate::settings::{FailureTimeout, Setting, SettingsChange, SettingsUpdate};
+use crate::slow_nodes::{Findings, Observer, SlowNodes};
+use crate::succession::{LeaderId, Term};
 use crate::throttle::Throttle;
 use crate::topology::{Entry, NodeFacts, RowChange, Standing, TlsPart, Topology};
 use crate::usage::{Usage, Usages};
@@ -33,6 +37,9 @@ const ASK_AGAIN_MS: u64 = 300;
 
 /// Like `ASK_AGAIN_MS`, for a change of a document. It is shorter than the interval at which the proposer repeats one.
 const CHANGE_AGAIN_MS: u64 = 200;
+
+/// For this long, a node believes the Raft leader's word that it is slow.
+const FOUND_SLOW_MS: u64 = 3000;
 
 /// A message between the control planes of two nodes. Any message may be lost, so senders repeat them.
 #[derive(Clone, Debug)]
@@ -71,6 +78,17 @@ pub enum ControlMessage {
     UpdateSettings(SettingsUpdate),
     /// Replaces `Inventory` under protocol 5 while this start of the node cannot load its journal.
     Unloadable(Start),
+    /// The nodes for which the sender keeps waiting. This and the following messages need protocol 6.
+    SlowNodes(Findings),
+    /// The Raft leader tells a slow node for how many milliseconds others wait for it.
+    FoundSlow(u64),
+    /// The replicas that are behind the sender's primaries.
+    Behind(Behind),
+    /// The sender has answered no earlier Raft leader than this one for so long.
+    Quiet {
+        leader: LeaderId,
+        ms: u64,
+    },
 }
 
 #[derive(Clone, Debug)]
@@ -148,8 +166,13 @@ pub struct Control {
     awaits_tls_ports: bool,
     inventories: LaneInventories,
     loading: Loading,
-    /// The setting `evict-on-shutdown`, which counts while this node is the Raft leader.
-    evicts_on_shutdown: bool,
+    options: LeaderOptions,
+    term: Option<Term>,
+    observer: Observer,
+    /// Its last report to the Raft leader has named a slow node.
+    has_named_slow_nodes: bool,
+    /// The last `ControlMessage::FoundSlow`, and when it came.
+    found_slow: Option<(u64, Millis)>,
     /// When this node last reported its traffic.
     reported_at: Option<Millis>,
 }
@@ -176,7 +199,11 @@ impl Control {
             awaits_tls_ports: false,
             inventories: LaneInventories::default(),
             loading: Loading::Done,
-            evicts_on_shutdown: true,
+            options: LeaderOptions::default(),
+            term: None,
+            observer: Observer::default(),
+            has_named_slow_nodes: false,
+            found_slow: None,
             reported_at: None,
         }
     }
@@ -247,9 +274,33 @@ impl Control {
         self.loading = loading;
     }
 
-    /// Takes the setting `evict-on-shutdown`.
-    pub fn set_evicts_on_shutdown(&mut self, evicts: bool) {
-        self.evicts_on_shutdown = evicts;
+    pub fn set_options(&mut self, options: LeaderOptions) {
+        self.options = options;
+    }
+
+    /// Takes the Raft term. On a new leader, this must precede the first tick.
+    pub fn set_term(&mut self, term: Term) {
+        self.term = Some(term);
+    }
+
+    /// Takes the longest recent wait of this node's lanes for each other node. It is to be called several times a second.
+    pub fn note_waits(&mut self, waits: &BTreeMap<NodeId, u64>, now: Millis) {
+        self.observer.note(waits, self.me, &self.table, now);
+    }
+
+    /// For how many milliseconds others wait for this node, or 0 unless the Raft leader has found it slow.
+    pub fn slow_ms(&self, now: Millis) -> u64 {
+        self.found_slow.filter(|(_, at)| now.since(*at) < FOUND_SLOW_MS).map_or(0, |(ms, _)| ms)
+    }
+
+    /// What the nodes have found out about each other, while this node is the Raft leader.
+    pub fn slow_nodes(&self) -> Option<&SlowNodes> {
+        self.leadership.as_ref().map(Leader::slow_nodes)
+    }
+
+    /// The slow nodes that should have no primaries, while this node is the Raft leader.
+    pub fn relieved_nodes(&self) -> BTreeSet<NodeId> {
+        self.leadership.as_ref().map(|it| it.relieved(&self.table)).unwrap_or_default()
     }
 
     /// Makes the next `ControlInput::Lanes` renew the lease, even if that is early.
@@ -401,6 +452,7 @@ impl Control {
                     ((self.facts.start, self.lanes), self.table.failure_timeout());
                 if let Some(question) = self.lease_holder.ask(asks, timeout, now) {
                     self.send_inventory(now, out);
+                    self.send_observations(now, out);
                     self.tell_leader(ControlMessage::Question(question), now, out);
                 }
             }
@@ -430,6 +482,22 @@ impl Control {
         };
         if matters {
             self.request(ControlMessage::Inventory(start, inventory), now, out);
+        }
+    }
+
+    /// These precede each request for a lease, so a new Raft leader has them before it moves any primary.
+    fn send_observations(&mut self, now: Millis, out: &mut Vec<ControlOutput>) {
+        let findings = self.observer.findings(now);
+        if std::mem::replace(&mut self.has_named_slow_nodes, !findings.is_empty())
+            || !findings.is_empty()
+        {
+            self.request(ControlMessage::SlowNodes(findings), now, out);
+        }
+        if let Some(Term { leader, earlier_contact_at, .. }) = self.term {
+            let ms = now.since(earlier_contact_at);
+            if ms < 2 * self.table.longest_lease().over_ms() {
+                self.request(ControlMessage::Quiet { leader, ms }, now, out);
+            }
         }
     }
 
@@ -488,6 +556,10 @@ impl Control {
             | ControlMessage::UsageWithTraffic(..)
             | ControlMessage::UpdateSettings(_) => self.table.speaks(4),
             ControlMessage::Unloadable(_) => self.table.speaks(5),
+            ControlMessage::SlowNodes(_)
+            | ControlMessage::FoundSlow(_)
+            | ControlMessage::Quiet { .. } => self.table.speaks(6),
+            ControlMessage::Behind(behind) => self.table.lacks_behind(self.me, behind),
             ControlMessage::Question(_)
             | ControlMessage::Answer(_)
             | ControlMessage::Here(_)
@@ -526,7 +598,18 @@ impl Control {
             (ControlMessage::Lease(answer, length), _) => {
                 self.lease_holder.granted(answer, length, now);
             }
+            (ControlMessage::FoundSlow(ms), _) => self.found_slow = Some((ms, now)),
             (_, None) => {}
+            (ControlMessage::SlowNodes(findings), Some(leadership)) => {
+                leadership.note_findings(from, findings);
+            }
+            (ControlMessage::Quiet { leader, ms }, Some(leadership)) => {
+                leadership.note_quiet(from, leader, ms, now);
+            }
+            (ControlMessage::Behind(behind), Some(_)) => {
+                let is_new = self.table.lacks_behind(from, &behind);
+                out.extend(is_new.then_some(ControlOutput::Propose(Entry::Behind(from, behind))));
+            }
             (ControlMessage::Question(question), Some(leadership)) => {
                 // A node gets a lease only once the table has its newest start.
                 if self.table.node(from).is_some_and(|facts| facts.start == question.start)
@@ -660,9 +743,13 @@ impl Control {
         let (answers, next) = leadership.confirmed(round, last, &self.table, self.read);
         let length = self.table.failure_timeout();
         for (to, answer) in answers {
+            let slow_ms = leadership.slow_nodes().wait_ms(to);
             if to == self.me {
                 self.lease_holder.granted(answer, length, now);
+                self.found_slow = slow_ms.map(|ms| (ms, now));
             } else {
+                let found_slow = slow_ms.map(ControlMessage::FoundSlow);
+                out.extend(found_slow.map(|message| ControlOutput::Send { to, message }));
                 out.push(ControlOutput::Send {
                     to,
                     message: ControlMessage::Lease(answer, length),
@@ -691,7 +778,10 @@ impl Control {
         let Some(leadership) = &mut self.leadership else { return };
         leadership
             .note_own_journal(self.loading != Loading::Done || self.inventories.has_journal());
-        leadership.set_evicts_on_shutdown(self.evicts_on_shutdown);
+        leadership.set_options(self.options);
+        if let Some(term) = self.term {
+            leadership.begin_succession(term, voters);
+        }
         leadership.set_donor(self.is_donor.then_some(self.me));
         leadership.await_configuration(is_incomplete, &self.table);
         leadership.bootstrap_as(self.first_layout, &self.table, self.read, now);
@@ -723,5 +813,9 @@ choices! {
         14 UsageWithTraffic(usage, traffic)
         15 UpdateSettings(update)
         16 Unloadable(start)
+        17 SlowNodes(findings)
+        18 FoundSlow(ms)
+        19 Behind(behind)
+        20 Quiet { leader, ms }
     }
 }

@@ -1,6 +1,7 @@
 //! Defines the interface between a node's lanes and its control plane. The control plane makes the calls, which return
 //! immediately, so lanes never wait for it. This file has only types: the socket in `Link` is handed over, not used.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -8,12 +9,13 @@ use std::sync::Arc;
 
 use ringlane_base::{LaneId, Millis};
 
+use crate::behind::Behind;
 use crate::capacity::load::Load;
 use crate::documents::DocumentChange;
 use crate::durable::{Inventory, Loading};
 use crate::hot_shards::Cost;
 use crate::identity::Identity;
-use crate::ids::{Epoch, Member, Shard};
+use crate::ids::{Epoch, Member, NodeId, Shard};
 use crate::replication::GroupId;
 use crate::topology::{RowChange, Topology};
 use crate::usage::Usage;
@@ -178,6 +180,19 @@ pub trait Lanes: Send + Sync {
     fn lag_ms(&self) -> u64 {
         0
     }
+
+    /// The replicas that are behind this node's primaries.
+    fn behind(&self) -> Behind {
+        Behind::default()
+    }
+
+    /// The longest recent wait for each other node, in milliseconds.
+    fn waits(&self) -> BTreeMap<NodeId, u64> {
+        BTreeMap::new()
+    }
+
+    /// Sets the gauge `cluster_slow_ms`.
+    fn set_slow_ms(&self, _: u64) {}
 }
 
 /// The keys and files of the standalone server that this node was. Only the control plane's thread makes these calls.

@@ -17,6 +17,8 @@ use crate::layout_driver::LayoutDriver;
 use crate::lease::{Answer, Grants, LogIndex, Question, Round};
 use crate::rules::{Rule, holds};
 use crate::settings::SettingsChange;
+use crate::slow_nodes::{Findings, SlowNodes};
+use crate::succession::{LeaderId, Succession, Term};
 use crate::throttle::Throttle;
 use crate::topology::{Entry, NodeFacts, RowChange, Standing, Topology};
 use crate::usage::{Usage, Usages};
@@ -34,10 +36,27 @@ const AWAITED_MS_MAX: u64 = 2000;
 /// How long the other nodes may take to reach a node that is back, and to report that.
 const STALE_REPORT_MS: u64 = 2000;
 
+/// The settings of a node that count while it is the Raft leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaderOptions {
+    pub evicts_on_shutdown: bool,
+    pub relieves_slow_nodes: bool,
+    /// The setting `abandon-shards-after`. 0 means never.
+    pub abandon_after_seconds: u32,
+}
+
+impl Default for LeaderOptions {
+    fn default() -> Self {
+        Self { evicts_on_shutdown: true, relieves_slow_nodes: true, abandon_after_seconds: 0 }
+    }
+}
+
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Clone, Debug, Default)]
 pub struct Leader {
     grants: Grants,
+    succession: Succession,
+    slow_nodes: SlowNodes,
     /// The end of the log when a majority first confirmed this leader.
     inherited: Option<LogIndex>,
     reports: Reports,
@@ -55,8 +74,7 @@ pub struct Leader {
     meter: Meter,
     balancer: Balancer,
     has_own_journal: bool,
-    /// The setting `evict-on-shutdown` is off.
-    avoids_eviction: bool,
+    options: LeaderOptions,
     /// The replicas that each node had in sync at the last plan.
     replicas: BTreeMap<NodeId, usize>,
     asked: BTreeMap<Shard, RowChange>,
@@ -125,8 +143,30 @@ impl Leader {
         self.planner.recovery_mut().note_unloadable(node, start);
     }
 
-    pub fn set_evicts_on_shutdown(&mut self, evicts: bool) {
-        self.avoids_eviction = !evicts;
+    pub fn set_options(&mut self, options: LeaderOptions) {
+        self.options = options;
+    }
+
+    pub fn slow_nodes(&self) -> &SlowNodes {
+        &self.slow_nodes
+    }
+
+    pub fn note_findings(&mut self, observer: NodeId, findings: Findings) {
+        self.slow_nodes.note(observer, findings, self.grants.ran_ms());
+    }
+
+    /// See `Succession::begin`.
+    pub fn begin_succession(&mut self, term: Term, voters: &BTreeSet<NodeId>) {
+        self.succession.begin(term, voters);
+    }
+
+    /// Takes a node's report that it has answered no leader before this one for so long.
+    pub fn note_quiet(&mut self, node: NodeId, leader: LeaderId, quiet_ms: u64, now: Millis) {
+        self.grants.tick(now);
+        let before_ms = quiet_ms.saturating_sub(self.grants.ran_ms());
+        if let Some(ms) = self.succession.note(node, leader, before_ms) {
+            self.grants.set_head_start(ms);
+        }
     }
 
     pub fn note_own_journal(&mut self, has_journal: bool) {
@@ -296,20 +336,44 @@ impl Leader {
         let runs = |node| self.grants.has_lease(node) && !self.grants.is_late(node);
         // The room changes with every report, and would otherwise keep the planner from being idle.
         let is_stopping = |node| self.grants.resigns(node) && self.grants.has_lease(node);
-        let needs_room = table.nodes().any(|(node, _)| is_stopping(node));
+        let avoids_eviction = !self.options.evicts_on_shutdown;
+        let needs_room = avoids_eviction
+            && table.nodes().any(|(node, _)| {
+                is_stopping(node)
+                    || balance::may_return(node, self.planner.uncopied_node(), table, &self.grants)
+            });
         let room = table.nodes().filter(|_| needs_room);
         let room =
             room.filter_map(|(node, _)| Some((node, self.usages.replicas_without_eviction(node)?)));
         Obstacles {
             replicas_max: fitting.collect(),
-            room_at_shutdown: self.avoids_eviction.then(|| room.collect()),
+            room_at_shutdown: avoids_eviction.then(|| room.collect()),
+            relieved: self.relieved(table),
+            abandoned: self.abandoned(table),
             broken_links: self.usages.broken_links(runs),
             has_journals: self.has_own_journal || self.recovery().knows_of_journal(),
         }
     }
 
+    pub fn relieved(&self, table: &Topology) -> BTreeSet<NodeId> {
+        if !self.options.relieves_slow_nodes {
+            return BTreeSet::new();
+        }
+        self.slow_nodes.relieved(table, |node| self.grants.has_lease(node))
+    }
+
+    /// The nodes that have been dead for `abandon-shards-after`, in which time they could have had a lease.
+    fn abandoned(&self, table: &Topology) -> BTreeSet<NodeId> {
+        let after_ms = u64::from(self.options.abandon_after_seconds) * 1000;
+        let applies = after_ms > 0 && table.speaks(6) && self.grants.granting_ms() >= after_ms;
+        let is_overdue =
+            |node: &NodeId| self.grants.dead_ms(*node).is_some_and(|ms| ms >= after_ms);
+        table.nodes().filter(|_| applies).map(|(node, _)| node).filter(is_overdue).collect()
+    }
+
     /// All that should change now.
     pub fn plan(&mut self, table: &Topology, now: Millis) -> Vec<Entry> {
+        self.slow_nodes.expire(table, self.grants.ran_ms());
         let stale_ms = table.failure_timeout().stretch(STALE_REPORT_MS);
         self.usages.retain(|node| self.grants.has_lease(node), self.grants.ran_ms(), stale_ms);
         self.usages.excuse(self.planner.recovery().loading(), self.grants.ran_ms());
@@ -373,11 +437,13 @@ impl Leader {
             && !fails_over
             && changes.is_empty()
             && moves.is_empty();
-        self.idle_with = is_idle.then_some(circumstances);
-        // Moves wait for nodes that cannot keep up with the log.
-        if !table.nodes().any(|(node, _)| grants.lags(node) && !grants.resigns(node)) {
+        // Moves wait for nodes that cannot keep up with the log, unless these are to lose their primaries.
+        let is_giving =
+            |node| grants.resigns(node) || circumstances.obstacles.relieved.contains(&node);
+        if !table.nodes().any(|(node, _)| grants.lags(node) && !is_giving(node)) {
             changes.extend(moves);
         }
+        self.idle_with = is_idle.then_some(circumstances);
         self.propose(changes, now)
     }
 
@@ -390,7 +456,9 @@ impl Leader {
         let lapsed = idle.iter().flat_map(|_| self.planner.lapsed_shifts(table));
         let mut changes: Vec<_> = lapsed.map(|shard| (shard, None)).collect();
         if table.balances_load() {
-            let calm = idle.filter(|it| it.obstacles.broken_links.is_empty());
+            let calm = idle.filter(|it| {
+                it.obstacles.broken_links.is_empty() && it.obstacles.relieved.is_empty()
+            });
             let placement = calm.and_then(|_| self.planner.placement(table, &self.grants));
             let shifts = self.balancer.step(window, table, placement.as_ref(), now_ms);
             changes.extend(shifts.into_iter().map(|(shard, shift)| (shard, Some(shift))));

@@ -40,6 +40,9 @@ const ROUND_MS_MAX: u64 = 1000;
 /// A timely renewal waits for those of other nodes for the interval of renewals divided by this.
 const GATHER_DIVISOR: u64 = 4;
 
+/// A new leader waits for at least this many fifths of a lease, so that every running node can reach it first.
+const WAITED_FIFTHS_MIN: u64 = 3;
+
 /// How many leases a node remembers until they take effect or expire.
 const LEASES_MAX: usize = 20;
 
@@ -152,6 +155,8 @@ pub struct Grants {
     timeout: FailureTimeout,
     /// The longest lease that an earlier leader may have granted.
     longest: FailureTimeout,
+    /// How long before this leadership those leases had begun at least.
+    head_start_ms: u64,
     /// It has not read all entries of earlier leaders, so `longest` may be too short.
     is_behind: bool,
     /// The first and the last of the latest confirmations that were less than a lease apart, in `ran_ms`.
@@ -181,6 +186,11 @@ impl Grants {
         let waits = holds(Rule::WaitForLongestLease);
         (self.timeout, self.longest) = (timeout, if waits { longest } else { timeout });
         self.is_behind = is_behind && waits;
+    }
+
+    /// See `Succession::note`.
+    pub(crate) fn set_head_start(&mut self, ms: u64) {
+        self.head_start_ms = ms;
     }
 
     /// For how long this leader has run, not counting pauses.
@@ -353,7 +363,11 @@ impl Grants {
     /// How long the node has certainly been without a lease, including any from an earlier leader.
     pub fn dead_ms(&self, node: NodeId) -> Option<u64> {
         let over_ms = self.nodes.get(&node).map_or(0, |grant| grant.over_ms);
-        self.ran_ms.checked_sub(over_ms.max(self.longest.over_ms())).filter(|_| !self.is_behind)
+        let inherited_ms = self.longest.over_ms();
+        let inherited_ms = inherited_ms
+            .saturating_sub(self.head_start_ms)
+            .max(inherited_ms * WAITED_FIFTHS_MIN / 5);
+        self.ran_ms.checked_sub(over_ms.max(inherited_ms)).filter(|_| !self.is_behind)
     }
 }
 

@@ -23,7 +23,8 @@
 //! | `lane/` | all replicas of one lane, and the health of its links |
 //! | `durable/` | replicas in journals, and the recovery of shards from them |
 //! | `batch.rs` | the encoding of replication messages |
-//! | `lease.rs` | leases and failure detection |
+//! | `lease.rs`, `succession.rs` | leases and failure detection |
+//! | `slow_nodes.rs`, `behind.rs` | nodes that keep others waiting, and replicas that lack old writes |
 //! | `failover.rs`, `balance.rs`, `voters.rs` | the Raft leader's plans for primaries, replicas and voters |
 //! | `control.rs`, `leader.rs` | the control logic of every node, and of the Raft leader |
 //! | `election.rs` | when to start a Raft election, and when a leader falls silent |
@@ -42,6 +43,7 @@
 mod address;
 pub mod balance;
 pub mod batch;
+pub mod behind;
 pub mod bootstrap;
 pub mod capacity;
 pub mod census;
@@ -69,6 +71,8 @@ pub mod ring;
 pub mod row;
 pub mod rules;
 pub mod settings;
+pub mod slow_nodes;
+pub mod succession;
 mod throttle;
 pub mod topology;
 pub mod upgrade;

@@ -97,7 +97,7 @@ pub enum Step {
     DropAll,
     /// No in-sync member is left, so the shard continues with the replica of this member as its primary.
     Revive(Member),
-    /// With `copies 1`, gives up the data of nodes that are down, and otherwise acts like `Begin`.
+    /// Gives up the data of nodes that are down, and otherwise acts like `Begin`. Before protocol 6, it needs `copies 1`.
     Abandon(Member),
     /// Undoes `Leave` for a replica that is still in sync.
     Stay(Member),
@@ -165,10 +165,7 @@ impl Row {
     ) -> Result<(), Refusal> {
         match step {
             Step::Begin(member) => self.begin(member, version, gone)?,
-            Step::Abandon(member) if context.copies == Copies::ONE => {
-                self.begin(member, version, &|it| it != member || gone(it))?;
-            }
-            Step::Abandon(_) => return Err(Refusal::Stale),
+            Step::Abandon(member) => self.begin(member, version, &|it| it != member || gone(it))?,
             Step::Revive(member) => self.revive(member, version, gone)?,
             Step::Add(member) => self.add(member, version, gone)?,
             Step::InSync(member) => {

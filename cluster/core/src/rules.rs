@@ -16,6 +16,8 @@ ringlane_base::planted_rules! {
         WaitOnlyForProgress,
         /// Under `evict-on-shutdown no`, the replicas of a stopping node are not copied to nodes without room.
         RestartWithoutEviction,
+        /// A full sync to a node that has died does not keep other syncs from beginning.
+        EndSyncsToDeadNodes,
     }
 
     /// The rules that the simulations of faults and of operations check.

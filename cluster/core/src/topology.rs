@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlane_base::{ShardSet, Slot};
 
 pub use crate::address::{Address, FailoverPorts, HOST_BYTES_MAX, TlsPart};
+use crate::behind::{Behind, Reversions};
 use crate::classes::ClassesChange;
 use crate::hot_shards::{Shift, Shifts};
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
@@ -39,6 +40,8 @@ const FORMAT_VERSION_WITH_ZONES: u8 = 6;
 const FORMAT_VERSION_OF_PROTOCOL_4: u8 = 7;
 /// The format version of entries and tables that hold anything of protocol 5.
 const FORMAT_VERSION_OF_PROTOCOL_5: u8 = 8;
+/// The format version of entries and tables that hold anything of protocol 6.
+const FORMAT_VERSION_OF_PROTOCOL_6: u8 = 9;
 
 /// A node's administrative state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,8 +90,10 @@ pub enum Entry {
     RequireTls(bool),
     /// Sets or removes the shifts of these shards.
     Shifts(Vec<(Shard, Option<Shift>)>),
-    /// An operator has taken note of `Topology::lost_shards`.
+    /// An operator has taken note of `Topology::lost_shards` and `Topology::reverted_shards`.
     ClearLostShards,
+    /// Of the replicas whose primaries are on this node, just these are behind.
+    Behind(NodeId, Behind),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +110,7 @@ pub struct Topology {
     losses: Losses,
     shifts: Shifts,
     lost_shards: ShardSet,
+    reversions: Reversions,
 }
 
 impl Default for Topology {
@@ -128,6 +134,7 @@ impl Topology {
             losses: Losses::default(),
             shifts: Shifts::default(),
             lost_shards: ShardSet::default(),
+            reversions: Reversions::default(),
         }
     }
 
@@ -202,6 +209,28 @@ impl Topology {
     /// The shards that have lost all their replicas and begun empty under protocol 5, until an operator clears them.
     pub fn lost_shards(&self) -> &ShardSet {
         &self.lost_shards
+    }
+
+    /// The shards in which a replica was promoted although it was behind, until an operator clears them.
+    pub fn reverted_shards(&self) -> &ShardSet {
+        self.reversions.reverted()
+    }
+
+    /// The replicas that are behind the primaries on this node.
+    pub fn behind(&self, node: NodeId) -> Behind {
+        self.reversions.behind().within(self.rows_with_primary_on(node))
+    }
+
+    /// Whether `Entry::Behind` with these would change the table.
+    pub fn lacks_behind(&self, node: NodeId, behind: &Behind) -> bool {
+        self.speaks(6)
+            && !(behind.is_empty() && self.reversions.behind().is_empty())
+            && self.behind(node) != behind.within(self.rows_with_primary_on(node))
+    }
+
+    fn rows_with_primary_on(&self, node: NodeId) -> ShardSet {
+        let rows = self.rows().filter(|(_, row)| row.primary.is_some_and(|it| it.node == node));
+        rows.map(|(shard, _)| shard).collect()
     }
 
     /// The setting `balance-load`.
@@ -426,8 +455,16 @@ impl Topology {
             }
             Entry::ClearLostShards => {
                 self.lost_shards = ShardSet::default();
+                self.reversions.clear_reverted();
                 Vec::new()
             }
+            Entry::Behind(node, behind) if self.speaks(6) => {
+                let known = behind.iter().filter(|(replica, _)| self.nodes.contains_key(replica));
+                let known = known.collect();
+                self.reversions.replace(self.rows_with_primary_on(*node), &known);
+                Vec::new()
+            }
+            Entry::Behind(..) => vec![(None, Refusal::NotThere)],
             Entry::Settings(change) => {
                 let refusal = Settings::apply(&mut self.settings, *change).err();
                 refusal.map(|refusal| (None, refusal)).into_iter().collect()
@@ -458,7 +495,11 @@ impl Topology {
         if !self.speaks(3) {
             return Err(Refusal::NotThere);
         }
+        let before = self.layout.current();
         self.layout.apply(change, &mut self.rows, &|member| lanes_of(&self.nodes, member))?;
+        if self.layout.current() != before {
+            self.reversions.replace(ShardSet::ALL, &Behind::default());
+        }
         if self.is_single() {
             self.shifts = Shifts::default();
         }
@@ -505,6 +546,12 @@ impl Topology {
 
     fn apply_row(&mut self, change: &RowChange) -> Result<(), Refusal> {
         let context = self.context_of(self.row(change.shard).ok_or(Refusal::NotThere)?);
+        if matches!(change.step, Step::Abandon(_))
+            && context.copies != Copies::ONE
+            && !self.speaks(6)
+        {
+            return Err(Refusal::Stale);
+        }
         let Self { nodes, rows, .. } = self;
         let row = &mut rows[change.shard.index()];
         // Without the rule, a change for an older version is accepted too.
@@ -513,7 +560,7 @@ impl Topology {
         if !fits {
             return Err(Refusal::Stale);
         }
-        let (epoch, loss) = (row.epoch, Loss::of(change.step, row));
+        let (epoch, primary, loss) = (row.epoch, row.primary, Loss::of(change.step, row));
         row.step(change.step, &context, &|member| is_gone(nodes, member))?;
         let begins_empty = matches!(change.step, Step::Begin(_) | Step::Abandon(_));
         // No assignment outlives the data that it was made for, so that old data is never journaled as new.
@@ -522,9 +569,16 @@ impl Topology {
             row.preferred = None;
         }
         let has_new_epoch = row.epoch != epoch;
+        let new_primary = row.primary.filter(|it| Some(*it) != primary);
+        let shards: ShardSet =
+            Shard::all().skip(change.shard.index()).take(self.shards_per_row()).collect();
+        if let Some(member) = new_primary {
+            let is_failover = primary.is_none() && !begins_empty;
+            let (row, promoted) =
+                ([change.shard].into_iter().collect(), is_failover.then_some(member.node));
+            self.reversions.note_primary(row, promoted, shards);
+        }
         if let Some(loss) = loss.filter(|_| self.speaks(4)) {
-            let shards: ShardSet =
-                Shard::all().skip(change.shard.index()).take(self.shards_per_row()).collect();
             self.losses.note(loss, shards.iter());
             if begins_empty && self.speaks(5) {
                 self.lost_shards = self.lost_shards | shards;
@@ -546,6 +600,8 @@ impl Topology {
         let has_zones = self.nodes.values().any(|it| it.address.zone.name().is_some());
         if !self.speaks(3) {
             FORMAT_VERSION
+        } else if self.speaks(6) && self.reversions != Reversions::default() {
+            FORMAT_VERSION_OF_PROTOCOL_6
         } else if self.speaks(5) {
             FORMAT_VERSION_OF_PROTOCOL_5
         } else if self.speaks(4) {
@@ -600,6 +656,9 @@ impl Topology {
         }
         if format_version >= FORMAT_VERSION_OF_PROTOCOL_5 {
             self.lost_shards.write(&mut out);
+        }
+        if format_version >= FORMAT_VERSION_OF_PROTOCOL_6 {
+            self.reversions.write(&mut out);
         }
         out
     }
@@ -657,6 +716,10 @@ impl Topology {
         if format_version >= FORMAT_VERSION_OF_PROTOCOL_5 {
             lost_shards = Wire::read(&mut from)?;
         }
+        let mut reversions = Reversions::default();
+        if format_version >= FORMAT_VERSION_OF_PROTOCOL_6 {
+            reversions = Wire::read(&mut from)?;
+        }
         from.end()?;
         let count = nodes.len();
         let nodes = nodes.into_iter().collect();
@@ -671,6 +734,7 @@ impl Topology {
             losses,
             shifts,
             lost_shards,
+            reversions,
         };
         let is_valid = table.nodes.len() == count && table.format_version() == format_version;
         is_valid.then_some(table).ok_or(Malformed::Meaningless)
@@ -691,7 +755,7 @@ fn lanes_of(nodes: &BTreeMap<NodeId, NodeFacts>, member: Member) -> Option<u16> 
 fn opened(bytes: &[u8]) -> Result<(u8, Reader<'_>), Malformed> {
     let mut from = Reader::new(bytes);
     match u8::read(&mut from)? {
-        format_version @ FORMAT_VERSION..=FORMAT_VERSION_OF_PROTOCOL_5 => {
+        format_version @ FORMAT_VERSION..=FORMAT_VERSION_OF_PROTOCOL_6 => {
             Ok((format_version, from))
         }
         other => Err(Malformed::OtherFormatVersion(other)),
@@ -716,6 +780,7 @@ impl Entry {
             )
             | Self::Shifts(_) => FORMAT_VERSION_OF_PROTOCOL_4,
             Self::ClearLostShards => FORMAT_VERSION_OF_PROTOCOL_5,
+            Self::Behind(..) => FORMAT_VERSION_OF_PROTOCOL_6,
             Self::Settings(_) => FORMAT_VERSION_WITH_SETTINGS,
             Self::Layout(_) => FORMAT_VERSION_WITH_LAYOUT,
             Self::Classes(_) => FORMAT_VERSION_WITH_CLASSES,
@@ -770,6 +835,11 @@ impl Entry {
                 write_list(shifts, &mut out);
             }
             Self::ClearLostShards => 8u8.write(&mut out),
+            Self::Behind(node, behind) => {
+                9u8.write(&mut out);
+                node.write(&mut out);
+                behind.write(&mut out);
+            }
         }
         out
     }
@@ -798,6 +868,7 @@ impl Entry {
             6 => Self::RequireTls(Wire::read(&mut from)?),
             7 => Self::Shifts(from.list(SHARD_COUNT)?),
             8 => Self::ClearLostShards,
+            9 => Self::Behind(Wire::read(&mut from)?, Wire::read(&mut from)?),
             _ => return Err(Malformed::Meaningless),
         };
         from.end()?;

@@ -18,8 +18,8 @@ pub fn count(nodes: usize) -> usize {
     }
 }
 
-/// Returns the nodes that should vote, or None if they are the present voters or one of them has no lease: the Raft log
-/// would wait for a voter that never answers.
+/// Returns the nodes that should vote, or None if they are the present voters or one of them has no lease. Only a voter
+/// that shuts down is replaced regardless, as long as a majority has leases, because its vote would otherwise be lost.
 ///
 /// `nodes` are all that serve. A Raft leader that is not among them stays a voter until it has a successor. A node for
 /// which `stays` is false is shutting down or long dead. It does not count towards the number of voters, which never
@@ -32,6 +32,8 @@ pub fn wanted<'a>(
     stays: impl Fn(NodeId) -> bool,
     zone_of: impl Fn(NodeId) -> Option<&'a str>,
 ) -> Option<BTreeSet<NodeId>> {
+    // A silent node without a vote may have exited under an earlier leader.
+    let stays = |node: NodeId| stays(node) && (lives(node) || now.contains(&node));
     let staying = nodes.iter().filter(|node| stays(**node)).count();
     // If not even a majority of three stays, the whole cluster is stopping. It then keeps all its voters, so that any
     // majority of them can start it again.
@@ -43,12 +45,14 @@ pub fn wanted<'a>(
     };
     let mut chosen = Vec::new();
     for _ in 0..count {
-        // Nodes that are alive and stay come first. Among them, the leader is followed by the nodes of the zones with
-        // the fewest voters, and then the present voters. A dead voter is kept if no node can replace it.
+        // Nodes that stay come first, and then the present voters, so that a stalled voter never gives way to a node that
+        // leaves. Among those that are alive, the leader is followed by the nodes of the zones with the fewest voters.
         let rank = |node: &NodeId| {
             // A node without a zone ranks between the first and the second voter of a zone.
             let crowding = in_zone_of(*node, &chosen).map_or(1, |voters| 2 * voters);
-            (!lives(*node), !stays(*node), *node != leader, crowding, !now.contains(node), *node)
+            let is_new = !now.contains(node);
+            let claim = if stays(*node) { 0 } else { 1 + u8::from(is_new) };
+            (claim, !lives(*node), *node != leader, crowding, is_new, *node)
         };
         chosen.extend(nodes.iter().copied().filter(|it| !chosen.contains(it)).min_by_key(rank));
     }
@@ -64,7 +68,11 @@ pub fn wanted<'a>(
     }
     let mut wanted = BTreeSet::from_iter(chosen);
     wanted.insert(leader);
-    (wanted != *now && wanted.iter().all(|node| lives(*node))).then_some(wanted)
+    let alive = wanted.iter().filter(|node| lives(**node)).count();
+    let saves_vote = now.difference(&wanted).any(|node| lives(*node) && !stays(*node))
+        && wanted.difference(now).all(|node| stays(*node))
+        && 2 * alive > wanted.len();
+    (wanted != *now && (alive == wanted.len() || saves_vote)).then_some(wanted)
 }
 
 #[cfg(test)]
@@ -134,6 +142,14 @@ mod tests {
             (&[1, 2, 3], 5, &[3, 4, 5], &[3, 4, 5], None),
             (&[1, 2, 3, 4, 5], 5, &[1, 2, 3, 4, 5], &[], None),
             (&[1, 2, 3], 5, &[1, 2, 3, 4, 5], &[], Some(&[1, 2, 3, 4, 5])),
+            // Voters that stay are stalled, briefly or for long.
+            (&[1, 2, 3, 4, 5], 6, &[4, 5, 6], &[2, 3], None),
+            (&[1, 2, 3, 4, 5], 7, &[2, 3, 4, 5, 6, 7], &[2, 3], None),
+            (&[1, 2, 3, 4, 5], 6, &[4, 5, 6], &[2], Some(&[1, 2, 3])),
+            (&[1, 2, 4, 5, 6], 6, &[4, 5, 6], &[2, 3], Some(&[1, 2, 4])),
+            // Nodes have exited, and only the previous leader knew that.
+            (&[1, 2, 3, 4], 6, &[4], &[5, 6], Some(&[1, 2, 3])),
+            (&[1, 2, 3, 4], 6, &[], &[4, 5, 6], Some(&[1, 2, 3])),
         ] {
             let set =
                 |nodes: &[u64]| -> BTreeSet<NodeId> { nodes.iter().copied().map(NodeId).collect() };

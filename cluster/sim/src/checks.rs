@@ -109,7 +109,8 @@ impl Checks {
                     |row: &Row| row.in_sync().filter(|member| !table.is_gone(*member)).count();
                 living(before) > 1 && living(row) < table.copies().in_sync_min()
             };
-            if loses(&known) && loses(table) {
+            let is_abandoned = row.born != before.born && table.lost_shards().has(shard);
+            if loses(&known) && loses(table) && !is_abandoned {
                 return Err(format!(
                     "one more failure would lose {shard:?}: {row:?} after {before:?}"
                 ));

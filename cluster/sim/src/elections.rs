@@ -2,6 +2,7 @@
 
 use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::election::Part;
+use ringlane_cluster_core::succession::{LeaderId, Term};
 
 use crate::world::World;
 
@@ -35,6 +36,23 @@ impl World {
             }
         }
         is_silent
+    }
+
+    /// Notes which nodes answer the leader in this step of the log.
+    pub(crate) fn note_contacts(
+        &mut self,
+        is_silent: bool,
+        hears: &dyn Fn(NodeId, NodeId) -> bool,
+    ) {
+        let Some(node) = self.log.leader().filter(|_| self.plan.reports_contacts) else { return };
+        let leader = LeaderId { term: self.log.term(), node };
+        for other in self.nodes.iter_mut().filter(|it| !is_silent && hears(node, it.identity.node))
+        {
+            let now = other.clock.now(self.at);
+            other.contacts(now).note(leader, now);
+            let earlier_contact_at = other.contacts(now).before(leader);
+            other.control.set_term(Term { leader, earlier_contact_at, is_joint: false });
+        }
     }
 
     /// Whether a majority of the voters tells this node that it hears no leader.

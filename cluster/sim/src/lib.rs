@@ -7,6 +7,7 @@
 //! | `plan.rs`, `faults.rs` | the size of a run and its faults |
 //! | `operations.rs` | runs with many shards, in which nodes join, leave or fill up |
 //! | `restarts.rs` | runs in which nodes of a full cache with two copies stop |
+//! | `healing.rs` | runs in which failures come in pairs, or nodes are slow, and no operator helps |
 //! | `zones.rs` | runs in which zones fail and `copies` changes |
 //! | `hot_shards.rs` | runs in which primaries are handed over to even out the load |
 //! | `large.rs` | a run with 100 nodes and all shards |
@@ -24,6 +25,7 @@
 //! | `checks.rs` | the invariants that are checked after every step |
 
 pub mod access;
+pub mod healing;
 pub mod hot_shards;
 pub mod large;
 pub mod linear;

@@ -106,10 +106,12 @@ impl Log {
         if self.leader != Some(by) || !self.is_majority(&self.heard_by(by, hears)) {
             return;
         }
-        if next.iter().all(|voter| *voter == by || hears(by, *voter)) {
+        let reached: Vec<NodeId> =
+            next.iter().copied().filter(|it| *it == by || hears(by, *it)).collect();
+        if 2 * reached.len() > next.len() {
             let log = self.disks.get(&by).cloned().unwrap_or_default();
-            for voter in &next {
-                self.disks.insert(*voter, log.clone());
+            for voter in reached {
+                self.disks.insert(voter, log.clone());
             }
             self.voters = next;
             if !self.voters.contains(&by) {

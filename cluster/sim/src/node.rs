@@ -12,6 +12,7 @@ use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::lease::LogIndex;
 use ringlane_cluster_core::replication::{GroupId, ReadMark, Replica};
+use ringlane_cluster_core::succession::LeaderContacts;
 use ringlane_cluster_core::topology::Address;
 use ringlane_cluster_core::{Epoch, Member, NodeFacts, NodeId, Shard, Standing, Topology};
 use ringlane_store::{Expiry, NewValue, Store};
@@ -125,6 +126,8 @@ pub struct Node {
     pub clock: Clock,
     pub control: Control,
     pub election: Election,
+    /// None until the node has run.
+    contacts: Option<LeaderContacts>,
     /// It is shutting down, and does not stand for Raft leader.
     pub has_stepped_down: bool,
     /// None: its store has no limit.
@@ -156,7 +159,7 @@ impl Node {
         let me = Member { node: identity.node, start: identity.start, lane: LaneId(0) };
         let table = Topology::with_shards(usize::from(plan.shards));
         let mut control = Control::new(identity.node, facts, table);
-        control.set_evicts_on_shutdown(plan.evicts_on_shutdown);
+        control.set_options(plan.options);
         let mut store = names.store();
         let mut replicas = Replicas::new(me, plan.log_bytes_max, &mut store);
         replicas.set_slice_bytes(plan.slice_bytes);
@@ -172,6 +175,7 @@ impl Node {
             clock,
             control,
             election: Election::new(Millis(0)),
+            contacts: None,
             has_stepped_down: false,
             memory: plan
                 .policy
@@ -186,6 +190,10 @@ impl Node {
             checked_out: Vec::new(),
             pending: VecDeque::new(),
         }
+    }
+
+    pub fn contacts(&mut self, now: Millis) -> &mut LeaderContacts {
+        self.contacts.get_or_insert(LeaderContacts::new(now))
     }
 
     /// Whether it would take a write of the shard now.

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use ringlane_base::{SLOTS_PER_SHARD, Shard, Slot};
 use ringlane_cluster_core::census::Census;
+use ringlane_cluster_core::voters::VOTERS_KEPT;
 use ringlane_cluster_core::{Entry, NodeFacts, Standing};
 use ringlane_store::Policy;
 
@@ -18,7 +19,7 @@ use crate::world::World;
 pub(crate) const SETTLING_MAX: u64 = 15 * SECOND;
 pub(crate) const RECOVERY_MAX: u64 = 35 * SECOND;
 
-/// How long a node that shuts down waits to lose its vote.
+/// How long a node that shuts down waits to lose its vote, unless three others stay.
 const VOTE_MAX: u64 = 2 * SECOND;
 
 /// The keys that are written every `WRITE_STEP`, and the newest ones, which a full cache must still have.
@@ -69,7 +70,7 @@ impl World {
     }
 
     /// Waits until the cluster is reported as settled, and checks that this is true.
-    fn settle(&mut self, after: &str, longest: u64) -> Result<(), String> {
+    pub(crate) fn settle(&mut self, after: &str, longest: u64) -> Result<(), String> {
         let deadline = self.at + longest;
         while !self.is_reported_settled() {
             if self.at > deadline {
@@ -143,6 +144,8 @@ impl World {
     /// Lets each of these stopping nodes exit as soon as a server would.
     pub(crate) fn await_exits(&mut self, leaving: &[usize]) -> Result<(), String> {
         let (deadline, mut spare_at) = (self.at + SETTLING_MAX, vec![None; self.nodes.len()]);
+        let is_vote_needed =
+            self.nodes.iter().filter(|it| it.up && !it.resigns).count() >= VOTERS_KEPT;
         while leaving.iter().any(|node| self.nodes[*node].up) {
             if self.at > deadline {
                 return Err("the nodes that shut down are not relieved in time".to_owned());
@@ -156,7 +159,8 @@ impl World {
                     self.log.unseat();
                 } else if node.has_stepped_down && self.log.leader().is_some() {
                     let since = *spare_at[at].get_or_insert(self.at);
-                    node.up &= self.log.voters.contains(&id) && self.at < since + VOTE_MAX;
+                    node.up &= self.log.voters.contains(&id)
+                        && (is_vote_needed || self.at < since + VOTE_MAX);
                 }
             }
         }

@@ -1,5 +1,6 @@
 //! Derives the parameters of a run from its seed: its size and the faults that may occur.
 
+use ringlane_cluster_core::control::LeaderOptions;
 use ringlane_cluster_core::zones::Zone;
 use ringlane_store::Policy;
 
@@ -28,7 +29,9 @@ pub struct Plan {
     pub zones: Vec<Zone>,
     /// The eviction policy, where stores are limited.
     pub policy: Option<Policy>,
-    pub evicts_on_shutdown: bool,
+    pub options: LeaderOptions,
+    /// Whether voters tell a new Raft leader of their last contact with the old one.
+    pub reports_contacts: bool,
     /// Whether the cluster is raised to protocol 3.
     pub upgrades: bool,
     /// The bytes of a slice of a replica that is being copied.
@@ -64,7 +67,8 @@ impl Plan {
             weights: vec![1; nodes],
             zones: Vec::new(),
             policy: None,
-            evicts_on_shutdown: true,
+            options: LeaderOptions::default(),
+            reports_contacts: false,
             upgrades: rng.u8(..4) > 0,
             // A slice holds one register, so that a full sync takes many slices.
             slice_bytes: 1,
@@ -99,7 +103,8 @@ impl Plan {
             weights: (0..nodes + spare).map(|_| rng.u64(3..=5)).collect(),
             zones: Vec::new(),
             policy,
-            evicts_on_shutdown: true,
+            options: LeaderOptions::default(),
+            reports_contacts: true,
             upgrades: true,
             slice_bytes: 8 << 10,
             pause: rng.u64(5 * SECOND..15 * SECOND),

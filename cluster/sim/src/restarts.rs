@@ -1,5 +1,6 @@
 //! Simulates planned restarts of a full cache with `copies 2` under `evict-on-shutdown no`.
 
+use ringlane_cluster_core::control::LeaderOptions;
 use ringlane_cluster_core::settings::{Copies, Setting};
 use ringlane_store::Policy;
 
@@ -9,14 +10,14 @@ use crate::plan::{Operation, Plan};
 use crate::world::World;
 use crate::{Rule, run_without};
 
-/// Restarts one node, which must keep 99% of the keys. Then stops both holders of a shard, together in even seeds and
+/// Restarts one node and lets another crash for half a minute, each of which must keep 99% of the keys. Then stops both holders of a shard, together in even seeds and
 /// otherwise one shortly after the other, which must lose no shard.
 pub fn run(seed: u64, without: Option<Rule>) -> Result<(), String> {
     run_without(without, || {
         let mut rng = fastrand::Rng::with_seed(seed);
         let plan = Plan::for_operation(Operation::Fill(Policy::Adaptive), &mut rng);
-        let plan =
-            Plan { nodes: 5, spare: 0, weights: vec![8; 5], evicts_on_shutdown: false, ..plan };
+        let options = LeaderOptions { evicts_on_shutdown: false, ..plan.options };
+        let plan = Plan { nodes: 5, spare: 0, weights: vec![8; 5], options, ..plan };
         let mut world = World::with_plan(plan, rng, false)?;
         world.heals = true;
         world.recover("the start", SETTLING_MAX)?;
@@ -25,6 +26,7 @@ pub fn run(seed: u64, without: Option<Rule>) -> Result<(), String> {
         world.write_for(&mut Writer::new(world.plan.shards), 24 * SECOND)?;
         world.recover("the writes", SETTLING_MAX)?;
         world.restart_one()?;
+        world.crash_one()?;
         let pause = seed % 2 * world.rng.u64(..1500 * MS);
         world.stop_both_holders(pause)
     })
@@ -45,6 +47,20 @@ impl World {
         match self.key_count() {
             after if 100 * after < 99 * before => {
                 Err(format!("a restart has kept {after} of {before} keys"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn crash_one(&mut self) -> Result<(), String> {
+        let (before, node) = (self.key_count(), self.rng.usize(..self.nodes.len()));
+        self.nodes[node].up = false;
+        self.run_until(self.at + 30 * SECOND)?;
+        self.start(node);
+        self.recover("a crash", SETTLING_MAX)?;
+        match self.key_count() {
+            after if 100 * after < 99 * before => {
+                Err(format!("a crash has kept {after} of {before} keys"))
             }
             _ => Ok(()),
         }

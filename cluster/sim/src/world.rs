@@ -30,6 +30,9 @@ const TICK: u64 = 20 * MS;
 /// How often the log moves on.
 const LOG_STEP: u64 = 10 * MS;
 
+/// How long a message to a slow node takes.
+const SLOW: u64 = 300 * MS;
+
 /// How late the duplicate of a message may be.
 const LATE: u64 = 4 * SECOND;
 
@@ -252,6 +255,10 @@ impl World {
         self.read_log(at);
         let now = self.nodes[at].clock.now(self.at);
         let mut outputs = Vec::new();
+        let is_slow = |it: &&Node| it.up && it.slow_until > self.at;
+        let waits = self.nodes.iter().filter(is_slow).map(|it| (it.identity.node, SLOW / MS));
+        let waits = waits.filter(|(node, _)| *node != self.identity_of(at)).collect();
+        self.nodes[at].control.note_waits(&waits, now);
         self.nodes[at].tick(&self.log.voters, now, &mut outputs);
         self.grant(at, outputs);
     }
@@ -295,6 +302,7 @@ impl World {
         let pairs = self.pairs();
         let hears = |a: NodeId, b: NodeId| pairs.contains(&(a, b));
         let is_silent = self.hold_elections(&hears);
+        self.note_contacts(is_silent, &hears);
         if let Some(leader) = self.log.leader()
             && self.plan.upgrades
             && !self.log.table().speaks(3)
@@ -348,7 +356,7 @@ impl World {
     }
 
     fn latency(&mut self, to: usize) -> u64 {
-        let slow = if self.nodes[to].slow_until > self.at { 300 * MS } else { 0 };
+        let slow = if self.nodes[to].slow_until > self.at { SLOW } else { 0 };
         slow + self.rng.u64(100..2 * MS)
     }
 

@@ -4,7 +4,7 @@ use std::panic::catch_unwind;
 
 use ringlane_cluster_sim::zones::{self, Scenario};
 use ringlane_cluster_sim::{
-    Rule, access, hot_shards, large, operate, reads, restarts, run, stalls, stream,
+    Rule, access, healing, hot_shards, large, operate, reads, restarts, run, stalls, stream,
 };
 
 const SEEDS: u64 = 250;
@@ -205,6 +205,37 @@ fn a_full_cache_with_two_copies_keeps_its_keys_through_a_restart() {
     assert_eq!(failed, []);
     let fault = restarts::run(0, Some(Rule::RestartWithoutEviction)).unwrap_err();
     assert!(fault.starts_with("a restart has kept"), "{fault}");
+}
+
+const HEALING_SEEDS: u64 = 4;
+
+#[test]
+fn the_cluster_heals_itself_after_pairs_of_failures_and_relieves_a_slow_node() {
+    let seeds = std::env::var("RINGLANE_SEEDS").map_or(HEALING_SEEDS, |it| it.parse().unwrap());
+    let runs = (0..seeds).flat_map(|seed| healing::Scenario::ALL.map(|it| (it, seed)));
+    let failed: Vec<_> = runs
+        .filter_map(|(it, seed)| {
+            Some(format!("{it:?} {seed}: {}", healing::run(it, seed, None).err()?))
+        })
+        .collect();
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+#[test]
+fn a_repair_stalls_unless_the_syncs_to_a_dead_node_end() {
+    let stalls =
+        |seed| healing::run(healing::Scenario::SecondDeath, seed, Some(Rule::EndSyncsToDeadNodes));
+    assert!(
+        (0..HEALING_SEEDS).any(|seed| stalls(seed).is_err_and(|it| it.starts_with("not settled")))
+    );
+}
+
+#[test]
+fn no_guarantee_is_broken_when_leases_count_from_the_last_contact_with_the_old_leader() {
+    let seeds = std::env::var("RINGLANE_SEEDS").map_or(SEEDS / 2, |it| it.parse().unwrap());
+    for seed in 0..seeds {
+        assert_eq!(healing::run_with_contacts(seed), Ok(()), "seed {seed}");
+    }
 }
 
 const READ_SEEDS: u64 = 100;

@@ -22,7 +22,7 @@ const CELL = 10
 /** @typedef {{ shard: number, slots: [number, number], primary: string | null, load: Load }} HotShard */
 /** @typedef {{ failing: string[], 'undelivered-writes': number, 'undelivered-by-class': Record<string, number>, 'refused-writes': number }} Origins */
 /** @typedef {{ name: string, nodes: string[], 'since-unix-ms': number, value: number, threshold: number, summary: string, degrades: boolean }} ClusterAlert */
-/** @typedef {{ node: string, address: string, zone?: string | null, standing: string, lives: boolean | null, loading?: boolean, 'lag-ms'?: number | null, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null, load?: Load | null, origins: Origins }} NodeStatus */
+/** @typedef {{ node: string, address: string, zone?: string | null, standing: string, lives: boolean | null, loading?: boolean, 'lag-ms'?: number | null, 'slow-ms'?: number | null, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null, load?: Load | null, origins: Origins }} NodeStatus */
 /** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, layout?: string | null, copies?: number | null, 'survives-zone-loss'?: boolean | null, 'zone-risks'?: string[], capacity?: { bytes: number, 'limited-by': string } | null, 'hot-shards'?: HotShard[], 'balance-load'?: boolean, 'shards-shifted'?: number, alerts?: ClusterAlert[] }} Status */
 /** @typedef {NodeStatus & { number: number, behind: string, isRaftLeader: boolean }} Row */
 
@@ -45,6 +45,8 @@ export function sentence ({ cluster, leader, nodes, shards, troubles, health, al
   const down = Math.max(total - led, shards.down ?? 0)
   const counts = [
     nodes.some(node => node.lives === null && state(node) !== 'removed') && (nodes.some(node => node.lives !== null) ? 'the state of some nodes is not known yet' : 'the Raft leader did not answer'),
+    ...nodes.map(node => state(node) === 'down' && (node.standing === 'serves' || node.votes) && `${node.address} is down`),
+    ...nodes.map(({ address, 'slow-ms': slow }) => slow && `${address} is slow`),
     ...nodes.map(({ address, loading }) => loading && `${address} is loading its journal`),
     down > 0 && `${count(down)} have no running primary`,
     whole < total && `${count(total - whole)} are under-replicated`,

@@ -79,6 +79,35 @@ impl Socket {
         }
     }
 
+    /// If the peer has closed its side, returns the milliseconds since its last bytes arrived, even if they are unread.
+    /// A Unix socket does not keep that time, but it tells a half-closed peer from one that is gone. Only the latter counts.
+    pub fn closed_and_idle_ms(&self) -> Option<u64> {
+        let fd = self.descriptor.as_ref()?.as_raw_fd();
+        let mut poll = libc::pollfd { fd, events: libc::POLLRDHUP, revents: 0 };
+        // SAFETY: the pointer is to one `pollfd`, as the count says.
+        if unsafe { libc::poll(&raw mut poll, 1, 0) } <= 0 {
+            return None;
+        }
+        // SAFETY: `tcp_info` consists of integers.
+        let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+        let mut length = size_of_val(&info) as libc::socklen_t;
+        // SAFETY: the kernel writes at most `length` bytes to `info`.
+        let result = unsafe {
+            libc::getsockopt(
+                fd,
+                libc::IPPROTO_TCP,
+                libc::TCP_INFO,
+                (&raw mut info).cast(),
+                &raw mut length,
+            )
+        };
+        if result == 0 {
+            Some(info.tcpi_last_data_recv.into())
+        } else {
+            (poll.revents & libc::POLLHUP != 0).then_some(u64::MAX)
+        }
+    }
+
     /// Marks a client of a memcached port, before anything is sent to it.
     pub fn expect_memcached(&mut self) {
         self.speaks_memcached = true;

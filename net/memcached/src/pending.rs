@@ -60,6 +60,16 @@ impl Form {
             || self.packet().is_some_and(|it| it.operation() == Operation::Login)
     }
 
+    /// Whether the client may not wait for a reply.
+    fn is_quiet(self) -> bool {
+        match self {
+            Self::Fixed => true,
+            Self::Meta(meta) => meta.is_quiet,
+            Self::Binary(packet) => packet.is_quiet(),
+            Self::Attached | Self::Closing | Self::Text(_) => false,
+        }
+    }
+
     pub fn packet(self) -> Option<Packet> {
         if let Self::Binary(packet) = self { Some(packet) } else { None }
     }
@@ -73,6 +83,8 @@ pub struct Pending {
     /// The echoes of `forms` lie between these offsets. That of the next request follows.
     start: usize,
     end: usize,
+    /// A deletion has been added since the queue was last empty.
+    has_deletion: bool,
 }
 
 impl Pending {
@@ -82,6 +94,18 @@ impl Pending {
 
     pub fn is_full(&self) -> bool {
         self.forms.len() >= UNANSWERED_MAX
+    }
+
+    pub fn has_quiet(&self) -> bool {
+        self.forms.iter().any(|(form, _)| form.is_quiet())
+    }
+
+    pub fn has_deletion(&self) -> bool {
+        self.has_deletion
+    }
+
+    pub fn note_deletion(&mut self) {
+        self.has_deletion = true;
     }
 
     /// The buffer to which the echo of the next request is appended.
@@ -118,7 +142,7 @@ impl Pending {
     /// Frees the room of answered requests.
     pub fn tidy(&mut self) {
         if self.forms.is_empty() {
-            (self.start, self.end) = (0, 0);
+            (self.start, self.end, self.has_deletion) = (0, 0, false);
             self.echoes.clear();
             self.echoes.shrink_to(SPARE_BYTES_MAX);
             self.forms.shrink_to(SPARE_BYTES_MAX / size_of::<(Form, usize)>());

@@ -76,6 +76,16 @@ impl Translator {
         !self.pending.is_empty()
     }
 
+    /// Whether one of those has `noreply`, or is quiet.
+    pub fn has_unanswered_noreply(&self) -> bool {
+        self.pending.has_quiet()
+    }
+
+    /// Whether one of those may be a deletion.
+    pub fn has_unanswered_deletion(&self) -> bool {
+        self.pending.has_deletion()
+    }
+
     /// Whether the connection must close once its output has left.
     pub fn is_finished(&self) -> bool {
         self.replies.is_finished

@@ -70,6 +70,8 @@ const CARRIES_USER: u8 = 1;
 const READ_ONLY: u8 = 2;
 /// The request's client has left. Only the lane that runs it knows that.
 const UNWANTED: u8 = 4;
+/// The bits from this one on count how often the request has fallen back to a replica.
+const ONE_FALLBACK: u8 = 8;
 
 /// A command that is sent to another lane, or stored to run later.
 #[derive(Clone, Copy)]
@@ -92,7 +94,7 @@ pub struct Request {
     pub mark: Option<Mark>,
     /// See `ExecOptions::sender`. It is sent to another node only if it is also the request's `user`.
     pub sender: Option<UserId>,
-    /// The bits `CARRIES_USER`, `READ_ONLY` and `UNWANTED`.
+    /// The bits `CARRIES_USER`, `READ_ONLY` and `UNWANTED`, and a multiple of `ONE_FALLBACK`.
     restrictions: u8,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
@@ -105,6 +107,9 @@ pub struct Request {
 const _: () = assert!(size_of::<Request>() <= 96);
 
 impl Request {
+    /// How many replicas a read tries in place of its primary.
+    pub const FALLBACKS_MAX: u8 = 3;
+
     /// Creates a request without arguments. `Parcel::push` adds them.
     #[inline(always)]
     pub fn new(
@@ -237,6 +242,16 @@ impl Request {
         // A `quorum` read must see all `quorum` writes, so it needs all replicas.
         let by_majority = self.level == Level::Quorum && self.spec.may_replicate();
         Some(RequiredAcks { shard, by_majority })
+    }
+
+    /// Turns a read into a stale one, because its primary does not answer.
+    pub fn fall_back(&mut self) {
+        (self.at_replica, self.access_options.marks_used) = (Some(FloorAge::STALE), false);
+        self.restrictions += ONE_FALLBACK;
+    }
+
+    pub fn fallbacks(&self) -> u8 {
+        self.restrictions / ONE_FALLBACK
     }
 
     /// Turns an unanswered replica read into a request for the primary. Returns false for any other request.

@@ -1,18 +1,20 @@
 //! This is the interface to the lanes for other threads of the process. They can run a command, hand over a client's
 //! socket, or read the lanes' metrics. No call waits for a lane.
 
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use ringlane_base::{LaneId, Millis, Shard, Slot};
-use ringlane_cluster_core::Member;
+use ringlane_cluster_core::behind::Behind;
 use ringlane_cluster_core::capacity::load::{Load, Work};
 use ringlane_cluster_core::durable::Loading;
 use ringlane_cluster_core::hot_shards::Cost;
 use ringlane_cluster_core::interface::{self, Cipher, Link, Published, Report};
 use ringlane_cluster_core::referral::Referral;
 use ringlane_cluster_core::usage::{NodeMemory, Usage};
+use ringlane_cluster_core::{Member, NodeId};
 use ringlane_command::table;
 use ringlane_io::clock;
 use ringlane_io::listeners::PortKind;
@@ -385,6 +387,20 @@ impl interface::Lanes for Lanes {
 
     fn lag_ms(&self) -> u64 {
         self.0.cluster_state.as_ref().map_or(0, |it| it.usage().lag_ms)
+    }
+
+    fn behind(&self) -> Behind {
+        self.0.cluster_state.as_ref().map(|it| it.usage().behind).unwrap_or_default()
+    }
+
+    fn waits(&self) -> BTreeMap<NodeId, u64> {
+        self.0.cluster_state.as_ref().map(|it| it.usage().waits).unwrap_or_default()
+    }
+
+    fn set_slow_ms(&self, ms: u64) {
+        if let Some(cluster_state) = &self.0.cluster_state {
+            cluster_state.set_slow_ms(ms);
+        }
     }
 
     fn journal_problem(&self) -> Option<String> {

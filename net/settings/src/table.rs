@@ -297,8 +297,10 @@ settings! {
         "Makes the main port close a connection instead of answering CLUSTERDOWN in the layout `single`, as `role-port` always does. Programs for one Redis server reconnect after that, but many treat CLUSTERDOWN as fatal";
     LinkCompression "link-compression" Cluster Live Flag, Fixed("no"),
         "Compresses the data that this server replicates to other nodes and regions. It costs CPU time, and is worthwhile where bandwidth is scarce or billed, such as between zones";
-    DefaultReads "default-reads" Cluster Live Choice(|| vec!["primary", "replica", "causal"]), Fixed("primary"),
-        "Selects how new connections to this node's main port and HTTP port read, as `CLIENT READS` does. With `replica` or `causal`, a read may miss recent writes of other connections, including those of the same connection pool";
+    DefaultReads "default-reads" Cluster Live Choice(|| vec!["primary", "fallback", "replica", "causal"]), Fixed("primary"),
+        "Selects how new connections to this node's main port and HTTP port read, as `CLIENT READS` does. With `fallback`, a replica answers once the primary has been silent for 100 ms. With `replica` or `causal`, a read may miss recent writes of other connections, including those of the same connection pool";
+    PrimaryTimeout "primary-timeout" Cluster Live Integer { min: -1, max: 600_000 }, Fixed("-1"),
+        "Sets the milliseconds for which a command waits for a primary that is down or silent, before it gets CLUSTERDOWN or UNKNOWN. -1 waits for as long as a failover takes. A silent primary and a planned handover always get 200 ms";
     ReadsMaxLag "reads-max-lag" Cluster Live Integer { min: 1, max: READS_LAG_MS_MAX }, Fixed("1000"),
         "Sets how many milliseconds a replica may lag and still answer a read, for connections that give no `MAXLAG`";
     ScaleHitRatio "scale-hit-ratio" Cluster Live Integer { min: 1, max: 100 }, Fixed("95"),
@@ -308,7 +310,11 @@ settings! {
     ForgetAfter "forget-after" Cluster Live Integer { min: 0, max: SECONDS_MAX }, Fixed("600"),
         "Removes a node from the cluster after it has been down for this many seconds, if at least three other nodes remain and it does not hold the last replica of a shard. 0 disables this. Like `failure-timeout`, it applies to the whole cluster";
     EvictOnShutdown "evict-on-shutdown" Cluster Live Flag, Fixed("yes"),
-        "With `copies 2` in the layout `spread`, lets the other nodes evict keys to make room for the replicas of a node that shuts down. With `no`, replicas that do not fit are not copied, so `quorum`, `strong`, locks and invalidations fail for their shards until the node is back. Give all nodes the same value";
+        "With `copies 2` in the layout `spread`, lets the other nodes evict keys to make room for the replicas of a node that shuts down or fails. With `no`, replicas that do not fit are not copied for five minutes, so `quorum`, `strong`, locks and invalidations fail for their shards until the node is back. Give all nodes the same value";
+    AbandonShardsAfter "abandon-shards-after" Cluster Live Integer { min: 0, max: SECONDS_MAX }, Fixed("0"),
+        "Restarts a shard empty once all nodes with its replicas have been down for this many seconds. Until then its commands fail. 0 waits until a node returns or is removed, as a cluster with journals always does. Give all nodes the same value";
+    RelieveSlowNodes "relieve-slow-nodes" Cluster Live Flag, Fixed("yes"),
+        "Hands the primaries of a node that has been slow for 30 seconds to their replicas, until it has been well for five minutes. Give all nodes the same value";
     BalanceLoad "balance-load" Cluster Live Flag, Fixed("no"),
         "Lets the Raft leader hand primaries to in-sync replicas in the layout `spread`, to even out a lasting imbalance of load. No data is copied, but each handover flushes client-side caches. Turning it off hands these primaries back. Like `failure-timeout`, it applies to the whole cluster";
 
@@ -492,9 +498,11 @@ settings! {
     AlertZones "alert-zones" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many shards have all their in-sync replicas in one of several zones. 0 disables the alert";
     AlertLostShards "alert-lost-shards" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
-        "Raises an alert when this many shards have lost their keys, until `ringlane cluster clear-losses` is run. 0 disables the alert";
+        "Raises an alert when this many shards have lost their keys or gone back in time, until `ringlane cluster clear-losses` is run. 0 disables the alert";
     AlertLagMs "alert-lag-ms" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1000"),
         "Raises an alert when an in-sync replica has not acknowledged a write for this many milliseconds. 0 disables the alert";
+    AlertSlowMs "alert-slow-ms" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("100"),
+        "Raises an alert when the cluster has found this node slow, and other nodes wait this many milliseconds for it. 0 disables the alert";
     AlertNodes "alert-nodes" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many nodes are missing, which means that they should hold replicas but have none in sync. 0 disables the alert";
     AlertPersistence "alert-persistence" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),

@@ -21,6 +21,9 @@ pub struct Options {
     /// Number of nodes that bootstrap the cluster; three more join and leave
     #[arg(long, default_value_t = 3)]
     nodes: usize,
+    /// Number of replicas of each shard, including its primary
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=3))]
+    copies: u8,
     /// Repeat rounds for this many minutes [default: one round]
     #[arg(long)]
     minutes: Option<f64>,
@@ -57,9 +60,11 @@ pub fn run(setup: Setup, options: &Options) -> Result<()> {
         eprintln!("links are not cut, since this machine does not allow it: {error:#}");
     });
     let variant = options.choices.complete(seed);
-    let title = format!("seed {seed}, {} nodes, {variant}", options.nodes);
+    let title =
+        format!("seed {seed}, {} nodes, --copies {} {variant}", options.nodes, options.copies);
     println!("{title}");
-    let settings = variant.settings();
+    let mut settings = variant.settings();
+    settings.push(("copies", options.copies.to_string()));
     let setup = Setup { founders: options.nodes, guests: GUESTS, settings, ..setup };
     let mut random = Random::new(seed);
     let mut cluster = Cluster::new(setup, network.ok(), &mut random)?;

@@ -46,7 +46,7 @@ impl Node {
         self.control.offer_users(live.configured_users().filter(|_| offers_users));
         self.control.offer_tls(live.tls().offers());
         self.control.set_zone(live.zone());
-        self.control.set_evicts_on_shutdown(live.evicts_on_shutdown());
+        self.control.set_options(live.leader_options());
         self.control.await_tls_ports(self.options.address.tls_port != 0);
     }
 

@@ -13,6 +13,7 @@ use ringlane_cluster_core::{
 };
 
 use super::recovery::{self, Cause};
+use super::slow_nodes::{self, Condition};
 use super::status::{broken_link, main_port};
 use crate::transport::name;
 
@@ -26,6 +27,8 @@ pub struct EventLog {
     broken_links: BTreeSet<(NodeId, NodeId)>,
     unreached: Vec<NodeId>,
     awaited: BTreeSet<(NodeId, Cause)>,
+    slow_nodes: BTreeSet<(NodeId, Condition)>,
+    reverted_shards: usize,
     /// The table at the last count, and how many replicas each shard had if it was fully replicated then.
     counted: LogIndex,
     replicas: Option<usize>,
@@ -71,7 +74,7 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
         Entry::ClearLostShards => {
             tracing::info!(
                 "the warning about {} lost shards was cleared",
-                table.lost_shards().len()
+                (*table.lost_shards() | *table.reverted_shards()).len()
             );
         }
         Entry::Shifts(shifts) => {
@@ -86,6 +89,7 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
             SettingsChange::Upgrade { .. } | SettingsChange::LongLeasesEnded { .. },
         )
         | Entry::Layout(_)
+        | Entry::Behind(..)
         | Entry::Classes(_)
         | Entry::Users(_)
         | Entry::RequireTls(_) => {}
@@ -196,6 +200,13 @@ impl EventLog {
             return;
         }
         let table = control.table();
+        let reverted = table.reverted_shards().len();
+        if std::mem::replace(&mut self.reverted_shards, reverted) < reverted {
+            tracing::warn!(
+                "data was lost: {reverted} shards have gone back in time, because a replica that lacked their last \
+                 writes was promoted"
+            );
+        }
         let shards = Census::of(table, |_| true).shards;
         let fewest = table.rows().map(|(_, row)| row.in_sync().count()).min();
         let replicas = fewest.filter(|_| shards.whole == shards.total);
@@ -227,6 +238,17 @@ impl EventLog {
             }
         }
         self.awaited = waits.into_keys().collect();
+    }
+
+    /// Logs when a node is found slow, and when it is relieved of its primaries.
+    pub fn look_at_slow_nodes(&mut self, control: &Control) {
+        let conditions = slow_nodes::conditions(control);
+        for (node, condition) in conditions.difference(&self.slow_nodes) {
+            if let Some(facts) = control.table().node(*node) {
+                tracing::warn!("{}", condition.warning(&main_port(facts)));
+            }
+        }
+        self.slow_nodes = conditions;
     }
 
     /// Logs the nodes that the lanes of this one have ceased to reach.

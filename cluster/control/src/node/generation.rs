@@ -11,6 +11,7 @@ use ringlane_cluster_core::bootstrap::ClusterId;
 use ringlane_cluster_core::control::Control;
 use ringlane_cluster_core::election::Election;
 use ringlane_cluster_core::identity::Identity;
+use ringlane_cluster_core::succession::LeaderContacts;
 use ringlane_cluster_core::{NodeId, Start, Topology};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
@@ -147,6 +148,7 @@ impl Node {
         {
             let mut now = self.shared.now();
             (now.me, now.cluster, now.leader_spoke_at) = (record.identity, record.cluster, None);
+            now.contacts = LeaderContacts::new(crate::clock::now());
         }
         self.links.hang_up();
         // Nodes that are still in their first generation give the same table the same version.

@@ -19,7 +19,8 @@ impl Node {
             table.shifts().iter().filter(|(_, it)| it.primary != it.home).count();
         let Some(meter) = self.control.meter() else { return };
         for ((node, _), status) in table.nodes().zip(&mut status.nodes) {
-            status.load = meter.of_node(node).map(load_status);
+            status.load =
+                meter.of_node(node).filter(|_| status.lives != Some(false)).map(load_status);
         }
         let members = table.nodes().filter(|(_, facts)| facts.standing != Standing::Removed);
         let hottest = meter.hottest(members.map(|(node, _)| node), HOT_SHARDS_MAX);

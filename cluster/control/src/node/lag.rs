@@ -4,6 +4,7 @@ use ringlane_cluster_core::Topology;
 
 use super::Node;
 use super::reports::Reports;
+use super::status::main_port;
 use crate::admin_api::{Question, Status};
 use crate::transport::name;
 
@@ -35,6 +36,9 @@ impl Node {
     pub fn describe_lag(&self, status: &mut Status) {
         let table = self.control.table();
         for ((node, _), of_node) in table.nodes().zip(&mut status.nodes) {
+            let behind = table.behind(node);
+            of_node.lagging_replicas =
+                behind.iter().filter_map(|(it, _)| table.node(it)).map(main_port).collect();
             // The silence of an older node does not mean that it has no lag.
             let would_report = of_node.lives == Some(true) && table.speaks(5);
             of_node.lag_ms = if node == self.me() {

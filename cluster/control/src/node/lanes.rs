@@ -85,10 +85,14 @@ impl Node {
         self.event_log.look_at_links(&usage.unreached, table);
         self.event_log.look_at_replicas(&self.control);
         self.event_log.look_at_recovery(&self.control);
+        self.event_log.look_at_slow_nodes(&self.control);
         if table.settings().is_some() {
             let report = self.control.usage_report(usage, self.lanes.take_traffic(), now);
             self.step(ControlInput::Lane(report)).await;
         }
+        self.step(ControlInput::Lane(ControlMessage::Behind(self.lanes.behind()))).await;
+        self.control.note_waits(&self.lanes.waits(), now);
+        self.lanes.set_slow_ms(self.control.slow_ms(now));
         self.raise_protocol().await;
     }
 

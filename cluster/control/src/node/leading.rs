@@ -10,6 +10,7 @@ use ringlane_cluster_core::control::ControlInput;
 use ringlane_cluster_core::election::Part;
 use ringlane_cluster_core::lease::{LogIndex, Round};
 use ringlane_cluster_core::settings::FailureTimeout;
+use ringlane_cluster_core::succession::{LeaderId, Term};
 use ringlane_cluster_core::{Entry, NodeId, Refusal, Shard};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
@@ -18,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::Node;
 use crate::clock;
 use crate::event::{Event, Last};
-use crate::raft::{Membership, Raft, TypeConfig};
+use crate::raft::{Membership, Raft, TypeConfig, leader_of};
 use crate::transport::{Answer, Leader, Links, Request, node_address};
 
 /// The interval of the Raft leader's heartbeats.
@@ -90,6 +91,16 @@ impl Node {
         // Metrics that have not changed since the last check are stale.
         let is_new = has_changed.map_err(|_| "Raft has stopped because of a panic".to_owned())?;
         let members = metrics.membership_config.membership();
+        let (leader, is_joint) = (leader_of(&metrics.vote), members.get_joint_config().len() > 1);
+        let earlier_contact_at = {
+            let contacts = &mut self.shared.now().contacts;
+            // A leader counts itself in each majority, until it notices below that it has been replaced.
+            if let Some(term) = generation.leader_term {
+                contacts.note(LeaderId { term, node: me }, now);
+            }
+            contacts.before(leader)
+        };
+        self.control.set_term(Term { leader, earlier_contact_at, is_joint });
         let part = match metrics.state {
             ServerState::Leader => Part::Leader,
             _ if members.voter_ids().any(|voter| voter == me.0) => Part::Voter,

@@ -7,12 +7,16 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use ringlane_cluster_core::voters::VOTERS_KEPT;
 use ringlane_cluster_core::{NodeId, Standing, Topology};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Node;
 use super::generation::Generation;
+use super::status::ANSWER_MAX;
 use crate::event::Event;
 use crate::raft::{Membership, readers};
+use crate::transport::{Answer, Request};
 
 /// A change that has not completed after this time is requested again.
 const CHANGE_MAX: Duration = Duration::from_secs(3);
@@ -52,6 +56,28 @@ impl Node {
         let votes =
             |generation: &Generation| generation.members().voter_ids().any(|voter| voter == me.0);
         others.count() >= VOTERS_KEPT && self.generation.as_ref().is_some_and(votes)
+    }
+
+    /// See `Leadership::is_vote_needed`. A silent node may only be stalled, so it may still need the vote.
+    pub fn ask_whether_vote_is_needed(&self, answer: oneshot::Sender<bool>) {
+        let (mut answers, voters) = (JoinSet::new(), self.voters());
+        for (node, facts) in self.control.table().nodes() {
+            if node != self.me() && facts.standing == Standing::Serves {
+                let (links, votes) = (self.links.clone(), voters.contains(&node));
+                answers.spawn(async move {
+                    let answer = timeout(ANSWER_MAX, links.ask(node, &Request::Stays)).await;
+                    let stays = matches!(answer, Ok(Some(Answer::Stays(true))));
+                    (stays || answer.is_err()).then_some((stays, votes))
+                });
+            }
+        }
+        tokio::spawn(async move {
+            let may_stay: Vec<_> = answers.join_all().await.into_iter().flatten().collect();
+            let staying = may_stay.iter().filter(|(stays, _)| *stays).count();
+            let votes = may_stay.iter().filter(|(_, votes)| *votes).count();
+            let lack_majority = 2 * may_stay.len() > VOTERS_KEPT && 2 * votes <= voters.len();
+            answer.send(staying >= VOTERS_KEPT || lack_majority)
+        });
     }
 
     pub fn members_changed(&mut self) {

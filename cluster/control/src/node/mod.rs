@@ -22,6 +22,7 @@
 //! | `layout.rs` | requests to change the layout |
 //! | `recovery.rs` | the nodes that a recovery from journals waits for |
 //! | `reports.rs`, `journals.rs`, `lag.rs` | what nodes report for the status: problems with journals, and lag |
+//! | `slow_nodes.rs`, `repair.rs` | the status of slow nodes, and of a repair that makes no progress |
 //! | `scaling.rs` | reports of the load, and the number of nodes that it needs |
 //! | `status.rs`, `zones.rs` | the cluster's status, and whether it would survive the loss of a zone |
 
@@ -44,8 +45,10 @@ mod members;
 mod origins;
 mod reading;
 mod recovery;
+mod repair;
 mod reports;
 mod scaling;
+mod slow_nodes;
 mod status;
 mod takeover;
 mod ticks;
@@ -62,6 +65,7 @@ use ringlane_cluster_core::control::{Control, ControlInput, ControlOutput};
 use ringlane_cluster_core::election::Election;
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::interface::Lanes;
+use ringlane_cluster_core::succession::LeaderContacts;
 use ringlane_cluster_core::{Layout, NodeFacts, NodeId, Standing, Start, Topology};
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::sync::oneshot;
@@ -82,6 +86,7 @@ pub use joining::names as names_of_join;
 use lag::Lags;
 use layout::LayoutRequest;
 use leading::StepDown;
+use repair::Repair;
 use reports::Reports;
 use scaling::Scaling;
 use ticks::{Tick, Ticks};
@@ -122,6 +127,7 @@ pub struct Node {
     journals: Reports<String>,
     origins: Reports<OriginsReport>,
     lags: Lags,
+    repair: Repair,
     /// Whether it had a lease at the last check.
     hears_majority: bool,
     /// When it last had a lease, or last reconnected to the Raft leader for lack of one.
@@ -155,6 +161,7 @@ impl Node {
             cluster: record.cluster,
             raft: None,
             leader_spoke_at: None,
+            contacts: LeaderContacts::new(clock::now()),
         };
         let caller =
             Caller::new(Arc::clone(&options.live), options.source).map_err(StartError::System)?;
@@ -195,6 +202,7 @@ impl Node {
             journals: Reports::default(),
             origins: Reports::default(),
             lags: Lags::default(),
+            repair: Repair::default(),
             hears_majority: false,
             leased_at: clock::now(),
             was_drained: false,
@@ -255,6 +263,10 @@ impl Node {
                     }
                     Some(Order::HasSpareVote(answer)) => {
                         let _ = answer.send(self.has_spare_vote());
+                        Ok(())
+                    }
+                    Some(Order::IsVoteNeeded(answer)) => {
+                        self.ask_whether_vote_is_needed(answer);
                         Ok(())
                     }
                     Some(Order::AllOthersStop(answer)) => {
@@ -327,6 +339,7 @@ impl Node {
             self.report_journal();
             self.report_origins();
             self.report_lag();
+            self.repair.follow(&self.control, clock::now());
         }
         self.look_at_lease();
         if reports || !self.control.is_settled() {

@@ -42,6 +42,7 @@ impl Node {
                         | Entry::Users(_)
                         | Entry::RequireTls(_)
                         | Entry::Shifts(_)
+                        | Entry::Behind(..)
                         | Entry::ClearLostShards => {}
                     }
                 }

@@ -19,7 +19,7 @@ use crate::clock;
 use crate::transport::{Answer, Links, Request, host_and_port, name};
 
 /// How long a node has to show that it runs.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+pub const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// How long a node goes without a lease before it reconnects to the Raft leader.
 const CALL_ANEW_MS: u64 = 5000;
@@ -36,6 +36,9 @@ const REFUSES_WRITES: &str = "is nearly full and can evict nothing, so writes to
 
 const HAVE_LOST_KEYS: &str = "shards have lost their keys and begun empty, because none of their replicas was left: restore \
     what you need, and then run `ringlane cluster clear-losses`";
+
+const HAVE_REVERTED: &str = "shards have gone back in time, because a replica that lacked their last writes was promoted, so \
+    deleted keys and old values may be back: flush or invalidate them, and then run `ringlane cluster clear-losses`";
 
 impl Node {
     /// What this node knows of the cluster.
@@ -86,7 +89,7 @@ impl Node {
         let refusing = usages.filter(|_| served == total).into_iter().flat_map(Usages::running_out);
         warnings.extend(refusing.map(|node| format!("{} {REFUSES_WRITES}", address(node))));
         warnings.extend(self.startup_warning().map(str::to_owned));
-        let lost = table.lost_shards().len();
+        let lost = (*table.lost_shards() | *table.reverted_shards()).len();
         let old_nodes = self.old_nodes(PROTOCOL_NEWEST);
         let mut status = Status {
             answered_by: name(self.me()),
@@ -118,8 +121,18 @@ impl Node {
 
     /// Adds what the nodes have reported about themselves.
     fn describe_reports(&self, status: &mut Status) {
-        let ShardsStatus { lost, total, .. } = status.shards;
-        status.warnings.extend((lost > 0).then(|| format!("{lost} of {total} {HAVE_LOST_KEYS}")));
+        let (table, total) = (self.control.table(), status.shards.total);
+        for (shards, text) in
+            [(table.lost_shards(), HAVE_LOST_KEYS), (table.reverted_shards(), HAVE_REVERTED)]
+        {
+            status.warnings.extend(
+                (!shards.is_empty()).then(|| format!("{} of {total} {text}", shards.len())),
+            );
+        }
+        let evicts = self.options.live.leader_options().evicts_on_shutdown;
+        let stalled = self.repair.warning(status, table.is_single(), evicts, clock::now());
+        status.warnings.extend(stalled);
+        self.describe_slow_nodes(status);
         self.describe_journals(status);
         self.describe_lag(status);
         self.describe_unapplied(status);
@@ -318,6 +331,7 @@ fn of_node(node: NodeId, facts: &NodeFacts, control: &Control) -> NodeStatus {
         },
         lives,
         loading: is_loading && lives == Some(true),
+        stopping: lives == Some(true) && control.grants().is_some_and(|it| it.resigns(node)),
         starts: facts.start.0,
         lanes: facts.lanes,
         weight: facts.weight,

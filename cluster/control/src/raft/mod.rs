@@ -23,7 +23,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use openraft::{Config, SnapshotPolicy};
+use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::lease::LogIndex;
+use ringlane_cluster_core::succession::LeaderId;
 use ringlane_cluster_core::{Entry, Refusal, Shard, Topology};
 
 pub use machine::{Applied, Machine};
@@ -81,6 +83,11 @@ pub fn config() -> Arc<Config> {
         enable_elect: false,
         ..Config::default()
     })
+}
+
+/// The leadership for which a vote was cast.
+pub fn leader_of(vote: &Vote) -> LeaderId {
+    LeaderId { term: vote.leader_id.term, node: NodeId(vote.leader_id.node_id) }
 }
 
 /// A set of nodes as Raft takes it, with no data for each.

@@ -258,7 +258,9 @@ async fn ask_raft(request: Request, guest: Guest, shared: &Shared) -> Option<Ans
     let leader_speaks = |vote: &crate::raft::Vote| {
         let known = raft.metrics().borrow().vote;
         if vote.is_committed() && *vote >= known {
-            shared.now().leader_spoke_at = Some(clock::now());
+            let (mut state, now) = (shared.now(), clock::now());
+            state.leader_spoke_at = Some(now);
+            state.contacts.note(crate::raft::leader_of(vote), now);
         }
     };
     match request {

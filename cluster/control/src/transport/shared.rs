@@ -8,6 +8,7 @@ use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::bootstrap::ClusterId;
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::interface::Lanes;
+use ringlane_cluster_core::succession::LeaderContacts;
 use ringlane_cluster_core::topology::Address;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -40,6 +41,7 @@ pub struct Now {
     pub raft: Option<Raft>,
     /// When the last message from a Raft leader arrived.
     pub leader_spoke_at: Option<Millis>,
+    pub contacts: LeaderContacts,
 }
 
 /// A peer node, with the generation of the cluster in which it connected.

@@ -20,6 +20,8 @@ const NO_WAITS_MS: u64 = 1000;
 pub enum Reads {
     #[default]
     Primary,
+    /// A read goes to the primary, and to any in-sync replica if that is silent or missing.
+    Fallback,
     /// A read sees the connection's own writes, and all writes that are older than the maximum lag.
     Replica,
     /// It also sees everything that the connection's earlier reads saw or depended on.
@@ -27,11 +29,18 @@ pub enum Reads {
 }
 
 impl Reads {
-    pub const ALL: [Self; 3] = [Self::Primary, Self::Replica, Self::Causal];
+    pub const ALL: [Self; 4] = [Self::Primary, Self::Fallback, Self::Replica, Self::Causal];
+
+    /// Whether the primary answers while all is well.
+    #[inline]
+    pub fn prefers_primary(self) -> bool {
+        matches!(self, Self::Primary | Self::Fallback)
+    }
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Primary => "primary",
+            Self::Fallback => "fallback",
             Self::Replica => "replica",
             Self::Causal => "causal",
         }
@@ -126,7 +135,7 @@ impl Reader {
     /// Whether the connection's commands have to pass `route_read` and `route_write`.
     #[inline]
     pub fn is_active(&self) -> bool {
-        self.reads != Reads::Primary || self.has_used_replica
+        !self.reads.prefers_primary() || self.has_used_replica
     }
 
     pub fn choose(&mut self, reads: Reads, lag_ms_max: u32) {
@@ -134,6 +143,8 @@ impl Reader {
         self.has_used_primary |= reads != self.reads;
         self.promises.earlier |= !self.accepts_stale();
         self.promises.lag = false;
+        // Only an active reader learns when that promise has been kept.
+        self.has_used_replica |= reads == Reads::Fallback && self.promises.earlier;
         (self.reads, self.lag_ms_max) = (reads, lag_ms_max);
     }
 
@@ -155,6 +166,16 @@ impl Reader {
     /// Like `accepts_stale`, for all of the connection's unanswered reads.
     pub fn has_accepted_stale(&self) -> bool {
         self.accepts_stale() && !self.promises.earlier
+    }
+
+    /// Whether the connection's unanswered reads may go to a replica because their primary is silent.
+    pub fn falls_back(&self) -> bool {
+        self.reads == Reads::Fallback && self.has_accepted_stale()
+    }
+
+    /// Notes that one has done so, which the connection's next write must not overtake.
+    pub fn note_fallback(&mut self) {
+        self.has_used_replica = true;
     }
 
     /// Whether a read has just waited for its replica in vain.
@@ -201,7 +222,7 @@ impl Reader {
             return Route::AwaitReplies;
         }
         let is_behind_write = is_owed && self.has_used_primary && holds(Rule::ReadBehindWrite);
-        if is_behind_write || self.reads == Reads::Primary {
+        if is_behind_write || self.reads.prefers_primary() {
             return Route::Primary;
         }
         self.raise_floor(freshness);

@@ -140,6 +140,12 @@ impl Replicas {
         self.rounds.wants_survey = true;
     }
 
+    /// Whether this lane has all data of a row, however old that may be.
+    pub fn has_whole_shard(&self, row: Shard) -> bool {
+        self.replica(row).is_some_and(|it| it.is_complete() || it.takes_writes())
+            && !self.is_moving(row)
+    }
+
     /// Whether a replica has become fresher since the last call.
     pub fn take_freshened(&mut self) -> bool {
         take(&mut self.rounds.has_published)
@@ -217,9 +223,7 @@ impl Replicas {
     pub(crate) fn take_reached(&mut self) -> Vec<(Shard, Moment)> {
         let mut reached = Vec::new();
         if take(&mut self.rounds.wants_survey) {
-            let complete = self.lane.replicas().filter(|(row, replica)| {
-                (replica.is_complete() || replica.takes_writes()) && !self.is_moving(*row)
-            });
+            let complete = self.lane.replicas().filter(|(row, _)| self.has_whole_shard(*row));
             reached.extend(complete.map(|(row, _)| (row, Moment::COMPLETE)));
         }
         self.rounds.awaited.retain(|row, [oldest, newest]| {

@@ -2,7 +2,8 @@
 //! The others would have to evict keys for that copy, which is needless if the node comes back.
 //!
 //! The node hands over its primaries and keeps its place. Its replicas are marked as leaving, which tells it that it may
-//! exit (`Topology::can_spare`). As soon as another node stops or fails, all replicas move to the nodes that stay.
+//! exit (`Topology::can_spare`). A node that has exited or crashed keeps its place for `RETURN_MS_MAX`. As soon as another
+//! node stops or fails, all replicas move to the nodes that stay.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,24 @@ use crate::row::{Row, Step};
 use crate::rules::{Rule, holds};
 use crate::topology::{Standing, Topology};
 
-/// The only node that is shutting down.
+/// How long the others wait for a dead node before they evict keys to replace its replicas.
+pub const RETURN_MS_MAX: u64 = 300_000;
+
+/// Whether a node is dead, but may keep its place under `evict-on-shutdown no`. `awaited` has kept its
+/// place so far, and may have restarted and lost its assignments without having a lease yet.
+pub fn may_return(
+    node: NodeId,
+    awaited: Option<NodeId>,
+    table: &Topology,
+    grants: &Grants,
+) -> bool {
+    let has_assignment = |row: &Row| row.assignments.iter().any(|it| it.member.node == node);
+    table.may_restart_uncopied()
+        && grants.dead_ms(node).is_some_and(|ms| ms < RETURN_MS_MAX)
+        && (awaited == Some(node) || table.rows().any(|(_, row)| has_assignment(row)))
+}
+
+/// The only node that is shutting down or dead.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Restart {
     node: NodeId,
@@ -39,7 +57,8 @@ impl Restart {
             hosts.iter().partition(|it| stays_up(it.node, grants));
         let [Host { node, .. }] = away[..] else { return None };
         let is_drained = |node| table.node(node).is_some_and(|it| it.standing == Standing::Drains);
-        let applies = grants.resigns(node)
+        let applies = (grants.resigns(node)
+            || may_return(node, before.and_then(Self::uncopied_node), table, grants))
             && table.may_restart_uncopied()
             && staying.len() >= table.copies().count()
             && !table.rows().any(|(_, row)| row.in_sync().any(|it| is_drained(it.node)))
@@ -56,11 +75,13 @@ impl Restart {
     }
 
     /// Marks the node's replica once a node that stays is the primary.
-    pub fn release(self, row: &Row, table: &Topology) -> Option<Step> {
+    pub fn release(self, row: &Row, table: &Topology, grants: &Grants) -> Option<Step> {
         let mut live = row.assignments.iter().filter(|it| !table.is_gone(it.member));
         let own = live.find(|it| it.member.node == self.node && !it.leaves)?;
-        (self.fits == Some(false) && table.has_staying_primary(row, self.node))
-            .then_some(Step::Leave(own.member))
+        (self.fits == Some(false)
+            && grants.resigns(self.node)
+            && table.has_staying_primary(row, self.node))
+        .then_some(Step::Leave(own.member))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Chooses the primaries of the layout `spread` while some nodes are away: they are shutting down, down or loading. Such
-//! a node keeps its place for a while, and the others share its primaries in proportion to their weights meanwhile.
+//! Chooses the primaries of the layout `spread` while some nodes are away: they are shutting down, down, loading or slow.
+//! Such a node keeps its place for a while, and the others share its primaries in proportion to their weights meanwhile.
 
 use std::collections::BTreeMap;
 

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use ringlane_base::{Millis, SHARD_COUNT, ShardMap, ShardSet};
 
+use crate::behind::Behind;
 use crate::durable::Checkpoint;
 use crate::ids::{Member, NodeId, Shard, Start, Version};
 use crate::replication::{
@@ -287,10 +288,36 @@ impl<P: Payload> Lane<P> {
         self.patience.is_backed_up()
     }
 
-    /// Whether writes have to wait, because a failover would lose too many of them.
+    /// Whether some writes have to wait, because a failover would lose too many of them.
     #[inline]
     pub fn is_lagging(&self) -> bool {
         self.lag_limit.do_writes_wait()
+    }
+
+    /// The rows to which that applies.
+    #[inline]
+    pub fn lagging_rows(&self) -> &ShardSet {
+        self.lag_limit.waiting()
+    }
+
+    pub fn behind(&self, now: Millis) -> Behind {
+        self.lag_limit.behind(&self.replicas, now)
+    }
+
+    /// The peers that owe an answer, each with how long it has been awaited.
+    pub fn waits(&self, now: Millis) -> impl Iterator<Item = (Member, u64)> {
+        self.links.iter().filter_map(move |(member, it)| Some((*member, now.since(it.owed_since?))))
+    }
+
+    /// Whether a primary needs a replica to confirm a write, and none has answered for this long.
+    pub fn has_only_silent_replicas(&self, shard: Shard, ms: u64, now: Millis) -> bool {
+        let is_silent = |link: &Link| {
+            !link.works && now.since(link.heard_at) >= self.failure_timeout.stretch(ms)
+        };
+        let replica = self.replicas.get(shard);
+        replica.is_some_and(|it| {
+            it.depends_only_on(|member| self.links.get(&member).is_some_and(is_silent))
+        })
     }
 
     /// The age of the oldest write that an in-sync replica has not acknowledged.

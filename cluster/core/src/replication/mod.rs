@@ -423,6 +423,13 @@ impl<P: Payload> Replica<P> {
                 .any(|member| member != self.me && !self.context.gone.contains(&member))
     }
 
+    /// Whether it needs another replica for `quorum` and has one in sync, and `test` holds for all other members.
+    pub(crate) fn depends_only_on(&self, test: impl Fn(Member) -> bool) -> bool {
+        let members = self.row.assignments.iter().map(|it| it.member);
+        let mut others = members.filter(|it| *it != self.me && !self.context.gone.contains(it));
+        !self.context.is_one_enough() && others.all(test) && self.has_enough_in_sync()
+    }
+
     /// Marks a strong read that has just run.
     pub fn mark_read(&mut self) -> Option<ReadMark> {
         let last = self.last()?;

@@ -416,9 +416,7 @@ impl<P: Payload> Primary<P> {
         self.write_times.note(last + 1, now);
         let mut reach = Reach::All;
         for other in &mut self.others {
-            let streams =
-                other.in_sync && other.works && matches!(other.progress, Progress::Streaming);
-            if streams && other.sent == last && send(other.member, other.assignment) {
+            if other.streams() && other.sent == last && send(other.member, other.assignment) {
                 if !other.owes() {
                     other.since = Some(now);
                 }
@@ -827,6 +825,12 @@ impl<P: Payload> Primary<P> {
 }
 
 impl<P: Payload> Other<P> {
+    /// Whether it is in sync, and is being sent the primary's changes.
+    #[inline]
+    fn streams(&self) -> bool {
+        self.in_sync && self.works && matches!(self.progress, Progress::Streaming)
+    }
+
     /// The number up to which it has the primary's groups, or 0 while that is unknown.
     fn has(&self) -> u64 {
         match self.progress {

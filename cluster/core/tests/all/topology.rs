@@ -175,7 +175,28 @@ fn format_version_1_opens() {
     assert_eq!(hex(&entry.to_bytes()), ENTRY);
     assert_eq!(Topology::from_bytes(&unhex(TABLE)), Ok(table));
     assert_eq!(Entry::from_bytes(&unhex(ENTRY)), Ok(entry));
-    assert_eq!(Entry::from_bytes(&[9, 0]), Err(Malformed::OtherFormatVersion(9)));
+    assert_eq!(Entry::from_bytes(&[10, 0]), Err(Malformed::OtherFormatVersion(10)));
+}
+
+#[test]
+fn a_replica_that_is_promoted_while_it_is_behind_reverts_its_shard() {
+    for (promoted, expected) in [(2, 1), (3, 0)] {
+        let mut table = three();
+        let behind = [(NodeId(2), [shard()].into_iter().collect())].into_iter().collect();
+        let entry = Entry::Behind(NodeId(1), behind);
+        assert_eq!(table.apply(&entry), [(None, Refusal::NotThere)]);
+        table.apply(&Entry::Settings(SettingsChange::Upgrade { protocol: 6, hash_seed: 7 }));
+        assert_eq!((table.to_bytes()[0], table.apply(&entry)), (8, Vec::new()));
+        assert_eq!(Entry::from_bytes(&entry.to_bytes()), Ok(entry));
+        for next in [Step::Fence, Step::Promote(member(promoted, 1))] {
+            assert_eq!(table.to_bytes()[0], 9);
+            assert_eq!(Topology::from_bytes(&table.to_bytes()).as_ref(), Ok(&table));
+            assert_eq!(step(&mut table, next), Ok(()));
+        }
+        assert_eq!(table.reverted_shards().len(), expected);
+        table.apply(&Entry::ClearLostShards);
+        assert_eq!(table.to_bytes()[0], 8);
+    }
 }
 
 #[test]

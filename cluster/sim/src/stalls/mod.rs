@@ -71,9 +71,9 @@ fn overload(mut world: World) -> Result<(), String> {
         world.tick();
         history.push(world.fully_replicated_until());
         let Some(oldest) = world.oldest_unreplicated() else { continue };
-        // The lag is that of the slower replica, whose acknowledgements may still be on their way.
-        let known_age_ms = world.now.since(history[ms.saturating_sub(round_trip_ms as usize)]);
-        let (lost_ms, age_ms) = (world.last_write().since(oldest), world.now.since(oldest));
+        // The lag is that of the slower replica, whose acknowledgements may still be on their way. It sends them a moment late.
+        let known_age_ms = world.now.since(history[ms.saturating_sub(round_trip_ms as usize + 3)]);
+        let (lost_ms, age_ms) = (world.lost_ms(), world.now.since(oldest));
         if lost_ms > LOST_MS_MAX + round_trip_ms {
             return Err(format!("lost: a failover would cost {lost_ms} ms of writes"));
         }

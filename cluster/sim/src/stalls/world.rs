@@ -129,8 +129,16 @@ impl World {
         self.write_times.len()
     }
 
-    pub fn last_write(&self) -> Millis {
-        self.write_times.last().copied().unwrap_or_default()
+    /// The longest time between a write that no replica has and the last one to its row. It follows `oldest_unreplicated`.
+    pub fn lost_ms(&self) -> u64 {
+        let of_row = |row| {
+            let writes = (self.replicated..self.written())
+                .filter(|it| self.row_of(TAGS[it % TAGS.len()]) == row);
+            let first =
+                writes.clone().find(|it| REPLICAS.into_iter().all(|node| !self.has(node, *it)))?;
+            Some(self.write_times[writes.clone().next_back()?].since(self.write_times[first]))
+        };
+        self.rows().into_iter().filter_map(of_row).max().unwrap_or(0)
     }
 
     /// When the first write was made that no replica has.
@@ -208,9 +216,13 @@ impl World {
 
     pub fn tick(&mut self) {
         self.now = self.now.plus(1);
-        let waits = |it: &Lane| it.replicas.is_lagging() || it.replicas.is_backed_up();
-        if !self.nodes[PRIMARY].lanes.iter().any(waits) {
-            (0..self.writes_per_ms).for_each(|_| self.write());
+        for _ in 0..self.writes_per_ms {
+            let row = self.row_of(TAGS[self.written() % TAGS.len()]);
+            let waits =
+                |it: &Lane| it.replicas.lagging_rows().has(row) || it.replicas.is_backed_up();
+            if !self.nodes[PRIMARY].lanes.iter().any(waits) {
+                self.write();
+            }
         }
         let running: Vec<usize> = (0..NODES).filter(|node| !self.is_frozen[*node]).collect();
         for node in &running {

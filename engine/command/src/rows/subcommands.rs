@@ -43,7 +43,7 @@ commands! { CLIENT;
     "client|consistency" AtLeast(2) Neither None Single => Serve(On::Client), "[ASYNC | QUORUM | STRONG]"
         [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
         Connection "1.0.0" "O(1)" "Sets or returns the consistency level of this connection.";
-    "client|reads" AtLeast(2) Neither None Single => Serve(On::Client), "[PRIMARY | REPLICA | CAUSAL] [MAXLAG milliseconds]"
+    "client|reads" AtLeast(2) Neither None Single => Serve(On::Client), "[PRIMARY | FALLBACK | REPLICA | CAUSAL] [MAXLAG milliseconds]"
         [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
         Connection "1.0.0" "O(1)" "Sets or returns whether replicas may answer this connection's reads.";
     "client|token" Exactly(2) Neither None Single => Serve(On::Client), ""

@@ -299,6 +299,7 @@ impl Step<'_> {
 
     /// A deletion with options needs `MC.STORE`, because `DELEX` does not tell a missing key from a changed one.
     fn delete(&mut self, key: &[u8], form: Form) {
+        self.pending.note_deletion();
         if self.letters().0.is_empty() {
             self.send_for_key(Command::Del, key, form);
         } else if self.begin(Command::Store, 3, key, form) {

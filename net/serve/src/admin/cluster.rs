@@ -283,7 +283,7 @@ pub fn read_only(state: &mut LaneState, id: ConnectionId) -> Served {
     check_enabled(&state.config.live)?;
     let (lag_ms_max, session) = (state.config.live.reads_lag_ms_max, session(state, id));
     session.read_only = true;
-    if session.reader.reads() == Reads::Primary {
+    if session.reader.reads().prefers_primary() {
         session.reader.choose(Reads::Replica, lag_ms_max);
     }
     ok(state, id)

@@ -11,7 +11,7 @@ use crate::execute::served::{Served, done, ok, session};
 use crate::lane::state::LaneState;
 
 const NO_KIND: CommandError =
-    CommandError::Fixed("ERR the kind of reads must be primary, replica or causal");
+    CommandError::Fixed("ERR the kind of reads must be primary, fallback, replica or causal");
 const NO_LAG: CommandError =
     CommandError::Fixed("ERR MAXLAG must be between 1 and 3600000 milliseconds");
 const NO_TOKEN: CommandError =
@@ -27,7 +27,7 @@ pub fn default_reader(live: &LiveSettings) -> Reader {
     Reader::new(kind(live.default_reads.as_bytes()).unwrap_or_default(), live.reads_lag_ms_max)
 }
 
-/// `CLIENT READS [PRIMARY | REPLICA [MAXLAG ms] | CAUSAL [MAXLAG ms]]`.
+/// `CLIENT READS [PRIMARY | FALLBACK | REPLICA [MAXLAG ms] | CAUSAL [MAXLAG ms]]`.
 pub fn reads(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let [word, options @ ..] = args.from(2) else {
         let name = session(state, id).reader.reads().name();
@@ -36,7 +36,7 @@ pub fn reads(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     let reads = kind(word).ok_or(NO_KIND)?;
     let lag_ms_max = match options {
         [] => state.config.live.reads_lag_ms_max,
-        [name, lag] if reads != Reads::Primary && parse::is(name, "maxlag") => {
+        [name, lag] if !reads.prefers_primary() && parse::is(name, "maxlag") => {
             number::parse_integer(lag)
                 .filter(|it| (1..=READS_LAG_MS_MAX).contains(it))
                 .ok_or(NO_LAG)? as u32

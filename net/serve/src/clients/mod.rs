@@ -1,6 +1,7 @@
 //! This module holds the connections of a lane: their input, their replies, and the reasons why each may have to wait.
 
 pub mod connection;
+pub mod departure;
 pub mod description;
 pub mod dials;
 pub mod input;

@@ -16,7 +16,8 @@
 //! | | a cold or long compressed value | `cold/queues.rs` |
 //! | | a primary for its shard, in the layout `spread` | `nodes/held.rs` |
 //! | | a link to another node | `nodes/connectivity.rs` |
-//! | | the other node to read that link, which it does not while its journal, compression or replicas are behind | `lane/turn/links.rs` |
+//! | | the other node to read that link, which it does not while its journal or compression is behind | `lane/turn/links.rs` |
+//! | | the lagging replicas of its shard, if it comes from another node | `nodes/delays.rs` |
 //! | | the other node to learn this node's ACL users | `nodes/users.rs` |
 //! | | the answer of another node, or the loss of that node | `nodes/in_flight.rs` |
 //! | | a change of a key, a lease or a load from an origin | `wait/blocked.rs` |
@@ -45,13 +46,13 @@ pub enum Reason {
     /// Its next command is a write, and the cold file or compression is behind. `cold/adapter.rs` unparks it, at the
     /// latest `WRITE_DELAY_MS_MAX` after the first such write.
     ColdFile,
-    /// Its next command is a write, and replicas lag. `nodes/adapter/lag.rs` unparks it, at the latest after `LAG_WAIT_MS_MAX`.
+    /// Its next command is a write, and the replicas of its shard lag. `nodes/adapter/lag.rs` unparks it, at the latest after `LAG_WAIT_MS_MAX`.
     Lag,
     /// Its next command may cause messages, and their queue to a lane or node is full. `pubsub/backpressure.rs` unparks
     /// it once there is room, or the link to that node has failed.
     Messages,
     /// Its next command needs a primary, or something that a starting node lacks. `lane/turn/role_check.rs` unparks it, at the
-    /// latest after `Nodes::wait_ms_max`. A connection that is relayed leaves the queue, and keeps this reason.
+    /// latest after `Nodes::primary_wait_ms_max`. A connection that is relayed leaves the queue, and keeps this reason.
     Primary,
     /// Its next command is a read whose replica is not fresh enough. `nodes/adapter/replication.rs` unparks it, at the
     /// latest at `FreshnessWait::deadline`.

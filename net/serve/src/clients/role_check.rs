@@ -46,6 +46,8 @@ pub struct RoleCheck {
     title: Title,
     /// Since when the node has had no lease, or the cluster no primary.
     down_since: Option<Millis>,
+    /// `take_outage` has returned true since then.
+    is_outage_taken: bool,
     /// Connections whose wait has timed out. The rest of their input is refused without another wait.
     overdue: IndexSet<ConnectionId>,
     has_new_waits: bool,
@@ -63,6 +65,7 @@ impl RoleCheck {
             role,
             title: if role == Role::Unrestricted { Title::Primary } else { Title::Detached },
             down_since,
+            is_outage_taken: false,
             overdue,
             has_new_waits: false,
             users_version: 0,
@@ -84,7 +87,12 @@ impl RoleCheck {
 
     pub fn set_role(&mut self, role: Role, now: Millis) {
         self.role = role;
-        self.down_since = (role == Role::Down).then_some(now);
+        (self.down_since, self.is_outage_taken) = ((role == Role::Down).then_some(now), false);
+    }
+
+    /// For how long the role has been `Role::Down`.
+    pub fn down_ms(&self, now: Millis) -> u64 {
+        self.down_since.map_or(0, |since| now.since(since))
     }
 
     pub fn title(&self) -> Title {
@@ -102,7 +110,8 @@ impl RoleCheck {
 
     /// Returns true, once for each outage, when the node has been down for `limit_ms`.
     pub fn take_outage(&mut self, limit_ms: u64, now: Millis) -> bool {
-        self.down_since.take_if(|since| now.since(*since) >= limit_ms).is_some()
+        self.down_since.is_some_and(|since| now.since(since) >= limit_ms)
+            && !std::mem::replace(&mut self.is_outage_taken, true)
     }
 
     /// Returns the verdict on a command. If the command relies on this node being the primary, the session records

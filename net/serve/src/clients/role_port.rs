@@ -47,7 +47,7 @@ pub fn follow(session: &mut Session, title: Title) -> bool {
 
 /// Enables replica reads for a client of a replica's role port, without the client having to request them.
 pub fn choose_reads(session: &mut Session) {
-    if !session.is_of_replica() || session.reader.reads() != Reads::Primary {
+    if !session.is_of_replica() || !session.reader.reads().prefers_primary() {
         return;
     }
     let lag_ms_max = session.reader.lag_ms_max();

@@ -17,9 +17,10 @@ use ringlane_message::exec_options::{ExecOptions, user_for};
 
 use crate::access::check;
 use crate::clients::parked::Wait;
-use crate::clients::role_port;
+use crate::clients::{departure, role_port};
 use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
+use crate::execute::lag_check::park_for_lag;
 use crate::execute::overtaking::keep_order;
 use crate::execute::pause::check_pause;
 use crate::execute::policies::apply_policies;
@@ -74,7 +75,7 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
         // `Reason::Journal`
         state.storage.disk.is_congested() => disk_checks::park_write(parked, connection, call.spec, Wait::Journal);
         // `Reason::Lag`
-        state.cluster.lag.do_writes_wait() => disk_checks::park_write(parked, connection, call.spec, Wait::Lag);
+        state.cluster.lag.do_writes_wait() => park_for_lag(parked, connection, call, state.cluster.lag.shards());
         // `Reason::ColdFile`
         state.store.encodes_values()
             => cold::park_write(parked, connection, &mut state.storage.cold_writers, &state.store, call);
@@ -147,6 +148,8 @@ pub(super) fn check_refusals(
             => authorize(state, call, options);
         // LOADING, MISCONF, READONLY during an import, and OOM for a stalled disk
         state.storage.disk.restricts() || state.storage.disk.holds_replies() => disk_checks::check_disk(state, call);
+        // CLUSTERDOWN for a client that has given up
+        state.cluster.is_in_doubt => check_departure(state, call);
         // MOVED and CROSSSLOT
         (is_lane_port || state.cluster.is_spread) && (call.target != Target::Slices || in_transaction)
             => check_port(state, call);
@@ -172,6 +175,21 @@ fn authorize(
         connection.session.restricted_user().and_then(|user| user_for(call.spec, user.id()));
     let refusal = role_port::refusal(&connection.session, call.spec);
     refusal.or_else(|| forbidden(connection, call.spec)).map_or(Ok(()), Err)
+}
+
+/// Refuses a write that has waited in the socket of a client that has left. A memcached deletion can do no harm.
+#[cold]
+fn check_departure(state: &mut LaneState, call: &Call<'_>) -> Result<(), CommandError> {
+    let (connection, spec) = (state.clients.connections.running(call.connection), call.spec);
+    let is_deletion = spec.name == "del"
+        || (spec.name == "mc.store" && call.args.get(3).is_some_and(|it| it.contains(&b'K')));
+    let is_harmless = !disk_checks::is_write(connection, spec)
+        || (is_deletion && connection.session.translator.is_some());
+    if is_harmless || !departure::has_closed_long_ago(connection) {
+        Ok(())
+    } else {
+        Err(departure::OUTDATED)
+    }
 }
 
 #[inline]

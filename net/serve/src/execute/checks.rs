@@ -61,8 +61,10 @@ pub(super) struct LaneChecks {
     pub has_monitors: bool,
     /// A replica is out of memory, so writes to its shards are refused.
     pub has_full_replica: bool,
-    /// Replicas lag, so writes wait.
+    /// Replicas lag, so some writes wait.
     pub has_lag: bool,
+    /// The writes of closed connections are refused.
+    pub is_in_doubt: bool,
     /// A queue of messages is full, so the commands that would add to it wait.
     pub has_backpressure: bool,
     /// The server is loading or read-only, or its disk has failed or fallen behind.
@@ -78,6 +80,7 @@ impl LaneChecks {
             has_pause: lane.clients.pause.is_some(),
             has_disk_restriction: lane.storage.disk.restricts(),
             has_lag: lane.cluster.lag.do_writes_wait(),
+            is_in_doubt: lane.cluster.is_in_doubt,
             has_backpressure: lane.watchers.backpressure.is_on(),
             has_monitors: lane.watchers.monitors.any(),
             has_full_replica: lane.cluster.nodes.is_some()

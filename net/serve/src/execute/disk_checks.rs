@@ -40,7 +40,7 @@ pub(super) fn write_in_turn(connection: &mut Connection, spec: &CommandSpec) -> 
     }
 }
 
-fn is_write(connection: &Connection, spec: &CommandSpec) -> bool {
+pub(super) fn is_write(connection: &Connection, spec: &CommandSpec) -> bool {
     connection.session.authenticated
         && (connection.data_use(spec) == DataUse::Writes
             || matches!(spec.run, Run::Serve(ServeCommand::With)))

@@ -960,8 +960,7 @@ fn run_or_defer(
         return state.turn_away(from, Work::Request(alone));
     }
     if request.level != Level::Async
-        && !request.spec.flags.contains(Flags::INVALIDATES)
-        && let Some(error) = state.cluster.cannot_acknowledge(request)
+        && let Some(error) = state.cluster.refusal_of(request, args, &state.store)
     {
         RespReply::new(replies, request.version).error_line(&error);
         return answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));

@@ -19,6 +19,7 @@ pub mod dispatch;
 pub mod for_all_nodes;
 mod forwarded;
 pub mod gather;
+mod lag_check;
 pub mod lookahead;
 pub mod openings;
 pub mod oversized;

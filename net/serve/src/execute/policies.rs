@@ -18,7 +18,7 @@ use ringlane_store::Store;
 use crate::caching::policy::{class_level, writes_through};
 use crate::execute::call::{Call, Target};
 use crate::lane::state::LaneState;
-use crate::nodes::required_acks::{NO_REPLICAS, OUTDATED_REPLICAS};
+use crate::nodes::required_acks::{NO_REPLICAS, OUTDATED_REPLICAS, SILENT_REPLICAS};
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::lag::SharedLag;
 use crate::shared::state::{LaneLine, Shared, full_classes};
@@ -75,6 +75,9 @@ pub(super) fn apply_policies(
             // Even an invalidation is refused, because promoting an outdated replica would undo it.
             Some(_) if lag.is_some_and(SharedLag::has_only_outdated_replicas) => {
                 return Err(OUTDATED_REPLICAS);
+            }
+            Some(_) if lag.is_some_and(SharedLag::has_only_silent_replicas) => {
+                return Err(SILENT_REPLICAS);
             }
             Some(by_majority) if nodes.has_enough_in_sync() => {
                 connection.replies.require_acks(by_majority);

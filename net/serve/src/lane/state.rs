@@ -245,6 +245,8 @@ pub(crate) struct LaneCluster {
     pub is_spread: bool,
     pub role_check: RoleCheck,
     pub lag: LaneLag,
+    /// See `nodes/doubt.rs`.
+    pub is_in_doubt: bool,
     pub stream: Stream,
     pub replica_reads: ReplicaReads,
     pub regions: LaneRegions,
@@ -448,6 +450,7 @@ impl LaneState {
                 stream,
                 nodes,
                 lag: LaneLag::default(),
+                is_in_doubt: false,
                 replica_reads: ReplicaReads::new(lane, &shared),
                 document_waits: DocumentWaits::default(),
                 regions: LaneRegions::new(lane, &shared),
@@ -569,7 +572,10 @@ impl LaneState {
             self.cluster.regions.configure(&self.config.live.regions, &mut self.store);
             self.cluster.regions.set_compression(self.config.live.link_compression);
             match &mut self.cluster.nodes {
-                Some(nodes) => nodes.set_compression(self.config.live.link_compression),
+                Some(nodes) => {
+                    nodes.set_compression(self.config.live.link_compression);
+                    nodes.set_primary_timeout(self.config.live.primary_timeout_ms);
+                }
                 None => self.store.set_classes(&self.config.live.classes),
             }
             self.config.slow_ticks = self

@@ -358,6 +358,8 @@ impl<'a> Facts<'a> {
                 let unreached = cluster_state.usage().unreached;
                 counts.unreached = directory.primaries_on(&unreached);
                 counts.broken_links = directory.holders_among(&unreached);
+                counts.shards.moving = directory.moving_without(&unreached);
+                counts.slow_ms = cluster_state.slow_ms() as usize;
             }
             Some(counts)
         });

@@ -24,6 +24,7 @@ impl Nodes {
             && self.replica_waits.is_empty()
             && self.client_waits.is_empty()
             && self.newer_users.is_empty()
+            && self.watchdog.is_calm()
             && self.has_flushed_messages()
             && self.table.handovers() == 0
             && self.replicas().is_some_and(Replicas::is_calm)

@@ -211,7 +211,7 @@ impl Connectivity {
         now.since(self.shared_at) >= IDLE_MS_MAX
     }
 
-    fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.link(Carries::Requests).is_some() && !self.is_closing
     }
 

@@ -1,5 +1,5 @@
 //! This file holds work whose shard has no owner at present, during a failover or a handover. When the owners may have
-//! changed, the work is routed again in the order of its arrival.
+//! changed, the work is routed again in the order of its arrival. The work that `Delays` chooses waits here too.
 //!
 //! Work whose client disconnects while it is held does not run, because the client has probably timed out and sent the
 //! command again.
@@ -15,14 +15,13 @@ use ringlane_message::parcel::ReturnTo;
 use ringlane_message::waits::Unblock;
 
 use crate::nodes::blocking::{self, Timeout};
+use crate::nodes::delays::Delays;
 use crate::nodes::everywhere;
 use crate::nodes::outputs::{Failure, Output};
+use crate::nodes::patience::{HELD_MS_MAX, Patience};
 use crate::nodes::routing::Router;
 use crate::nodes::table::Table;
 use crate::nodes::work::Work;
-
-/// How long work is held before its client gets CLUSTERDOWN. redis-py gives up after 5 seconds and sends it again.
-pub const HELD_MS_MAX: u64 = 4500;
 
 /// Work that was held for less than this runs even if its client has left. A client may close its sending side and wait
 /// for the replies, or not want any, and a planned handover must not fail its commands.
@@ -53,6 +52,10 @@ pub struct HeldWork {
     queue: VecDeque<UnroutedWork>,
     /// The table, a link, the lease or the time has changed since the work was last routed.
     is_due: bool,
+    /// From this place of `queue` on, there is work for a shard that is down, which should not wait for the next tick.
+    urgent_from: Option<usize>,
+    patience: Patience,
+    delays: Delays,
     /// The node has had no lease for so long that no work waits for an owner.
     is_impatient: bool,
     /// The digest of all epochs when a command on all shards was last routed, and when it was found to have changed.
@@ -65,7 +68,51 @@ impl HeldWork {
     /// Holds work behind all that arrived before it.
     pub fn hold(&mut self, from: LaneId, work: Work, now: Millis) {
         self.is_due |= self.is_impatient;
+        if self.down_ms(&work, now) > 0 {
+            self.urgent_from.get_or_insert(self.queue.len());
+        }
         self.push(UnroutedWork::new(from, work, None, now));
+    }
+
+    /// Takes work that has just come from a peer. Returns it unless it has to wait for lagging replicas.
+    pub fn delay(&mut self, from: LaneId, work: Work, now: Millis) -> Option<Work> {
+        if !self.delays.take(from, &work) {
+            return Some(work);
+        }
+        self.push(UnroutedWork::new(from, work, None, now));
+        None
+    }
+
+    /// Takes the shards of this lane whose replicas lag.
+    pub fn set_lagging(&mut self, shards: ShardSet) {
+        self.delays.set_lagging(shards);
+        self.mark_due();
+    }
+
+    #[inline]
+    pub fn delays(&self) -> &Delays {
+        &self.delays
+    }
+
+    pub fn patience(&self) -> &Patience {
+        &self.patience
+    }
+
+    pub fn patience_mut(&mut self) -> &mut Patience {
+        &mut self.patience
+    }
+
+    /// For how long some work or its shard has waited for an owner.
+    pub fn waited_ms(&self, held: &UnroutedWork, now: Millis) -> u64 {
+        now.since(held.since).max(self.down_ms(&held.work, now))
+    }
+
+    fn down_ms(&self, work: &Work, now: Millis) -> u64 {
+        self.patience.down_ms(work.route().map(|(slot, _)| Shard::of(slot)), now)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &UnroutedWork> {
+        self.returned.iter().chain(&self.queue)
     }
 
     /// Holds a read that has run here without being confirmed, so that it runs again.
@@ -125,14 +172,18 @@ impl HeldWork {
         output
     }
 
-    /// Takes out all work in order, if it is due to be routed. Each piece has to be passed to `route`, and its output
+    /// Takes out the work that is due to be routed. Each piece has to be passed to `route`, and its output
     /// applied, before the next.
     #[inline]
     pub fn take_due(&mut self) -> Option<VecDeque<UnroutedWork>> {
         if !self.is_due() {
             return None;
         }
-        self.is_due = false;
+        let urgent_from = self.urgent_from.take();
+        if !std::mem::take(&mut self.is_due) {
+            return Some(self.queue.split_off(urgent_from?.min(self.queue.len())));
+        }
+        self.delays.restart();
         let mut all = std::mem::take(&mut self.returned);
         all.append(&mut self.queue);
         Some(all)
@@ -150,6 +201,15 @@ impl HeldWork {
         let table = router.table();
         self.extend_while_shards_move(&mut held, table, now);
         let (is_own, held_ms) = (held.from == table.lane(), now.since(held.since));
+        let is_delayed = self.delays.is_on()
+            && !router.is_local(held.from)
+            && router.route_received(held.from, &held.work) == table.lane()
+            && self.delays.take(held.from, &held.work);
+        if is_delayed {
+            // This is no wait for an owner, so it is neither limited here nor ended by the client.
+            self.push(UnroutedWork { since: now, ..held });
+            return None;
+        }
         let is_abandoned = held_ms >= ABANDONED_MS_MIN
             && if is_own { has_client_left(&held.work) } else { held.is_abandoned };
         let to = match (is_abandoned, is_own) {
@@ -158,7 +218,9 @@ impl HeldWork {
             (false, false) => router.route_received(held.from, &held.work),
         };
         let timeout = held.work.blocking_timeout();
-        let is_in_time = !self.is_impatient && !is_overdue(held.since, table, now);
+        let wait_ms_max =
+            self.patience.wait_ms_max(self.down_ms(&held.work, now), table.failure_timeout());
+        let is_in_time = !self.is_impatient && now.since(held.since) < wait_ms_max;
         // Only the lane of its client holds a blocking command beyond the usual limit.
         let may_wait = match timeout {
             None => is_in_time,
@@ -280,11 +342,14 @@ impl HeldWork {
     /// Has the work routed again in the next turn.
     pub fn mark_due(&mut self) {
         self.is_due = true;
+        if self.count() == 0 {
+            self.delays.restart();
+        }
     }
 
     #[inline]
     pub fn is_due(&self) -> bool {
-        self.is_due && self.count() > 0
+        self.count() > 0 && (self.is_due || self.urgent_from.is_some())
     }
 
     #[inline]
@@ -314,20 +379,32 @@ impl UnroutedWork {
         (self.from == lane).then_some(&mut self.work)
     }
 
+    pub fn own_work(&self, lane: LaneId) -> Option<&Work> {
+        (self.from == lane).then_some(&self.work)
+    }
+
     pub fn into_work(self) -> Work {
         self.work
     }
 
+    /// Returns the work with the time at which its wait began.
+    pub fn into_waiting_work(mut self) -> Work {
+        if let Some(commands) = self.work.commands_mut() {
+            commands.held_since = Some(self.since);
+        }
+        self.work
+    }
+
     fn new(from: LaneId, mut work: Work, returned: Option<u64>, now: Millis) -> Self {
-        if let Work::Request(parcel) = &mut work {
-            parcel.requests[0].redirect_to_primary();
+        for request in work.commands_mut().into_iter().flat_map(|it| &mut it.requests) {
+            request.redirect_to_primary();
         }
         let since = work.held_since().unwrap_or(now);
         Self { from, work, since, returned, has_been_routed: false, is_abandoned: false }
     }
 }
 
-/// Whether work has waited for an owner for as long as a client can be expected to wait.
+/// Whether a command on all shards has been repeated for as long as a client can be expected to wait.
 pub fn is_overdue(since: Millis, table: &Table, now: Millis) -> bool {
     now.since(since) >= table.failure_timeout().stretch(HELD_MS_MAX)
 }
@@ -451,6 +528,19 @@ mod tests {
         assert_eq!(route(&mut held, &mut cluster, HELD_MS_MAX, false), ["fail get Down"]);
         assert_eq!(route(&mut held, &mut cluster, 6000, false), ["time out brpop"]);
         assert_eq!((held.count(), held.timeouts()), (1, 1));
+    }
+
+    #[test]
+    fn work_for_a_shard_that_has_been_down_for_long_fails_in_the_next_turn() {
+        let ((mut cluster, key), mut held) = (without_lease(), HeldWork::default());
+        let (owners, now) = (cluster.owners(), START.plus(crate::nodes::patience::DOWN_MS_MAX));
+        held.patience_mut().follow(&owners, true, |_| false, START);
+        held.hold(HERE, request(&format!("BLPOP {key} 0")), START);
+        held.hold(HERE, request(&format!("GET {key}")), now);
+        let (due, router) = (held.take_due().unwrap(), Router::new(&cluster.table, &owners));
+        let outputs = due.into_iter().filter_map(|it| held.route(it, router, now, |_| false));
+        assert_eq!(describe(outputs), ["fail get Down"]);
+        assert!(held.count() == 1 && !held.is_due());
     }
 
     #[test]

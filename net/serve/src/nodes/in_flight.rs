@@ -53,6 +53,8 @@ pub enum Received {
     RequestAbandoned(RequestId),
     /// The client of the transaction with this number has left.
     TransactionAbandoned(u32),
+    /// The peer answers a ping.
+    Pong,
     /// The peer offers to close the request link.
     CloseOffer,
     /// The peer responds to this lane's offer to close the request link.
@@ -133,6 +135,19 @@ impl InFlight {
 
     pub fn requests(&self) -> &Sent {
         &self.requests
+    }
+
+    /// Since when the peer has owed a response that does not block. Only requests keep their time.
+    pub fn owed_since(&self, now: Millis) -> Option<Millis> {
+        let has_others = !self.transactions.is_empty() || !self.watches.is_empty();
+        self.requests.active_since().or(has_others.then_some(now))
+    }
+
+    /// Returns the unanswered requests that were sent since the last call, except those whose replies have been offered.
+    pub fn take_unreviewed(&mut self) -> Vec<RequestId> {
+        let mut ids = self.requests.take_unreviewed();
+        ids.retain(|id| self.offered.as_ref().is_none_or(|it| !it.ids.contains(id)));
+        ids
     }
 
     /// Takes back a request whose reply is no longer wanted.

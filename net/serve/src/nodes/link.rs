@@ -410,6 +410,11 @@ impl Link {
         (!self.is_retired).then_some(Due::Probe)
     }
 
+    /// For how long nothing has arrived, as far as the link can tell.
+    pub fn silent_ms(&self, now: Millis) -> u64 {
+        if self.has_input() { 0 } else { now.since(self.received_at) }
+    }
+
     /// Whether the link has reached `UNREAD_MS_MAX`. Replication has its own limits.
     fn check_unread(&mut self, timeout: FailureTimeout, now: Millis) -> bool {
         self.carries != Carries::Shards

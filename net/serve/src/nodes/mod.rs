@@ -22,6 +22,10 @@
 //! | `work.rs` | the units that are routed, and the slots of their keys |
 //! | `routing.rs` | decides where work runs |
 //! | `held.rs` | work whose shard has no owner at present |
+//! | `patience.rs` | how long that work waits |
+//! | `delays.rs` | the requests of peers that are held because replicas lag |
+//! | `watchdog.rs` | finds the peers that are silent or slow |
+//! | `doubt.rs` | whether clients may have given up while the lane could not serve |
 //! | `blocking.rs` | the remaining timeout of a blocking command |
 //! | `everywhere.rs` | commands on all shards |
 //! | `transport.rs` | sends and receives messages over the links to peers |
@@ -61,6 +65,8 @@ pub mod carrier;
 mod channel;
 mod compression;
 mod connectivity;
+mod delays;
+mod doubt;
 mod everywhere;
 #[cfg(test)]
 mod fixtures;
@@ -71,6 +77,7 @@ pub mod link;
 mod notes;
 
 pub mod outputs;
+mod patience;
 mod peers;
 pub mod reads;
 mod replica_waits;
@@ -86,5 +93,6 @@ mod table;
 mod transport;
 mod usage;
 mod users;
+mod watchdog;
 pub mod wire;
 pub mod work;

@@ -167,6 +167,10 @@ impl ReplicaReads {
         self.counts.stale += 1;
     }
 
+    pub fn note_diverted(&mut self) {
+        self.counts.diverted += 1;
+    }
+
     /// Whether a read at the role port of a replica is answered although the primary is silent, as Redis's replicas do.
     /// Unless `cluster-allow-reads-when-down` takes over, that ends when the node has had no lease for long.
     pub fn bridges_failover(&self, reader: &Reader) -> bool {

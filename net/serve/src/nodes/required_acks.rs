@@ -23,6 +23,10 @@ pub const OUTDATED_REPLICAS: CommandError = CommandError::Fixed(
     "NOREPLICAS No replica can confirm this command before a full sync has ended. The command has not run.",
 );
 
+pub const SILENT_REPLICAS: CommandError = CommandError::Fixed(
+    "NOREPLICAS No replica of the shard responds, so none can confirm this command. The command has not run.",
+);
+
 /// Work that has run, with its replies.
 pub enum Finished {
     Requests(Box<Parcel>),

@@ -141,7 +141,7 @@ impl<'a> Router<'a> {
         if Shard::all().any(is_paused) { LaneId::NOBODY } else { lane }
     }
 
-    fn is_local(self, lane: LaneId) -> bool {
+    pub fn is_local(self, lane: LaneId) -> bool {
         let node = self.table.me().and_then(|me| self.table.topology()?.node(me.node));
         node.is_some_and(|it| lane.0 < it.lanes)
     }

@@ -45,6 +45,8 @@ pub struct Sent {
     /// The parcels that may be owed a reply to a command that does not block.
     active: BTreeSet<u32>,
     last: u32,
+    /// The value of `last` at the last `take_unreviewed`.
+    reviewed: u32,
 }
 
 impl Sent {
@@ -70,6 +72,23 @@ impl Sent {
 
     pub fn is_empty(&self) -> bool {
         self.parcels.is_empty()
+    }
+
+    /// When the first parcel was sent that is owed a reply to a command that does not block.
+    pub fn active_since(&self) -> Option<Millis> {
+        let mut active = self.active.iter().filter_map(|parcel| self.parcels.get(parcel));
+        active.find(|it| it.unblocked_positions().next().is_some()).map(|it| it.sent_at)
+    }
+
+    /// Returns the unanswered requests that do not block and were sent since the last call.
+    pub fn take_unreviewed(&mut self) -> Vec<RequestId> {
+        let reviewed = std::mem::replace(&mut self.reviewed, self.last);
+        // Parcel numbers wrap around.
+        let first = if reviewed <= self.last { reviewed.saturating_add(1) } else { 0 };
+        let ids = self.parcels.range(first..).flat_map(|(&parcel, waiting)| {
+            waiting.unblocked_positions().map(move |position| RequestId { parcel, position })
+        });
+        ids.collect()
     }
 
     pub fn sent_at(&self, id: RequestId) -> Option<Millis> {

@@ -15,9 +15,11 @@ use ringlane_store::{Store, Supply};
 
 use crate::held_output::HeldOutput;
 use crate::nodes::broadcast::Broadcast;
+use crate::nodes::doubt::Doubt;
 use crate::nodes::everywhere;
-use crate::nodes::held::{HELD_MS_MAX, HeldWork};
+use crate::nodes::held::HeldWork;
 use crate::nodes::link::{Due, Links};
+use crate::nodes::patience::HELD_MS_MAX;
 use crate::nodes::replica_waits::ReplicaWaits;
 use crate::nodes::replica_waits::clients::ClientWaits;
 use crate::nodes::replication::{Parts, Replication};
@@ -29,6 +31,7 @@ use crate::nodes::table::Table;
 use crate::nodes::transport::{Traffic, Transport};
 use crate::nodes::usage::UsageReporter;
 use crate::nodes::users::NewerUsers;
+use crate::nodes::watchdog::{SilentPeers, Watchdog};
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::state::Shared;
 
@@ -51,6 +54,9 @@ pub struct Nodes {
     pub(super) newer_users: NewerUsers,
     pub(super) sent_review: SentReview,
     pub(super) usage: UsageReporter,
+    pub(super) watchdog: Watchdog,
+    pub(super) silent_peers: SilentPeers,
+    pub(super) doubt: Doubt,
     /// Counts the work that failed with `Failure::Unknown`.
     pub(super) unknown: u64,
 }
@@ -93,6 +99,9 @@ impl Nodes {
             newer_users: NewerUsers::default(),
             sent_review: SentReview::default(),
             usage: UsageReporter::default(),
+            watchdog: Watchdog::default(),
+            silent_peers: SilentPeers::default(),
+            doubt: Doubt::default(),
             unknown: 0,
         }
     }
@@ -137,7 +146,24 @@ impl Nodes {
 
     /// Whether the next turn has to compute the owners or route held work.
     pub fn is_due(&self) -> bool {
-        self.table.is_stale() || self.held.is_due()
+        self.table.is_stale() || self.held.is_due() || self.silent_peers.is_due()
+    }
+
+    /// Sets the time of this turn, and returns whether the lane is in doubt.
+    #[inline]
+    pub fn advance_to(&mut self, now: Millis) -> bool {
+        self.doubt.follow(self.table.has_lease(), std::mem::replace(&mut self.now, now), now)
+    }
+
+    /// Takes the setting `primary-timeout`.
+    pub fn set_primary_timeout(&mut self, ms: Option<u64>) {
+        self.held.patience_mut().set_timeout(ms);
+    }
+
+    /// Whether no more requests of peers can be held for lagging replicas.
+    #[inline]
+    pub fn has_too_many_delayed(&self) -> bool {
+        self.held.delays().is_full()
     }
 
     /// Whether the lane has the newest table, and no work waits to be routed.
@@ -227,7 +253,13 @@ impl Nodes {
         Role::of(&self.table, is_stream_open)
     }
 
-    /// How long a command may wait for a primary.
+    /// How long a client's command may wait for a primary that has been missing for this long.
+    pub fn primary_wait_ms_max(&self, down_ms: u64) -> u64 {
+        let wait_ms = self.held.patience().wait_ms_max(down_ms, self.table.failure_timeout());
+        if self.held.is_impatient() { 0 } else { wait_ms }
+    }
+
+    /// How long anything else may wait for a failover.
     pub fn wait_ms_max(&self) -> u64 {
         if self.held.is_impatient() { 0 } else { self.table.failure_timeout().stretch(HELD_MS_MAX) }
     }

@@ -253,6 +253,7 @@ impl Transport {
                 self.send_now(from, &PeerMessage::Pong);
                 None
             }
+            Frame::Message(PeerMessage::Pong) => Some(Received::Pong),
             Frame::Message(PeerMessage::Leaving) => {
                 in_flight.into_iter().for_each(InFlight::note_leaving);
                 self.send_now(from, &PeerMessage::LeavingSeen);
@@ -295,7 +296,7 @@ impl Transport {
         self.link_to(to, Carries::Requests).map(|link| link.waiting())
     }
 
-    fn link_to(&mut self, to: LaneId, carries: Carries) -> Option<&mut Link> {
+    pub fn link_to(&mut self, to: LaneId, carries: Carries) -> Option<&mut Link> {
         self.links.at(self.peers.get(to)?.connectivity.link(carries)?)
     }
 

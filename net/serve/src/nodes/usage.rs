@@ -1,6 +1,8 @@
 //! This file prepares the lane's periodic report to the control plane: its keys, its reads, and the nodes that it
 //! cannot reach.
 
+use std::collections::BTreeMap;
+
 use ringlane_base::{Database, Millis, Shard};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::capacity::load::Work;
@@ -22,7 +24,7 @@ pub struct UsageReporter {
 }
 
 impl UsageReporter {
-    /// Returns a report if one is due.
+    /// Returns a report if one is due. The caller adds the waits.
     pub fn report(
         &mut self,
         topology: &Topology,
@@ -50,6 +52,8 @@ impl UsageReporter {
             primary_bytes: store.primary_bytes(),
             unevictable_bytes: store.unevictable_bytes(),
             lag_ms: replicas.map_or(0, |it| it.lag_ms(now)),
+            behind: replicas.map(|it| it.behind(now)).unwrap_or_default(),
+            waits: BTreeMap::new(),
             work: reads_of(store),
             misses_primary: has_primary_among(topology, &missing),
             unreached: missing.iter().map(|member| member.node).collect(),

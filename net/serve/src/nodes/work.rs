@@ -49,6 +49,23 @@ impl Work {
         }
     }
 
+    /// Returns the commands, unless the work is a command on all shards.
+    pub fn commands(&self) -> Option<&Parcel> {
+        match self {
+            Self::Request(parcel) => Some(parcel),
+            Self::RemoteTransaction(transaction) => Some(&transaction.commands),
+            Self::Spread(_) => None,
+        }
+    }
+
+    pub fn commands_mut(&mut self) -> Option<&mut Parcel> {
+        match self {
+            Self::Request(parcel) => Some(parcel),
+            Self::RemoteTransaction(transaction) => Some(&mut transaction.commands),
+            Self::Spread(_) => None,
+        }
+    }
+
     /// Returns where the reply goes, if the work is a single request.
     pub fn return_to(&self) -> Option<ReturnTo> {
         match self {
@@ -131,11 +148,15 @@ pub fn copy_alone(parcel: &Parcel, request: Request) -> Box<Parcel> {
 
 /// Returns the slot of commands whose keys are in one slot, and the epoch under which they were sent.
 pub fn route_of(commands: &Parcel) -> Option<(Slot, Epoch)> {
-    commands.requests.iter().find_map(|request| {
+    commands.requests.iter().find_map(|request| Some((slot_in(commands, request)?, request.epoch)))
+}
+
+/// Like `slot_of`, for a request of this parcel.
+pub fn slot_in(parcel: &Parcel, request: &Request) -> Option<Slot> {
+    request.routed.map(|key| key.slot).or_else(|| {
         let mut words = Slices::new();
-        commands.slices(request, &mut words);
-        let slot = slot_of(request, words.len(), |index| words[index]);
-        slot.map(|slot| (slot, request.epoch))
+        parcel.slices(request, &mut words);
+        slot_of(request, words.len(), |index| words[index])
     })
 }
 

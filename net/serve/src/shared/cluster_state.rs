@@ -1,6 +1,7 @@
 //! This is the state that the lanes of a cluster node share with its control plane: the shard table, the lease, and the
 //! lanes' reports. Neither side waits for the other.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -8,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_copies::fresh::FreshnessTable;
 use ringlane_cluster_core::NodeId;
+use ringlane_cluster_core::behind::Behind;
 use ringlane_cluster_core::capacity::load::Work;
 use ringlane_cluster_core::documents::DocumentChange;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
@@ -50,6 +52,9 @@ pub struct LaneUsage {
     pub unevictable_bytes: u64,
     /// See `Replicas::lag_ms`.
     pub lag_ms: u64,
+    pub behind: Behind,
+    /// Its longest recent wait for each other node, in milliseconds.
+    pub waits: BTreeMap<NodeId, u64>,
     /// Its reads. The times are left to the node.
     pub work: Work,
     pub unreached: Vec<NodeId>,
@@ -78,6 +83,7 @@ pub struct SharedClusterState {
     /// They have done so, and the node has given up its lease for good.
     is_leaving: AtomicBool,
     nodes_wanted: AtomicU16,
+    slow_ms: AtomicU64,
     stream_queues: StreamQueues,
     lag: SharedLag,
     freshness: Arc<FreshnessTable>,
@@ -105,6 +111,7 @@ impl SharedClusterState {
             resigns: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
             nodes_wanted: AtomicU16::new(0),
+            slow_ms: AtomicU64::new(0),
             stream_queues: StreamQueues::new(lanes),
             lag: SharedLag::default(),
             freshness: Arc::new(FreshnessTable::new(lanes)),
@@ -167,6 +174,10 @@ impl SharedClusterState {
             all.primary_bytes += usage.primary_bytes;
             all.unevictable_bytes += usage.unevictable_bytes;
             all.lag_ms = all.lag_ms.max(usage.lag_ms);
+            all.behind.extend(usage.behind.iter());
+            for (node, ms) in &usage.waits {
+                all.waits.entry(*node).and_modify(|it| *it = (*it).max(*ms)).or_insert(*ms);
+            }
             all.work = all.work + usage.work;
             all.unreached.extend(&usage.unreached);
             all.misses_primary |= usage.misses_primary;
@@ -182,6 +193,14 @@ impl SharedClusterState {
 
     pub fn set_nodes_wanted(&self, nodes: u16) {
         self.nodes_wanted.store(nodes, Ordering::Relaxed);
+    }
+
+    pub fn slow_ms(&self) -> u64 {
+        self.slow_ms.load(Ordering::Relaxed)
+    }
+
+    pub fn set_slow_ms(&self, ms: u64) {
+        self.slow_ms.store(ms, Ordering::Relaxed);
     }
 
     /// The reports include the settings that the Raft log lacks, so that those need neither a client nor a lane.

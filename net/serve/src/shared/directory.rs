@@ -248,8 +248,10 @@ pub struct Counts {
     pub broken_links: usize,
     /// See `zones::shards_in_one_zone`.
     pub in_one_zone: usize,
-    /// See `Topology::lost_shards`.
+    /// See `Topology::lost_shards` and `Topology::reverted_shards`.
     pub lost: usize,
+    /// See `Control::slow_ms`.
+    pub slow_ms: usize,
     /// What this node has of them.
     pub own: Holdings,
     pub replica_nodes: Vec<ReplicaNode>,
@@ -362,7 +364,8 @@ impl Directory {
             broken_links: 0,
             wanted: 0,
             in_one_zone: zones::shards_in_one_zone(table),
-            lost: table.lost_shards().len(),
+            lost: (*table.lost_shards() | *table.reverted_shards()).len(),
+            slow_ms: 0,
             own,
             replica_nodes,
         }
@@ -377,6 +380,14 @@ impl Directory {
         let table = &self.published.table;
         let primaries = table.shards().filter_map(|(shard, _)| table.primary(shard));
         primaries.filter(|primary| nodes.contains(&primary.node)).count()
+    }
+
+    /// Counts the shards that can move although these nodes do not answer.
+    pub fn moving_without(&self, nodes: &[NodeId]) -> usize {
+        if nodes.is_empty() {
+            return self.counts().shards.moving;
+        }
+        Census::of(&self.published.table, |node| !nodes.contains(&node)).shards.moving
     }
 
     /// Counts those of these nodes that hold an in-sync replica.

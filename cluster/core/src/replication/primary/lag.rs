@@ -2,7 +2,7 @@
 
 use ringlane_base::Millis;
 
-use super::{Other, Primary, Progress};
+use super::{Other, Primary};
 use crate::ids::Member;
 use crate::replication::{Payload, Replica};
 
@@ -91,6 +91,23 @@ impl<P: Payload> Replica<P> {
         primary.write_times.time_of(primary.on_all_in_sync()? + 1)
     }
 
+    /// On a primary, the in-sync replicas that lack a write which was made by this time.
+    pub(crate) fn lacking_since(&self, time: Millis) -> impl Iterator<Item = Member> {
+        self.primary.iter().flat_map(move |primary| {
+            let lacks = move |it: &&Other<P>| {
+                it.in_sync && primary.write_times.time_of(it.has() + 1).is_some_and(|at| at <= time)
+            };
+            primary.others.iter().filter(lacks).map(|it| it.member)
+        })
+    }
+
+    /// On a primary, whether it sends its changes to some in-sync replica, and `test` holds for each of these.
+    pub(crate) fn streams_only_to(&self, test: impl Fn(Member) -> bool) -> bool {
+        let others = self.primary.iter().flat_map(|primary| &primary.others);
+        let mut streaming = others.filter(|it| it.streams()).peekable();
+        streaming.peek().is_some() && streaming.all(|it| test(it.member))
+    }
+
     /// On a primary, describes the replicas. Returns whether any write is still unacknowledged.
     pub(crate) fn take_lag(&mut self, mut take: impl FnMut(Lagging)) -> bool {
         let Some(primary) = &mut self.primary else { return false };
@@ -98,7 +115,7 @@ impl<P: Payload> Replica<P> {
         let Primary { others, write_times, .. } = primary;
         for other in others {
             let got_at = other.got_at.take();
-            if other.in_sync && other.works && matches!(other.progress, Progress::Streaming) {
+            if other.streams() {
                 let times = got_at.zip(write_times.time_of(other.got));
                 take(Lagging {
                     member: other.member,

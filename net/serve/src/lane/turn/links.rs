@@ -2,18 +2,20 @@
 //! output to the kernel. `nodes/link.rs` decides what each completion means.
 
 use std::os::fd::AsRawFd;
+use std::time::Duration;
 
 use ringlane_base::LaneId;
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::interface::{self, Carries};
+use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_io::clock;
 use ringlane_io::ring::{Brings, Completion, ConnectionId};
 use ringlane_message::lane_message::Envelope;
 
 use super::Lane;
-use crate::nodes::link::{Due, Frames, Link, Links, Next};
+use crate::nodes::link::{Due, Frames, Link, Links, Next, silent_ms_max};
 use crate::pubsub::backpressure;
 
 /// How many frames are read from one link before the others have their turn.
@@ -34,6 +36,16 @@ pub(super) struct LinkSends {
     client_reads: u64,
 }
 
+/// Has the kernel end a link whose other side has vanished, as after a change of its address. Replication notices that too,
+/// but keeps its link, because the peer may only be frozen. A socket that refuses the options still works.
+fn end_when_unacknowledged(link: &interface::Link, timeout: FailureTimeout) {
+    let (socket, silent) =
+        (socket2::SockRef::from(&link.socket), Duration::from_millis(silent_ms_max(timeout)));
+    let _ = socket
+        .set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(silent).with_interval(silent));
+    let _ = socket.set_tcp_user_timeout(Some(2 * silent));
+}
+
 impl Lane {
     /// Takes a new connection to a lane of another node.
     pub(super) fn linked(&mut self, link: interface::Link) {
@@ -42,6 +54,13 @@ impl Lane {
         }
         // Without this option each small frame waits for the previous one's ACK. A socket that refuses it still works.
         let _ = socket2::SockRef::from(&link.socket).set_tcp_nodelay(true);
+        if link.carries == Carries::Shards {
+            let topology = self.state.cluster.nodes.as_ref().and_then(|nodes| nodes.topology());
+            end_when_unacknowledged(
+                &link,
+                topology.map(Topology::failure_timeout).unwrap_or_default(),
+            );
+        }
         let descriptor = link.socket.as_raw_fd();
         let Some((id, replaced)) = self.state.add_link(link) else { return };
         if let Some(replaced) = replaced {
@@ -113,7 +132,7 @@ impl Lane {
     pub(super) fn do_requests_of_peers_wait(&self) -> bool {
         self.state.budget.pacer.must_wait()
             || self.state.store.is_compression_swamped()
-            || self.state.cluster.lag.is_lagging()
+            || self.state.cluster.nodes.as_ref().is_some_and(|it| it.has_too_many_delayed())
             || backpressure::do_links_wait(&self.state)
     }
 
@@ -279,19 +298,18 @@ impl Lane {
 
     /// Runs with each tick. It probes quiet links, and closes those that stay silent or unread.
     pub(super) fn tick_links(&mut self) -> bool {
-        let due =
-            self.state.cluster.nodes.as_mut().map(|nodes| nodes.due_links(clock::since_boot()));
-        for (id, due) in due.unwrap_or_default() {
-            match due {
-                Due::Probe => {
-                    self.state
-                        .cluster
-                        .nodes
-                        .iter_mut()
-                        .for_each(|nodes| nodes.transport_mut().probe(id));
+        if let Some(nodes) = &mut self.state.cluster.nodes {
+            let now = clock::since_boot();
+            self.state.cluster.is_in_doubt = nodes.advance_to(now);
+            let mut given_up = nodes.watch_peers();
+            for (id, due) in nodes.due_links(now) {
+                match due {
+                    Due::Probe => nodes.probe(id),
+                    Due::End => given_up.links.push(id),
                 }
-                Due::End => self.lose_link(id),
             }
+            given_up.links.into_iter().for_each(|id| self.lose_link(id));
+            given_up.unreached.into_iter().for_each(|peer| self.state.lose_peer(peer));
         }
         self.apply_role_deadlines();
         self.state.tend_nodes();

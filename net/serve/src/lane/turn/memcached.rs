@@ -1,6 +1,7 @@
 //! This module runs the translators of memcached's clients. `tls.rs` calls it after it has decrypted input and before
 //! it encrypts output, so the rest of the lane sees an ordinary RESP connection.
 
+use ringlane_base::{LogLimit, Millis};
 use ringlane_io::ring::ConnectionId;
 use ringlane_memcached::{Keyspace, Options, Translator};
 use ringlane_settings::LiveSettings;
@@ -21,12 +22,13 @@ pub(super) struct Translation {
     options: Options,
     /// Holds the result of one call of a translator.
     scratch: Vec<u8>,
+    failed_reads_log: LogLimit<Millis, 1, 60_000>,
 }
 
 impl Default for Translation {
     fn default() -> Self {
         let options = Options { item_bytes_max: 0, keyspace: Keyspace::Whole, connections_max: 0 };
-        Self { options, scratch: Vec::new() }
+        Self { options, scratch: Vec::new(), failed_reads_log: LogLimit::new() }
     }
 }
 
@@ -50,6 +52,16 @@ impl Translation {
                 }
                 *keyspace = Keyspace::Unavailable(cause);
             }
+        }
+    }
+
+    #[cold]
+    pub(super) fn log_failed_reads(&mut self, now: Millis) {
+        if self.failed_reads_log.admits(now) {
+            tracing::warn!(
+                "A read of several keys at the memcached port has reported keys as missing that could not be read, for \
+                 example for lack of a primary or of replicas. The metric memcached_failed_reads counts them."
+            );
         }
     }
 

@@ -23,6 +23,7 @@ use ringlane_session::{Session, relayed_session};
 use super::Lane;
 use crate::access;
 use crate::clients::connection::{CONSTRAINED_OUTPUT_PAUSE_BYTES, Connection, Phase};
+use crate::clients::departure::{expects_no_reply, has_closed_long_ago};
 use crate::clients::parked::Reason;
 use crate::clients::upstream::Upstream;
 use crate::shared::inbox::Message;
@@ -245,6 +246,14 @@ impl Lane {
             .is_some_and(|it| it.input.ended && !it.has_untranslated_requests())
             && !self.has_arrivals_of(id);
         let Some(connection) = self.state.clients.connections.get(id) else { return };
+        let is_outdated = self.state.cluster.is_in_doubt
+            && connection.phase == Phase::Open
+            && !connection.input.is_empty()
+            && has_closed_long_ago(connection)
+            && !expects_no_reply(connection, true);
+        if is_outdated {
+            return self.state.close(id);
+        }
         let has_room = has_room(connection);
         let Some(upstream) = &mut connection.upstream else { return };
         match connection.phase {

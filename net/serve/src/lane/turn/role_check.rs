@@ -11,8 +11,9 @@ use ringlane_session::PortRole;
 
 use super::Lane;
 use crate::clients::connection::{Connection, Phase};
+use crate::clients::departure::{has_closed_long_ago, has_given_up};
 use crate::clients::parked::{PrimaryWait, Reason, Wait};
-use crate::clients::role_check::Verdict;
+use crate::clients::role_check::{Verdict, closes_when_down};
 use crate::clients::role_port;
 use crate::nodes::held::ABANDONED_MS_MIN;
 use crate::nodes::role::Role;
@@ -166,8 +167,10 @@ impl Lane {
             wait.has_stalled |= target.is_none() || self.dials.has_just_failed(now);
             // A half-closed client looks like a disconnected one, so it is dropped only after a long wait in which the
             // primary was unknown or unreachable.
-            let has_left =
-                connection.input.ended && wait.has_stalled && waited_ms >= ABANDONED_MS_MIN;
+            let is_in_doubt = state.cluster.is_in_doubt;
+            let has_waited = wait.has_stalled && waited_ms >= ABANDONED_MS_MIN;
+            let has_left = (has_waited || (is_in_doubt && has_closed_long_ago(connection)))
+                && has_given_up(connection, is_in_doubt);
             if has_left {
                 state.drain(id);
             } else if still_waits {
@@ -178,7 +181,16 @@ impl Lane {
                     self.begin_relay(id, socket, primary);
                     return false;
                 }
-                if waited_ms < nodes.wait_ms_max() {
+                // A connection that is closed instead of refused would come back at once, and so it always waits.
+                let down_ms = state.cluster.role_check.down_ms(now);
+                let closes = closes_when_down(connection, &state.config.live, Some(nodes));
+                let wait_ms_max = match wait.missing {
+                    None if wait.has_stalled => {
+                        nodes.primary_wait_ms_max(if closes { 0 } else { down_ms })
+                    }
+                    None | Some(_) => nodes.wait_ms_max(),
+                };
+                if waited_ms < wait_ms_max {
                     state.clients.parked.put_back(id, Wait::Primary(wait));
                     return target.is_some();
                 }

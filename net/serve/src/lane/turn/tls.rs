@@ -204,7 +204,11 @@ impl Lane {
             }
         }
         if let Some(translator) = &mut connection.session.translator {
-            self.state.metrics.stats.memcached_failed_reads += translator.take_failed_reads();
+            let failed_reads = translator.take_failed_reads();
+            if failed_reads > 0 {
+                self.state.metrics.stats.memcached_failed_reads += failed_reads;
+                self.translation.log_failed_reads(self.state.store.now().steady);
+            }
             if translator.is_finished() && connection.phase == Phase::Open {
                 // The connection closes when this send completes.
                 (connection.phase, waits) = (Phase::Draining, true);

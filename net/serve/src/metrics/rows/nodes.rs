@@ -61,7 +61,7 @@ pub const NODES: &[Metric] = metrics! {
     "promised" Gauge Count Sum(|lane| of(&lane.cluster, |it| it.awaiting_ack() as u64)),
         "Replies that are waiting for replicas to acknowledge.";
     "lag_waits" Counter Count Sum(|lane| lane.metrics.stats.lag_waits),
-        "Times that the node's writes have waited, because the replicas of this lane lagged.";
+        "Times that the writes to some shards of this lane have waited, because their replicas lagged.";
     "replica_reads" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().keys),
         "Keys that the lane's clients have asked of replicas on this node or in its zone.";
     "replica_reads_for_zone" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().for_peers),
@@ -71,8 +71,8 @@ pub const NODES: &[Metric] = metrics! {
     "replica_read_timeouts" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().timeouts),
         "Reads that waited for their replica in vain and went to the primary.";
     "stale_reads" Counter Count Sum(|lane| lane.cluster.replica_reads.counts().stale),
-        "Reads that this node's replicas have answered without knowing how old they are: under \
-         `cluster-allow-reads-when-down`, or at the role port while the primary is silent. A transaction or a command on several keys may count more than once.";
+        "Reads that replicas have answered for this lane's clients without knowing how old they are: under \
+         `cluster-allow-reads-when-down`, as reads `fallback`, or at the role port while the primary is silent. A transaction or a command on several keys may count more than once.";
     "copies_misfit" Counter Count Sum(|lane| of(&lane.cluster, Nodes::replicas_misfit)),
         "Replicas that needed a new full sync because a replicated change could not be applied or a cold value was lost.";
 };

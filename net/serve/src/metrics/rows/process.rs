@@ -189,6 +189,8 @@ pub const CLUSTER: &[Metric] = metrics! {
     "cluster_nodes_wanted" Gauge Count Cluster(|it| it.wanted),
         "Nodes that the cluster needs for its load, as a target for an autoscaler. It is 0 while this node has no lease \
          or does not know the number yet.";
+    "cluster_slow_ms" Gauge Count Cluster(|it| it.slow_ms),
+        "Milliseconds for which other nodes wait for this one, if the cluster has found it slow. Otherwise it is 0.";
     "cluster_shards_led" Gauge Count Cluster(|it| it.own.primaries),
         "Shards of which this node is the primary.";
     "cluster_shards_followed" Gauge Count Cluster(|it| it.own.replicas.saturating_sub(it.own.primaries)),
@@ -203,7 +205,7 @@ pub const CLUSTER: &[Metric] = metrics! {
     "cluster_shards_in_one_zone" Gauge Count Cluster(|it| it.in_one_zone),
         "Shards whose in-sync replicas are all in one zone, although the cluster has several zones and copies.";
     "cluster_shards_lost" Gauge Count Cluster(|it| it.lost),
-        "Shards that have lost all their replicas and begun empty, until `ringlane cluster clear-losses` is run.";
+        "Shards that have lost all their replicas and begun empty, or have gone back in time, until `ringlane cluster clear-losses` is run.";
     "cluster_shards_moving" Gauge Count Cluster(|it| it.shards.moving),
         "Shards in the cluster that are gaining or losing a replica, or changing their primary.";
 };

@@ -8,9 +8,11 @@
 //! | `messages.rs` | published messages, and their flow control |
 //! | `replication.rs` | steps of replication, acknowledgements and WAIT |
 //! | `lag.rs` | replicas that begin or cease to lag |
+//! | `silence.rs`, `fallback.rs` | peers that fall silent, and the reads that go to replicas instead |
 //! | `leaving.rs` | the end of this node, of which its peers are told |
 //! | `revoked.rs` | new users, who may forbid requests that have been sent |
 
+mod fallback;
 mod lag;
 pub mod leaving;
 pub mod messages;
@@ -18,6 +20,7 @@ mod peers;
 mod replication;
 pub mod revoked;
 mod routing;
+mod silence;
 
 use ringlane_base::LaneId;
 use ringlane_cluster_core::interface::{Carries, Report};
@@ -88,6 +91,8 @@ impl LaneState {
 
     /// Answers work of this lane's clients with an error.
     fn fail_work(&mut self, work: Work, failure: Failure) {
+        let work = if failure == Failure::Down { fallback::rescue(self, work) } else { Some(work) };
+        let Some(work) = work else { return };
         let work = match diversion::divert(self, work, failure) {
             Ok(output) => return self.apply_outputs(output),
             Err(work) => work,

@@ -14,6 +14,7 @@ use ringlane_store::ClassUses;
 use smallvec::SmallVec;
 
 use crate::lane::state::LaneState;
+use crate::nodes::adapter::lag;
 use crate::nodes::adapter::messages::{self, with_broadcast};
 use crate::nodes::broadcast::Broadcast;
 use crate::nodes::in_flight::{Received, is_of_peer, with_peer};
@@ -23,6 +24,7 @@ use crate::nodes::users;
 use crate::nodes::wire::id_of;
 use crate::nodes::work::Work;
 use crate::replies::fetch;
+use crate::shared::cluster_state::LaneUsage;
 use crate::wait::lease_tasks::{LeaseTask, clients_of};
 use crate::wait::queues::Departed;
 
@@ -60,6 +62,7 @@ impl LaneState {
             } else {
                 Vec::new()
             };
+            nodes.silent_peers.on_sent(peer);
             let outputs = nodes.transport.flush(peer, &mut self.exchange.mailer, nodes.now);
             self.apply_outputs(withheld.into_iter().chain(outputs));
         }
@@ -101,10 +104,19 @@ impl LaneState {
         };
         match received {
             Received::Message(message) => {
+                let message = if nodes.held.delays().is_on() {
+                    lag::delay(nodes, from, message)
+                } else {
+                    Some(message)
+                };
                 if self.watchers.backpressure.is_on() {
                     self.pause_peer(from);
                 }
-                return Ok(Some(message));
+                return Ok(message);
+            }
+            Received::Pong => {
+                nodes.watchdog.on_pong(from, now);
+                nodes.silent_peers.on_pong(from);
             }
             Received::Note(note) => {
                 return Ok(Some(LaneMessage::Notes(vec![note.into_note(self.lane)])));
@@ -227,7 +239,7 @@ impl LaneState {
             return;
         };
         let now = clock::since_boot();
-        nodes.now = now;
+        self.cluster.is_in_doubt = nodes.advance_to(now);
         cluster_state.note_turn(self.lane, now);
         nodes.held.mark_due();
         let (last_turn, timeout) =
@@ -248,7 +260,8 @@ impl LaneState {
         let (peers, maxmemory) = (nodes.transport.peers(), self.config.live.maxmemory);
         let (store, replicas) = (&self.store, nodes.replication.replicas());
         if let Some(usage) = nodes.usage.report(topology, peers, store, replicas, maxmemory, now) {
-            cluster_state.note_usage(self.lane, usage);
+            cluster_state
+                .note_usage(self.lane, LaneUsage { waits: nodes.watchdog.take_waits(), ..usage });
         }
     }
 

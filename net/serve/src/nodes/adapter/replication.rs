@@ -15,6 +15,7 @@ use ringlane_io::reply_buffer::Stretch;
 use ringlane_message::exec_options::Outcome;
 use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::parcel::{Parcel, Request, RequiredAcks};
+use ringlane_store::Store;
 
 use crate::caching::policy::writes_through;
 use crate::caching::write_waits::WriteWait;
@@ -23,7 +24,7 @@ use crate::lane::state::{LaneCluster, LaneState};
 use crate::nodes::adapter::lag::exchange_lag;
 use crate::nodes::compression::COMPRESSED_VERSION;
 use crate::nodes::replication::Parts;
-use crate::nodes::required_acks::{Finished, NO_REPLICAS};
+use crate::nodes::required_acks::{Finished, NO_REPLICAS, SILENT_REPLICAS};
 use crate::offload::offloads::Offload;
 
 /// Steps of replication.
@@ -132,9 +133,9 @@ impl LaneState {
     pub fn run_with_acks(&mut self, from: LaneId, request: &Request, args: Args<'_>) {
         let mut alone = Parcel::of_one(*request, args);
         // Only an invalidation gets here without the replicas that it asks for.
-        alone.required_acks.take_if(|_| {
+        alone.required_acks.take_if(|it| {
             request.spec.flags.contains(Flags::INVALIDATES)
-                && self.cluster.cannot_acknowledge(request).is_some()
+                && !self.cluster.has_enough_in_sync(it.shard)
         });
         let clock = self.store.clock();
         let mut replies = std::mem::take(&mut alone.replies);
@@ -201,9 +202,42 @@ impl LaneCluster {
     #[cold]
     pub fn cannot_acknowledge(&self, request: &Request) -> Option<CommandError> {
         let RequiredAcks { shard, .. } = request.required_acks()?;
-        let replicas = self.nodes.as_ref().and_then(|nodes| nodes.replicas());
-        (!replicas.is_some_and(|replicas| replicas.has_enough_in_sync(shard)))
-            .then_some(NO_REPLICAS)
+        if !self.has_enough_in_sync(shard) {
+            return Some(NO_REPLICAS);
+        }
+        let nodes = self.nodes.as_ref()?;
+        nodes.replicas()?.has_only_silent_replicas(shard, nodes.now).then_some(SILENT_REPLICAS)
+    }
+
+    /// Like `cannot_acknowledge`, for a request that is not in a transaction. An invalidation needs no confirmation if
+    /// no replica is left that could bring its keys back. Silent replicas need not confirm the deletion of missing keys.
+    #[cold]
+    pub fn refusal_of(
+        &self,
+        request: &Request,
+        args: Args<'_>,
+        store: &Store,
+    ) -> Option<CommandError> {
+        let (error, spec) = (self.cannot_acknowledge(request)?, request.spec);
+        let RequiredAcks { shard, by_majority } = request.required_acks()?;
+        let is_needless = if error == NO_REPLICAS {
+            spec.flags.contains(Flags::INVALIDATES)
+        } else {
+            by_majority
+                && !(spec.flags.contains(Flags::DENYOOM) || spec.runs_script())
+                && self.nodes.as_ref()?.replicas()?.is_on_majority(shard)
+                && spec
+                    .keys_of(args)
+                    .all(|at| !store.exists(&store.key(request.database, &args[at])))
+        };
+        (!is_needless).then_some(error)
+    }
+
+    fn has_enough_in_sync(&self, shard: Shard) -> bool {
+        self.nodes
+            .as_ref()
+            .and_then(|it| it.replicas())
+            .is_some_and(|it| it.has_enough_in_sync(shard))
     }
 }
 

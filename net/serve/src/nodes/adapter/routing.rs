@@ -18,8 +18,10 @@ use ringlane_store::Store;
 
 use crate::access::check;
 use crate::clients::connection::Phase;
+use crate::clients::departure::{expects_no_reply, has_given_up};
 use crate::documents::barrier;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
+use crate::nodes::adapter::fallback;
 use crate::nodes::adapter::lag::exchange_lag;
 use crate::nodes::adapter::messages::with_broadcast;
 use crate::nodes::broadcast::Broadcast;
@@ -56,9 +58,10 @@ impl LaneState {
         else {
             return;
         };
-        nodes.now = clock::since_boot();
-        self.cluster.replica_reads.begin_turn(nodes.now);
-        nodes.table.set_lease(nodes.now < cluster_state.writes_until());
+        let now = clock::since_boot();
+        self.cluster.replica_reads.begin_turn(now);
+        nodes.table.set_lease(now < cluster_state.writes_until());
+        self.cluster.is_in_doubt = nodes.advance_to(now);
         if let Some(replicas) = nodes.replication.replicas_mut() {
             replicas.set_lease(nodes.table.has_lease());
         }
@@ -94,6 +97,9 @@ impl LaneState {
         }
         if self.cluster.nodes.as_ref().is_some_and(|nodes| nodes.table.is_stale()) {
             self.update_owners();
+        }
+        if self.cluster.nodes.as_ref().is_some_and(|nodes| nodes.silent_peers.is_due()) {
+            fallback::leave_silent_peers(self);
         }
         self.route_held();
     }
@@ -169,6 +175,12 @@ impl LaneState {
         let Some(new) = nodes.table.compute_owners(nodes.transport.peers(), takes_writes) else {
             return;
         };
+        let (table, peers) = (&nodes.table, nodes.transport.peers());
+        let has_failed = |shard| {
+            let primary = table.topology().and_then(|it| it.primary(shard));
+            primary.is_some_and(|it| table.number_of(it, peers) == LaneId::NOBODY)
+        };
+        nodes.held.patience_mut().follow(&new, table.has_lease(), has_failed, nodes.now);
         self.cluster.replica_reads.choose_peers(&nodes.table, nodes.transport.peers());
         let (old, lane) = (Arc::clone(&self.cluster.owners), self.lane);
         if Shard::all().any(|it| old.lane_of_shard(it) == lane && new.lane_of_shard(it) != lane) {
@@ -291,10 +303,10 @@ impl LaneState {
     pub fn may_run_here(&mut self, from: LaneId, request: &Request, words: &[&[u8]]) -> bool {
         let Some(nodes) = &self.cluster.nodes else { return true };
         if request.at_replica.is_some() {
-            return self
-                .cluster
-                .replica_reads
-                .accepts(request, from.index() >= self.shared.lanes());
+            let slot = work::slot_of(request, words.len(), |index| words[index]);
+            return nodes.accepts_fallback(request, slot).unwrap_or_else(|| {
+                self.cluster.replica_reads.accepts(request, from.index() >= self.shared.lanes())
+            });
         }
         Router::new(&nodes.table, &self.cluster.owners).may_run(from, request, words)
             || self.exchange.scans_alone(self.lane, from, request)
@@ -351,9 +363,11 @@ impl LaneState {
     }
 
     fn route_held(&mut self) {
-        let Some(due) = self.cluster.nodes.as_mut().and_then(|nodes| nodes.held.take_due()) else {
+        let Some(mut due) = self.cluster.nodes.as_mut().and_then(|nodes| nodes.held.take_due())
+        else {
             return;
         };
+        fallback::leave_missing_primaries(self, &mut due);
         for mut held in due {
             if let Err(error) = check_again(self, &mut held) {
                 super::refuse_work(self, held.into_work(), &error);
@@ -365,7 +379,9 @@ impl LaneState {
                     .client(&mut self.exchange.gathers, |it| self.tasks.coordinators.client_of(it));
                 client.is_some_and(|id| {
                     let connection = self.clients.connections.get(id);
-                    connection.is_none_or(|it| it.input.ended || it.phase == Phase::Closing)
+                    connection.is_none_or(|it| {
+                        it.phase == Phase::Closing || has_given_up(it, self.cluster.is_in_doubt)
+                    })
                 })
             };
             let router = Router::new(&nodes.table, &self.cluster.owners);
@@ -383,7 +399,9 @@ impl LaneState {
     /// Tells the lanes that may hold a client's commands that it has closed its side of the connection.
     pub fn note_client_left(&mut self, id: ConnectionId) {
         let is_owed = self.clients.connections.get(id).is_some_and(|it| {
-            it.replies.places_waiting() > 0 && (it.replies.late || self.cluster.nodes.is_some())
+            it.replies.places_waiting() > 0
+                && (it.replies.late || self.cluster.nodes.is_some())
+                && !(self.cluster.nodes.is_some() && expects_no_reply(it, self.cluster.is_in_doubt))
         });
         if !is_owed {
             return;
@@ -427,7 +445,15 @@ impl LaneCluster {
         transaction: &RemoteTransaction,
     ) -> bool {
         let Some(nodes) = &self.nodes else { return true };
-        Router::new(&nodes.table, &self.owners).may_run_transaction(from, transaction)
+        let commands = &transaction.commands;
+        let fallback =
+            commands.requests.first().filter(|it| it.at_replica.is_some()).and_then(|first| {
+                nodes.accepts_fallback(first, work::route_of(commands).map(|(slot, _)| slot))
+            });
+        fallback.map_or_else(
+            || Router::new(&nodes.table, &self.owners).may_run_transaction(from, transaction),
+            |is_accepted| is_accepted && !commands.may_write(),
+        )
     }
 
     /// Records that the client of some work from another lane has left.

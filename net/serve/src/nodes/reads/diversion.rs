@@ -21,7 +21,7 @@ use crate::metrics::stats::LaneStats;
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::reads::ReplicaReads;
 use crate::nodes::reads::outage::{Conditions, Stage, may_be_stale};
-use crate::nodes::work::Work;
+use crate::nodes::work::{self, Work};
 
 /// Begins a turn, after the lane has looked at its lease.
 pub fn follow_lease(state: &mut LaneState) {
@@ -87,7 +87,7 @@ pub fn divert(state: &mut LaneState, work: Work, failure: Failure) -> Result<Opt
         Ok(output) => output,
         Err(work) => return refuse_part(&mut state.metrics.stats, state.lane, work),
     };
-    state.cluster.replica_reads.counts.diverted += 1;
+    state.cluster.replica_reads.note_diverted();
     state.cluster.replica_reads.note_stale_read();
     if is_guarded {
         state.cluster.replica_reads.outage.guard(client);
@@ -129,12 +129,32 @@ fn accepting_client(
     tasks: &mut LaneTasks,
     work: &Work,
 ) -> Option<ConnectionId> {
-    let id = if let Some(ReturnTo::Slice { bulk, .. }) = work.return_to() {
-        tasks.bulk_commands.client_of(bulk)
-    } else {
-        work.client(&mut exchange.gathers, |it| tasks.coordinators.client_of(it))
-    }?;
+    let id = client_of_work(exchange, tasks, work)?;
     connections.get(id)?.session.reader.has_accepted_stale().then_some(id)
+}
+
+/// The connection that waits for work of this lane, even if that is a slice of a command with very many keys.
+pub fn client_of_work(
+    exchange: &mut LaneExchange,
+    tasks: &mut LaneTasks,
+    work: &Work,
+) -> Option<ConnectionId> {
+    match work.return_to() {
+        Some(return_to) => client_of_reply(exchange, tasks, return_to),
+        None => work.client(&mut exchange.gathers, |it| tasks.coordinators.client_of(it)),
+    }
+}
+
+pub fn client_of_reply(
+    exchange: &mut LaneExchange,
+    tasks: &mut LaneTasks,
+    return_to: ReturnTo,
+) -> Option<ConnectionId> {
+    match return_to {
+        ReturnTo::Place { connection, .. } => Some(connection),
+        ReturnTo::Part { gather, .. } => work::client_of(exchange.gathers.find(gather)?.to),
+        ReturnTo::Slice { bulk, .. } => tasks.bulk_commands.client_of(bulk),
+    }
 }
 
 fn send(
@@ -192,14 +212,18 @@ fn send(
 
 /// Whether all commands on data are `async` reads that may be stale, and the others tell nobody anything.
 fn only_reads(commands: &Parcel) -> bool {
-    commands.requests.iter().all(|request| match request.spec.run {
+    commands.requests.iter().all(|request| is_async_read(commands, request))
+}
+
+pub fn is_async_read(commands: &Parcel, request: &Request) -> bool {
+    match request.spec.run {
         Run::Serve(_) => !request.spec.may_replicate(),
         Run::Store(_) => {
             let mut words = Slices::new();
             commands.slices(request, &mut words);
             request.level == Level::Async && may_be_stale(request.spec, Args::new(&words, &[]))
         }
-    })
+    }
 }
 
 fn mark_stale(commands: &mut Parcel) {
