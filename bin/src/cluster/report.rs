@@ -279,9 +279,13 @@ fn problems(status: &Status) -> Vec<String> {
             }
             None => None,
         });
+    let is_down = |address: &String| {
+        status.nodes.iter().any(|node| node.address == *address && node.lives == Some(false))
+    };
     let lags = status.nodes.iter().filter_map(|node| {
         let place = match &node.lagging_replicas[..] {
             [] => String::new(),
+            addresses if addresses.iter().all(is_down) => return None,
             addresses => format!(" It is on {}.", addresses.join(" and ")),
         };
         Some(format!(
@@ -460,6 +464,13 @@ mod tests {
             "DEGRADED: cache3:6379 is slow, and other nodes wait up to 400 ms for it. A replica is 1500 ms behind \
              cache3:6379. It is on cache1:6379."
         );
+        let dead = NodeStatus {
+            address: "cache1:6379".to_owned(),
+            lives: Some(false),
+            ..status(healthy, Some(true)).nodes[0].clone()
+        };
+        slow.nodes.push(dead);
+        assert!(!summary(&slow).contains("behind"), "a dead node does not lag");
         let mut replaced = status(healthy, Some(true));
         let former =
             NodeStatus { node: "0f".to_owned(), lives: Some(false), ..replaced.nodes[0].clone() };

@@ -584,6 +584,7 @@ impl Control {
             .map(ControlOutput::Propose)
     }
 
+    #[allow(clippy::too_many_lines, reason = "it has one arm for each message")]
     fn handle_message(
         &mut self,
         from: NodeId,

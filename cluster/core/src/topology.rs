@@ -712,14 +712,8 @@ impl Topology {
             losses = Wire::read(&mut from)?;
             (settings.balances_load, shifts) = Wire::read(&mut from)?;
         }
-        let mut lost_shards = ShardSet::default();
-        if format_version >= FORMAT_VERSION_OF_PROTOCOL_5 {
-            lost_shards = Wire::read(&mut from)?;
-        }
-        let mut reversions = Reversions::default();
-        if format_version >= FORMAT_VERSION_OF_PROTOCOL_6 {
-            reversions = Wire::read(&mut from)?;
-        }
+        let lost_shards = read_if(format_version >= FORMAT_VERSION_OF_PROTOCOL_5, &mut from)?;
+        let reversions = read_if(format_version >= FORMAT_VERSION_OF_PROTOCOL_6, &mut from)?;
         from.end()?;
         let count = nodes.len();
         let nodes = nodes.into_iter().collect();
@@ -739,6 +733,14 @@ impl Topology {
         let is_valid = table.nodes.len() == count && table.format_version() == format_version;
         is_valid.then_some(table).ok_or(Malformed::Meaningless)
     }
+}
+
+/// Reads a field that older formats lack.
+fn read_if<'a, T: Wire<'a> + Default>(
+    is_present: bool,
+    from: &mut Reader<'a>,
+) -> Result<T, Malformed> {
+    if is_present { T::read(from) } else { Ok(T::default()) }
 }
 
 fn is_gone(nodes: &BTreeMap<NodeId, NodeFacts>, member: Member) -> bool {

@@ -98,7 +98,7 @@ pub struct Request {
     restrictions: u8,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
-    /// The `client_tag` of the request's connection. It is sent to other nodes only while some class uses leases.
+    /// The `client_tag` of the request's connection. Before protocol 6, other nodes get it only while some class uses leases.
     pub client: u16,
     /// The higher this is, the shorter a reply has to be for its owner to send it without a fetch. 0 allows any length.
     pub depth: u8,

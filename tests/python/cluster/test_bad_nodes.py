@@ -1,6 +1,7 @@
 """Tests that the trouble of a slow, frozen or dead node stays with its shards, and that the cluster reports and repairs it."""
 
 import contextlib
+import os
 import signal
 import socket
 import threading
@@ -37,7 +38,7 @@ def holders(cluster, client):
     main = {port: at for at, server in cluster.servers.items() for port in (at, *server.lane_ports)}
     slots = {}
     for first, last, *nodes in client.execute_command("CLUSTER", "SLOTS"):
-        slots |= dict.fromkeys(range(first, last + 1), [main[it[1]] for it in nodes])
+        slots |= dict.fromkeys(range(first, last + 1), tuple(main[it[1]] for it in nodes))
     return lambda key: slots[redis.crc.key_slot(key)]
 
 
@@ -78,7 +79,9 @@ def test_reads_fall_back_and_writes_fail_without_waiting_for_a_failover(tmp_path
         cluster.start_all()
         near, victim = followers(cluster)
         client, strict = connect(near, password=None), connect(near, password=None)
-        keys = [key for key in (b"key:%d" % it for it in range(60)) if holders(cluster, client)(key)[0] == victim]
+        keys = [
+            key for key in (b"key:%d" % it for it in range(60)) if holders(cluster, client)(key)[0] == victim
+        ]
         client.mset(dict.fromkeys(keys, "old"))
         assert client.wait(2, 0) == 2
         strict.execute_command("CLIENT READS primary")
@@ -86,17 +89,41 @@ def test_reads_fall_back_and_writes_fail_without_waiting_for_a_failover(tmp_path
         assert [client.get(key) for key in keys] == client.mget(keys) == [b"old"] * len(keys)
         client.config_set("primary-timeout", 0)
         assert client.pipeline().get(keys[0]).strlen(keys[0]).execute() == [b"old", 3]
-        with pytest.raises(redis.ResponseError, match="^UNKNOWN|not served"):
+        with pytest.raises(redis.ResponseError, match=r"^UNKNOWN|not served"):
             client.delete(keys[0])
-        for refused in lambda: strict.get(keys[1]), lambda: client.execute_command("WITH quorum GET", keys[1]):
+        for refused in (
+            lambda: strict.get(keys[1]),
+            lambda: client.execute_command("WITH quorum GET", keys[1]),
+        ):
             with pytest.raises(redis.ResponseError, match="not served"):
                 refused()
         server = cluster.servers[near]
-        assert ask_memcached(server.memcached_port, b"get %s\r\n" % b" ".join(keys)).count(b"old") == len(keys)
+        assert ask_memcached(server.memcached_port, b"get %s\r\n" % b" ".join(keys)).count(b"old") == len(
+            keys
+        )
         assert b"old" in ask_memcached(server.memcached_port, b"get %s\r\n" % keys[1])
-        with urllib.request.urlopen(f"http://127.0.0.1:{server.http_port}/cache/{keys[1].decode()}") as response:
+        with urllib.request.urlopen(
+            f"http://127.0.0.1:{server.http_port}/cache/{keys[1].decode()}"
+        ) as response:
             assert response.read() == b"old"
         assert total(client, "stale_reads") > 2 * len(keys)
+
+
+def test_a_read_falls_back_after_its_long_reply_has_been_offered(tmp_path):
+    with Cluster(tmp_path, default_reads="fallback", **NO_FAILOVER) as cluster:
+        cluster.start_all()
+        near, victim = followers(cluster)
+        client, value = connect(near), b"v" * 1_000_000
+        of = holders(cluster, client)
+        key = next(key for key in (b"key:%d" % it for it in range(100)) if of(key)[0] == victim)
+        client.set(key, value)
+        assert client.wait(2, 0) == 2
+        # The replies wait at their owner until the client reads them.
+        client.connection.send_packed_command(client.connection.pack_commands([("GET", key)] * 60))
+        assert client.connection.read_response() == value
+        with cluster.frozen(victim):
+            assert all(client.connection.read_response() == value for _ in range(59))
+            assert holders(cluster, client)(key)[0] == victim
 
 
 @pytest.mark.parametrize("layout", ["single", "spread"])
@@ -110,6 +137,8 @@ def test_a_node_that_wakes_drops_the_writes_of_clients_that_have_left(tmp_path, 
         # Half of them have used a key, which in `single` has relayed them.
         assert all(writer.exists(keys[0]) for writer in writers[::2])
         with cluster.frozen(victim):
+            # A signal takes a moment to stop all threads.
+            os.waitid(os.P_PID, cluster.servers[victim].process.pid, os.WSTOPPED)
             for writer, key in zip(writers, keys, strict=True):
                 writer.connection.send_command("SET", key, "old")
                 writer.connection.disconnect()
@@ -138,7 +167,9 @@ def test_noreply_requests_outlast_their_connections_in_a_failover(tmp_path, layo
                     connection.sendall(request % number)
 
         def count(prefix):
-            return ask_memcached(port, b"".join(b"mg %s:%d\r\n" % (prefix, it) for it in numbers)).count(b"HD")
+            return ask_memcached(port, b"".join(b"mg %s:%d\r\n" % (prefix, it) for it in numbers)).count(
+                b"HD"
+            )
 
         until(lambda: count(b"old") == 0 and (loses_lease or count(b"new") == len(numbers)))
 
@@ -149,14 +180,17 @@ def test_two_dead_nodes_cause_prompt_errors_and_their_shards_restart_empty(tmp_p
         cluster.start_all()
         first, second, near, _ = followers(cluster)
         client = connect(near)
-        (down, *_), (alone, missing, *_) = keys_on(cluster, client, first, second), keys_on(cluster, client, near, first)
+        (down, *_), (alone, missing, *_) = (
+            keys_on(cluster, client, first, second),
+            keys_on(cluster, client, near, first),
+        )
         client.execute_command("WITH strong SET", alone, 1)
         cluster.kill(first, second)
         # The replica has then been silent for as long as a command would wait, and has not been replaced yet.
         until(lambda: total(client, "shards_unreached"))
         time.sleep(5.5)
         assert client.execute_command("INVALIDATE KEYS", missing) == 0
-        with pytest.raises(redis.ResponseError, match="^NOREPLICAS"):
+        with pytest.raises(redis.ResponseError, match=r"^NOREPLICAS"):
             client.execute_command("INVALIDATE KEYS", alone)
 
         def is_refused_without_a_wait():
@@ -224,7 +258,9 @@ def test_a_lagging_replica_delays_only_writes_and_keeps_their_order(tmp_path):
 
             def has_passed_a_held_write():
                 nonlocal count, passed
-                writer.connection.send_packed_command(writer.connection.pack_commands([("INCR", lagging), ("GET", lagging)]))
+                writer.connection.send_packed_command(
+                    writer.connection.pack_commands([("INCR", lagging), ("GET", lagging)])
+                )
                 if total(watcher, "held"):
                     reader.get(other), reader.incr(healthy)
                     passed += total(watcher, "held") > 0

@@ -63,19 +63,19 @@ impl Node {
         let (mut answers, voters) = (JoinSet::new(), self.voters());
         for (node, facts) in self.control.table().nodes() {
             if node != self.me() && facts.standing == Standing::Serves {
-                let (links, votes) = (self.links.clone(), voters.contains(&node));
+                let (links, is_voter) = (self.links.clone(), voters.contains(&node));
                 answers.spawn(async move {
                     let answer = timeout(ANSWER_MAX, links.ask(node, &Request::Stays)).await;
                     let stays = matches!(answer, Ok(Some(Answer::Stays(true))));
-                    (stays || answer.is_err()).then_some((stays, votes))
+                    (stays || answer.is_err()).then_some((stays, is_voter))
                 });
             }
         }
         tokio::spawn(async move {
             let may_stay: Vec<_> = answers.join_all().await.into_iter().flatten().collect();
             let staying = may_stay.iter().filter(|(stays, _)| *stays).count();
-            let votes = may_stay.iter().filter(|(_, votes)| *votes).count();
-            let lack_majority = 2 * may_stay.len() > VOTERS_KEPT && 2 * votes <= voters.len();
+            let voting = may_stay.iter().filter(|(_, is_voter)| *is_voter).count();
+            let lack_majority = 2 * may_stay.len() > VOTERS_KEPT && 2 * voting <= voters.len();
             answer.send(staying >= VOTERS_KEPT || lack_majority)
         });
     }

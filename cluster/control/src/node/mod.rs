@@ -251,37 +251,8 @@ impl Node {
                     Err(error) => Err(no_timer(error)),
                 },
                 order = orders.recv() => match order {
-                    Some(Order::StepDown(done)) => {
-                        // Without Raft there is no leadership to give up.
-                        let timeout = self.control.table().failure_timeout();
-                        self.steps_down = self.generation.is_some().then(|| StepDown::new(done, timeout));
-                        Ok(())
-                    }
-                    Some(Order::SuccessorsAnswer(answer)) => {
-                        self.ask_successors(answer);
-                        Ok(())
-                    }
-                    Some(Order::HasSpareVote(answer)) => {
-                        let _ = answer.send(self.has_spare_vote());
-                        Ok(())
-                    }
-                    Some(Order::IsVoteNeeded(answer)) => {
-                        self.ask_whether_vote_is_needed(answer);
-                        Ok(())
-                    }
-                    Some(Order::AllOthersStop(answer)) => {
-                        self.ask_whether_all_stop(answer);
-                        Ok(())
-                    }
-                    Some(Order::LastReplicas(answer)) => {
-                        self.count_last_replicas(answer);
-                        Ok(())
-                    }
-                    Some(Order::Status(answer)) => {
-                        let asked = Asked { question: Question::Status, passed_on: false };
-                        self.admin_request(&write(&asked), answer).await
-                    }
                     Some(Order::End) | None => break Ok(()),
+                    Some(order) => self.follow_order(order).await,
                 },
                 updates = generation::next_applied(&mut self.generation) => self.read_log(updates).await,
                 Some(event) = events.recv() => self.hear(event).await,
@@ -295,6 +266,30 @@ impl Node {
         };
         self.end_generation().await;
         result
+    }
+
+    async fn follow_order(&mut self, order: Order) -> Result<(), String> {
+        match order {
+            Order::StepDown(done) => {
+                // Without Raft there is no leadership to give up.
+                let timeout = self.control.table().failure_timeout();
+                self.steps_down = self.generation.is_some().then(|| StepDown::new(done, timeout));
+            }
+            Order::SuccessorsAnswer(answer) => self.ask_successors(answer),
+            Order::HasSpareVote(answer) => {
+                let _ = answer.send(self.has_spare_vote());
+            }
+            Order::IsVoteNeeded(answer) => self.ask_whether_vote_is_needed(answer),
+            Order::AllOthersStop(answer) => self.ask_whether_all_stop(answer),
+            Order::LastReplicas(answer) => self.count_last_replicas(answer),
+            Order::Status(answer) => {
+                let asked = Asked { question: Question::Status, passed_on: false };
+                return self.admin_request(&write(&asked), answer).await;
+            }
+            // `run` ends the node.
+            Order::End => {}
+        }
+        Ok(())
     }
 
     /// Passes an input to `cluster/core` and carries out its outputs.

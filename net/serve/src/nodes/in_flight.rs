@@ -143,10 +143,13 @@ impl InFlight {
         self.requests.active_since().or(has_others.then_some(now))
     }
 
-    /// Returns the unanswered requests that were sent since the last call, except those whose replies have been offered.
+    /// Returns the unanswered requests that were sent since the last call, except those that a write has overtaken.
     pub fn take_unreviewed(&mut self) -> Vec<RequestId> {
         let mut ids = self.requests.take_unreviewed();
-        ids.retain(|id| self.offered.as_ref().is_none_or(|it| !it.ids.contains(id)));
+        if let Some(offered) = &self.offered {
+            let client_of = |id| self.requests.get(id).map(|(_, request)| request.client);
+            ids.retain(|id| client_of(*id).is_some_and(|it| !offered.is_overtaken(*id, it)));
+        }
         ids
     }
 

@@ -37,6 +37,14 @@ pub fn on_offer(state: &mut LaneState, return_to: ReturnTo, offer: Offer) {
     connection.mark_dirty(dirty);
 }
 
+/// Gives up the offer for a reply, if there is one, because another lane will answer its request.
+pub fn withdraw(state: &mut LaneState, return_to: ReturnTo) {
+    if let Some(offer) = state.clients.offers.waiting(return_to) {
+        respond(state, offer, false);
+    }
+    state.clients.offers.remove(return_to);
+}
+
 /// Has a connection's replies fetched although it has no room, because something waits for its writes.
 pub fn hurry(clients: &mut LaneClients, id: ConnectionId) {
     if let Some(offered) = clients.connections.get(id).and_then(|it| it.offered.as_mut())

@@ -16,6 +16,7 @@ use crate::nodes::reads::diversion::{client_of_reply, client_of_work, is_async_r
 use crate::nodes::state::Nodes;
 use crate::nodes::watchdog::FALLBACK_MS;
 use crate::nodes::work::{self, Work};
+use crate::replies::fetch;
 
 /// The clients that have unanswered writes, with the slots of those. Their reads there must keep their order.
 type Writes = HashSet<(u16, Option<Slot>)>;
@@ -87,6 +88,7 @@ pub(super) fn leave_silent_peers(state: &mut LaneState) {
             peer.connectivity.defer(unsent, nodes.now);
         }
         for (parcel, to) in taken {
+            fetch::withdraw(state, parcel.requests[0].return_to);
             send(state, Work::Request(parcel), to);
         }
     }

@@ -90,6 +90,7 @@ impl LaneState {
     ///
     /// # Errors
     /// The frame is malformed, and the link is to be closed.
+    #[allow(clippy::too_many_lines, reason = "it has one arm for each kind of frame")]
     pub fn on_frame(
         &mut self,
         from: LaneId,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ringlane_base::{LaneId, Shard, ShardSet, Slot};
+use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::interface::Published;
 use ringlane_command::{Args, CommandError, Flags};
@@ -302,9 +303,11 @@ impl LaneState {
     #[inline]
     pub fn may_run_here(&mut self, from: LaneId, request: &Request, words: &[&[u8]]) -> bool {
         let Some(nodes) = &self.cluster.nodes else { return true };
-        if request.at_replica.is_some() {
-            let slot = work::slot_of(request, words.len(), |index| words[index]);
-            return nodes.accepts_fallback(request, slot).unwrap_or_else(|| {
+        if let Some(age) = request.at_replica {
+            let slot = || work::slot_of(request, words.len(), |index| words[index]);
+            let fallback =
+                (age == FloorAge::STALE).then(|| nodes.accepts_fallback(request, slot()));
+            return fallback.flatten().unwrap_or_else(|| {
                 self.cluster.replica_reads.accepts(request, from.index() >= self.shared.lanes())
             });
         }
