@@ -97,7 +97,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Some shards have lost their keys, because none of their replicas was left."
+          summary: "Some shards have lost their keys or gone back in time, because no current replica was left."
           description: "{{ $labels.instance }}: {{ $value }}"
       - alert: RinglaneLag
         expr: ringlane_lag_seconds * 1000 >= 1000
@@ -106,6 +106,14 @@ groups:
           severity: warning
         annotations:
           summary: "A replica lags behind this node, so a failover could lose writes; the value is the lag in milliseconds."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneSlow
+        expr: ringlane_cluster_slow_ms * 1000 >= 100
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "This node is far slower than the others, which wait for it; the value is their wait in milliseconds."
           description: "{{ $labels.instance }}: {{ $value }}"
       - alert: RinglaneNodes
         expr: ringlane_cluster_nodes_missing >= 1
