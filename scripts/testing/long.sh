@@ -137,6 +137,7 @@ stage_long_chaos() {
     stage_chaos --minutes "$chaos_minutes" --nodes 5 --layout spread --no-journal --io auto || code=1
     stage_chaos --minutes "$chaos_minutes" --nodes 3 --layout single --journal --io auto || code=1
     stage_chaos --minutes "$chaos_minutes" --nodes 5 --layout single --no-journal --io epoll || code=1
+    stage_chaos --minutes "$chaos_minutes" --nodes 3 --layout spread --journal --copies 2 || code=1
     return $code
 }
 
