@@ -241,14 +241,14 @@ def test_connections_are_spread_over_the_lanes():
 def test_memory_keeps_to_its_limit():
     # The limit covers the whole process only if it is at least three times the size of the empty process.
     # The numbers of keys are those of plain values.
-    with Server(maxmemory="96mb", environment=switch("")) as server, redis.Redis(port=server.port) as client:
+    with Server(maxmemory="128mb", environment=switch("")) as server, redis.Redis(port=server.port) as client:
         value = b"x" * 1000
-        for batch in range(200):
+        for batch in range(270):
             with client.pipeline(transaction=False) as pipeline:
                 for number in range(1000):
                     pipeline.set(f"m:{batch}:{number}", value)
                 assert all(pipeline.execute())
         info = client.info()
-        assert info["evicted_keys"] > 100_000
-        assert 20_000 < client.dbsize() < 85_000
-        assert info["used_memory_rss"] < 96 * 1024 * 1024 * 1.05
+        assert info["evicted_keys"] > 135_000
+        assert 27_000 < client.dbsize() < 113_000
+        assert info["used_memory_rss"] < 128 * 1024 * 1024 * 1.05
