@@ -354,6 +354,24 @@ def test_the_setting_changes_during_an_outage(outage, client):
     until(lambda: attempt(ask_once, outage.port, "GET key:0") == VALUES[0])
 
 
+@pytest.mark.parametrize("layout", ["spread", "single"])
+def test_a_read_that_waits_is_answered_once_the_setting_is_on(tmp_path, layout):
+    """It needs an outage of its own, because reads wait only early in one."""
+    with Cluster(tmp_path, layout=layout, **{SETTING: "no"}) as cluster:
+        status = cluster.start_all()
+        port = min(cluster.ports, key=lambda port: shards_of(status, port)["leads"])
+        with connect(port) as client:
+            call(client, "WITH strong SET key:0 key:0")
+        cluster.kill(*(it for it in cluster.ports if it != port))
+        with connect(port) as client, concurrent.futures.ThreadPoolExecutor(1) as threads:
+            until(lambda: not client.info("server")["readiness"].startswith("ready"))
+            read = threads.submit(ask_once, port, "GET key:0")
+            until(lambda: read.done() or total(port, "held") > 0)
+            assert not read.done()
+            client.config_set(SETTING, "yes")
+            assert read.result() == VALUES[0]
+
+
 def test_all_is_as_before_when_the_majority_returns(outage):
     cluster = outage.cluster
     with socket.create_connection(("127.0.0.1", outage.port), PATIENCE_SECONDS) as tracking:
