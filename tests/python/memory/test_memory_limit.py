@@ -276,7 +276,7 @@ def test_pipelines_that_read_large_collections_late_stay_within_the_limit(has_re
         sockets = [stack.enter_context(socket.create_connection(address, 60)) for _ in range(clients)]
         for connection in sockets:
             connection.sendall(encode(b"AUTH", PASSWORD.encode()) + b"".join(reads) + encode(b"QUIT"))
-        until(lambda: breakdown(server.port)["clients"] >= 8 * MEGABYTE)
+        until(lambda: client.info("everything")["arriving_held_back"] > 0)
 
         def read_all(connection):
             with connection.makefile("rb") as replies:
