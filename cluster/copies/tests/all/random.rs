@@ -293,10 +293,10 @@ fn string_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
     }
 }
 
-/// Runs seeds, in which all must have happened that is looked for.
-fn check(seeds: std::ops::Range<u64>, nodes: usize) {
+/// Runs six seeds, and more until all has happened that is looked for.
+fn check(first_seed: u64, nodes: usize) {
     let (mut equal, mut late, mut replaced) = (0, 0, 0);
-    for seed in seeds {
+    for seed in first_seed..first_seed + 30 {
         println!("seed {seed}, {nodes} nodes");
         let mut run = Run::new(seed, nodes);
         for step in 0..STEPS {
@@ -309,20 +309,22 @@ fn check(seeds: std::ops::Range<u64>, nodes: usize) {
         assert!(run.world.steady_batches > 0);
         (equal, late) = (equal + run.equal, late + run.late);
         replaced += run.heal();
+        if seed >= first_seed + 5 && equal > STEPS && late > 0 && (replaced > 0 || nodes > 2) {
+            return;
+        }
     }
-    println!("{equal} times equal, {late} late changes, {replaced} copies replaced");
-    assert!(equal > STEPS && late > 0 && (replaced > 0 || nodes > 2));
+    panic!("{equal} times equal, {late} late changes, {replaced} copies replaced");
 }
 
 #[test]
 fn a_replica_that_has_caught_up_equals_its_primary() {
-    check(0..6, 3);
+    check(0, 3);
 }
 
 /// Without a third replica, the second one stays in sync until its shadow replica is complete.
 #[test]
 fn two_nodes_hold_the_same() {
-    check(100..106, 2);
+    check(100, 2);
 }
 
 /// No replica ever needs a value from its disk, which the world would report as a misfit. `RINGLANE_SEEDS` runs more seeds.
