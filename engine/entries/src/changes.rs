@@ -109,7 +109,8 @@ impl Entries {
     ) -> Draft<'d> {
         let physical = self.databases.physical(key.database);
         let clock = if self.shards.is_own(self.slot_index(key.slot)) {
-            self.new_entry_bits(Hashing::placed(key.hash, physical))
+            let weight = key.bytes.len() + payload.inline_len() + payload.charged();
+            self.new_entry_bits(Hashing::placed(key.hash, physical), weight)
         } else {
             self.eviction.replica_bits()
         };
@@ -124,10 +125,10 @@ impl Entries {
         }
     }
 
-    /// The eviction bits of a new entry with this hash.
+    /// The eviction bits of a new entry with this hash and about this weight.
     #[inline]
-    pub fn new_entry_bits(&mut self, hash: u64) -> u8 {
-        self.eviction.initial_bits(hash, &mut self.stats)
+    pub fn new_entry_bits(&mut self, hash: u64, weight: usize) -> u8 {
+        self.eviction.initial_bits(hash, weight, &mut self.stats)
     }
 
     /// Inserts a new entry into its table, and adds it to the counts of keys and bytes.

@@ -135,6 +135,11 @@ impl Store {
     }
 
     #[inline]
+    pub fn set_weighs_sizes(&mut self, weighs: bool) {
+        self.entries.set_weighs_sizes(weighs);
+    }
+
+    #[inline]
     pub fn set_node_name(&mut self, name: &str) {
         self.entries.set_node_name(name);
     }

@@ -275,6 +275,18 @@ impl Store {
         true
     }
 
+    /// Returns whether the key exists, for a write that leaves its value as it is, such as a refused `SET NX`. Marks the key
+    /// as used, but counts no hit or miss, as in Redis.
+    pub fn note_use(&mut self, key: &Key<'_>) -> bool {
+        self.find_live(key).map(|found| self.entries.use_entry(found)).is_some()
+    }
+
+    /// Like `expiry`, but marks the key as used.
+    pub fn expiry_to_change(&mut self, key: &Key<'_>) -> Option<Option<Due>> {
+        let found = self.find_live(key).filter(|_| !self.has_emptied_hash(key))?;
+        Some(self.entries.use_entry(found).expiry())
+    }
+
     /// Returns the key's expiry: None if the key does not exist, and `Some(None)` if it has no expiry.
     pub fn expiry(&mut self, key: &Key<'_>) -> Option<Option<Due>> {
         let found = self.find_live(key).filter(|_| !self.has_emptied_hash(key))?;

@@ -9,6 +9,7 @@ mod read_ahead;
 mod region_counters;
 mod region_invalidations;
 mod tidy;
+mod weighted_eviction;
 
 use std::collections::HashSet;
 

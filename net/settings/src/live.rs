@@ -178,6 +178,7 @@ pub struct LiveSettings {
     pub databases: u8,
     /// Every key keeps when it was last written, not only what comes over HTTP.
     pub keep_last_updated: bool,
+    pub evicts_by_size: bool,
     /// The classes in force.
     pub classes: Classes,
     /// The region's name and links in force. In a cluster they are those of the Raft log.
@@ -643,6 +644,7 @@ impl LiveSettings {
             transaction_bytes_max: values.bytes(Id::TransactionBytesMax) as usize,
             databases: values.integer(Id::Databases) as u8,
             keep_last_updated: values.flag(Id::KeepLastUpdated),
+            evicts_by_size: values.flag(Id::EvictBySize),
             classes: values.definitions.classes.clone(),
             regions: values.definitions.regions.clone(),
             region_ready_timeout_seconds: values.integer(Id::RegionReadyTimeout) as u64,

@@ -334,6 +334,8 @@ settings! {
         "Limits the resident memory of the process, which evicts keys to stay within it. In a cluster it covers all the replicas on the node. 0 means no limit";
     MaxmemoryPolicy "maxmemory-policy" Memory Live Choice(|| Policy::ALL.iter().map(|policy| policy.name()).collect()), Fixed("adaptive"),
         "Selects which keys are evicted when `maxmemory` is reached. `noeviction` refuses writes instead, and is the default with a configuration file in Redis's format. Symfony's tag-aware cache needs `noeviction` or a volatile policy such as `volatile-lru`";
+    EvictBySize "evict-by-size" Memory Live Flag, Fixed("yes"),
+        "Makes the policy `adaptive` evict large keys sooner than small ones that are used as often, which saves misses. Set `no` if a miss costs in proportion to its size, as when bandwidth is the limit";
     MaxmemoryClients "maxmemory-clients" Memory Live MemoryOrShare, Fixed("0"),
         "Limits the total memory of all client buffers, as a size or a percentage of `maxmemory`. Above the limit, the clients that use the most are disconnected. 0 means no limit";
     ColdSize "cold-size" Memory Start Memory { min: 0, max: u64::MAX }, Fixed("0"),

@@ -12,7 +12,7 @@
 use std::ops::Range;
 
 use ringlane_base::{SLOTS_PER_SHARD, Shard};
-use ringlane_entries::eviction::{Eviction, LEVEL, USES};
+use ringlane_entries::eviction::{Aging, LEVEL, USES, uses_of};
 use ringlane_entries::maintenance::defrag::DEFRAG_BYTES_UNIT;
 use ringlane_entries::maintenance::memory::DEBT_SHARE;
 use ringlane_entries::memory::classes::PAGE_BYTES;
@@ -265,11 +265,12 @@ fn is_short_until_written(store: &impl Host, bytes: usize) -> bool {
 /// Ages an entry as the policy's own hand would. The lowest rank is spilled first, and a spared entry has none.
 fn rank_and_age(entries: &mut Entries, found: Found, spares_hot: bool) -> Option<u64> {
     let entry = entries.entry(found);
-    let bits = entry.header().clock();
+    let (bits, expiry) = (entry.header().clock(), entry.expiry());
     let lowered = |mask| (bits & mask > 0).then(|| bits - 1);
     let (level, aged, is_hot) = match entries.limits().policy {
         Policy::Adaptive | Policy::NoEviction => {
-            (bits & USES, Eviction::after_pass(bits), bits & USES > 0)
+            // This hand passes only long values, and may do so often. Weighing them would make hot ones look unused.
+            (uses_of(bits), Aging::EVEN.after_pass(bits, entries.rng()), uses_of(bits) > 0)
         }
         Policy::AllkeysLru | Policy::VolatileLru => (bits & USES, lowered(USES), bits & USES > 1),
         Policy::AllkeysLfu | Policy::VolatileLfu => {
@@ -281,7 +282,7 @@ fn rank_and_age(entries: &mut Entries, found: Found, spares_hot: bool) -> Option
     if is_hot && spares_hot {
         return None;
     }
-    let rank = match entry.expiry() {
+    let rank = match expiry {
         Some(at) if entries.limits().policy == Policy::VolatileTtl => at.left_ms(entries.now()),
         Some(_) | None => u64::from(level) + u64::from(aged.is_some()),
     };

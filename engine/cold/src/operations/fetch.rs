@@ -123,7 +123,7 @@ fn consider_promotion(store: &mut impl Host, found: Found, bytes: &[u8]) {
         let bits = if is_repeated {
             store.eviction().replica_bits()
         } else {
-            store.entries_mut().new_entry_bits(hash)
+            store.entries_mut().new_entry_bits(hash, bytes.len())
         };
         store.entries_mut().set_clock(found, bits);
         store.cold_mut().units += units_to_move(bytes.len());

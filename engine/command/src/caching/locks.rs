@@ -44,7 +44,7 @@ pub fn lock(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (key, ms, now) = (context.new_key(1)?, lock_ms(&context.args[2])?, context.store.now());
     let [wait_ms] = durations(context.args.from(3), [("WAIT", LEASE_MS_MAX)])?;
     length_of(context.store.peek(&key))?;
-    let token = match (context.store.expiry(&key), wait_ms) {
+    let token = match (context.store.expiry_to_change(&key), wait_ms) {
         (None, _) if context.waiting != Waiting::Over => {
             let token = context.store.next_stamp(key.slot);
             write_lock(context, &key, token, ms)?;

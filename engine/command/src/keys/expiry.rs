@@ -103,7 +103,7 @@ fn expire_generic(
     let now = context.store.now();
     let wanted = due(unit, amount, now).ok_or(CommandError::InvalidExpire(name))?;
     let key = context.key(1);
-    let changed = match context.store.expiry(&key) {
+    let changed = match context.store.expiry_to_change(&key) {
         Some(current) if flags.allow(current, wanted, now) => {
             let past = wanted.is_due(context.store.expiry_now());
             let changed = context.store.set_expiry(&key, Some(wanted));
@@ -119,7 +119,7 @@ fn expire_generic(
 /// `PERSIST key`
 pub fn persist(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    let has_expiry = context.store.expiry(&key).flatten().is_some();
+    let has_expiry = context.store.expiry_to_change(&key).flatten().is_some();
     if has_expiry {
         context.store.set_expiry(&key, None);
         context.notify(NoticeClasses::GENERIC, "persist", &key);

@@ -137,6 +137,7 @@ fn put_by_presence(context: &mut Context<'_>, key: &Key<'_>, options: &Options) 
         None => options.mode == Mode::Add,
     };
     if !is_allowed {
+        context.store.note_use(key);
         return Ok(Err(Refusal::NotStored));
     }
     check_condition(context.store, key)?;

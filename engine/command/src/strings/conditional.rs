@@ -36,7 +36,7 @@ pub(crate) fn allows(
                 .filter(|_| !is_hidden)
                 .map_or(expected.0 == 0, |it| it == Some(expected)));
         }
-        Condition::Absent => return Ok(is_hidden || store.peek_shape(key).is_none()),
+        Condition::Absent => return Ok(is_hidden || !store.note_use(key)),
         Condition::Present => return Ok(!is_hidden && store.peek_shape(key).is_some()),
         Condition::Equals(text) | Condition::DigestEquals(text) => (text, true),
         Condition::Differs(text) | Condition::DigestDiffers(text) => (text, false),

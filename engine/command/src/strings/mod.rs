@@ -155,7 +155,7 @@ pub fn getex(context: &mut Context<'_>) -> Result<(), CommandError> {
     let option = options::parse_getex(context.args)?;
     let key = context.key(1);
     // The checks are in Redis's order: the option's syntax, the key and its type, and then the time.
-    let found = context.store.peek_shape(&key).is_some();
+    let found = context.store.note_use(&key);
     context.store.looked_up(&key, found);
     if !found {
         context.reply.null();
@@ -372,7 +372,7 @@ pub fn mset(context: &mut Context<'_>) -> Result<(), CommandError> {
 pub fn msetnx(context: &mut Context<'_>) -> Result<(), CommandError> {
     for index in (1..context.args.len()).step_by(2) {
         let key = context.key(index);
-        if context.store.peek_shape(&key).is_some() {
+        if context.store.note_use(&key) {
             context.reply.integer(0);
             return Ok(());
         }

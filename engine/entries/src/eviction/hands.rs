@@ -6,10 +6,11 @@ use ringlane_values::memory::prefetch;
 use crate::memory::slab::Slab;
 use crate::table::entry::Entry;
 use crate::table::found::Found;
+use crate::table::segment::{FIELD_COUNT, Segment};
 use crate::table::slot_table::{Position, SlotTable};
 
-/// The number of buckets ahead of a hand at which entries are prefetched.
-const LOOKAHEAD: usize = 8;
+/// A hand looks at this many buckets at once, and prefetches the entries of as many beyond them.
+const GROUP_BUCKETS: usize = 16;
 
 /// The number of slots per word of the `occupied` bitmap.
 const WORD_SLOTS: usize = 64;
@@ -22,7 +23,10 @@ const DRAWS_MAX: usize = 16;
 #[derive(Clone, Copy, Debug)]
 pub struct Hand {
     slot: usize,
+    /// Where the next group of buckets begins.
     position: Position,
+    /// A bit for each bucket of the group before `position` that had an entry and has not been passed.
+    unpassed: u16,
     /// The number of `occupied` words (64 slots each) by which the hand advances after finishing one. It is about 0.618
     /// of all words (the golden ratio), so that a partial lap covers the keyspace evenly and leaves no sparse region
     /// behind.
@@ -58,6 +62,7 @@ impl Hand {
         Self {
             slot: 0,
             position: Position::default(),
+            unpassed: 0,
             stride,
             words: 0,
             lap_began: Millis(0),
@@ -82,20 +87,14 @@ impl Hand {
                 continue;
             };
             let segment = slot_table.segment(segment_id);
-            let table = &segment.table;
-            let mut bucket = self.position.bucket as usize;
-            while bucket < table.num_buckets() {
-                if let Some(ahead) = table.get_bucket(bucket + LOOKAHEAD) {
-                    prefetch(entries.slab.pointer(ahead).as_ptr());
-                }
-                if table
+            while let Some(bucket) = self.next_bucket(segment, entries) {
+                if segment
+                    .table
                     .get_bucket(bucket)
                     .is_some_and(|it| cold == 0 || !Entry::of(entries.slab, it).header().is_cold())
                 {
-                    self.position.bucket = bucket as u32 + 1;
                     return Some(Found::new(self.slot, segment_id, bucket));
                 }
-                bucket += 1;
             }
             match slot_table.after(segment_id) {
                 Some(position) => self.position = position,
@@ -105,13 +104,58 @@ impl Hand {
         None
     }
 
+    /// Returns the next bucket of the segment that had an entry when the hand reached its group.
+    #[inline]
+    fn next_bucket(&mut self, segment: &Segment, entries: Tables<'_>) -> Option<usize> {
+        while self.unpassed == 0 {
+            let first = self.position.bucket as usize;
+            if first >= segment.table.num_buckets() {
+                return None;
+            }
+            self.unpassed = full_buckets(segment, first);
+            self.position.bucket += GROUP_BUCKETS as u32;
+            // A hand that has jumped is about to jump again.
+            if first.is_multiple_of(GROUP_BUCKETS) {
+                self.prefetch_ahead(segment, entries);
+            }
+        }
+        let offset = self.unpassed.trailing_zeros() as usize;
+        self.unpassed &= self.unpassed - 1;
+        Some(self.position.bucket as usize - GROUP_BUCKETS + offset)
+    }
+
+    /// Prefetches the entries of the next group. Most tables have only a few groups, so that is often in the next slot,
+    /// whose table has been prefetched one slot earlier.
+    fn prefetch_ahead(&self, segment: &Segment, entries: Tables<'_>) {
+        let first_segment = |slot: usize| entries.slots.get(slot).map(|it| it.plain(0).1);
+        let (mut segment, mut first) = (segment, self.position.bucket as usize);
+        if first >= segment.table.num_buckets() {
+            if let Some(later) = first_segment(self.slot + 2) {
+                [0, GROUP_BUCKETS as u64]
+                    .into_iter()
+                    .flat_map(|it| later.lines_of(it))
+                    .for_each(prefetch);
+            }
+            let Some(next) = first_segment(self.slot + 1) else { return };
+            (segment, first) = (next, 0);
+        }
+        let mut full = full_buckets(segment, first);
+        while let Some(handle) = (full != 0)
+            .then(|| segment.table.get_bucket(first + full.trailing_zeros() as usize))
+            .flatten()
+        {
+            prefetch(entries.slab.pointer(handle).as_ptr());
+            full &= full - 1;
+        }
+    }
+
     /// Advances to the next slot that may have entries. Returns the number of bitmap words passed.
     fn leave(&mut self, entries: Tables<'_>) -> usize {
         let occupied = entries.occupied;
         if self.lap_began == Millis(0) {
             self.lap_began = entries.now;
         }
-        self.position = Position::default();
+        (self.position, self.unpassed) = (Position::default(), 0);
         let (mut word, bit) = (self.slot / WORD_SLOTS, self.slot % WORD_SLOTS);
         let mut bits = occupied[word] & (u64::MAX << bit << 1);
         let mut passed = 0;
@@ -140,8 +184,7 @@ impl Hand {
 
     /// Moves to another slot.
     pub fn jump(&mut self, slot: usize) {
-        self.slot = slot;
-        self.position = Position::default();
+        (self.slot, self.position, self.unpassed) = (slot, Position::default(), 0);
     }
 
     /// Moves to a random entry in `slots`, which should be few, with roughly uniform probability. Taking the entry
@@ -168,12 +211,21 @@ impl Hand {
 
     /// Moves to a random bucket of the current slot.
     pub fn jump_bucket(&mut self, slots: &[SlotTable], rng: &mut fastrand::Rng) {
-        self.position.field = rng.u32(..crate::table::segment::FIELD_COUNT);
+        self.unpassed = 0;
+        self.position.field = rng.u32(..FIELD_COUNT);
         if let Some(segment_id) = slots[self.slot].at(self.position) {
             let buckets = slots[self.slot].segment(segment_id).table.num_buckets() as u32;
             self.position.bucket = rng.u32(..buckets);
         }
     }
+}
+
+/// Returns a bit for each bucket with an entry in the group that begins at `first`. It needs no branch for each bucket,
+/// which could not be predicted.
+#[inline]
+fn full_buckets(segment: &Segment, first: usize) -> u16 {
+    let buckets = first..segment.table.num_buckets().min(first + GROUP_BUCKETS);
+    buckets.rev().fold(0, |bits, it| bits << 1 | u16::from(segment.table.get_bucket(it).is_some()))
 }
 
 fn gcd(a: usize, b: usize) -> usize {

@@ -8,6 +8,7 @@
 //! The adaptive policy is S3-FIFO (Yang et al., "FIFO queues are all you need for cache eviction", SOSP 2023) in
 //! hash-table order: each queue has a hand that walks the tables and looks only at the entries of that queue.
 
+mod aging;
 pub mod ghosts;
 mod hands;
 pub mod victims;
@@ -19,11 +20,12 @@ use crate::rule::{Rule, holds};
 use crate::table::entry::Entry;
 use crate::{Policy, Stats};
 
+pub use aging::{Aging, uses_of};
 pub use hands::{Hand, Tables};
 
 /// Set if the entry is in the main queue, and clear if it is in the probation queue.
 pub const MAIN: u8 = 8;
-/// Set if the entry was inserted after the hand's last pass.
+/// Set if no hand has aged the entry since it joined its queue, so that it survives the first pass that does.
 pub const FRESH: u8 = 4;
 /// Uses since the hand's last pass, saturating.
 pub const USES: u8 = 3;
@@ -49,7 +51,8 @@ const SHARE_MIN: u32 = 65536 / 10;
 const SHARE_MAX: u32 = 65536 / 2;
 
 /// When a recently evicted key is inserted again, the probation share changes by the equivalent of four entries, but by
-/// at most a tenth of the cache. Both constants are scaled by 65536.
+/// at most a tenth of the cache. Both constants are scaled by 65536. A key from the main queue counts half as much again,
+/// because that queue evicts fewer keys, and so has fewer that can return.
 const SHARE_STEP: usize = 4 * 65536;
 const SHARE_STEP_MAX: usize = 6554;
 
@@ -172,6 +175,8 @@ pub struct Eviction {
     share: u32,
     /// Whether the limit applies to the number of entries rather than to bytes.
     pub by_entries: bool,
+    /// The setting `evict-by-size`.
+    pub weighs_sizes: bool,
 }
 
 /// Returns the weight of an entry: the size of its cell plus the bytes of its value outside the slab.
@@ -201,6 +206,7 @@ impl Eviction {
             ghosts: Ghosts::new(),
             share: SHARE_INITIAL,
             by_entries: false,
+            weighs_sizes: true,
         }
     }
 
@@ -225,11 +231,11 @@ impl Eviction {
         }
     }
 
-    /// Returns the eviction bits of a new entry with this hash.
+    /// Returns the eviction bits of a new entry with this hash and about this weight.
     #[inline]
-    pub fn initial_bits(&mut self, hash: u64, stats: &mut Stats) -> u8 {
+    pub fn initial_bits(&mut self, hash: u64, weight: usize, stats: &mut Stats) -> u8 {
         match self.policy {
-            Policy::Adaptive => self.initial_adaptive_bits(hash, stats),
+            Policy::Adaptive => self.initial_adaptive_bits(hash, weight, stats),
             Policy::AllkeysLru | Policy::VolatileLru => FRESH | 1,
             Policy::AllkeysLfu => 0,
             Policy::VolatileLfu => LFU_USED,
@@ -241,43 +247,42 @@ impl Eviction {
         }
     }
 
-    fn initial_adaptive_bits(&mut self, hash: u64, stats: &mut Stats) -> u8 {
+    fn initial_adaptive_bits(&mut self, hash: u64, weight: usize, stats: &mut Stats) -> u8 {
         let Some(origin) = self.ghosts.take(hash) else { return FRESH };
         stats.ghost_hits += 1;
         let step =
             (SHARE_STEP / self.queues.resident_entries().max(1)).clamp(1, SHARE_STEP_MAX) as u32;
         self.share = match origin {
             Origin::Probation => (self.share + step).min(SHARE_MAX),
-            Origin::Main => self.share.saturating_sub(step).max(SHARE_MIN),
+            Origin::Main => self.share.saturating_sub(step + step / 2).max(SHARE_MIN),
         };
-        // The key has returned soon after its eviction, so it skips probation. It gets a higher use count if it was
-        // evicted from the main queue.
+        // The key has returned soon after its eviction, so it skips probation, unless it is large. It gets a higher use
+        // count if it was evicted from the main queue.
         match origin {
-            Origin::Probation => MAIN | 1,
-            Origin::Main => MAIN | 2,
+            _ if self.aging(weight).is_large() => FRESH,
+            Origin::Probation => MAIN | FRESH,
+            Origin::Main => MAIN | FRESH | 1,
         }
     }
 
-    /// The bits of an entry after its queue's hand has passed it under `adaptive`, or None if it is to be evicted.
+    /// Returns how much a pass under `adaptive` ages an entry of this weight.
     #[inline]
-    pub fn after_pass(clock: u8) -> Option<u8> {
-        if clock & MAIN != 0 {
-            (clock & USES != 0).then(|| clock - 1)
-        } else if clock & USES != 0 {
-            Some(MAIN)
+    pub fn aging(&self, weight: usize) -> Aging {
+        if self.weighs_sizes && !self.by_entries {
+            Aging::of(weight, self.queues.evictable())
         } else {
-            (clock & FRESH != 0).then_some(0)
+            Aging::EVEN
         }
     }
 
-    /// Returns the initial eviction bits of a replica's entry. It starts in the main queue with a nonzero counter,
+    /// Returns the initial eviction bits of a replica's entry. It starts in the main queue with credit for a use,
     /// because otherwise, once the replica became primary, all its keys would be evicted before the store's other keys.
     pub fn replica_bits(&self) -> u8 {
         MAIN | match self.policy {
             Policy::AllkeysLfu | Policy::VolatileLfu => LFU_USED,
             Policy::AllkeysFifo | Policy::VolatileFifo => FIFO_INITIAL,
-            Policy::Adaptive
-            | Policy::AllkeysLru
+            Policy::Adaptive => FRESH,
+            Policy::AllkeysLru
             | Policy::AllkeysRandom
             | Policy::VolatileLru
             | Policy::VolatileRandom

@@ -3,7 +3,7 @@
 use ringlane_base::{Due, SLOTS_PER_SHARD, Shard};
 
 use crate::eviction::ghosts::Origin;
-use crate::eviction::{Eviction, Hand, LEVEL, MAIN, Tables, USES, queue_bits, weight_of};
+use crate::eviction::{Hand, LEVEL, MAIN, Tables, USES, queue_bits, weight_of};
 use crate::expiry::wheel::Item;
 use crate::rule::{Rule, holds};
 use crate::table::entry;
@@ -111,6 +111,12 @@ impl Entries {
             - queues.cold_expiring.entries
     }
 
+    /// Returns the bits of an entry of this weight after a pass under `adaptive`, or None if it is to be evicted.
+    #[inline]
+    pub fn after_pass(&mut self, clock: u8, weight: usize) -> Option<u8> {
+        self.eviction.aging(weight).after_pass(clock, &mut self.rng)
+    }
+
     pub fn adaptive_victim(&mut self) -> Option<Found> {
         let mut checks = 0;
         loop {
@@ -128,7 +134,7 @@ impl Entries {
             if checks > VICTIM_CHECKS_MAX {
                 return Some(found);
             }
-            match Eviction::after_pass(clock) {
+            match self.after_pass(clock, weight_of(entry)) {
                 Some(next) => self.set_clock(found, next),
                 None => return Some(found),
             }

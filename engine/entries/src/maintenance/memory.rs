@@ -27,6 +27,11 @@ impl Entries {
         }
     }
 
+    /// Sets whether the adaptive policy ages large entries faster than small ones.
+    pub fn set_weighs_sizes(&mut self, weighs: bool) {
+        self.eviction.weighs_sizes = weighs;
+    }
+
     /// The bytes of the slot array, directories, slab metadata, tags, wheels and ghosts.
     #[inline(always)]
     pub fn overhead_bytes(&self) -> usize {

@@ -348,7 +348,7 @@ impl<'a> Payload<'a> {
     }
 
     #[inline]
-    fn inline_len(&self) -> usize {
+    pub(crate) fn inline_len(&self) -> usize {
         match self {
             Self::Text(text) | Self::Packed(_, text) => text.len(),
             Self::Integer(integer) => integer_len(integer_encoding(*integer)),

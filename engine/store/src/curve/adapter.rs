@@ -92,6 +92,8 @@ impl Store {
         let cold = self.usable_cold_bytes(rooms[MEMORY_FACTORS.len() / 2]) as f64;
         model.set_limits(
             self.limits().policy,
+            // Sizes decide which values move to a cold file, but not which keys leave it.
+            self.eviction().weighs_sizes && cold == 0.0,
             std::array::from_fn(|at| self.key_room(rooms[at]) + cold * MEMORY_FACTORS[at]),
         );
         let most = most.min(self.sampling.seen.len());

@@ -56,12 +56,13 @@ impl Cache {
         self.clocks.capacity() + self.eviction.ghosts.bytes()
     }
 
-    /// Sets the policy, and how many bytes the sampled keys may weigh.
-    pub fn set_limits(&mut self, policy: Policy, bytes_max: usize) {
+    /// Sets the policy, whether it weighs sizes, and how many bytes the sampled keys may weigh.
+    pub fn set_limits(&mut self, policy: Policy, weighs_sizes: bool, bytes_max: usize) {
         if self.eviction.policy != policy {
             self.eviction.policy = policy;
             self.eviction.ghosts.clear();
         }
+        self.eviction.weighs_sizes = weighs_sizes;
         self.bytes_max = bytes_max;
     }
 
@@ -103,7 +104,7 @@ impl Cache {
         if !self.make_room(weight, keys, rng) {
             return false;
         }
-        let clock = self.eviction.initial_bits(keys.hash(place), &mut self.stats);
+        let clock = self.eviction.initial_bits(keys.hash(place), weight, &mut self.stats);
         self.eviction.add_entry(clock, weight);
         self.clocks[place] = clock | HELD;
         true
@@ -169,7 +170,7 @@ impl Cache {
         }
         match self.eviction.policy {
             Policy::NoEviction => None,
-            Policy::Adaptive => self.adaptive_victim(keys),
+            Policy::Adaptive => self.adaptive_victim(keys, rng),
             Policy::AllkeysRandom => {
                 self.hands[0] = rng.usize(..self.clocks.len());
                 self.next(0, 0, 0)
@@ -185,13 +186,14 @@ impl Cache {
         }
     }
 
-    fn adaptive_victim(&mut self, keys: &impl Keys) -> Option<usize> {
+    fn adaptive_victim(&mut self, keys: &impl Keys, rng: &mut fastrand::Rng) -> Option<usize> {
         let mut last = None;
         for _ in 0..VICTIM_CHECKS_MAX {
             let main = !self.eviction.probation_is_over();
             let place = self.next(usize::from(main), MAIN, if main { MAIN } else { 0 })?;
             let clock = self.clocks[place] & !HELD;
-            let Some(next) = Eviction::after_pass(clock) else { return Some(place) };
+            let aging = self.eviction.aging(keys.weight(place));
+            let Some(next) = aging.after_pass(clock, rng) else { return Some(place) };
             if (clock ^ next) & MAIN != 0 {
                 self.eviction.remove_entry(clock, keys.weight(place));
                 self.eviction.add_entry(next, keys.weight(place));

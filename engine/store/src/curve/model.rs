@@ -133,10 +133,15 @@ impl Model {
     }
 
     /// Sets the policy, and the bytes that keys may weigh in each cache, were all of them sampled.
-    pub fn set_limits(&mut self, policy: Policy, bytes_max: [f64; MEMORY_FACTORS.len()]) {
+    pub fn set_limits(
+        &mut self,
+        policy: Policy,
+        weighs_sizes: bool,
+        bytes_max: [f64; MEMORY_FACTORS.len()],
+    ) {
         let rate = self.rate();
         for (cache, bytes) in self.caches.iter_mut().zip(bytes_max) {
-            cache.set_limits(policy, (bytes * rate) as usize);
+            cache.set_limits(policy, weighs_sizes, (bytes * rate) as usize);
         }
     }
 

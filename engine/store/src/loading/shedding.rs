@@ -4,7 +4,7 @@
 //! the file has preserved.
 
 use ringlane_base::{Now, SLOT_COUNT};
-use ringlane_entries::eviction::{FRESH, LEVEL, MAIN, USES};
+use ringlane_entries::eviction::{FRESH, LEVEL, MAIN, USES, uses_of};
 use ringlane_entries::memory::classes::PAGE_BYTES;
 use ringlane_entries::memory::slab::RELEASE_UNITS;
 use ringlane_entries::{Entry, Found};
@@ -188,7 +188,7 @@ impl Store {
         } else if bits & (MAIN | USES) == 0 {
             Some(1 + u8::from(bits & FRESH != 0))
         } else {
-            Some(2 + (bits & USES) + u8::from(bits & MAIN != 0))
+            Some(2 + uses_of(bits) + u8::from(bits & MAIN != 0))
         }
     }
 

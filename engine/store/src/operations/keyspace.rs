@@ -1,7 +1,7 @@
 //! This module flushes and swaps databases, and implements OBJECT.
 
 use ringlane_base::Database;
-use ringlane_entries::eviction::{FRESH, LEVEL, MAIN, USES, weight_of};
+use ringlane_entries::eviction::{FRESH, LEVEL, MAIN, USES, uses_of, weight_of};
 use ringlane_regions as regions;
 
 use crate::store::Store;
@@ -76,7 +76,7 @@ impl Store {
             | Policy::VolatileRandom
             | Policy::VolatileFifo
             | Policy::VolatileTtl
-            | Policy::NoEviction => (clock & USES) * 85,
+            | Policy::NoEviction => uses_of(clock) * 85,
         };
         let hands = self.hands_of(found.slot());
         let hand = if clock & MAIN == 0 { &hands.probation } else { &hands.main };

@@ -7,7 +7,7 @@ use ringlane_cold as cold;
 use ringlane_cold::VictimFate;
 use ringlane_entries::Found;
 use ringlane_entries::eviction::victims::VICTIM_CHECKS_MAX;
-use ringlane_entries::eviction::{self, Eviction, Hands, LEVEL, Queue, Queues, USES, weight_of};
+use ringlane_entries::eviction::{self, Hands, LEVEL, Queue, Queues, USES, uses_of, weight_of};
 
 use super::ledger::scale;
 use super::state::{Sector, Yield};
@@ -343,7 +343,9 @@ impl Store {
             {
                 return Some(1);
             }
-            Method::Queues => Eviction::after_pass(clock).map(|next| (next, clock & USES)),
+            Method::Queues => {
+                self.entries.after_pass(clock, weight as usize).map(|next| (next, uses_of(clock)))
+            }
             Method::Counter { is_volatile: true, .. } if !header.has_expiry() => return Some(1),
             Method::Counter { mask, .. } => (clock & mask > 0).then(|| (clock - 1, clock & mask)),
             Method::Random | Method::Wheel => None,

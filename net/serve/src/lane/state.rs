@@ -568,6 +568,7 @@ impl LaneState {
             self.store.set_cold_memory(lane_memory(&self.config.live, self.shared.lanes()));
             self.store.set_cold_read_timeout(self.config.live.cold_read_timeout_ms.into());
             self.store.set_sampling(self.config.live.miss_ratio_curve);
+            self.store.set_weighs_sizes(self.config.live.evicts_by_size);
             self.store.set_keeps_updated(self.config.live.keep_last_updated);
             self.cluster.regions.configure(&self.config.live.regions, &mut self.store);
             self.cluster.regions.set_compression(self.config.live.link_compression);
