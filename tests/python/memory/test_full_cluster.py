@@ -52,14 +52,15 @@ def test_unequal_nodes_keep_new_keys_within_their_memory(tmp_path, policy):
         assert f"127.0.0.1:{small} limits it" in cluster.page()
 
 
-@pytest.mark.parametrize("layout", ["spread", "single"])
-def test_the_backlog_follows_a_change_of_maxmemory(tmp_path, layout):
+# In `spread`, replicas that keep up need only a quarter of the limit.
+@pytest.mark.parametrize(("layout", "grown"), [("spread", 12), ("single", 24)])
+def test_the_backlog_follows_a_change_of_maxmemory(tmp_path, layout, grown):
     with Cluster(tmp_path, layout=layout, lanes=2, maxmemory=128 * MB) as cluster:
         cluster.start_all()
         with connect(cluster.primary_of_most_shards()) as client:
             client.config_set("maxmemory", 1024 * MB)
             assert errors(write(client, [*range(1000)] * 8)) == []
-            until(lambda: client.info("memory")["resident_backlogs"] > 24 * MB)
+            until(lambda: client.info("memory")["resident_backlogs"] > grown * MB)
             client.config_set("maxmemory", 128 * MB)
             until(lambda: client.info("memory")["resident_backlogs"] <= 8 * MB)
             assert client.dbsize() == 1000

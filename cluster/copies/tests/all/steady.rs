@@ -4,7 +4,7 @@ use ringlane_cluster_copies::Kept;
 use ringlane_cluster_core::Step;
 use ringlane_store::{Effect, Removal};
 
-use crate::world::{DATABASE, World, shard_of};
+use crate::world::{DATABASE, LOG_BYTES_MAX, World, shard_of};
 
 /// Three nodes that hold a list under `key`, with the first as the primary.
 fn world(speaks_3: bool) -> World {
@@ -82,6 +82,44 @@ fn a_lost_append_is_retransmitted_without_a_full_sync() {
         assert_eq!((appended(&world), world.compare(&["key"])), (0, 2));
         assert_eq!(world.row(shard_of("key")).version, version);
     }
+}
+
+#[test]
+fn the_backlog_takes_a_quarter_of_its_limit_until_a_replica_is_late() {
+    let mut world = world(true);
+    let write = |world: &mut World, count| {
+        for _ in 0..count {
+            world.nodes[0].lane.say(&format!("SET {{key}}long {}", "v".repeat(2000)));
+            world.turns(1);
+        }
+    };
+    write(&mut world, 1000);
+    world.settle();
+    let kept = world.nodes[0].replicas.backlog_bytes();
+    assert!((LOG_BYTES_MAX / 5..=LOG_BYTES_MAX / 4).contains(&kept), "{kept}");
+
+    // The replica loses more than half of the limit in silence. A full sync would bring this key back.
+    let store = &mut world.nodes[2].lane.store;
+    let key = store.key(DATABASE, b"key");
+    store.apply(&Effect::Remove { key: key.into(), cause: Removal::Deleted }).unwrap();
+    world.nodes[2].receivable_bytes = 0;
+    world.nodes[0].lane.say("SET {key}long first");
+    (0..15).for_each(|_| world.turns(10));
+    write(&mut world, 300);
+    assert!(world.nodes[0].replicas.backlog_bytes() > LOG_BYTES_MAX / 2);
+    world.nodes[0].lane.say("SET {key}long last");
+    world.turns(1);
+    world.cut(0, 2, 0);
+    world.nodes[2].receivable_bytes = isize::MAX;
+    world.settle();
+    assert!(!world.nodes[2].lane.store.exists(&key));
+    world.nodes[2].lane.check("GET {key}long", "\"last\"");
+
+    // What the replica could not be sent stays in the shard's own log.
+    let grown = world.nodes[0].replicas.backlog_bytes();
+    (0..6).for_each(|_| world.settle());
+    let left = world.nodes[0].replicas.backlog_bytes();
+    assert!(left + LOG_BYTES_MAX / 8 < grown, "{left} of {grown}");
 }
 
 #[test]

@@ -41,8 +41,14 @@ pub const CALM_TURN_MS_MAX: u64 = 500;
 /// can affect all of them at once.
 const SHARDS_PER_TURN_MAX: usize = 64;
 
-/// The backlog may always use the limit of the replication logs divided by this, and whatever else they leave.
+/// The backlog may always use the limit of the replication logs divided by this. While a peer is late, it may also use
+/// whatever else they leave, because that peer may need groups again. Otherwise keys make better use of the memory.
 const BACKLOG_DIVISOR: usize = 4;
+
+/// A peer is late once it has owed a reply for the first of these times, and counts as late for the second after that,
+/// in which it catches up.
+const LATE_MS: u64 = 2 * TURN_MS_MAX;
+const CATCH_UP_MS: u64 = 10_000;
 
 /// The logs are trimmed before that time is up if they exceed their limit by this part of it, and by this many bytes.
 const SLACK_DIVISOR: usize = 8;
@@ -133,6 +139,8 @@ pub struct Lane<P> {
     appended: ShardSet,
     /// The logs that are still to be pruned after a trim of the backlog.
     unpruned: ShardSet,
+    /// When a peer was last found late, unless that was `CATCH_UP_MS` ago.
+    late_at: Option<Millis>,
     /// The versions that were last read from the table, so that unchanged rows are skipped.
     known: Known,
     /// For each lane, the number of local replicas whose shard it is a member of.
@@ -230,6 +238,7 @@ impl<P: Payload> Lane<P> {
             may_append: false,
             appended: ShardSet::default(),
             unpruned: ShardSet::default(),
+            late_at: None,
             known: Known {
                 versions: vec![Version::default(); SHARD_COUNT],
                 nodes: Vec::new(),
@@ -625,7 +634,7 @@ impl<P: Payload> Lane<P> {
             self.touched.append(&mut self.appended);
             self.look_after_links(now, out);
             self.report_inventory(now, out);
-            let has_changes = std::mem::take(&mut self.has_changes);
+            let has_changes = std::mem::take(&mut self.has_changes) | self.note_late_peers(now);
             if has_changes || !self.unpruned.is_empty() || self.is_backed_up() {
                 self.trim(now);
             }
@@ -721,10 +730,21 @@ impl<P: Payload> Lane<P> {
         }
     }
 
+    /// Returns whether the last late peer has just had its time to catch up, so that the backlog may shrink.
+    fn note_late_peers(&mut self, now: Millis) -> bool {
+        let is_late =
+            |link: &Link| !link.works || link.owed_since.is_some_and(|it| now.since(it) >= LATE_MS);
+        if self.links.values().any(is_late) {
+            self.late_at = Some(now);
+        }
+        self.late_at.take_if(|at| now.since(*at) >= CATCH_UP_MS).is_some()
+    }
+
     fn trim_backlog(&mut self) {
         let limit = self.limits.log_bytes;
-        let left = limit.saturating_sub(self.log_sizes.total());
-        let bytes_max = (if self.is_backed_up() { 0 } else { left }).max(limit / BACKLOG_DIVISOR);
+        let may_grow = self.late_at.is_some() && !self.is_backed_up();
+        let left = if may_grow { limit.saturating_sub(self.log_sizes.total()) } else { 0 };
+        let bytes_max = left.max(limit / BACKLOG_DIVISOR);
         if self.backlog.bytes() > bytes_max && self.unpruned.is_empty() {
             self.unpruned = ShardSet::ALL;
         }

@@ -27,7 +27,7 @@ use crate::support::{Lane, NOW};
 pub const DATABASE: Database = Database(0);
 
 /// What a lane keeps of its groups for those that are behind.
-const LOG_BYTES_MAX: usize = 1 << 20;
+pub const LOG_BYTES_MAX: usize = 1 << 20;
 
 /// How far clocks are ahead.
 #[derive(Clone, Copy, Default)]
