@@ -19,6 +19,7 @@ use ringlane_store::{MEMORY_FACTORS, Policy};
 use crate::account::{Grant, Measurement, Standing};
 use crate::headroom::Headroom;
 use crate::overdraft::{Measured, Overdraft};
+use crate::program_pages;
 use crate::shared::{Empty, LaneMemory, NodeMemory};
 
 /// A lane gets this part of its fair share beyond its present use, if others do not need it, so
@@ -59,6 +60,10 @@ const MOVE_PART: usize = 2048;
 const OWN_PARTS: usize = 2;
 /// ... if this part of the machine's memory stays free.
 const FREE_OF_MACHINE_PART: usize = 10;
+
+/// The size of the empty process includes at most this much of its program and libraries. The start maps more, depending
+/// on the build and the kernel, but that is given back once the limit is near.
+const EMPTY_FILE_BYTES_MAX: usize = 15 << 20;
 
 /// What a quiet server may take outside its lanes beyond the empty process.
 const QUIET_GROWTH_BYTES: usize = 4 << 20;
@@ -138,6 +143,7 @@ fn keep(node: &dyn Node) {
     while memory.empty.get().is_none() && !node.has_stopped() {
         std::thread::park_timeout(CHECK_INTERVAL_SHORT);
     }
+    let mut has_been_near = false;
     while !node.has_stopped() {
         let measurement = memory.account().begin_measurement();
         let setting = *memory.lock_limit();
@@ -165,6 +171,9 @@ fn keep(node: &dyn Node) {
         });
         publish(node, measurement, grant);
         let near = resident > limit - limit / NEAR_PART;
+        if near && !std::mem::replace(&mut has_been_near, true) {
+            program_pages::release();
+        }
         let moves = resident.abs_diff(before) > limit / MOVE_PART || node.is_loading();
         before = resident;
         std::thread::park_timeout(if (near && moves) || grant.standing >= Standing::Overdrawn {
@@ -483,7 +492,8 @@ fn fair_shares(pool: usize, used: &[usize]) -> Vec<usize> {
 /// Measures the memory of the empty process, before the first client connects. `machine` is the available memory.
 pub fn measure_empty(memory: &NodeMemory, machine: u64) {
     let stores = memory.lanes.iter().map(|line| line.resident() + FIRST_KEY_BYTES).sum();
-    let resident = resident_bytes().unwrap_or(0);
+    let beyond_counted = file_bytes().unwrap_or(0).saturating_sub(EMPTY_FILE_BYTES_MAX);
+    let resident = resident_bytes().unwrap_or(0).saturating_sub(beyond_counted);
     // The server starts only once.
     let _ = memory.empty.set(Empty {
         resident,

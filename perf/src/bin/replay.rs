@@ -117,6 +117,9 @@ const WINDOW_REQUESTS_MAX: usize = 100_000;
 /// The traffic that is exchanged before the empty server is measured, so that the buffers it makes resident are not
 /// attributed to the objects. It is several times a lane's receive buffers.
 const WARM_UP_BYTES: usize = 32 << 20;
+/// A server that has not shrunk by this much after this time has done so earlier.
+const SHRINK_BYTES_MIN: u64 = 1 << 20;
+const SHRINK_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The server may hold this many times the bytes of the LRU cache with which it is compared.
 const HELD_RATIO_MAX: f64 = 1.05;
 
@@ -311,6 +314,9 @@ impl<'a> Replay<'a> {
         let asked = options.maxmemory.or((!is_running).then_some(MaxMemory::Share(0.1)));
         let mut share = None;
         if let Some(asked) = asked {
+            if !options.not_empty {
+                self.shrink_empty_server()?;
+            }
             self.warm_up()?;
             let empty = self.empty_bytes()?;
             let bytes = match asked {
@@ -372,6 +378,24 @@ impl<'a> Replay<'a> {
         Ok(sizes.sum())
     }
 
+    /// Ringlane gives back unused pages of its program when it first nears its limit. That has to happen before the
+    /// empty server is measured, or the objects would get more room than intended.
+    fn shrink_empty_server(&mut self) -> Result<()> {
+        if !self.is_ringlane()? {
+            return Ok(());
+        }
+        let (before, began) = (self.empty_bytes()?, Instant::now());
+        self.set_maxmemory(1)?;
+        while self.empty_bytes()? + SHRINK_BYTES_MIN > before && began.elapsed() < SHRINK_WAIT_MAX {
+            std::thread::sleep(SHRINK_WAIT_MAX / 100);
+        }
+        self.set_maxmemory(0)
+    }
+
+    fn is_ringlane(&mut self) -> Result<bool> {
+        Ok(self.control.info("lanes")?.contains("memory_budget="))
+    }
+
     /// Lets every connection's lane touch the buffers that it will need.
     fn warm_up(&mut self) -> Result<()> {
         let text = vec![b'x'; WINDOW_BYTES_MAX / 2];
@@ -385,7 +409,7 @@ impl<'a> Replay<'a> {
     /// What the empty server counts against `maxmemory`: Ringlane its resident bytes, which that
     /// setting promises; the others what they allocated.
     fn empty_bytes(&mut self) -> Result<u64> {
-        let counts_resident = self.control.info("lanes")?.contains("memory_budget=");
+        let counts_resident = self.is_ringlane()?;
         self.info_number("memory", if counts_resident { "used_memory_rss" } else { "used_memory" })
     }
 

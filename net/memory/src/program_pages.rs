@@ -1,0 +1,89 @@
+//! This module gives back the pages of the program's file. Starting a server touches code all over that file, and the
+//! kernel maps the neighbours of each page too. Most of it never runs again, but it would count against `maxmemory`.
+//! The pages stay in the page cache, so those that are still needed return without reading the disk.
+
+use std::ops::Range;
+
+use rustix::mm::{Advice, madvise};
+
+/// Unmaps the resident pages of the program's code and constants. Without `/proc` it does nothing.
+pub fn release() {
+    let Ok(smaps) = std::fs::read("/proc/self/smaps") else { return };
+    for range in unchanged_ranges(&String::from_utf8_lossy(&smaps), release as fn() as usize) {
+        // SAFETY: the range is mapped from the program's file, cannot be written and has no changed page, so the next
+        // access finds the same bytes. If the call fails, the pages merely stay resident.
+        let _ = unsafe { madvise(range.start as *mut _, range.len(), Advice::LinuxDontNeed) };
+    }
+}
+
+/// One entry of `/proc/self/smaps`.
+struct Mapping<'a> {
+    range: Range<usize>,
+    is_writable: bool,
+    /// The device and the inode, which is 0 for memory without a file.
+    file: (&'a str, &'a str),
+    /// No page differs from the file, as those with relocations or a debugger's breakpoints do.
+    is_unchanged: bool,
+}
+
+impl<'a> Mapping<'a> {
+    /// Parses the first line of an entry.
+    fn parse(line: &'a str) -> Option<Self> {
+        let mut words = line.split_ascii_whitespace();
+        let (start, end) = words.next()?.split_once('-')?;
+        let address = |digits| usize::from_str_radix(digits, 16).ok();
+        Some(Self {
+            range: address(start)?..address(end)?,
+            is_writable: words.next()?.contains('w'),
+            file: (words.nth(1)?, words.next()?),
+            is_unchanged: false,
+        })
+    }
+}
+
+/// Returns the read-only, unchanged mappings of the file that is mapped at `address`.
+fn unchanged_ranges(smaps: &str, address: usize) -> Vec<Range<usize>> {
+    let mut mappings: Vec<Mapping<'_>> = Vec::new();
+    for line in smaps.lines() {
+        match (line.split_once(':').filter(|it| !it.0.contains(' ')), mappings.last_mut()) {
+            (Some(("Anonymous", size)), Some(last)) => last.is_unchanged = size.trim() == "0 kB",
+            (Some(("Swap", size)), Some(last)) => last.is_unchanged &= size.trim() == "0 kB",
+            (Some(_), _) => {}
+            (None, _) => mappings.extend(Mapping::parse(line)),
+        }
+    }
+    let program = mappings.iter().find(|it| it.range.contains(&address)).map(|it| it.file);
+    mappings.retain(|it| Some(it.file) == program && it.file.1 != "0");
+    mappings
+        .into_iter()
+        .filter(|it| it.is_unchanged && !it.is_writable)
+        .map(|it| it.range)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unchanged_read_only_pages_of_the_program_are_released() {
+        let smaps = [
+            ("1000-2000 r--p 00000000 fe:00 77 /bin/a: b", 0, 0),
+            ("2000-3000 r-xp 00001000 fe:00 77 /bin/a: b", 0, 0),
+            ("3000-4000 r--p 00002000 fe:00 77 /bin/a: b", 4, 0),
+            ("4000-5000 r--p 00003000 fe:00 77 /bin/a: b", 0, 4),
+            ("5000-6000 rw-p 00004000 fe:00 77 /bin/a: b", 0, 0),
+            ("6000-7000 r-xp 00000000 fe:00 78 /lib/c", 0, 0),
+            ("7000-8000 r-xp 00000000 00:00 0", 0, 0),
+        ]
+        .map(|(line, changed, swapped)| {
+            format!(
+                "{line}\nRss:  4 kB\nAnonymous:  {changed} kB\nSwap:  {swapped} kB\nVmFlags: rd\n"
+            )
+        })
+        .concat();
+        assert_eq!(unchanged_ranges(&smaps, 0x2100), [0x1000..0x2000, 0x2000..0x3000]);
+        assert!(unchanged_ranges(&smaps, 0x7100).is_empty());
+        assert!(unchanged_ranges(&smaps, 0x9000).is_empty());
+    }
+}
