@@ -83,10 +83,11 @@ const ROWS: [Row; 7] = [
     },
     Row {
         name: "memory",
-        level: |now, _| now.number("used_memory"),
+        // `maxmemory` limits the resident memory.
+        level: |now, _| now.number("used_memory_rss"),
         text: |now, _| match now.number("maxmemory") {
-            0.0 => size(now.number("used_memory")),
-            most => format!("{} of {}", size(now.number("used_memory")), size(most)),
+            0.0 => size(now.number("used_memory_rss")),
+            most => format!("{} of {}", size(now.number("used_memory_rss")), size(most)),
         },
     },
     Row {
@@ -453,7 +454,7 @@ mod tests {
             let text = format!(
                 "# Server\r\nrun_id:a\r\nringlane_version:1\r\ntotal_commands_processed:{calls}\r\n\
                  instantaneous_ops_per_sec:50\r\nkeyspace_hits:{calls}\r\nkeyspace_misses:0\r\n\
-                 used_memory:2097152\r\nmaxmemory:4194304\r\n\
+                 used_memory_rss:2097152\r\nmaxmemory:4194304\r\n\
                  cmdstat_get:calls={calls},usec={calls},usec_per_call=1.00\r\n\
                  lane0:port=1,slots=0-1,5,ops_per_sec=50,longest_turn_us=1500,keys=7\r\n"
             );

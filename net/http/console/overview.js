@@ -53,12 +53,12 @@ const TRACKS = [
   {
     title: 'Memory',
     form: bytes,
-    lines: [{ series: 'used_memory', name: '' }],
+    lines: [{ series: 'used_memory_rss', name: '' }],
     limit: field('maxmemory'),
     readings: [
-      { field: 'used_memory', of: field('used_memory') },
+      { field: 'used_memory_rss', of: field('used_memory_rss') },
       { field: 'maxmemory', name: 'limit', form: value => value > 0 ? bytes(value) : 'no limit', of: field('maxmemory') },
-      { field: 'used_memory_rss', name: 'resident', of: field('used_memory_rss') }
+      { field: 'used_memory', name: 'allocated', of: field('used_memory') }
     ]
   },
   {
@@ -93,7 +93,7 @@ const TRACKS = [
 
 /** The state of the cache in one sentence. @param {Info} info @param {Info | null} before */
 export function summary (info, before) {
-  const [used, limit] = [info.number('used_memory'), info.number('maxmemory')]
+  const [used, limit] = [info.number('used_memory_rss'), info.number('maxmemory')]
   const ratio = hitRatio(info, before)
   const evicted = rate(info, before, 'evicted_keys') ?? 0
   return [

@@ -12,7 +12,7 @@ const LOOKS_MAX: usize = 720;
 const _: () = assert!(LOOKS_MAX as u64 * INTERVAL.as_secs() == 3600);
 
 /// The series that each sample contributes to.
-pub const SERIES: [(&str, Measure); 12] = [
+pub const SERIES: [(&str, Measure); 13] = [
     ("commands_per_second", Measure::Rate("total_commands_processed")),
     ("errors_per_second", Measure::Rate("total_error_replies")),
     ("latency_p50_us", Measure::Latency(50.0, 1)),
@@ -20,6 +20,7 @@ pub const SERIES: [(&str, Measure); 12] = [
     ("latency_p99_us", Measure::Latency(99.0, 1)),
     ("hit_ratio", Measure::Share("keyspace_hits", &["keyspace_hits", "keyspace_misses"], 1)),
     ("used_memory", Measure::Now("used_memory")),
+    ("used_memory_rss", Measure::Now("used_memory_rss")),
     ("evicted_per_second", Measure::Rate("evicted_keys")),
     ("expired_per_second", Measure::Rate("expired_keys")),
     ("connected_clients", Measure::Now("connected_clients")),
