@@ -46,7 +46,8 @@ OTHERS = {
     "caching": "perf/caching --rounds 3",
     "regions": "perf/regions --rounds 3",
     "hitratio": "perf/hitratio traces",
-    "replay": "perf/replay traces/web07.csv.zst --maxmemory 10%",
+    "hitratio-sizes": "perf/hitratio traces --sizes ~8000 --percent 10",
+    "misses": f"perf/misses {PAIR},memcached 300000,~500,64 600000,~700,256 traces/orm-busy.csv.zst,~8000,128 600000,2000,256",
     "plan": "perf/plan target/costs.json",
 }
 COMMANDS = HEADLINE | OTHERS

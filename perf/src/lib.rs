@@ -18,6 +18,7 @@ pub mod cpu;
 #[cfg(feature = "tools")]
 pub mod latency;
 pub mod machine;
+pub mod misses;
 #[cfg(feature = "tools")]
 pub mod probe;
 pub mod signals;

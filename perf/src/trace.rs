@@ -10,6 +10,8 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
+use crate::zipf::{Draw, Popularity, Random};
+
 /// Longer traces are refused: they are held in memory, 16 bytes a request.
 pub const REQUESTS_MAX: usize = 100_000_000;
 /// Key numbers are dense, so an array over them is cheap; a sparse file would make it huge.
@@ -24,6 +26,53 @@ pub struct Request {
     pub bytes: u32,
     /// Seconds; 0 = none.
     pub ttl_s: u32,
+}
+
+/// The sizes that objects get if their trace gives none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sizes {
+    Equal(u32),
+    /// A log-normal distribution with this median, which is independent of an object's popularity.
+    Mixed(u32),
+}
+
+impl Sizes {
+    /// The standard deviation of the logarithm of mixed sizes. One object in 16 is over ten times the median.
+    const SIGMA: f64 = 1.5;
+    /// memcached stores at most 1 MiB by default.
+    const BYTES_MAX: u32 = 500_000;
+
+    fn of(self, key: u32) -> u32 {
+        let median = match self {
+            Self::Equal(bytes) => return bytes,
+            Self::Mixed(median) => f64::from(median),
+        };
+        let mut random = Random::new(key.into());
+        let radius = (-2.0 * (1.0 - random.unit()).ln()).sqrt();
+        let normal = radius * (std::f64::consts::TAU * random.unit()).cos();
+        ((median * (Self::SIGMA * normal).exp()) as u32).clamp(1, Self::BYTES_MAX)
+    }
+}
+
+impl std::str::FromStr for Sizes {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.trim_start_matches('~').parse() {
+            Ok(bytes @ 1..=Self::BYTES_MAX) if text.starts_with('~') => Ok(Self::Mixed(bytes)),
+            Ok(bytes @ 1..=Self::BYTES_MAX) => Ok(Self::Equal(bytes)),
+            _ => Err(format!("sizes are BYTES or ~MEDIAN, from 1 to {}", Self::BYTES_MAX)),
+        }
+    }
+}
+
+impl std::fmt::Display for Sizes {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Equal(bytes) => write!(formatter, "{bytes} B each"),
+            Self::Mixed(median) => write!(formatter, "median {median} B"),
+        }
+    }
 }
 
 /// A whole trace.
@@ -51,6 +100,28 @@ impl Trace {
         }
         .with_context(|| path.display().to_string())?;
         Ok(Self { name, requests, keys })
+    }
+
+    /// Draws gets of this many keys with Zipf popularity. They have no sizes.
+    pub fn zipf(keys: u32, theta: f64, requests: usize) -> Result<Self> {
+        if !(1..=KEYS_MAX).contains(&keys) || requests > REQUESTS_MAX {
+            bail!("a trace has 1 to {KEYS_MAX} keys, and at most {REQUESTS_MAX} requests");
+        }
+        let (mut random, draw) = (Random::new(1), Draw::new(keys.into(), Popularity::Zipf(theta)));
+        let get =
+            |_| Request { is_set: false, key: draw.next(&mut random) as u32, bytes: 0, ttl_s: 0 };
+        Ok(Self {
+            name: format!("Zipf of {keys} keys"),
+            requests: (0..requests).map(get).collect(),
+            keys,
+        })
+    }
+
+    /// Gives a size to each request that has none.
+    pub fn fill_sizes(&mut self, sizes: Sizes) {
+        for request in self.requests.iter_mut().filter(|request| request.bytes == 0) {
+            request.bytes = sizes.of(request.key);
+        }
     }
 
     /// Whether every request says its size.
@@ -158,6 +229,20 @@ mod tests {
         let trace = Trace { name: String::new(), requests, keys };
         assert_eq!(trace.footprint_bytes(30), 30 + 120);
         assert!(trace.has_ttls() && !trace.has_sizes());
+    }
+
+    #[test]
+    fn drawn_sizes_belong_to_their_keys_and_have_their_median() {
+        let mut trace = Trace::zipf(10_000, 0.5, 20_000).unwrap();
+        trace.requests[0].bytes = 7;
+        trace.fill_sizes("~500".parse().unwrap());
+        assert_eq!(trace.requests[0].bytes, 7);
+        assert!(trace.requests[1..].iter().all(|it| it.bytes == Sizes::Mixed(500).of(it.key)));
+        let share_above =
+            |bytes| (0..10_000).filter(|key| Sizes::Mixed(500).of(*key) > bytes).count();
+        assert!(share_above(500).abs_diff(5000) < 200 && share_above(5000).abs_diff(625) < 100);
+        assert_eq!("40".parse(), Ok(Sizes::Equal(40)));
+        assert!(["", "~", "0", "-1", "500001"].iter().all(|it| it.parse::<Sizes>().is_err()));
     }
 
     #[test]

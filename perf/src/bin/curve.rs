@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Parser;
 use ringlane_perf::curve::replay;
 use ringlane_perf::table::Table;
-use ringlane_perf::trace::{Trace, files};
+use ringlane_perf::trace::{Sizes, Trace, files};
 use ringlane_store::{MEMORY_FACTORS, Policy};
 
 /// Replays access traces through a store that samples its keys, and through stores of the other sizes.
@@ -22,6 +22,9 @@ struct Options {
     /// Total size of a trace's objects, in megabytes
     #[arg(long, default_value_t = 768)]
     footprint: u64,
+    /// Give widely mixed sizes with ~MEDIAN to the objects for which a trace gives none
+    #[arg(long, value_name = "BYTES|~MEDIAN")]
+    sizes: Option<Sizes>,
 }
 
 /// How often a quarter of the sample goes at first, as at a busy lane: down to one key in 7, and in 30.
@@ -37,7 +40,10 @@ fn run() -> Result<()> {
     let mut table = Table::new(["trace", "sampled"].map(String::from).into_iter().chain(sizes));
     let found: Result<Vec<_>> = options.traces.iter().map(|path| files(path)).collect();
     for file in found?.concat() {
-        let trace = Trace::open(&file)?;
+        let mut trace = Trace::open(&file)?;
+        if let Some(sizes) = options.sizes {
+            trace.fill_sizes(sizes);
+        }
         let (truth, outcomes) = replay(&trace, Policy::Adaptive, options.footprint << 20, &THINNED);
         let truth = truth.map(|hit_ratio| format!("{hit_ratio:.2}"));
         table.row([trace.name.clone(), "really".to_owned()].into_iter().chain(truth));

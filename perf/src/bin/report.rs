@@ -25,7 +25,7 @@ const END: &str = "\n<!-- perf/report writes up to here -->\n";
 const RESULT_END: &str = "<!-- end -->";
 
 /// Titles in the order of the page.
-const TOOLS: [(&str, &str); 23] = [
+const TOOLS: [(&str, &str); 24] = [
     ("compare", "Speed compared with other servers"),
     ("compare-latency", "Latency from idle to saturation"),
     ("scaling", "Many lanes, projected"),
@@ -41,6 +41,7 @@ const TOOLS: [(&str, &str); 23] = [
     ("memory-collections", "Memory of small collections"),
     ("plan", "Capacity plans compared with real runs"),
     ("stall", "Longest stalls"),
+    ("misses", "Misses compared with other servers"),
     ("hitratio", "Hit ratios"),
     ("replay", "A trace through real connections"),
     ("load", "Load"),
