@@ -62,8 +62,8 @@ const OWN_PARTS: usize = 2;
 const FREE_OF_MACHINE_PART: usize = 10;
 
 /// The size of the empty process includes at most this much of its program and libraries. The start maps more, depending
-/// on the build and the kernel, but that is given back once the limit is near.
-const EMPTY_FILE_BYTES_MAX: usize = 15 << 20;
+/// on the build and the kernel, but a cache gives that back once its limit is near.
+const EMPTY_FILE_BYTES_MAX: usize = 16 << 20;
 
 /// What a quiet server may take outside its lanes beyond the empty process.
 const QUIET_GROWTH_BYTES: usize = 4 << 20;
@@ -143,7 +143,7 @@ fn keep(node: &dyn Node) {
     while memory.empty.get().is_none() && !node.has_stopped() {
         std::thread::park_timeout(CHECK_INTERVAL_SHORT);
     }
-    let mut has_been_near = false;
+    let mut has_released = false;
     while !node.has_stopped() {
         let measurement = memory.account().begin_measurement();
         let setting = *memory.lock_limit();
@@ -171,7 +171,9 @@ fn keep(node: &dyn Node) {
         });
         publish(node, measurement, grant);
         let near = resident > limit - limit / NEAR_PART;
-        if near && !std::mem::replace(&mut has_been_near, true) {
+        // Keys take the place of these pages, and have to make room again for those that return.
+        if near && !has_released && memory.evicts_all_keys.load(Ordering::Relaxed) {
+            has_released = true;
             program_pages::release();
         }
         let moves = resident.abs_diff(before) > limit / MOVE_PART || node.is_loading();

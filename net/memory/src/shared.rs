@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringlane_base::LaneId;
-use ringlane_store::{MEMORY_FACTORS, Memory};
+use ringlane_store::{MEMORY_FACTORS, Memory, Policy};
 
 use crate::account::Account;
 use crate::client_budget::ClientBudget;
@@ -20,6 +20,8 @@ pub struct NodeMemory {
     /// Whether gaps between small allocations take so much memory that lanes should move elements
     /// of large collections together (defragmentation).
     pub(crate) defragmenting: AtomicBool,
+    /// Whether the policy may evict keys that have no expiry.
+    pub(crate) evicts_all_keys: AtomicBool,
     /// Bytes that all lanes could take with each of `MEMORY_FACTORS` times the limit.
     pub(crate) pools: [AtomicUsize; MEMORY_FACTORS.len()],
     /// The resident bytes outside the lanes at the last measurement, and the bytes of all `Reservation`s.
@@ -44,6 +46,11 @@ impl NodeMemory {
     /// A thread holds this lock while it writes the budgets, so that those of a former limit cannot return.
     pub(crate) fn lock_limit(&self) -> MutexGuard<'_, Option<u64>> {
         self.limit.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn set_policy(&self, policy: Policy) {
+        let evicts_all_keys = policy != Policy::NoEviction && !policy.is_volatile();
+        self.evicts_all_keys.store(evicts_all_keys, Ordering::Relaxed);
     }
 
     /// The sum of the lanes' budgets.

@@ -328,6 +328,7 @@ fn follow_settings(shared: &Arc<Shared>, settings: &Settings) {
     let limit_before = Mutex::new(None);
     settings.follow(move |live| {
         let for_mode = |it| if live.import_mode { controller::limit_for_import(it) } else { it };
+        shared.memory.set_policy(live.policy);
         controller::set_limit(&shared.memory, live.maxmemory.map(for_mode));
         // Every lane has to settle its account under that limit.
         shared.ledger_version.store(u64::MAX, Ordering::Release);

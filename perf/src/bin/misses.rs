@@ -156,12 +156,12 @@ fn replay(server: &Server, trace: &Trace) -> Result<Misses> {
         // A key that comes again within its batch would have been stored by then, so it is a hit.
         let mut seen = HashSet::new();
         let reads: Vec<&Request> = batch.iter().filter(|it| seen.insert(it.key)).collect();
-        let mut missed = connection.read(&reads)?;
+        let mut absent = connection.read(&reads)?;
         connection.store(batch.iter().filter(|it| it.is_set))?;
-        connection.store(reads.into_iter().filter(|it| !it.is_set && missed.contains(&it.key)))?;
+        connection.store(reads.into_iter().filter(|it| !it.is_set && absent.contains(&it.key)))?;
         if number * BATCH_REQUESTS >= trace.requests.len() / 3 {
             for request in batch {
-                misses.count(request, !missed.remove(&request.key));
+                misses.count(request, !absent.remove(&request.key));
             }
         }
     }

@@ -127,9 +127,10 @@ def test_a_full_cache_looks_full():
         assert float(used[1]) > 0.9 * 128
 
 
-def test_a_full_cache_gives_back_the_pages_that_only_the_start_needs():
+@pytest.mark.parametrize("policy", ["adaptive", "noeviction"])
+def test_only_a_cache_that_evicts_gives_back_the_pages_that_the_start_has_needed(policy):
     """The dynamic loader reads the relocations, and nothing does later."""
-    with Server(maxmemory="128mb") as server, redis.Redis(port=server.port) as client:
+    with Server(maxmemory="128mb", maxmemory_policy=policy) as server, connect(server.port, None) as client:
 
         def are_relocations_resident():
             process = f"/proc/{server.process.pid}"
@@ -140,7 +141,7 @@ def test_a_full_cache_gives_back_the_pages_that_only_the_start_needs():
 
         assert are_relocations_resident()
         write(client, range(40_000))
-        assert not are_relocations_resident()
+        assert are_relocations_resident() == (policy == "noeviction")
 
 
 @pytest.mark.skipif(not MISSES.exists(), reason="perf/misses is not built: scripts/test build")
