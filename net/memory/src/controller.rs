@@ -62,8 +62,8 @@ const OWN_PARTS: usize = 2;
 const FREE_OF_MACHINE_PART: usize = 10;
 
 /// The size of the empty process includes at most this much of its program and libraries. The start maps more, depending
-/// on the build and the kernel, but a cache gives that back once its limit is near.
-const EMPTY_FILE_BYTES_MAX: usize = 16 << 20;
+/// on the build and the kernel, and the rule for small limits would then cover a limit of 64 MB.
+const EMPTY_FILE_BYTES_MAX: usize = 13 << 20;
 
 /// What a quiet server may take outside its lanes beyond the empty process.
 const QUIET_GROWTH_BYTES: usize = 4 << 20;
