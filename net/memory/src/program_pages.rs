@@ -14,6 +14,7 @@ pub fn release() {
         // access finds the same bytes. If the call fails, the pages merely stay resident.
         let _ = unsafe { madvise(range.start as *mut _, range.len(), Advice::LinuxDontNeed) };
     }
+    tracing::debug!("gave back the resident pages of the program");
 }
 
 /// One entry of `/proc/self/smaps`.
@@ -63,7 +64,29 @@ fn unchanged_ranges(smaps: &str, address: usize) -> Vec<Range<usize>> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt;
+
     use super::*;
+
+    #[test]
+    fn a_released_page_is_not_resident_and_returns_unchanged() {
+        // The kernel may map 2 MiB at once, so the page must be far from anything else that is read.
+        static CONSTANT: [u8; 6 << 20] = [7; 6 << 20];
+        let byte = &raw const CONSTANT[3 << 20];
+        let pagemap = std::fs::File::open("/proc/self/pagemap").unwrap();
+        let is_resident = || {
+            let (mut entry, page) = ([0; 8], byte as usize / rustix::param::page_size());
+            pagemap.read_exact_at(&mut entry, 8 * page as u64).unwrap();
+            u64::from_ne_bytes(entry) >> 63 == 1
+        };
+        for _ in 0..2 {
+            // SAFETY: the pointer is that of a static.
+            assert_eq!(unsafe { byte.read_volatile() }, 7);
+            assert!(is_resident());
+            release();
+            assert!(!is_resident());
+        }
+    }
 
     #[test]
     fn only_unchanged_read_only_pages_of_the_program_are_released() {

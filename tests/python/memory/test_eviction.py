@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import random
 import re
 import subprocess
@@ -11,14 +10,14 @@ import pytest
 import redis
 
 from support.bulk import MB, errors, run, write
+from support.cluster import until
 from support.memcached import Wire
 from support.nodes import PASSWORD, Cluster, connect
 from support.server import BINARY, TARGET, Server
 
 MISSES = TARGET / "test-server" / "ringlane-misses"
 HITRATIO = TARGET / "test-server" / "ringlane-hitratio"
-# The table of relocations covers this offset in the program's file.
-RELOCATION_OFFSET = 256 << 10
+RELEASED = "gave back the resident pages of the program"
 
 USES = [
     *("SET k 2 NX", "SETNX k 2", "MSETNX k 2", "MSETEX 1 k 2 NX", "LOCK k 1000"),
@@ -129,19 +128,12 @@ def test_a_full_cache_looks_full():
 
 @pytest.mark.parametrize("policy", ["adaptive", "noeviction"])
 def test_only_a_cache_that_evicts_gives_back_the_pages_that_the_start_has_needed(policy):
-    """The dynamic loader reads the relocations, and nothing does later."""
-    with Server(maxmemory="128mb", maxmemory_policy=policy) as server, connect(server.port, None) as client:
-
-        def are_relocations_resident():
-            process = f"/proc/{server.process.pid}"
-            with open(f"{process}/maps") as maps, open(f"{process}/pagemap", "rb", buffering=0) as pages:
-                start = next(int(it.split("-")[0], 16) for it in maps if os.path.realpath(BINARY) in it)
-                pages.seek((start + RELOCATION_OFFSET) // os.sysconf("SC_PAGE_SIZE") * 8)
-                return bool(pages.read(8)[7] & 0x80)
-
-        assert are_relocations_resident()
+    settings = {"maxmemory": "128mb", "maxmemory_policy": policy, "loglevel": "debug"}
+    with Server(**settings) as server, redis.Redis(port=server.port) as client:
         write(client, range(40_000))
-        assert are_relocations_resident() == (policy == "noeviction")
+        if policy == "adaptive":
+            until(lambda: RELEASED in server.logged())
+        assert server.logged().count(RELEASED) == (policy == "adaptive")
 
 
 @pytest.mark.skipif(not MISSES.exists(), reason="perf/misses is not built: scripts/test build")
