@@ -238,17 +238,22 @@ def test_connections_are_spread_over_the_lanes():
 
 
 @pytest.mark.standalone
-def test_memory_keeps_to_its_limit():
+@pytest.mark.parametrize(
+    ("megabytes", "batches", "evicted_min", "keys_min", "keys_max"),
+    [(96, 200, 100_000, 20_000, 85_000), (128, 270, 135_000, 27_000, 113_000)],
+)
+def test_memory_keeps_to_its_limit(megabytes, batches, evicted_min, keys_min, keys_max):
     # The limit covers the whole process only if it is at least three times the size of the empty process.
     # The numbers of keys are those of plain values.
-    with Server(maxmemory="128mb", environment=switch("")) as server, redis.Redis(port=server.port) as client:
+    limit = megabytes * 1024 * 1024
+    with Server(maxmemory=limit, environment=switch("")) as server, redis.Redis(port=server.port) as client:
         value = b"x" * 1000
-        for batch in range(270):
+        for batch in range(batches):
             with client.pipeline(transaction=False) as pipeline:
                 for number in range(1000):
                     pipeline.set(f"m:{batch}:{number}", value)
                 assert all(pipeline.execute())
         info = client.info()
-        assert info["evicted_keys"] > 135_000
-        assert 27_000 < client.dbsize() < 113_000
-        assert info["used_memory_rss"] < 128 * 1024 * 1024 * 1.05
+        assert info["evicted_keys"] > evicted_min
+        assert keys_min < client.dbsize() < keys_max
+        assert info["used_memory_rss"] < limit * 1.05
