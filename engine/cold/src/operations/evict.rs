@@ -262,7 +262,7 @@ fn is_short_until_written(store: &impl Host, bytes: usize) -> bool {
         && free_bytes(store) < bytes.saturating_add(PAGE_BYTES)
 }
 
-/// Ages an entry as the policy's own hand would. The lowest rank is spilled first, and a spared entry has none.
+/// Ages an entry as the policy would one of the mean size. The lowest rank is spilled first, and a spared entry has none.
 fn rank_and_age(entries: &mut Entries, found: Found, spares_hot: bool) -> Option<u64> {
     let entry = entries.entry(found);
     let (bits, expiry) = (entry.header().clock(), entry.expiry());
