@@ -25,8 +25,9 @@ const END: &str = "\n<!-- perf/report writes up to here -->\n";
 const RESULT_END: &str = "<!-- end -->";
 
 /// Titles in the order of the page.
-const TOOLS: [(&str, &str); 24] = [
+const TOOLS: [(&str, &str); 25] = [
     ("compare", "Speed compared with other servers"),
+    ("compare-deep", "Two lanes under deep pipelines"),
     ("compare-latency", "Latency from idle to saturation"),
     ("scaling", "Many lanes, projected"),
     ("compare-scaling", "Many lanes compared with Valkey's I/O threads"),

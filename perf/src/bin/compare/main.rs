@@ -2,6 +2,7 @@
 
 mod caching;
 mod capacity;
+mod deep;
 mod delay;
 mod features;
 mod figures;
@@ -11,6 +12,7 @@ mod persistence;
 mod ratios;
 mod regions;
 mod replicated;
+mod rounds;
 mod rows;
 mod scaling;
 mod scenarios;
@@ -36,6 +38,7 @@ use ringlane_perf::{
 use serde::Serialize;
 
 use features::Comparison;
+use rounds::LEGEND;
 use rows::RowResult;
 use scenarios::{Scenario, ScenarioResult};
 
@@ -72,7 +75,7 @@ struct Options {
         "replicated", "caching", "persistence", "security", "regions", "capacity", "scaling", "memcached",
     ])]
     epoll: bool,
-    /// Compare three nodes, in both layouts, with a Valkey primary that has two replicas
+    /// Compare three nodes, in both layouts, with Valkey: `spread` with Valkey Cluster, `single` with a primary and two replicas
     #[arg(long, conflicts_with_all = ["scenario", "commands", "starts"])]
     replicated: bool,
     /// Measure what tags, classes and hot copies cost, as perf/caching does
@@ -125,6 +128,13 @@ struct Options {
         "plotted", "before", "operations", "reads", "distribution",
     ])]
     memcached: bool,
+    /// Compare the rates of two lanes, one lane and Valkey under deep pipelines of GETs, which cost the load little CPU
+    /// [default: 1.5 seconds, 1000000 keys]
+    #[arg(long, conflicts_with_all = [
+        "scenario", "commands", "starts", "replicated", "caching", "persistence", "security", "regions", "capacity",
+        "plotted", "memcached", "two_lanes", "epoll", "operations", "reads", "distribution", "server_cores", "load_cores",
+    ])]
+    deep: bool,
     /// The numbers of lanes and I/O threads of --scaling, or of lanes of --latency
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS", requires = "plotted")]
     #[arg(default_value_if("latency", "true", "1,8"))]
@@ -147,6 +157,11 @@ struct Options {
     #[arg(long, default_value_t = 5, default_value_if("persistence", "true", "1"))]
     #[arg(default_value_if("scaling", "true", "3"), default_value_if("memcached", "true", "3"))]
     rounds: usize,
+    /// Add rounds until the range of every ratio is within 10% of it, up to this many for each start
+    #[arg(long, value_name = "ROUNDS", conflicts_with_all = [
+        "caching", "persistence", "security", "regions", "capacity", "plotted", "memcached",
+    ])]
+    rounds_max: Option<usize>,
     /// Start the servers this many times, alternating their order, because results differ between starts of one program
     #[arg(long, default_value_t = 1)]
     starts: usize,
@@ -154,7 +169,7 @@ struct Options {
     #[arg(long, default_value_t = 4.0, conflicts_with = "operations")]
     #[arg(default_value_if("security", "true", "0.5"), default_value_if("capacity", "true", "1"))]
     #[arg(default_value_if("scaling", "true", "2"), default_value_if("latency", "true", "1"))]
-    #[arg(default_value_if("memcached", "true", "1.5"))]
+    #[arg(default_value_if("memcached", "true", "1.5"), default_value_if("deep", "true", "1.5"))]
     seconds: f64,
     /// Operations to measure, instead of seconds
     #[arg(long)]
@@ -165,7 +180,8 @@ struct Options {
         default_value_if("security", "true", "500000"),
         default_value_if("scaling", "true", "500000"),
         default_value_if("latency", "true", "100000"),
-        default_value_if("memcached", "true", "1000000")
+        default_value_if("memcached", "true", "1000000"),
+        default_value_if("deep", "true", "1000000")
     )]
     keys: u64,
     #[command(flatten)]
@@ -288,14 +304,13 @@ impl Results {
         let versions: Vec<String> =
             self.versions.iter().map(|(name, version)| format!("{name} {version}")).collect();
         format!(
-            "{}; {}{} rounds{}{}\n\n{}",
+            "{}{}{}{}\n\n{}\n{LEGEND}\n",
             versions.join("; "),
-            if self.starts > 1 { format!("{} starts of ", self.starts) } else { String::new() },
-            self.rounds,
+            if self.starts > 1 { format!("; {} starts", self.starts) } else { String::new() },
             if self.scenarios.is_empty() {
                 String::new()
             } else {
-                format!(", {} keys", self.shape.keys)
+                format!("; {} keys", self.shape.keys)
             },
             if self.quick { "; a quick run, not to be quoted" } else { "" },
             tables.join("\n")
@@ -316,11 +331,10 @@ fn run() -> Result<()> {
     if options.latency {
         return latency::run(&options);
     }
-    let scenarios = if options.scenario.is_empty() && options.commands.is_empty() {
-        Scenario::ALL.to_vec()
-    } else {
-        options.scenario.clone()
-    };
+    println!("{}\n", Machine::here().line());
+    if options.deep {
+        return deep::run(&options);
+    }
     let allowed = allowed_cores()?;
     if allowed.len() < 2 {
         eprintln!(
@@ -353,6 +367,21 @@ fn run() -> Result<()> {
     if options.replicated {
         return replicated::run(&options, &server_cores, &load_cores);
     }
+    compare_servers(&options, server_cores, load_cores, &allowed)
+}
+
+/// Measures the scenarios and the rows.
+fn compare_servers(
+    options: &Options,
+    server_cores: Cores,
+    load_cores: Cores,
+    allowed: &[usize],
+) -> Result<()> {
+    let scenarios = if options.scenario.is_empty() && options.commands.is_empty() {
+        Scenario::ALL.to_vec()
+    } else {
+        options.scenario.clone()
+    };
     let mut results = Results {
         starts: options.starts,
         rounds: options.rounds,
@@ -362,17 +391,17 @@ fn run() -> Result<()> {
         server_cores,
         load_cores,
         quick: options.quick,
-        scenarios: scenarios.iter().map(|&one| ScenarioResult::new(&options, one)).collect(),
-        commands: rows(&options).into_iter().map(RowResult::new).collect(),
+        scenarios: scenarios.iter().map(|&one| ScenarioResult::new(options, one)).collect(),
+        commands: rows(options).into_iter().map(RowResult::new).collect(),
     };
-    eprintln!("{}", Machine::here().line());
     for number in 1..=options.starts {
-        let mut contenders = start(&options, &scenarios, &results.server_cores, &allowed)?;
+        let mut contenders = start(options, &scenarios, &results.server_cores, allowed)?;
         if number % 2 == 0 {
             contenders.reverse();
         }
-        results.measure(&options, &contenders, number == options.starts)?;
+        results.measure(options, &contenders, number == options.starts)?;
     }
+    println!("{LEGEND}");
     match &options.json {
         Some(path) => Saved::new("compare", results.markdown(), &results)?.write(path),
         None => Ok(()),
@@ -384,6 +413,7 @@ fn options() -> Result<Options> {
     let mut options = Options::parse();
     if options.quick {
         options.rounds = options.rounds.min(3);
+        options.rounds_max = None;
         options.seconds = options.seconds.min(1.0);
         options.keys = options.keys.min(200_000);
     }
@@ -391,6 +421,9 @@ fn options() -> Result<Options> {
         if !(1..=1000).contains(&count) {
             bail!("{name}: 1 to 1000");
         }
+    }
+    if options.rounds_max.is_some_and(|max| !(options.rounds..=1000).contains(&max)) {
+        bail!("--rounds-max: {} (--rounds) to 1000", options.rounds);
     }
     check_output("--json", options.json.as_deref())?;
     check_output("--svg", options.svg.as_deref())?;

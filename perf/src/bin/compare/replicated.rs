@@ -1,5 +1,5 @@
-//! This module compares three Ringlane nodes with a Valkey primary that has two replicas. CPU time is that of all three
-//! processes.
+//! This module compares three Ringlane nodes with a Valkey that also keeps three copies: the layout `spread` with Valkey
+//! Cluster, and `single` with a primary that has two replicas. CPU time is that of all processes.
 
 use std::{
     thread,
@@ -8,7 +8,8 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, ensure};
 use ringlane_perf::{
-    client::Reply,
+    client::{Client, Reply},
+    cluster::Owners,
     cpu::{Cores, pin},
     groups::Group,
     latency::{Latencies, human_us},
@@ -19,15 +20,22 @@ use ringlane_perf::{
 };
 use serde::Serialize;
 
-use crate::Options;
+use crate::{
+    Options,
+    rounds::{self, LEGEND, Ratio, Rounds},
+};
 
 const CONNECTIONS: usize = 48;
 
 /// The connections that write at `quorum` or `strong`, each on a thread of its own.
 const WAITING_CONNECTIONS: usize = 16;
 
-/// The time for replicas to apply the last writes of a round.
-pub const CATCH_UP: Duration = Duration::from_millis(100);
+/// The keys that each of those connections writes in turn.
+const WAITING_KEYS: usize = 1000;
+const PATIENCE: Duration = Duration::from_secs(60);
+
+const VALKEY: &str = "Valkey";
+const VALKEY_CLUSTER: &str = "Valkey Cluster";
 
 /// Where requests are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,30 +59,48 @@ impl Route {
     }
 }
 
-/// A command, its pipeline depth and its route.
-type Case = (&'static str, usize, Route);
+#[derive(Clone, Copy)]
+enum Layout {
+    Single,
+    Spread,
+}
 
-const CASES: [Case; 11] = [
-    ("SET", 16, Route::Primary),
-    ("GET", 16, Route::Primary),
-    ("SET", 1, Route::Primary),
-    ("SET", 16, Route::Relayed),
-    ("GET", 16, Route::Relayed),
-    ("SET", 16, Route::Owner),
-    ("GET", 16, Route::LocalReplica),
-    ("SET", 16, Route::MainPort),
-    ("GET", 16, Route::MainPort),
-    ("SET", 1, Route::MainPort),
-    ("GET", 1, Route::MainPort),
+/// A command, its pipeline depth, and the routes that share one measurement of the layout's baseline.
+type Case = (Layout, &'static str, usize, &'static [Route]);
+
+const CASES: [Case; 7] = [
+    (Layout::Single, "SET", 16, &[Route::Primary, Route::Relayed]),
+    (Layout::Single, "GET", 16, &[Route::Primary, Route::Relayed]),
+    (Layout::Single, "SET", 1, &[Route::Primary]),
+    (Layout::Spread, "SET", 16, &[Route::Owner, Route::MainPort]),
+    (Layout::Spread, "GET", 16, &[Route::Owner, Route::LocalReplica, Route::MainPort]),
+    (Layout::Spread, "SET", 1, &[Route::MainPort]),
+    (Layout::Spread, "GET", 1, &[Route::MainPort]),
 ];
 
 /// The CPU time per request in each round, in nanoseconds.
 #[derive(Default, Serialize)]
 struct Cost {
     title: String,
+    baseline: &'static str,
     ringlane: Vec<f64>,
     before: Vec<f64>,
     valkey: Vec<f64>,
+}
+
+impl Cost {
+    /// Returns the ratios of this build and of the earlier one to the baseline.
+    fn ratios(&self) -> [Option<Ratio>; 2] {
+        [&self.ringlane, &self.before].map(|own| Ratio::new(own, &self.valkey))
+    }
+}
+
+/// The processes of one cache, and whether a cluster client has several primaries to choose from.
+#[derive(Clone, Copy)]
+struct Cache<'a> {
+    name: &'static str,
+    group: &'a Group,
+    is_sharded: bool,
 }
 
 struct Comparison<'a> {
@@ -84,6 +110,7 @@ struct Comparison<'a> {
     single: Group,
     before: Option<Group>,
     valkey: Group,
+    valkey_cluster: Group,
 }
 
 pub fn run(options: &Options, Cores(cores): &Cores, load_cores: &Cores) -> Result<()> {
@@ -96,21 +123,23 @@ pub fn run(options: &Options, Cores(cores): &Cores, load_cores: &Cores) -> Resul
         options,
         load_cores,
         valkey: Group::primary_with_replicas(Kind::Valkey, binary(Kind::Valkey)?, cores)?,
+        valkey_cluster: Group::valkey_cluster(binary(Kind::Valkey)?, cores)?,
         spread: Group::cluster(binary(Kind::Ringlane)?, cores, "")?,
         single: Group::cluster(binary(Kind::Ringlane)?, cores, "--layout single")?,
         before: options.before.as_ref().map(|it| Group::cluster(it, cores, "")).transpose()?,
     };
-    for (_, group) in comparison.groups() {
-        load::run(&comparison.plan(group, Route::MainPort, Work::Preload, 16), None, None)?
-            .check()?;
+    for Cache { group, is_sharded, .. } in comparison.caches() {
+        let route = if is_sharded { Route::Owner } else { Route::Primary };
+        load::run(&comparison.plan(group, route, Work::Preload, 16), None, None)?.check()?;
+        group.settled_cpu_time()?;
     }
     let idle = comparison.idle()?;
-    let costs = CASES.into_iter().map(|case| comparison.cost(case)).collect::<Result<Vec<_>>>()?;
+    let costs = CASES.into_iter().map(|case| comparison.costs(case)).collect::<Result<Vec<_>>>()?;
+    let costs: Vec<Cost> = costs.into_iter().flatten().collect();
     let markdown = format!(
-        "Three nodes with one lane each, against Valkey {} with two replicas; {CONNECTIONS} connections, {} rounds, {} keys. \
-         CPU time is that of all three processes.\n\n{}\n{}\n{idle}",
+        "Three nodes with one lane each, against Valkey {}; {CONNECTIONS} connections, {} keys. \
+         CPU time is that of all processes.\n\n{}\n{LEGEND}\n\n{}\n{idle}",
         comparison.valkey.servers[0].version,
-        options.rounds,
         options.keys,
         cost_table(&costs),
         comparison.waiting_writes()?,
@@ -123,12 +152,16 @@ pub fn run(options: &Options, Cores(cores): &Cores, load_cores: &Cores) -> Resul
 }
 
 impl Comparison<'_> {
-    fn groups(&self) -> Vec<(&'static str, &Group)> {
-        let before = self.before.iter().map(|group| ("`spread`, before", group));
-        [("`single`", &self.single), ("`spread`", &self.spread), ("Valkey", &self.valkey)]
-            .into_iter()
-            .chain(before)
-            .collect()
+    fn caches(&self) -> Vec<Cache<'_>> {
+        let before = self.before.iter().map(|group| ("`spread`, before", group, true));
+        let caches = [
+            ("`single`", &self.single, false),
+            (VALKEY, &self.valkey, false),
+            ("`spread`", &self.spread, true),
+            (VALKEY_CLUSTER, &self.valkey_cluster, true),
+        ];
+        let cache = |(name, group, is_sharded)| Cache { name, group, is_sharded };
+        caches.into_iter().chain(before).map(cache).collect()
     }
 
     fn plan(&self, group: &Group, route: Route, work: Work, depth: usize) -> Plan {
@@ -147,51 +180,89 @@ impl Comparison<'_> {
         }
     }
 
-    fn cost(&self, (command, depth, route): Case) -> Result<Cost> {
-        let Options { operations, seconds, rounds, traffic, .. } = self.options;
+    /// Measures the routes of a case in turn with their baseline, and returns a row for each.
+    fn costs(&self, (layout, command, depth, routes): Case) -> Result<Vec<Cost>> {
+        let (group, before, baseline, valkey) = match layout {
+            Layout::Single => (&self.single, None, VALKEY, (&self.valkey, Route::Primary)),
+            Layout::Spread => (
+                &self.spread,
+                self.before.as_ref(),
+                VALKEY_CLUSTER,
+                (&self.valkey_cluster, Route::Owner),
+            ),
+        };
+        let title = |route: &Route| format!("{command}, {depth} deep, {}", route.title());
+        let mut costs: Vec<Cost> = routes
+            .iter()
+            .map(|it| Cost { title: title(it), baseline, ..Cost::default() })
+            .collect();
+        let (rounds, mut done) = (Rounds::new(self.options), 0);
+        while rounds.wants_another(&[done], costs.iter().flat_map(Cost::ratios).flatten()) {
+            for at in rounds::order(routes.len() + 1, done) {
+                let measure = |(group, route), title: &str| {
+                    self.cpu_ns(group, route, (command, depth), title)
+                        .with_context(|| title.to_owned())
+                };
+                if let Some(cost) = costs.get_mut(at) {
+                    cost.ringlane.push(measure((group, routes[at]), &cost.title)?);
+                    if let Some(before) = before {
+                        cost.before.push(measure((before, routes[at]), &cost.title)?);
+                    }
+                } else {
+                    let cpu_ns = measure(valkey, baseline)?;
+                    for cost in &mut costs {
+                        cost.valkey.push(cpu_ns);
+                    }
+                }
+            }
+            done += 1;
+        }
+        Ok(costs)
+    }
+
+    /// Returns the CPU time per request of one round, including the time in which the replicas catch up.
+    fn cpu_ns(
+        &self,
+        group: &Group,
+        route: Route,
+        (command, depth): (&str, usize),
+        title: &str,
+    ) -> Result<f64> {
+        let Options { operations, seconds, traffic, .. } = self.options;
         let work = Work::Mixed {
             read_share: f64::from(u8::from(command == "GET")),
             popularity: traffic.distribution,
             limit: operations.map_or(Limit::Seconds(*seconds), Limit::Operations),
             warm_up_seconds: 0.0,
         };
-        let mut cost = Cost {
-            title: format!("{command}, {depth} deep, {}", route.title()),
-            ..Cost::default()
-        };
-        let measure = |group: &Group, route| -> Result<f64> {
-            let began = group.cpu_time()?;
-            let outcome =
-                load::run(&self.plan(group, route, work, depth), None, Some(&cost.title))?;
-            outcome.check()?;
-            thread::sleep(CATCH_UP);
-            Ok(group.cpu_time()?.saturating_sub(began).as_nanos() as f64
-                / outcome.operations as f64)
-        };
-        let (group, before) = match route {
-            Route::Owner | Route::MainPort => (&self.spread, self.before.as_ref()),
-            Route::LocalReplica => (&self.spread, None),
-            Route::Primary | Route::Relayed => (&self.single, None),
-        };
-        let reads = if route == Route::LocalReplica { "replica" } else { "primary" };
-        group.servers[0].client()?.command(&format!("CONFIG SET default-reads {reads}"))?;
-        for _ in 0..*rounds {
-            cost.ringlane.push(measure(group, route)?);
-            cost.before.extend(before.map(|group| measure(group, route)).transpose()?);
-            cost.valkey.push(measure(&self.valkey, Route::Primary)?);
+        let set_reads =
+            |from| group.servers[0].client()?.command(&format!("CONFIG SET default-reads {from}"));
+        if route == Route::LocalReplica {
+            set_reads("replica")?;
         }
-        Ok(cost)
+        let began = group.cpu_time()?;
+        let outcome = load::run(&self.plan(group, route, work, depth), None, Some(title))?;
+        outcome.check()?;
+        let used = group.settled_cpu_time()?.saturating_sub(began);
+        if route == Route::LocalReplica {
+            set_reads("primary")?;
+        }
+        Ok(used.as_nanos() as f64 / outcome.operations as f64)
     }
 
     fn idle(&self) -> Result<String> {
-        let (groups, time) = (self.groups(), Duration::from_secs_f64(2.0 * self.options.seconds));
+        let (caches, time) = (self.caches(), Duration::from_secs_f64(2.0 * self.options.seconds));
         thread::sleep(time);
-        let began = groups.iter().map(|(_, group)| group.cpu_time()).collect::<Result<Vec<_>>>()?;
+        let began = caches.iter().map(|it| it.group.cpu_time()).collect::<Result<Vec<_>>>()?;
         thread::sleep(time);
-        let mut table = Table::new(["three idle processes", "share of a core"]);
-        for ((name, group), began) in groups.into_iter().zip(began) {
+        let mut table = Table::new(["idle", "processes", "share of a core"]);
+        for (Cache { name, group, .. }, began) in caches.into_iter().zip(began) {
             let share = group.cpu_time()?.saturating_sub(began).div_duration_f64(time);
-            table.row([name.to_owned(), format!("{:.1}%", 100.0 * share)]);
+            table.row([
+                name.to_owned(),
+                group.servers.len().to_string(),
+                format!("{:.1}%", 100.0 * share),
+            ]);
         }
         Ok(table.markdown())
     }
@@ -209,14 +280,14 @@ impl Comparison<'_> {
             let wait_for =
                 |group: &Group| (group.servers[0].kind() == Kind::Valkey).then_some(replicas);
             let mut results: Vec<_> =
-                self.groups().into_iter().map(|it| (it, Latencies::default())).collect();
-            // The groups take turns, so that a slow period of the machine affects them all.
+                self.caches().into_iter().map(|it| (it, Latencies::default())).collect();
+            // The caches take turns, so that a slow period of the machine affects them all.
             for _ in 0..self.options.rounds {
-                for ((_, group), all) in &mut results {
-                    all.add(&self.waiting_round(group, level, wait_for(group))?);
+                for (cache, all) in &mut results {
+                    all.add(&self.waiting_round(*cache, level, wait_for(cache.group))?);
                 }
             }
-            for ((name, group), all) in results {
+            for (Cache { name, group, .. }, all) in results {
                 table.row([
                     wait_for(group)
                         .map_or(format!("{name}, `{level}`"), |it| format!("{name}, `WAIT {it}`")),
@@ -231,13 +302,19 @@ impl Comparison<'_> {
 
     fn waiting_round(
         &self,
-        group: &Group,
+        cache: Cache<'_>,
         level: &str,
         replicas: Option<i64>,
     ) -> Result<Latencies> {
+        let address = cache.group.servers[0].address;
+        let owners = &if cache.is_sharded {
+            Owners::fetch(&Target::new(address), PATIENCE)?
+        } else {
+            Owners::single(address)
+        };
         thread::scope(|scope| {
             let spawn =
-                |number| scope.spawn(move || self.write_and_wait(group, number, level, replicas));
+                |number| scope.spawn(move || self.write_and_wait(owners, number, level, replicas));
             let mut all = Latencies::default();
             for writer in (0..WAITING_CONNECTIONS).map(spawn).collect::<Vec<_>>() {
                 all.add(&writer.join().map_err(|_| anyhow!("a writer panicked"))??);
@@ -249,13 +326,18 @@ impl Comparison<'_> {
     /// Writes at a consistency level or, given a number of replicas, sends WAIT together with each write.
     fn write_and_wait(
         &self,
-        group: &Group,
+        owners: &Owners,
         number: usize,
         level: &str,
         replicas: Option<i64>,
     ) -> Result<Latencies> {
         pin(&self.load_cores.0)?;
-        let (mut client, mut latencies) = (group.servers[0].client()?, Latencies::default());
+        let endpoint = number % owners.endpoints.len();
+        let keys = (0..u64::MAX).map(|key| format!("waiting:{number}:{key}"));
+        let keys: Vec<String> =
+            keys.filter(|key| owners.of(key.as_bytes()) == endpoint).take(WAITING_KEYS).collect();
+        let mut client = Client::connect(owners.endpoints[endpoint], PATIENCE)?;
+        let mut latencies = Latencies::default();
         if replicas.is_none() {
             client.command(&format!("CLIENT CONSISTENCY {level}"))?;
         }
@@ -264,10 +346,8 @@ impl Comparison<'_> {
             ("v".repeat(self.options.traffic.value_size.max.max(1)), Instant::now());
         while began.elapsed().as_secs_f64() < self.options.seconds {
             let sent = Instant::now();
-            client.send(
-                format!("SET waiting:{number}:{} {value}\r\n{wait}", latencies.count() % 1000)
-                    .as_bytes(),
-            )?;
+            let key = &keys[latencies.count() as usize % WAITING_KEYS];
+            client.send(format!("SET {key} {value}\r\n{wait}").as_bytes())?;
             let reply = client.read()?;
             ensure!(
                 matches!(&reply, Reply::Text(text) if text == b"OK"),
@@ -284,22 +364,30 @@ impl Comparison<'_> {
 
 fn cost_table(costs: &[Cost]) -> String {
     let has_before = costs.iter().any(|cost| !cost.before.is_empty());
-    let heads = ["request", "CPU ns/op", "Valkey's", "ratio"];
-    let mut table = Table::new(heads.into_iter().chain(has_before.then_some("ratio before")));
-    let cell = |value: Option<f64>, digits: usize| {
-        value.map_or("-".to_owned(), |it| format!("{it:.digits$}"))
-    };
+    let heads = [
+        "request",
+        "baseline",
+        "rounds",
+        "CPU ns/op",
+        "baseline's",
+        "ratio",
+        "range",
+        "ratio before",
+        "range",
+    ];
+    let columns = heads.len() - if has_before { 0 } else { 2 };
+    let mut table = Table::new(heads.into_iter().take(columns));
+    let cell = |values: &[f64]| format!("{:.0}", median(values).unwrap_or(f64::NAN));
     for cost in costs {
-        let ratio = |of: &[f64]| {
-            median(&of.iter().zip(&cost.valkey).map(|(a, b)| a / b).collect::<Vec<_>>())
-        };
         let cells = [
             cost.title.clone(),
-            cell(median(&cost.ringlane), 0),
-            cell(median(&cost.valkey), 0),
-            cell(ratio(&cost.ringlane), 2),
+            cost.baseline.to_owned(),
+            cost.valkey.len().to_string(),
+            cell(&cost.ringlane),
+            cell(&cost.valkey),
         ];
-        table.row(cells.into_iter().chain(has_before.then(|| cell(ratio(&cost.before), 2))));
+        let ratios = cost.ratios().into_iter().flat_map(|ratio| Ratio::cells(ratio, 2));
+        table.row(cells.into_iter().chain(ratios).take(columns));
     }
     table.markdown()
 }

@@ -11,7 +11,7 @@ use ringlane_perf::{
 };
 use serde::Serialize;
 
-use crate::{Contender, Options, ratios::Ratios};
+use crate::{Contender, Options, ratios::Ratios, rounds::Rounds};
 
 /// Server by server, the figures of each round.
 #[derive(Serialize)]
@@ -57,16 +57,17 @@ impl RowResult {
             eprintln!("{row:?}: filling {}", contender.name);
             commands::prepare(contender.server.address, row)?;
         }
-        for round in 1..=options.rounds {
+        self.ratios.begin_start();
+        while let Some(round) = self.ratios.next_round(Rounds::new(options)) {
             for Contender { name, server, .. } in contenders.iter().filter(speaks) {
-                eprintln!("{row:?} round {round} of {}, {name}", options.rounds);
+                eprintln!("{row:?} round {round}, {name}");
                 let one = commands::run(server, &cores.0, row, round as u64, options.seconds)?;
                 self.server_cpu_ns.entry(name.clone()).or_default().push(one.server_cpu_ns);
                 self.per_second.entry(name.clone()).or_default().push(one.per_second);
             }
+            let cpu_ns = self.server_cpu_ns.iter().map(|(name, each)| (name.as_str(), &each[..]));
+            self.ratios.update(&cpu_ns.collect());
         }
-        let cpu_ns = self.server_cpu_ns.iter().map(|(name, each)| (name.as_str(), &each[..]));
-        self.ratios = Ratios::new(&cpu_ns.collect(), options.rounds);
         Ok(())
     }
 }
@@ -74,16 +75,20 @@ impl RowResult {
 /// Returns one table of all commands, if there are any.
 pub fn describe(results: &[RowResult]) -> Option<String> {
     let ratio = results.first()?.ratios.title();
-    let mut table = Table::new(["command, 16 deep", "server", "ops/s", "CPU ns/op", &ratio]);
+    let mut table =
+        Table::new(["command, 16 deep", "server", "ops/s", "CPU ns/op", &ratio, "range", "rounds"]);
     let cell = |values: &[f64]| format!("{:.0}", median(values).unwrap_or(f64::NAN));
     for result in results {
         for (name, cpu_ns) in &result.server_cpu_ns {
+            let [ratio, range] = result.ratios.cells(name);
             table.row([
                 result.title.to_owned(),
                 name.clone(),
                 cell(&result.per_second[name]),
                 cell(cpu_ns),
-                result.ratios.cell(name),
+                ratio,
+                range,
+                result.ratios.rounds().to_string(),
             ]);
         }
     }

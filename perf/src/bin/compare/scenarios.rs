@@ -12,7 +12,7 @@ use ringlane_perf::{
 };
 use serde::Serialize;
 
-use crate::{BEFORE, Contender, Options, ratios::Ratios};
+use crate::{BEFORE, Contender, Options, ratios::Ratios, rounds::Rounds};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -137,7 +137,8 @@ impl ScenarioResult {
                 one.is_compared(options)
             }
         };
-        for round in 1..=options.rounds {
+        self.ratios.begin_start();
+        while let Some(round) = self.ratios.next_round(Rounds::new(options)) {
             for contender in contenders.iter().filter(takes_part) {
                 let Contender { name, server, lanes } = contender;
                 let limit =
@@ -156,18 +157,19 @@ impl ScenarioResult {
                 } else {
                     server.meter()?
                 };
-                let title = format!("{scenario:?} round {round} of {}, {name}", options.rounds);
+                let title = format!("{scenario:?} round {round}, {name}");
                 let outcome = load::run(&plan, Some(meter), Some(&title))
                     .and_then(|outcome| outcome.check().map(|()| outcome))
                     .with_context(|| format!("{title}; its log ends:\n{}", server.log_tail()))?;
                 self.series.entry(name.clone()).or_default().push(&outcome)?;
             }
+            let cpu_ns =
+                self.series.iter().map(|(name, one)| (name.as_str(), &one.server_cpu_ns[..]));
+            self.ratios.update(&cpu_ns.collect());
         }
         if self.is_empty() {
             eprintln!("{scenario:?}: skipped, because no suitable server was found");
         }
-        let cpu_ns = self.series.iter().map(|(name, one)| (name.as_str(), &one.server_cpu_ns[..]));
-        self.ratios = Ratios::new(&cpu_ns.collect(), options.rounds);
         Ok(())
     }
 
@@ -177,6 +179,7 @@ impl ScenarioResult {
             "ops/s",
             "CPU ns/op",
             &self.ratios.title(),
+            "range",
             "p50",
             "p99",
             "p99.9",
@@ -185,11 +188,13 @@ impl ScenarioResult {
         ]);
         for (name, series) in &self.series {
             let of = |values: &[f64]| median(values).unwrap_or(f64::NAN);
+            let [ratio, range] = self.ratios.cells(name);
             table.row([
                 name.clone(),
                 format!("{:.0}", of(&series.per_second)),
                 format!("{:.0}", of(&series.server_cpu_ns)),
-                self.ratios.cell(name),
+                ratio,
+                range,
                 human_us(of(&series.p50_us)),
                 human_us(of(&series.p99_us)),
                 human_us(of(&series.p99_9_us)),
@@ -197,8 +202,9 @@ impl ScenarioResult {
                 format!("{:.0}", of(&series.load_cpu_ns)),
             ]);
         }
-        let clock = if self.by_task_clock { "\nCPU time is by the task clock.\n" } else { "" };
-        format!("### {}\n\n{}{clock}", self.title, table.markdown())
+        let clock = if self.by_task_clock { " CPU time is by the task clock." } else { "" };
+        let rounds = self.ratios.rounds();
+        format!("### {}\n\n{}\nMedians of {rounds} rounds.{clock}\n", self.title, table.markdown())
     }
 }
 

@@ -19,10 +19,11 @@ use tempfile::NamedTempFile;
 use crate::{
     Options,
     figures::{Figure, Figures, Side},
-    replicated::CATCH_UP,
 };
 use storm::{HANDSHAKES_PER_SECOND, open_connections, p99_during};
 
+/// The time for replicas to apply the last writes of a round.
+const CATCH_UP: Duration = Duration::from_millis(100);
 const HOST: &str = "localhost";
 const USER: &str = "app";
 const PASSWORD: &str = "secret";
