@@ -20,18 +20,18 @@ PAIR = "--only ringlane,valkey"
 # The clients of this tool mostly wait, so the build that the tests use is fast enough.
 CHAOS = "env PERF_PROFILE=test-server scripts/chaos"
 HEADLINE = {
-    "speed": f"perf/compare {PAIR} --scenario p16,c50 --two-lanes --epoll --starts 3 --rounds 4 --seconds 0.3",
+    "speed": f"perf/compare {PAIR} --scenario p16,c50 --two-lanes --epoll --starts 3 --rounds 4 --rounds-max 9 --seconds 0.3",
+    "deep": f"perf/compare --deep {PAIR} --rounds 5 --rounds-max 13 --seconds 0.5",
     "latency": "perf/latency --lanes 1 --epoll --rounds 3 --seconds 0.4 --svg perf/results/latency.svg",
     "programs": "perf/applications --lanes 1,2,2e --rounds 5 --loads get-1,get-10,mget-1,web,bullmq,celery,set-1MB",
     "memory": "perf/memory --only ringlane,valkey,redis --items 2000000 --value-sizes 32,512 --ttl yes",
     "save": "perf/persistence --measure busy-save --keys 5000000",
     "stalls": f"perf/stall {PAIR} --part collections --elements 500000",
-    "nodes": f"perf/compare --replicated {PAIR} --keys 500000 --value-size 100 --rounds 3 --seconds 0.4",
+    "nodes": f"perf/compare --replicated {PAIR} --keys 500000 --value-size 100 --rounds 5 --rounds-max 16 --seconds 0.25",
     "failover": f"{CHAOS} outage --rounds 2",
 }
 OTHERS = {
     "commands": f"perf/compare {PAIR} --commands all --rounds 3 --seconds 0.3",
-    "lanes": "perf/compare --only ringlane --scenario lane-ports-2 --rounds 5 --seconds 0.3",
     "queues": "perf/applications --replicated --lanes 1,2 --rounds 3 --loads web,bullmq,celery",
     "memcached": "perf/compare --memcached --seconds 0.4",
     "http": "perf/http --rounds 3 --seconds 1",

@@ -101,8 +101,12 @@ def programs() -> str:
 def nodes() -> str:
     ratios = column("nodes", "ratio")
     single = ratios["SET, 16 deep, `single`, at the primary"]
-    spread = ratios["SET, 16 deep, `spread`, at a main port"]
-    return f"On three nodes, a pipelined SET takes {single}x Valkey's CPU time with one primary, and {spread}x when sharded.\n"
+    direct = ratios["SET, 16 deep, `spread`, at the key's primary"]
+    forwarded = ratios["SET, 16 deep, `spread`, at a main port"]
+    return f"""\
+On three nodes with one primary, a pipelined SET takes {single}x the CPU time of Valkey with two replicas.
+When sharded, it takes {direct}x that of Valkey Cluster with a cluster client, and {forwarded}x with a plain client.
+"""
 
 
 def updated() -> str:
