@@ -883,6 +883,73 @@ mod tests {
         }
     }
 
+    /// Nodes with these numbers of lanes, which have joined in groups of this size.
+    fn settled_with_lanes(lanes: &[u16], together: usize) -> (Topology, Grants) {
+        let (mut table, mut grants) = (Topology::default(), Grants::default());
+        for (node, &count) in (1..).zip(lanes) {
+            start(&mut table, &mut grants, node, 1, false);
+            let facts = NodeFacts { lanes: count, ..table.node(NodeId(node)).unwrap().clone() };
+            table.apply(&Entry::Node { node: NodeId(node), facts });
+            if (node as usize).is_multiple_of(together) {
+                settle(&mut table, &grants);
+            }
+        }
+        (table, grants)
+    }
+
+    fn count_by_lane(members: impl Iterator<Item = Member>) -> BTreeMap<Member, usize> {
+        let mut counts = BTreeMap::new();
+        members.for_each(|member| *counts.entry(member).or_default() += 1);
+        counts
+    }
+
+    #[test]
+    fn a_lane_replicates_to_its_partners() {
+        for (lanes, together, strays_percent_max) in [
+            (&[8; 3][..], 1, 0),
+            (&[8; 3], 3, 0),
+            (&[8; 4], 1, 0),
+            (&[2, 4, 8], 1, 0),
+            (&[8, 3, 5], 3, 3),
+            (&[4; 12], 12, 0),
+            (&[8; 12], 1, 8),
+        ] {
+            let (table, _) = settled_with_lanes(lanes, together);
+            let lanes_of = |it: Member| lanes[it.node.0 as usize - 1];
+            let ends_before = |one: Member, other: Member| {
+                (one.lane.0 + 1) * lanes_of(other) <= other.lane.0 * lanes_of(one)
+            };
+            let is_stray = |row: &Row, it| {
+                ends_before(row.primary.unwrap(), it) || ends_before(it, row.primary.unwrap())
+            };
+            let strays = table
+                .rows()
+                .flat_map(|(_, row)| row.in_sync().filter(move |it| is_stray(row, *it)));
+            let strays = strays.count();
+            assert!(strays * 100 <= strays_percent_max * 2 * SHARD_COUNT, "{lanes:?}: {strays}");
+            for (member, count) in count_by_lane(table.rows().filter_map(|(_, row)| row.primary)) {
+                let mean = SHARD_COUNT as f64 / lanes.len() as f64 / f64::from(lanes_of(member));
+                assert!((count as f64 - mean).abs() < 1.5, "{lanes:?}: {member:?} has {count}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_lanes_share_the_primaries_of_a_node_that_is_away() {
+        for nodes in [3, 4, 6] {
+            let (mut table, mut grants) = settled_with_lanes(&vec![8; nodes], nodes);
+            let question =
+                Question { start: Start(1), asked_at: Millis(0), read: LogIndex(0), resigns: true };
+            let round = grants.asked(NodeId(1), question).expect("none is open");
+            grants.confirmed(round, Some(LogIndex(0)));
+            settle(&mut table, &grants);
+            let counts = count_by_lane(table.rows().filter_map(|(_, row)| row.primary));
+            let mean = SHARD_COUNT as f64 / (8 * (nodes - 1)) as f64;
+            assert_eq!(counts.len(), 8 * (nodes - 1));
+            assert!(counts.values().all(|it| (*it as f64 - mean).abs() < 2.0), "{counts:?}");
+        }
+    }
+
     #[test]
     fn cpu_time_of_a_placement() {
         const RUNS: u32 = 10;

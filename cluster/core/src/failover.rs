@@ -93,12 +93,14 @@ impl Loads {
         *self.lanes.entry(primary).or_default() += 1;
     }
 
-    /// The primaries of a member's node for each unit of its weight, and those of its lane.
-    fn of(&self, member: Member, table: &Topology) -> (u128, u64) {
-        let weight = table.node(member.node).map_or(1, |facts| facts.weight.max(1));
+    /// The primaries of a member's lane and those of its node, each for a unit of its part of the node's weight. The lane comes
+    /// first, because the shards of a failed lane have only its few partners to go to.
+    fn of(&self, member: Member, table: &Topology) -> [u128; 2] {
+        let (weight, lanes) =
+            table.node(member.node).map_or((1, 1), |it| (it.weight.max(1), it.lanes));
+        let of_lane = self.lanes.get(&member).copied().unwrap_or(0) * u64::from(lanes);
         let of_node = self.nodes.get(&member.node).copied().unwrap_or(0);
-        let of_lane = self.lanes.get(&member).copied().unwrap_or(0);
-        ((u128::from(of_node) << u64::BITS) / u128::from(weight), of_lane)
+        [of_lane, of_node].map(|it| (u128::from(it) << u64::BITS) / u128::from(weight))
     }
 }
 
@@ -192,5 +194,16 @@ mod tests {
         let primaries_of =
             |node| changes.iter().filter(|it| it.step == Step::Promote(member(node))).count();
         assert_eq!((primaries_of(2), primaries_of(3)), (50, 50));
+    }
+
+    #[test]
+    fn each_failed_lane_leaves_its_shards_to_all_of_its_partners() {
+        let (table, mut loads) = (cluster(1).0, Loads::default());
+        // The shards of two lanes alternate, and so would the nodes that take them over.
+        for lane in (0..100).map(|shard| LaneId(shard % 2)) {
+            let partners = [2, 3].map(|node| Member { lane, ..member(node) });
+            loads.add(partners.into_iter().min_by_key(|it| loads.of(*it, &table)).unwrap());
+        }
+        assert_eq!(loads.lanes.into_values().collect::<Vec<_>>(), [25; 4]);
     }
 }

@@ -1,7 +1,10 @@
-//! Chooses the lane that holds each of a node's replicas. An existing or found replica stays on its lane, a new one goes
-//! to the emptiest lane, and the primaries are chosen so that the lanes of a node have equally many.
+//! Chooses the lane that holds each of a node's replicas (`docs/decisions/partner-lanes.md`). An existing or found replica
+//! stays on its lane. A new one goes to a *partner* of the lane that holds the shard on another node, so that a lane
+//! replicates to about one lane of each node. The primaries are chosen so that the lanes of a node have equally many.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ringlane_base::LaneId;
 
@@ -13,11 +16,54 @@ use crate::topology::Topology;
 /// A lane of a node, regardless of its start.
 pub type Place = (NodeId, LaneId);
 
+/// A lane takes the replicas of its partners until it exceeds the mean of its node by this part.
+const EXCESS_PART: usize = 8;
+
 #[derive(Clone, Copy, Default)]
 struct Load {
     primaries: usize,
     replicas: usize,
 }
+
+/// A lane, and the number of lanes of its node.
+#[derive(Clone, Copy)]
+struct Position {
+    lane: usize,
+    lanes: usize,
+}
+
+/// The lanes of one node.
+struct NodeLanes {
+    loads: Vec<Load>,
+    /// The number of replicas that the node is to have.
+    replicas: usize,
+}
+
+impl NodeLanes {
+    /// Returns the emptiest partner of another node's lane. Partners cover the same fraction of their nodes' lanes.
+    fn partner(&self, of: Position) -> usize {
+        let lanes = self.loads.len();
+        self.emptiest(of.lane * lanes / of.lanes..((of.lane + 1) * lanes).div_ceil(of.lanes))
+    }
+
+    /// Like `partner`, but returns the emptiest of all lanes if the partner has too many replicas.
+    fn partner_with_room(&self, of: Position) -> usize {
+        let (partner, lanes) = (self.partner(of), self.loads.len());
+        let replicas_max = (self.replicas + self.replicas / EXCESS_PART).div_ceil(lanes);
+        if self.loads[partner].replicas < replicas_max { partner } else { self.emptiest(0..lanes) }
+    }
+
+    fn emptiest(&self, lanes: Range<usize>) -> usize {
+        lanes.min_by_key(|lane| self.loads[*lane].replicas).unwrap_or(0)
+    }
+
+    fn add(&mut self, lane: usize, is_primary: bool) {
+        self.loads[lane].primaries += usize::from(is_primary);
+        self.loads[lane].replicas += 1;
+    }
+}
+
+type Nodes = BTreeMap<NodeId, NodeLanes>;
 
 /// Gives each of the nodes that `ring::place` has chosen a lane. The primary comes first, as there.
 pub fn assignment(
@@ -25,63 +71,115 @@ pub fn assignment(
     wanted: &[Vec<NodeId>],
     recovery: &Recovery,
 ) -> Vec<Vec<Place>> {
-    let mut loads: BTreeMap<NodeId, Vec<Load>> = BTreeMap::new();
+    let mut all = Nodes::new();
     for node in wanted.iter().flatten() {
-        let lanes = table.node(*node).map_or(1, |facts| facts.lanes.max(1));
-        loads.entry(*node).or_insert_with(|| vec![Load::default(); usize::from(lanes)]);
+        let loads = || vec![Load::default(); lanes_of(*node, table)];
+        all.entry(*node).or_insert_with(|| NodeLanes { loads: loads(), replicas: 0 }).replicas += 1;
     }
     let mut lanes: Vec<Vec<Option<usize>>> = Vec::new();
     for ((shard, row), nodes) in table.rows().zip(wanted) {
-        let present = |node: &NodeId| {
+        let present = |(rank, node): (usize, &NodeId)| {
             let mut members = row.assignments.iter().map(|assignment| assignment.member);
             let member = members.find(|it| it.node == *node && !table.is_gone(*it));
-            let lane = member.map(|it| it.lane).or_else(|| recovery.lane_with(*node, shard))?;
-            Some(lane.index()).filter(|lane| *lane < loads[node].len())
+            let lane =
+                member.map(|it| it.lane).or_else(|| recovery.lane_with(*node, shard))?.index();
+            all.get_mut(node).filter(|it| lane < it.loads.len())?.add(lane, rank == 0);
+            Some(lane)
         };
-        lanes.push(nodes.iter().map(present).collect());
+        lanes.push(nodes.iter().enumerate().map(present).collect());
     }
-    // Count the existing replicas first, then assign the new primaries, and then the other new replicas.
-    for (is_new, ranks) in [(false, 0..usize::MAX), (true, 0..1), (true, 1..usize::MAX)] {
-        for (nodes, lanes) in wanted.iter().zip(&mut lanes) {
-            for (rank, (node, lane)) in nodes.iter().zip(lanes).enumerate() {
-                if lane.is_none() == is_new && ranks.contains(&rank) {
-                    let loads = loads.get_mut(node).expect("every wanted node has an entry");
-                    let load = *lane.get_or_insert_with(|| emptiest(loads, rank == 0));
-                    loads[load].primaries += usize::from(rank == 0);
-                    loads[load].replicas += 1;
-                }
-            }
-        }
-    }
-    let assignments = |(nodes, lanes): (&Vec<NodeId>, Vec<Option<usize>>)| {
-        let lanes = lanes.into_iter().flatten().map(|lane| LaneId(lane as u16));
-        nodes.iter().copied().zip(lanes).collect()
-    };
-    even_out(wanted.iter().zip(lanes).map(assignments).collect(), &loads)
+    let complete = |(nodes, lanes): (&Vec<NodeId>, _)| complete(nodes, lanes, &mut all);
+    let places: Vec<Vec<Place>> = wanted.iter().zip(lanes).map(complete).collect();
+    even_out(&places, table)
 }
 
-fn emptiest(loads: &[Load], for_primary: bool) -> usize {
-    let fullness = |lane: &usize| {
-        let Load { primaries, replicas } = loads[*lane];
-        (if for_primary { primaries } else { 0 }, replicas)
+fn lanes_of(node: NodeId, table: &Topology) -> usize {
+    table.node(node).map_or(1, |facts| facts.lanes.max(1).into())
+}
+
+/// Chooses the lanes of a shard's new replicas.
+fn complete(nodes: &[NodeId], mut lanes: Vec<Option<usize>>, all: &mut Nodes) -> Vec<Place> {
+    for (rank, node) in nodes.iter().enumerate() {
+        if lanes[rank].is_some() {
+            continue;
+        }
+        let position = |(node, lane): (&NodeId, &Option<usize>)| {
+            Some(Position { lane: (*lane)?, lanes: all[node].loads.len() })
+        };
+        // The node with the most lanes leaves the least choice.
+        let guide =
+            nodes.iter().zip(&lanes).filter_map(position).min_by_key(|it| Reverse(it.lanes));
+        let lane =
+            guide.map_or_else(|| first_lane(nodes, all), |it| all[node].partner_with_room(it));
+        all.get_mut(node).expect("every wanted node has an entry").add(lane, rank == 0);
+        lanes[rank] = Some(lane);
+    }
+    nodes.iter().copied().zip(lanes.into_iter().flatten().map(|lane| LaneId(lane as u16))).collect()
+}
+
+/// Chooses the primary's lane for a shard that has none on any of its nodes.
+fn first_lane(nodes: &[NodeId], all: &Nodes) -> usize {
+    let loads = &all[&nodes[0]].loads;
+    let fullness = |&lane: &usize| {
+        let position = Position { lane, lanes: loads.len() };
+        let replicas = |it: &NodeLanes| it.loads[it.partner(position)].replicas * it.loads.len();
+        (loads[lane].primaries, nodes.iter().map(|node| replicas(&all[node])).sum::<usize>())
     };
     (0..loads.len()).min_by_key(fullness).unwrap_or(0)
 }
 
-/// Exchanges primaries and replicas until each node's primaries are spread evenly over its lanes.
-fn even_out(assignments: Vec<Vec<Place>>, loads: &BTreeMap<NodeId, Vec<Load>>) -> Vec<Vec<Place>> {
-    let (mut places, mut quotas): (Vec<Place>, Vec<usize>) = Default::default();
-    for (node, loads) in loads {
-        places.extend((0..loads.len()).map(|lane| (*node, LaneId(lane as u16))));
-        let primaries: Vec<usize> = loads.iter().map(|load| load.primaries).collect();
-        let replicas: Vec<usize> = loads.iter().map(|load| load.replicas).collect();
-        quotas.extend(ring::equal_quotas(&replicas, &primaries));
+/// Reorders the places of each shard until each node's primaries are spread evenly over its lanes. Each node keeps its number
+/// of primaries as far as that is possible.
+pub(crate) fn even_out(shards: &[Vec<Place>], table: &Topology) -> Vec<Vec<Place>> {
+    let nodes: BTreeSet<NodeId> = shards.iter().flatten().map(|place| place.0).collect();
+    let lanes = |node| (0..lanes_of(node, table)).map(move |lane| (node, LaneId(lane as u16)));
+    let places: Vec<Place> = nodes.into_iter().flat_map(lanes).collect();
+    let number = |place: &Place| places.binary_search(place).expect("every lane is listed");
+    let held: Vec<Vec<usize>> = shards.iter().map(|it| it.iter().map(number).collect()).collect();
+    let mut first = 0;
+    let span = |lanes: &[Place]| {
+        first += lanes.len();
+        first - lanes.len()..first
+    };
+    let nodes: Vec<Range<usize>> =
+        places.chunk_by(|one, other| one.0 == other.0).map(span).collect();
+
+    let (primaries, mut replicas) = (count_primaries(&held, places.len()), vec![0; places.len()]);
+    held.iter().flatten().for_each(|lane| replicas[*lane] += 1);
+    let quotas =
+        |it: &Range<usize>| ring::equal_quotas(&replicas[it.clone()], &primaries[it.clone()]);
+    let quotas: Vec<usize> = nodes.iter().flat_map(quotas).collect();
+    let mut held = ring::choose_primaries(held, &quotas);
+    if count_primaries(&held, places.len()) != quotas {
+        held = trade_remainders(held, &nodes, quotas);
     }
-    let number = |place: Place| places.binary_search(&place).expect("every lane is listed");
-    let held = assignments
-        .into_iter()
-        .map(|assignments| assignments.into_iter().map(number).collect())
-        .collect();
-    let named = |held: Vec<usize>| held.into_iter().map(|lane| places[lane]).collect();
-    ring::choose_primaries(held, &quotas).into_iter().map(named).collect()
+    held.into_iter().map(|lanes| lanes.into_iter().map(|lane| places[lane]).collect()).collect()
+}
+
+fn count_primaries(held: &[Vec<usize>], lanes: usize) -> Vec<usize> {
+    let mut counts = vec![0; lanes];
+    held.iter().filter_map(|lanes| lanes.first()).for_each(|lane| counts[*lane] += 1);
+    counts
+}
+
+/// Primaries move only between partners, so it matters which lanes of a node get the remainder of its primaries. Here all get
+/// the higher quota, and the difference is filled with placeholders that can move between the lanes of their node.
+fn trade_remainders(
+    mut held: Vec<Vec<usize>>,
+    nodes: &[Range<usize>],
+    mut quotas: Vec<usize>,
+) -> Vec<Vec<usize>> {
+    let shards = held.len();
+    for lanes in nodes {
+        let most = quotas[lanes.clone()].iter().copied().max().unwrap_or(0);
+        for lane in lanes.clone().filter(|lane| quotas[*lane] < most) {
+            held.push([lane].into_iter().chain(lanes.clone().filter(|it| *it != lane)).collect());
+        }
+        for quota in &mut quotas[lanes.clone()] {
+            *quota = most.min(*quota + 1);
+        }
+    }
+    held = ring::choose_primaries(held, &quotas);
+    held.truncate(shards);
+    held
 }

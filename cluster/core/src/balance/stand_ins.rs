@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::ids::{Member, NodeId, Shard};
-use crate::lane_assignment::Place;
+use crate::lane_assignment::{self, Place};
 use crate::ring::{self, Host};
 use crate::row::Row;
 use crate::topology::Topology;
@@ -41,11 +41,19 @@ pub(super) fn choose(
         it.nodes[..count].iter().filter_map(|node| number(*node)).collect()
     });
     let chosen = ring::share_primaries(held.collect(), present);
-    let primary = |(choice, hosts): (&Choice, Vec<usize>)| {
-        let member = choice.able.iter().find(|it| it.node == present[hosts[0]].node)?;
-        Some((choice.shard, *member))
+    let places = |(choice, hosts): (&Choice, Vec<usize>)| {
+        let member = |host: &usize| choice.able.iter().find(|it| it.node == present[*host].node);
+        let places: Vec<Place> =
+            hosts.iter().map_while(member).map(|it| (it.node, it.lane)).collect();
+        (!places.is_empty()).then_some((choice.shard, places))
     };
-    choices.iter().zip(chosen).filter_map(primary).collect()
+    let (shards, places): (Vec<Shard>, Vec<Vec<Place>>) =
+        choices.iter().zip(chosen).filter_map(places).unzip();
+    let primary = |(shard, places): (Shard, Vec<Place>)| {
+        let mut members = table.row(shard)?.in_sync();
+        Some((shard, members.find(|it| (it.node, it.lane) == places[0] && !table.is_gone(*it))?))
+    };
+    shards.into_iter().zip(lane_assignment::even_out(&places, table)).filter_map(primary).collect()
 }
 
 fn choice(
