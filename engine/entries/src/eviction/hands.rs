@@ -1,7 +1,7 @@
 //! This module implements the CLOCK hands, which walk over all entries in hash-table order.
 
 use ringlane_base::Millis;
-use ringlane_values::memory::prefetch;
+use ringlane_values::memory::{prefetch, prefetch_value};
 
 use crate::memory::slab::Slab;
 use crate::table::entry::Entry;
@@ -36,6 +36,18 @@ pub struct Hand {
     lap_began: Millis,
     /// The duration of the last lap, or 0 until the first lap has ended.
     lap_ms: u64,
+}
+
+/// The memory on the way to a hand's next entries. Each step needs that of the one before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandStep {
+    Slot,
+    Buckets,
+    Entries,
+}
+
+impl HandStep {
+    pub const LAST_TO_FIRST: [Self; 3] = [Self::Entries, Self::Buckets, Self::Slot];
 }
 
 /// The tables that a hand scans.
@@ -139,14 +151,27 @@ impl Hand {
             let Some(next) = first_segment(self.slot + 1) else { return };
             (segment, first) = (next, 0);
         }
-        let mut full = full_buckets(segment, first);
-        while let Some(handle) = (full != 0)
-            .then(|| segment.table.get_bucket(first + full.trailing_zeros() as usize))
-            .flatten()
-        {
-            prefetch(entries.slab.pointer(handle).as_ptr());
-            full &= full - 1;
+        prefetch_entries(segment, first, full_buckets(segment, first), entries.slab);
+    }
+
+    /// Prefetches a step towards the entries that the hand passes next, which `prefetch_ahead` has asked for too long ago if
+    /// the hand has rested since.
+    pub fn prefetch(&self, slots: &[SlotTable], slab: &Slab, step: HandStep) {
+        let table = &slots[self.slot];
+        if step == HandStep::Slot {
+            return prefetch_value(table);
         }
+        let Some(segment) = table.at(self.position).map(|it| table.segment(it)) else { return };
+        let next = self.position.bucket as usize;
+        let current = next.saturating_sub(GROUP_BUCKETS);
+        if step == HandStep::Buckets {
+            return [current, next]
+                .into_iter()
+                .flat_map(|it| segment.lines_of(it as u64))
+                .for_each(prefetch);
+        }
+        prefetch_entries(segment, current, self.unpassed, slab);
+        prefetch_entries(segment, next, full_buckets(segment, next), slab);
     }
 
     /// Advances to the next slot that may have entries. Returns the number of bitmap words passed.
@@ -226,6 +251,17 @@ impl Hand {
 fn full_buckets(segment: &Segment, first: usize) -> u16 {
     let buckets = first..segment.table.num_buckets().min(first + GROUP_BUCKETS);
     buckets.rev().fold(0, |bits, it| bits << 1 | u16::from(segment.table.get_bucket(it).is_some()))
+}
+
+/// Prefetches the entries in the buckets of the group at `first` whose bits are set.
+#[inline]
+fn prefetch_entries(segment: &Segment, first: usize, mut bits: u16, slab: &Slab) {
+    while bits != 0 {
+        if let Some(handle) = segment.table.get_bucket(first + bits.trailing_zeros() as usize) {
+            prefetch(slab.pointer(handle).as_ptr());
+        }
+        bits &= bits - 1;
+    }
 }
 
 fn gcd(a: usize, b: usize) -> usize {

@@ -21,7 +21,7 @@ use crate::table::entry::Entry;
 use crate::{Policy, Stats};
 
 pub use aging::{Aging, uses_of};
-pub use hands::{Hand, Tables};
+pub use hands::{Hand, HandStep, Tables};
 
 /// Set if the entry is in the main queue, and clear if it is in the probation queue.
 pub const MAIN: u8 = 8;

@@ -3,7 +3,7 @@
 use ringlane_base::{Due, SLOTS_PER_SHARD, Shard};
 
 use crate::eviction::ghosts::Origin;
-use crate::eviction::{Hand, LEVEL, MAIN, Tables, USES, queue_bits, weight_of};
+use crate::eviction::{Hand, HandStep, LEVEL, MAIN, Tables, USES, queue_bits, weight_of};
 use crate::expiry::wheel::Item;
 use crate::rule::{Rule, holds};
 use crate::table::entry;
@@ -286,6 +286,12 @@ impl Entries {
     #[inline]
     pub fn random_victim(&mut self) -> Option<Found> {
         self.candidate(Self::random_entry)
+    }
+
+    /// Prefetches for a hand within the shard that starts at slot index `first`.
+    #[inline]
+    pub fn prefetch_in_shard(&self, first: usize, hand: &Hand, step: HandStep) {
+        hand.prefetch(&self.slots[first..first + SLOTS_PER_SHARD], &self.slab, step);
     }
 
     /// Advances a hand within the shard that starts at slot index `first`, and returns the next entry. If `jumps` is

@@ -21,6 +21,7 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 
 use ringlane_values::memory::account::size_class;
+use ringlane_values::memory::prefetch;
 
 use crate::memory::arena::{Arena, system_page_bytes};
 use crate::memory::classes::{CLASS_COUNT, Class, PAGE_BYTES};
@@ -53,6 +54,19 @@ const BUSY_PAGES_MIN: usize = 16;
 
 /// The number of pages that one call of `emptiest` checks.
 const EMPTIEST_WINDOW: usize = 4096;
+
+/// This much of a cell is prefetched. The processor loads the rest in time while it is copied.
+const PREFETCHED_BYTES_MAX: usize = 1280;
+
+#[inline(always)]
+fn prefetch_range(start: *const u8, bytes: usize) {
+    let (mut line, end) =
+        (start.map_addr(|it| it & !63), start.wrapping_add(bytes.min(PREFETCHED_BYTES_MAX)));
+    while line < end {
+        prefetch(line);
+        line = line.wrapping_add(64);
+    }
+}
 
 /// The owning reference to one cell of the slab. Its 40 bits hold the offset in `UNIT`s, or `LARGE` and an index.
 #[derive(Debug, PartialEq, Eq)]
@@ -248,6 +262,18 @@ impl Slab {
         } else {
             self.large_pointer((value & !LARGE) as usize)
         }
+    }
+
+    /// Prefetches an entry's cell, up to `PREFETCHED_BYTES_MAX`.
+    #[inline]
+    pub fn prefetch_cell(&self, handle: &Handle) {
+        let value = handle.value();
+        let bytes = if value & LARGE == 0 {
+            self.metadata.borrow().pages[value as usize * UNIT / PAGE_BYTES].class.bytes()
+        } else {
+            PREFETCHED_BYTES_MAX
+        };
+        prefetch_range(self.pointer(handle).as_ptr(), bytes);
     }
 
     #[cold]

@@ -1,6 +1,6 @@
 //! This module counts each entry for its shard, its database and its eviction queue.
 
-use ringlane_base::{Due, Shard};
+use ringlane_base::{Due, Shard, ShardSet};
 use ringlane_values::memory::prefetch;
 
 use crate::databases::Counts;
@@ -133,6 +133,12 @@ impl Entries {
             let ShardAccount { counts, queues } = self.shards.totals(index);
             (queues, counts.expiring - queues.kept_expiring.entries - queues.cold_expiring.entries)
         })
+    }
+
+    /// Whether the store keeps shards, and is the primary of none but these.
+    #[inline]
+    pub fn owns_only(&self, shards: &ShardSet) -> bool {
+        !self.shards.roles.is_empty() && (self.shards.own - *shards).is_empty()
     }
 
     /// The totals of the eviction queues, including the keys of which the store is only a replica.

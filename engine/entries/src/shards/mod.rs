@@ -9,7 +9,7 @@
 mod accounts;
 mod roles;
 
-use ringlane_base::{Due, SLOTS_PER_SHARD, Shard};
+use ringlane_base::{Due, SLOTS_PER_SHARD, Shard, ShardSet};
 
 use crate::classes::OUTBOX_PREFIX;
 use crate::databases::Counts;
@@ -51,6 +51,8 @@ pub struct ShardAccount {
 #[derive(Default)]
 pub struct Shards {
     roles: Vec<Role>,
+    /// The shards whose role is `Own`.
+    own: ShardSet,
     /// A shard's counts are allocated with its first key, because a lane holds only a few of the shards.
     accounts: Vec<Option<Box<ShardAccount>>>,
     /// The store is replicated as a whole rather than by shard, as in the layout `single`. All its keys count as its

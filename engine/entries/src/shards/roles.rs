@@ -16,6 +16,7 @@ impl Entries {
         assert!(slots.iter().all(|count| count.is_multiple_of(SLOTS_PER_SHARD)), "whole shards");
         self.shards.roles = vec![Role::Own; self.slots.len() / SLOTS_PER_SHARD];
         self.shards.accounts = vec![None; self.shards.roles.len()];
+        self.shards.own = Shard::all().filter(|it| self.role(*it) == Role::Own).collect();
     }
 
     /// Whether the whole store is a replica, as in the layout `single`. Its keys then change only through the primary's
@@ -111,6 +112,11 @@ impl Entries {
     pub fn change_role(&mut self, shard: Shard, role: Role) -> bool {
         let index = self.shard_index(shard);
         let before = std::mem::replace(&mut self.shards.roles[index], role);
+        if role == Role::Own {
+            self.shards.own.insert(shard);
+        } else {
+            self.shards.own.remove(shard);
+        }
         let ShardAccount { counts, queues } = self.shards.totals(index);
         let owns = role == Role::Own;
         self.upkeep.stuck = false;

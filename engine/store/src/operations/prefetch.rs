@@ -74,6 +74,9 @@ const MEMBER_BYTES_LIKELY: usize = 16;
 /// first-level TLB again when its command runs.
 pub const KEYS_AHEAD: usize = 8;
 
+/// If entries are longer than this on average, the length of each is looked up, so that all of it can be prefetched.
+const SHORT_ENTRY_BYTES: usize = 96;
+
 /// How many of a row of keys have had each part of their memory asked for.
 #[derive(Clone, Copy, Default)]
 pub struct Asked {
@@ -162,6 +165,12 @@ impl Store {
                 let [start, _] = self.likely_entry(table, hash)?.lines();
                 Some([0, 64, 128, 176].map(|offset| start.wrapping_add(offset)))
             });
+        }
+        let evictable = self.eviction().queues().evictable();
+        if evictable.bytes > evictable.entries * SHORT_ENTRY_BYTES {
+            let handles = next(&mut asked.entries)
+                .filter_map(|(table, hash)| table.plain(hash).1.likely(hash));
+            return handles.for_each(|(_, handle)| self.entries.slab().prefetch_cell(handle));
         }
         prefetch_together(next(&mut asked.entries), |(table, hash)| {
             self.likely_entry(table, hash).map(Entry::lines)

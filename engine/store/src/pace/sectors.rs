@@ -7,7 +7,9 @@ use ringlane_cold as cold;
 use ringlane_cold::VictimFate;
 use ringlane_entries::Found;
 use ringlane_entries::eviction::victims::VICTIM_CHECKS_MAX;
-use ringlane_entries::eviction::{self, Hands, LEVEL, Queue, Queues, USES, uses_of, weight_of};
+use ringlane_entries::eviction::{
+    self, HandStep, Hands, LEVEL, Queue, Queues, USES, uses_of, weight_of,
+};
 
 use super::ledger::scale;
 use super::state::{Sector, Yield};
@@ -74,7 +76,8 @@ impl Store {
         if self.is_passive() {
             return Default::default();
         }
-        let Some(shards) = shards else {
+        // In a cluster with as many nodes as copies, each holder has all shards of its partner.
+        let Some(shards) = shards.filter(|it| !self.entries.owns_only(it)) else {
             return (self.eviction().queues(), self.volatile_entries());
         };
         let (mut all, mut expiring) = (Queues::default(), 0);
@@ -301,6 +304,7 @@ impl Store {
             *due = if passed.is_some() { *due - LAP } else { *due % LAP };
             if *due < LAP {
                 self.sectors.pending.pop();
+                self.prefetch_pending_hands();
             }
         }
         if !self.sectors.is_due() {
@@ -310,6 +314,19 @@ impl Store {
             }
         }
         used
+    }
+
+    /// A hand of a shard often passes only a few entries at a time, too few to prefetch for itself. So this prefetches for the
+    /// hands that follow the next one, a step further for each nearer one.
+    fn prefetch_pending_hands(&self) {
+        for (&(sector, hand), step) in
+            self.sectors.pending.iter().rev().skip(1).zip(HandStep::LAST_TO_FIRST)
+        {
+            if let Some(Sector { hands, .. }) = self.sectors.all[sector].as_deref() {
+                let hand = if hand == MAIN { &hands.main } else { &hands.probation };
+                self.entries.prefetch_in_shard(sector * SLOTS_PER_SHARD, hand, step);
+            }
+        }
     }
 
     /// Moves a hand over one entry, and returns the units used. None: it has none to pass.
