@@ -15,7 +15,8 @@ use super::workload::{RegionMode, Workload};
 const LOG_SHARE: f64 = 1.0 / 16.0;
 
 /// A replication link carries at most so many batches of writes, and so many acknowledgements, in a second.
-const LINK_MESSAGES_MAX: [f64; 2] = [1000.0, 50.0];
+const SINGLE_LINK_MESSAGES_MAX: [f64; 2] = [1000.0, 50.0];
+const SPREAD_LINK_MESSAGES_MAX: [f64; 2] = [200.0, 50.0];
 
 /// The requests that a busy lane forwards together.
 const TURN_REQUESTS: f64 = 64.0;
@@ -299,22 +300,27 @@ impl Model<'_> {
     fn messages(&self, nodes: usize, rates: &Flow) -> (f64, f64) {
         let Self { workload, deployment, .. } = self;
         let (lanes, replicas) = (deployment.lanes(), deployment.copies - 1);
-        let (senders, peers) = match deployment.layout {
-            Layout::Spread => ((nodes * lanes) as f64, ((nodes - 1) * lanes).max(1) as f64),
+        // A lane forwards to all lanes of another node, but replicates only to its partner there.
+        let (peers, partners) = match deployment.layout {
+            Layout::Spread => (((nodes - 1) * lanes).max(1) as f64, (nodes - 1).max(1) as f64),
             Layout::Single => (1.0, 1.0),
         };
-        let links = match deployment.layout {
-            Layout::Spread => (senders * peers).min((SHARD_COUNT * replicas) as f64),
-            Layout::Single => replicas as f64,
+        let (links, messages_max) = match deployment.layout {
+            Layout::Spread => {
+                let links =
+                    ((nodes * lanes) as f64 * partners).min((SHARD_COUNT * replicas) as f64);
+                (links, SPREAD_LINK_MESSAGES_MAX)
+            }
+            Layout::Single => (replicas as f64, SINGLE_LINK_MESSAGES_MAX),
         };
         let forwarding =
             |together: f64, peers| 2.0 * rates.forwarded * occupied(peers, together) / together;
         let writes = rates.replicated + rates.replicated_remote;
         let replication: f64 =
-            LINK_MESSAGES_MAX.iter().map(|it| occupied(it * links.max(1.0), writes)).sum();
+            messages_max.iter().map(|it| occupied(it * links.max(1.0), writes)).sum();
         let unmeasured =
             (forwarding(TURN_REQUESTS, peers) - forwarding(TURN_REQUESTS, MEASURED_PEERS)).max(0.0)
-                + replication * (1.0 - MEASURED_PEERS / peers).max(0.0);
+                + replication * (1.0 - MEASURED_PEERS / partners).max(0.0);
         (forwarding(workload.pipeline_depth, peers) + replication, unmeasured)
     }
 }

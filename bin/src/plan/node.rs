@@ -13,8 +13,9 @@ const POOL_BYTES: f64 = 256.0 * 1024.0;
 /// The mailbox from one lane to another.
 const MAILBOX_BYTES: f64 = 1024.0;
 
-/// The most that a link keeps after it has been busy: three buffers of 64 KiB. The kernel's buffers are not included.
-const LINK_BYTES_MAX: f64 = 3.0 * 64.0 * 1024.0;
+/// The most that a link keeps while it is busy, in three buffers. The kernel's buffers are not included.
+const REQUEST_LINK_BYTES_MAX: f64 = 3.0 * 64.0 * 1024.0;
+const REPLICATION_LINK_BYTES_MAX: f64 = 3.0 * 256.0 * 1024.0;
 
 /// What a lane keeps about each lane of another node, including their channel of a shared link.
 const PEER_BYTES: f64 = 1024.0;
@@ -35,7 +36,8 @@ impl NodeCosts {
         let peers = lanes * lanes * (nodes - 1);
         Self {
             links,
-            link_bytes: (links.requests + links.replication) as f64 * LINK_BYTES_MAX
+            link_bytes: links.requests as f64 * REQUEST_LINK_BYTES_MAX
+                + links.replication as f64 * REPLICATION_LINK_BYTES_MAX
                 + peers as f64 * PEER_BYTES,
             files: crate::limits::files_of_lanes(lanes) + links.total() as u64,
             idle_cores: idle_cores(lanes, costs),

@@ -42,7 +42,7 @@ pub use links::MESSAGE_BYTES_MAX;
 pub use outgoing::SLICE_BYTES;
 pub use pending_ack::{ACK_MS_MAX, Kept, Level, PendingAck};
 pub use ringlane_cluster_core::lane::{CALM_TURN_MS_MAX, TURN_MS_MAX};
-pub use steady::DELAY_MS;
+pub use steady::{DELAY_MS, SPREAD_DELAY_MS};
 
 use std::collections::VecDeque;
 
@@ -264,6 +264,7 @@ impl Replicas {
         self.rounds.restart();
         (self.serves, self.ending, self.shadow, self.memory, self.out) = Default::default();
         self.for_stream = table.is_single().then(VecDeque::new);
+        self.links.set_single(table.is_single());
         let log_bytes = self.log_bytes_in_layout(lanes);
         self.lane.restart(LaneLimits { log_bytes, link_bytes: LINK_BYTES_MAX });
         let mut found = ShardSet::default();

@@ -13,8 +13,8 @@ use ringlane_cluster_core::lane::{Ping, TURN_MS_MAX};
 use ringlane_cluster_core::replication::{Ack, Append, FRAME_BYTES, Message, RESEND_MS};
 use ringlane_cluster_core::wire::{Malformed, Wire};
 
-use crate::Outputs;
 use crate::group::{GROUP_BYTES_MAX, Group, LONG_BYTES, groups_of};
+use crate::{Outputs, SPREAD_DELAY_MS};
 
 /// The maximum number of bytes in flight to one lane.
 pub const LINK_BYTES_MAX: usize = 1 << 20;
@@ -41,6 +41,7 @@ const _: () = assert!(BATCH_BYTES + FRAME_BYTES + LONG_BYTES + (64 << 10) < MESS
 pub struct Links {
     peers: BTreeMap<Member, Link>,
     delay_ms: u64,
+    is_single: bool,
     /// When all delayed messages were last sent.
     flushed_at: Millis,
     /// Some link may have delayed messages.
@@ -302,9 +303,29 @@ impl Links {
         self.delay_ms = delay_ms;
     }
 
+    pub fn set_single(&mut self, is_single: bool) {
+        self.is_single = is_single;
+    }
+
+    /// Returns the time until all delayed messages are sent.
+    #[inline]
+    pub fn due_ms(&self, now: Millis) -> u64 {
+        let delay_ms = if self.is_single || self.delay_ms == 0 {
+            self.delay_ms
+        } else {
+            self.delay_ms.max(SPREAD_DELAY_MS)
+        };
+        delay_ms.saturating_sub(now.0.abs_diff(self.flushed_at.0))
+    }
+
     #[inline]
     pub fn has_delayed(&self) -> bool {
-        self.has_delayed || !self.urgent.is_empty()
+        self.has_delayed || self.has_urgent()
+    }
+
+    #[inline]
+    pub fn has_urgent(&self) -> bool {
+        !self.urgent.is_empty()
     }
 
     pub fn is_calm(&self) -> bool {
@@ -372,7 +393,7 @@ impl Links {
             (self.owes_acks, self.acknowledged_at, self.has_delayed) = (false, now, true);
             self.peers.values_mut().for_each(|link| link.must_acknowledge = true);
         }
-        if self.has_delayed && now.0.abs_diff(self.flushed_at.0) >= self.delay_ms {
+        if self.has_delayed && self.due_ms(now) == 0 {
             (self.has_delayed, self.flushed_at) = (false, now);
             for (to, link) in &mut self.peers {
                 link.flush(*to, &ack_of, steady, outputs);

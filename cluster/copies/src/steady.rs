@@ -15,6 +15,8 @@ use crate::{Outputs, Replicas};
 
 /// How long a server delays the appends that nobody waits for.
 pub const DELAY_MS: u64 = 1;
+/// The same in `spread`, where each lane has links of its own, and so has less for each.
+pub const SPREAD_DELAY_MS: u64 = 5;
 
 /// The number of groups that are applied together.
 const RUN_GROUPS_MAX: usize = 32;
@@ -25,8 +27,8 @@ type Messages<'a> = ArrayVec<SteadyMessage<'a>, RUN_GROUPS_MAX>;
 type Run<'a> = ArrayVec<(Shard, &'a [u8], Millis), RUN_GROUPS_MAX>;
 
 impl Replicas {
-    /// Lets appends wait for this long, and acknowledgements longer, unless it is 0. The lane must then
-    /// have a turn within that time whenever `has_delayed` holds.
+    /// Lets appends wait for this long, unless it is 0. Acknowledgements then wait longer, and appends in `spread` for at least
+    /// `SPREAD_DELAY_MS`. The lane must have a turn when `delayed_due_ms` says so.
     pub fn set_delay_ms(&mut self, delay_ms: u64) {
         self.links.set_delay_ms(delay_ms);
     }
@@ -35,6 +37,13 @@ impl Replicas {
     #[inline]
     pub fn has_delayed(&self) -> bool {
         self.links.has_delayed()
+    }
+
+    /// If so, the time from the latest turn until they are due.
+    #[inline]
+    pub fn delayed_due_ms(&self) -> Option<u64> {
+        self.has_delayed()
+            .then(|| if self.links.has_urgent() { 0 } else { self.links.due_ms(self.now) })
     }
 
     /// Logs and sends a local change. Returns false and does nothing if it has to go through `Replica::write`.

@@ -29,8 +29,8 @@ use uring::Uring;
 /// The interval of the tick that wakes an idle lane.
 pub const TICK_MS: u64 = 50;
 
-/// The alarm that wakes a lane for its delayed replication messages.
-pub const ALARM_MS: u64 = 1;
+/// The longest time of the alarm that wakes a lane for its delayed replication messages.
+pub const ALARM_MS_MAX: u64 = 5;
 
 /// The I/O backend of a lane.
 #[derive(Clone, Copy, Debug)]
@@ -307,9 +307,9 @@ impl Ring {
         ask!(self, kernel => kernel.set_tick());
     }
 
-    /// Reports once, after `ALARM_MS` at the latest. It must not be set again before that.
-    pub fn set_alarm(&mut self) {
-        ask!(self, kernel => kernel.set_alarm());
+    /// Reports once, after this time at the latest. It must not be set again before that.
+    pub fn set_alarm(&mut self, after_ms: u64) {
+        ask!(self, kernel => kernel.set_alarm(after_ms.clamp(1, ALARM_MS_MAX)));
     }
 
     /// Submits the queued requests and collects the completions that are ready. With `wait`, it blocks until there is
@@ -625,7 +625,7 @@ mod tests {
                 else {
                     panic!("one tick");
                 };
-                ring.set_alarm();
+                ring.set_alarm(1);
                 assert!(matches!(next(&mut ring)[..], [Completion { token: Token::Alarm, .. }]));
                 assert!(begun.elapsed() >= Duration::from_millis(TICK_MS - 1));
             }

@@ -37,7 +37,7 @@ use crate::shared::origins::OriginQueue;
 use crate::shared::state::{Running, Shared};
 
 // The alarm of a ring is what sends delayed replication messages.
-const _: () = assert!(ringlane_io::ring::ALARM_MS == ringlane_cluster_copies::DELAY_MS);
+const _: () = assert!(ringlane_io::ring::ALARM_MS_MAX >= ringlane_cluster_copies::SPREAD_DELAY_MS);
 
 /// Time for draining, after which the lanes stop regardless.
 const DRAIN_MAX: Duration = Duration::from_millis(800);

@@ -14,6 +14,11 @@ pub const TLS12_SENT_BYTES_MAX: u64 = 1 << 38;
 /// An estimate of the keys, the configuration and the smallest receive buffer that rustls allocates.
 const HEAP_BYTES: usize = 7 << 10;
 
+/// rustls copies plaintext to five bytes past the start of a new buffer. If both buffers begin on a page, AMD's processors take
+/// ten times as long for that. A short first record shifts all further ones.
+const ALIGNED_BYTES: usize = 4096;
+const SHIFT_BYTES: usize = 256;
+
 /// Whether the peer may send more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {
@@ -97,7 +102,12 @@ impl Cipher {
 
     /// Consumes all of `plaintext`, and appends the records. The caller bounds the length.
     pub fn encrypt(&mut self, plaintext: &[u8], records: &mut Vec<u8>) -> io::Result<()> {
-        self.0.connection.writer().write_all(plaintext)?;
+        let is_aligned = plaintext.len() > ALIGNED_BYTES
+            && plaintext.as_ptr().addr().is_multiple_of(ALIGNED_BYTES);
+        let (first, rest) = plaintext.split_at(if is_aligned { SHIFT_BYTES } else { 0 });
+        for part in [first, rest].into_iter().filter(|it| !it.is_empty()) {
+            self.0.connection.writer().write_all(part)?;
+        }
         self.take_records(records)
     }
 

@@ -6,7 +6,7 @@ mod lag;
 mod logs;
 mod probes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use ringlane_base::{Millis, SHARD_COUNT, ShardMap, ShardSet};
 
@@ -766,13 +766,15 @@ impl<P: Payload> Lane<P> {
         if self.is_backed_up() {
             return self.trim_all_acknowledged();
         }
+        if self.log_bytes() <= limit {
+            return;
+        }
         let mut needed = ShardSet::default();
+        let rank = |shard, bytes, is_needed: bool| (bytes > 0 && !is_needed, bytes, shard);
+        let mut largest: BinaryHeap<_> =
+            Shard::all().map(|shard| rank(shard, self.log_sizes.of(shard), false)).collect();
         while self.log_bytes() > limit {
-            let largest = Shard::all().max_by_key(|shard| {
-                let bytes = self.log_sizes.of(*shard);
-                (bytes > 0 && !needed.has(*shard), bytes)
-            });
-            let Some(shard) = largest else { return };
+            let Some((.., shard)) = largest.pop() else { return };
             if is_patient && (needed.has(shard) || needed.len() >= SHARDS_PER_TURN_MAX) {
                 self.trim_all_acknowledged();
                 if self.log_bytes() > limit {
@@ -793,6 +795,7 @@ impl<P: Payload> Lane<P> {
             if replica.log_bytes() > bytes_max {
                 needed.insert(shard);
             }
+            largest.push(rank(shard, replica.log_bytes(), needed.has(shard)));
         }
     }
 

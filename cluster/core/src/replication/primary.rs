@@ -545,6 +545,7 @@ impl<P: Payload> Primary<P> {
         self.write_times.note(shard.log.last().number, now);
         self.note_whether_stuck(shard, now);
         self.advance_safe_numbers(shard);
+        let had_request = self.request.is_some();
         if self.join.is_some_and(|join| self.should_withdraw(join, shard, now)) {
             (self.request, self.join) = (None, None);
         }
@@ -575,7 +576,10 @@ impl<P: Payload> Primary<P> {
             *asked_at = Some(now);
             out.push((shard.shard, Output::Ask(*change)));
         }
-        self.advance_safe_numbers(shard);
+        // Only a change of the request can have changed them.
+        if had_request || self.request.is_some() {
+            self.advance_safe_numbers(shard);
+        }
         self.begin_syncs(shard);
         for other in &mut self.others {
             let is_full = shard.full.contains(&other.member);

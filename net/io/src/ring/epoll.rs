@@ -17,7 +17,7 @@ use rustix::time::{
 };
 
 use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES};
-use super::{ALARM_MS, Completion, ConnectionId, LINKS_FROM, TICK_MS, Token, Waker};
+use super::{Completion, ConnectionId, LINKS_FROM, TICK_MS, Token, Waker};
 
 /// The most events taken at once. The rest come with the next `enter`.
 const EVENTS_MAX: usize = 512;
@@ -78,7 +78,7 @@ pub struct Epoll {
     waker: Arc<OwnedFd>,
     timer: OwnedFd,
     has_doorbell: bool,
-    has_alarm: bool,
+    alarm_ms: Option<u64>,
     /// The listening sockets by their numbers.
     listeners: Vec<RawFd>,
     /// The sockets of clients, links, upstreams and trunks, each by index.
@@ -105,7 +105,7 @@ impl Epoll {
                 TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
             )?,
             has_doorbell: false,
-            has_alarm: false,
+            alarm_ms: None,
             listeners: Vec::new(),
             sockets: [const { Vec::new() }; 4],
             readable: [VecDeque::new(), VecDeque::new()],
@@ -337,8 +337,8 @@ impl Epoll {
     }
 
     /// The alarm is the timeout of the next `enter`, which saves a system call.
-    pub fn set_alarm(&mut self) {
-        self.has_alarm = true;
+    pub fn set_alarm(&mut self, after_ms: u64) {
+        self.alarm_ms = Some(after_ms);
     }
 
     /// Waits for events, and reads the readable sockets. A negative `wait_ms` means no timeout.
@@ -349,9 +349,9 @@ impl Epoll {
                 .iter()
                 .zip(&self.free)
                 .any(|(queue, free)| !queue.is_empty() && !free.is_empty());
-        let sleep_ms = if self.has_alarm { ALARM_MS as i32 } else { wait_ms };
+        let sleep_ms = self.alarm_ms.map_or(wait_ms, |ms| ms as i32);
         let timeout_ms = if wait_ms != 0 && !has_work { sleep_ms } else { 0 };
-        if std::mem::take(&mut self.has_alarm) {
+        if self.alarm_ms.take().is_some() {
             self.complete(Token::Alarm, 0);
         }
         let (epoll, events) = (self.descriptor.as_raw_fd(), self.events.as_mut_ptr());

@@ -8,7 +8,7 @@ use std::os::fd::RawFd;
 use ringlane_base::LaneId;
 
 use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES};
-use super::{ALARM_MS, Completion, ConnectionId, TICK_MS, Token, Waker};
+use super::{Completion, ConnectionId, TICK_MS, Token, Waker};
 use crate::clock;
 
 /// The clients of a lane in memory, and the other lanes. Connections are numbered from 0, and links to other nodes from
@@ -169,8 +169,8 @@ impl InMemory {
         self.set_timer(Token::Tick, TICK_MS);
     }
 
-    pub fn set_alarm(&mut self) {
-        self.set_timer(Token::Alarm, ALARM_MS);
+    pub fn set_alarm(&mut self, after_ms: u64) {
+        self.set_timer(Token::Alarm, after_ms);
     }
 
     #[inline(never)]

@@ -12,7 +12,7 @@ use io_uring::{IoUring, cqueue, opcode, squeue, types};
 use ringlane_base::Share;
 
 use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS, map, unmap};
-use super::{ALARM_MS, Completion, ConnectionId, TICK_MS, Token, Waker};
+use super::{ALARM_MS_MAX, Completion, ConnectionId, TICK_MS, Token, Waker};
 
 /// How many entries a ring holds. The kernel counts their memory as locked, of which users may have
 /// little.
@@ -330,9 +330,15 @@ impl Uring {
         self.push(&entry);
     }
 
-    pub fn set_alarm(&mut self) {
-        static AFTER: types::Timespec = types::Timespec::new().nsec(ALARM_MS as u32 * 1_000_000);
-        self.push(&opcode::Timeout::new(&raw const AFTER).build().user_data(Token::Alarm.pack()));
+    pub fn set_alarm(&mut self, after_ms: u64) {
+        const fn time(ms: u32) -> types::Timespec {
+            types::Timespec::new().nsec(ms * 1_000_000)
+        }
+        // The kernel reads the time only when the ring is entered.
+        static TIMES: [types::Timespec; ALARM_MS_MAX as usize] =
+            [time(1), time(2), time(3), time(4), time(5)];
+        let after = &raw const TIMES[after_ms as usize - 1];
+        self.push(&opcode::Timeout::new(after).build().user_data(Token::Alarm.pack()));
     }
 
     /// With `DEFER_TASKRUN` nothing completes outside of this call.

@@ -395,7 +395,7 @@ impl Lane {
             && self.state.cluster.regions.needs_alarm(&self.state.store)
         {
             self.link_sends.has_alarm = true;
-            self.ring.set_alarm();
+            self.ring.set_alarm(1);
         }
         waits
     }

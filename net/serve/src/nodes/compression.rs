@@ -24,6 +24,10 @@ const TURN_COST_MAX: usize = 36 << 10;
 const LAG_TURNS: u32 = 256;
 const LAG_BYTES: usize = 128 << 10;
 
+/// glibc makes a longer copy with `rep movsb`. That is ten times slower on AMD's processors if the target lies a few bytes
+/// further into its page than the source, as a frame's content does.
+const COPIED_BYTES_MAX: usize = 2000;
+
 /// What the links of a lane share.
 #[derive(Default)]
 pub struct LinkCompression {
@@ -61,7 +65,10 @@ impl LinkCompression {
             link.backlog().push(batch);
             self.waiting.push_back(link.id());
         } else {
-            write_frame(link.output(), |out| out.extend_from_slice(&batch));
+            write_frame(link.output(), |out| {
+                out.reserve(batch.len());
+                batch.chunks(COPIED_BYTES_MAX).for_each(|it| out.extend_from_slice(it));
+            });
         }
     }
 

@@ -51,8 +51,10 @@ const LANE_UNREAD_BYTES_MIN: usize = 256 << 10;
 const CORK_BYTES_MAX: usize = 32 << 10;
 const CORK_TURNS_MAX: u8 = 4;
 
-/// What each empty buffer of a busy link keeps of its memory, unless the lane has too many links for that.
+/// What each empty buffer of a busy link keeps of its memory, unless the lane has too many links for that. A replication link
+/// keeps room for a few full batches, which would otherwise take new pages for each send.
 const KEEP_BYTES_MAX: usize = 64 << 10;
+const REPLICATION_KEEP_BYTES_MAX: usize = 256 << 10;
 const BUFFERS_PER_LINK: usize = 5;
 
 /// A link that has moved fewer bytes than this between two ticks is idle, and frees its empty buffers.
@@ -268,7 +270,12 @@ impl Link {
     }
 
     fn keep_bytes_max(&self) -> usize {
-        (self.share_bytes / BUFFERS_PER_LINK).clamp(IDLE_BYTES_MAX, KEEP_BYTES_MAX)
+        let bytes_max = if self.carries == Carries::Shards {
+            REPLICATION_KEEP_BYTES_MAX
+        } else {
+            KEEP_BYTES_MAX
+        };
+        (self.share_bytes / BUFFERS_PER_LINK).clamp(IDLE_BYTES_MAX, bytes_max)
     }
 
     /// Frees the spare memory of its buffers if it has been idle since the last call.
@@ -770,8 +777,13 @@ impl Links {
         self.busy().any(|link| link.is_readable(do_requests_wait) || link.has_ended())
     }
 
-    pub fn has_frames_for_replicas(&self) -> bool {
-        self.busy().any(|link| link.carries == Carries::Shards && link.is_readable(true))
+    /// Whether a replication link can be read, and has at least so many unread bytes.
+    pub fn has_frames_for_replicas(&self, bytes_min: usize) -> bool {
+        self.busy().any(|link| {
+            link.carries == Carries::Shards
+                && link.unread_bytes() >= bytes_min
+                && link.is_readable(true)
+        })
     }
 
     /// Whether any link is a channel or a shared link.

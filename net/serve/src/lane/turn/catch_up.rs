@@ -1,6 +1,9 @@
 //! This module reserves whole turns for applying replication frames when a lane's replicas fall behind. A turn that has
-//! spent its time on compression reads only one frame of each link, so a busy lane would otherwise accept writes faster
-//! than it replicates those of other nodes.
+//! spent its time on requests reads only one frame of each link, so a busy lane would otherwise accept writes faster than
+//! it replicates those of other nodes. Their primaries would then leave the cheap path of appends.
+
+/// A replica is behind while its link has this many unread bytes.
+pub(super) const BEHIND_BYTES_MIN: usize = 64 << 10;
 
 /// Requests wait for at most this many turns in a row.
 const TURNS_MAX: u8 = 4;

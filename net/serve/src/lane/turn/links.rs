@@ -15,6 +15,7 @@ use ringlane_io::ring::{Brings, Completion, ConnectionId};
 use ringlane_message::lane_message::Envelope;
 
 use super::Lane;
+use super::catch_up::BEHIND_BYTES_MIN;
 use crate::nodes::link::{Due, Frames, Link, Links, Next, silent_ms_max};
 use crate::pubsub::backpressure;
 
@@ -166,10 +167,13 @@ impl Lane {
             let id = link.id();
             self.read_link(id, do_requests_wait);
         }
-        if self.state.store.has_had_dictionaries()
-            && let Some(nodes) = &self.state.cluster.nodes
+        // With compression, even one frame may take a turn. Without it, only `spread` has much else to do at a replica.
+        let is_slow = self.state.store.has_had_dictionaries();
+        if let Some(nodes) =
+            self.state.cluster.nodes.as_ref().filter(|_| is_slow || self.state.cluster.is_spread)
         {
-            self.catch_up.set_behind(nodes.all_links().has_frames_for_replicas());
+            let bytes_min = if is_slow { 0 } else { BEHIND_BYTES_MIN };
+            self.catch_up.set_behind(nodes.all_links().has_frames_for_replicas(bytes_min));
         }
     }
 
@@ -272,9 +276,12 @@ impl Lane {
             self.send_blocks();
         }
         let Some(nodes) = &mut self.state.cluster.nodes else { return };
-        if !self.link_sends.has_alarm && nodes.replicas().is_some_and(Replicas::has_delayed) {
+        if !self.link_sends.has_alarm
+            && let Some(due_ms) = nodes.replicas().and_then(Replicas::delayed_due_ms)
+        {
             self.link_sends.has_alarm = true;
-            self.ring.set_alarm();
+            // Work for other regions shares the alarm, and cannot wait as long.
+            self.ring.set_alarm(if self.state.cluster.regions.is_active() { 1 } else { due_ms });
         }
         nodes.compress_batches();
         let links = nodes.all_links_mut();
