@@ -101,6 +101,8 @@ pub trait Node: Send + Sync + 'static {
     fn lent_to_scripts(&self) -> usize;
     /// Takes the bytes that the process leaves of the machine, apart from those loans.
     fn set_unused_memory(&self, bytes: usize);
+    /// Reads the kernel's statistics about the cores, for which no lane may wait either.
+    fn measure_cores(&self);
     /// Has a lane take a turn.
     fn wake(&self, lane: LaneId);
 }
@@ -170,6 +172,7 @@ fn keep(node: &dyn Node) {
             overdraft.grant(measured, clock::since_boot())
         });
         publish(node, measurement, grant);
+        node.measure_cores();
         let near = resident > limit - limit / NEAR_PART;
         // Keys take the place of these pages, and have to make room again for those that return.
         if near && !has_released && memory.evicts_all_keys.load(Ordering::Relaxed) {

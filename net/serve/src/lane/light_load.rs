@@ -7,10 +7,16 @@ use ringlane_base::LaneId;
 use ringlane_io::ring::TICK_MS;
 use ringlane_settings::LiveSettings;
 
-use crate::shared::gathering::{CALM_PERCENT, Gathering};
+use crate::lane::widening::{Tick, Widening};
+use crate::shared::gathering::{CALM_PERCENT, Gathering, Load};
 
-/// The CPU usage at which a thread is saturated. It then counts as busy until its usage falls below `CALM_PERCENT`.
+/// The CPU usage at which a thread is saturated, if requests wait for its turns. While connections are spread, it then
+/// counts as busy until its usage falls below `CALM_PERCENT`.
 const SATURATED_PERCENT: u64 = 90;
+
+/// Requests count as waiting if a turn takes this much CPU time on average, including its system call. One for a single
+/// simple request takes a fraction of that.
+const LONG_TURN_US: u64 = 25;
 
 /// The lower saturation threshold of a thread that is already busy. Such a thread wakes other lanes and waits for them,
 /// which does not show in its CPU usage.
@@ -36,6 +42,18 @@ pub enum Mode {
     ForcedGuests,
 }
 
+/// The totals of a lane since its start.
+#[derive(Clone, Copy, Default)]
+pub struct Totals {
+    /// The time since the machine has booted.
+    pub now_us: u64,
+    /// The CPU time of the lane's thread, and the turns that this thread has run for it.
+    pub cpu_us: u64,
+    pub turns: u64,
+    pub commands: u64,
+}
+
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Default)]
 pub struct LightLoad {
     mode: Mode,
@@ -43,14 +61,14 @@ pub struct LightLoad {
     is_busy: bool,
     /// The sleeping lanes that this lane must still wake, or run as a guest.
     owed: VecDeque<LaneId>,
-    /// The time since the machine has booted, and the thread's CPU time, at the last sample.
-    sampled_us: (u64, u64),
-    /// Whether the last sample reached a saturation threshold. The next field is the number of lanes that took
-    /// connections after that sample.
-    was_high: bool,
-    lanes_in_use: usize,
+    sampled: Totals,
+    /// Whether the last sample reached a saturation threshold.
+    is_high: bool,
+    was_saturated: bool,
     backlog_us: u64,
+    /// Only the first lane uses these two.
     reviewed_us: u64,
+    widening: Widening,
 }
 
 impl LightLoad {
@@ -110,30 +128,50 @@ impl LightLoad {
         self.backlog_us += turn_us;
     }
 
-    /// Records a load sample. From the second consecutive sample at a saturation threshold on, each one doubles the
-    /// number of lanes that take connections.
-    pub fn sample(&mut self, now_us: u64, cpu_us: u64, gathering: &Gathering, lanes: usize) {
-        let passed_us = now_us.saturating_sub(self.sampled_us.0);
+    /// Records a sample of the lane's load, and returns true, unless the last one is too recent. The lane is saturated from
+    /// the second consecutive sample at a threshold on.
+    pub fn sample(&mut self, lane: LaneId, totals: Totals, gathering: &Gathering) -> bool {
+        let passed_us = totals.now_us.saturating_sub(self.sampled.now_us);
         if passed_us < SAMPLE_US_MIN {
-            return;
+            return false;
         }
-        let used_us = cpu_us - std::mem::replace(&mut self.sampled_us, (now_us, cpu_us)).1;
-        gathering.add_cpu_time(used_us);
+        let before = std::mem::replace(&mut self.sampled, totals);
+        let used_us = totals.cpu_us - before.cpu_us;
+        // CONFIG RESETSTAT lowers the counts.
+        let turns = totals.turns.saturating_sub(before.turns);
+        let commands = totals.commands.saturating_sub(before.commands);
         let [percent, backlog] =
             [used_us, std::mem::take(&mut self.backlog_us)].map(|us| us * 100 / passed_us);
         let high = if self.is_busy { BUSY_SATURATED_PERCENT } else { SATURATED_PERCENT };
-        let is_high = percent >= high || backlog >= BACKLOG_PERCENT;
-        let is_saturated = std::mem::replace(&mut self.was_high, is_high) && is_high;
-        self.is_busy = is_saturated || (self.is_busy && percent >= CALM_PERCENT);
-        if is_saturated {
-            gathering.widen(lanes.min(2 * self.lanes_in_use));
+        let is_high =
+            (percent >= high && used_us >= turns * LONG_TURN_US) || backlog >= BACKLOG_PERCENT;
+        let is_saturated = std::mem::replace(&mut self.is_high, is_high) && is_high;
+        let load =
+            Load { commands_per_second: commands * 1_000_000 / passed_us, percent, is_saturated };
+        gathering.publish(lane, load, used_us);
+        self.is_busy = gathering.lanes() > 1
+            && (is_saturated || ((self.is_busy || self.was_saturated) && percent >= CALM_PERCENT));
+        self.was_saturated = is_saturated;
+        true
+    }
+
+    /// Whether the lane may be saturated at its next sample.
+    pub fn is_high(&self) -> bool {
+        self.is_high
+    }
+
+    /// Changes the number of lanes in use if a trial begins or fails. The first lane calls this after each sample.
+    pub fn try_lanes(&mut self, gathering: &Gathering, idle_percent: u64, lanes: usize) {
+        let tick =
+            Tick { load: gathering.load(), idle_percent, lanes_in_use: gathering.lanes(), lanes };
+        if let Some(lanes_in_use) = self.widening.step(tick) {
+            gathering.set_lanes(lanes_in_use);
         }
-        self.lanes_in_use = gathering.lanes();
     }
 
     /// If it is time to check again whether fewer lanes would be enough, returns the microseconds since the last check.
     pub fn take_review(&mut self) -> Option<u64> {
-        let now_us = self.sampled_us.0;
+        let now_us = self.sampled.now_us;
         (now_us - self.reviewed_us >= REVIEW_US)
             .then(|| now_us - std::mem::replace(&mut self.reviewed_us, now_us))
     }
@@ -144,24 +182,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lasting_saturation_doubles_the_lanes_with_each_tick() {
-        let (mut load, gathering, mut clocks) =
-            (LightLoad::new(Mode::ByLoad), Gathering::default(), (0, 0));
+    fn a_lane_is_saturated_once_requests_keep_waiting_and_busy_only_beside_other_lanes() {
+        let (mut load, gathering, mut totals) =
+            (LightLoad::new(Mode::ByLoad), Gathering::new(6), Totals::default());
         load.is_on = true;
-        for (percent, backlog, lanes, is_busy) in [
-            (100, 0, 1, false),
-            (89, 49, 1, false),
-            (90, 0, 1, false),
-            (90, 0, 2, true),
-            (40, 50, 4, true),
-            (80, 0, 6, true),
-            (60, 0, 6, true),
-            (59, 0, 6, false),
+        for (percent, turn_us, backlog, lanes, is_saturated, is_busy) in [
+            (100, 100, 0, 1, false, false),
+            (89, 100, 49, 1, false, false),
+            (100, 20, 0, 1, false, false),
+            (100, 20, 0, 1, false, false),
+            (90, 25, 0, 1, false, false),
+            (90, 25, 0, 1, true, false),
+            (70, 25, 0, 2, false, true),
+            (40, 10, 50, 2, false, false),
+            (40, 10, 50, 2, true, true),
+            (80, 25, 0, 4, true, true),
+            (60, 25, 0, 4, false, true),
+            (59, 25, 0, 4, false, false),
+            (90, 25, 0, 4, false, false),
+            (90, 25, 0, 4, true, true),
+            (90, 25, 0, 1, true, false),
         ] {
-            clocks = (clocks.0 + 100_000, clocks.1 + 1000 * percent);
+            totals.now_us += 100_000;
+            totals.cpu_us += 1000 * percent;
+            totals.turns += 1000 * percent / turn_us;
+            totals.commands += 7;
             load.note_backlog(1000 * backlog);
-            load.sample(clocks.0, clocks.1, &gathering, 6);
-            assert_eq!((gathering.lanes(), load.is_busy()), (lanes, is_busy), "at {clocks:?}");
+            gathering.set_lanes(lanes);
+            assert!(load.sample(LaneId(0), totals, &gathering));
+            let expected = Load { commands_per_second: 70, percent: 0, is_saturated };
+            assert_eq!(
+                (gathering.load(), load.is_busy()),
+                (expected, is_busy),
+                "at {}",
+                totals.now_us
+            );
         }
     }
 }

@@ -12,3 +12,4 @@ mod notes;
 pub mod state;
 pub mod thread;
 pub mod turn;
+pub mod widening;

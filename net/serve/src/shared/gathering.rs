@@ -1,7 +1,9 @@
 //! This module decides how many lanes serve the connections of the main port. At light load they gather on the first
 //! few, so that the others can sleep (`docs/decisions/light-load.md`).
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use ringlane_base::LaneId;
 
 /// A lane hands over this many connections within a few ticks when load arrives.
 pub const GATHERED_PER_LANE_MAX: usize = 256;
@@ -9,8 +11,23 @@ pub const GATHERED_PER_LANE_MAX: usize = 256;
 /// Fewer lanes are used if they would have stayed below this percentage of a core each.
 pub const CALM_PERCENT: u64 = 60;
 
-/// What the lanes of a node know of each other's load.
+/// The load of a lane in its last tick, or the sum of several lanes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Load {
+    pub commands_per_second: u64,
+    /// The CPU time in percent of one core. A sum has only that of the lanes that take no connections.
+    pub percent: u64,
+    pub is_saturated: bool,
+}
+
 #[derive(Default)]
+struct SharedLoad {
+    commands_per_second: AtomicU64,
+    percent: AtomicU64,
+    is_saturated: AtomicBool,
+}
+
+/// What the lanes of a node know of each other's load.
 #[repr(align(128))]
 pub struct Gathering {
     /// The number of lanes in use besides the first.
@@ -18,15 +35,44 @@ pub struct Gathering {
     /// The CPU time of all lanes, and the number of their saturated ticks, since the last review.
     cpu_us: AtomicU64,
     saturations: AtomicU64,
+    loads: Box<[SharedLoad]>,
 }
 
 impl Gathering {
+    pub fn new(lanes: usize) -> Self {
+        let (further_lanes, cpu_us, saturations) = Default::default();
+        let loads = std::iter::repeat_with(SharedLoad::default).take(lanes).collect();
+        Self { further_lanes, cpu_us, saturations, loads }
+    }
+
     pub fn lanes(&self) -> usize {
         self.further_lanes.load(Ordering::Relaxed) + 1
     }
 
-    pub fn add_cpu_time(&self, cpu_us: u64) {
+    /// Takes the load of a lane that has used so much CPU time since its last call.
+    pub fn publish(&self, lane: LaneId, load: Load, cpu_us: u64) {
+        let shared = &self.loads[lane.index()];
+        shared.commands_per_second.store(load.commands_per_second, Ordering::Relaxed);
+        shared.percent.store(load.percent, Ordering::Relaxed);
+        shared.is_saturated.store(load.is_saturated, Ordering::Relaxed);
         self.cpu_us.fetch_add(cpu_us, Ordering::Relaxed);
+        self.saturations.fetch_add(load.is_saturated.into(), Ordering::Relaxed);
+    }
+
+    /// The sum of the last loads of all lanes.
+    pub fn load(&self) -> Load {
+        let (mut sum, in_use) = (Load::default(), self.lanes());
+        for (lane, load) in self.loads.iter().enumerate() {
+            sum.commands_per_second += load.commands_per_second.load(Ordering::Relaxed);
+            sum.percent += if lane < in_use { 0 } else { load.percent.load(Ordering::Relaxed) };
+            sum.is_saturated |= load.is_saturated.load(Ordering::Relaxed);
+        }
+        sum
+    }
+
+    /// Uses exactly so many lanes.
+    pub fn set_lanes(&self, lanes: usize) {
+        self.further_lanes.store(lanes - 1, Ordering::Relaxed);
     }
 
     /// Uses at least so many lanes, until a whole period has passed without another call.
@@ -51,13 +97,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_the_lanes_without_connections_have_time_to_spare() {
+        let gathering = Gathering::new(3);
+        gathering.set_lanes(2);
+        for lane in 0..3 {
+            let load = Load { commands_per_second: 10, percent: 40, is_saturated: lane == 1 };
+            gathering.publish(LaneId(lane), load, 0);
+        }
+        assert_eq!(
+            gathering.load(),
+            Load { commands_per_second: 30, percent: 40, is_saturated: true }
+        );
+    }
+
+    #[test]
     fn lanes_are_given_up_after_a_whole_period_without_saturation() {
-        let gathering = Gathering::default();
+        let gathering = Gathering::new(8);
         gathering.widen(8);
         for (percent, connections, lanes) in
             [(0, 0, 8), (900, 0, 8), (200, 0, 4), (10, 600, 3), (60, 9, 2), (59, 255, 1)]
         {
-            gathering.add_cpu_time(percent);
+            gathering.publish(LaneId(0), Load::default(), percent);
             gathering.review(100, connections);
             assert_eq!(gathering.lanes(), lanes, "at {percent}%");
         }

@@ -17,6 +17,7 @@ pub mod cluster_state;
 pub mod denials;
 pub mod directory;
 pub mod documents;
+pub mod free_cores;
 pub mod gathering;
 pub mod http_numbers;
 pub mod inbox;

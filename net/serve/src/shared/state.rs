@@ -28,6 +28,7 @@ use crate::shared::alerts::SharedAlerts;
 use crate::shared::census::ConnectionCensus;
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::denials::Denials;
+use crate::shared::free_cores::FreeCores;
 use crate::shared::gathering::Gathering;
 use crate::shared::http_numbers::HttpNumbers;
 use crate::shared::inbox::{Inbox, Message};
@@ -122,6 +123,7 @@ pub struct Shared {
     /// Numbers the blocks that the lanes send.
     pub sequence: Counter,
     pub gathering: Gathering,
+    pub free_cores: FreeCores,
     pub census: ConnectionCensus,
     /// The I/O backend, as INFO reports it.
     pub io_backend: &'static str,
@@ -199,6 +201,7 @@ impl Shared {
         Self {
             lines: (0..lane_ids.len()).map(|_| LaneLine::default()).collect(),
             owners: Arc::new(Owners::in_runs(lane_ids.len() as u16)),
+            gathering: Gathering::new(lane_ids.len()),
             ledger: Mutex::new(Ledger::new(lane_ids.len())),
             ledger_version: AtomicU64::new(0),
             memory: NodeMemory::new(lane_ids.len()),
@@ -218,7 +221,7 @@ impl Shared {
             data_directory: None,
             permit: Permit::default(),
             sequence: Counter::default(),
-            gathering: Gathering::default(),
+            free_cores: FreeCores::default(),
             census: ConnectionCensus::default(),
             io_backend: "",
             uring_error: String::new(),
@@ -407,6 +410,10 @@ impl ringlane_memory::controller::Node for Shared {
 
     fn set_unused_memory(&self, bytes: usize) {
         self.scripts.allowance.set_unused_memory(bytes);
+    }
+
+    fn measure_cores(&self) {
+        self.free_cores.measure(ringlane_io::clock::boot_us());
     }
 
     fn has_stopped(&self) -> bool {

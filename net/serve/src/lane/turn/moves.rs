@@ -17,7 +17,9 @@ use ringlane_session::Session;
 use smallvec::SmallVec;
 
 use super::Lane;
+use crate::lane::light_load::Totals;
 use crate::lane::state::LaneState;
+use crate::metrics::collect;
 use crate::shared::gathering::GATHERED_PER_LANE_MAX;
 
 /// Lanes count as balanced if their connection counts differ by at most this, unless the fuller one is busy.
@@ -49,13 +51,22 @@ fn connection_counts(state: &LaneState) -> (SmallVec<[usize; 32]>, usize) {
 }
 
 fn measure_load(state: &mut LaneState) {
+    let totals = Totals {
+        now_us: clock::boot_us(),
+        cpu_us: clock::thread_cpu_ns() / 1000,
+        turns: state.metrics.stats.turns.saturating_sub(state.metrics.stats.guest_turns),
+        commands: collect::operations(state),
+    };
     let LaneState { light_load, shared, clients, lane, .. } = state;
-    light_load.sample(
-        clock::boot_us(),
-        clock::thread_cpu_ns() / 1000,
-        &shared.gathering,
-        shared.lanes(),
-    );
+    if light_load.sample(*lane, totals, &shared.gathering) && lane.index() == 0 {
+        light_load.try_lanes(&shared.gathering, shared.free_cores.percent(), shared.lanes());
+    }
+    if light_load.is_high()
+        && shared.gathering.lanes() < shared.lanes()
+        && shared.free_cores.request(totals.now_us)
+    {
+        shared.memory.account().wake_keeper();
+    }
     if clients.intake.is_tight() || clients.client_memory.is_frugal() {
         // Memory for buffers is short. Each lane has its own share of it, so use all lanes.
         shared.gathering.widen(shared.lanes());
