@@ -75,6 +75,10 @@ const FIRST_KEYS_MULTIPLE_MAX: usize = 1024;
 
 /// Far from the limit, and while memory use is not changing, the allocator's statistics are reused for this long.
 const READING_AGE_MAX: Duration = Duration::from_secs(1);
+/// Near the limit, they are reused for this long, while memory use has moved by less than this part of the limit. Reading
+/// them at each short interval would take a twentieth of a busy core.
+const NEAR_READING_AGE_MAX: Duration = Duration::from_millis(10);
+const NEAR_MOVE_PART: usize = 512;
 
 /// After a load, its buffers and the lanes' spare memory are back within this time.
 const LOAD_LINGERS: Duration = Duration::from_secs(5);
@@ -263,10 +267,12 @@ fn find(
         return (resident, 0);
     };
     let is_defragmenting = memory.defragmenting.load(Ordering::Relaxed);
-    if let Some(last) = reading.as_ref().filter(|_| !near && !is_defragmenting)
-        && last.at.elapsed() < READING_AGE_MAX
-        && last.resident.abs_diff(resident).max(last.counted.abs_diff(counted))
-            < bytes_max / MOVE_PART
+    let (age_max, part) =
+        if near { (NEAR_READING_AGE_MAX, NEAR_MOVE_PART) } else { (READING_AGE_MAX, MOVE_PART) };
+    if let Some(last) = reading.as_ref().filter(|_| !is_defragmenting)
+        && last.at.elapsed() < age_max
+        && last.resident.abs_diff(resident).max(last.counted.abs_diff(counted)) < bytes_max / part
+        && !(near && is_purge_due(bytes_max, resident, last.free, is_loading))
     {
         return (resident, last.free);
     }
@@ -278,6 +284,7 @@ fn find(
     memory.defragmenting.store(is_worth_it && holes > bytes_max / part, Ordering::Relaxed);
     if is_purge_due(bytes_max, resident, usage.free, is_loading) {
         (allocator.purge)();
+        *reading = None;
         return (resident_bytes().unwrap_or(0), 0);
     }
     (resident, usage.free)
